@@ -1,5 +1,5 @@
-//! The requests and responses of a shard. One group to a request: requests that name
-//! several are taken apart and put together again by the client port.
+//! The requests and responses of a shard. Each request concerns one group: the broker splits
+//! requests that name several, and merges the responses.
 
 use crate::machine::Ticket;
 use purlin_base::protocol::messages::consumer_group_describe::DescribedConsumerGroup;
@@ -23,9 +23,9 @@ use purlin_base::protocol::{ErrorCode, Str};
 pub struct Caller {
     /// The version of the request, which decides between error codes.
     pub version: i16,
-    /// What the client calls itself.
+    /// The client id.
     pub client_id: Str,
-    /// Where it connects from, as Kafka prints it: `/10.0.0.1`.
+    /// The client's address, as Kafka prints it: `/10.0.0.1`.
     pub client_host: Str,
     /// Random text for the id of a member that has none yet (a UUID).
     pub fresh_id: Str,
@@ -38,11 +38,11 @@ pub struct Call {
     pub ticket: Ticket,
     /// The client that sent the request.
     pub caller: Caller,
-    /// What is asked.
+    /// The request.
     pub request: Request,
 }
 
-/// Everything that a shard can be asked.
+/// A request to a shard of groups.
 #[derive(Debug, Clone)]
 pub enum Request {
     /// A member of a classic group joins.
@@ -55,11 +55,11 @@ pub enum Request {
     LeaveGroup(LeaveGroupRequest),
     /// A member of a consumer group joins, stays or leaves.
     ConsumerGroupHeartbeat(ConsumerGroupHeartbeatRequest),
-    /// Offsets are committed.
+    /// Commits offsets.
     OffsetCommit(OffsetCommitRequest),
-    /// Offsets are asked for.
+    /// Fetches committed offsets.
     OffsetFetch(FetchOffsets),
-    /// Offsets are to be forgotten.
+    /// Deletes committed offsets.
     OffsetDelete(OffsetDeleteRequest),
     /// Describes a classic group.
     DescribeGroup(Str),
@@ -88,7 +88,8 @@ impl Request {
 /// One group's part of an OffsetFetch request.
 #[derive(Debug, Clone)]
 pub struct FetchOffsets {
-    /// Which offsets. Topics are named by name up to version 9, by id from version 10.
+    /// The requested offsets. Topics are identified by name up to version 9, and by id from version
+    /// 10.
     pub group: OffsetFetchGroup,
     /// Whether offsets that an open transaction may still change are to be refused.
     pub require_stable: bool,
@@ -124,6 +125,6 @@ pub enum Response {
 }
 
 /// The error code for a group whose name is empty or unknown.
-pub(super) fn no_group(group: &Str) -> ErrorCode {
+pub(super) fn unknown_group_error(group: &Str) -> ErrorCode {
     if group.is_empty() { ErrorCode::InvalidGroupId } else { ErrorCode::GroupIdNotFound }
 }

@@ -29,7 +29,7 @@ pub struct GroupConfig {
     pub may_upgrade: bool,
     /// `group.consumer.migration.policy`: whether groups may change from consumer to classic.
     pub may_downgrade: bool,
-    /// `offset.metadata.max.bytes`: what a client may leave with an offset.
+    /// `offset.metadata.max.bytes`: the longest metadata of a committed offset.
     pub offset_metadata_bytes_max: usize,
     /// `offsets.retention.minutes`, in milliseconds: how long offsets are kept that nobody uses.
     pub offsets_retention_ms: i64,
@@ -39,7 +39,7 @@ pub struct GroupConfig {
 
 impl GroupConfig {
     pub(crate) fn of(node: &dyn Source<ReadOnly>) -> Self {
-        let migrates = |way| broker::GROUP_CONSUMER_MIGRATION_POLICY.has(node, way);
+        let migrates = |policy| broker::GROUP_CONSUMER_MIGRATION_POLICY.has(node, policy);
         let assignors = broker::GROUP_CONSUMER_ASSIGNORS.get(node);
         let heartbeat_ms = broker::GROUP_CONSUMER_HEARTBEAT_INTERVAL_MS.get(node);
         let metadata_bytes = broker::OFFSET_METADATA_MAX_BYTES.get(node);
@@ -67,27 +67,27 @@ impl GroupConfig {
     ///
     /// By default a single node does not wait, unless a subscribed topic is missing: kafka-go
     /// assigns once, and never notices a topic that appears later.
-    pub(super) fn initial_delay_ms(&self, cluster: &dyn Topics, misses_topic: bool) -> i64 {
+    pub(super) fn initial_delay_ms(&self, cluster: &dyn Topics, has_missing_topic: bool) -> i64 {
         i64::from(match self.initial_rebalance_delay_ms {
             given @ 0.. => given,
-            _ if cluster.is_single_node() && !misses_topic => 0,
+            _ if cluster.is_single_node() && !has_missing_topic => 0,
             _ => broker::GROUP_INITIAL_REBALANCE_DELAY_MS.default(),
         })
     }
 
     /// The session timeout of a consumer group's members.
     pub(super) fn consumer_session_ms(&self, cluster: &dyn Topics, group: &str) -> i32 {
-        let own = cluster.group_config(group, CONSUMER_SESSION_TIMEOUT_MS.name);
-        own.unwrap_or(self.consumer_session_timeout_ms)
+        let group_override = cluster.group_config(group, CONSUMER_SESSION_TIMEOUT_MS.name);
+        group_override.unwrap_or(self.consumer_session_timeout_ms)
     }
 
     /// The heartbeat interval of a consumer group's members.
     pub(super) fn consumer_heartbeat_ms(&self, cluster: &dyn Topics, group: &str) -> i32 {
-        let own = cluster.group_config(group, CONSUMER_HEARTBEAT_INTERVAL_MS.name);
-        own.unwrap_or(self.consumer_heartbeat_interval_ms)
+        let group_override = cluster.group_config(group, CONSUMER_HEARTBEAT_INTERVAL_MS.name);
+        group_override.unwrap_or(self.consumer_heartbeat_interval_ms)
     }
 
-    /// Members that a consumer group may have.
+    /// The most members that a consumer group may have.
     pub(super) fn consumer_members_max(&self) -> usize {
         self.consumer_size_max.min(crate::limits::GROUP_MEMBERS_MAX)
     }

@@ -5,7 +5,7 @@
 
 use super::Groups;
 use super::api::{Caller, Response};
-use super::classic::{refused, refused_sync};
+use super::classic::{join_error_response, sync_error_response};
 use super::record::Record;
 use super::step::Step;
 use super::table::Group;
@@ -19,14 +19,14 @@ use purlin_base::protocol::messages::leave_group::{
 use purlin_base::protocol::messages::sync_group::SyncGroupRequest;
 use purlin_base::protocol::{ErrorCode, Str};
 
-/// From this version on a member has to name the protocol that it goes by (KIP-559).
+/// From this version on, SyncGroup must name the member's protocol (KIP-559).
 const PROTOCOL_REQUIRED_FROM: i16 = 5;
 
 /// From this version on several members can leave at once, each with its own error.
 const BATCHED_LEAVE_FROM: i16 = 3;
 
 impl Groups {
-    /// Handles JoinGroup; nothing when the response has to wait for other members.
+    /// Handles JoinGroup. Returns `None` if the response must wait for other members.
     pub(super) fn join_group(
         &mut self,
         step: &mut Step<'_>,
@@ -35,11 +35,11 @@ impl Groups {
         mut request: JoinGroupRequest,
     ) -> Option<Response> {
         if request.group_id.is_empty() {
-            return Some(refused(&request.member_id, ErrorCode::InvalidGroupId));
+            return Some(join_error_response(&request.member_id, ErrorCode::InvalidGroupId));
         }
         let timeouts = self.config.session_timeout_ms_min..=self.config.session_timeout_ms_max;
         if !timeouts.contains(&request.session_timeout_ms) {
-            return Some(refused(&request.member_id, ErrorCode::InvalidSessionTimeout));
+            return Some(join_error_response(&request.member_id, ErrorCode::InvalidSessionTimeout));
         }
         // JoinGroup version 0 has no rebalance timeout.
         if caller.version == 0 || request.rebalance_timeout_ms < 0 {
@@ -47,10 +47,10 @@ impl Groups {
         }
         if matches!(self.table.groups.get(&request.group_id), Some(Group::Streams(group)) if group.is_empty())
         {
-            self.streams().forget_streams_group(step, &request.group_id);
+            self.streams().delete_streams_group(step, &request.group_id);
         }
         if self.table.refuses_classic_members(&request.group_id) {
-            return Some(refused(&Str::EMPTY, ErrorCode::InconsistentGroupProtocol));
+            return Some(join_error_response(&Str::EMPTY, ErrorCode::InconsistentGroupProtocol));
         }
         if matches!(self.table.groups.get(&request.group_id), Some(Group::Consumer(_))) {
             return self.consumer().join_consumer_group(step, ticket, caller, request);
@@ -111,7 +111,7 @@ impl Groups {
         Response::Heartbeat(HeartbeatResponse { error_code, ..Default::default() })
     }
 
-    /// Handles SyncGroup; nothing when the response has to wait for the leader.
+    /// Handles SyncGroup. Returns `None` if the response must wait for the leader.
     pub(super) fn sync_group(
         &mut self,
         step: &mut Step<'_>,
@@ -122,19 +122,19 @@ impl Groups {
         if caller.version >= PROTOCOL_REQUIRED_FROM
             && (request.protocol_type.is_none() || request.protocol_name.is_none())
         {
-            return Some(refused_sync(ErrorCode::InconsistentGroupProtocol));
+            return Some(sync_error_response(ErrorCode::InconsistentGroupProtocol));
         }
         if request.group_id.is_empty() {
-            return Some(refused_sync(ErrorCode::InvalidGroupId));
+            return Some(sync_error_response(ErrorCode::InvalidGroupId));
         }
         if self.table.refuses_classic_members(&request.group_id) {
-            return Some(refused_sync(ErrorCode::UnknownMemberId));
+            return Some(sync_error_response(ErrorCode::UnknownMemberId));
         }
         if matches!(self.table.groups.get(&request.group_id), Some(Group::Consumer(_))) {
             return self.consumer().sync_consumer_group(step, ticket, caller, request);
         }
         let Some((name, _)) = self.table.groups.get_key_value(&request.group_id) else {
-            return Some(refused_sync(ErrorCode::UnknownMemberId));
+            return Some(sync_error_response(ErrorCode::UnknownMemberId));
         };
         let name = name.clone();
         self.classic().sync_classic_group(step, ticket, &name, &request)
@@ -157,22 +157,22 @@ impl Groups {
         if !is_empty {
             return Err(ErrorCode::NonEmptyGroup);
         }
-        // More offsets than fit one step: the client asks again, and the rest follows.
-        if !self.table.forget_offsets(step, name) {
+        // If the offsets do not fit one step, the client retries, which deletes the rest.
+        if !self.table.delete_group_offsets(step, name) {
             return Err(ErrorCode::CoordinatorLoadInProgress);
         }
-        self.forget_group(step, name);
+        self.write_group_tombstones(step, name);
         Ok(())
     }
 
     /// Writes tombstones for the records of a group without members, except for its offsets.
-    pub(super) fn forget_group(&mut self, step: &mut Step<'_>, group: &Str) {
+    pub(super) fn write_group_tombstones(&mut self, step: &mut Step<'_>, group: &Str) {
         match self.table.groups.get(group) {
             Some(Group::Classic(_)) => {
                 self.table.write(step, &Record::ClassicGroup { group: group.clone(), value: None });
             }
-            Some(Group::Consumer(_)) => self.consumer().forget_consumer_group(step, group),
-            Some(Group::Streams(_)) => self.streams().forget_streams_group(step, group),
+            Some(Group::Consumer(_)) => self.consumer().delete_consumer_group(step, group),
+            Some(Group::Streams(_)) => self.streams().delete_streams_group(step, group),
             Some(Group::Share(_)) | None => {}
         }
     }

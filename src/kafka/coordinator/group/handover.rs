@@ -19,18 +19,18 @@ use purlin_base::protocol::messages::join_group::{JoinGroupRequest, JoinGroupRes
 use purlin_base::protocol::messages::sync_group::SyncGroupResponse;
 use purlin_base::protocol::{ErrorCode, Str};
 use purlin_base::types::hash::fnv1a;
-use purlin_base::types::{PartitionIndex, TopicId};
+use purlin_base::types::PartitionId;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A handover ends this long after the last request of an arriving member. It is the default
-/// heartbeat interval.
-const QUIET_MS: i64 = 5_000;
-/// Arriving members prolong a handover up to this age.
+/// A handover ends this long after the last request of a member from the source cluster. It is the
+/// default heartbeat interval.
+const IDLE_TIMEOUT_MS: i64 = 5_000;
+/// Requests of the source's members prolong a handover up to this age.
 const PROLONGED_MS_MAX: i64 = 30_000;
 /// A new coordinator resumes a handover whose last commit is younger than this.
 pub(super) const RECENT_MS: i64 = 60_000;
 /// An ended handover is remembered, so that a stuck member cannot keep the others out.
-const KEPT_MS: i64 = 300_000;
+const RETENTION_MS: i64 = 300_000;
 /// The most members that a handover tracks. Others are awaited only while they send requests.
 const MEMBERS_MAX: usize = 1_000;
 const HEARTBEAT_MS: i32 = 500;
@@ -41,30 +41,33 @@ const COOPERATIVE: &str = "cooperative-sticky";
 pub(super) enum Origin {
     /// Committed in this cluster, or copied for a topic that is still mirrored.
     Local,
+    /// Copied or handed over for a topic that was promoted or failed over.
     CutOver,
     /// Committed recently in a handover, which a change of coordinator may have interrupted.
     Handover,
 }
 
+/// The handover of one group.
 #[derive(Debug)]
 struct Handover {
     started_ms: i64,
-    quiet_at_ms: i64,
+    idle_at_ms: i64,
     expires_at_ms: i64,
-    unclaimed: BTreeSet<(TopicId, PartitionIndex)>,
-    /// Whether each arrived member has given up its partitions, by the hash of its id.
+    /// The partitions that no member from the source has reported as its own yet.
+    unclaimed: BTreeSet<PartitionId>,
+    /// Whether each member from the source has revoked its partitions, by the hash of its id.
     has_revoked: BTreeMap<u64, bool>,
 }
 
 impl Handover {
     fn is_open(&self, now_ms: i64) -> bool {
-        let awaits = || {
+        let has_pending_members = || {
             !self.unclaimed.is_empty() || self.has_revoked.values().any(|has_revoked| !has_revoked)
         };
-        now_ms < self.quiet_at_ms || (now_ms < self.expires_at_ms && awaits())
+        now_ms < self.idle_at_ms || (now_ms < self.expires_at_ms && has_pending_members())
     }
 
-    fn note_member(&mut self, id: &str, has_revoked: bool) {
+    fn record_member(&mut self, id: &str, has_revoked: bool) {
         let key = fnv1a(id.bytes());
         if let Some(known) = self.has_revoked.get_mut(&key) {
             *known |= has_revoked;
@@ -73,12 +76,12 @@ impl Handover {
         }
     }
 
-    fn note_arrival(&mut self, now_ms: i64, topics: &dyn Topics, request: &Request) {
-        let latest_ms = (self.started_ms + PROLONGED_MS_MAX).max(self.expires_at_ms + QUIET_MS);
-        self.quiet_at_ms = (now_ms + QUIET_MS).min(latest_ms);
+    fn record_source_request(&mut self, now_ms: i64, topics: &dyn Topics, request: &Request) {
+        let latest_ms = (self.started_ms + PROLONGED_MS_MAX).max(self.expires_at_ms + IDLE_TIMEOUT_MS);
+        self.idle_at_ms = (now_ms + IDLE_TIMEOUT_MS).min(latest_ms);
         let id_of = |name: &str| topics.by_name(name).map(|topic| topic.id);
         let mut claim = |id, index| {
-            self.unclaimed.remove(&(id, index));
+            self.unclaimed.remove(&PartitionId::new(id, index));
         };
         match request {
             Request::OffsetCommit(commit) => {
@@ -93,7 +96,7 @@ impl Handover {
                 }
             }
             Request::JoinGroup(join) => {
-                for topic in kept(join) {
+                for topic in still_owned_partitions(join) {
                     let Some(id) = id_of(&topic.topic) else { continue };
                     topic.partitions.iter().for_each(|index| claim(id, *index));
                 }
@@ -103,12 +106,13 @@ impl Handover {
     }
 }
 
+/// The open and recently ended handovers of a shard, by group.
 #[derive(Debug, Default)]
 pub(super) struct Handovers(BTreeMap<Str, Handover>);
 
 /// The partitions that a cooperative member still owns as it rejoins. It revokes them only when it
 /// gets an empty assignment.
-fn kept(request: &JoinGroupRequest) -> Vec<Partitions> {
+fn still_owned_partitions(request: &JoinGroupRequest) -> Vec<Partitions> {
     let protocol = request.protocols.iter().find(|protocol| protocol.name.as_str() == COOPERATIVE);
     protocol
         .and_then(|protocol| Subscription::parse(&protocol.metadata))
@@ -130,9 +134,9 @@ impl Groups {
 }
 
 impl Handovers {
-    fn note_revoked<'a>(&mut self, group: &Str, members: impl IntoIterator<Item = &'a Str>) {
+    fn record_revoked<'a>(&mut self, group: &Str, members: impl IntoIterator<Item = &'a Str>) {
         if let Some(handover) = self.0.get_mut(group) {
-            members.into_iter().for_each(|id| handover.note_member(id, true));
+            members.into_iter().for_each(|id| handover.record_member(id, true));
         }
     }
 
@@ -146,12 +150,12 @@ impl Handovers {
         is_empty: impl FnOnce(&Str) -> bool,
     ) -> Option<Response> {
         let now_ms = step.now.monotonic_ms;
-        let (group, member, is_arrival) = match request {
+        let (group, member, is_from_source_member) = match request {
             Request::JoinGroup(join) if join.member_id.is_empty() => {
                 (&join.group_id, &join.member_id, false)
             }
             Request::JoinGroup(join)
-                if kept(join).iter().any(|topic| !topic.partitions.is_empty()) =>
+                if still_owned_partitions(join).iter().any(|topic| !topic.partitions.is_empty()) =>
             {
                 (&join.group_id, &join.member_id, true)
             }
@@ -169,12 +173,12 @@ impl Handovers {
                 member_id,
                 ..
             }) => {
-                self.note_revoked(group_id, [member_id]);
+                self.record_revoked(group_id, [member_id]);
                 return None;
             }
             Request::LeaveGroup(leave) => {
                 let listed = leave.members.iter().map(|member| &member.member_id);
-                self.note_revoked(&leave.group_id, listed.chain([&leave.member_id]));
+                self.record_revoked(&leave.group_id, listed.chain([&leave.member_id]));
                 return None;
             }
             _ => return None,
@@ -182,17 +186,17 @@ impl Handovers {
         if !is_empty(group) {
             return None;
         }
-        if self.0.get(group).is_none_or(|handover| now_ms >= handover.started_ms + KEPT_MS) {
-            match (offsets.origin(step, group), is_arrival) {
+        if self.0.get(group).is_none_or(|handover| now_ms >= handover.started_ms + RETENTION_MS) {
+            match (offsets.origin(step, group), is_from_source_member) {
                 (Origin::Handover, _) | (Origin::CutOver, true) => {}
                 _ => return None,
             }
-            self.0.retain(|_, handover| now_ms < handover.started_ms + KEPT_MS);
+            self.0.retain(|_, handover| now_ms < handover.started_ms + RETENTION_MS);
             let session_ms = i64::from(config.consumer_session_ms(step.topics, group));
             let handover = Handover {
                 started_ms: now_ms,
-                quiet_at_ms: now_ms + QUIET_MS,
-                expires_at_ms: now_ms + session_ms.min(KEPT_MS / 2),
+                idle_at_ms: now_ms + IDLE_TIMEOUT_MS,
+                expires_at_ms: now_ms + session_ms.min(RETENTION_MS / 2),
                 unclaimed: offsets.unclaimed(step.topics, group),
                 has_revoked: BTreeMap::new(),
             };
@@ -204,11 +208,11 @@ impl Handovers {
             handover.has_revoked.clear();
             return None;
         }
-        let has_revoked = !is_arrival
+        let has_revoked = !is_from_source_member
             || matches!(request, Request::ConsumerGroupHeartbeat(heartbeat) if owns_nothing(heartbeat));
-        handover.note_member(member, has_revoked);
-        if is_arrival {
-            handover.note_arrival(now_ms, step.topics, request);
+        handover.record_member(member, has_revoked);
+        if is_from_source_member {
+            handover.record_source_request(now_ms, step.topics, request);
         }
         let refuse = |error_code| {
             Response::ConsumerGroupHeartbeat(ConsumerGroupHeartbeatResponse {
@@ -217,10 +221,10 @@ impl Handovers {
             })
         };
         Some(match request {
-            Request::ConsumerGroupHeartbeat(_) if is_arrival && has_revoked => {
+            Request::ConsumerGroupHeartbeat(_) if is_from_source_member && has_revoked => {
                 refuse(ErrorCode::UnknownMemberId)
             }
-            Request::ConsumerGroupHeartbeat(heartbeat) if is_arrival => {
+            Request::ConsumerGroupHeartbeat(heartbeat) if is_from_source_member => {
                 Response::ConsumerGroupHeartbeat(ConsumerGroupHeartbeatResponse {
                     member_id: Some(heartbeat.member_id.clone()),
                     member_epoch: heartbeat.member_epoch,
@@ -233,7 +237,7 @@ impl Handovers {
                 error_code: ErrorCode::RebalanceInProgress,
                 ..Default::default()
             }),
-            Request::JoinGroup(join) if is_arrival => Response::JoinGroup(JoinGroupResponse {
+            Request::JoinGroup(join) if is_from_source_member => Response::JoinGroup(JoinGroupResponse {
                 generation_id: 1,
                 protocol_type: Some(join.protocol_type.clone()),
                 protocol_name: Some(COOPERATIVE.into()),
@@ -255,7 +259,7 @@ impl Handovers {
             Request::JoinGroup(join) => {
                 // After COORDINATOR_LOAD_IN_PROGRESS, kafkajs would stop joining, and go on reading
                 // its old partitions. Its first commit after the handover would then be refused.
-                super::classic::refused(&join.member_id, ErrorCode::NotCoordinator)
+                super::classic::join_error_response(&join.member_id, ErrorCode::NotCoordinator)
             }
             _ => refuse(ErrorCode::CoordinatorLoadInProgress),
         })
@@ -264,6 +268,7 @@ impl Handovers {
 
 #[cfg(test)]
 mod tests {
+    use purlin_base::types::PartitionIndex;
     use super::super::CopyMode;
     use super::super::testing::Script;
     use super::*;
@@ -354,7 +359,7 @@ mod tests {
             script.advance(delay_ms);
             assert_eq!(defers_joins(&mut script), is_awaited);
             assert_eq!(commits_at(&mut script, "t", 3, 1, 5), is_awaited);
-            script.advance(QUIET_MS);
+            script.advance(IDLE_TIMEOUT_MS);
             assert!(!defers_joins(&mut script));
         }
     }
@@ -372,7 +377,7 @@ mod tests {
         script.call(4, Request::Heartbeat(heartbeat));
         for offset in [5, 6] {
             assert!((0..2).all(|index| commits_at(&mut script, "t", 3, index, offset)));
-            script.advance(2 * QUIET_MS);
+            script.advance(2 * IDLE_TIMEOUT_MS);
             assert!(defers_joins(&mut script));
         }
         let join = JoinGroupRequest { group_id, member_id, ..Default::default() };

@@ -20,12 +20,12 @@
 //! |---|---|
 //! | [`record`] | the formats of what is stored, which are Kafka's |
 //! | `classic` | groups whose members assign among themselves (JoinGroup and SyncGroup) |
-//! | `consumer` | groups whose partitions the broker assigns (KIP-848), and the way between the two |
+//! | `consumer` | groups whose partitions the broker assigns (KIP-848), and protocol migration |
 //! | `share` | the membership of share groups (KIP-932) |
 //! | `streams` | the groups of Kafka Streams (KIP-1071) |
 //! | `offsets` | committed offsets: kept, fetched, expired |
 //! | `table` | the groups and offsets that the records describe |
-//! | `timers` | what becomes due when |
+//! | `timers` | the timeouts of sessions and rebalances, and periodic work |
 //! | `dispatch` | requests that go to whichever protocol a group has |
 //!
 //! [`Groups`] owns the table and the timers. For one step it lends them to the rules of a protocol:
@@ -53,9 +53,9 @@ mod timers;
 pub use crate::machine::{Now, Ticket, Topic, Topics, TopicsChange};
 pub use api::{Call, Caller, FetchOffsets, Request, Response};
 pub use config::GroupConfig;
-pub(super) use offsets::OF_DELETED_TOPIC;
-pub use offsets::{CopyMode, GroupType, TopicOffsets, Unread};
-pub use record::OffsetKey as WhoseOffset;
+pub(super) use offsets::DELETED_TOPIC_ERROR;
+pub use offsets::{CopyMode, GroupType, TopicOffsets, UnreadCount};
+pub use record::OffsetKey;
 pub use size::Size;
 pub use step::Effects;
 
@@ -135,18 +135,18 @@ impl Groups {
         name_of: impl Fn(purlin_base::types::TopicId) -> Option<Str>,
     ) -> Option<usize> {
         /// Members are transient, so new ones count only once the shard's members exceed this.
-        const MEMBERS_BYTES_FREE: usize = 256 * 1024;
-        const UPDATE_BYTES_FREE: usize = 16 * 1024;
+        const UNCOUNTED_MEMBERS_BYTES: usize = 256 * 1024;
+        const UNCOUNTED_UPDATE_BYTES: usize = 16 * 1024;
         let has_members =
             self.table.groups.get(group).is_some_and(|group| !group.is_empty_and_convertible());
         let bytes = match addition {
-            Addition::Member(bytes) if self.table.members_bytes + bytes > MEMBERS_BYTES_FREE => {
+            Addition::Member(bytes) if self.table.members_bytes + bytes > UNCOUNTED_MEMBERS_BYTES => {
                 bytes
             }
             Addition::Member(_) => 0,
             Addition::Update(bytes) => match self.table.groups.get(group) {
                 Some(Group::Classic(classic)) => {
-                    bytes.saturating_sub(2 * classic.counted_bytes + UPDATE_BYTES_FREE)
+                    bytes.saturating_sub(2 * classic.counted_bytes + UNCOUNTED_UPDATE_BYTES)
                 }
                 _ => 0,
             },
@@ -201,10 +201,10 @@ impl Groups {
         let Call { ticket, caller, request } = call;
         let is_empty =
             |name: &Str| self.table.groups.get(name).is_some_and(Group::is_empty_and_convertible);
-        let early =
+        let handover_response =
             self.handovers.intercept(&step, &self.config, &self.table.offsets, &request, is_empty);
         let response = match request {
-            _ if early.is_some() => early,
+            _ if handover_response.is_some() => handover_response,
             Request::JoinGroup(request) => self.join_group(&mut step, ticket, &caller, request),
             Request::SyncGroup(request) => self.sync_group(&mut step, ticket, &caller, request),
             Request::Heartbeat(request) => Some(self.heartbeat(&mut step, &caller, &request)),
@@ -248,14 +248,14 @@ impl Groups {
         step.into_effects()
     }
 
-    /// Does what has become due: sessions that end, rebalances that begin, offsets that expire.
-    /// A bounded part of it: call again while [`Self::due_at_ms`] is not later than now.
+    /// Handles a bounded number of due timers, for sessions, rebalances and offset expiry. Call it
+    /// again while `due_at_ms` is not later than now.
     pub fn tick(&mut self, now: Now, topics: &dyn Topics) -> Effects {
         let mut step = Step::new(now, topics);
         for _ in 0..GROUP_TIMERS_PER_STEP_MAX {
             let Some(timer) = self.timers.take_due(now.monotonic_ms) else { break };
             self.on_timer(&mut step, timer);
-            if step.is_large() {
+            if step.should_yield() {
                 break;
             }
         }
@@ -288,8 +288,8 @@ impl Groups {
         }
     }
 
-    /// Takes note of topics that changed: offsets of deleted ones go, consumer groups are assigned
-    /// anew. A bounded part of it; what is left is done by timers.
+    /// Handles changed topics: schedules the removal of deleted topics' offsets, and the
+    /// reassignment of consumer groups.
     pub fn topics_changed(
         &mut self,
         now: Now,
@@ -297,7 +297,7 @@ impl Groups {
         change: &TopicsChange,
     ) -> Effects {
         let mut step = Step::new(now, topics);
-        self.forget_deleted_topics(&mut step, &change.deleted);
+        self.sweep_deleted_topics(&mut step, &change.deleted);
         self.consumer().consumer_topics_changed(&mut step, change);
         step.into_effects()
     }
@@ -309,7 +309,7 @@ impl Groups {
     }
 
     /// Every committed offset, for metrics.
-    pub fn committed(&self) -> impl Iterator<Item = (WhoseOffset, Offset)> {
+    pub fn committed(&self) -> impl Iterator<Item = (OffsetKey, Offset)> {
         self.table.offsets.all()
     }
 
@@ -327,7 +327,7 @@ impl Groups {
         self.share().start_share_timers(&step);
         self.streams().start_streams_groups(&mut step);
         self.start_offset_expiry(&step);
-        self.forget_vanished_topics(&mut step);
+        self.sweep_missing_topics(&mut step);
         step.into_effects()
     }
 

@@ -1,17 +1,17 @@
-//! One step of a shard: what it may look at, and what it has decided.
+//! One step of a shard's state machine: its inputs, and the records and responses that it produces.
 
 use super::api::Response;
 use super::record::Encoded;
 use crate::limits::{GROUP_COMMIT_BYTES_MAX, GROUP_STEP_BYTES};
 use crate::machine::{Now, Ticket, Topics};
 
-/// What a step decided.
+/// The records and responses that a step has produced.
 #[derive(Debug, Default)]
 #[must_use]
 pub struct Effects {
-    /// To be written as one batch, so that all of it happens or nothing. They are replayed already.
+    /// The records, which must be written atomically, as one batch. They are replayed already.
     pub records: Vec<Encoded>,
-    /// To be sent once the records, and all before them, are committed.
+    /// The responses, which are sent once the records, and all before them, are committed.
     pub responses: Vec<(Ticket, Response)>,
 }
 
@@ -24,12 +24,12 @@ pub(super) struct Step<'a> {
     effects: Effects,
     bytes: usize,
     /// Whether the step has done slow work, such as matching patterns.
-    has_worked: bool,
+    has_done_slow_work: bool,
 }
 
 impl<'a> Step<'a> {
     pub(super) fn new(now: Now, topics: &'a dyn Topics) -> Self {
-        Self { now, topics, viewer: None, effects: Effects::default(), bytes: 0, has_worked: false }
+        Self { now, topics, viewer: None, effects: Effects::default(), bytes: 0, has_done_slow_work: false }
     }
 
     /// Responds to a call: this one, or one that has waited.
@@ -44,13 +44,13 @@ impl<'a> Step<'a> {
     }
 
     /// Marks the step as slow, so that work that can wait is left to the next one.
-    pub(super) fn has_worked(&mut self) {
-        self.has_worked = true;
+    pub(super) fn mark_slow_work(&mut self) {
+        self.has_done_slow_work = true;
     }
 
     /// Whether work that can wait for another step should do so.
-    pub(super) fn is_large(&self) -> bool {
-        self.has_worked || self.bytes >= GROUP_STEP_BYTES
+    pub(super) fn should_yield(&self) -> bool {
+        self.has_done_slow_work || self.bytes >= GROUP_STEP_BYTES
     }
 
     /// Whether the step's records have reached the limit at which even urgent work must stop.

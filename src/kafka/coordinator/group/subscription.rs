@@ -20,17 +20,17 @@ request!(@message Subscription, i16::MAX);
 request!(@message Assignment, i16::MAX);
 
 schema! {
-    /// What a consumer wants (`ConsumerProtocolSubscription`).
+    /// A consumer's subscription (`ConsumerProtocolSubscription`).
     struct Subscription {
         /// The topics.
         topics: Vec<Str>, 0..;
-        /// Whatever its assignor wants to know.
+        /// Opaque data for the consumer's assignor.
         user_data: Option<Bytes>, 0.., nullable 0..;
-        /// The partitions that it has.
+        /// The partitions that the consumer owns.
         owned: Vec<Partitions>, 1..;
         /// The generation in which it got them; -1 if unknown.
         generation: i32, 2.., default -1;
-        /// Where the consumer is.
+        /// The consumer's rack.
         rack: Option<Str>, 3.., nullable 3..;
     }
 
@@ -38,7 +38,7 @@ schema! {
     struct Assignment {
         /// The partitions.
         assigned: Vec<Partitions>, 0..;
-        /// Whatever the assignor wants to say.
+        /// Opaque data from the assignor.
         user_data: Option<Bytes>, 0.., nullable 0..;
     }
 
@@ -51,7 +51,7 @@ schema! {
     }
 }
 
-/// Reads a message behind its version, as far as we know its fields; nothing if it is malformed.
+/// Decodes a version and the known fields that follow it. Returns `None` if they are malformed.
 fn parse<M: Message>(bytes: &Bytes, version_max: i16) -> Option<(i16, M)> {
     let mut reader = Reader::new(bytes.clone());
     let version = i16::from_be_bytes(reader.array().ok()?);
@@ -66,12 +66,13 @@ fn versioned(version: i16, message: &impl Message) -> Bytes {
 }
 
 impl Subscription {
-    /// Reads a subscription and its version; nothing if it is malformed.
+    /// Decodes a subscription and its version. Returns `None` if it is malformed.
     pub(super) fn parse(bytes: &Bytes) -> Option<(i16, Self)> {
         parse(bytes, VERSION_MAX)
     }
 
-    /// The topics alone, which stand first in every version; nothing if they are malformed.
+    /// Decodes only the topics, which come first in every version. Returns `None` if they are
+    /// malformed.
     pub(super) fn topics(bytes: &Bytes) -> Option<Vec<Str>> {
         parse::<Self>(bytes, 0).map(|(_, subscription)| subscription.topics)
     }
@@ -84,7 +85,7 @@ impl Subscription {
 }
 
 impl Assignment {
-    /// Reads an assignment and its version; nothing if it is malformed.
+    /// Decodes an assignment and its version. Returns `None` if it is malformed.
     pub(super) fn parse(bytes: &Bytes) -> Option<(i16, Self)> {
         parse(bytes, VERSION_MAX)
     }

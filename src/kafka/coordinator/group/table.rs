@@ -38,9 +38,9 @@ pub(super) enum Group {
 }
 
 impl GroupTable {
-    /// Whether a member of a group that has none here may come from a mirror's source. It rejoins
-    /// after UNKNOWN_MEMBER_ID, but takes GROUP_ID_NOT_FOUND as fatal.
-    pub(super) fn may_be_arriving(&self, topics: &dyn Topics, group: &Str) -> bool {
+    /// Whether the group has no members here, but may have some at a mirror's source. Such a member
+    /// rejoins after UNKNOWN_MEMBER_ID, but takes GROUP_ID_NOT_FOUND as fatal.
+    pub(super) fn may_have_mirrored_members(&self, topics: &dyn Topics, group: &Str) -> bool {
         self.groups
             .get(group)
             .is_none_or(|group| matches!(group, Group::Classic(group) if group.is_empty()))
@@ -50,7 +50,7 @@ impl GroupTable {
     /// Handles ListGroups for this shard. States and types are compared without regard to case.
     pub(super) fn list_groups(&self, request: &ListGroupsRequest) -> Response {
         let matches_filter = |filter: &[Str], value: &str| {
-            filter.is_empty() || filter.iter().any(|one| one.trim().eq_ignore_ascii_case(value))
+            filter.is_empty() || filter.iter().any(|wanted| wanted.trim().eq_ignore_ascii_case(value))
         };
         let listed = self.groups.iter().map(|(name, group)| group.list(name));
         let listed = listed.filter(|group| {

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// An event that is due at a set time.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Timer {
-    /// A member has not been heard of for its session's length.
+    /// A member's session has timed out.
     Session {
         /// Its group.
         group: Str,
@@ -78,7 +78,7 @@ impl Timers {
         Some(timer)
     }
 
-    /// When the next one is due.
+    /// When the next timer is due.
     pub(super) fn next_due_ms(&self) -> Option<i64> {
         self.by_time.first().map(|(due_ms, _)| *due_ms)
     }

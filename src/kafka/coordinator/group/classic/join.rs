@@ -1,4 +1,4 @@
-//! JoinGroup: who is let in, under which id, and whether the group has to rebalance for it.
+//! JoinGroup: admits a member, gives it an id, and decides whether the group must rebalance.
 
 use super::member::{Member, protocols, requested_bytes};
 use super::state::RejoinedStaticMember;
@@ -17,9 +17,9 @@ use purlin_base::protocol::{ErrorCode, Str};
 
 /// After storing the ids of returning static members, a group pauses one millisecond for this many
 /// of its bytes before it stores more, because each record holds the whole group.
-const GROUP_RETURN_BYTES_PER_MS: usize = 16 * 1024;
-/// How long a new member's JoinGroup may wait, in milliseconds. The client may be gone without a
-/// trace, and has no id yet to send heartbeats with; if it is there it asks again.
+const STATIC_REJOIN_BYTES_PER_MS: usize = 16 * 1024;
+/// How long a new member's JoinGroup may wait, in milliseconds. The client has no id for heartbeats
+/// yet, so only this limit detects that it is gone. A live client retries.
 const GROUP_NEW_MEMBER_JOIN_MS_MAX: i64 = 300_000;
 
 /// From this version on a member gets an id before it may join (KIP-394).
@@ -32,7 +32,7 @@ const SKIP_ASSIGNMENT_FROM: i16 = 9;
 const MEMBER_ID_PREFIX_BYTES_MAX: usize = 32_000;
 
 /// Builds a JoinGroup response with an error.
-pub(in crate::group) fn refused(member_id: &Str, error_code: ErrorCode) -> Response {
+pub(in crate::group) fn join_error_response(member_id: &Str, error_code: ErrorCode) -> Response {
     Response::JoinGroup(JoinGroupResponse {
         error_code,
         member_id: member_id.clone(),
@@ -40,8 +40,8 @@ pub(in crate::group) fn refused(member_id: &Str, error_code: ErrorCode) -> Respo
     })
 }
 
-/// An id for a new member. It begins with the member's static name or with what the client calls
-/// itself: clients and operators rely on that.
+/// Builds the id of a new member. It begins with the member's instance id or client id, which
+/// clients and operators rely on.
 pub(in crate::group) fn new_member_id(prefix: &str, fresh_id: &str) -> Str {
     let longest = MEMBER_ID_PREFIX_BYTES_MAX.min(prefix.len());
     let end = (0..=longest).rev().find(|end| prefix.is_char_boundary(*end)).unwrap_or(0);
@@ -60,13 +60,13 @@ impl ClassicGroups<'_> {
         let is_new_group = !self.table.groups.contains_key(&request.group_id);
         if is_new_group {
             if !request.member_id.is_empty() {
-                return Some(refused(&request.member_id, ErrorCode::UnknownMemberId));
+                return Some(join_error_response(&request.member_id, ErrorCode::UnknownMemberId));
             }
             if request.protocol_type.is_empty() || request.protocols.is_empty() {
-                return Some(refused(&Str::EMPTY, ErrorCode::InconsistentGroupProtocol));
+                return Some(join_error_response(&Str::EMPTY, ErrorCode::InconsistentGroupProtocol));
             }
             if self.table.groups.len() >= GROUPS_PER_SHARD_MAX {
-                return Some(refused(&Str::EMPTY, ErrorCode::GroupMaxSizeReached));
+                return Some(join_error_response(&Str::EMPTY, ErrorCode::GroupMaxSizeReached));
             }
             self.table.groups.insert(request.group_id.detach(), Group::Classic(Default::default()));
         }
@@ -74,7 +74,7 @@ impl ClassicGroups<'_> {
         let name = name.clone();
         let response = if !self.has_capacity(&name, request) {
             self.remove_member_and_rebalance(step, &name, &request.member_id);
-            Some(refused(&Str::EMPTY, ErrorCode::GroupMaxSizeReached))
+            Some(join_error_response(&Str::EMPTY, ErrorCode::GroupMaxSizeReached))
         } else if request.member_id.is_empty() {
             self.join_new_member(step, ticket, caller, &name, request)
         } else {
@@ -83,7 +83,7 @@ impl ClassicGroups<'_> {
         self.table.count_members(&name);
         if is_new_group
             && classic_group(&mut self.table.groups, &name)
-                .is_some_and(|own| own.has_no_members_or_pending())
+                .is_some_and(|group| group.has_no_members_or_pending())
         {
             self.table.groups.remove(&name);
         }
@@ -95,18 +95,18 @@ impl ClassicGroups<'_> {
         let size_max = self.config.size_max.min(GROUP_MEMBERS_MAX);
         let Some(group) = classic_group(&mut self.table.groups, name) else { return false };
         let replaced = request.group_instance_id.as_ref().and_then(|name| group.instance(name));
-        let own_id = if request.member_id.is_empty() { replaced } else { Some(&request.member_id) };
-        let own = own_id.and_then(|id| group.members().get(id).map(|member| (id, member)));
+        let existing_id = if request.member_id.is_empty() { replaced } else { Some(&request.member_id) };
+        let existing = existing_id.and_then(|id| group.members().get(id).map(|member| (id, member)));
 
-        let more = requested_bytes(request);
-        let own_bytes = own.map_or(0, |(id, member)| member.bytes(id));
+        let new_bytes = requested_bytes(request);
+        let existing_bytes = existing.map_or(0, |(id, member)| member.bytes(id));
         let shard_bytes = self.table.members_bytes - group.counted_bytes + group.members_bytes;
-        if group.members_bytes - own_bytes + more > GROUP_MEMBERS_BYTES_MAX
-            || shard_bytes - own_bytes + more > GROUP_SHARD_MEMBERS_BYTES_MAX
+        if group.members_bytes - existing_bytes + new_bytes > GROUP_MEMBERS_BYTES_MAX
+            || shard_bytes - existing_bytes + new_bytes > GROUP_SHARD_MEMBERS_BYTES_MAX
         {
             return false;
         }
-        if own.is_none()
+        if existing.is_none()
             && !group.is_pending(&request.member_id)
             && group.size() >= GROUP_MEMBERS_MAX
         {
@@ -116,10 +116,10 @@ impl ClassicGroups<'_> {
             State::Empty => true,
             // If the size limit was lowered, the members that join last are refused.
             State::PreparingRebalance => {
-                own.is_some_and(|(_, member)| member.join.is_some()) || group.joining() < size_max
+                existing.is_some_and(|(_, member)| member.join.is_some()) || group.joining() < size_max
             }
             State::CompletingRebalance | State::Stable => {
-                own.is_some() || group.members().len() < size_max
+                existing.is_some() || group.members().len() < size_max
             }
         }
     }
@@ -135,7 +135,7 @@ impl ClassicGroups<'_> {
         let group = classic_group(&mut self.table.groups, name)?;
         let protocols = protocols(&request.protocols);
         if !group.supports(&request.protocol_type, &protocols) {
-            return Some(refused(&Str::EMPTY, ErrorCode::InconsistentGroupProtocol));
+            return Some(join_error_response(&Str::EMPTY, ErrorCode::InconsistentGroupProtocol));
         }
         let prefix = request.group_instance_id.as_ref().unwrap_or(&caller.client_id);
         let id = new_member_id(prefix, &caller.fresh_id);
@@ -143,14 +143,14 @@ impl ClassicGroups<'_> {
             if let Some(old_id) = group.instance(instance).cloned() {
                 let old = group.members().get(&old_id).map(|old| old.protocols.as_slice());
                 let names =
-                    |own: &[ClassicProtocol]| own.iter().map(|one| one.name.clone()).collect();
+                    |list: &[ClassicProtocol]| list.iter().map(|protocol| protocol.name.clone()).collect();
                 let old_names: Vec<Str> = old.map_or_else(Vec::new, names);
-                let votes_alike = old_names == names(&protocols);
+                let has_same_protocols = old_names == names(&protocols);
                 self.replace_static_member(step, name, (&old_id, &id), |member| {
                     member.rejoin(request, protocols, ticket);
                 });
                 let ids = (&old_id, &id);
-                self.rebalance_for_static_member(step, caller, name, ids, votes_alike);
+                self.rebalance_for_static_member(step, caller, name, ids, has_same_protocols);
                 return None;
             }
         } else if caller.version >= MEMBER_ID_REQUIRED_FROM {
@@ -158,7 +158,7 @@ impl ClassicGroups<'_> {
             let timer = Timer::Session { group: name.clone(), member: id.clone() };
             let due_ms = step.now.monotonic_ms + i64::from(request.session_timeout_ms);
             self.timers.set(timer, due_ms);
-            return Some(refused(&id, ErrorCode::MemberIdRequired));
+            return Some(join_error_response(&id, ErrorCode::MemberIdRequired));
         }
         self.add_member(step, name, id, Member::new(caller, request, protocols, ticket), request);
         None
@@ -173,8 +173,8 @@ impl ClassicGroups<'_> {
         request: &JoinGroupRequest,
     ) {
         let Some(group) = classic_group(&mut self.table.groups, name) else { return };
-        if let Some(first) = &mut group.first {
-            first.has_grown = true;
+        if let Some(delay) = &mut group.initial_delay {
+            delay.has_grown = true;
         }
         group.add(id.clone(), member, &request.protocol_type.detach());
         let timer = Timer::Session { group: name.clone(), member: id };
@@ -194,7 +194,7 @@ impl ClassicGroups<'_> {
         let group = classic_group(&mut self.table.groups, name)?;
         let protocols = protocols(&request.protocols);
         if !group.supports(&request.protocol_type, &protocols) {
-            return Some(refused(id, ErrorCode::InconsistentGroupProtocol));
+            return Some(join_error_response(id, ErrorCode::InconsistentGroupProtocol));
         }
         if group.is_pending(id) && request.group_instance_id.is_none() {
             let member = Member::new(caller, request, protocols, ticket);
@@ -202,19 +202,19 @@ impl ClassicGroups<'_> {
             return None;
         }
         if let Err(error) = group.check_member(id, request.group_instance_id.as_deref()) {
-            return Some(refused(id, error));
+            return Some(join_error_response(id, error));
         }
-        let is_unchanged = group.members().get(id).is_some_and(|own| own.protocols == protocols);
+        let is_unchanged = group.members().get(id).is_some_and(|member| member.protocols == protocols);
         let knows_generation = match group.state {
-            State::Empty => return Some(refused(id, ErrorCode::UnknownMemberId)),
+            State::Empty => return Some(join_error_response(id, ErrorCode::UnknownMemberId)),
             State::PreparingRebalance => false,
-            // It may not have got the response to its first JoinGroup.
+            // The member may have missed the response to its first JoinGroup.
             State::CompletingRebalance => is_unchanged,
             // The leader joins again when it wants to assign anew, as for a new topic.
             State::Stable => is_unchanged && !group.is_leader(id),
         };
         if knows_generation {
-            return Some(Response::JoinGroup(group.joined(id)));
+            return Some(Response::JoinGroup(group.join_response(id)));
         }
         self.rejoin_member(step, name, id, request, protocols, ticket);
         self.rebalance_or_complete_join(step, name);
@@ -232,8 +232,8 @@ impl ClassicGroups<'_> {
     ) {
         let Some(group) = classic_group(&mut self.table.groups, name) else { return };
         if let Some(abandoned) = group.take_join(id) {
-            // The client asks again, and so no longer waits for this one.
-            step.respond(abandoned, refused(id, ErrorCode::RebalanceInProgress));
+            // The client has retried, and no longer waits for the earlier response.
+            step.respond(abandoned, join_error_response(id, ErrorCode::RebalanceInProgress));
         }
         group.update(id, |member| member.rejoin(request, protocols, ticket));
     }
@@ -255,26 +255,26 @@ impl ClassicGroups<'_> {
     }
 
     /// Rebalances for a returning static member, unless the group is stable and its protocol stays.
-    /// `votes_alike` says that the member lists the same protocols as before.
+    /// `has_same_protocols` says that the member lists the same protocols as before.
     fn rebalance_for_static_member(
         &mut self,
         step: &mut Step<'_>,
         caller: &Caller,
         name: &Str,
         (old_id, id): (&Str, &Str),
-        votes_alike: bool,
+        has_same_protocols: bool,
     ) {
         let Some(group) = classic_group(&mut self.table.groups, name) else { return };
         match group.state {
-            State::Stable if votes_alike || group.choose_protocol() == group.protocol => {
-                let may_skip = caller.version >= SKIP_ASSIGNMENT_FROM;
+            State::Stable if has_same_protocols || group.choose_protocol() == group.protocol => {
+                let can_skip_assignment = caller.version >= SKIP_ASSIGNMENT_FROM;
                 let id = id.clone();
                 let old_id = old_id.clone();
-                group.returned.push(RejoinedStaticMember { id, old_id, may_skip });
-                // Many that come back at once, as after a restart of all, are stored together: the
-                // record has the whole group.
-                let pause_ms = group.members_bytes / GROUP_RETURN_BYTES_PER_MS;
-                let due_ms = group.returned_at_ms + pause_ms as i64;
+                group.rejoined_static_members.push(RejoinedStaticMember { id, old_id, can_skip_assignment });
+                // Members that rejoin at once, as after a restart of all, are stored together,
+                // because each record holds the whole group.
+                let pause_ms = group.members_bytes / STATIC_REJOIN_BYTES_PER_MS;
+                let due_ms = group.static_ids_stored_at_ms + pause_ms as i64;
                 if due_ms > step.now.monotonic_ms {
                     self.timers.set(Timer::Join { group: name.clone() }, due_ms);
                 } else {
@@ -287,19 +287,19 @@ impl ClassicGroups<'_> {
         }
     }
 
-    /// Stores the new ids of static members that came back, and tells them.
+    /// Stores the new ids of rejoined static members, and responds to their JoinGroup requests.
     pub(super) fn store_rejoined_static_members(&mut self, step: &mut Step<'_>, name: &Str) {
         let Some(group) = classic_group(&mut self.table.groups, name) else { return };
-        let returned = std::mem::take(&mut group.returned);
-        group.returned_at_ms = step.now.monotonic_ms;
+        let rejoined_static_members = std::mem::take(&mut group.rejoined_static_members);
+        group.static_ids_stored_at_ms = step.now.monotonic_ms;
         let value = Some(group.to_value(step.now.time));
         self.table.write(step, &Record::ClassicGroup { group: name.clone(), value });
         let Some(group) = classic_group(&mut self.table.groups, name) else { return };
-        for RejoinedStaticMember { id, old_id, may_skip } in returned {
-            // It may have come back once more since.
+        for RejoinedStaticMember { id, old_id, can_skip_assignment } in rejoined_static_members {
+            // The member may have rejoined again since, under another id.
             let Some(ticket) = group.take_join(&id) else { continue };
-            let mut joined = group.joined(&id);
-            if may_skip {
+            let mut joined = group.join_response(&id);
+            if can_skip_assignment {
                 joined.skip_assignment = group.is_leader(&id);
             } else if group.is_leader(&id) {
                 // This version lacks `skip_assignment`, so the member is not told that it leads.

@@ -1,4 +1,4 @@
-//! LeaveGroup: members go, or are sent away by an operator who knows their static names (KIP-345).
+//! LeaveGroup: members leave, or an operator removes them by their instance ids (KIP-345).
 
 use super::{ClassicGroups, classic_group};
 use crate::group::step::Step;
@@ -23,7 +23,7 @@ impl ClassicGroups<'_> {
         for member in &request.members {
             let result = match &name {
                 Some(name) if !self.table.refuses_classic_members(name) => {
-                    self.leave_one(step, name, member)
+                    self.leave_member(step, name, member)
                 }
                 _ => Err(ErrorCode::UnknownMemberId),
             };
@@ -46,7 +46,7 @@ impl ClassicGroups<'_> {
         left
     }
 
-    fn leave_one(
+    fn leave_member(
         &mut self,
         step: &mut Step<'_>,
         name: &Str,

@@ -17,20 +17,20 @@ const PROTOCOL_BYTES: usize = 128;
 /// A member. Its id is the key that it is kept under.
 #[derive(Debug, Clone, Default)]
 pub(in crate::group) struct Member {
-    /// Its static name, if it has one.
+    /// The `group.instance.id` of a static member.
     pub(in crate::group) instance: Option<Str>,
-    /// What the client calls itself.
+    /// The client id.
     pub(in crate::group) client_id: Str,
-    /// Where it connects from.
+    /// The client's address.
     pub(in crate::group) client_host: Str,
-    /// Milliseconds that it is given to join when the group rebalances.
+    /// How long the member may take to rejoin during a rebalance, in milliseconds.
     pub(in crate::group) rebalance_timeout_ms: i32,
     /// The milliseconds without a heartbeat after which the member is removed.
     pub(in crate::group) session_timeout_ms: i32,
-    /// The protocols that it can work with, best first. After a failover only the chosen one, until
-    /// the member joins again.
+    /// The protocols that the member supports, in order of preference. After a failover this holds
+    /// only the chosen one, until the member rejoins.
     pub(in crate::group) protocols: Vec<ClassicProtocol>,
-    /// What it was assigned.
+    /// The assignment from the group's leader.
     pub(in crate::group) assignment: Bytes,
     /// The ticket of its JoinGroup, while that waits for the new generation. Change it only through
     /// the group, which counts the waiting members.
@@ -81,7 +81,7 @@ impl Member {
     ) -> Self {
         let mut old = old.unwrap_or_default();
         let is_known = name.is_some_and(|name| {
-            old.protocols.iter().any(|own| own.name == *name && own.metadata == value.subscription)
+            old.protocols.iter().any(|protocol| protocol.name == *name && protocol.metadata == value.subscription)
         });
         if !is_known {
             let name = name.cloned().unwrap_or_default();
@@ -107,8 +107,8 @@ impl Member {
 
     /// The member's metadata for a protocol, or empty bytes if it does not list the protocol.
     pub(super) fn metadata(&self, protocol: Option<&str>) -> Bytes {
-        let own = self.protocols.iter().find(|own| Some(own.name.as_str()) == protocol);
-        own.map(|own| own.metadata.clone()).unwrap_or_default()
+        let candidate = self.protocols.iter().find(|candidate| Some(candidate.name.as_str()) == protocol);
+        candidate.map(|candidate| candidate.metadata.clone()).unwrap_or_default()
     }
 
     /// Whether it waits for a response, and so cannot send heartbeats.
@@ -121,7 +121,7 @@ impl Member {
         let names = self.instance.as_ref().map_or(0, |name| name.len());
         let names = names + self.client_id.len() + self.client_host.len();
         let protocols = self.protocols.iter();
-        let protocols = protocols.map(|own| own.name.len() + own.metadata.len() + PROTOCOL_BYTES);
+        let protocols = protocols.map(|protocol| protocol.name.len() + protocol.metadata.len() + PROTOCOL_BYTES);
         id.len() + names + MEMBER_BYTES + protocols.sum::<usize>()
     }
 
@@ -134,16 +134,16 @@ impl Member {
 /// Estimates the memory of the member that a JoinGroup would add.
 pub(super) fn requested_bytes(request: &JoinGroupRequest) -> usize {
     let protocols = request.protocols.iter();
-    let protocols = protocols.map(|own| own.name.len() + own.metadata.len() + PROTOCOL_BYTES);
+    let protocols = protocols.map(|protocol| protocol.name.len() + protocol.metadata.len() + PROTOCOL_BYTES);
     let instance = request.group_instance_id.as_ref().map_or(0, |name| name.len());
     request.member_id.len() + instance + MEMBER_BYTES + protocols.sum::<usize>()
 }
 
-/// The protocols of a request, detached from it. Of two with one name the first counts.
+/// Copies the protocols of a request. Of two with the same name, the first is kept.
 pub(super) fn protocols(requested: &[JoinGroupProtocol]) -> Vec<ClassicProtocol> {
     let mut names = BTreeSet::new();
-    let first = requested.iter().filter(|protocol| names.insert(protocol.name.as_str()));
-    first
+    let distinct = requested.iter().filter(|protocol| names.insert(protocol.name.as_str()));
+    distinct
         .map(|protocol| ClassicProtocol {
             name: protocol.name.detach(),
             metadata: Bytes::copy_from_slice(&protocol.metadata),

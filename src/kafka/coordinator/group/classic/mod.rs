@@ -31,10 +31,10 @@ mod sync;
 #[cfg(test)]
 mod tests;
 
-pub(super) use join::{MEMBER_ID_REQUIRED_FROM, new_member_id, refused};
+pub(super) use join::{MEMBER_ID_REQUIRED_FROM, new_member_id, join_error_response};
 pub(super) use member::Member;
 pub(super) use state::{ClassicGroup, State};
-pub(super) use sync::refused_sync;
+pub(super) use sync::sync_error_response;
 
 use super::GroupConfig;
 use super::api::{Caller, Response};
@@ -63,7 +63,7 @@ fn classic_group<'a>(
     }
 }
 
-/// What the rules of classic groups borrow of a shard for one step.
+/// Handles the requests of classic groups. It borrows a shard's state for one step.
 pub(super) struct ClassicGroups<'a> {
     config: &'a GroupConfig,
     table: &'a mut GroupTable,
@@ -169,7 +169,7 @@ impl ClassicGroup {
         instance: Option<&str>,
         generation: i32,
     ) -> Result<(), ErrorCode> {
-        // A consumer outside of any group's protocol, or an operator.
+        // The commit comes from an operator, or from a consumer that assigns its own partitions.
         if generation < 0 && self.state == State::Empty {
             return Ok(());
         }
@@ -180,7 +180,7 @@ impl ClassicGroup {
         if generation != self.generation {
             return Err(ErrorCode::IllegalGeneration);
         }
-        // The member knows the new generation, but not yet what it reads in it.
+        // The member knows the new generation, but not yet its assignment.
         if self.state == State::CompletingRebalance {
             return Err(ErrorCode::RebalanceInProgress);
         }
@@ -189,7 +189,7 @@ impl ClassicGroup {
 
     /// The time since which unsubscribed topics are unread, from which their offsets expire.
     /// `TimestampMs::NONE` means that the commit time counts, and `None` that no offset may expire.
-    pub(super) fn unread_since(&self) -> Option<TimestampMs> {
+    pub(super) fn offset_expiry_start(&self) -> Option<TimestampMs> {
         match (&self.protocol_type, self.state) {
             (None, _) => Some(TimestampMs::NONE),
             (_, State::Empty) => Some(self.state_time),
@@ -230,13 +230,13 @@ impl ClassicGroup {
         }
     }
 
-    /// All of it that has to survive a failover, as text for tests; nothing if nothing is stored.
-    /// Between two generations that is what was written last.
+    /// The state that must survive a failover, as text for tests, or `None` if nothing is stored.
+    /// During a rebalance, this is the last written record.
     #[cfg(test)]
     pub(super) fn stored(&self) -> Option<String> {
         let written = self.written.as_deref()?;
         let is_settled = matches!(self.state, State::Empty | State::Stable);
-        let is_settled = is_settled && self.returned.is_empty();
+        let is_settled = is_settled && self.rejoined_static_members.is_empty();
         let now = is_settled.then(|| self.to_value(self.state_time));
         Some(format!("{:?}", now.as_ref().unwrap_or(written)))
     }

@@ -1,8 +1,8 @@
 //! Rebalances of a classic group, and the timers that bound their join and sync phases.
 
-use super::join::refused;
+use super::join::join_error_response;
 use super::member::Member;
-use super::state::FirstRebalance;
+use super::state::InitialRebalanceDelay;
 use super::{ClassicGroups, State, classic_group};
 use crate::group::api::Response;
 use crate::group::record::Record;
@@ -41,10 +41,10 @@ impl ClassicGroups<'_> {
         let mut wait_ms = if group.have_all_joined() { 0 } else { timeout_ms };
         if was_empty {
             // More members may be on their way.
-            wait_ms = self.config.initial_delay_ms(step.topics, group.misses_topic(step.topics));
+            wait_ms = self.config.initial_delay_ms(step.topics, group.has_missing_topic(step.topics));
             let remaining_ms = (timeout_ms - wait_ms).max(0);
-            group.first =
-                Some(FirstRebalance { delay_ms: wait_ms, remaining_ms, has_grown: false });
+            group.initial_delay =
+                Some(InitialRebalanceDelay { delay_ms: wait_ms, remaining_ms, has_grown: false });
         }
         if wait_ms <= 0 {
             return self.complete_join(step, name);
@@ -71,7 +71,7 @@ impl ClassicGroups<'_> {
     /// waits for its timer instead, because more members may arrive.
     pub(super) fn maybe_complete_join(&mut self, step: &mut Step<'_>, name: &Str) {
         let Some(group) = classic_group(&mut self.table.groups, name) else { return };
-        let is_waiting = group.state == State::PreparingRebalance && group.first.is_none();
+        let is_waiting = group.state == State::PreparingRebalance && group.initial_delay.is_none();
         if is_waiting && group.have_all_joined() {
             self.complete_join(step, name);
         }
@@ -84,13 +84,13 @@ impl ClassicGroups<'_> {
         if group.state == State::Stable {
             return self.store_rejoined_static_members(step, name);
         }
-        if let Some(first) = &mut group.first
-            && first.has_grown
-            && first.remaining_ms > 0
+        if let Some(delay) = &mut group.initial_delay
+            && delay.has_grown
+            && delay.remaining_ms > 0
         {
-            let delay_ms = first.delay_ms.min(first.remaining_ms);
-            first.remaining_ms -= delay_ms;
-            first.has_grown = false;
+            let delay_ms = delay.delay_ms.min(delay.remaining_ms);
+            delay.remaining_ms -= delay_ms;
+            delay.has_grown = false;
             let timer = Timer::Join { group: name.clone() };
             return self.timers.set(timer, step.now.monotonic_ms + delay_ms);
         }
@@ -98,7 +98,7 @@ impl ClassicGroups<'_> {
         self.table.count_members(name);
     }
 
-    /// Begins the next generation, with those who have joined and the static members.
+    /// Begins the next generation, with the members that have joined and all static members.
     fn complete_join(&mut self, step: &mut Step<'_>, name: &Str) {
         let Some(group) = classic_group(&mut self.table.groups, name) else { return };
         if group.state != State::PreparingRebalance {
@@ -121,7 +121,7 @@ impl ClassicGroups<'_> {
         }
         let joined = group.next_generation(step.now.time);
         for (id, ticket) in joined {
-            step.respond(ticket, Response::JoinGroup(group.joined(&id)));
+            step.respond(ticket, Response::JoinGroup(group.join_response(&id)));
         }
         for (id, member) in group.members() {
             self.timers.set(session(name, id), now_ms + i64::from(member.session_timeout_ms));
@@ -133,7 +133,7 @@ impl ClassicGroups<'_> {
     /// Handles the sync timer: removes the members that sent no SyncGroup, and rebalances.
     pub(in crate::group) fn classic_sync_due(&mut self, step: &mut Step<'_>, name: &Str) {
         let Some(group) = classic_group(&mut self.table.groups, name) else { return };
-        let missing = std::mem::take(&mut group.unsynced);
+        let missing = std::mem::take(&mut group.pending_sync);
         if missing.is_empty() {
             return;
         }
@@ -154,8 +154,8 @@ impl ClassicGroups<'_> {
         let Some(group) = classic_group(&mut self.table.groups, name) else { return };
         // A member that waits for a response cannot send heartbeats, so it stays. For a new member,
         // this timer is the deadline of its JoinGroup.
-        let is_excused = |member: &Member| member.is_waiting() && !member.is_new;
-        if !group.members().get(id).is_some_and(is_excused) {
+        let is_awaiting_response = |member: &Member| member.is_waiting() && !member.is_new;
+        if !group.members().get(id).is_some_and(is_awaiting_response) {
             self.remove_member_and_rebalance(step, name, id);
             self.table.count_members(name);
         }
@@ -200,7 +200,7 @@ impl ClassicGroups<'_> {
             // Without an id the client begins anew.
             let is_unknown = error_code == ErrorCode::UnknownMemberId;
             let id = if is_unknown { Str::EMPTY } else { id.clone() };
-            step.respond(ticket, refused(&id, error_code));
+            step.respond(ticket, join_error_response(&id, error_code));
         }
         if let Some(ticket) = group.member_mut(id).and_then(|member| member.sync.take()) {
             let response = SyncGroupResponse { error_code, ..Default::default() };

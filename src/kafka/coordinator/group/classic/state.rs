@@ -19,9 +19,9 @@ pub(in crate::group) enum State {
     /// There are no members.
     #[default]
     Empty,
-    /// Members are to join, again or for the first time.
+    /// The group waits for its members to join or rejoin.
     PreparingRebalance,
-    /// All know the generation; the leader's assignment is awaited.
+    /// All members know the generation, and wait for the leader's assignment.
     CompletingRebalance,
     /// The leader's assignment is stored.
     Stable,
@@ -39,10 +39,10 @@ impl State {
     }
 }
 
-/// The first rebalance of a group that was empty: it waits for more members to come.
+/// The delay of an empty group's first rebalance, in which it waits for more members.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct FirstRebalance {
-    /// How much longer it may take after the present delay, in milliseconds.
+pub(super) struct InitialRebalanceDelay {
+    /// How much longer the rebalance may wait after the current delay, in milliseconds.
     pub(super) remaining_ms: i64,
     /// Whether members have come since the present delay began.
     pub(super) has_grown: bool,
@@ -55,13 +55,13 @@ pub(super) struct FirstRebalance {
 pub(super) struct RejoinedStaticMember {
     pub(super) id: Str,
     pub(super) old_id: Str,
-    /// Whether it can be told to leave the assignment as it is.
-    pub(super) may_skip: bool,
+    /// Whether the member's JoinGroup version has `skip_assignment` (KIP-814).
+    pub(super) can_skip_assignment: bool,
 }
 
 /// A classic group, or one that only has offsets.
 ///
-/// Invariants: every static name belongs to one member; all members share a protocol; a member
+/// Invariants: every instance id belongs to one member; all members share a protocol; a member
 /// waits for at most one response.
 #[derive(Debug, Default)]
 pub(in crate::group) struct ClassicGroup {
@@ -69,7 +69,7 @@ pub(in crate::group) struct ClassicGroup {
     pub(in crate::group) state: State,
     /// When the group entered `state`.
     pub(in crate::group) state_time: TimestampMs,
-    /// What kind of group it is; nothing for a group that never had members.
+    /// The protocol type, such as `consumer`, or `None` if the group never had members.
     pub(in crate::group) protocol_type: Option<Str>,
     /// The chosen protocol.
     pub(in crate::group) protocol: Option<Str>,
@@ -86,27 +86,27 @@ pub(in crate::group) struct ClassicGroup {
     /// Ids that were given out, and whose members have yet to join with them (KIP-394).
     pending: BTreeSet<Str>,
     /// Members of the generation that have not asked for their assignment yet.
-    pub(super) unsynced: BTreeSet<Str>,
+    pub(super) pending_sync: BTreeSet<Str>,
     /// How many members wait for the new generation.
     joining: usize,
     /// How many members can work with each protocol.
-    supporters: BTreeMap<Str, usize>,
+    member_count_by_protocol: BTreeMap<Str, usize>,
     /// The initial delay, during the first rebalance after the group was empty.
-    pub(super) first: Option<FirstRebalance>,
+    pub(super) initial_delay: Option<InitialRebalanceDelay>,
     /// Static members that wait until their new ids are stored.
-    pub(super) returned: Vec<RejoinedStaticMember>,
-    /// When such ids were stored last, on the monotonic clock.
-    pub(super) returned_at_ms: i64,
+    pub(super) rejoined_static_members: Vec<RejoinedStaticMember>,
+    /// When the new ids of static members were last stored, on the monotonic clock.
+    pub(super) static_ids_stored_at_ms: i64,
     /// The sorted hashes of the subscribed topics, or `None` if they are unknown. A collision only
     /// keeps an offset that could have expired.
     topics: Option<Vec<u64>>,
-    /// Bytes of members, and of ids given out.
+    /// The estimated memory of members and pending ids.
     pub(super) members_bytes: usize,
     /// Bytes of assignments.
     pub(super) assignments_bytes: usize,
     /// The part of `members_bytes` and `assignments_bytes` that the shard's total includes.
     pub(in crate::group) counted_bytes: usize,
-    /// What was written last.
+    /// The group's last written record.
     #[cfg(test)]
     pub(super) written: Option<Box<ClassicGroupValue>>,
 }
@@ -152,13 +152,13 @@ impl ClassicGroup {
         self.joining == self.members.len() && self.pending.is_empty()
     }
 
-    /// The longest time that any member asks for.
+    /// The longest rebalance timeout of any member.
     pub(super) fn rebalance_timeout_ms(&self) -> i64 {
         let timeouts = self.members.values().map(|member| i64::from(member.rebalance_timeout_ms));
         timeouts.max().unwrap_or(0).max(0)
     }
 
-    /// Checks that a request comes from a current member. The static name is checked first, so that
+    /// Checks that a request comes from a current member. The instance id is checked first, so that
     /// a replaced instance is fenced and does not join again.
     pub(super) fn check_member(&self, id: &str, instance: Option<&str>) -> Result<(), ErrorCode> {
         if let Some(instance) = instance {
@@ -171,23 +171,23 @@ impl ClassicGroup {
         if self.members.contains_key(id) { Ok(()) } else { Err(ErrorCode::UnknownMemberId) }
     }
 
-    /// Whether a member with these protocols fits in: one of them must suit all members.
+    /// Whether a member with these protocols may join. All members must support one of them.
     pub(super) fn supports(&self, protocol_type: &Str, protocols: &[ClassicProtocol]) -> bool {
         if self.state == State::Empty {
             return !protocol_type.is_empty() && !protocols.is_empty();
         }
-        let suits_all = |protocol: &ClassicProtocol| {
-            self.supporters.get(&protocol.name).copied().unwrap_or(0) == self.members.len()
+        let is_supported_by_all = |protocol: &ClassicProtocol| {
+            self.member_count_by_protocol.get(&protocol.name).copied().unwrap_or(0) == self.members.len()
         };
-        self.protocol_type.as_ref() == Some(protocol_type) && protocols.iter().any(suits_all)
+        self.protocol_type.as_ref() == Some(protocol_type) && protocols.iter().any(is_supported_by_all)
     }
 
     fn count_protocols(&mut self, member: &Member, sign: isize) {
         for protocol in &member.protocols {
-            let count = self.supporters.entry(protocol.name.clone()).or_default();
+            let count = self.member_count_by_protocol.entry(protocol.name.clone()).or_default();
             *count = count.saturating_add_signed(sign);
             if *count == 0 {
-                self.supporters.remove(&protocol.name);
+                self.member_count_by_protocol.remove(&protocol.name);
             }
         }
     }
@@ -203,14 +203,14 @@ impl ClassicGroup {
     pub(super) fn remove_pending(&mut self, id: &str) -> bool {
         let removed = self.pending.take(id);
         if self.pending.is_empty() {
-            // Frees the last node of the tree.
+            // An emptied tree keeps a node, which `clear` frees.
             self.pending.clear();
         }
         self.members_bytes -= removed.as_ref().map_or(0, Member::id_bytes);
         removed.is_some()
     }
 
-    /// Adds a member. Its id and static name must be unused.
+    /// Adds a member. Its id and instance id must be unused.
     pub(super) fn add(&mut self, id: Str, member: Member, protocol_type: &Str) {
         self.remove_pending(&id);
         if self.members.is_empty() {
@@ -230,7 +230,7 @@ impl ClassicGroup {
 
     /// Removes a member. The caller must respond to its waiting requests.
     pub(super) fn remove(&mut self, id: &str) -> Option<Member> {
-        self.unsynced.remove(id);
+        self.pending_sync.remove(id);
         let (id, member) = self.members.remove_entry(id)?;
         self.members_bytes -= member.bytes(&id);
         self.joining -= usize::from(member.join.is_some());
@@ -270,8 +270,8 @@ impl ClassicGroup {
             self.leader = Some(new_id.clone());
         }
         // The new instance must send the SyncGroup that the old one had not sent.
-        if self.unsynced.remove(id) {
-            self.unsynced.insert(new_id.clone());
+        if self.pending_sync.remove(id) {
+            self.pending_sync.insert(new_id.clone());
         }
         self.members.insert(new_id.clone(), member);
     }
@@ -283,9 +283,9 @@ impl ClassicGroup {
         Some(ticket)
     }
 
-    /// Makes sure that the leader is among those who have joined. False if nobody has.
+    /// Makes sure that the leader is a member that has joined. Returns false if none has.
     pub(super) fn elect_leader(&mut self) -> bool {
-        let has_joined = |id: &Str| self.members.get(id).is_some_and(|m| m.join.is_some());
+        let has_joined = |id: &Str| self.members.get(id).is_some_and(|member| member.join.is_some());
         if self.leader.as_ref().is_some_and(has_joined) {
             return true;
         }
@@ -309,14 +309,14 @@ impl ClassicGroup {
             }
             self.assignments_bytes = 0;
         }
-        self.unsynced.clear();
-        // Their JoinGroups wait for the new generation now.
-        self.returned.clear();
+        self.pending_sync.clear();
+        // The JoinGroup requests of these members now wait for the new generation.
+        self.rejoined_static_members.clear();
         self.state = State::PreparingRebalance;
         self.state_time = time;
     }
 
-    /// Takes out members that have not joined. Static ones stay in the group.
+    /// Removes the dynamic members that have not joined, and returns their ids.
     pub(super) fn remove_absent(&mut self) -> Vec<Str> {
         if self.joining == self.members.len() {
             return Vec::new();
@@ -337,9 +337,9 @@ impl ClassicGroup {
         assert!(self.protocol.is_some(), "members without a common protocol were let in");
         self.state = State::CompletingRebalance;
         self.state_time = time;
-        self.first = None;
+        self.initial_delay = None;
         self.update_subscribed_topics();
-        self.unsynced = self.members.keys().cloned().collect_tree();
+        self.pending_sync = self.members.keys().cloned().collect_tree();
         self.joining = 0;
         let mut joined = Vec::new();
         for (id, member) in &mut self.members {
@@ -350,7 +350,7 @@ impl ClassicGroup {
     }
 
     /// Builds a member's JoinGroup response for the current generation.
-    pub(super) fn joined(&self, id: &Str) -> JoinGroupResponse {
+    pub(super) fn join_response(&self, id: &Str) -> JoinGroupResponse {
         JoinGroupResponse {
             generation_id: self.generation,
             protocol_type: self.protocol_type.clone(),
@@ -362,19 +362,19 @@ impl ClassicGroup {
         }
     }
 
-    /// The protocol that suits all members and that most of them like best.
+    /// Chooses, of the protocols that all members support, the one that most members prefer.
     pub(super) fn choose_protocol(&self) -> Option<Str> {
-        let suits_all = |name: &Str| self.supporters.get(name) == Some(&self.members.len());
+        let is_supported_by_all = |name: &Str| self.member_count_by_protocol.get(name) == Some(&self.members.len());
         let mut votes: BTreeMap<&Str, usize> = BTreeMap::new();
         for member in self.members.values() {
             let vote =
-                member.protocols.iter().map(|protocol| &protocol.name).find(|n| suits_all(n));
+                member.protocols.iter().map(|protocol| &protocol.name).find(|name| is_supported_by_all(name));
             *votes.entry(vote?).or_default() += 1;
         }
         votes.into_iter().max_by_key(|(_, votes)| *votes).map(|(name, _)| name.clone())
     }
 
-    /// The members as their leader sees them.
+    /// The member list for the leader's JoinGroup response.
     pub(super) fn members_for_leader(&self) -> Vec<JoinGroupMember> {
         let member = |(id, member): (&Str, &Member)| JoinGroupMember {
             member_id: id.clone(),
@@ -386,9 +386,9 @@ impl ClassicGroup {
     }
 
     /// Whether a member subscribes to a topic that does not exist.
-    pub(super) fn misses_topic(&self, cluster: &dyn Topics) -> bool {
+    pub(super) fn has_missing_topic(&self, cluster: &dyn Topics) -> bool {
         let protocols = self.members.values().filter_map(|member| member.protocols.first());
-        let mut topics = protocols.filter_map(|own| Subscription::topics(&own.metadata)).flatten();
+        let mut topics = protocols.filter_map(|protocol| Subscription::topics(&protocol.metadata)).flatten();
         self.protocol_type.as_deref() == Some(CONSUMER)
             && topics.any(|topic| cluster.by_name(&topic).is_none())
     }
@@ -474,7 +474,7 @@ impl ClassicGroup {
         }
         let mut before = std::mem::take(&mut self.members);
         self.instances.clear();
-        self.supporters.clear();
+        self.member_count_by_protocol.clear();
         self.joining = 0;
         self.members_bytes = self.pending.iter().map(Member::id_bytes).sum();
         self.assignments_bytes = value.members.iter().map(|member| member.assignment.len()).sum();
@@ -497,11 +497,11 @@ impl ClassicGroup {
         self.generation = value.generation;
         self.leader = value.leader;
         self.is_stored = true;
-        self.first = None;
+        self.initial_delay = None;
         self.update_subscribed_topics();
     }
 
-    /// Checks all that has to hold between two requests.
+    /// Asserts the invariants that hold between two requests.
     #[cfg(test)]
     pub(super) fn assert_invariants(&self) {
         let members = || self.members.iter();
@@ -510,17 +510,17 @@ impl ClassicGroup {
         assert_eq!(joining, self.joining);
         let may_join = match self.state {
             State::PreparingRebalance => joining,
-            State::Stable => self.returned.len(),
+            State::Stable => self.rejoined_static_members.len(),
             _ => 0,
         };
         assert!(joining <= may_join, "{self:?}");
         assert!(syncing == 0 || self.state == State::CompletingRebalance, "{self:?}");
         assert!(self.state != State::Empty || self.members.is_empty(), "{self:?}");
-        let named = members().filter_map(|(id, own)| Some((own.instance.clone()?, id.clone())));
+        let named = members().filter_map(|(id, member)| Some((member.instance.clone()?, id.clone())));
         let named: Vec<(Str, Str)> = named.collect();
         assert_eq!(named.len(), self.instances.len(), "two members with one static name");
         assert_eq!(named.into_iter().collect::<BTreeMap<_, _>>(), self.instances);
-        assert!(self.unsynced.iter().all(|id| self.members.contains_key(id)), "{self:?}");
+        assert!(self.pending_sync.iter().all(|id| self.members.contains_key(id)), "{self:?}");
         assert!(self.pending.iter().all(|id| !self.members.contains_key(id)), "{self:?}");
         let leader = self.leader.as_ref().filter(|leader| self.members.contains_key(*leader));
         assert_eq!(leader.is_some(), !self.members.is_empty(), "{self:?}");

@@ -15,7 +15,7 @@ use purlin_base::protocol::messages::sync_group::{
 use purlin_base::protocol::{ErrorCode, Str};
 use std::collections::BTreeMap;
 
-pub(in crate::group) fn refused_sync(error_code: ErrorCode) -> Response {
+pub(in crate::group) fn sync_error_response(error_code: ErrorCode) -> Response {
     Response::SyncGroup(SyncGroupResponse { error_code, ..Default::default() })
 }
 
@@ -30,8 +30,8 @@ impl ClassicGroup {
         if self.state == State::PreparingRebalance {
             return Ok(());
         }
-        let differs = |requested: &Option<Str>, own: &Option<Str>| {
-            requested.is_some() && own.is_some() && requested != own
+        let differs = |requested: &Option<Str>, current: &Option<Str>| {
+            requested.is_some() && current.is_some() && requested != current
         };
         if differs(&request.protocol_type, &self.protocol_type)
             || differs(&request.protocol_name, &self.protocol)
@@ -41,14 +41,14 @@ impl ClassicGroup {
         Ok(())
     }
 
-    fn synced(&self, id: &str) -> Response {
+    fn sync_response(&self, id: &str) -> Response {
         Response::SyncGroup(SyncGroupResponse {
             protocol_type: self.protocol_type.clone(),
             protocol_name: self.protocol.clone(),
             assignment: self
                 .members()
                 .get(id)
-                .map(|own| own.assignment.clone())
+                .map(|member| member.assignment.clone())
                 .unwrap_or_default(),
             ..Default::default()
         })
@@ -66,23 +66,23 @@ impl ClassicGroups<'_> {
         let group = classic_group(&mut self.table.groups, name)?;
         let id = &request.member_id;
         if let Err(error) = group.check_sync(request) {
-            return Some(refused_sync(error));
+            return Some(sync_error_response(error));
         }
         if matches!(group.state, State::Empty | State::PreparingRebalance) {
-            return Some(refused_sync(ErrorCode::RebalanceInProgress));
+            return Some(sync_error_response(ErrorCode::RebalanceInProgress));
         }
-        group.unsynced.remove(id);
+        group.pending_sync.remove(id);
         let state = group.state;
         let is_leader = group.is_leader(id);
-        if group.unsynced.is_empty() {
+        if group.pending_sync.is_empty() {
             self.timers.clear(&Timer::Sync { group: name.clone() });
         }
         if state == State::Stable {
-            return Some(group.synced(id));
+            return Some(group.sync_response(id));
         }
         if let Some(abandoned) = group.member_mut(id)?.sync.replace(ticket) {
-            // The client asks again, and so no longer waits for this one.
-            step.respond(abandoned, refused_sync(ErrorCode::RebalanceInProgress));
+            // The client has retried, and no longer waits for the earlier response.
+            step.respond(abandoned, sync_error_response(ErrorCode::RebalanceInProgress));
         }
         if is_leader {
             self.assign(step, name, &request.assignments);
@@ -90,11 +90,11 @@ impl ClassicGroups<'_> {
         None
     }
 
-    /// Stores what the leader has decided, and tells those who wait for it.
+    /// Stores the leader's assignment, and responds to the waiting SyncGroup requests.
     fn assign(&mut self, step: &mut Step<'_>, name: &Str, assignments: &[SyncGroupAssignment]) {
         let Some(group) = classic_group(&mut self.table.groups, name) else { return };
         let assignments: BTreeMap<&Str, &Bytes> =
-            assignments.iter().map(|one| (&one.member_id, &one.assignment)).collect_tree();
+            assignments.iter().map(|entry| (&entry.member_id, &entry.assignment)).collect_tree();
         let mut value = group.to_value(step.now.time);
         let mut bytes = 0;
         for member in &mut value.members {
@@ -113,9 +113,9 @@ impl ClassicGroups<'_> {
         let Some(group) = classic_group(&mut self.table.groups, name) else { return };
         let waiting = group.take_syncs();
         for (id, ticket) in &waiting {
-            step.respond(*ticket, group.synced(id));
+            step.respond(*ticket, group.sync_response(id));
         }
-        // They could not send heartbeats while they waited.
+        // The members could not send heartbeats while they waited.
         for (id, _) in &waiting {
             self.refresh_classic_session(step, name, id);
         }

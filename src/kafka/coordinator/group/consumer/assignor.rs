@@ -1,10 +1,10 @@
-//! The server-side assignors: who should have which partition.
+//! The server-side assignors, which compute each member's target assignment.
 //!
 //! Both are pure functions of an [`AssignmentInput`]. Their time is linear in members,
 //! subscriptions and partitions, up to a logarithm. Members with the same topics form one *class*.
 //!
-//! Invariant: members, classes and topics are named by their indexes in the problem, which stays as
-//! it is; so every such index is valid.
+//! Invariant: members, classes and topics are identified by their indexes in the input, which does
+//! not change, so every such index is valid.
 
 mod range;
 mod uniform;
@@ -20,19 +20,19 @@ use purlin_base::types::TopicId;
 #[derive(Debug, Default)]
 pub(super) struct AssignmentInput<'a> {
     /// The members.
-    pub(super) members: Vec<Candidate<'a>>,
+    pub(super) members: Vec<AssignorMember<'a>>,
     /// The distinct subscriptions, each as ascending indexes into `topics`.
     pub(super) classes: Vec<Vec<usize>>,
-    /// The topics that exist and that somebody wants, with their partition counts, by id.
+    /// The subscribed topics that exist, with their partition counts, sorted by id.
     pub(super) topics: Vec<(TopicId, i32)>,
 }
 
 /// A member, as an assignor sees it.
 #[derive(Debug)]
-pub(super) struct Candidate<'a> {
+pub(super) struct AssignorMember<'a> {
     /// Its id.
     pub(super) id: &'a Str,
-    /// Its static name, if it has one.
+    /// The `group.instance.id` of a static member.
     pub(super) instance: Option<&'a Str>,
     /// The member's subscription, as an index into `AssignmentInput::classes`.
     pub(super) class: usize,
@@ -41,7 +41,7 @@ pub(super) struct Candidate<'a> {
 }
 
 impl AssignmentInput<'_> {
-    /// For each topic, the classes that want it, ascending.
+    /// For each topic, the classes that subscribe to it, in ascending order.
     fn classes_by_topic(&self) -> Vec<Vec<usize>> {
         let mut by_topic = vec![Vec::new(); self.topics.len()];
         for (class, topics) in self.classes.iter().enumerate() {

@@ -5,9 +5,9 @@
 //! of its JoinGroup, and receives its assignment in the SyncGroup response.
 
 use super::ConsumerGroups;
-use super::heartbeat::Entry;
+use super::heartbeat::MemberIdentity;
 use super::member::{Member, State};
-use super::partitions::{Partition, Partitions};
+use super::partitions::Partitions;
 use super::state::ConsumerGroup;
 use crate::group::api::{Caller, Response};
 use crate::group::classic::{MEMBER_ID_REQUIRED_FROM, new_member_id};
@@ -26,12 +26,13 @@ use purlin_base::protocol::messages::join_group::{JoinGroupRequest, JoinGroupRes
 use purlin_base::protocol::messages::leave_group::{LeaveGroupRequest, LeavingMember, LeftMember};
 use purlin_base::protocol::messages::sync_group::{SyncGroupRequest, SyncGroupResponse};
 use purlin_base::protocol::{ErrorCode, Str};
+use purlin_base::types::PartitionId;
 use std::collections::BTreeSet;
 
-/// A join to a group in which the broker assigns.
-struct Join {
+/// A JoinGroup request to a consumer group that has passed its checks.
+struct ValidatedJoin {
     id: Str,
-    entry: Entry,
+    identity: MemberIdentity,
     metadata: MemberValue,
     owned: Partitions,
 }
@@ -52,7 +53,7 @@ impl ConsumerGroups<'_> {
         };
         if let Some(generation) = epoch {
             // An empty group takes the protocol of its first member, so it becomes classic.
-            self.forget_consumer_group(step, &name);
+            self.delete_consumer_group(step, &name);
             let value = Some(ClassicGroupValue {
                 protocol_type: Str::from_static(CONSUMER),
                 generation,
@@ -69,9 +70,9 @@ impl ConsumerGroups<'_> {
             Ok(join) => join,
             Err(refusal) => return Some(refused(refusal)),
         };
-        let Join { id, entry, metadata, owned } = join;
-        let replaces_modern = matches!(&entry, Entry::Replaces(other) if self.table.consumer_member(&name, other).is_some_and(|member| !member.is_classic()));
-        if let Entry::Replaces(other) = &entry {
+        let ValidatedJoin { id, identity, metadata, owned } = join;
+        let replaces_consumer_protocol_member = matches!(&identity, MemberIdentity::Replaces(other) if self.table.consumer_member(&name, other).is_some_and(|member| !member.is_classic()));
+        if let MemberIdentity::Replaces(other) = &identity {
             self.replace_member(step, &name, other, &id);
         }
         let old = self.table.consumer_member(&name, &id).filter(|member| member.is_known);
@@ -86,8 +87,8 @@ impl ConsumerGroups<'_> {
         let timeout_ms = i64::from(request.rebalance_timeout_ms);
         self.timers.set(timer, step.now.monotonic_ms + timeout_ms);
         let mut protocol_name = request.protocols.first().map(|protocol| protocol.name.clone());
-        if replaces_modern
-            && self.make_classic(step, &name, None)
+        if replaces_consumer_protocol_member
+            && self.try_downgrade_to_classic(step, &name, None)
             && let Some(Group::Classic(group)) = self.table.groups.get(&name)
         {
             protocol_name.clone_from(&group.protocol);
@@ -107,7 +108,7 @@ impl ConsumerGroups<'_> {
         topics: &dyn Topics,
         caller: &Caller,
         request: &JoinGroupRequest,
-    ) -> Result<Join, (ErrorCode, Str)> {
+    ) -> Result<ValidatedJoin, (ErrorCode, Str)> {
         let fail = |code| (code, Str::EMPTY);
         let name = request.group_id.detach();
         let Some(Group::Consumer(group)) = self.table.groups.get(&name) else {
@@ -137,20 +138,20 @@ impl ConsumerGroups<'_> {
             return Err((ErrorCode::MemberIdRequired, id));
         }
 
-        let entry = group.admit_classic(&id, is_new, request.group_instance_id.as_ref());
-        let entry = entry.map_err(fail)?;
-        let old = match &entry {
-            Entry::Replaces(other) => group.members.get(other),
+        let identity = group.admit_classic(&id, is_new, request.group_instance_id.as_ref());
+        let identity = identity.map_err(fail)?;
+        let old = match &identity {
+            MemberIdentity::Replaces(other) => group.members.get(other),
             _ => group.members.get(&id),
         };
         let owned = to_partitions(&subscription.owned, topics);
-        if entry == Entry::New && !owned.is_empty() {
+        if identity == MemberIdentity::New && !owned.is_empty() {
             // The member was removed, and does not know yet that it has lost its partitions.
             return Err(fail(ErrorCode::UnknownMemberId));
         }
         let metadata = metadata(caller, request, subscription, old);
-        self.check_capacity(group, &entry, old, Some(&metadata)).map_err(fail)?;
-        Ok(Join { id, entry, metadata, owned })
+        self.check_capacity(group, &identity, old, Some(&metadata)).map_err(fail)?;
+        Ok(ValidatedJoin { id, identity, metadata, owned })
     }
 
     /// Handles SyncGroup for a group in which the broker assigns.
@@ -182,19 +183,19 @@ impl ConsumerGroups<'_> {
         let classic = member.metadata.classic.as_ref().ok_or(ErrorCode::UnknownMemberId)?;
         // The member may have joined while the group was classic and used a protocol other than its
         // first.
-        let is_own = |own: &&ClassicProtocol| {
-            request.protocol_name.as_ref().is_none_or(|name| *name == own.name)
+        let is_requested = |candidate: &&ClassicProtocol| {
+            request.protocol_name.as_ref().is_none_or(|name| *name == candidate.name)
         };
         let is_other_type =
             request.protocol_type.as_ref().is_some_and(|protocol_type| *protocol_type != CONSUMER);
-        let protocol = classic.protocols.iter().find(is_own).filter(|_| !is_other_type);
+        let protocol = classic.protocols.iter().find(is_requested).filter(|_| !is_other_type);
         // Only one protocol may be known of a migrated member, so one that is behind must rejoin.
         let is_behind = group_epoch > member.epoch();
-        let unknown = match is_behind {
+        let mismatch_error = match is_behind {
             true => ErrorCode::RebalanceInProgress,
             false => ErrorCode::InconsistentGroupProtocol,
         };
-        let protocol = protocol.ok_or(unknown)?;
+        let protocol = protocol.ok_or(mismatch_error)?;
         let timer = Timer::Rebalance { group: name.clone(), member: id.clone() };
         let timeout_ms = member.metadata.rebalance_timeout_ms;
         // A revoking member gets its assignment, to learn what to give up. It then rejoins by
@@ -274,19 +275,19 @@ impl ConsumerGroups<'_> {
         let mut members = Vec::with_capacity(leaving.len());
         let mut left = BTreeSet::new();
         for LeavingMember { member_id, group_instance_id, .. } in leaving {
-            let known = self.leaving_member(&name, &member_id, group_instance_id.as_ref());
-            left.extend(known.clone());
-            let error_code = known.err().unwrap_or(ErrorCode::None);
+            let resolved_id = self.leaving_member(&name, &member_id, group_instance_id.as_ref());
+            left.extend(resolved_id.clone());
+            let error_code = resolved_id.err().unwrap_or(ErrorCode::None);
             let row = LeftMember { member_id, group_instance_id, error_code, ..Default::default() };
             members.push(row);
         }
         // A member of the new protocol goes last, so that the group can then become classic.
-        let is_new = |id: &&Str| {
+        let uses_consumer_protocol = |id: &&Str| {
             self.table.consumer_member(&name, id).is_some_and(|member| !member.is_classic())
         };
-        if let Some(last) = left.iter().find(is_new).or(left.first()).cloned() {
+        if let Some(last) = left.iter().find(uses_consumer_protocol).or(left.first()).cloned() {
             for id in left.iter().filter(|id| **id != last) {
-                self.forget_member(step, &name, id);
+                self.delete_member(step, &name, id);
             }
             self.fence_member(step, &name, &last);
         }
@@ -304,7 +305,7 @@ impl ConsumerGroups<'_> {
         let Some(Group::Consumer(group)) = self.table.groups.get(name) else {
             return Err(ErrorCode::UnknownMemberId);
         };
-        let holder = instance.and_then(|instance| group.statics.get(instance));
+        let holder = instance.and_then(|instance| group.static_members.get(instance));
         let id = if id.is_empty() { holder.unwrap_or(id) } else { id };
         group.check_member(id, instance.map(|instance| &**instance)).map(|()| id.detach())
     }
@@ -326,17 +327,17 @@ impl ConsumerGroups<'_> {
 }
 
 impl ConsumerGroup {
-    /// Whether one of the protocols of a join suits all classic members.
+    /// Whether all classic members support one of the request's protocols.
     fn supports_protocols(&self, request: &JoinGroupRequest) -> bool {
-        let speaks = |member: &Member, name: &Str| {
+        let supports_protocol = |member: &Member, name: &Str| {
             let classic = member.metadata.classic.as_ref();
-            classic.is_none_or(|classic| classic.protocols.iter().any(|own| own.name == *name))
+            classic.is_none_or(|classic| classic.protocols.iter().any(|candidate| candidate.name == *name))
         };
         request.protocol_type == CONSUMER
             && request
                 .protocols
                 .iter()
-                .any(|protocol| self.members.values().all(|member| speaks(member, &protocol.name)))
+                .any(|protocol| self.members.values().all(|member| supports_protocol(member, &protocol.name)))
     }
 
     fn admit_classic(
@@ -344,15 +345,15 @@ impl ConsumerGroup {
         id: &Str,
         is_new: bool,
         instance: Option<&Str>,
-    ) -> Result<Entry, ErrorCode> {
+    ) -> Result<MemberIdentity, ErrorCode> {
         match instance {
-            Some(instance) if is_new => Ok(match self.statics.get(instance) {
-                Some(other) => Entry::Replaces(other.clone()),
-                None => Entry::New,
+            Some(instance) if is_new => Ok(match self.static_members.get(instance) {
+                Some(other) => MemberIdentity::Replaces(other.clone()),
+                None => MemberIdentity::New,
             }),
-            Some(instance) => self.check_member(id, Some(instance)).map(|()| Entry::Known),
-            None if self.members.contains_key(id) => Ok(Entry::Known),
-            None => Ok(Entry::New),
+            Some(instance) => self.check_member(id, Some(instance)).map(|()| MemberIdentity::Known),
+            None if self.members.contains_key(id) => Ok(MemberIdentity::Known),
+            None => Ok(MemberIdentity::New),
         }
     }
 
@@ -395,17 +396,16 @@ fn metadata(
     }
 }
 
-/// Partitions that a consumer names by their topics' names; those of topics that are gone are left
-/// out.
+/// Resolves topic names to ids. The partitions of deleted topics are left out.
 pub(super) fn to_partitions(named: &[subscription::Partitions], topics: &dyn Topics) -> Partitions {
-    let found = named.iter().filter_map(|entry| Some((topics.by_name(&entry.topic)?.id, entry)));
-    let partitions = found.flat_map(|(id, entry)| {
-        entry.partitions.iter().map(move |index| -> Partition { (id, *index) })
+    let existing = named.iter().filter_map(|topic| Some((topics.by_name(&topic.topic)?.id, topic)));
+    let partitions = existing.flat_map(|(id, topic)| {
+        topic.partitions.iter().map(move |index| PartitionId::new(id, *index))
     });
     partitions.collect_tree()
 }
 
-/// An assignment as consumers of the classic protocol read it.
+/// Encodes an assignment for a consumer of the classic protocol.
 pub(super) fn to_assignment(partitions: &Partitions, version: i16, topics: &dyn Topics) -> Bytes {
     let by_topic = super::partitions::by_topic(partitions).into_iter();
     let assigned = by_topic.filter_map(|(id, partitions)| {

@@ -3,7 +3,7 @@
 use super::ConsumerGroups;
 use super::member::Member;
 use super::partitions::{Partitions, by_topic};
-use crate::group::api::{Response, no_group};
+use crate::group::api::{Response, unknown_group_error};
 use crate::group::step::Step;
 use crate::group::table::Group;
 use crate::machine::Topics;
@@ -26,7 +26,7 @@ impl ConsumerGroups<'_> {
             let is_known = self.table.groups.contains_key(name);
             let why = if is_known { "is not a consumer group" } else { "not found" };
             return Response::DescribeConsumerGroup(DescribedConsumerGroup {
-                error_code: no_group(name),
+                error_code: unknown_group_error(name),
                 error_message: Some(format!("Group {name} {why}.").into()),
                 group_id,
                 ..Default::default()

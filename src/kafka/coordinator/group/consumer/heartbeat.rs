@@ -1,12 +1,12 @@
 //! ConsumerGroupHeartbeat: a member joins, stays, or leaves (KIP-848).
 //!
-//! Invariant: all that can refuse a request is looked at before its first record is written.
+//! Invariant: every check that can refuse a request runs before its first record is written.
 
 use super::ConsumerGroups;
-use super::member::{EPOCH_AWAY, Member, State, metadata_bytes};
+use super::member::{EPOCH_STATIC_LEAVE, Member, State, metadata_bytes};
 use super::partitions::{Partitions, from_wire, to_wire};
 use super::pattern::Pattern;
-use super::reminders::Evidence;
+use super::reminders::AssignmentReport;
 use super::state::ConsumerGroup;
 use crate::group::GroupConfig;
 use crate::group::api::{Caller, Response};
@@ -20,7 +20,7 @@ use purlin_base::protocol::messages::consumer_group_heartbeat::{
 };
 use purlin_base::protocol::{ErrorCode, Str};
 
-/// Patterns of topics that a consumer group may have.
+/// The most distinct subscription patterns in a consumer group.
 const GROUP_PATTERNS_MAX: usize = 32;
 
 /// The epoch with which a member joins.
@@ -28,7 +28,7 @@ const EPOCH_JOIN: i32 = 0;
 /// The epoch with which a member leaves.
 const EPOCH_LEAVE: i32 = -1;
 
-/// Why a request is refused: the code, and words for people.
+/// Why a request is refused: the error code and the message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Refusal(pub(super) ErrorCode, pub(super) &'static str);
 
@@ -40,12 +40,12 @@ impl From<ErrorCode> for Refusal {
 
 /// How the sender of a join or a heartbeat relates to the group.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Entry {
-    /// As a member that the group knows.
+pub(super) enum MemberIdentity {
+    /// The sender is a member that the group knows.
     Known,
-    /// As a new member.
+    /// The sender is a new member.
     New,
-    /// In the place of this member, which had the same static name.
+    /// The sender replaces this member, which has the same instance id.
     Replaces(Str),
 }
 
@@ -79,20 +79,20 @@ impl ConsumerGroups<'_> {
         caller: &Caller,
         request: &ConsumerGroupHeartbeatRequest,
     ) -> Result<ConsumerGroupHeartbeatResponse, Refusal> {
-        let joins = request.member_epoch == EPOCH_JOIN;
+        let is_join = request.member_epoch == EPOCH_JOIN;
         let name = request.group_id.detach();
         let id = if request.member_id.is_empty() { &caller.fresh_id } else { &request.member_id };
         let id = id.detach();
         let owned = request.topic_partitions.as_deref().map(from_wire);
 
         self.check_pattern(&name, request.subscribed_topic_regex.as_ref())?;
-        if joins {
+        if is_join {
             self.convert_to_consumer_group(step, &name)?;
         }
-        let nobody = ConsumerGroup::default();
+        let empty_group = ConsumerGroup::default();
         let group = match self.table.groups.get(&name) {
             Some(Group::Consumer(group)) => group,
-            _ if !joins && self.table.may_be_arriving(step.topics, &name) => {
+            _ if !is_join && self.table.may_have_mirrored_members(step.topics, &name) => {
                 return Err(ErrorCode::UnknownMemberId.into());
             }
             Some(Group::Share(_) | Group::Streams(_)) => {
@@ -101,19 +101,19 @@ impl ConsumerGroups<'_> {
                     "the group is a share group or a streams group",
                 ));
             }
-            _ if joins => &nobody,
+            _ if is_join => &empty_group,
             _ => return Err(ErrorCode::GroupIdNotFound.into()),
         };
-        let entry = group.admit(&id, request, owned.as_ref())?;
-        let old = match &entry {
-            Entry::Known => group.members.get(&id),
-            Entry::New => None,
-            Entry::Replaces(other) => group.members.get(other),
+        let identity = group.admit(&id, request, owned.as_ref())?;
+        let old = match &identity {
+            MemberIdentity::Known => group.members.get(&id),
+            MemberIdentity::New => None,
+            MemberIdentity::Replaces(other) => group.members.get(other),
         };
         let metadata = new_metadata(old, caller, request);
-        self.check_capacity(group, &entry, old, metadata.as_ref())?;
+        self.check_capacity(group, &identity, old, metadata.as_ref())?;
 
-        if let Entry::Replaces(other) = &entry {
+        if let MemberIdentity::Replaces(other) = &identity {
             self.replace_member(step, &name, other, &id);
         }
         let is_reassigned = self.update_member(step, &name, &id, metadata, owned.as_ref());
@@ -121,27 +121,27 @@ impl ConsumerGroups<'_> {
         self.start_session(step, &name, &id, session_ms);
 
         // A full heartbeat gets the assignment, because its sender is new or has missed a response.
-        let is_full = joins
+        let is_full = is_join
             || (request.rebalance_timeout_ms != -1
                 && (request.subscribed_topic_names.is_some()
                     || request.subscribed_topic_regex.is_some())
                 && request.topic_partitions.is_some());
         let heartbeat_interval_ms = self.config.consumer_heartbeat_ms(step.topics, &name);
-        let is_sent = is_full || is_reassigned;
+        let sends_assignment = is_full || is_reassigned;
         let is_due = self.table.consumer_group_mut(&name).is_some_and(|group| {
             let current = group.members.get(&id).and_then(|member| member.current.as_ref());
-            let evidence = match current {
-                Some(current) if owned.as_ref() == Some(&current.assigned) => Evidence::Confirmed,
-                _ if is_sent => Evidence::Sent,
-                _ => Evidence::None,
+            let report = match current {
+                Some(current) if owned.as_ref() == Some(&current.assigned) => AssignmentReport::Confirmed,
+                _ if sends_assignment => AssignmentReport::Sent,
+                _ => AssignmentReport::None,
             };
             // Half of the interval, because the next heartbeat may come a little early.
             let pause_ms = i64::from(heartbeat_interval_ms) / 2;
-            group.reminders.is_due(&id, evidence, step.now.monotonic_ms, pause_ms)
+            group.resends.is_due(&id, report, step.now.monotonic_ms, pause_ms)
         });
         let member = self.table.consumer_member(&name, &id);
         let current = member.and_then(|member| member.current.as_ref());
-        let assignment = current.filter(|_| is_sent || is_due).map(|current| {
+        let assignment = current.filter(|_| sends_assignment || is_due).map(|current| {
             let topic_partitions = to_wire(&current.assigned);
             MemberAssignment { topic_partitions, ..Default::default() }
         });
@@ -165,7 +165,7 @@ impl ConsumerGroups<'_> {
             return Err(ErrorCode::GroupIdNotFound.into());
         };
         group.check_member(&id, request.instance_id.as_deref())?;
-        if request.member_epoch == EPOCH_AWAY {
+        if request.member_epoch == EPOCH_STATIC_LEAVE {
             self.leave_temporarily(step, &name, &id);
         } else {
             self.fence_member(step, &name, &id);
@@ -196,25 +196,25 @@ impl ConsumerGroups<'_> {
         }
     }
 
-    /// Whether there is capacity for one more member, or for what a member wants now.
+    /// Checks the size limits for a new member, or for a member's changed metadata.
     pub(super) fn check_capacity(
         &self,
         group: &ConsumerGroup,
-        entry: &Entry,
+        identity: &MemberIdentity,
         old: Option<&Member>,
         metadata: Option<&MemberValue>,
     ) -> Result<(), ErrorCode> {
         let Some(metadata) = metadata else { return Ok(()) };
         let members_max = self.config.consumer_members_max();
-        let is_full = *entry == Entry::New && group.members.len() >= members_max;
+        let is_full = *identity == MemberIdentity::New && group.members.len() >= members_max;
         let old_bytes = old.map_or(0, |old| metadata_bytes(&old.metadata));
         let new_bytes = metadata_bytes(metadata);
-        let is_heavy = new_bytes > old_bytes
+        let exceeds_memory = new_bytes > old_bytes
             && (new_bytes > CONSUMER_BYTES_MAX
                 || group.bytes - old_bytes + new_bytes > CONSUMER_GROUP_BYTES_MAX
                 || self.table.members_bytes - old_bytes + new_bytes
                     > GROUP_SHARD_MEMBERS_BYTES_MAX);
-        if is_full || is_heavy { Err(ErrorCode::GroupMaxSizeReached) } else { Ok(()) }
+        if is_full || exceeds_memory { Err(ErrorCode::GroupMaxSizeReached) } else { Ok(()) }
     }
 }
 
@@ -242,13 +242,13 @@ fn check(
         EPOCH_JOIN => {
             let has_partitions =
                 request.topic_partitions.as_ref().is_none_or(|topics| !topics.is_empty());
-            let wants_nothing = request.subscribed_topic_names.is_none()
+            let lacks_subscription = request.subscribed_topic_names.is_none()
                 && request.subscribed_topic_regex.is_none();
             refuse(request.rebalance_timeout_ms == -1, "RebalanceTimeoutMs is missing in a join.")?;
             refuse(has_partitions, "TopicPartitions must be empty in a join.")?;
-            refuse(wants_nothing, "SubscribedTopicNames or SubscribedTopicRegex is missing.")?;
+            refuse(lacks_subscription, "SubscribedTopicNames or SubscribedTopicRegex is missing.")?;
         }
-        EPOCH_AWAY => refuse(request.instance_id.is_none(), "InstanceId can't be null.")?,
+        EPOCH_STATIC_LEAVE => refuse(request.instance_id.is_none(), "InstanceId can't be null.")?,
         epoch => refuse(epoch < EPOCH_LEAVE, "MemberEpoch is invalid.")?,
     }
     let is_known =
@@ -316,12 +316,12 @@ impl ConsumerGroup {
         id: &Str,
         request: &ConsumerGroupHeartbeatRequest,
         owned: Option<&Partitions>,
-    ) -> Result<Entry, Refusal> {
-        let joins = request.member_epoch == EPOCH_JOIN;
+    ) -> Result<MemberIdentity, Refusal> {
+        let is_join = request.member_epoch == EPOCH_JOIN;
         let other = match &request.instance_id {
-            Some(instance) if joins => self.statics.get(instance).filter(|other| *other != id),
+            Some(instance) if is_join => self.static_members.get(instance).filter(|other| *other != id),
             instance => {
-                if !joins {
+                if !is_join {
                     self.check_member(id, instance.as_deref())?;
                 }
                 None
@@ -329,19 +329,19 @@ impl ConsumerGroup {
         };
         if let Some(other) = other {
             let member = self.members.get(other);
-            if member.is_some_and(|other| !other.is_classic() && other.epoch() != EPOCH_AWAY) {
+            if member.is_some_and(|other| !other.is_classic() && other.epoch() != EPOCH_STATIC_LEAVE) {
                 return Err(ErrorCode::UnreleasedInstanceId.into());
             }
-            return Ok(Entry::Replaces(other.clone()));
+            return Ok(MemberIdentity::Replaces(other.clone()));
         }
-        let Some(member) = self.members.get(id) else { return Ok(Entry::New) };
+        let Some(member) = self.members.get(id) else { return Ok(MemberIdentity::New) };
         member.check_heartbeat(request.member_epoch, owned)?;
-        Ok(Entry::Known)
+        Ok(MemberIdentity::Known)
     }
 
-    /// Whether the group knows this member, by this static name if it says one.
+    /// Checks that the group has this member, and that any given instance id belongs to it.
     pub(super) fn check_member(&self, id: &str, instance: Option<&str>) -> Result<(), ErrorCode> {
-        match instance.map(|instance| self.statics.get(instance)) {
+        match instance.map(|instance| self.static_members.get(instance)) {
             Some(Some(member)) if *member == *id => Ok(()),
             Some(Some(_)) => Err(ErrorCode::FencedInstanceId),
             None if self.members.contains_key(id) => Ok(()),
@@ -351,7 +351,7 @@ impl ConsumerGroup {
 }
 
 impl Member {
-    /// Whether a member may go on from the epoch that it names.
+    /// Checks the epoch that a member sends in its heartbeat.
     ///
     /// A member that missed its last response still sends the previous epoch, which is accepted if
     /// it owns only assigned partitions. A member that joins again owns none.
@@ -363,7 +363,7 @@ impl Member {
             || epoch == current.epoch
             || (epoch == current.previous_epoch
                 && owned.is_some_and(|owned| owned.is_subset(&current.assigned)));
-        let is_clear = current.state != State::Unknown || owned.is_some_and(Partitions::is_empty);
-        if is_allowed && is_clear { Ok(()) } else { Err(ErrorCode::FencedMemberEpoch) }
+        let is_state_usable = current.state != State::Unknown || owned.is_some_and(Partitions::is_empty);
+        if is_allowed && is_state_usable { Ok(()) } else { Err(ErrorCode::FencedMemberEpoch) }
     }
 }

@@ -1,23 +1,24 @@
 //! A member of a consumer group: its subscription, target assignment and current assignment.
 
-use super::partitions::{Partition, Partitions, from_record, to_record};
+use super::partitions::{Partitions, from_record, to_record};
 use crate::group::record::{CurrentMemberValue, MemberValue, TopicPartitions};
 use purlin_base::ordered::CollectTree as _;
 use purlin_base::protocol::Str;
+use purlin_base::types::PartitionId;
 use std::collections::BTreeMap;
 
-/// The epoch of a static member that is away and will be back.
-pub(super) const EPOCH_AWAY: i32 = -2;
+/// The epoch of a static member that has left temporarily.
+pub(super) const EPOCH_STATIC_LEAVE: i32 = -2;
 
-/// Where a member is on its way to its target.
+/// The progress of a member's reconciliation with its target.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(super) enum State {
-    /// It has what it should have.
+    /// The member has its target assignment.
     #[default]
     Stable,
-    /// It has to give up partitions first.
+    /// The member must revoke partitions first.
     Revoking,
-    /// It waits for partitions that others have not given up yet.
+    /// The member waits for partitions that other members have not revoked yet.
     Waiting,
     /// A state that a newer release wrote and this one does not know.
     Unknown,
@@ -25,23 +26,24 @@ pub(super) enum State {
 
 /// A member's current assignment and epoch.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub(super) struct Current {
-    /// Its epoch; 0 before the first assignment, [`EPOCH_AWAY`] while a static member is away.
+pub(super) struct CurrentAssignment {
+    /// The member epoch. It is 0 before the first assignment, and `EPOCH_STATIC_LEAVE` while a
+    /// static member has left temporarily.
     pub(super) epoch: i32,
-    /// The epoch before that: a member that did not get the last response still names this one.
+    /// The previous epoch, which a member that missed the last response still sends.
     pub(super) previous_epoch: i32,
     /// The progress of its reconciliation.
     pub(super) state: State,
-    /// What it has been given and may keep.
+    /// The partitions that the member was assigned and may keep.
     pub(super) assigned: Partitions,
-    /// What it may still have, and has to give up.
+    /// The partitions that the member may still own, and must revoke.
     pub(super) revoking: Partitions,
     /// For each partition of those two sets, the oldest epoch that may commit it (KIP-1251).
-    pub(super) held_since: BTreeMap<Partition, i32>,
+    pub(super) held_since: BTreeMap<PartitionId, i32>,
 }
 
-impl Current {
-    /// As it is stored.
+impl CurrentAssignment {
+    /// Converts the assignment to its stored form.
     pub(super) fn to_record(&self) -> CurrentMemberValue {
         CurrentMemberValue {
             epoch: self.epoch,
@@ -64,20 +66,20 @@ impl Current {
             let since = row
                 .partitions
                 .iter()
-                .map(|partition| self.held_since.get(&(row.topic, *partition)));
+                .map(|partition| self.held_since.get(&PartitionId::new(row.topic, *partition)));
             row.assignment_epochs =
                 Some(since.map(|epoch| *epoch.unwrap_or(&self.epoch)).collect());
         }
         rows
     }
 
-    /// From what is stored.
+    /// Reads an assignment from its stored form.
     pub(super) fn from_record(value: &CurrentMemberValue) -> Self {
         let held_since = value.assigned.iter().chain(&value.pending_revocation).flat_map(|row| {
             // Older releases store no epochs.
             let stored = row.assignment_epochs.iter().flatten().copied();
             let epochs = stored.chain(std::iter::repeat(value.epoch));
-            row.partitions.iter().map(|partition| (row.topic, *partition)).zip(epochs)
+            row.partitions.iter().map(|partition| PartitionId::new(row.topic, *partition)).zip(epochs)
         });
         Self {
             epoch: value.epoch,
@@ -95,7 +97,7 @@ impl Current {
     }
 
     /// The partitions that the member may still own: assigned ones, and those being revoked.
-    pub(super) fn held(&self) -> impl Iterator<Item = &Partition> {
+    pub(super) fn held(&self) -> impl Iterator<Item = &PartitionId> {
         self.assigned.iter().chain(&self.revoking)
     }
 }
@@ -108,7 +110,7 @@ pub(super) struct Member {
     /// The target assignment, or `None` before the first one.
     pub(super) target: Option<Partitions>,
     /// The current assignment, or `None` before the member's first response.
-    pub(super) current: Option<Current>,
+    pub(super) current: Option<CurrentAssignment>,
     /// Whether a record of [`Self::metadata`] is there.
     pub(super) is_known: bool,
 }
@@ -129,7 +131,7 @@ impl Member {
         self.metadata.classic.is_some()
     }
 
-    /// Whether it has all that the target of that epoch gives it.
+    /// Whether the member has reached its target assignment of that epoch.
     pub(super) fn is_reconciled(&self, target_epoch: i32) -> bool {
         self.current
             .as_ref()

@@ -2,7 +2,7 @@
 //! of both protocols use this code.
 
 use super::ConsumerGroups;
-use super::member::{Current, EPOCH_AWAY, State};
+use super::member::{CurrentAssignment, EPOCH_STATIC_LEAVE, State};
 use super::partitions::Partitions;
 use super::reconcile::reconcile;
 use crate::group::offsets::CommitClaim;
@@ -12,7 +12,7 @@ use crate::group::table::Group;
 use crate::group::timers::Timer;
 use purlin_base::ordered::CollectTree as _;
 use purlin_base::protocol::Str;
-use purlin_base::types::TopicId;
+use purlin_base::types::{PartitionId, TopicId};
 use std::collections::BTreeSet;
 
 impl ConsumerGroups<'_> {
@@ -31,10 +31,10 @@ impl ConsumerGroups<'_> {
             let old = self.table.consumer_member(group, id).filter(|member| member.is_known);
             let had_pattern = old.is_some_and(|old| old.metadata.pattern.is_some());
             let is_other_pattern = old.is_none_or(|old| old.metadata.pattern != metadata.pattern);
-            let is_other =
+            let is_other_subscription =
                 is_other_pattern || old.is_none_or(|old| old.metadata.topics != metadata.topics);
             let has_pattern = metadata.pattern.is_some();
-            is_resubscribed = is_other;
+            is_resubscribed = is_other_subscription;
             let assignor = self.assignor_of(group);
             let name = group.clone();
             let member = id.clone();
@@ -43,19 +43,19 @@ impl ConsumerGroups<'_> {
                 self.drop_unused_patterns(step, group);
             }
             if is_other_pattern && has_pattern {
-                self.note_viewer(step, group, id);
+                self.update_viewer(step, group, id);
                 self.look_up_new_patterns(step, group);
             }
-            if is_other || assignor != self.assignor_of(group) {
+            if is_other_subscription || assignor != self.assignor_of(group) {
                 self.bump_epoch(step, group);
             }
         }
-        self.note_viewer(step, group, id);
+        self.update_viewer(step, group, id);
         self.refresh_topics(step, group);
         self.refresh_target(step, group);
         let is_reassigned = self.reconcile_member(step, group, id, owned).unwrap_or(false);
-        let has_lost = is_resubscribed && self.revoke_unsubscribed(step, group, id).is_some();
-        is_reassigned || has_lost
+        let has_revoked = is_resubscribed && self.revoke_unsubscribed(step, group, id).is_some();
+        is_reassigned || has_revoked
     }
 
     /// A member that is giving up partitions gets no new assignment until it is done, but loses the
@@ -74,7 +74,7 @@ impl ConsumerGroups<'_> {
             names.filter_map(|name| Some(step.topics.by_name(name)?.id)).collect_tree();
         let mut current = member.current.clone()?;
         let (kept, lost): (Partitions, Partitions) =
-            current.assigned.iter().copied().partition(|(topic, _)| subscribed.contains(topic));
+            current.assigned.iter().copied().partition(|id| subscribed.contains(&id.topic_id));
         if lost.is_empty() {
             return None;
         }
@@ -101,8 +101,8 @@ impl ConsumerGroups<'_> {
         if member.is_reconciled(group.target_epoch) {
             return None;
         }
-        let nothing = Partitions::new();
-        let target = member.target.as_ref().unwrap_or(&nothing);
+        let no_partitions = Partitions::new();
+        let target = member.target.as_ref().unwrap_or(&no_partitions);
         let before = member.current.clone().unwrap_or_default();
         let is_held = |partition: &_| group.is_held_by_other(partition, &before);
         let next = reconcile(&before, group.target_epoch, target, owned, is_held);
@@ -128,7 +128,7 @@ impl ConsumerGroups<'_> {
         step: &mut Step<'_>,
         group: &Str,
         member: &Str,
-        current: &Current,
+        current: &CurrentAssignment,
     ) {
         let group = group.clone();
         let member = member.clone();
@@ -137,7 +137,7 @@ impl ConsumerGroups<'_> {
     }
 
     /// Keeps commits of older epochs from undoing the rewinds of this one.
-    pub(in crate::group) fn note_consumer_rewinds(
+    pub(in crate::group) fn record_consumer_rewinds(
         &mut self,
         step: &mut Step<'_>,
         group: &Str,
@@ -149,7 +149,7 @@ impl ConsumerGroups<'_> {
         else {
             return;
         };
-        let mut rewound = (claim.rewinds().map(|(topic, partition)| (topic.id, partition)))
+        let mut rewound = (claim.rewinds().map(|(topic, partition)| PartitionId::new(topic.id, partition)))
             .filter(|partition| {
                 old.held_since.get(partition).is_some_and(|since| *since < old.epoch)
             })
@@ -170,21 +170,21 @@ impl ConsumerGroups<'_> {
         new: &Str,
     ) {
         let Some(member) = self.table.consumer_member(group, old).cloned() else { return };
-        self.forget_member(step, group, old);
+        self.delete_member(step, group, old);
         let value = Some(member.metadata);
         let name = group.clone();
         let id = new.clone();
         self.table.write(step, &Record::Member { group: name, member: id, value });
         self.write_target(step, group, new.clone(), &member.target.unwrap_or_default());
-        let current = Current { epoch: 0, previous_epoch: 0, ..member.current.unwrap_or_default() };
+        let current = CurrentAssignment { epoch: 0, previous_epoch: 0, ..member.current.unwrap_or_default() };
         self.write_current(step, group, new, &current);
     }
 
-    /// A static member goes away for a while: it keeps what it has, until its session ends.
+    /// Marks a static member as temporarily gone. It keeps its assignment until its session ends.
     pub(super) fn leave_temporarily(&mut self, step: &mut Step<'_>, group: &Str, id: &Str) {
         let Some(member) = self.table.consumer_member(group, id) else { return };
-        let current = Current {
-            epoch: EPOCH_AWAY,
+        let current = CurrentAssignment {
+            epoch: EPOCH_STATIC_LEAVE,
             state: State::Stable,
             revoking: Partitions::new(),
             ..member.current.clone().unwrap_or_default()
@@ -193,12 +193,12 @@ impl ConsumerGroups<'_> {
         self.timers.clear(&Timer::Rebalance { group: group.clone(), member: id.clone() });
     }
 
-    /// Takes a member out of the group: it left, or was silent or slow for too long.
+    /// Removes a member that has left or timed out.
     pub(super) fn fence_member(&mut self, step: &mut Step<'_>, group: &Str, id: &Str) {
-        if self.make_classic(step, group, Some(id)) {
+        if self.try_downgrade_to_classic(step, group, Some(id)) {
             return;
         }
-        self.forget_member(step, group, id);
+        self.delete_member(step, group, id);
         self.after_members_left(step, group);
     }
 
@@ -206,7 +206,7 @@ impl ConsumerGroups<'_> {
     fn after_members_left(&mut self, step: &mut Step<'_>, name: &Str) {
         self.drop_unused_patterns(step, name);
         let Some(group) = self.table.consumer_group_mut(name) else { return };
-        // The topics are looked at with the next heartbeat, once for all that leave until then.
+        // The next heartbeat checks the topics, once for all members that leave until then.
         group.is_stale = true;
         let emptied = group.is_empty();
         // An empty group reads no topics, so a late heartbeat finds no change to count.
@@ -220,7 +220,7 @@ impl ConsumerGroups<'_> {
     }
 
     /// Writes tombstones for a member's records, and clears its timers.
-    pub(super) fn forget_member(&mut self, step: &mut Step<'_>, name: &Str, id: &Str) {
+    pub(super) fn delete_member(&mut self, step: &mut Step<'_>, name: &Str, id: &Str) {
         let group = name.clone();
         let member = id.clone();
         self.table.write(step, &Record::CurrentMember { group, member, value: None });
@@ -272,8 +272,8 @@ impl ConsumerGroups<'_> {
         group: &Str,
         member: &Str,
     ) {
-        let found = self.table.consumer_member(group, member);
-        if found.is_some_and(|member| member.is_classic() || member.is_revoking()) {
+        let existing = self.table.consumer_member(group, member);
+        if existing.is_some_and(|member| member.is_classic() || member.is_revoking()) {
             self.fence_member(step, group, member);
         }
     }

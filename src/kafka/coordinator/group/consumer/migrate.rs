@@ -10,7 +10,7 @@
 use super::ConsumerGroups;
 use super::classic::{to_assignment, to_partitions};
 use super::heartbeat::Refusal;
-use super::member::{Current, Member, State, metadata_bytes};
+use super::member::{CurrentAssignment, Member, State, metadata_bytes};
 use super::partitions::Partitions;
 use super::state::ConsumerGroup;
 use crate::group::Response;
@@ -31,10 +31,10 @@ use purlin_base::protocol::{ErrorCode, Str};
 use std::collections::BTreeMap;
 
 /// A classic member as it will be in the consumer group.
-struct Migrant {
+struct ConvertedMember {
     id: Str,
     metadata: MemberValue,
-    current: Current,
+    current: CurrentAssignment,
 }
 
 impl ConsumerGroups<'_> {
@@ -48,7 +48,7 @@ impl ConsumerGroups<'_> {
         let Some(Group::Classic(group)) = self.table.groups.get(name) else { return Ok(()) };
         let refuse = |why| Err(Refusal(ErrorCode::GroupIdNotFound, why));
         let generation = group.generation;
-        let mut migrants = Vec::new();
+        let mut converted_members = Vec::new();
         let has_members = !group.is_empty();
         if has_members {
             if group.protocol_type.as_deref() != Some(CONSUMER) {
@@ -62,28 +62,28 @@ impl ConsumerGroups<'_> {
             if group.members().values().any(has_user_data) {
                 return refuse("the group's assignor keeps its own data, which would be lost");
             }
-            let Some(found) = migrants_of(group, step.topics) else {
+            let Some(members) = convert_members(group, step.topics) else {
                 return refuse("the group's members sent metadata that this broker cannot decode");
             };
-            let bytes: usize = found.iter().map(|migrant| metadata_bytes(&migrant.metadata)).sum();
-            if found.len() >= self.config.consumer_members_max()
+            let bytes: usize = members.iter().map(|converted| metadata_bytes(&converted.metadata)).sum();
+            if members.len() >= self.config.consumer_members_max()
                 || bytes + CONSUMER_BYTES_MAX > CONSUMER_GROUP_BYTES_MAX
             {
                 return Err(ErrorCode::GroupMaxSizeReached.into());
             }
-            migrants = found;
+            converted_members = members;
         }
-        self.dismiss_classic_members(step, name);
+        self.abort_classic_rebalance(step, name);
         self.table.write(step, &Record::ClassicGroup { group: name.clone(), value: None });
         if has_members || generation > 0 {
-            self.write_converted_group(step, name, generation, migrants);
+            self.write_converted_group(step, name, generation, converted_members);
         }
         Ok(())
     }
 
     /// Tells members of a classic group that wait for a response to join again, and ends the
     /// group's timers.
-    fn dismiss_classic_members(&mut self, step: &mut Step<'_>, name: &Str) {
+    fn abort_classic_rebalance(&mut self, step: &mut Step<'_>, name: &Str) {
         let Some(Group::Classic(group)) = self.table.groups.get(name) else { return };
         let error_code = ErrorCode::RebalanceInProgress;
         for (id, member) in group.members() {
@@ -110,9 +110,9 @@ impl ConsumerGroups<'_> {
         step: &mut Step<'_>,
         name: &Str,
         generation: i32,
-        migrants: Vec<Migrant>,
+        converted_members: Vec<ConvertedMember>,
     ) {
-        for Migrant { id, metadata, current } in migrants {
+        for ConvertedMember { id, metadata, current } in converted_members {
             let session_ms =
                 metadata.classic.as_ref().map_or(0, |classic| classic.session_timeout_ms);
             let group = name.clone();
@@ -130,25 +130,25 @@ impl ConsumerGroups<'_> {
 
     /// Makes the group classic, if all its members are, except one that is `leaving`. Returns
     /// whether it did.
-    pub(super) fn make_classic(
+    pub(super) fn try_downgrade_to_classic(
         &mut self,
         step: &mut Step<'_>,
         name: &Str,
         leaving: Option<&Str>,
     ) -> bool {
         let Some(Group::Consumer(group)) = self.table.groups.get(name) else { return false };
-        let is_last = group
+        let are_others_classic = group
             .members
             .iter()
             .all(|(other, member)| (Some(other) == leaving) != member.is_classic());
         let others = group.members.len() - usize::from(leaving.is_some());
-        if !is_last || others == 0 || !self.config.may_downgrade || others > self.config.size_max {
+        if !are_others_classic || others == 0 || !self.config.may_downgrade || others > self.config.size_max {
             return false;
         }
         let Some(value) = to_classic(group, leaving, step) else { return false };
         let is_stable = leaving.is_none()
             && group.members.values().all(|member| member.is_reconciled(group.epoch));
-        self.forget_consumer_group(step, name);
+        self.delete_consumer_group(step, name);
         self.table.write(step, &Record::ClassicGroup { group: name.clone(), value: Some(value) });
         if let Some(Group::Classic(group)) = self.table.groups.get(name) {
             let members: Vec<Str> = group.members().keys().cloned().collect();
@@ -161,12 +161,12 @@ impl ConsumerGroups<'_> {
     }
 
     /// Writes tombstones for all records of a consumer group, and clears its timers.
-    pub(in crate::group) fn forget_consumer_group(&mut self, step: &mut Step<'_>, name: &Str) {
+    pub(in crate::group) fn delete_consumer_group(&mut self, step: &mut Step<'_>, name: &Str) {
         let Some(group) = self.table.consumer_group_mut(name) else { return };
         let members: Vec<Str> = group.members.keys().cloned().collect();
         let patterns: Vec<Str> = group.patterns.keys().cloned().collect();
         for id in members {
-            self.forget_member(step, name, &id);
+            self.delete_member(step, name, &id);
         }
         for pattern in patterns {
             self.table.write(step, &Record::Pattern { group: name.clone(), pattern, value: None });
@@ -186,20 +186,20 @@ fn has_user_data(member: &ClassicMember) -> bool {
 
 /// Converts the members of a classic group, or returns `None` if one's metadata cannot be parsed.
 /// Members that were in no generation yet are left out, and join anew.
-fn migrants_of(group: &ClassicGroup, topics: &dyn Topics) -> Option<Vec<Migrant>> {
+fn convert_members(group: &ClassicGroup, topics: &dyn Topics) -> Option<Vec<ConvertedMember>> {
     let members = group.members().iter().filter(|(_, member)| !member.is_new);
-    let migrants = members.map(|(id, member)| {
-        let chosen = member.protocols.iter().find(|own| Some(&own.name) == group.protocol.as_ref());
+    let converted_members = members.map(|(id, member)| {
+        let chosen = member.protocols.iter().find(|candidate| Some(&candidate.name) == group.protocol.as_ref());
         let (_, subscription) =
             Subscription::parse(&chosen.or(member.protocols.first())?.metadata)?;
         let assigned = match member.assignment.is_empty() {
             true => Partitions::new(),
             false => to_partitions(&Assignment::parse(&member.assignment)?.1.assigned, topics),
         };
-        // It joined with these and may not have been told yet to give them up.
+        // The member joined with these partitions, and may not have been told to revoke them yet.
         let owned = to_partitions(&subscription.owned, topics);
         let revoking: Partitions = owned.difference(&assigned).copied().collect_tree();
-        let current = Current {
+        let current = CurrentAssignment {
             epoch: group.generation,
             previous_epoch: group.generation,
             state: if revoking.is_empty() { State::Stable } else { State::Revoking },
@@ -210,9 +210,9 @@ fn migrants_of(group: &ClassicGroup, topics: &dyn Topics) -> Option<Vec<Migrant>
             assigned,
             revoking,
         };
-        Some(Migrant { id: id.clone(), metadata: to_metadata(member, subscription), current })
+        Some(ConvertedMember { id: id.clone(), metadata: to_metadata(member, subscription), current })
     });
-    migrants.collect()
+    converted_members.collect()
 }
 
 fn to_metadata(member: &ClassicMember, subscription: Subscription) -> MemberValue {
@@ -244,19 +244,19 @@ fn to_classic(
     let others = || group.members.iter().filter(|(id, _)| Some(*id) != without);
     let protocols =
         |member: &Member| member.metadata.classic.as_ref().map(|classic| classic.protocols.clone());
-    let mut speakers: BTreeMap<Str, usize> = BTreeMap::new();
+    let mut member_count_by_protocol: BTreeMap<Str, usize> = BTreeMap::new();
     for protocol in others().filter_map(|(_, member)| protocols(member)).flatten() {
-        *speakers.entry(protocol.name).or_default() += 1;
+        *member_count_by_protocol.entry(protocol.name).or_default() += 1;
     }
     let count = others().count();
     let (leader, first) = others().next()?;
-    let protocol = protocols(first)?.into_iter().find(|own| speakers[&own.name] == count)?.name;
+    let protocol = protocols(first)?.into_iter().find(|candidate| member_count_by_protocol[&candidate.name] == count)?.name;
     let name = &protocol;
     let members = others().map(|(id, member)| {
         let metadata = &member.metadata;
-        let own = protocols(member)?.into_iter().find(|own| own.name == *name)?;
-        let held = member.current.iter().flat_map(Current::held).copied().collect_tree();
-        let version = Subscription::parse(&own.metadata).map_or(0, |(version, _)| version);
+        let candidate = protocols(member)?.into_iter().find(|candidate| candidate.name == *name)?;
+        let held = member.current.iter().flat_map(CurrentAssignment::held).copied().collect_tree();
+        let version = Subscription::parse(&candidate.metadata).map_or(0, |(version, _)| version);
         Some(ClassicMemberValue {
             member: id.clone(),
             instance: metadata.instance.clone(),
@@ -264,7 +264,7 @@ fn to_classic(
             client_host: metadata.client_host.clone(),
             rebalance_timeout_ms: metadata.rebalance_timeout_ms,
             session_timeout_ms: metadata.classic.as_ref()?.session_timeout_ms,
-            subscription: own.metadata,
+            subscription: candidate.metadata,
             assignment: to_assignment(&held, version, step.topics),
             ..Default::default()
         })

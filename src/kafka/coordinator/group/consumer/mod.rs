@@ -1,8 +1,8 @@
 //! Consumer groups whose partitions the broker assigns (KIP-848), and groups on their way between
 //! the two protocols.
 //!
-//! A change of members, subscriptions or topics counts the group epoch up. The next heartbeat makes
-//! a target assignment for it, and with each of its heartbeats a member is brought closer to its
+//! A change of members, subscriptions or topics raises the group epoch. The next heartbeat computes
+//! a target assignment for it, and each heartbeat of a member moves that member closer to its
 //! target.
 //!
 //! Invariants:
@@ -12,10 +12,10 @@
 //!
 //! | where | what |
 //! |---|---|
-//! | `heartbeat` | what a member may say, and what it is answered |
-//! | `membership` | what becomes of a member and its group |
+//! | `heartbeat` | validates heartbeats, and builds their responses |
+//! | `membership` | adds, updates and removes members |
 //! | `reconcile` | one member's next step towards its target |
-//! | `target`, `assignor` | who should have what |
+//! | `target`, `assignor` | the target assignment |
 //! | `pattern`, `patterns`, `re2`, `scan`, `viewer` | subscriptions by regular expression |
 //! | `classic` | members that speak the classic protocol |
 //! | `migrate` | groups that change their protocol |
@@ -51,7 +51,7 @@ use super::classic::ClassicGroups;
 use super::table::GroupTable;
 use super::timers::Timers;
 
-/// What the rules of consumer groups borrow of a shard for one step.
+/// Handles the requests of consumer groups. It borrows a shard's state for one step.
 pub(super) struct ConsumerGroups<'a> {
     config: &'a GroupConfig,
     table: &'a mut GroupTable,

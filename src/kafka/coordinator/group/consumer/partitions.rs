@@ -3,19 +3,16 @@
 use crate::group::record::TopicPartitions;
 use purlin_base::ordered::CollectTree as _;
 use purlin_base::protocol::messages::consumer_group_heartbeat::AssignedTopicPartitions;
-use purlin_base::types::{PartitionIndex, TopicId};
+use purlin_base::types::{PartitionId, PartitionIndex, TopicId};
 use std::collections::BTreeSet;
 
-/// One partition of one incarnation of a topic.
-pub(super) type Partition = (TopicId, PartitionIndex);
-
-/// Some partitions, those of one topic side by side.
-pub(super) type Partitions = BTreeSet<Partition>;
+/// A set of partitions, ordered by topic.
+pub(super) type Partitions = BTreeSet<PartitionId>;
 
 /// The partitions of each topic.
 pub(super) fn by_topic(partitions: &Partitions) -> Vec<(TopicId, Vec<PartitionIndex>)> {
     let mut topics: Vec<(TopicId, Vec<PartitionIndex>)> = Vec::new();
-    for &(topic, partition) in partitions {
+    for &PartitionId { topic_id: topic, partition } in partitions {
         match topics.last_mut() {
             Some((last, partitions)) if *last == topic => partitions.push(partition),
             _ => topics.push((topic, vec![partition])),
@@ -35,7 +32,7 @@ pub(super) fn to_record(partitions: &Partitions) -> Vec<TopicPartitions> {
 /// Reads partitions from their form in records.
 pub(super) fn from_record(topics: &[TopicPartitions]) -> Partitions {
     let partitions =
-        topics.iter().flat_map(|entry| entry.partitions.iter().map(|index| (entry.topic, *index)));
+        topics.iter().flat_map(|entry| entry.partitions.iter().map(|index| PartitionId::new(entry.topic, *index)));
     partitions.collect_tree()
 }
 
@@ -55,6 +52,6 @@ pub(super) fn to_wire(partitions: &Partitions) -> Vec<AssignedTopicPartitions> {
 pub(super) fn from_wire(topics: &[AssignedTopicPartitions]) -> Partitions {
     let partitions = topics
         .iter()
-        .flat_map(|entry| entry.partitions.iter().map(|index| (entry.topic_id, *index)));
+        .flat_map(|entry| entry.partitions.iter().map(|index| PartitionId::new(entry.topic_id, *index)));
     partitions.collect_tree()
 }

@@ -27,7 +27,7 @@ pub struct Pattern {
 }
 
 impl Pattern {
-    /// Compiles a pattern; nothing if it is not one, or too large.
+    /// Compiles a pattern. Returns `None` if it is invalid or too large.
     pub fn new(text: &str) -> Option<Self> {
         if text.len() > GROUP_PATTERN_BYTES_MAX {
             return None;
@@ -39,7 +39,7 @@ impl Pattern {
         let syntax = SyntaxConfig::new().unicode(false).utf8(false).nest_limit(100);
         let nfa =
             NFA::compiler().configure(nfa_config).syntax(syntax).build(&to_rust(text)?).ok()?;
-        // All matches: the search then ends with the longest.
+        // With `MatchKind::All`, the search ends with the longest match.
         let dfa_config = DfaConfig::new()
             .match_kind(MatchKind::All)
             .cache_capacity(CACHE_BYTES)
@@ -49,11 +49,11 @@ impl Pattern {
         Some(Self { dfa, cache })
     }
 
-    /// Whether the whole name is what the pattern stands for.
+    /// Whether the pattern matches the whole name.
     pub fn matches(&mut self, name: &str) -> bool {
         let input = Input::new(name).anchored(Anchored::Yes);
-        let found = self.dfa.try_search_fwd(&mut self.cache, &input);
-        found.is_ok_and(|end| end.is_some_and(|end| end.offset() == name.len()))
+        let longest_match = self.dfa.try_search_fwd(&mut self.cache, &input);
+        longest_match.is_ok_and(|end| end.is_some_and(|end| end.offset() == name.len()))
     }
 
     /// The most work that one byte of a name can cost, in states.

@@ -19,25 +19,25 @@ const GROUP_PATTERN_DELAY_MS: i64 = 500;
 
 impl ConsumerGroup {
     /// The patterns that members have.
-    pub(super) fn wanted_patterns(&self) -> BTreeSet<Str> {
+    pub(super) fn subscribed_patterns(&self) -> BTreeSet<Str> {
         self.members.values().filter_map(|member| member.metadata.pattern.clone()).collect_tree()
     }
 }
 
 impl ConsumerGroups<'_> {
-    /// Looks up again what the group's patterns stand for: a part of it, when there are many
-    /// topics.
+    /// Runs one step of matching the group's patterns, and raises the group epoch if their topics
+    /// changed.
     pub(in crate::group) fn refresh_patterns(&mut self, step: &mut Step<'_>, name: &Str) {
         if self.look_up_patterns(step, name) {
             self.bump_epoch(step, name);
         }
     }
 
-    /// Begins to look up patterns that are new to the group, which mostly ends right away. The
-    /// caller counts the group's epoch up.
+    /// Starts to match patterns that are new to the group, which usually takes one step. The caller
+    /// raises the group epoch.
     pub(super) fn look_up_new_patterns(&mut self, step: &mut Step<'_>, name: &Str) {
         let Some(group) = self.table.consumer_group_mut(name) else { return };
-        if !group.wanted_patterns().iter().all(|pattern| group.patterns.contains_key(pattern)) {
+        if !group.subscribed_patterns().iter().all(|pattern| group.patterns.contains_key(pattern)) {
             self.look_up_patterns(step, name);
         }
     }
@@ -48,7 +48,7 @@ impl ConsumerGroups<'_> {
         let scan = match group.scan.take() {
             Some(scan) => scan,
             None => {
-                let wanted = group.wanted_patterns();
+                let wanted = group.subscribed_patterns();
                 if wanted.is_empty() {
                     return false;
                 }
@@ -58,13 +58,13 @@ impl ConsumerGroups<'_> {
         let scan = group.scan.insert(scan);
         let timer = Timer::Patterns { group: name.clone() };
         let is_done = scan.advance(step.topics);
-        step.has_worked();
+        step.mark_slow_work();
         if !is_done {
             self.timers.set(timer, step.now.monotonic_ms + GROUP_PATTERN_PAUSE_MS);
             return false;
         }
         let Some(scan) = group.scan.take() else { return false };
-        let wanted = group.wanted_patterns();
+        let wanted = group.subscribed_patterns();
         let mut changed = Vec::new();
         let mut known: BTreeSet<Str> = group.patterns.keys().cloned().collect_tree();
         for Search { text, topics, .. } in scan.searches {
@@ -94,15 +94,15 @@ impl ConsumerGroups<'_> {
         if group.patterns.is_empty() {
             return;
         }
-        let wanted = group.wanted_patterns();
+        let wanted = group.subscribed_patterns();
         let unused = group.patterns.keys().filter(|pattern| !wanted.contains(*pattern));
         for pattern in unused.cloned().collect::<Vec<_>>() {
             self.table.write(step, &Record::Pattern { group: name.clone(), pattern, value: None });
         }
     }
 
-    /// Takes note of topics that came, went or grew: groups that read them are assigned anew with
-    /// the next heartbeat, and patterns are looked up soon.
+    /// Handles topics that were created, deleted or expanded. Groups that read them are reassigned
+    /// with the next heartbeat, and patterns are matched again after a delay.
     pub(in crate::group) fn consumer_topics_changed(
         &mut self,
         step: &mut Step<'_>,
@@ -133,9 +133,9 @@ impl ConsumerGroups<'_> {
         }
     }
 
-    /// Makes the step's caller the viewer of its pattern, unless another member is, and matches the
-    /// pattern again if its viewer changed.
-    pub(super) fn note_viewer(&mut self, step: &Step<'_>, name: &Str, id: &Str) {
+    /// Applies the caller's ACLs to its pattern, unless another member's apply already. If the ACLs
+    /// in force change, the pattern is matched again.
+    pub(super) fn update_viewer(&mut self, step: &Step<'_>, name: &Str, id: &Str) {
         let Some(group) = self.table.consumer_group_mut(name) else { return };
         let members = &group.members;
         let pattern_of =

@@ -4,7 +4,7 @@
 //! and braces differ, so they are parsed here. A class keeps only its ASCII members.
 
 /// A class without members.
-const NOTHING: &str = r"[^\x00-\xFF]";
+const EMPTY_CLASS: &str = r"[^\x00-\xFF]";
 
 /// `None` if an escape or a class is not valid.
 pub(super) fn to_rust(pattern: &str) -> Option<String> {
@@ -40,10 +40,10 @@ impl<'a> Translator<'a> {
         Some(taken)
     }
 
-    fn letter(&mut self) -> Option<char> {
-        let letter = self.rest.chars().next()?;
-        self.take(letter.len_utf8())?;
-        Some(letter)
+    fn next_char(&mut self) -> Option<char> {
+        let ch = self.rest.chars().next()?;
+        self.take(ch.len_utf8())?;
+        Some(ch)
     }
 
     fn copy(&mut self, bytes: usize) -> Option<()> {
@@ -52,11 +52,11 @@ impl<'a> Translator<'a> {
         Some(())
     }
 
-    fn push_literal(&mut self, letter: char) {
-        if letter.is_ascii() && !letter.is_ascii_alphanumeric() {
-            self.rust.push_str(&format!(r"\x{:02X}", u32::from(letter)));
+    fn push_literal(&mut self, ch: char) {
+        if ch.is_ascii() && !ch.is_ascii_alphanumeric() {
+            self.rust.push_str(&format!(r"\x{:02X}", u32::from(ch)));
         } else {
-            self.rust.push(letter);
+            self.rust.push(ch);
         }
     }
 
@@ -73,13 +73,13 @@ impl<'a> Translator<'a> {
             [b'\\', b'Q', ..] => {
                 self.take(2)?;
                 let quoted = self.take_until(r"\E").or_else(|| self.take(self.rest.len()))?;
-                quoted.chars().for_each(|letter| self.push_literal(letter));
+                quoted.chars().for_each(|ch| self.push_literal(ch));
             }
             [b'[', ..] => self.class()?,
-            [b'{', ..] if is_count(self.rest) => self.copy(1)?,
+            [b'{', ..] if is_repetition_count(self.rest) => self.copy(1)?,
             [b'\\' | b'{', ..] => {
-                let letter = self.literal()?;
-                self.push_literal(letter);
+                let ch = self.literal()?;
+                self.push_literal(ch);
             }
             _ => match after_group_name(self.rest) {
                 Some(rest) => {
@@ -87,8 +87,8 @@ impl<'a> Translator<'a> {
                     self.rust.push('(');
                 }
                 None => {
-                    let letter = self.letter()?;
-                    self.rust.push(letter);
+                    let ch = self.next_char()?;
+                    self.rust.push(ch);
                 }
             },
         }
@@ -98,7 +98,7 @@ impl<'a> Translator<'a> {
     /// Takes a character, or an escape that stands for one.
     fn literal(&mut self) -> Option<char> {
         if !self.skip(r"\") {
-            return self.letter();
+            return self.next_char();
         }
         let octal_digits =
             self.rest.bytes().take(3).take_while(|byte| matches!(byte, b'0'..=b'7')).count();
@@ -106,7 +106,7 @@ impl<'a> Translator<'a> {
         if octal_digits > 1 || self.rest.starts_with('0') {
             return character(self.take(octal_digits)?, 8);
         }
-        match self.letter()? {
+        match self.next_char()? {
             'x' => character(if self.skip("{") { self.take_until("}") } else { self.take(2) }?, 16),
             'a' => Some('\x07'),
             'f' => Some('\x0C'),
@@ -121,7 +121,7 @@ impl<'a> Translator<'a> {
     fn class(&mut self) -> Option<()> {
         self.copy(if self.rest.starts_with("[^") { 2 } else { 1 })?;
         // The engine needs a member, also if all of RE2's are left out.
-        self.rust.push_str(NOTHING);
+        self.rust.push_str(EMPTY_CLASS);
         // A bracket right at the beginning is a member.
         self.member()?;
         while !self.rest.starts_with(']') {
@@ -154,10 +154,10 @@ impl<'a> Translator<'a> {
 
     /// Translates `\pL`, `\p{Lu}`, `\p{^Lu}` and their opposites with `\P`.
     fn unicode_class(&mut self) -> Option<()> {
-        let is_opposite = self.take(2)? == r"\P";
+        let is_negated_escape = self.take(2)? == r"\P";
         let name = if self.skip("{") { self.take_until("}") } else { self.take(1) }?;
         let negated = name.strip_prefix('^');
-        self.rust.push_str(if is_opposite == negated.is_some() { "[" } else { "[^" });
+        self.rust.push_str(if is_negated_escape == negated.is_some() { "[" } else { "[^" });
         self.rust.push_str(ascii_members(negated.unwrap_or(name))?);
         self.rust.push(']');
         Some(())
@@ -169,7 +169,7 @@ fn character(digits: &str, radix: u32) -> Option<char> {
 }
 
 /// Whether `text` begins with `{2}`, `{2,}` or `{2,5}`. Any other brace stands for itself.
-fn is_count(text: &str) -> bool {
+fn is_repetition_count(text: &str) -> bool {
     let is_number = |digits: &str| {
         digits == "0" || (!digits.starts_with('0') && digits.parse::<u128>().is_ok())
     };
@@ -185,7 +185,7 @@ fn is_count(text: &str) -> bool {
 fn after_group_name(text: &str) -> Option<&str> {
     let named = text.strip_prefix("(?P<").or_else(|| text.strip_prefix("(?<"))?;
     let rest =
-        named.trim_start_matches(|letter: char| letter.is_ascii_alphanumeric() || letter == '_');
+        named.trim_start_matches(|ch: char| ch.is_ascii_alphanumeric() || ch == '_');
     rest.strip_prefix('>').filter(|_| rest.len() < named.len())
 }
 
@@ -211,7 +211,7 @@ fn ascii_members(name: &str) -> Option<&'static str> {
         "Z" | "Zs" => r"\x20",
         "C" | "Cc" => r"\x00-\x1F\x7F",
         "Cf" | "Co" | "Cs" | "Lm" | "Lo" | "Lt" | "M" | "Mc" | "Me" | "Mn" | "Nl" | "No" | "Pf"
-        | "Pi" | "So" | "Zl" | "Zp" => NOTHING,
+        | "Pi" | "So" | "Zl" | "Zp" => EMPTY_CLASS,
         _ => return None,
     })
 }

@@ -2,10 +2,11 @@
 //!
 //! Invariant: a partition is given to a member only when no other member may still have it.
 
-use super::member::{Current, State};
-use super::partitions::{Partition, Partitions};
+use super::member::{CurrentAssignment, State};
+use super::partitions::Partitions;
 use purlin_base::ordered::CollectTree as _;
 use purlin_base::types::mutant::Mutant;
+use purlin_base::types::PartitionId;
 
 /// Computes a member's next assignment after a heartbeat or a join.
 ///
@@ -13,12 +14,12 @@ use purlin_base::types::mutant::Mutant;
 /// `is_held` says whether another member may own a partition. Returns `None` if a newer release
 /// left the member in an unknown state, until it reports that it owns nothing.
 pub(super) fn reconcile(
-    current: &Current,
+    current: &CurrentAssignment,
     target_epoch: i32,
     target: &Partitions,
     owned: Option<&Partitions>,
-    is_held: impl Fn(&Partition) -> bool,
-) -> Option<Current> {
+    is_held: impl Fn(&PartitionId) -> bool,
+) -> Option<CurrentAssignment> {
     let still_has = |revoking: &Partitions| {
         owned.is_none_or(|owned| revoking.iter().any(|partition| owned.contains(partition)))
     };
@@ -47,11 +48,11 @@ pub(super) fn reconcile(
     };
     let previous_epoch =
         if epoch == current.epoch { current.previous_epoch } else { current.epoch };
-    let since = |partition: &Partition| {
+    let since = |partition: &PartitionId| {
         let kept =
             current.held_since.get(partition).filter(|_| current.assigned.contains(partition));
         (*partition, kept.copied().unwrap_or(epoch))
     };
     let held_since = assigned.iter().chain(&revoking).map(since).collect_tree();
-    Some(Current { epoch, previous_epoch, state, assigned, revoking, held_since })
+    Some(CurrentAssignment { epoch, previous_epoch, state, assigned, revoking, held_since })
 }

@@ -10,8 +10,8 @@ use std::collections::BTreeMap;
 
 /// What one heartbeat shows of a member's assignment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Evidence {
-    /// The member reports exactly that assignment.
+pub(super) enum AssignmentReport {
+    /// The member reports exactly its current assignment.
     Confirmed,
     /// The response has the assignment anyway, and the member has yet to report it.
     Sent,
@@ -24,33 +24,33 @@ enum AssignmentStatus {
     AwaitedSince(i64),
 }
 
-/// Which members have confirmed their assignments. A coordinator that has just loaded knows of
-/// none.
+/// Tracks which members have confirmed their assignments. It is empty after a coordinator has
+/// loaded.
 #[derive(Debug, Default)]
-pub(super) struct Reminders {
+pub(super) struct AssignmentResends {
     by_member: BTreeMap<Str, AssignmentStatus>,
 }
 
-impl Reminders {
+impl AssignmentResends {
     /// Notes a heartbeat. Returns whether its response should repeat the assignment, which it does
     /// at most once in `pause_ms`.
     pub(super) fn is_due(
         &mut self,
         member: &Str,
-        evidence: Evidence,
+        report: AssignmentReport,
         now_ms: i64,
         pause_ms: i64,
     ) -> bool {
         let awaited = AssignmentStatus::AwaitedSince(now_ms);
-        let (next, is_due) = match (evidence, self.by_member.get(member)) {
-            (Evidence::Confirmed, _) => (AssignmentStatus::Confirmed, false),
-            (Evidence::Sent, _) | (Evidence::None, None) => (awaited, false),
-            (Evidence::None, Some(AssignmentStatus::AwaitedSince(since)))
+        let (next, is_due) = match (report, self.by_member.get(member)) {
+            (AssignmentReport::Confirmed, _) => (AssignmentStatus::Confirmed, false),
+            (AssignmentReport::Sent, _) | (AssignmentReport::None, None) => (awaited, false),
+            (AssignmentReport::None, Some(AssignmentStatus::AwaitedSince(since)))
                 if now_ms - since >= pause_ms =>
             {
                 (awaited, true)
             }
-            (Evidence::None, Some(_)) => return false,
+            (AssignmentReport::None, Some(_)) => return false,
         };
         self.by_member.insert(member.clone(), next);
         is_due

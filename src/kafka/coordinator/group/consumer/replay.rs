@@ -1,6 +1,6 @@
 //! Finds consumer groups in the table, and applies their records to it.
 
-use super::member::{Current, Member};
+use super::member::{CurrentAssignment, Member};
 use super::partitions::from_record;
 use super::state::ConsumerGroup;
 use crate::group::record::{
@@ -12,7 +12,7 @@ use purlin_base::ordered::SortDyn as _;
 use purlin_base::protocol::Str;
 
 impl GroupTable {
-    /// The group, if the broker assigns in it.
+    /// The group of that name, if it is a consumer group.
     pub(super) fn consumer_group_mut(&mut self, name: &str) -> Option<&mut ConsumerGroup> {
         match self.groups.get_mut(name) {
             Some(Group::Consumer(group)) => Some(group),
@@ -84,7 +84,7 @@ impl GroupTable {
         }
     }
 
-    /// Applies a record of what a member should have.
+    /// Applies a record of a member's target assignment.
     pub(in crate::group) fn replay_target_member(
         &mut self,
         group: Str,
@@ -96,7 +96,7 @@ impl GroupTable {
         }
     }
 
-    /// Applies a record of what a member has.
+    /// Applies a record of a member's current assignment.
     pub(in crate::group) fn replay_current_member(
         &mut self,
         group: Str,
@@ -104,7 +104,7 @@ impl GroupTable {
         value: Option<CurrentMemberValue>,
     ) {
         if let Some(group) = self.replayed_group(&group, value.is_some()) {
-            group.set_current(&member, value.map(|value| Current::from_record(&value)));
+            group.set_current(&member, value.map(|value| CurrentAssignment::from_record(&value)));
         }
     }
 

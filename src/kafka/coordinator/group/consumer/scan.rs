@@ -7,11 +7,11 @@ use crate::limits::GROUP_PATTERN_WORK_PER_STEP;
 use crate::machine::Topics;
 use purlin_base::protocol::Str;
 
-/// Bytes of the names that the patterns of a group stand for; names beyond are left out.
+/// The most bytes of topic names that a group's patterns may match. Further names are left out.
 const GROUP_PATTERN_NAMES_BYTES_MAX: usize = 4 * 1024 * 1024;
 
 /// The work of compiling a pattern, for each byte of its text and each of its states.
-const COMPILING_WORK: usize = 20;
+const COMPILE_WORK_FACTOR: usize = 20;
 
 /// A scan of all topic names that is in progress. It takes the patterns in turn, so that neither
 /// its memory nor the work for one name grows with their number.
@@ -24,11 +24,11 @@ pub(super) struct Scan {
     interrupted: Option<(Box<Pattern>, Str)>,
     /// Bytes of the names that were found, for all patterns together.
     bytes: usize,
-    /// Whether topics came since it began.
+    /// Whether topics have changed since the scan began.
     pub(super) is_outdated: bool,
 }
 
-/// One pattern, and what was found for it.
+/// One pattern, and the topics that it has matched so far.
 #[derive(Debug)]
 pub(super) struct Search {
     pub(super) text: Str,
@@ -61,7 +61,7 @@ impl Scan {
                 continue;
             };
             if after.is_none() {
-                work += COMPILING_WORK * (search.text.len() + pattern.work_per_byte());
+                work += COMPILE_WORK_FACTOR * (search.text.len() + pattern.work_per_byte());
             }
             let mut last: Option<Str> = None;
             let mut has_more = false;

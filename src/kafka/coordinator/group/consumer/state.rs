@@ -1,13 +1,13 @@
-//! What is stored of a consumer group, and what follows from it.
+//! The stored state of a consumer group, and the indexes that are derived from it.
 //!
 //! Invariants:
 //! - Only replayed records change what is stored.
 //! - Records of one group may come in any order that compaction leaves: each is kept for itself,
 //!   and what follows from several is counted anew with each.
 
-use super::member::{Current, Member, State, metadata_bytes};
-use super::partitions::{Partition, Partitions};
-use super::reminders::Reminders;
+use super::member::{CurrentAssignment, Member, State, metadata_bytes};
+use super::partitions::Partitions;
+use super::reminders::AssignmentResends;
 use super::scan::Scan;
 use crate::group::Size;
 use crate::group::memory::free_if_empty;
@@ -15,7 +15,7 @@ use crate::group::offsets::CommitClaim;
 use crate::group::record::MemberValue;
 use crate::group::{Topic, record};
 use purlin_base::protocol::{ErrorCode, Str};
-use purlin_base::types::TimestampMs;
+use purlin_base::types::{PartitionId, TimestampMs};
 use purlin_base::types::mutant::Mutant;
 use std::collections::BTreeMap;
 
@@ -32,28 +32,28 @@ pub(in crate::group) struct ConsumerGroup {
     pub(super) target_time: TimestampMs,
     /// The members, by id.
     pub(super) members: BTreeMap<Str, Member>,
-    /// The topics that each pattern stands for.
+    /// The topics that each pattern matches.
     pub(super) patterns: BTreeMap<Str, record::PatternValue>,
 
-    // What follows from the above.
-    /// The member of each static name.
-    pub(super) statics: BTreeMap<Str, Str>,
+    // The following fields are derived from those above.
+    /// The member id for each instance id.
+    pub(super) static_members: BTreeMap<Str, Str>,
     /// How many members may own each partition. It exceeds one only for partitions that members
     /// brought from a classic group.
-    holders: BTreeMap<Partition, u32>,
-    /// How many members name a topic.
+    holders: BTreeMap<PartitionId, u32>,
+    /// How many members subscribe to each topic by name.
     topics: BTreeMap<Str, u32>,
     /// Memory that the members' subscriptions take, roughly.
     pub(super) bytes: usize,
 
-    // What is not stored.
+    // The following fields are not stored.
     /// Whether topics may have changed since the hash was made.
     pub(super) is_stale: bool,
     /// The scan for the group's patterns that is in progress.
     pub(super) scan: Option<Scan>,
     /// For each pattern that ACLs limit: the member whose rights apply, and those rights.
     pub(super) viewers: BTreeMap<Str, (Str, super::Viewer)>,
-    pub(super) reminders: Reminders,
+    pub(super) resends: AssignmentResends,
 }
 
 impl Default for ConsumerGroup {
@@ -65,32 +65,33 @@ impl Default for ConsumerGroup {
             target_time: TimestampMs::NONE,
             members: BTreeMap::new(),
             patterns: BTreeMap::new(),
-            statics: BTreeMap::new(),
+            static_members: BTreeMap::new(),
             holders: BTreeMap::new(),
             topics: BTreeMap::new(),
             bytes: 0,
             is_stale: true,
             scan: None,
             viewers: BTreeMap::new(),
-            reminders: Reminders::default(),
+            resends: AssignmentResends::default(),
         }
     }
 }
 
-/// Adds to a count, or takes from it; what reaches zero is forgotten.
-fn count<K: Ord + Clone>(counts: &mut BTreeMap<K, u32>, key: &K, is_more: bool) {
-    if is_more {
+/// Increments or decrements a count, and removes it at zero.
+fn adjust_count<K: Ord + Clone>(counts: &mut BTreeMap<K, u32>, key: &K, is_increment: bool) {
+    if is_increment {
         *counts.entry(key.clone()).or_default() += 1;
-    } else if let Some(left) = counts.get_mut(key) {
-        *left -= 1;
-        if *left == 0 {
+    } else if let Some(remaining) = counts.get_mut(key) {
+        *remaining -= 1;
+        if *remaining == 0 {
             counts.remove(key);
         }
     }
 }
 
 impl ConsumerGroup {
-    /// A description lists each partition as held, and as a target.
+    /// Estimates the size of the group's description, which lists each partition twice: as
+    /// assigned, and as a target.
     pub(in crate::group) fn described_size(&self) -> Size {
         Size { rows: self.members.len() + 2 * self.holders.len(), bytes: self.bytes }
     }
@@ -122,13 +123,13 @@ impl ConsumerGroup {
         }
         let member = self.members.get(id).ok_or(ErrorCode::UnknownMemberId)?;
         let held_since = |topic: &Topic, partition| {
-            member.current.as_ref()?.held_since.get(&(topic.id, partition)).copied()
+            member.current.as_ref()?.held_since.get(&PartitionId::new(topic.id, partition)).copied()
         };
         let is_valid = claim.is_valid(member.epoch(), member.is_revoking(), held_since);
         if is_valid { Ok(()) } else { Err(member.stale_epoch_error()) }
     }
 
-    /// Whether a member that says who it is may fetch offsets now.
+    /// Checks the member id and epoch of an OffsetFetch request.
     pub(in crate::group) fn check_fetch(&self, member: &str, epoch: i32) -> Result<(), ErrorCode> {
         self.members.get(member).ok_or(ErrorCode::UnknownMemberId)?.check_epoch(epoch)
     }
@@ -143,7 +144,7 @@ impl ConsumerGroup {
 
     /// The time from which offsets of unsubscribed topics expire: when the group became empty. With
     /// members it is `TimestampMs::NONE`, and the commit time counts, as in Kafka.
-    pub(in crate::group) fn unread_since(&self) -> Option<TimestampMs> {
+    pub(in crate::group) fn offset_expiry_start(&self) -> Option<TimestampMs> {
         Some(if self.is_empty() { self.target_time } else { TimestampMs::NONE })
     }
 
@@ -166,14 +167,14 @@ impl ConsumerGroup {
     }
 
     /// Whether any member may have this partition.
-    pub(super) fn is_held(&self, partition: &Partition) -> bool {
+    pub(super) fn is_held(&self, partition: &PartitionId) -> bool {
         self.holders.contains_key(partition)
     }
 
     /// Whether a member other than this one may have the partition.
-    pub(super) fn is_held_by_other(&self, partition: &Partition, own: &Current) -> bool {
-        let is_own = own.assigned.contains(partition) || own.revoking.contains(partition);
-        self.holders.get(partition).is_some_and(|holders| *holders > u32::from(is_own))
+    pub(super) fn is_held_by_other(&self, partition: &PartitionId, assignment: &CurrentAssignment) -> bool {
+        let is_held_by_member = assignment.assigned.contains(partition) || assignment.revoking.contains(partition);
+        self.holders.get(partition).is_some_and(|holders| *holders > u32::from(is_held_by_member))
     }
 
     /// Names of the topics that members name, without those of patterns.
@@ -187,19 +188,19 @@ impl ConsumerGroup {
         let old = std::mem::replace(&mut member.metadata, metadata.unwrap_or_default());
         if std::mem::replace(&mut member.is_known, is_known) {
             self.bytes -= metadata_bytes(&old);
-            old.topics.iter().for_each(|name| count(&mut self.topics, name, false));
+            old.topics.iter().for_each(|name| adjust_count(&mut self.topics, name, false));
             if let Some(instance) = &old.instance
-                && self.statics.get(instance) == Some(id)
+                && self.static_members.get(instance) == Some(id)
             {
-                self.statics.remove(instance);
+                self.static_members.remove(instance);
             }
         }
         if is_known {
             let metadata = &member.metadata;
             self.bytes += metadata_bytes(metadata);
-            metadata.topics.iter().for_each(|name| count(&mut self.topics, name, true));
+            metadata.topics.iter().for_each(|name| adjust_count(&mut self.topics, name, true));
             if let Some(instance) = &metadata.instance {
-                self.statics.insert(instance.clone(), id.clone());
+                self.static_members.insert(instance.clone(), id.clone());
             }
         }
         self.drop_if_gone(id);
@@ -210,25 +211,25 @@ impl ConsumerGroup {
         self.drop_if_gone(id);
     }
 
-    pub(super) fn set_current(&mut self, id: &Str, current: Option<Current>) {
+    pub(super) fn set_current(&mut self, id: &Str, current: Option<CurrentAssignment>) {
         let member = self.members.entry(id.clone()).or_default();
         let old = std::mem::replace(&mut member.current, current);
         let new = member.current.as_ref();
         old.iter()
-            .flat_map(Current::held)
-            .for_each(|partition| count(&mut self.holders, partition, false));
+            .flat_map(CurrentAssignment::held)
+            .for_each(|partition| adjust_count(&mut self.holders, partition, false));
         new.into_iter()
-            .flat_map(Current::held)
-            .for_each(|partition| count(&mut self.holders, partition, true));
+            .flat_map(CurrentAssignment::held)
+            .for_each(|partition| adjust_count(&mut self.holders, partition, true));
         self.drop_if_gone(id);
     }
 
     fn drop_if_gone(&mut self, id: &Str) {
         if self.members.get(id).is_some_and(Member::is_gone) {
             self.members.remove(id);
-            self.reminders.forget(id);
+            self.resends.forget(id);
             free_if_empty(&mut self.members);
-            free_if_empty(&mut self.statics);
+            free_if_empty(&mut self.static_members);
             free_if_empty(&mut self.holders);
             free_if_empty(&mut self.topics);
         }
@@ -238,16 +239,16 @@ impl ConsumerGroup {
     #[cfg(test)]
     pub(in crate::group) fn stored(&self) -> Option<String> {
         let Self { epoch, metadata_hash, target_epoch, target_time, members, patterns, .. } = self;
-        let Self { statics, holders, topics, bytes, .. } = self;
+        let Self { static_members, holders, topics, bytes, .. } = self;
         Some(format!(
-            "{epoch} {metadata_hash} {target_epoch} {target_time} {members:?} {patterns:?} {statics:?} {holders:?} \
+            "{epoch} {metadata_hash} {target_epoch} {target_time} {members:?} {patterns:?} {static_members:?} {holders:?} \
              {topics:?} {bytes}"
         ))
     }
 }
 
 impl Member {
-    /// Whether the member is in this epoch, as it says with a fetch of offsets.
+    /// Checks the epoch that the member sends in an OffsetFetch request.
     fn check_epoch(&self, epoch: i32) -> Result<(), ErrorCode> {
         if epoch == self.epoch() { Ok(()) } else { Err(self.stale_epoch_error()) }
     }
@@ -256,7 +257,7 @@ impl Member {
         if self.is_classic() { ErrorCode::IllegalGeneration } else { ErrorCode::StaleMemberEpoch }
     }
 
-    /// Whether it was told to give up partitions and has not said that it did.
+    /// Whether the member must revoke partitions, and has not confirmed that yet.
     pub(super) fn is_revoking(&self) -> bool {
         self.current.as_ref().is_some_and(|current| current.state == State::Revoking)
     }

@@ -1,7 +1,7 @@
 //! The target assignment: made anew whenever the group epoch is ahead of it.
 
 use super::ConsumerGroups;
-use super::assignor::{AssignmentInput, Candidate, range, uniform};
+use super::assignor::{AssignmentInput, AssignorMember, range, uniform};
 use super::partitions::{Partitions, to_record};
 use super::state::ConsumerGroup;
 use crate::group::GroupConfig;
@@ -20,15 +20,15 @@ impl ConsumerGroup {
     fn topics(&self, topics: &dyn Topics) -> BTreeMap<Str, Topic> {
         let of_patterns = self.patterns.values().flat_map(|pattern| &pattern.topics);
         let names: BTreeSet<&Str> = self.named_topics().chain(of_patterns).collect_tree();
-        let found =
+        let existing =
             names.into_iter().filter_map(|name| Some((name.clone(), topics.by_name(name)?)));
-        found.collect_tree()
+        existing.collect_tree()
     }
 
-    /// A number that changes when a topic that the group reads comes, goes or grows.
+    /// A hash that changes when a subscribed topic is created, deleted or expanded.
     pub(super) fn hash_topics(&self, topics: &dyn Topics) -> i64 {
-        // FNV-1a: stored, so it must be the same in every release. A change that it does not see,
-        // once in 2^64, would be seen with the next one.
+        // The hash is FNV-1a, because it is stored and must be the same in every release. A change
+        // that is missed through a collision is noticed with the next one.
         let topics = self.topics(topics);
         if topics.is_empty() {
             return 0;
@@ -53,7 +53,7 @@ impl ConsumerGroup {
         names.max_by_key(|name| votes(name)).map_or("uniform", String::as_str)
     }
 
-    /// What each member should have, in their order.
+    /// Computes the target assignment of each member, in the order of their ids.
     fn assign(&self, config: &GroupConfig, topics: &dyn Topics) -> Vec<Partitions> {
         let topics = self.topics(topics);
         let mut by_id: Vec<&Topic> = topics.values().collect();
@@ -70,18 +70,18 @@ impl ConsumerGroup {
             wanted.into_iter().collect::<Vec<_>>()
         };
         // Most members have identical subscriptions, so each distinct one is resolved once.
-        let mut by_words: BTreeMap<(&[Str], Option<&Str>), usize> = BTreeMap::new();
+        let mut class_by_subscription: BTreeMap<(&[Str], Option<&Str>), usize> = BTreeMap::new();
         let mut classes: BTreeMap<Vec<usize>, usize> = BTreeMap::new();
-        let nothing = Partitions::new();
+        let no_partitions = Partitions::new();
         let members = self.members.iter().map(|(id, member)| {
             let metadata = &member.metadata;
-            let words = (metadata.topics.as_slice(), metadata.pattern.as_ref());
-            let class = *by_words.entry(words).or_insert_with(|| {
+            let subscription = (metadata.topics.as_slice(), metadata.pattern.as_ref());
+            let class = *class_by_subscription.entry(subscription).or_insert_with(|| {
                 let next = classes.len();
                 *classes.entry(wanted(metadata)).or_insert(next)
             });
-            let held = member.target.as_ref().unwrap_or(&nothing);
-            Candidate { id, instance: metadata.instance.as_ref(), class, held }
+            let held = member.target.as_ref().unwrap_or(&no_partitions);
+            AssignorMember { id, instance: metadata.instance.as_ref(), class, held }
         });
         let members = members.collect();
         let mut by_number: Vec<(usize, Vec<usize>)> =
@@ -100,7 +100,7 @@ impl ConsumerGroup {
 }
 
 impl ConsumerGroups<'_> {
-    /// Counts the group's epoch up, and takes note of its topics as they are.
+    /// Raises the group epoch, and stores the current hash of its topics.
     pub(super) fn bump_epoch(&mut self, step: &mut Step<'_>, name: &Str) {
         let topics = step.topics;
         let Some(group) = self.table.consumer_group_mut(name) else { return };
@@ -115,7 +115,8 @@ impl ConsumerGroups<'_> {
         self.table.write(step, &Record::ConsumerGroup { group: name.clone(), value: Some(value) });
     }
 
-    /// Takes note of topics that changed since the last look, if any may have.
+    /// Stores a new hash if the subscribed topics have changed, and makes sure that a new target
+    /// follows.
     pub(super) fn refresh_topics(&mut self, step: &mut Step<'_>, name: &Str) {
         let topics = step.topics;
         let Some(group) = self.table.consumer_group_mut(name) else { return };
@@ -124,7 +125,7 @@ impl ConsumerGroups<'_> {
         }
         let hash = group.hash_topics(topics);
         if hash != group.metadata_hash {
-            // An epoch that has no assignment yet will take the topics as they are.
+            // The epoch need not rise if its target assignment has yet to be computed.
             let epoch = group.epoch + i32::from(group.epoch == group.target_epoch);
             self.write_epoch(step, name, epoch, hash);
         }

@@ -8,8 +8,8 @@
 //! - After such a rewind, the partition counts as held since that epoch, which refuses older
 //!   commits.
 
-use super::pending::Pending;
-use super::store::{Store, may_be_same};
+use super::pending::PendingOffsets;
+use super::store::{Store, may_be_same_topic};
 use crate::group::record::OffsetKey;
 use crate::machine::Topic;
 use purlin_base::protocol::messages::offset_commit::OffsetCommitRequest;
@@ -36,7 +36,7 @@ impl<'a> CommitClaim<'a> {
     /// `topics` has an entry for each topic of the request.
     pub(super) fn new(
         store: &Store,
-        pending: &Pending,
+        pending: &PendingOffsets,
         request: &OffsetCommitRequest,
         topics: &'a [Option<Topic>],
         is_transactional: bool,
@@ -53,7 +53,7 @@ impl<'a> CommitClaim<'a> {
                     pending.values(&key).map(|commit| (commit.topic_id, commit.offset));
                 let is_rewind = in_transactions
                     .chain(stored.map(|commit| (commit.topic_id(), commit.offset)))
-                    .any(|(id, offset)| may_be_same(id, topic.id) && offset > row.committed_offset);
+                    .any(|(id, offset)| may_be_same_topic(id, topic.id) && offset > row.committed_offset);
                 rows.push(Row { topic, partition, is_rewind });
             }
         }

@@ -1,9 +1,9 @@
 //! OffsetCommit and TxnOffsetCommit.
 
-use super::mirrored::arriving_offset;
+use super::mirrored::capped_source_offset;
 use super::recreated::Committer;
-use super::store::{Author, OFFSET_BYTES, may_be_same};
-use super::{OffsetKey, OffsetValue, no_topic};
+use super::store::{Author, OFFSET_BYTES, may_be_same_topic};
+use super::{OffsetKey, OffsetValue, unknown_topic_error};
 use crate::group::Groups;
 use crate::group::api::Response;
 use crate::group::record::Record;
@@ -60,7 +60,7 @@ impl Groups {
             -1 => TimestampMs::NONE,
             retention_ms => TimestampMs(step.now.time.0.saturating_add(retention_ms)),
         };
-        let is_arrival = group_error == Some(ErrorCode::UnknownMemberId)
+        let is_from_source_member = group_error == Some(ErrorCode::UnknownMemberId)
             && transaction.is_none()
             && request.generation_id_or_member_epoch > 0
             && self.is_handed_over(step, &request.group_id);
@@ -68,22 +68,22 @@ impl Groups {
             match (request.generation_id_or_member_epoch, self.table.groups.get(&request.group_id))
             {
                 _ if transaction.is_some() => Committer::Transaction,
-                (..0, _) => Committer::Outsider,
+                (..0, _) => Committer::NonMember,
                 (_, Some(Group::Consumer(_) | Group::Streams(_))) => Committer::Member,
                 (generation, _) => Committer::ClassicMember { generation },
             };
         let group = request.group_id.detach();
-        let commit = Commit { group, expire_time, transaction, committer, is_arrival };
+        let commit = Commit { group, expire_time, transaction, committer, is_from_source_member };
         let result = |(requested, topic): (&OffsetCommitTopic, &Option<Topic>)| {
             let mut row = |row: &OffsetCommitPartition| {
                 let error_code = match (topic, group_error) {
-                    (None, _) => no_topic(by_id),
+                    (None, _) => unknown_topic_error(by_id),
                     (Some(topic), _) if !topic.has(row.partition_index) => {
                         ErrorCode::UnknownTopicOrPartition
                     }
                     (Some(topic), _)
-                        if is_arrival
-                            && self.table.offsets.awaits(
+                        if is_from_source_member
+                            && self.table.offsets.accepts_source_commit(
                                 step.topics,
                                 &commit.group,
                                 topic,
@@ -109,7 +109,8 @@ impl Groups {
         Response::OffsetCommit(OffsetCommitResponse { topics, ..Default::default() })
     }
 
-    /// Whether the caller may commit to this group. If so, the group takes note of it.
+    /// Checks that the caller may commit to this group. If so, it refreshes a classic member's
+    /// session, or records another member's rewinds.
     fn check_commit(
         &mut self,
         step: &mut Step<'_>,
@@ -131,7 +132,7 @@ impl Groups {
                 let claim = self.table.offsets.claim(request, topics, false);
                 group.check_commit_version(version, member_id)?;
                 group.check_commit(member_id, &claim)?;
-                self.consumer().note_consumer_rewinds(step, &request.group_id, member_id, &claim);
+                self.consumer().record_consumer_rewinds(step, &request.group_id, member_id, &claim);
                 Ok(())
             }
             Some(Group::Streams(group)) => {
@@ -144,11 +145,11 @@ impl Groups {
                     }
                     checked => checked?,
                 }
-                self.streams().note_streams_rewinds(step, &request.group_id, member_id, &claim);
+                self.streams().record_streams_rewinds(step, &request.group_id, member_id, &claim);
                 Ok(())
             }
             Some(Group::Share(_)) => Err(ErrorCode::GroupIdNotFound),
-            // A consumer outside of any group's protocol: its commit makes the group.
+            // The commit of a consumer that assigns its own partitions creates the group.
             None if *epoch < 0 && has_capacity => Ok(()),
             None if *epoch < 0 => Err(ErrorCode::InvalidCommitOffsetSize),
             None if version >= GROUP_NOT_FOUND_FROM => Err(ErrorCode::GroupIdNotFound),
@@ -229,26 +230,27 @@ impl Groups {
             topic_id: topic.id,
             ..Default::default()
         };
-        if commit.is_arrival {
-            Author::Arrival.sign(&mut value);
-            value.offset = arriving_offset(step.topics, topic, row);
+        if commit.is_from_source_member {
+            Author::SourceMember.tag_record(&mut value);
+            value.offset = capped_source_offset(step.topics, topic, row);
         }
         if value.leader_epoch.is_known() && value.leader_epoch < step.topics.first_epoch(topic.id) {
-            if self.table.offsets.is_of_deleted_topic(step, commit.committer, &key, &value) {
+            if self.table.offsets.is_for_deleted_topic(step, commit.committer, &key, &value) {
                 if commit.transaction.is_none() {
-                    self.table.start_at_zero(step, key, topic.id);
+                    self.table.store_zero_offset(step, key, topic.id);
                 }
                 return commit.committer.refusal();
             }
-            // A consumer that fetched this epoch would take the whole log for rewritten.
+            // A consumer that fetched this epoch would conclude that the whole log was truncated.
             value.leader_epoch = LeaderEpoch::NONE;
         }
         if let Some(old) = self.table.offsets.store.get(&key.group, &key.topic, partition)
-            && may_be_same(old.topic_id(), topic.id)
+            && may_be_same_topic(old.topic_id(), topic.id)
         {
-            old.unread().carry(old.offset, step.topics.log_start(topic.id, partition), &mut value);
+            old.unread().accumulate(old.offset, step.topics.log_start(topic.id, partition), &mut value);
         }
-        // The group resumes at the fork, and a member that has read beyond it must join again.
+        // The group resumes where the mirror's copy ended, and a member that has read beyond that
+        // must rejoin.
         let is_beyond_fork = value.offset != row.committed_offset;
         let record = Record::Offset { key: key.clone(), value: Some(value.clone()) };
         match commit.transaction {
@@ -269,7 +271,7 @@ struct Commit {
     expire_time: TimestampMs,
     transaction: Option<ProducerId>,
     /// Whether the commit comes from a member that arrives from a mirror's source.
-    is_arrival: bool,
+    is_from_source_member: bool,
 }
 
 /// An upper bound of the bytes of a request's records. Each record repeats the group and topic

@@ -1,7 +1,7 @@
 //! OffsetDelete, and the offsets of a group that is deleted.
 
-use super::{OffsetKey, Offsets, no_topic};
-use crate::group::api::{Response, no_group};
+use super::{OffsetKey, Offsets, unknown_topic_error};
+use crate::group::api::{Response, unknown_group_error};
 use crate::group::record::Record;
 use crate::group::step::Step;
 use crate::group::table::{Group, GroupTable};
@@ -37,9 +37,9 @@ impl GroupTable {
             let mut row = |row: &OffsetDeletePartition| {
                 let partition_index = row.partition_index;
                 let exists = known.as_ref().is_some_and(|known| known.has(partition_index));
-                let error_code = if exists { error_code } else { no_topic(false) };
+                let error_code = if exists { error_code } else { unknown_topic_error(false) };
                 if error_code == ErrorCode::None {
-                    self.forget_offset(step, &request.group_id, &topic.name, partition_index);
+                    self.delete_offset(step, &request.group_id, &topic.name, partition_index);
                 }
                 OffsetDeletePartitionResult { partition_index, error_code, ..Default::default() }
             };
@@ -59,11 +59,11 @@ impl GroupTable {
             return Err(ErrorCode::InvalidRequest);
         }
         match self.groups.get(group) {
-            // The group without a name may commit, as it always could, but not be managed.
-            _ if group.is_empty() => Err(no_group(group)),
+            // A group with an empty name may commit offsets, but not delete them.
+            _ if group.is_empty() => Err(unknown_group_error(group)),
             Some(Group::Classic(classic)) => classic.check_delete_offsets(),
             Some(Group::Consumer(_) | Group::Streams(_)) => Ok(()),
-            Some(Group::Share(_)) | None => Err(no_group(group)),
+            Some(Group::Share(_)) | None => Err(unknown_group_error(group)),
         }
     }
 
@@ -73,16 +73,16 @@ impl GroupTable {
     }
 
     /// Writes tombstones for a deleted group's offsets. Returns false if some need another step.
-    pub(in crate::group) fn forget_offsets(&mut self, step: &mut Step<'_>, group: &Str) -> bool {
+    pub(in crate::group) fn delete_group_offsets(&mut self, step: &mut Step<'_>, group: &Str) -> bool {
         while !step.is_full() {
             let Some((topic, partition)) = self.offsets.first_offset(group) else { return true };
-            self.forget_offset(step, group, &topic, partition);
+            self.delete_offset(step, group, &topic, partition);
         }
         self.offsets.first_offset(group).is_none()
     }
 
     /// Writes a tombstone for one offset, if it is committed or pending.
-    pub(super) fn forget_offset(
+    pub(super) fn delete_offset(
         &mut self,
         step: &mut Step<'_>,
         group: &Str,

@@ -2,9 +2,9 @@
 //!
 //! An offset that was never committed is no error: it is -1.
 
-use super::store::{Author, Committed, OFFSET_BYTES, may_be_same};
-use super::unread::Unread;
-use super::{Offsets, no_topic};
+use super::store::{Author, StoredOffset, OFFSET_BYTES, may_be_same_topic};
+use super::unread::UnreadCount;
+use super::{Offsets, unknown_topic_error};
 use crate::group::Groups;
 use crate::group::Size;
 use crate::group::api::{Caller, FetchOffsets, Response};
@@ -39,7 +39,7 @@ pub struct TopicOffsets {
     pub topic_id: TopicId,
     pub has_members: bool,
     pub committed_at: TimestampMs,
-    pub partitions: Vec<(PartitionIndex, Offset, Unread)>,
+    pub partitions: Vec<(PartitionIndex, Offset, UnreadCount)>,
 }
 
 impl Groups {
@@ -53,13 +53,13 @@ impl Groups {
                 if *budget == 0 {
                     return;
                 }
-                let reads =
-                    |its: &Group| !its.is_empty_and_convertible() && its.is_subscribed(topic);
+                let has_subscribers =
+                    |state: &Group| !state.is_empty_and_convertible() && state.is_subscribed(topic);
                 all.push(TopicOffsets {
                     group: group.clone(),
                     topic: topic.clone(),
                     topic_id: committed.topic_id(),
-                    has_members: self.table.groups.get(group).is_some_and(reads),
+                    has_members: self.table.groups.get(group).is_some_and(has_subscribers),
                     committed_at: TimestampMs::NONE,
                     partitions: Vec::new(),
                 });
@@ -90,7 +90,7 @@ impl Groups {
         let stored = partitions
             .iter()
             .filter_map(|index| self.table.offsets.store.get(group, topic, *index));
-        stored.map(Committed::metadata_bytes).sum()
+        stored.map(StoredOffset::metadata_bytes).sum()
     }
 
     /// Returns one page of all offsets, without those of open transactions. Pages keep the time
@@ -142,11 +142,11 @@ impl GroupTable {
     ) -> Response {
         let group = &request.group;
         let is_by_id = caller.version >= BY_ID_FROM;
-        let found = self.check_fetch(group).and_then(|()| match &group.topics {
+        let fetched = self.check_fetch(group).and_then(|()| match &group.topics {
             Some(topics) => self.offsets.fetch_some(step, is_by_id, request, topics),
             None => self.offsets.fetch_all(step, is_by_id, request),
         });
-        let (mut topics, error_code) = match found {
+        let (mut topics, error_code) = match fetched {
             Ok(topics) => (topics, ErrorCode::None),
             Err(error) => (Vec::new(), error),
         };
@@ -222,7 +222,7 @@ impl Offsets {
             let mut partitions = Vec::with_capacity(requested.partition_indexes.len());
             for partition in &requested.partition_indexes {
                 if is_by_id && topic.is_none() {
-                    partitions.push(no_offset(*partition, no_topic(is_by_id)));
+                    partitions.push(no_offset(*partition, unknown_topic_error(is_by_id)));
                     continue;
                 }
                 if request.require_stable && self.pending.has(group, name, *partition) {
@@ -231,7 +231,7 @@ impl Offsets {
                 }
                 let committed = self.store.get(group, name, *partition);
                 partitions.push(
-                    match committed.filter(|commit| may_be_same(commit.topic_id(), id)) {
+                    match committed.filter(|commit| may_be_same_topic(commit.topic_id(), id)) {
                         Some(committed) => budget.row(*partition, committed)?,
                         None => no_offset(*partition, ErrorCode::None),
                     },
@@ -267,13 +267,13 @@ impl Offsets {
             let topic = results.last_mut().expect("invariant: pushed with the first partition");
             if request.require_stable && self.pending.has(group, name, partition) {
                 topic.partitions.push(no_offset(partition, ErrorCode::UnstableOffsetCommit));
-            } else if may_be_same(committed.topic_id(), topic.topic_id) {
+            } else if may_be_same_topic(committed.topic_id(), topic.topic_id) {
                 topic.partitions.push(budget.row(partition, committed)?);
             }
         }
         // A response by topic id cannot name a topic that no longer has one.
-        let has_name = |topic: &OffsetFetchGroupTopicResult| !is_by_id || !topic.topic_id.is_zero();
-        results.retain(|topic| has_name(topic) && !topic.partitions.is_empty());
+        let is_identifiable = |topic: &OffsetFetchGroupTopicResult| !is_by_id || !topic.topic_id.is_zero();
+        results.retain(|topic| is_identifiable(topic) && !topic.partitions.is_empty());
         Ok(results)
     }
 }
@@ -291,7 +291,7 @@ impl MetadataBudget {
     fn row(
         &mut self,
         partition_index: PartitionIndex,
-        committed: &Committed,
+        committed: &StoredOffset,
     ) -> Result<OffsetFetchPartitionResult, ErrorCode> {
         let metadata = committed.metadata();
         self.0 = self.0.checked_sub(metadata.len()).ok_or(ErrorCode::InvalidRequest)?;

@@ -12,7 +12,7 @@ use purlin_admin_api::positions::CommittedOffset;
 use purlin_base::ordered::CollectTree as _;
 use purlin_base::protocol::messages::offset_commit::OffsetCommitPartition;
 use purlin_base::protocol::{ErrorCode, Str};
-use purlin_base::types::{Offset, PartitionIndex, TopicId};
+use purlin_base::types::{Offset, PartitionId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
@@ -37,7 +37,7 @@ pub enum GroupType {
 
 /// The offset to store for a member that arrives from a mirror's source, capped where the copy
 /// ended. Beyond that fork, the same offsets hold different records here.
-pub(super) fn arriving_offset(
+pub(super) fn capped_source_offset(
     topics: &dyn Topics,
     topic: &Topic,
     row: &OffsetCommitPartition,
@@ -52,13 +52,13 @@ impl super::Offsets {
         &self,
         topics: &dyn Topics,
         group: &Str,
-    ) -> BTreeSet<(TopicId, PartitionIndex)> {
+    ) -> BTreeSet<PartitionId> {
         self.store
             .of_group(group, None)
             .filter(|(_, _, commit)| {
                 commit.author() == Author::Mirror && topics.is_cut_over(commit.topic_id())
             })
-            .map(|(_, index, commit)| (commit.topic_id(), index))
+            .map(|(_, index, commit)| PartitionId::new(commit.topic_id(), index))
             .collect_tree()
     }
 
@@ -67,19 +67,19 @@ impl super::Offsets {
             self.store.of_group(group, None).map(|(_, _, commit)| match commit.author() {
                 Author::Client => Origin::Local,
                 _ if !step.topics.is_cut_over(commit.topic_id()) => Origin::Local,
-                Author::Arrival
+                Author::SourceMember
                     if step.now.time.since(commit.commit_time).0.saturating_abs() < RECENT_MS =>
                 {
                     Origin::Handover
                 }
-                Author::Mirror | Author::Arrival => Origin::CutOver,
+                Author::Mirror | Author::SourceMember => Origin::CutOver,
             });
         origins.max().unwrap_or(Origin::Local)
     }
 
     /// Whether a member of the source's group may commit this. It must not undo another member's
     /// progress.
-    pub(super) fn awaits(
+    pub(super) fn accepts_source_commit(
         &self,
         topics: &dyn Topics,
         group: &Str,
@@ -89,7 +89,7 @@ impl super::Offsets {
         topics.is_cut_over(topic.id)
             && self.store.get(group, &topic.name, row.partition_index).is_none_or(|commit| {
                 commit.author() != Author::Client
-                    && commit.offset <= arriving_offset(topics, topic, row)
+                    && commit.offset <= capped_source_offset(topics, topic, row)
             })
     }
 }
@@ -118,7 +118,7 @@ impl Groups {
         };
         let is_idle =
             overrides || self.table.groups.get(group).is_some_and(Group::is_empty_and_convertible);
-        let moved: BTreeSet<_> = store
+        let locally_committed_topics: BTreeSet<_> = store
             .of_group(group, None)
             .filter(|entry| !overrides && entry.2.author() != Author::Mirror)
             .map(|entry| entry.2.topic_id())
@@ -136,7 +136,7 @@ impl Groups {
             if code.is_err()
                 || is_current
                 || (mode == CopyMode::Refresh && stored.is_none())
-                || moved.contains(&topic_id)
+                || locally_committed_topics.contains(&topic_id)
                 || (!is_idle && self.table.is_subscribed(group, &topic))
                 || topics.by_id(topic_id).is_none()
             {
@@ -149,29 +149,29 @@ impl Groups {
                 topic_id,
                 ..Default::default()
             };
-            Author::Mirror.sign(&mut value);
+            Author::Mirror.tag_record(&mut value);
             let key = OffsetKey { group: group.clone(), topic: topic.into(), partition };
             self.table.write(&mut step, &Record::Offset { key, value: Some(value) });
         }
-        if let Some(group_type) = group_type.filter(|_| moved.is_empty()) {
-            self.retype(&mut step, group, group_type);
+        if let Some(group_type) = group_type.filter(|_| locally_committed_topics.is_empty()) {
+            self.set_group_type(&mut step, group, group_type);
         }
         (step.into_effects(), code)
     }
 
     /// Gives a group without members the type that it has at the source, so that its tools find it.
-    fn retype(&mut self, step: &mut Step<'_>, name: &Str, wanted: GroupType) {
-        let present =
+    fn set_group_type(&mut self, step: &mut Step<'_>, name: &Str, wanted: GroupType) {
+        let current_type =
             match self.table.groups.get(name).filter(|group| group.is_empty_and_convertible()) {
                 Some(Group::Classic(_)) => GroupType::Classic,
                 Some(Group::Consumer(_)) => GroupType::Consumer,
                 Some(Group::Streams(_)) => GroupType::Streams,
                 Some(Group::Share(_)) | None => return,
             };
-        if present == wanted || !self.table.offsets.has_any(name) {
+        if current_type == wanted || !self.table.offsets.has_any(name) {
             return;
         }
-        self.forget_group(step, name);
+        self.write_group_tombstones(step, name);
         match wanted {
             GroupType::Classic => {}
             GroupType::Consumer => {

@@ -39,8 +39,8 @@ mod unread;
 pub(super) use claim::CommitClaim;
 pub use fetch::TopicOffsets;
 pub use mirrored::{CopyMode, GroupType};
-pub(crate) use recreated::OF_DELETED_TOPIC;
-pub use unread::Unread;
+pub(crate) use recreated::DELETED_TOPIC_ERROR;
+pub use unread::UnreadCount;
 
 use super::Groups;
 use super::record::{OffsetKey, OffsetValue};
@@ -57,9 +57,9 @@ use store::Store;
 #[derive(Debug, Default)]
 pub(super) struct Offsets {
     store: Store,
-    pending: pending::Pending,
+    pending: pending::PendingOffsets,
     sweeps: sweep::Sweeps,
-    recreated: recreated::Recreated,
+    recreated: recreated::DeletedTopicPositions,
 }
 
 impl Offsets {
@@ -83,7 +83,7 @@ impl Offsets {
             let is_strict =
                 shortage == Shortage::Exhausted && (!has_members || bytes > store::OFFSET_BYTES);
             match self.store.get(group, topic, row.partition_index) {
-                Some(old) if is_strict && old.would_diverge(metadata) => bytes,
+                Some(old) if is_strict && old.would_unshare_details(metadata) => bytes,
                 Some(old) => bytes.saturating_sub(old.metadata().len().max(store::OFFSET_BYTES)),
                 None => store::OFFSET_BYTES + bytes,
             }
@@ -161,6 +161,6 @@ impl GroupTable {
 }
 
 /// The error code for an unknown topic, which depends on whether it was named by id or by name.
-fn no_topic(is_by_id: bool) -> ErrorCode {
+fn unknown_topic_error(is_by_id: bool) -> ErrorCode {
     if is_by_id { ErrorCode::UnknownTopicId } else { ErrorCode::UnknownTopicOrPartition }
 }

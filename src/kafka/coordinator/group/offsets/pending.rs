@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// The pending offsets of one shard.
 #[derive(Debug, Default)]
-pub(super) struct Pending {
+pub(super) struct PendingOffsets {
     /// Each key's writes in log order, at most one per producer.
     by_key: BTreeMap<OffsetKey, Vec<Write>>,
     by_producer: BTreeMap<ProducerId, BTreeSet<OffsetKey>>,
@@ -30,7 +30,7 @@ fn bytes_of(key: &OffsetKey, value: &OffsetValue) -> usize {
     4 * OFFSET_BYTES + key.group.len() + key.topic.len() + value.metadata.len()
 }
 
-impl Pending {
+impl PendingOffsets {
     /// Estimated memory.
     pub(super) fn bytes(&self) -> usize {
         self.bytes

@@ -7,7 +7,7 @@
 //! know no epoch, and records that were restored from a tier have it too. So epoch 0 counts as old
 //! only while it continues what a running group had committed in the deleted topic.
 
-use super::store::{Committed, may_be_same};
+use super::store::{StoredOffset, may_be_same_topic};
 use super::{OffsetKey, OffsetValue, Offsets};
 use crate::group::record::Record;
 use crate::group::step::Step;
@@ -20,19 +20,19 @@ use purlin_base::types::{LeaderEpoch, Offset, PartitionIndex, TopicId};
 use std::collections::BTreeMap;
 
 /// The refusal of a position in a deleted topic, unless the client needs another to recover.
-pub(crate) const OF_DELETED_TOPIC: ErrorCode = ErrorCode::FencedLeaderEpoch;
+pub(crate) const DELETED_TOPIC_ERROR: ErrorCode = ErrorCode::FencedLeaderEpoch;
 
 /// How long a member may go on with records of a deleted topic: the default `max.poll.interval.ms`.
-const KEPT_MS: i64 = 300_000;
+const POSITION_RETENTION_MS: i64 = 300_000;
 
 /// Positions that a shard remembers.
-const KEPT_MAX: usize = 1_024;
+const POSITIONS_MAX: usize = 1_024;
 
 /// Who sends a commit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Committer {
     /// A tool, or a consumer that assigns its own partitions.
-    Outsider,
+    NonMember,
     ClassicMember {
         generation: i32,
     },
@@ -47,7 +47,7 @@ impl Committer {
         match self {
             Self::ClassicMember { .. } => ErrorCode::IllegalGeneration,
             Self::Member => ErrorCode::UnknownMemberId,
-            Self::Outsider | Self::Transaction => OF_DELETED_TOPIC,
+            Self::NonMember | Self::Transaction => DELETED_TOPIC_ERROR,
         }
     }
 }
@@ -55,7 +55,7 @@ impl Committer {
 /// The last positions with epoch 0 in deleted topics, by group, topic and partition. They are not
 /// stored.
 #[derive(Debug, Default)]
-pub(super) struct Recreated(BTreeMap<(Str, Str, PartitionIndex), LastPosition>);
+pub(super) struct DeletedTopicPositions(BTreeMap<(Str, Str, PartitionIndex), LastPosition>);
 
 #[derive(Debug)]
 struct LastPosition {
@@ -65,7 +65,7 @@ struct LastPosition {
     refused: Option<(Committer, Offset)>,
 }
 
-impl Recreated {
+impl DeletedTopicPositions {
     /// Notes an offset whose topic was deleted while the group read it.
     pub(super) fn note(
         &mut self,
@@ -73,10 +73,10 @@ impl Recreated {
         group: &Str,
         topic: &Str,
         partition: PartitionIndex,
-        last: &Committed,
+        last: &StoredOffset,
     ) {
-        if last.leader_epoch == LeaderEpoch::ZERO && self.0.len() < KEPT_MAX {
-            let until_ms = now.monotonic_ms.saturating_add(KEPT_MS);
+        if last.leader_epoch == LeaderEpoch::ZERO && self.0.len() < POSITIONS_MAX {
+            let until_ms = now.monotonic_ms.saturating_add(POSITION_RETENTION_MS);
             let position = LastPosition { offset: last.offset, until_ms, refused: None };
             self.0.insert((group.clone(), topic.clone(), partition), position);
         }
@@ -112,7 +112,7 @@ impl Recreated {
 
 impl Offsets {
     /// Whether a commit, whose leader epoch is below the topic's first, must be refused.
-    pub(super) fn is_of_deleted_topic(
+    pub(super) fn is_for_deleted_topic(
         &mut self,
         step: &Step<'_>,
         committer: Committer,
@@ -123,14 +123,14 @@ impl Offsets {
         // have read a topic of this name that a client created between the deletion and the
         // restore.
         let restored_end = || step.topics.restored_end(value.topic_id, key.partition);
-        if committer == Committer::Outsider && restored_end().is_some_and(|end| value.offset <= end)
+        if committer == Committer::NonMember && restored_end().is_some_and(|end| value.offset <= end)
         {
             return false;
         }
         // Java's consumer returns to offset 0, but keeps the old epoch until it has read a record.
         let stored = self.store.get(&key.group, &key.topic, key.partition);
         let is_at_start = stored.is_none_or(|stored| {
-            stored.offset == Offset::ZERO || !may_be_same(stored.topic_id(), value.topic_id)
+            stored.offset == Offset::ZERO || !may_be_same_topic(stored.topic_id(), value.topic_id)
         });
         if value.offset == Offset::ZERO && is_at_start {
             return false;
@@ -141,9 +141,9 @@ impl Offsets {
 }
 
 impl Groups {
-    /// Does `GroupTable::start_at_zero` for the rows of a transaction that got
-    /// [`OF_DELETED_TOPIC`].
-    pub(crate) fn start_refused(
+    /// Does `GroupTable::store_zero_offset` for the rows of a transaction that got
+    /// [`DELETED_TOPIC_ERROR`].
+    pub(crate) fn reset_refused_offsets(
         &mut self,
         now: Now,
         topics: &dyn Topics,
@@ -154,10 +154,10 @@ impl Groups {
         for result in results {
             let topic = topics.by_id(result.topic_id).or_else(|| topics.by_name(&result.name));
             let Some(topic) = topic else { continue };
-            for row in result.partitions.iter().filter(|row| row.error_code == OF_DELETED_TOPIC) {
+            for row in result.partitions.iter().filter(|row| row.error_code == DELETED_TOPIC_ERROR) {
                 let partition = row.partition_index;
                 let key = OffsetKey { group: group.detach(), topic: topic.name.clone(), partition };
-                self.table.start_at_zero(&mut step, key, topic.id);
+                self.table.store_zero_offset(&mut step, key, topic.id);
             }
         }
         step.into_effects()
@@ -166,10 +166,10 @@ impl Groups {
 
 impl GroupTable {
     /// Stores offset 0, unless the group has an offset in this topic, or one is pending.
-    pub(super) fn start_at_zero(&mut self, step: &mut Step<'_>, key: OffsetKey, topic_id: TopicId) {
+    pub(super) fn store_zero_offset(&mut self, step: &mut Step<'_>, key: OffsetKey, topic_id: TopicId) {
         let stored = self.offsets.store.get(&key.group, &key.topic, key.partition);
         let pending = self.offsets.pending.values(&key).map(|value| value.topic_id);
-        if pending.chain(stored.map(Committed::topic_id)).any(|id| may_be_same(id, topic_id)) {
+        if pending.chain(stored.map(StoredOffset::topic_id)).any(|id| may_be_same_topic(id, topic_id)) {
             return;
         }
         let commit_time = step.now.time;
@@ -242,8 +242,8 @@ mod tests {
         let key = OffsetKey { group: "g".into(), topic: "t".into(), partition: PartitionIndex(0) };
         let now = Now { monotonic_ms: 0, time: purlin_base::types::TimestampMs(0) };
         for commits in [rejoins, aborts] {
-            let last = LastPosition { offset: Offset(40), until_ms: KEPT_MS, refused: None };
-            let mut recreated = Recreated([(("g".into(), "t".into(), key.partition), last)].into());
+            let last = LastPosition { offset: Offset(40), until_ms: POSITION_RETENTION_MS, refused: None };
+            let mut recreated = DeletedTopicPositions([(("g".into(), "t".into(), key.partition), last)].into());
             let is_old = |(who, offset)| recreated.is_continued_by(now, who, &key, Offset(offset));
             assert_eq!(commits.map(is_old), [true, true, false]);
         }

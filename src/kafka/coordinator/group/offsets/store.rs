@@ -1,12 +1,12 @@
-//! The committed offsets of one shard, in memory: one ordered map, so that a group's offsets lie
-//! together and a walk over all of them can stop anywhere and go on later.
+//! The committed offsets of one shard, in memory. They are in one ordered map, so that a group's
+//! offsets are adjacent, and a scan can stop anywhere and resume later.
 //!
 //! Finished jobs leave their offsets for a week, so an offset is small: neighbouring partitions
 //! share an entry of the map, and what offsets have in common is kept apart.
 //!
 //! Invariant: a name or a set of details is kept once, and only as long as an offset has it.
 
-use super::unread::Unread;
+use super::unread::UnreadCount;
 use crate::group::record::{OffsetKey, OffsetValue};
 use purlin_admin_api::tags::MIRROR_TAG;
 use purlin_base::protocol::Str;
@@ -20,7 +20,7 @@ use std::sync::Arc;
 pub(super) const OFFSET_BYTES: usize = 160;
 
 /// Bytes that an entry of the map takes, roughly, besides its offsets.
-const BLOCK_BYTES: usize = OFFSET_BYTES - size_of::<Committed>();
+const BLOCK_BYTES: usize = OFFSET_BYTES - size_of::<StoredOffset>();
 
 /// The partitions that share an entry of the map.
 const BLOCK_PARTITIONS: i32 = 64;
@@ -35,7 +35,7 @@ pub(super) enum Author {
     Client,
     Mirror,
     /// A member of the source's group, during a handover.
-    Arrival,
+    SourceMember,
 }
 
 impl Author {
@@ -43,16 +43,16 @@ impl Author {
         match value.unknown_tagged_fields.get(MIRROR_TAG) {
             None => Self::Client,
             Some(tag) if tag.is_empty() => Self::Mirror,
-            Some(_) => Self::Arrival,
+            Some(_) => Self::SourceMember,
         }
     }
 
     /// Tags a record with this author. A client's commit has no tag.
-    pub(super) fn sign(self, value: &mut OffsetValue) {
+    pub(super) fn tag_record(self, value: &mut OffsetValue) {
         let tag: &'static [u8] = match self {
             Self::Client => return,
             Self::Mirror => &[],
-            Self::Arrival => &[1],
+            Self::SourceMember => &[1],
         };
         value.unknown_tagged_fields.push(MIRROR_TAG, tag.into());
     }
@@ -105,40 +105,40 @@ impl BlockKey {
 
 /// One committed offset.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Committed {
+pub(super) struct StoredOffset {
     pub(super) offset: Offset,
     pub(super) leader_epoch: LeaderEpoch,
     pub(super) commit_time: TimestampMs,
     partition: PartitionIndex,
-    details: Arc<Details>,
+    details: Arc<SharedDetails>,
 }
 
-/// What many offsets have in common.
+/// The fields that many offsets have in common, which are kept once.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct Details {
+struct SharedDetails {
     topic_id: TopicId,
     author: Author,
     expire_time: TimestampMs,
-    unread: Unread,
+    unread: UnreadCount,
     metadata: Str,
 }
 
-impl Details {
+impl SharedDetails {
     fn bytes(&self) -> usize {
         2 * size_of::<Self>() + self.metadata.len()
     }
 }
 
 /// Whether only this reference and the store's set are left.
-fn is_last<T>(shared: &Arc<T>) -> bool {
+fn is_last_reference<T>(shared: &Arc<T>) -> bool {
     Arc::strong_count(shared) == 2
 }
 
-fn search(block: &[Committed], partition: PartitionIndex) -> Result<usize, usize> {
+fn search(block: &[StoredOffset], partition: PartitionIndex) -> Result<usize, usize> {
     block.binary_search_by_key(&partition, |commit| commit.partition)
 }
 
-impl Committed {
+impl StoredOffset {
     /// The topic that it was committed for; [`TopicId::ZERO`] if the record did not say.
     pub(super) fn topic_id(&self) -> TopicId {
         self.details.topic_id
@@ -148,7 +148,7 @@ impl Committed {
         self.details.author
     }
 
-    pub(super) fn unread(&self) -> Unread {
+    pub(super) fn unread(&self) -> UnreadCount {
         self.details.unread
     }
 
@@ -167,8 +167,8 @@ impl Committed {
     }
 
     /// Whether a commit with `metadata` may need details of its own, and frees none.
-    pub(super) fn would_diverge(&self, metadata: &str) -> bool {
-        !is_last(&self.details) && self.details.metadata.as_str() != metadata
+    pub(super) fn would_unshare_details(&self, metadata: &str) -> bool {
+        !is_last_reference(&self.details) && self.details.metadata.as_str() != metadata
     }
 }
 
@@ -176,20 +176,20 @@ impl Committed {
 #[derive(Debug, Default)]
 pub(super) struct Store {
     /// Each block is ordered by partition, and not empty.
-    offsets: BTreeMap<BlockKey, Vec<Committed>>,
-    details: BTreeSet<Arc<Details>>,
+    offsets: BTreeMap<BlockKey, Vec<StoredOffset>>,
+    details: BTreeSet<Arc<SharedDetails>>,
     names: BTreeSet<Name>,
     bytes: usize,
 }
 
 impl Store {
-    /// Bytes that all of it takes, roughly.
+    /// The estimated memory of the store.
     pub(super) fn bytes(&self) -> usize {
         self.bytes
     }
 
     /// Whether any offset has this name as its group or topic.
-    pub(super) fn knows(&self, name: &str) -> bool {
+    pub(super) fn contains_name(&self, name: &str) -> bool {
         self.names.contains(name)
     }
 
@@ -204,7 +204,7 @@ impl Store {
         group: &str,
         topic: &str,
         partition: PartitionIndex,
-    ) -> Option<&Committed> {
+    ) -> Option<&StoredOffset> {
         let block = self.offsets.get(&self.block_key(group, topic, partition)?)?;
         block.get(search(block, partition).ok()?)
     }
@@ -214,7 +214,7 @@ impl Store {
         &'a self,
         group: &str,
         after: Option<&(Str, PartitionIndex)>,
-    ) -> impl Iterator<Item = (&'a Str, PartitionIndex, &'a Committed)> + use<'a> {
+    ) -> impl Iterator<Item = (&'a Str, PartitionIndex, &'a StoredOffset)> + use<'a> {
         let group = self.names.get(group).cloned();
         let after = after.cloned();
         let from = group.clone().map(|group| {
@@ -236,7 +236,7 @@ impl Store {
     }
 
     /// Iterates over all offsets, ordered by group, topic and partition.
-    pub(super) fn rows(&self) -> impl Iterator<Item = (&Str, &Str, PartitionIndex, &Committed)> {
+    pub(super) fn rows(&self) -> impl Iterator<Item = (&Str, &Str, PartitionIndex, &StoredOffset)> {
         self.offsets.iter().flat_map(|(block_key, block)| {
             let group = &*block_key.group.0;
             let topic = &*block_key.topic.0;
@@ -245,7 +245,7 @@ impl Store {
     }
 
     /// Every offset.
-    pub(super) fn all(&self) -> impl Iterator<Item = (OffsetKey, &Committed)> {
+    pub(super) fn all(&self) -> impl Iterator<Item = (OffsetKey, &StoredOffset)> {
         self.rows().map(|(group, topic, partition, committed)| {
             (OffsetKey { group: group.clone(), topic: topic.clone(), partition }, committed)
         })
@@ -255,19 +255,19 @@ impl Store {
         let OffsetValue { offset, leader_epoch, commit_time, .. } = *value;
         let partition = key.partition;
         let details = self.details(value);
-        let committed = Committed { offset, leader_epoch, commit_time, partition, details };
+        let committed = StoredOffset { offset, leader_epoch, commit_time, partition, details };
         let block_key = BlockKey::new(self.name(&key.group), self.name(&key.topic), partition);
         let block = self.offsets.entry(block_key).or_default();
         match search(block, partition) {
-            Ok(at) => {
-                let old = std::mem::replace(&mut block[at], committed);
+            Ok(index) => {
+                let old = std::mem::replace(&mut block[index], committed);
                 self.release_details(old);
             }
-            Err(at) => {
+            Err(index) => {
                 self.bytes +=
-                    size_of::<Committed>() + if block.is_empty() { BLOCK_BYTES } else { 0 };
+                    size_of::<StoredOffset>() + if block.is_empty() { BLOCK_BYTES } else { 0 };
                 block.reserve_exact(1);
-                block.insert(at, committed);
+                block.insert(index, committed);
             }
         }
     }
@@ -275,10 +275,10 @@ impl Store {
     pub(super) fn remove(&mut self, key: &OffsetKey) {
         let Some(block_key) = self.block_key(&key.group, &key.topic, key.partition) else { return };
         let Some(block) = self.offsets.get_mut(&block_key) else { return };
-        let Ok(at) = search(block, key.partition) else { return };
-        let old = block.remove(at);
+        let Ok(index) = search(block, key.partition) else { return };
+        let old = block.remove(index);
         block.shrink_to_fit();
-        self.bytes -= size_of::<Committed>();
+        self.bytes -= size_of::<StoredOffset>();
         if block.is_empty() {
             self.offsets.remove(&block_key);
             self.bytes -= BLOCK_BYTES;
@@ -290,22 +290,22 @@ impl Store {
         self.release_details(old);
     }
 
-    fn details(&mut self, value: &OffsetValue) -> Arc<Details> {
+    fn details(&mut self, value: &OffsetValue) -> Arc<SharedDetails> {
         let OffsetValue { topic_id, expire_time, .. } = *value;
         let author = Author::of(value);
         let metadata = value.metadata.clone();
-        let wanted = Details { topic_id, author, expire_time, unread: Unread::of(value), metadata };
+        let wanted = SharedDetails { topic_id, author, expire_time, unread: UnreadCount::of(value), metadata };
         if let Some(known) = self.details.get(&wanted) {
             return Arc::clone(known);
         }
-        let details = Arc::new(Details { metadata: value.metadata.detach(), ..wanted });
+        let details = Arc::new(SharedDetails { metadata: value.metadata.detach(), ..wanted });
         self.bytes += details.bytes();
         self.details.insert(Arc::clone(&details));
         details
     }
 
-    fn release_details(&mut self, old: Committed) {
-        if is_last(&old.details) {
+    fn release_details(&mut self, old: StoredOffset) {
+        if is_last_reference(&old.details) {
             self.details.remove(&old.details);
             self.bytes -= old.details.bytes();
         }
@@ -321,18 +321,18 @@ impl Store {
         name
     }
 
-    /// Forgets a name that no other offset has.
+    /// Removes a name if no other offset has it.
     fn release(&mut self, name: Name) {
-        if is_last(&name.0) {
+        if is_last_reference(&name.0) {
             self.names.remove(&name);
             self.bytes -= NAME_BYTES + name.0.len();
         }
     }
 }
 
-/// Whether two ids may stand for the same topic: an old record does not say which one it means.
-pub(super) fn may_be_same(one: TopicId, other: TopicId) -> bool {
-    one == other || one.is_zero() || other.is_zero()
+/// Whether two ids may identify the same topic. Old records have no topic id, and match any.
+pub(super) fn may_be_same_topic(left: TopicId, right: TopicId) -> bool {
+    left == right || left.is_zero() || right.is_zero()
 }
 
 #[cfg(test)]
@@ -361,7 +361,7 @@ mod tests {
         }
         store.set(&key("g", "t", 0), &value(0, "its own"));
         let diverges = |(at, text)| {
-            store.get("g", "t", PartitionIndex(at)).map(|commit| commit.would_diverge(text))
+            store.get("g", "t", PartitionIndex(at)).map(|commit| commit.would_unshare_details(text))
         };
         assert_eq!(
             [(0, "new"), (1, "new"), (1, "one member")].map(diverges),
@@ -390,7 +390,7 @@ mod tests {
         let found = store.get("a", "b", PartitionIndex(1)).expect("an offset");
         assert_eq!((found.offset, found.metadata()), (Offset(3), "text".into()));
         for (left, key) in keys.iter().enumerate().rev() {
-            assert!(store.knows(&key.group));
+            assert!(store.contains_name(&key.group));
             store.remove(key);
             assert_eq!(store.all().count(), left);
         }

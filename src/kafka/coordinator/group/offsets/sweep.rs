@@ -1,14 +1,14 @@
 //! Removes offsets that have expired or whose topic was deleted. A group without members is removed
 //! with its last offset.
 //!
-//! A sweep walks over the groups in order, a piece at a time, and goes on at the next tick. A sweep
-//! for expired offsets begins once every check interval; one for deleted topics at once.
+//! A sweep scans the groups in order, a bounded part in each tick. A sweep for expired offsets
+//! begins once every check interval, and one for deleted topics begins at once.
 //!
 //! An offset expires when nobody has read its topic for the time of retention: its group was empty
 //! for that long (KIP-211), or the members that it has do not want the topic. The offsets of a
 //! pipeline never expire: they are its position, which lasts until the pipeline is deleted.
 
-use super::store::{Committed, may_be_same};
+use super::store::{StoredOffset, may_be_same_topic};
 use crate::group::Groups;
 use crate::group::step::Step;
 use crate::group::table::{Group, GroupTable};
@@ -32,7 +32,7 @@ pub(super) struct Sweeps {
     /// The topics that were deleted since the current sweep began. `Some` requests another sweep,
     /// even if the set is empty.
     deleted: Option<BTreeSet<Str>>,
-    /// When the next one for expired offsets is due, on the monotonic clock.
+    /// When the next sweep for expired offsets is due, on the monotonic clock.
     expiry_due_ms: i64,
     /// The longest retention of any node.
     retention_ms_min: i64,
@@ -42,7 +42,7 @@ pub(super) struct Sweeps {
 
 #[derive(Debug, Default)]
 struct Sweep {
-    /// The first group that is not done. Need not exist.
+    /// The name from which the sweep resumes. No group need have it.
     group: Str,
     /// The last offset of that group that was looked at.
     after: Option<(Str, PartitionIndex)>,
@@ -58,29 +58,30 @@ impl Groups {
         self.table.offsets.sweeps.is_expiry_suspended = is_suspended;
     }
 
-    /// Looks for expired offsets from now on: not at once, as members need time to come back to a
-    /// cluster that was down.
+    /// Schedules the first sweep for expired offsets. It waits for one interval, because members
+    /// need time to return to a cluster that was down.
     pub(in crate::group) fn start_offset_expiry(&mut self, step: &Step<'_>) {
         let due_ms = step.now.monotonic_ms.saturating_add(self.config.offsets_retention_check_ms);
         self.table.offsets.sweeps.expiry_due_ms = due_ms;
         self.timers.set(Timer::OffsetExpiry, due_ms);
     }
 
-    /// Forgets the offsets of topics that were deleted.
-    pub(in crate::group) fn forget_deleted_topics(
+    /// Schedules the removal of the offsets of deleted topics.
+    pub(in crate::group) fn sweep_deleted_topics(
         &mut self,
         step: &mut Step<'_>,
         deleted: &BTreeSet<(Str, TopicId)>,
     ) {
-        let known = deleted.iter().filter(|(name, _)| self.table.offsets.store.knows(name));
+        let known = deleted.iter().filter(|(name, _)| self.table.offsets.store.contains_name(name));
         let names: BTreeSet<Str> = known.map(|(name, _)| name.detach()).collect_tree();
         if !names.is_empty() {
             self.request_sweep(step, names);
         }
     }
 
-    /// Forgets the offsets of topics that were deleted while nobody coordinated this shard.
-    pub(in crate::group) fn forget_vanished_topics(&mut self, step: &mut Step<'_>) {
+    /// Schedules the removal of the offsets of topics that were deleted while this shard had no
+    /// coordinator.
+    pub(in crate::group) fn sweep_missing_topics(&mut self, step: &mut Step<'_>) {
         self.request_sweep(step, BTreeSet::new());
     }
 
@@ -90,7 +91,7 @@ impl Groups {
         self.timers.set(Timer::OffsetExpiry, step.now.monotonic_ms);
     }
 
-    /// Goes on with the sweep that is under way, or begins the next one.
+    /// Continues the current sweep, or begins the next one.
     pub(in crate::group) fn expire_offsets(&mut self, step: &mut Step<'_>) {
         let now_ms = step.now.monotonic_ms;
         let check_ms = self.config.offsets_retention_check_ms;
@@ -117,10 +118,10 @@ impl Groups {
         self.timers.set(Timer::OffsetExpiry, due_ms);
     }
 
-    /// Does a piece of a sweep, and gives whether it was the last.
+    /// Runs one step of a sweep. Returns whether the sweep is complete.
     fn sweep(&mut self, step: &mut Step<'_>, sweep: &mut Sweep) -> bool {
-        let mut left = GROUP_SWEEP_OFFSETS_PER_STEP;
-        while left > 0 && !step.is_large() {
+        let mut budget = GROUP_SWEEP_OFFSETS_PER_STEP;
+        while budget > 0 && !step.should_yield() {
             let from = (Bound::Included(sweep.group.as_str()), Bound::Unbounded);
             let Some((name, _)) = self.table.groups.range::<str, _>(from).next() else {
                 return true;
@@ -130,11 +131,11 @@ impl Groups {
                 sweep.group = name.clone();
                 sweep.after = None;
             }
-            left -= 1;
-            let is_whole = self.sweep_group(step, sweep, &mut left);
-            if is_whole {
-                if sweep.expires && self.table.has_nothing_left(&name) {
-                    self.forget_group(step, &name);
+            budget -= 1;
+            let is_group_done = self.sweep_group(step, sweep, &mut budget);
+            if is_group_done {
+                if sweep.expires && self.table.has_no_members_or_offsets(&name) {
+                    self.write_group_tombstones(step, &name);
                 }
                 // Appending a zero byte gives the smallest string that sorts after the name.
                 sweep.group = format!("{name}\0").into();
@@ -144,25 +145,25 @@ impl Groups {
         false
     }
 
-    /// Looks at offsets of the group at which the sweep is, and gives whether it came to their end.
-    fn sweep_group(&mut self, step: &mut Step<'_>, sweep: &mut Sweep, left: &mut usize) -> bool {
+    /// Sweeps offsets of the current group. Returns whether it reached the last one.
+    fn sweep_group(&mut self, step: &mut Step<'_>, sweep: &mut Sweep, budget: &mut usize) -> bool {
         let name = sweep.group.clone();
         let Some(group) = self.table.groups.get(&name) else { return true };
         let expires = sweep.expires && !name.starts_with(PIPELINE_GROUP_PREFIX);
-        let unread_since = if expires { group.unread_since() } else { None };
+        let offset_expiry_start = if expires { group.offset_expiry_start() } else { None };
         let retention_ms =
             self.config.offsets_retention_ms.max(self.table.offsets.sweeps.retention_ms_min);
-        let mut doomed = Vec::new();
+        let mut to_delete = Vec::new();
         let mut topic: Option<TopicState> = None;
-        let mut is_whole = true;
+        let mut is_group_done = true;
         for (name, partition, committed) in
             self.table.offsets.store.of_group(&name, sweep.after.as_ref())
         {
-            if *left == 0 {
-                is_whole = false;
+            if *budget == 0 {
+                is_group_done = false;
                 break;
             }
-            *left -= 1;
+            *budget -= 1;
             let state = match topic.take() {
                 Some(state) if state.name == *name => state,
                 _ => TopicState::new(step, sweep, group, name),
@@ -171,7 +172,7 @@ impl Groups {
                 step.topics.counted_ms(committed.topic_id(), partition, since, step.now.time)
             };
             let is_expired = !state.is_subscribed
-                && unread_since.is_some_and(|since| {
+                && offset_expiry_start.is_some_and(|since| {
                     is_expired(committed, since, step.now.time, retention_ms, counted_ms)
                 });
             if state.is_gone(committed) && state.is_subscribed && !group.is_empty_and_convertible()
@@ -185,24 +186,24 @@ impl Groups {
                 );
             }
             if is_expired || state.is_gone(committed) {
-                doomed.push((name.clone(), partition));
+                to_delete.push((name.clone(), partition));
             }
             topic = Some(state);
             sweep.after = Some((name.clone(), partition));
         }
-        for (topic, partition) in doomed {
+        for (topic, partition) in to_delete {
             // The tombstone would also delete the offset that a transaction is about to commit.
             if !self.table.offsets.pending.has(&name, &topic, partition) {
-                self.table.forget_offset(step, &name, &topic, partition);
+                self.table.delete_offset(step, &name, &topic, partition);
             }
         }
-        is_whole
+        is_group_done
     }
 }
 
 impl GroupTable {
     /// Whether a group has neither members nor offsets.
-    fn has_nothing_left(&self, name: &Str) -> bool {
+    fn has_no_members_or_offsets(&self, name: &Str) -> bool {
         self.groups.get(name).is_some_and(Group::is_empty_and_convertible)
             && self.offsets.first_offset(name).is_none()
     }
@@ -210,11 +211,11 @@ impl GroupTable {
 
 impl Group {
     /// The time from which offsets of unsubscribed topics expire, or `None` if none may expire.
-    fn unread_since(&self) -> Option<TimestampMs> {
+    fn offset_expiry_start(&self) -> Option<TimestampMs> {
         match self {
-            Self::Classic(group) => group.unread_since(),
-            Self::Consumer(group) => group.unread_since(),
-            Self::Streams(group) => Some(group.unread_since()),
+            Self::Classic(group) => group.offset_expiry_start(),
+            Self::Consumer(group) => group.offset_expiry_start(),
+            Self::Streams(group) => Some(group.offset_expiry_start()),
             Self::Share(_) => None,
         }
     }
@@ -242,21 +243,21 @@ impl TopicState {
 
     /// Whether the offset's topic was deleted. An offset without a topic id is removed when any
     /// topic of that name is deleted.
-    fn is_gone(&self, committed: &Committed) -> bool {
-        let is_same = self.id.is_some_and(|id| may_be_same(id, committed.topic_id()));
+    fn is_gone(&self, committed: &StoredOffset) -> bool {
+        let is_same = self.id.is_some_and(|id| may_be_same_topic(id, committed.topic_id()));
         !is_same || (self.is_deleted && committed.topic_id().is_zero())
     }
 }
 
 fn is_expired(
-    committed: &Committed,
-    unread_since: TimestampMs,
+    committed: &StoredOffset,
+    offset_expiry_start: TimestampMs,
     now: TimestampMs,
     retention_ms: i64,
     counted_ms: impl Fn(TimestampMs) -> i64,
 ) -> bool {
     match committed.expire_time() {
         Some(time) => now >= time,
-        None => counted_ms(unread_since.max(committed.commit_time)) >= retention_ms,
+        None => counted_ms(offset_expiry_start.max(committed.commit_time)) >= retention_ms,
     }
 }

@@ -7,25 +7,25 @@ use super::super::record::OffsetValue;
 use purlin_admin_api::tags::POSITION_TAG;
 use purlin_base::types::{Offset, TimestampMs};
 
-/// What earlier commits of one partition have counted.
+/// The count of one partition's offsets that were deleted before the group had read them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Unread {
+pub struct UnreadCount {
     count: i64,
     /// A gap below this is counted already, or was read before the group went back.
-    settled_upto: Offset,
+    counted_upto: Offset,
     /// When more than one offset was last added. One alone is usually a transaction's marker.
     lost_at: TimestampMs,
 }
 
-impl Unread {
-    const NONE: Self = Self { count: 0, settled_upto: Offset::ZERO, lost_at: TimestampMs::NONE };
+impl UnreadCount {
+    const NONE: Self = Self { count: 0, counted_upto: Offset::ZERO, lost_at: TimestampMs::NONE };
 
     pub(super) fn of(value: &OffsetValue) -> Self {
         let stored = value.unknown_tagged_fields.get(POSITION_TAG);
         match stored.map(|bytes| bytes.as_chunks().0) {
             Some([count, upto, at, ..]) => Self {
                 count: i64::from_be_bytes(*count),
-                settled_upto: Offset(i64::from_be_bytes(*upto)),
+                counted_upto: Offset(i64::from_be_bytes(*upto)),
                 lost_at: TimestampMs(i64::from_be_bytes(*at)),
             },
             _ => Self::NONE,
@@ -34,11 +34,11 @@ impl Unread {
 
     /// Adds the gap between the `old` offset and the log `start` to the count, and stores the
     /// result in the `value` that replaces that offset.
-    pub(super) fn carry(self, old: Offset, start: Offset, value: &mut OffsetValue) {
+    pub(super) fn accumulate(self, old: Offset, start: Offset, value: &mut OffsetValue) {
         let next = Self {
             count: self.total(old, start),
             // This is zero unless needed, so that offsets with equal counts share their details.
-            settled_upto: if (Offset::ZERO..start).contains(&value.offset) {
+            counted_upto: if (Offset::ZERO..start).contains(&value.offset) {
                 start
             } else {
                 Offset::ZERO
@@ -46,7 +46,7 @@ impl Unread {
             lost_at: if self.is_losing(old, start) { value.commit_time } else { self.lost_at },
         };
         if next != Self::NONE {
-            let numbers = [next.count, next.settled_upto.0, next.lost_at.0].map(i64::to_be_bytes);
+            let numbers = [next.count, next.counted_upto.0, next.lost_at.0].map(i64::to_be_bytes);
             value.unknown_tagged_fields.push(POSITION_TAG, numbers.concat().into());
         }
     }
@@ -54,11 +54,12 @@ impl Unread {
     /// The uncounted offsets between a commit and the log start. A negative commit, which a
     /// finished redrive leaves, has no gap.
     fn gap(self, committed: Offset, start: Offset) -> i64 {
-        let from = committed.max(self.settled_upto);
+        let from = committed.max(self.counted_upto);
         if committed < Offset::ZERO { 0 } else { start.since(from).max(0) }
     }
 
-    /// All that was deleted unread, with the gap between the present commit and the log start.
+    /// The count of offsets that were deleted unread, including the gap between the current commit
+    /// and the log start.
     pub fn total(self, committed: Offset, start: Offset) -> i64 {
         self.count.saturating_add(self.gap(committed, start))
     }
@@ -83,9 +84,9 @@ mod tests {
         let mut value = OffsetValue { offset: Offset(10), ..Default::default() };
         let step = |&(start, offset): &(i64, i64)| {
             let mut next = OffsetValue { offset: Offset(offset), ..Default::default() };
-            Unread::of(&value).carry(value.offset, Offset(start), &mut next);
+            UnreadCount::of(&value).accumulate(value.offset, Offset(start), &mut next);
             value = next;
-            Unread::of(&value).total(value.offset, Offset(start))
+            UnreadCount::of(&value).total(value.offset, Offset(start))
         };
         steps.iter().map(step).collect()
     }
@@ -107,7 +108,7 @@ mod tests {
     #[test]
     fn an_ordinary_commit_stores_nothing() {
         let mut next = OffsetValue { offset: Offset(20), ..Default::default() };
-        Unread::NONE.carry(Offset(10), Offset(10), &mut next);
+        UnreadCount::NONE.accumulate(Offset(10), Offset(10), &mut next);
         assert_eq!(next.unknown_tagged_fields, Default::default());
     }
 }

@@ -6,7 +6,7 @@ use purlin_base::protocol::schema::{request, schema};
 use purlin_base::types::{LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicId};
 
 /// Which version of a value is written, and up to which one is read.
-pub(super) trait Written {
+pub(super) trait VersionedValue {
     /// The newest version whose fields are known.
     const VERSION_MAX: i16;
     /// The version that is written.
@@ -16,7 +16,7 @@ pub(super) trait Written {
 macro_rules! layouts {
     ($($name:ident, flexible $flexible:expr $(, written $version:literal, known $max:literal)?;)*) => {$(
         request!(@message $name, $flexible);
-        $(impl Written for $name {
+        $(impl VersionedValue for $name {
             const VERSION_MAX: i16 = $max;
             fn version(&self) -> i16 {
                 $version
@@ -40,7 +40,7 @@ layouts! {
     PatternValue, flexible 0, written 0, known 0;
 }
 
-impl Written for OffsetValue {
+impl VersionedValue for OffsetValue {
     const VERSION_MAX: i16 = 4;
     fn version(&self) -> i16 {
         // Only version 1 can say when an offset expires; it knows neither epoch nor topic id.
@@ -59,13 +59,13 @@ schema! {
         partition: PartitionIndex, 0..;
     }
 
-    /// Key of all that a group has once.
+    /// The key of a record of which a group has one.
     struct GroupKey {
         /// The group.
         group: Str, 0..;
     }
 
-    /// Key of what a group has for each member.
+    /// The key of a record of which each member has one.
     struct GroupMemberKey {
         /// The group.
         group: Str, 0..;
@@ -87,7 +87,7 @@ schema! {
         offset: Offset, 0..;
         /// The leader epoch of the last record that was read; -1 if unknown.
         leader_epoch: LeaderEpoch, 3.., default LeaderEpoch::NONE;
-        /// What the client left with it.
+        /// The metadata that the client committed with the offset.
         metadata: Str, 0..;
         /// When it was committed.
         commit_time: TimestampMs, 0..;
@@ -117,19 +117,19 @@ schema! {
     struct ClassicMemberValue {
         /// Its id.
         member: Str, 0..;
-        /// Its static name, if it has one.
+        /// The `group.instance.id` of a static member.
         instance: Option<Str>, 3.., nullable 3..;
-        /// What the client calls itself.
+        /// The client id.
         client_id: Str, 0..;
-        /// Where it connects from.
+        /// The client's address.
         client_host: Str, 0..;
-        /// Milliseconds that it is given to join when the group rebalances.
+        /// How long the member may take to rejoin during a rebalance, in milliseconds.
         rebalance_timeout_ms: i32, 1..;
-        /// Milliseconds without a heartbeat after which it is put out.
+        /// The session timeout, in milliseconds.
         session_timeout_ms: i32, 0..;
-        /// What it said about the chosen protocol.
+        /// The member's metadata for the chosen protocol.
         subscription: Bytes, 0..;
-        /// What it was assigned.
+        /// The assignment from the group's leader.
         assignment: Bytes, 0..;
     }
 
@@ -143,31 +143,31 @@ schema! {
 
     /// A member of a consumer group (`ConsumerGroupMemberMetadataValue`).
     struct MemberValue {
-        /// Its static name, if it has one.
+        /// The `group.instance.id` of a static member.
         instance: Option<Str>, 0.., nullable 0..;
-        /// Where the consumer is.
+        /// The consumer's rack.
         rack: Option<Str>, 0.., nullable 0..;
-        /// What the client calls itself.
+        /// The client id.
         client_id: Str, 0..;
-        /// Where it connects from.
+        /// The client's address.
         client_host: Str, 0..;
-        /// The topics that it wants.
+        /// The topics that the member subscribes to by name.
         topics: Vec<Str>, 0..;
-        /// The pattern of topics that it wants.
+        /// The pattern that the member subscribes to.
         pattern: Option<Str>, 0.., nullable 0..;
         /// Milliseconds that it may take to give up partitions.
         rebalance_timeout_ms: i32, 0.., default -1;
-        /// The assignor that it wants.
+        /// The member's preferred server-side assignor.
         assignor: Option<Str>, 0.., nullable 0..;
-        /// What only members have that speak the classic protocol.
+        /// Set only for a member that uses the classic protocol.
         classic: Option<ClassicMemberMetadata>, 0.., nullable 0.., tag 0;
     }
 
     /// What a consumer group keeps of a member that speaks the classic protocol.
     struct ClassicMemberMetadata {
-        /// Milliseconds without a heartbeat after which it is put out.
+        /// The session timeout, in milliseconds.
         session_timeout_ms: i32, 0..;
-        /// The protocols that it can work with, best first.
+        /// The protocols that the member supports, in order of preference.
         protocols: Vec<ClassicProtocol>, 0..;
     }
 
@@ -175,7 +175,7 @@ schema! {
     struct ClassicProtocol {
         /// Its name.
         name: Str, 0..;
-        /// What the member said about it.
+        /// The member's metadata for this protocol.
         metadata: Bytes, 0..;
     }
 
@@ -187,13 +187,13 @@ schema! {
         time: TimestampMs, 0.., tag 0;
     }
 
-    /// What a member should have (`ConsumerGroupTargetAssignmentMemberValue`).
+    /// A member's target assignment (`ConsumerGroupTargetAssignmentMemberValue`).
     struct TargetMemberValue {
         /// The partitions.
         partitions: Vec<TopicPartitions>, 0..;
     }
 
-    /// What a member has (`ConsumerGroupCurrentMemberAssignmentValue`).
+    /// A member's current assignment (`ConsumerGroupCurrentMemberAssignmentValue`).
     struct CurrentMemberValue {
         /// Its epoch.
         epoch: i32, 0..;
@@ -217,13 +217,13 @@ schema! {
         assignment_epochs: Option<Vec<i32>>, 0.., nullable 0.., tag 0, default Some(Vec::new());
     }
 
-    /// What a pattern stands for (`ConsumerGroupRegularExpressionValue`).
+    /// The topics that a pattern matches (`ConsumerGroupRegularExpressionValue`).
     struct PatternValue {
         /// The topics that it matches.
         topics: Vec<Str>, 0..;
-        /// The metadata that this was found in.
+        /// The version of the metadata in which the pattern was matched.
         version: i64, 0..;
-        /// When.
+        /// When the pattern was matched.
         time: TimestampMs, 0..;
     }
 }

@@ -52,23 +52,23 @@ pub enum Record {
     ClassicGroup {
         /// The group.
         group: Str,
-        /// What is known of it.
+        /// The stored value, or `None` for a tombstone.
         value: Option<ClassicGroupValue>,
     },
     /// A consumer group's epoch.
     ConsumerGroup {
         /// The group.
         group: Str,
-        /// What is known of it.
+        /// The stored value, or `None` for a tombstone.
         value: Option<ConsumerGroupValue>,
     },
-    /// A member of a consumer group, and what it wants.
+    /// A member of a consumer group, with its subscription.
     Member {
         /// The group.
         group: Str,
         /// The member.
         member: Str,
-        /// What is known of it.
+        /// The stored value, or `None` for a tombstone.
         value: Option<MemberValue>,
     },
     /// The epoch of a consumer group's target assignment.
@@ -78,7 +78,7 @@ pub enum Record {
         /// The epoch.
         value: Option<TargetValue>,
     },
-    /// What a member of a consumer group should have.
+    /// The target assignment of a consumer group's member.
     TargetMember {
         /// The group.
         group: Str,
@@ -87,7 +87,7 @@ pub enum Record {
         /// The partitions.
         value: Option<TargetMemberValue>,
     },
-    /// What a member of a consumer group has.
+    /// The current assignment of a consumer group's member.
     CurrentMember {
         /// The group.
         group: Str,
@@ -96,7 +96,7 @@ pub enum Record {
         /// Epoch and partitions.
         value: Option<CurrentMemberValue>,
     },
-    /// The topics that a pattern stands for in a consumer group.
+    /// The topics that a consumer group's pattern matches.
     Pattern {
         /// The group.
         group: Str,
@@ -128,7 +128,7 @@ mod kind {
 }
 
 /// Encodes a value in the version that this release writes.
-fn value<M: Message + layout::Written>(value: Option<&M>) -> Option<Bytes> {
+fn value<M: Message + layout::VersionedValue>(value: Option<&M>) -> Option<Bytes> {
     value.map(|value| versioned(value.version(), value))
 }
 
@@ -142,7 +142,7 @@ fn with_classic(mut member: MemberValue) -> MemberValue {
 }
 
 /// Decodes a value of any version.
-fn read<M: Message + layout::Written>(bytes: Option<Bytes>) -> Result<Option<M>, DecodeError> {
+fn read<M: Message + layout::VersionedValue>(bytes: Option<Bytes>) -> Result<Option<M>, DecodeError> {
     let Some(bytes) = bytes else { return Ok(None) };
     let mut reader = Reader::new(bytes);
     let version = i16::from_be_bytes(reader.array()?);
@@ -203,10 +203,10 @@ impl Record {
         Encoded { key, value }
     }
 
-    /// Reads a record; nothing for a kind that we do not know.
+    /// Decodes a record. Returns `None` for an unknown kind.
     ///
     /// # Errors
-    /// When the bytes are not what their version promises.
+    /// When the key or the value is malformed.
     pub fn decode(key: Bytes, value: Option<Bytes>) -> Result<Option<Self>, DecodeError> {
         let mut reader = Reader::new(key);
         let version = i16::from_be_bytes(reader.array()?);

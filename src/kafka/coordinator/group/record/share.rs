@@ -1,6 +1,6 @@
 //! The membership records of share groups, in Kafka's formats.
 
-use super::layout::{GroupKey, GroupMemberKey, Written};
+use super::layout::{GroupKey, GroupMemberKey, VersionedValue};
 use super::{Encoded, TargetMemberValue, TargetValue, TopicPartitions, read, value, versioned};
 use bytes::Bytes;
 use purlin_base::protocol::schema::{request, schema};
@@ -43,7 +43,8 @@ schema! {
         topics: Vec<Str>, 0..;
         /// Purlin's extension: the session timeout that it gets after a failover.
         session_timeout_ms: i32, 0.., tag 10_400, default 45_000;
-        /// Purlin's extension: it hands out receipts for all partitions, and the assignor ignores it.
+        /// Purlin's extension: it hands out receipts for all partitions, and the assignor ignores
+        /// it.
         has_receipts: bool, 0.., tag 10_402;
     }
 
@@ -63,7 +64,7 @@ schema! {
 macro_rules! values {
     ($($name:ident),*) => {$(
         request!(@message $name, 0);
-        impl Written for $name {
+        impl VersionedValue for $name {
             const VERSION_MAX: i16 = 0;
             fn version(&self) -> i16 {
                 0

@@ -1,6 +1,6 @@
 //! The records of streams groups. All but the graph have Kafka's formats.
 
-use super::layout::{GroupKey, GroupMemberKey, Written};
+use super::layout::{GroupKey, GroupMemberKey, VersionedValue};
 use super::{Encoded, TargetValue, read, value};
 use bytes::Bytes;
 use purlin_base::protocol::messages::streams_group_heartbeat::{
@@ -35,7 +35,7 @@ schema! {
     struct GroupValue {
         /// The group epoch.
         epoch: i32, 0..;
-        /// Of the topics and configs that the assignment depends on.
+        /// A hash of the topics and configs that the assignment depends on.
         inputs_hash: i64, 0..;
         /// Purlin's extension: the member that has asked all to stop.
         stopped_by: Str, 0.., tag 10_400;
@@ -43,15 +43,15 @@ schema! {
 
     /// `StreamsGroupTopologyValue`.
     struct TopologyValue {
-        /// Its version.
+        /// The topology epoch.
         epoch: i32, 0..;
-        /// Its parts.
+        /// The subtopologies.
         subtopologies: Vec<Subtopology>, 0..;
     }
 
     /// `StreamsGroupMemberMetadataValue`.
     struct MemberValue {
-        /// Its static name.
+        /// The instance id of a static member.
         instance: Option<Str>, 0.., nullable 0..;
         /// Its rack.
         rack: Option<Str>, 0.., nullable 0..;
@@ -61,13 +61,13 @@ schema! {
         client_host: Str, 0..;
         /// How long a revocation may take.
         rebalance_timeout_ms: i32, 0..;
-        /// The version that it runs.
+        /// The epoch of the topology that the member runs.
         topology_epoch: i32, 0..;
-        /// Its instance.
+        /// The id of the process that the member is a thread of.
         process: Str, 0..;
         /// Where it serves interactive queries.
         endpoint: Option<UserEndpoint>, 0.., nullable 0..;
-        /// Its failure domains.
+        /// The client tags, which name the member's failure domains.
         tags: Vec<KeyValue>, 0..;
         /// Purlin's extension: the session timeout that it gets after a failover.
         session_timeout_ms: i32, 0.., tag 10_400, default 45_000;
@@ -75,9 +75,9 @@ schema! {
 
     /// `StreamsGroupTargetAssignmentMemberValue`.
     struct TasksValue {
-        /// Tasks to run.
+        /// The active tasks.
         active: Vec<StoredTasks>, 0..;
-        /// Tasks to copy.
+        /// The standby tasks.
         standby: Vec<StoredTasks>, 0..;
         /// Always empty.
         warmup: Vec<StoredTasks>, 0..;
@@ -87,13 +87,13 @@ schema! {
     struct CurrentValue {
         /// The member's epoch.
         epoch: i32, 0..;
-        /// The one before.
+        /// The member's previous epoch.
         previous_epoch: i32, 0..;
         /// 1 stable, 2 revoking, 3 waiting.
         state: i8, 0..;
-        /// Tasks that it runs.
+        /// The active tasks.
         active: Vec<StoredTasks>, 0..;
-        /// Tasks that it copies.
+        /// The standby tasks.
         standby: Vec<StoredTasks>, 0..;
         /// Always empty.
         warmup: Vec<StoredTasks>, 0..;

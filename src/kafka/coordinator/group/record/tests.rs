@@ -2,7 +2,7 @@
 //! `toCoordinatorTypePrefixedBytes` of what `org.apache.kafka.coordinator.group.generated` has), and
 //! what nobody wrote on purpose.
 
-use super::layout::Written;
+use super::layout::VersionedValue;
 use super::*;
 use proptest::prelude::*;
 use purlin_base::protocol::sample::Tape;
@@ -195,7 +195,7 @@ fn other_kinds_are_left_alone() {
 
 /// A record of any kind, made up in the version that is written.
 fn any_record(kind: u8, tape: &[u8]) -> Record {
-    fn value<M: Message + Written + Default>(tape: &mut Tape<'_>) -> Option<M> {
+    fn value<M: Message + VersionedValue + Default>(tape: &mut Tape<'_>) -> Option<M> {
         let version = M::default().version();
         (!tape.is_null()).then(|| M::sample(tape, version))
     }

@@ -4,27 +4,27 @@
 //! differ by at most one, and members keep their partitions as far as that allows.
 
 use purlin_base::ordered::CollectTree as _;
-use purlin_base::types::{PartitionIndex, TopicId};
+use purlin_base::types::{PartitionId, PartitionIndex, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A member's partitions.
-pub(super) type Assignment = BTreeSet<(TopicId, PartitionIndex)>;
+pub(super) type Assignment = BTreeSet<PartitionId>;
 
 /// A topic and the members that subscribe to it, by their ascending positions.
-pub(super) struct Subscribed {
+pub(super) struct TopicSubscribers {
     pub(super) topic: TopicId,
     pub(super) partition_count: i32,
     pub(super) members: Vec<usize>,
 }
 
 /// The new assignment of each member, in the order of `current`.
-pub(super) fn assign(topics: &[Subscribed], current: &[&Assignment]) -> Vec<Assignment> {
+pub(super) fn assign(topics: &[TopicSubscribers], current: &[&Assignment]) -> Vec<Assignment> {
     let mut pools: BTreeMap<&[usize], Assignment> = BTreeMap::new();
     for subscribed in
         topics.iter().filter(|topic| topic.partition_count > 0 && !topic.members.is_empty())
     {
         let partitions =
-            (0..subscribed.partition_count).map(|index| (subscribed.topic, PartitionIndex(index)));
+            (0..subscribed.partition_count).map(|index| PartitionId::new(subscribed.topic, PartitionIndex(index)));
         pools.entry(subscribed.members.as_slice()).or_default().extend(partitions);
     }
     let mut assigned = vec![Assignment::new(); current.len()];
@@ -40,17 +40,17 @@ fn assign_pool(
     current: &[&Assignment],
     assigned: &mut [Assignment],
 ) {
-    let sharing = members.len().div_ceil(partitions.len());
-    let slots = sharing * partitions.len();
+    let members_per_partition = members.len().div_ceil(partitions.len());
+    let slots = members_per_partition * partitions.len();
     let quota = slots / members.len();
     let mut extras = slots % members.len();
     let mut vacancies: BTreeMap<_, usize> =
-        partitions.iter().map(|partition| (*partition, sharing)).collect_tree();
+        partitions.iter().map(|partition| (*partition, members_per_partition)).collect_tree();
     // Each entry is a member's partition count in this pool, its count in other pools, and its
     // index.
     let mut by_load = BTreeSet::new();
     for &member in members {
-        let elsewhere = assigned[member].len();
+        let other_pools_load = assigned[member].len();
         let mut load = 0;
         for partition in current[member] {
             if load > quota || (load == quota && extras == 0) {
@@ -63,14 +63,14 @@ fn assign_pool(
                 assigned[member].insert(*partition);
             }
         }
-        by_load.insert((load, elsewhere, member));
+        by_load.insert((load, other_pools_load, member));
     }
     for (partition, vacant) in vacancies {
         let free = by_load.iter().filter(|(_, _, member)| !assigned[*member].contains(&partition));
         let chosen: Vec<(usize, usize, usize)> = free.take(vacant).copied().collect();
-        for (load, elsewhere, member) in chosen {
-            by_load.remove(&(load, elsewhere, member));
-            by_load.insert((load + 1, elsewhere, member));
+        for (load, other_pools_load, member) in chosen {
+            by_load.remove(&(load, other_pools_load, member));
+            by_load.insert((load + 1, other_pools_load, member));
             assigned[member].insert(partition);
         }
     }
@@ -82,7 +82,7 @@ mod tests {
 
     fn run(partition_count: i32, current: &[Assignment]) -> Vec<Assignment> {
         let members = (0..current.len()).collect();
-        let topic = Subscribed { topic: TopicId([1; 16]), partition_count, members };
+        let topic = TopicSubscribers { topic: TopicId([1; 16]), partition_count, members };
         assign(&[topic], &current.iter().collect::<Vec<_>>())
     }
 
@@ -101,7 +101,7 @@ mod tests {
                 assert!(!loads.contains(&0) && loads.last().unwrap() - loads.first().unwrap() <= 1);
                 for index in 0..count {
                     let holders =
-                        assigned.iter().flatten().filter(|(_, partition)| partition.0 == index);
+                        assigned.iter().flatten().filter(|id| id.partition.0 == index);
                     assert_eq!(holders.count(), assigned.len().div_ceil(partitions));
                 }
                 assert_eq!(run(count, &assigned), assigned);
@@ -112,10 +112,10 @@ mod tests {
     #[test]
     fn members_get_only_the_topics_that_they_subscribe_to() {
         let topic =
-            |id, members| Subscribed { topic: TopicId([id; 16]), partition_count: 2, members };
-        let stale = Assignment::from([(TopicId([2; 16]), PartitionIndex(0))]);
+            |id, members| TopicSubscribers { topic: TopicId([id; 16]), partition_count: 2, members };
+        let stale = Assignment::from([PartitionId::new(TopicId([2; 16]), PartitionIndex(0))]);
         let assigned = assign(&[topic(1, vec![0, 1]), topic(2, vec![1])], &[&stale, &stale]);
-        let topics = |member: usize| Vec::from_iter(assigned[member].iter().map(|(id, _)| id.0[0]));
+        let topics = |member: usize| Vec::from_iter(assigned[member].iter().map(|id| id.topic_id.0[0]));
         assert_eq!((topics(0), topics(1)), (vec![1], vec![1, 2, 2]));
     }
 }

@@ -1,6 +1,6 @@
 //! ShareGroupHeartbeat: members join, stay and leave, and the group is reassigned.
 
-use super::assignor::{Assignment, Subscribed, assign};
+use super::assignor::{Assignment, TopicSubscribers, assign};
 use super::state::{ShareGroup, by_topic, member_bytes, to_stored};
 use super::{MemberLimits, Refusal, ShareGroups, ShareResponse};
 use crate::group::record::share::{
@@ -23,7 +23,7 @@ use purlin_base::protocol::messages::share_group_heartbeat::{
 };
 use purlin_base::protocol::{ErrorCode, Str};
 use purlin_base::types::hash::fnv1a;
-use purlin_base::types::{PartitionIndex, TopicId};
+use purlin_base::types::{PartitionId, PartitionIndex, TopicId};
 use purlin_metadata::limits::GROUP_NAME_BYTES_MAX;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -51,7 +51,7 @@ impl ShareGroups<'_> {
         if request.member_epoch == EPOCH_JOIN {
             self.ensure_share_group(step, &name)?;
         } else if !self.table.groups.contains_key(&name)
-            && self.table.may_be_arriving(step.topics, &name)
+            && self.table.may_have_mirrored_members(step.topics, &name)
         {
             return Err((ErrorCode::UnknownMemberId, format!("Group {name} has no members here.")));
         }
@@ -194,30 +194,30 @@ impl ShareGroups<'_> {
             subscription.iter().filter_map(|name| step.topics.by_name(name)).collect();
         let ids: BTreeSet<_> = subscribed.iter().map(|topic| topic.id).collect_tree();
         let mut assigned: Assignment =
-            member.target.iter().filter(|(id, _)| ids.contains(id)).copied().collect_tree();
+            member.target.iter().filter(|assigned| ids.contains(&assigned.topic_id)).copied().collect_tree();
         if member.has_receipts() {
             for topic in &subscribed {
                 assigned.extend(
-                    (0..topic.partition_count).map(|index| (topic.id, PartitionIndex(index))),
+                    (0..topic.partition_count).map(|index| PartitionId::new(topic.id, PartitionIndex(index))),
                 );
             }
         }
-        let may_help = super::helpers::widen(&mut assigned, &subscribed, backlogs, step.topics);
+        let may_help = super::helpers::add_shared_partitions(&mut assigned, &subscribed, backlogs, step.topics);
         let topics = by_topic(&assigned);
         let is_reassigned = assigned != member.assigned;
         let now_ms = step.now.monotonic_ms;
         // A member that joins, missed a response or sends its subscription gets the whole
         // assignment.
-        let is_sent = is_reassigned
+        let sends_assignment = is_reassigned
             || request.member_epoch != member.epoch
             || request.subscribed_topic_names.is_some()
             || member.sent_at_ms.is_none_or(|at_ms| now_ms - at_ms >= ASSIGNMENT_REPEAT_MS);
         let mut to_initialize = Vec::new();
-        if is_sent {
+        if sends_assignment {
             // Nothing shows whether a change within an epoch has arrived, so the next response
             // repeats it.
-            let is_untraceable = is_reassigned && epoch == request.member_epoch;
-            member.sent_at_ms = (!is_untraceable).then_some(now_ms);
+            let is_unconfirmable = is_reassigned && epoch == request.member_epoch;
+            member.sent_at_ms = (!is_unconfirmable).then_some(now_ms);
             to_initialize.extend(topics.keys().copied());
         }
         if is_reassigned || epoch != member.epoch {
@@ -243,7 +243,7 @@ impl ShareGroups<'_> {
             partitions,
             ..Default::default()
         };
-        let assignment = is_sent.then(|| MemberAssignment {
+        let assignment = sends_assignment.then(|| MemberAssignment {
             topic_partitions: topics.into_iter().map(row).collect(),
             ..Default::default()
         });
@@ -306,9 +306,9 @@ impl ShareGroup {
         }
         let subscribed = |(name, members): (&Str, Vec<usize>)| {
             let topic = topics.by_name(name)?;
-            Some(Subscribed { topic: topic.id, partition_count: topic.partition_count, members })
+            Some(TopicSubscribers { topic: topic.id, partition_count: topic.partition_count, members })
         };
-        let subscribed: Vec<Subscribed> = subscribers.into_iter().filter_map(subscribed).collect();
+        let subscribed: Vec<TopicSubscribers> = subscribers.into_iter().filter_map(subscribed).collect();
         let current: Vec<&Assignment> =
             self.members.values().map(|member| &member.target).collect();
         assign(&subscribed, &current)
@@ -346,12 +346,12 @@ fn with_receipts(
 ) -> ShareMemberValue {
     let session_timeout_ms = MEMBER_SESSION_MS.into();
     let new = ShareMemberValue { has_receipts: true, session_timeout_ms, ..new };
-    let Some(mut joint) = old.filter(|old| old.has_receipts).cloned() else { return new };
-    joint.topics.retain(|name| topics.by_name(name).is_some());
-    joint.topics.extend(new.topics.iter().cloned());
-    joint.topics.sort_dyn();
-    joint.topics.dedup();
-    if member_bytes(&joint) <= MEMBER_BYTES_MAX { joint } else { new }
+    let Some(mut merged) = old.filter(|old| old.has_receipts).cloned() else { return new };
+    merged.topics.retain(|name| topics.by_name(name).is_some());
+    merged.topics.extend(new.topics.iter().cloned());
+    merged.topics.sort_dyn();
+    merged.topics.dedup();
+    if member_bytes(&merged) <= MEMBER_BYTES_MAX { merged } else { new }
 }
 
 /// Makes the checks of a heartbeat that need no group.

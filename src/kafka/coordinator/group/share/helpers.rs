@@ -7,12 +7,12 @@ use super::assignor::Assignment;
 use crate::group::{Topic, Topics};
 use crate::limits::share::SHARED_PARTITIONS_MAX;
 use purlin_base::ordered::CollectTree as _;
-use purlin_base::types::PartitionIndex;
+use purlin_base::types::{PartitionId, PartitionIndex};
 use std::collections::BTreeSet;
 
 /// Extends a member's assignment by partitions with a backlog and, for a small subscription, by
 /// those on nodes that it already fetches from. Returns whether it still lacks some.
-pub(super) fn widen(
+pub(super) fn add_shared_partitions(
     assigned: &mut Assignment,
     subscribed: &[Topic],
     backlogs: &Assignment,
@@ -22,16 +22,16 @@ pub(super) fn widen(
     if total <= SHARED_PARTITIONS_MAX {
         let nodes: BTreeSet<_> = assigned
             .iter()
-            .filter_map(|partition| topics.leader(partition.0, partition.1))
+            .filter_map(|id| topics.leader(id.topic_id, id.partition))
             .collect_tree();
         let all = subscribed.iter().flat_map(|topic| {
-            (0..topic.partition_count).map(|index| (topic.id, PartitionIndex(index)))
+            (0..topic.partition_count).map(|index| PartitionId::new(topic.id, PartitionIndex(index)))
         });
-        assigned.extend(all.filter(|partition| {
-            topics.leader(partition.0, partition.1).is_some_and(|node| nodes.contains(&node))
+        assigned.extend(all.filter(|id| {
+            topics.leader(id.topic_id, id.partition).is_some_and(|node| nodes.contains(&node))
         }));
     }
     assigned
-        .extend(backlogs.iter().filter(|(id, _)| subscribed.iter().any(|topic| topic.id == *id)));
+        .extend(backlogs.iter().filter(|id| subscribed.iter().any(|topic| topic.id == id.topic_id)));
     assigned.len() < total
 }

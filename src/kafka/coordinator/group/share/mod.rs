@@ -76,7 +76,7 @@ pub enum ShareResponse {
 
 type Refusal = (ErrorCode, String);
 
-/// What the rules of share groups borrow of a shard for one step.
+/// Handles the requests of share groups. It borrows a shard's state for one step.
 pub(super) struct ShareGroups<'a> {
     table: &'a mut GroupTable,
     timers: &'a mut Timers,
@@ -126,7 +126,7 @@ impl<'a> ShareGroups<'a> {
     ) -> Result<ShareResponse, Refusal> {
         self.table.check_no_members(name)?;
         // A transaction that began before the group existed may have committed offsets since.
-        if !self.table.forget_offsets(step, name) {
+        if !self.table.delete_group_offsets(step, name) {
             return Err((ErrorCode::CoordinatorLoadInProgress, "try again".to_owned()));
         }
         self.table.write_share(step, name, &ShareRecord::Target(None));

@@ -7,7 +7,7 @@ use crate::group::record::TopicPartitions;
 use crate::group::record::share::ShareMemberValue;
 use purlin_base::ordered::CollectTree as _;
 use purlin_base::protocol::Str;
-use purlin_base::types::{PartitionIndex, TopicId};
+use purlin_base::types::{PartitionId, PartitionIndex, TopicId};
 use std::collections::BTreeMap;
 
 /// Bytes that a name takes besides its text: in memory, and in the records of an assignment.
@@ -51,8 +51,8 @@ pub(super) fn member_bytes(metadata: &ShareMemberValue) -> usize {
 
 pub(super) fn by_topic(assignment: &Assignment) -> BTreeMap<TopicId, Vec<PartitionIndex>> {
     let mut topics: BTreeMap<TopicId, Vec<PartitionIndex>> = BTreeMap::new();
-    for (topic, partition) in assignment {
-        topics.entry(*topic).or_default().push(*partition);
+    for id in assignment {
+        topics.entry(id.topic_id).or_default().push(id.partition);
     }
     topics
 }
@@ -65,7 +65,7 @@ pub(super) fn to_stored(assignment: &Assignment) -> Vec<TopicPartitions> {
 pub(super) fn from_stored(topics: &[TopicPartitions]) -> Assignment {
     topics
         .iter()
-        .flat_map(|topic| topic.partitions.iter().map(|index| (topic.topic, *index)))
+        .flat_map(|topic| topic.partitions.iter().map(|index| PartitionId::new(topic.topic, *index)))
         .collect_tree()
 }
 

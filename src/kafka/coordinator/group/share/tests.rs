@@ -7,7 +7,7 @@ use crate::group::share::heartbeat::ASSIGNMENT_REPEAT_MS;
 use crate::group::testing::Script;
 use purlin_base::protocol::Str;
 use purlin_base::protocol::messages::share_group_heartbeat::ShareGroupHeartbeatRequest;
-use purlin_base::types::PartitionIndex;
+use purlin_base::types::{PartitionId, PartitionIndex};
 
 /// Returns the member's epoch, and the number of its partitions if the response has them.
 fn beat(
@@ -56,7 +56,7 @@ fn a_change_within_an_epoch_reaches_a_member_that_missed_its_response() {
     assert_eq!(own, Some(500));
     assert_eq!(beat(&mut script, "b", epoch, &none), (epoch, None));
 
-    let all = (0..1_000).map(|index| (topic, PartitionIndex(index))).collect();
+    let all = (0..1_000).map(|index| PartitionId::new(topic, PartitionIndex(index))).collect();
     for expected in [Some(1_000), Some(1_000), None] {
         assert_eq!(beat(&mut script, "b", epoch, &all), (epoch, expected));
     }

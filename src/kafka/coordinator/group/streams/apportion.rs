@@ -11,6 +11,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 /// A stage and a holder, by position.
 pub(super) type Cell = (usize, usize);
 
+/// An instance or a thread that receives tasks, in proportion to its weight.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Holder {
     pub(super) weight: usize,
@@ -21,8 +22,9 @@ pub(super) struct Holder {
 /// The tasks of one stage that a holder could take without restoring their state.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Affinity {
+    /// Tasks that the holder runs now.
     pub(super) running: usize,
-    /// Tasks without an owner.
+    /// Tasks without an owner whose state the holder has.
     pub(super) warm: usize,
 }
 
@@ -33,28 +35,29 @@ pub(super) fn divide(
     affinities: &BTreeMap<Cell, Affinity>,
 ) -> BTreeMap<Cell, usize> {
     let mut matching = Matching::new(sizes, holders, affinities);
-    let mut left: Vec<_> = (0..sizes.len()).map(|stage| matching.remainder(stage)).collect();
+    let mut remainders: Vec<_> = (0..sizes.len()).map(|stage| matching.remainder(stage)).collect();
     for counts_warm in [false, true] {
         for (cell, affinity) in affinities {
-            let near = affinity.running + if counts_warm { affinity.warm } else { 0 };
-            if near > matching.base(*cell)
-                && left[cell.0] > 0
-                && matching.is_open(*cell)
+            let local_tasks = affinity.running + if counts_warm { affinity.warm } else { 0 };
+            if local_tasks > matching.base(*cell)
+                && remainders[cell.0] > 0
+                && matching.can_round_up(*cell)
                 && matching.has_capacity(cell.1)
             {
                 matching.add(*cell);
-                left[cell.0] -= 1;
+                remainders[cell.0] -= 1;
             }
         }
     }
-    for (stage, left) in left.into_iter().enumerate() {
-        (0..left).for_each(|_| matching.augment(stage));
+    for (stage, remainders) in remainders.into_iter().enumerate() {
+        (0..remainders).for_each(|_| matching.augment(stage));
     }
     let cells =
         (0..sizes.len()).flat_map(|stage| (0..holders.len()).map(move |holder| (stage, holder)));
     cells.map(|cell| (cell, matching.count(cell))).filter(|(_, count)| *count > 0).collect_tree()
 }
 
+/// The state of the matching of each stage's remainder to holders.
 struct Matching<'a> {
     sizes: &'a [usize],
     holders: &'a [Holder],
@@ -66,7 +69,7 @@ struct Matching<'a> {
     /// For each holder, the stages whose share is rounded up.
     extras: Vec<BTreeSet<usize>>,
     /// How many more holders may have their share of all tasks rounded up.
-    spare: usize,
+    spare_roundups: usize,
 }
 
 impl<'a> Matching<'a> {
@@ -81,13 +84,13 @@ impl<'a> Matching<'a> {
         for (holder, load) in holders.iter().zip(&mut loads) {
             *load += sizes.iter().map(|size| size * holder.weight / weight).sum::<usize>();
         }
-        let due = holders
+        let minimum_loads = holders
             .iter()
             .zip(&loads)
             .map(|(holder, load)| (total * holder.weight / weight).max(*load));
-        let spare = total.saturating_sub(due.sum());
+        let spare_roundups = total.saturating_sub(minimum_loads.sum());
         let extras = vec![BTreeSet::new(); holders.len()];
-        Self { sizes, holders, affinities, weight, total, loads, extras, spare }
+        Self { sizes, holders, affinities, weight, total, loads, extras, spare_roundups }
     }
 
     fn base(&self, (stage, holder): Cell) -> usize {
@@ -104,7 +107,7 @@ impl<'a> Matching<'a> {
     }
 
     /// Whether the cell can still be rounded up.
-    fn is_open(&self, cell: Cell) -> bool {
+    fn can_round_up(&self, cell: Cell) -> bool {
         self.count(cell) * self.weight < self.sizes[cell.0] * self.holders[cell.1].weight
     }
 
@@ -119,11 +122,11 @@ impl<'a> Matching<'a> {
     }
 
     fn has_capacity(&self, holder: usize) -> bool {
-        self.needs_more(holder) || (self.spare > 0 && self.deficit(holder) > 0)
+        self.needs_more(holder) || (self.spare_roundups > 0 && self.deficit(holder) > 0)
     }
 
     fn add(&mut self, (stage, holder): Cell) {
-        self.spare = self.spare.saturating_sub(usize::from(!self.needs_more(holder)));
+        self.spare_roundups = self.spare_roundups.saturating_sub(usize::from(!self.needs_more(holder)));
         self.extras[holder].insert(stage);
         self.loads[holder] += 1;
     }
@@ -136,7 +139,7 @@ impl<'a> Matching<'a> {
         let mut is_seen = vec![false; self.holders.len()];
         let mut queue = VecDeque::from([first]);
         while let Some(stage) = queue.pop_front() {
-            let best = self.open(stage).filter(|holder| self.has_capacity(*holder));
+            let best = self.roundable_holders(stage).filter(|holder| self.has_capacity(*holder));
             if let Some(holder) = best.min_by_key(|holder| -self.deficit(*holder)) {
                 self.add((stage, holder));
                 let mut moved = stage;
@@ -147,7 +150,7 @@ impl<'a> Matching<'a> {
                 }
                 return;
             }
-            for holder in self.open(stage) {
+            for holder in self.roundable_holders(stage) {
                 if std::mem::replace(&mut is_seen[holder], true) {
                     continue;
                 }
@@ -169,11 +172,11 @@ impl<'a> Matching<'a> {
             }
         }
         // Earlier loads leave no exact solution. The stage is spread all the same.
-        let holder = self.open(first).min_by_key(|holder| -self.deficit(*holder));
+        let holder = self.roundable_holders(first).min_by_key(|holder| -self.deficit(*holder));
         self.add((first, holder.expect("invariant: a remainder is the sum of the open fractions")));
     }
 
-    fn open(&self, stage: usize) -> impl Iterator<Item = usize> {
-        (0..self.holders.len()).filter(move |holder| self.is_open((stage, *holder)))
+    fn roundable_holders(&self, stage: usize) -> impl Iterator<Item = usize> {
+        (0..self.holders.len()).filter(move |holder| self.can_round_up((stage, *holder)))
     }
 }

@@ -15,7 +15,7 @@ use purlin_base::ordered::CollectTree as _;
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 
-pub(super) struct Candidate<'a> {
+pub(super) struct AssignorMember<'a> {
     pub(super) process: &'a str,
     /// The member's value for each tag in which the copies of a task should differ.
     pub(super) tags: Vec<Option<&'a str>>,
@@ -45,8 +45,8 @@ struct Placement<'a> {
 struct Loads {
     process_of: Vec<usize>,
     threads: Vec<Vec<usize>>,
-    of_member: Vec<usize>,
-    of_process: Vec<usize>,
+    member_loads: Vec<usize>,
+    process_loads: Vec<usize>,
     /// The active tasks that a member may still take, by stage and member.
     vacancies: BTreeMap<Cell, usize>,
     /// Each member's share of all copies, and how many may still take one more.
@@ -57,43 +57,43 @@ struct Loads {
     reserved: Vec<isize>,
     unreserved: isize,
     /// The standbys that one process holds for another, by owner and holder.
-    backups: BTreeMap<(usize, usize), usize>,
+    standby_counts: BTreeMap<(usize, usize), usize>,
 }
 
 impl Loads {
-    fn new(members: &[Candidate<'_>]) -> Self {
+    fn new(members: &[AssignorMember<'_>]) -> Self {
         let mut by_process: BTreeMap<&str, Vec<usize>> = BTreeMap::new();
-        for (at, member) in members.iter().enumerate() {
-            by_process.entry(member.process).or_default().push(at);
+        for (member_index, member) in members.iter().enumerate() {
+            by_process.entry(member.process).or_default().push(member_index);
         }
         let threads: Vec<_> = by_process.into_values().collect();
         let mut process_of = vec![0; members.len()];
         for (process, members) in threads.iter().enumerate() {
-            members.iter().for_each(|at| process_of[*at] = process);
+            members.iter().for_each(|member_index| process_of[*member_index] = process);
         }
         Self {
             process_of,
-            of_member: vec![0; members.len()],
-            of_process: vec![0; threads.len()],
+            member_loads: vec![0; members.len()],
+            process_loads: vec![0; threads.len()],
             threads,
             vacancies: BTreeMap::new(),
             quota: 0,
             extras: 0,
             reserved: Vec::new(),
             unreserved: 0,
-            backups: BTreeMap::new(),
+            standby_counts: BTreeMap::new(),
         }
     }
 
     /// Recomputes the quotas for `more` copies that are about to be placed.
-    fn expect(&mut self, more: usize) {
-        let total = self.of_member.iter().sum::<usize>() + more;
-        let members = self.of_member.len();
+    fn update_quotas(&mut self, new_copies: usize) {
+        let total = self.member_loads.iter().sum::<usize>() + new_copies;
+        let members = self.member_loads.len();
         self.quota = total / members;
         let taken = |threads: &Vec<usize>| {
             threads
                 .iter()
-                .map(|member| self.of_member[*member].saturating_sub(self.quota))
+                .map(|member| self.member_loads[*member].saturating_sub(self.quota))
                 .sum::<usize>()
         };
         self.extras = (total % members).saturating_sub(self.threads.iter().map(taken).sum());
@@ -111,26 +111,26 @@ impl Loads {
 
     fn has_capacity(&self, member: usize) -> bool {
         let quota = self.reserved[self.process_of[member]] + isize::from(self.unreserved > 0);
-        self.of_member[member] < self.quota + usize::from(self.extras > 0 && quota > 0)
+        self.member_loads[member] < self.quota + usize::from(self.extras > 0 && quota > 0)
     }
 
     fn load(&self, member: usize) -> (usize, bool, usize) {
         (
-            self.of_member[member],
+            self.member_loads[member],
             !self.has_capacity(member),
-            self.of_process[self.process_of[member]],
+            self.process_loads[self.process_of[member]],
         )
     }
 
     /// The member, or the least loaded thread of its process, which has the same disk.
-    fn near(&self, member: usize) -> usize {
+    fn thread_with_capacity(&self, member: usize) -> usize {
         if self.has_capacity(member) {
             return member;
         }
         self.threads[self.process_of[member]]
             .iter()
             .copied()
-            .min_by_key(|sibling| self.of_member[*sibling])
+            .min_by_key(|sibling| self.member_loads[*sibling])
             .unwrap_or(member)
     }
 
@@ -144,43 +144,43 @@ impl Loads {
 
     /// Divides the stages among the processes, and each process's part among its threads. Returns
     /// the stages and processes that gain tasks.
-    fn open_vacancies(&mut self, placements: &[Placement<'_>]) -> BTreeSet<Cell> {
+    fn compute_vacancies(&mut self, placements: &[Placement<'_>]) -> BTreeSet<Cell> {
         let sizes: Vec<_> =
             placements.chunk_by(|a, b| a.stage == b.stage).map(<[_]>::len).collect();
-        let mut of_processes: BTreeMap<Cell, Affinity> = BTreeMap::new();
-        let mut of_threads = vec![BTreeMap::<Cell, Affinity>::new(); self.threads.len()];
+        let mut process_affinities: BTreeMap<Cell, Affinity> = BTreeMap::new();
+        let mut thread_affinities = vec![BTreeMap::<Cell, Affinity>::new(); self.threads.len()];
         for Placement { stage, warm, .. } in placements {
             let is_running =
-                warm.first().is_some_and(|(warmth, _)| *warmth == StateFreshness::Active);
+                warm.first().is_some_and(|(freshness, _)| *freshness == StateFreshness::Active);
             for (_, member) in warm.iter().take(if is_running { 1 } else { usize::MAX }) {
                 let process = self.process_of[*member];
                 let thread = self.threads[process].partition_point(|sibling| sibling < member);
                 for affinity in [
-                    of_processes.entry((*stage, process)).or_default(),
-                    of_threads[process].entry((*stage, thread)).or_default(),
+                    process_affinities.entry((*stage, process)).or_default(),
+                    thread_affinities[process].entry((*stage, thread)).or_default(),
                 ] {
                     affinity.running += usize::from(is_running);
                     affinity.warm += usize::from(!is_running);
                 }
             }
         }
-        let processes: Vec<_> = (self.threads.iter().zip(&self.of_process))
+        let processes: Vec<_> = (self.threads.iter().zip(&self.process_loads))
             .map(|(threads, load)| Holder { weight: threads.len(), load: *load })
             .collect();
-        let parts = divide(&sizes, &processes, &of_processes);
+        let parts = divide(&sizes, &processes, &process_affinities);
         self.vacancies.clear();
-        for (process, (members, affinities)) in self.threads.iter().zip(&of_threads).enumerate() {
+        for (process, (members, affinities)) in self.threads.iter().zip(&thread_affinities).enumerate() {
             let part = |stage| parts.get(&(stage, process)).copied().unwrap_or(0);
             let sizes: Vec<_> = (0..sizes.len()).map(part).collect();
             let threads: Vec<_> = members
                 .iter()
-                .map(|member| Holder { weight: 1, load: self.of_member[*member] })
+                .map(|member| Holder { weight: 1, load: self.member_loads[*member] })
                 .collect();
             for ((stage, thread), count) in divide(&sizes, &threads, affinities) {
                 self.vacancies.insert((stage, members[thread]), count);
             }
         }
-        let running = |cell: &Cell| of_processes.get(cell).map_or(0, |affinity| affinity.running);
+        let running = |cell: &Cell| process_affinities.get(cell).map_or(0, |affinity| affinity.running);
         parts
             .into_iter()
             .filter(|(cell, count)| *count > running(cell))
@@ -188,7 +188,7 @@ impl Loads {
             .collect_tree()
     }
 
-    fn give(&mut self, placement: &mut Placement<'_>, member: usize) {
+    fn assign_to(&mut self, placement: &mut Placement<'_>, member: usize) {
         let process = self.process_of[member];
         if placement.owners.is_empty()
             && let Entry::Occupied(mut vacancies) = self.vacancies.entry((placement.stage, member))
@@ -198,21 +198,21 @@ impl Loads {
                 vacancies.remove();
             }
         }
-        if self.of_member[member] >= self.quota {
+        if self.member_loads[member] >= self.quota {
             self.extras = self.extras.saturating_sub(1);
             self.reserved[process] -= 1;
             self.unreserved -= isize::from(self.reserved[process] < 0);
         }
         if let Some(owner) = placement.owners.first() {
-            *self.backups.entry((self.process_of[*owner], process)).or_default() += 1;
+            *self.standby_counts.entry((self.process_of[*owner], process)).or_default() += 1;
         }
-        self.of_member[member] += 1;
-        self.of_process[process] += 1;
+        self.member_loads[member] += 1;
+        self.process_loads[process] += 1;
         placement.owners.push(member);
     }
 
     /// Gives each task with fewer than `copies` owners to the member that `choose` finds.
-    fn pass(
+    fn assign_pass(
         &mut self,
         placements: &mut [Placement<'_>],
         copies: usize,
@@ -222,43 +222,43 @@ impl Loads {
             while placement.owners.len() < copies
                 && let Some(member) = choose(self, placement)
             {
-                self.give(placement, member);
+                self.assign_to(placement, member);
             }
         }
     }
 
     fn place_active(&mut self, placements: &mut [Placement<'_>]) {
-        self.expect(placements.len());
-        let gaining = self.open_vacancies(placements);
+        self.update_quotas(placements.len());
+        let gaining = self.compute_vacancies(placements);
         let stays = |loads: &Self, placement: &Placement<'_>| {
-            let (warmth, member) = *placement.warm.first()?;
+            let (freshness, member) = *placement.warm.first()?;
             let has_vacancy = loads.vacancies.contains_key(&(placement.stage, member));
-            (warmth == StateFreshness::Active && has_vacancy).then_some(member)
+            (freshness == StateFreshness::Active && has_vacancy).then_some(member)
         };
         // A member with too many tasks keeps first those that another would have to restore.
-        self.pass(placements, 1, |loads, placement| {
+        self.assign_pass(placements, 1, |loads, placement| {
             let mut others =
                 placement.warm.iter().skip(1).map(|(_, member)| loads.process_of[*member]);
             stays(loads, placement)
                 .filter(|_| !others.any(|other| gaining.contains(&(placement.stage, other))))
         });
-        self.pass(placements, 1, stays);
-        self.pass(placements, 1, |loads, placement| {
+        self.assign_pass(placements, 1, stays);
+        self.assign_pass(placements, 1, |loads, placement| {
             placement
                 .warm
                 .iter()
                 .find_map(|(_, member)| loads.vacancy_in_process(placement.stage, *member))
         });
         // A task that has lost its owner should not also wait for a restore.
-        self.pass(placements, 1, |loads, placement| {
+        self.assign_pass(placements, 1, |loads, placement| {
             let standbys =
                 placement.warm.iter().take_while(|warm| warm.0 == StateFreshness::Standby);
             standbys
-                .map(|standby| loads.near(standby.1))
+                .map(|standby| loads.thread_with_capacity(standby.1))
                 .min_by_key(|member| loads.load(*member))
-                .filter(|member| loads.of_member[*member] <= 2 * loads.quota)
+                .filter(|member| loads.member_loads[*member] <= 2 * loads.quota)
         });
-        self.pass(placements, 1, |loads, placement| {
+        self.assign_pass(placements, 1, |loads, placement| {
             let vacant = loads.vacancies.range((placement.stage, 0)..(placement.stage + 1, 0));
             vacant.map(|((_, member), _)| *member).min_by_key(|member| loads.load(*member))
         });
@@ -267,22 +267,22 @@ impl Loads {
     fn place_standbys(
         &mut self,
         placements: &mut [Placement<'_>],
-        members: &[Candidate<'_>],
+        members: &[AssignorMember<'_>],
         count: usize,
     ) {
         let count = count.min(self.threads.len() - 1);
-        self.expect(count * placements.len());
-        let mut owed = vec![0; self.threads.len()];
-        placements.iter().for_each(|placement| owed[self.process_of[placement.owners[0]]] += count);
+        self.update_quotas(count * placements.len());
+        let mut standby_totals = vec![0; self.threads.len()];
+        placements.iter().for_each(|placement| standby_totals[self.process_of[placement.owners[0]]] += count);
         // The standbys of a process are spread, so that its load is too when it fails.
-        let is_bunched = |loads: &Self, placement: &Placement<'_>, member: usize| {
+        let has_full_share_of_standbys = |loads: &Self, placement: &Placement<'_>, member: usize| {
             let [owner, holder] =
                 [placement.owners[0], member].map(|member| loads.process_of[member]);
-            let held = loads.backups.get(&(owner, holder)).unwrap_or(&0);
+            let held = loads.standby_counts.get(&(owner, holder)).unwrap_or(&0);
             held * (members.len() - loads.threads[owner].len())
-                >= owed[owner] * loads.threads[holder].len()
+                >= standby_totals[owner] * loads.threads[holder].len()
         };
-        let is_free = |loads: &Self, placement: &Placement<'_>, member: usize| {
+        let is_in_new_process = |loads: &Self, placement: &Placement<'_>, member: usize| {
             placement
                 .owners
                 .iter()
@@ -296,24 +296,24 @@ impl Loads {
                 .filter(|(a, b)| a == b)
                 .count()
         };
-        self.pass(placements, 1 + count, |loads, placement| {
-            placement.warm.iter().map(|warm| loads.near(warm.1)).find(|member| {
+        self.assign_pass(placements, 1 + count, |loads, placement| {
+            placement.warm.iter().map(|warm| loads.thread_with_capacity(warm.1)).find(|member| {
                 loads.has_capacity(*member)
-                    && is_free(loads, placement, *member)
+                    && is_in_new_process(loads, placement, *member)
                     && shared_tags(placement, *member) == 0
-                    && !is_bunched(loads, placement, *member)
+                    && !has_full_share_of_standbys(loads, placement, *member)
             })
         });
-        self.pass(placements, 1 + count, |loads, placement| {
+        self.assign_pass(placements, 1 + count, |loads, placement| {
             let stays = |member| {
                 loads.has_capacity(member)
                     && placement.warm.binary_search(&(StateFreshness::Standby, member)).is_ok()
             };
-            (0..members.len()).filter(|member| is_free(loads, placement, *member)).min_by_key(
+            (0..members.len()).filter(|member| is_in_new_process(loads, placement, *member)).min_by_key(
                 |member| {
                     (
                         shared_tags(placement, *member),
-                        is_bunched(loads, placement, *member),
+                        has_full_share_of_standbys(loads, placement, *member),
                         !stays(*member),
                         loads.load(*member),
                     )
@@ -325,7 +325,7 @@ impl Loads {
 
 /// The tasks of each member. In both lists, the tasks of a subtopology are adjacent.
 pub(super) fn assign(
-    members: &[Candidate<'_>],
+    members: &[AssignorMember<'_>],
     stateful: &[Task],
     stateless: &[Task],
     standbys: usize,
@@ -334,7 +334,7 @@ pub(super) fn assign(
         return Vec::new();
     }
     let mut warm: BTreeMap<&Task, Vec<(StateFreshness, usize)>> = BTreeMap::new();
-    for (at, member) in members.iter().enumerate() {
+    for (member_index, member) in members.iter().enumerate() {
         let held = member.previous.keys().map(|(task, role)| {
             (
                 task,
@@ -345,10 +345,10 @@ pub(super) fn assign(
                 },
             )
         });
-        for (task, warmth) in
+        for (task, freshness) in
             held.chain(member.stored.iter().map(|task| (task, StateFreshness::Stored)))
         {
-            warm.entry(task).or_default().push((warmth, at));
+            warm.entry(task).or_default().push((freshness, member_index));
         }
     }
     warm.values_mut().for_each(|members| members.sort_unstable());

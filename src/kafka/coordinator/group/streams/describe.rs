@@ -57,7 +57,7 @@ pub(super) fn describe(
             .filter(|_| !group.is_empty())
             .map(|status| status.status_detail.clone()),
         group_state: Str::from_static(group.state_name()),
-        group_epoch: group.head.epoch,
+        group_epoch: group.group_value.epoch,
         assignment_epoch: group.target.epoch,
         topology: Some(DescribedTopology {
             epoch: group.topology.epoch,
@@ -105,7 +105,7 @@ fn member((id, member): (&Str, &Member)) -> DescribedStreamsMember {
 
 /// Lists the input partitions of each endpoint, with an epoch. The epoch is a hash of the list, so
 /// that all coordinators agree on it.
-pub(super) fn directory(group: &StreamsGroup) -> (i32, Vec<EndpointPartitions>) {
+pub(super) fn endpoints(group: &StreamsGroup) -> (i32, Vec<EndpointPartitions>) {
     // A client counts the listed partitions to hash a key, so a task that is between owners is
     // listed with its next one.
     let running: BTreeSet<_> =

@@ -1,9 +1,9 @@
 //! Changes one streams group within a step: adds and removes members, and assigns their tasks.
 
-use super::assignor::{Candidate, assign};
+use super::assignor::{AssignorMember, assign};
 use super::group::StreamsGroup;
-use super::limits::{REVIEW_DELAY_MS, STANDBYS_MAX, TAGS_MAX};
-use super::member::{Current, EPOCH_AWAY, EPOCH_JOIN};
+use super::limits::{BALANCE_CHECK_DELAY_MS, STANDBYS_MAX, TAGS_MAX};
+use super::member::{CurrentAssignment, EPOCH_STATIC_LEAVE, EPOCH_JOIN};
 use super::tasks::{Role, Task, Tasks, to_stored};
 use crate::group::offsets::CommitClaim;
 use crate::group::record::TargetValue;
@@ -15,14 +15,14 @@ use purlin_base::types::PartitionIndex;
 use purlin_base::types::hash::fnv1a;
 use purlin_metadata::state::configs::streams::StreamsSettings;
 
-pub(super) struct Editor<'a, 's> {
+pub(super) struct GroupEditor<'a, 's> {
     pub(super) group: &'a mut StreamsGroup,
     name: Str,
     step: &'a mut Step<'s>,
     timers: &'a mut Timers,
 }
 
-impl<'a, 's> Editor<'a, 's> {
+impl<'a, 's> GroupEditor<'a, 's> {
     pub(super) fn new(
         name: &Str,
         group: &'a mut StreamsGroup,
@@ -46,17 +46,17 @@ impl<'a, 's> Editor<'a, 's> {
         self.step.record(encoded);
     }
 
-    pub(super) fn write_head(&mut self, change: impl FnOnce(&mut GroupValue)) {
-        let mut head = self.group.head.clone();
-        change(&mut head);
-        if head != self.group.head {
-            self.write(&StreamsRecord::Group(Some(head)));
+    pub(super) fn write_group_value(&mut self, change: impl FnOnce(&mut GroupValue)) {
+        let mut group_value = self.group.group_value.clone();
+        change(&mut group_value);
+        if group_value != self.group.group_value {
+            self.write(&StreamsRecord::Group(Some(group_value)));
         }
     }
 
     pub(super) fn write_target_epoch(&mut self) {
         self.write(&StreamsRecord::Target(Some(TargetValue {
-            epoch: self.group.head.epoch,
+            epoch: self.group.group_value.epoch,
             time: self.step.now.time,
             ..Default::default()
         })));
@@ -71,7 +71,7 @@ impl<'a, 's> Editor<'a, 's> {
         self.write(&StreamsRecord::TargetMember(id.clone(), Some(value)));
     }
 
-    fn write_current(&mut self, id: &Str, current: &Current) {
+    fn write_current(&mut self, id: &Str, current: &CurrentAssignment) {
         self.write(&StreamsRecord::CurrentMember(id.clone(), Some(current.to_value())));
         self.start_revocation_timer(id);
     }
@@ -98,7 +98,7 @@ impl<'a, 's> Editor<'a, 's> {
         }
     }
 
-    fn forget(&mut self, id: &Str) {
+    fn delete_member(&mut self, id: &Str) {
         self.write(&StreamsRecord::CurrentMember(id.clone(), None));
         self.write(&StreamsRecord::TargetMember(id.clone(), None));
         self.write(&StreamsRecord::Member(id.clone(), None));
@@ -110,8 +110,8 @@ impl<'a, 's> Editor<'a, 's> {
         if !self.group.members.contains_key(id) {
             return;
         }
-        self.forget(id);
-        self.write_head(|head| head.epoch = head.epoch.saturating_add(1));
+        self.delete_member(id);
+        self.write_group_value(|group_value| group_value.epoch = group_value.epoch.saturating_add(1));
         self.end_shutdown();
         // The time of an empty group's last target records since when its offsets are unused.
         if self.group.is_empty() {
@@ -122,8 +122,8 @@ impl<'a, 's> Editor<'a, 's> {
     pub(super) fn leave_temporarily(&mut self, id: &Str) {
         self.write_current(
             id,
-            &Current {
-                epoch: EPOCH_AWAY,
+            &CurrentAssignment {
+                epoch: EPOCH_STATIC_LEAVE,
                 revoking: Tasks::new(),
                 ..self.group.members[id].current.clone()
             },
@@ -132,10 +132,10 @@ impl<'a, 's> Editor<'a, 's> {
     }
 
     /// Keeps commits of older epochs from undoing the rewinds of this one.
-    pub(super) fn note_rewinds(&mut self, id: &Str, claim: &CommitClaim<'_>) {
+    pub(super) fn record_rewinds(&mut self, id: &Str, claim: &CommitClaim<'_>) {
         let group = &*self.group;
         let Some(old) = group.members.get(id).map(|member| &member.current) else { return };
-        let mut rewound = (claim.rewinds().filter_map(|(topic, at)| group.active_task(topic, at)))
+        let mut rewound = (claim.rewinds().filter_map(|(topic, partition)| group.active_task(topic, partition)))
             .filter(|task| old.held_since(task).is_some_and(|since| since < old.epoch))
             .peekable();
         if rewound.peek().is_some() {
@@ -151,26 +151,26 @@ impl<'a, 's> Editor<'a, 's> {
     }
 
     fn end_shutdown(&mut self) {
-        if self.group.members.values().all(|member| member.current.epoch == EPOCH_AWAY) {
-            self.write_head(|head| head.stopped_by = Str::EMPTY);
+        if self.group.members.values().all(|member| member.current.epoch == EPOCH_STATIC_LEAVE) {
+            self.write_group_value(|group_value| group_value.stopped_by = Str::EMPTY);
         }
     }
 
     /// Replaces a static member that has restarted under a new id.
     pub(super) fn replace(&mut self, old: &Str, new: &Str) {
         let member = self.group.members[old].clone();
-        self.forget(old);
+        self.delete_member(old);
         self.write(&StreamsRecord::Member(new.clone(), Some(member.metadata)));
         self.write_target(new, &member.target);
         // The member gets its tasks anew, because it may now run in a process that holds their
         // standbys.
-        self.write_current(new, &Current { epoch: EPOCH_JOIN, ..Current::default() });
+        self.write_current(new, &CurrentAssignment { epoch: EPOCH_JOIN, ..CurrentAssignment::default() });
     }
 
     /// Stores a member's metadata, and raises the epoch if any input of the assignor has changed.
     pub(super) fn update(&mut self, id: &Str, new: MemberValue, settings: &StreamsSettings) {
         let old = self.group.members.get(id).map(|member| &member.metadata);
-        let has_moved = old.is_none_or(|old| {
+        let has_new_placement = old.is_none_or(|old| {
             (&old.process, &old.tags, &old.rack, &old.endpoint, old.topology_epoch)
                 != (&new.process, &new.tags, &new.rack, &new.endpoint, new.topology_epoch)
         });
@@ -179,16 +179,16 @@ impl<'a, 's> Editor<'a, 's> {
         }
         let configs = fnv1a(format!("{} {}", settings.standbys, settings.tags.join(",")).bytes());
         let hash = (self.group.refresh(self.step.topics) ^ configs).cast_signed();
-        if has_moved || hash != self.group.head.inputs_hash {
-            self.write_head(|head| {
-                (head.epoch, head.inputs_hash) = (head.epoch.saturating_add(1), hash)
+        if has_new_placement || hash != self.group.group_value.inputs_hash {
+            self.write_group_value(|group_value| {
+                (group_value.epoch, group_value.inputs_hash) = (group_value.epoch.saturating_add(1), hash)
             });
         }
     }
 
     /// Computes the targets if they are outdated. Returns the wait, if it is too early for that.
     pub(super) fn assign(&mut self, settings: &StreamsSettings) -> Option<i64> {
-        let group = Some(&*self.group).filter(|group| group.target.epoch != group.head.epoch)?;
+        let group = Some(&*self.group).filter(|group| group.target.epoch != group.group_value.epoch)?;
         if group.assign_at_ms > self.now_ms() {
             return Some(group.assign_at_ms - self.now_ms());
         }
@@ -199,15 +199,15 @@ impl<'a, 's> Editor<'a, 's> {
         self.write_target_epoch();
         if !changed.is_empty() {
             self.group.assign_at_ms = self.now_ms() + settings.assignment_interval_ms;
-            self.group.review_at_ms = Some(self.now_ms() + REVIEW_DELAY_MS);
+            self.group.balance_check_at_ms = Some(self.now_ms() + BALANCE_CHECK_DELAY_MS);
         }
         None
     }
 
-    /// Raises the epoch if a review is due, and another assignment would move active tasks.
-    pub(super) fn review(&mut self, settings: &StreamsSettings) {
+    /// Raises the epoch if a balance check is due, and another assignment would move active tasks.
+    pub(super) fn check_balance(&mut self, settings: &StreamsSettings) {
         let now_ms = self.now_ms();
-        if self.group.review_at_ms.take_if(|at_ms| *at_ms <= now_ms).is_none() {
+        if self.group.balance_check_at_ms.take_if(|at_ms| *at_ms <= now_ms).is_none() {
             return;
         }
         let moves = |(id, new): &(Str, Tasks)| {
@@ -215,7 +215,7 @@ impl<'a, 's> Editor<'a, 's> {
             new.keys().any(|copy| copy.1 == Role::Active && !old.contains_key(copy))
         };
         if self.new_targets(settings).iter().any(moves) {
-            self.write_head(|head| head.epoch = head.epoch.saturating_add(1));
+            self.write_group_value(|group_value| group_value.epoch = group_value.epoch.saturating_add(1));
         }
     }
 
@@ -229,14 +229,14 @@ impl<'a, 's> Editor<'a, 's> {
             parts
                 .flat_map(|subtopology| {
                     (0..group.layout.tasks(&subtopology.subtopology_id))
-                        .map(|at| (subtopology.subtopology_id.clone(), PartitionIndex(at)))
+                        .map(|partition| (subtopology.subtopology_id.clone(), PartitionIndex(partition)))
                 })
                 .collect::<Vec<_>>()
         });
         let candidates: Vec<_> = group
             .members
             .values()
-            .map(|member| Candidate {
+            .map(|member| AssignorMember {
                 process: &member.metadata.process,
                 tags: settings
                     .tags

@@ -1,7 +1,7 @@
 //! A streams group's state, and the replay that alone changes what is stored of it.
 
 use super::limits::OFFSETS_MAX;
-use super::member::{Current, Member};
+use super::member::{CurrentAssignment, Member};
 use super::tasks::{Role, Task, from_stored};
 use super::topology::Layout;
 use crate::group::memory::free_if_empty;
@@ -20,7 +20,7 @@ use std::collections::BTreeMap;
 
 #[derive(Debug, Default)]
 pub(in crate::group) struct StreamsGroup {
-    pub(super) head: GroupValue,
+    pub(super) group_value: GroupValue,
     pub(super) target: TargetValue,
     /// Its subtopologies are in [`order`].
     pub(super) topology: Topology,
@@ -35,9 +35,9 @@ pub(in crate::group) struct StreamsGroup {
     /// No target is computed before then.
     pub(super) assign_at_ms: i64,
     /// When to check that the targets are balanced.
-    pub(super) review_at_ms: Option<i64>,
+    pub(super) balance_check_at_ms: Option<i64>,
     /// A cache of the members' endpoints, with its epoch.
-    pub(super) directory: Option<(i32, Vec<EndpointPartitions>)>,
+    pub(super) endpoints: Option<(i32, Vec<EndpointPartitions>)>,
 }
 
 /// The sort key of a subtopology id. Ids are numbers, which follow the flow of records.
@@ -59,7 +59,7 @@ impl StreamsGroup {
             "Empty"
         } else if self.layout.problem().is_some() {
             "NotReady"
-        } else if self.head.epoch > self.target.epoch {
+        } else if self.group_value.epoch > self.target.epoch {
             "Assigning"
         } else if self.members.values().all(|member| member.current.is_settled(self.target.epoch)) {
             "Stable"
@@ -68,7 +68,7 @@ impl StreamsGroup {
         }
     }
 
-    pub(in crate::group) fn unread_since(&self) -> TimestampMs {
+    pub(in crate::group) fn offset_expiry_start(&self) -> TimestampMs {
         if self.is_empty() { self.target.time } else { TimestampMs::NONE }
     }
 
@@ -129,13 +129,13 @@ impl StreamsGroup {
                 topic.id.0.into_iter().chain(topic.partition_count.to_be_bytes())
             }));
         if self.layout_hash.replace(hash) != Some(hash) {
-            (self.layout, self.directory) = (Layout::of(&self.topology, topics), None);
+            (self.layout, self.endpoints) = (Layout::of(&self.topology, topics), None);
         }
         hash
     }
 
-    pub(super) fn note_offsets(&mut self, id: &Str, reported: [Option<&[TaskOffset]>; 2]) {
-        for (at, rows) in reported.into_iter().enumerate() {
+    pub(super) fn store_task_offsets(&mut self, id: &Str, reported: [Option<&[TaskOffset]>; 2]) {
+        for (index, rows) in reported.into_iter().enumerate() {
             let Some(rows) = rows else { continue };
             // The rows use the topology's ids, so that they do not keep the request's buffer alive.
             let kept = rows
@@ -153,16 +153,16 @@ impl StreamsGroup {
                     })
                 })
                 .collect();
-            self.change(id, |member| member.offsets[at] = kept);
+            self.change(id, |member| member.offsets[index] = kept);
         }
     }
 
     /// Applies a record. After compaction records come in any order, so each value creates its
     /// member, and any tombstone removes it.
     pub(super) fn replay(&mut self, record: StreamsRecord, value_bytes: usize) {
-        self.directory = None;
+        self.endpoints = None;
         match record {
-            StreamsRecord::Group(value) => self.head = value.unwrap_or_default(),
+            StreamsRecord::Group(value) => self.group_value = value.unwrap_or_default(),
             StreamsRecord::Target(value) => self.target = value.unwrap_or_default(),
             StreamsRecord::Graph(value) => self.graph = value,
             StreamsRecord::Topology(value) => {
@@ -181,7 +181,7 @@ impl StreamsGroup {
             StreamsRecord::TargetMember(id, Some(value)) => self
                 .change(&id, |member| member.target = from_stored(&value.active, &value.standby)),
             StreamsRecord::CurrentMember(id, Some(value)) => {
-                self.change(&id, |member| member.current = Current::of(&value))
+                self.change(&id, |member| member.current = CurrentAssignment::of(&value))
             }
             StreamsRecord::Member(id, None)
             | StreamsRecord::TargetMember(id, None)
@@ -203,7 +203,7 @@ impl StreamsGroup {
     pub(in crate::group) fn stored(&self) -> String {
         format!(
             "{:?}",
-            (&self.head, &self.target, &self.topology, &self.graph, &self.members, self.bytes())
+            (&self.group_value, &self.target, &self.topology, &self.graph, &self.members, self.bytes())
         )
     }
 }

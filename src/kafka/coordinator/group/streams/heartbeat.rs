@@ -1,14 +1,14 @@
 //! StreamsGroupHeartbeat. All checks precede the first change.
 
-use super::editor::Editor;
+use super::editor::GroupEditor;
 use super::group::{StreamsGroup, order};
 use super::limits::{
     ID_BYTES_MAX, MEMBER_BYTES_MAX, MEMBERS_MAX, QUICK_HEARTBEAT_MS, STANDBYS_MAX, TASKS_MAX,
     TOPOLOGY_BYTES_MAX,
 };
-use super::member::{EPOCH_AWAY, EPOCH_JOIN};
+use super::member::{EPOCH_STATIC_LEAVE, EPOCH_JOIN};
 use super::tasks::{Role, Tasks, from_wire, to_wire};
-use super::topology::{self, condition};
+use super::topology::{self, new_status};
 use super::{StreamsResponse, describe};
 use crate::error::Refusal;
 use crate::group::Caller;
@@ -40,7 +40,7 @@ fn size(record: &StreamsRecord) -> usize {
     record.encode(&Str::EMPTY).value.map_or(0, |value| value.len())
 }
 
-fn fault(request: &StreamsGroupHeartbeatRequest) -> Option<&'static str> {
+fn validation_error(request: &StreamsGroupHeartbeatRequest) -> Option<&'static str> {
     let lists = [&request.active_tasks, &request.standby_tasks, &request.warmup_tasks];
     let names = [
         Some(&request.group_id),
@@ -49,15 +49,15 @@ fn fault(request: &StreamsGroupHeartbeatRequest) -> Option<&'static str> {
         request.rack_id.as_ref(),
     ];
     let joins = request.member_epoch == EPOCH_JOIN;
-    let faults = [
+    let violations = [
         (
             names.into_iter().flatten().any(|name| name.trim().is_empty()),
             "the id of a group, member, instance or rack is empty",
         ),
         (request.member_id.len() > ID_BYTES_MAX, "the member id is too long"),
-        (request.member_epoch < EPOCH_AWAY, "the member epoch must be at least -2"),
+        (request.member_epoch < EPOCH_STATIC_LEAVE, "the member epoch must be at least -2"),
         (
-            request.member_epoch == EPOCH_AWAY && request.instance_id.is_none(),
+            request.member_epoch == EPOCH_STATIC_LEAVE && request.instance_id.is_none(),
             "only a static member leaves with epoch -2",
         ),
         (joins && request.rebalance_timeout_ms == -1, "a join needs a rebalance timeout"),
@@ -89,7 +89,7 @@ fn fault(request: &StreamsGroupHeartbeatRequest) -> Option<&'static str> {
             "a source cannot be a pattern; use group.protocol=classic",
         ),
     ];
-    faults.into_iter().find(|fault| fault.0).map(|fault| fault.1)
+    violations.into_iter().find(|violation| violation.0).map(|violation| violation.1)
 }
 
 impl Heartbeat {
@@ -98,7 +98,7 @@ impl Heartbeat {
         mut request: StreamsGroupHeartbeatRequest,
         settings: StreamsSettings,
     ) -> Result<Self, Refusal> {
-        fault(&request).map_or(Ok(()), |why| Err(invalid(why)))?;
+        validation_error(&request).map_or(Ok(()), |why| Err(invalid(why)))?;
         let topology = request.topology.take().map(|mut topology| {
             topology::check(&topology)?;
             topology
@@ -188,7 +188,7 @@ impl Heartbeat {
                 .is_some_and(|owned| owned.keys().all(|task| current.covers(task)));
         if known_id != id && !self.joins() {
             Err(ErrorCode::FencedInstanceId.into())
-        } else if known_id != id && (current.epoch != EPOCH_AWAY || group.members.contains_key(id))
+        } else if known_id != id && (current.epoch != EPOCH_STATIC_LEAVE || group.members.contains_key(id))
         {
             Err(ErrorCode::UnreleasedInstanceId.into())
         } else if *epoch > 0 && *epoch != current.epoch && !missed_response {
@@ -222,15 +222,15 @@ impl Heartbeat {
             .flat_map(Tasks::keys)
             .filter(|task| member.is_none_or(|member| !member.current.covers(task)));
         if group.layout.problem().is_none()
-            && others.any(|((id, at), _)| !(0..group.layout.tasks(id)).contains(&at.0))
+            && others.any(|((id, partition), _)| !(0..group.layout.tasks(id)).contains(&partition.0))
         {
             return Err(invalid("the member has a task that the topology lacks"));
         }
         Ok(())
     }
 
-    pub(super) fn create(&self, editor: &mut Editor<'_, '_>) {
-        editor.write_head(|head| head.epoch = 1);
+    pub(super) fn create(&self, editor: &mut GroupEditor<'_, '_>) {
+        editor.write_group_value(|group_value| group_value.epoch = 1);
         editor.write_target_epoch();
         editor.write(&StreamsRecord::Topology(self.topology.clone()));
     }
@@ -238,7 +238,7 @@ impl Heartbeat {
     /// Applies the heartbeat to its group. If the coordinator `is_full`, new members are refused.
     pub(super) fn apply(
         &self,
-        editor: &mut Editor<'_, '_>,
+        editor: &mut GroupEditor<'_, '_>,
         is_full: bool,
     ) -> Result<StreamsResponse, Refusal> {
         let request = &self.request;
@@ -255,11 +255,11 @@ impl Heartbeat {
                 "the group (group.streams.max.size) or its coordinator is full",
             ));
         }
-        if request.shutdown_application && editor.group.head.stopped_by.is_empty() {
-            editor.write_head(|head| head.stopped_by = id.clone());
+        if request.shutdown_application && editor.group.group_value.stopped_by.is_empty() {
+            editor.write_group_value(|group_value| group_value.stopped_by = id.clone());
         }
         if request.member_epoch < EPOCH_JOIN {
-            if request.member_epoch == EPOCH_AWAY {
+            if request.member_epoch == EPOCH_STATIC_LEAVE {
                 editor.leave_temporarily(id);
             } else {
                 editor.remove(id);
@@ -288,12 +288,12 @@ impl Heartbeat {
         editor.update(id, metadata, &self.settings);
         editor.start_session_timer(id);
         if !is_full {
-            editor.group.note_offsets(
+            editor.group.store_task_offsets(
                 id,
                 [request.task_offsets.as_deref(), request.task_end_offsets.as_deref()],
             );
         }
-        editor.review(&self.settings);
+        editor.check_balance(&self.settings);
         let delay_ms = editor.assign(&self.settings);
         let is_reassigned = editor.reconcile(id, self.owned.as_ref());
         Ok(StreamsResponse::Heartbeat(
@@ -310,43 +310,44 @@ impl Heartbeat {
     ) -> StreamsGroupHeartbeatResponse {
         let request = &self.request;
         let settings = &self.settings;
-        let directory = group.directory.take().unwrap_or_else(|| describe::directory(group));
+        let endpoints = group.endpoints.take().unwrap_or_else(|| describe::endpoints(group));
         let member = &group.members[&request.member_id];
         let current = &member.current;
         // A member that reports other tasks may have missed a response.
-        let is_sent = is_reassigned
+        let sends_assignment = is_reassigned
             || self.joins()
             || self.owned.as_ref().is_some_and(|owned| owned.keys().ne(current.assigned.keys()));
-        let soon_ms = delay_ms
+        let early_interval_ms = delay_ms
             .and_then(|delay_ms| i32::try_from(delay_ms).ok())
             .or(current.is_waiting.then_some(QUICK_HEARTBEAT_MS));
         // The interval stays long while the layout has a problem, because a client waits only two
         // intervals for a missing source topic.
-        let soon_ms = soon_ms.filter(|_| group.layout.problem().is_none()).unwrap_or(i32::MAX);
-        // The directory is withheld until the next assignment, as it lacks departed members' tasks.
-        let directory_epoch =
-            if delay_ms.is_some() { request.endpoint_information_epoch } else { directory.0 };
+        let early_interval_ms = early_interval_ms.filter(|_| group.layout.problem().is_none()).unwrap_or(i32::MAX);
+        // The endpoint list is withheld until the next assignment, as it lacks departed members'
+        // tasks.
+        let endpoints_epoch =
+            if delay_ms.is_some() { request.endpoint_information_epoch } else { endpoints.0 };
         let response = StreamsGroupHeartbeatResponse {
             member_id: request.member_id.clone(),
             member_epoch: current.epoch,
             heartbeat_interval_ms: settings
                 .heartbeat_interval_ms
-                .min(soon_ms.max(QUICK_HEARTBEAT_MS)),
+                .min(early_interval_ms.max(QUICK_HEARTBEAT_MS)),
             task_offset_interval_ms: settings.task_offset_interval_ms,
             acceptable_recovery_lag: settings.recovery_lag,
             status: Some(self.statuses(group, &member.metadata, delay_ms.is_some())),
-            active_tasks: is_sent.then(|| to_wire(&current.assigned, Role::Active)),
-            standby_tasks: is_sent.then(|| to_wire(&current.assigned, Role::Standby)),
-            warmup_tasks: is_sent.then(Vec::new),
+            active_tasks: sends_assignment.then(|| to_wire(&current.assigned, Role::Active)),
+            standby_tasks: sends_assignment.then(|| to_wire(&current.assigned, Role::Standby)),
+            warmup_tasks: sends_assignment.then(Vec::new),
             // Processors can change while the topics stay, so each new member is asked.
             topology_description_required: self.joins()
                 && member.metadata.topology_epoch == group.topology.epoch,
-            endpoint_information_epoch: directory_epoch,
-            partitions_by_user_endpoint: (directory_epoch != request.endpoint_information_epoch)
-                .then(|| directory.1.clone()),
+            endpoint_information_epoch: endpoints_epoch,
+            partitions_by_user_endpoint: (endpoints_epoch != request.endpoint_information_epoch)
+                .then(|| endpoints.1.clone()),
             ..Default::default()
         };
-        group.directory = Some(directory);
+        group.endpoints = Some(endpoints);
         response
     }
 
@@ -356,23 +357,23 @@ impl Heartbeat {
         member: &MemberValue,
         is_delayed: bool,
     ) -> Vec<Status> {
-        let stopped_by = &group.head.stopped_by;
+        let stopped_by = &group.group_value.stopped_by;
         let missing_tag = self.settings.tags.iter().find(|key| {
             self.caller.version >= TAGS_STATUS_SINCE
                 && member.tags.iter().all(|tag| tag.key.as_str() != *key)
         });
         let all = [
             (member.topology_epoch < group.topology.epoch)
-                .then(|| condition(status::STALE_TOPOLOGY, "the group has a newer topology")),
-            is_delayed.then(|| condition(status::DELAYED, "the assignment waits for more members")),
+                .then(|| new_status(status::STALE_TOPOLOGY, "the group has a newer topology")),
+            is_delayed.then(|| new_status(status::DELAYED, "the assignment waits for more members")),
             group.layout.problem().cloned(),
             (!stopped_by.is_empty()).then(|| {
-                condition(
+                new_status(
                     status::SHUTDOWN,
                     format!("member {stopped_by} has asked the application to stop"),
                 )
             }),
-            missing_tag.map(|key| condition(status::MISSING_TAGS, format!("set client.tag.{key}"))),
+            missing_tag.map(|key| new_status(status::MISSING_TAGS, format!("set client.tag.{key}"))),
         ];
         all.into_iter().flatten().collect()
     }

@@ -3,21 +3,21 @@
 
 pub(super) const MEMBERS_MAX: usize = 1_000;
 pub(super) const SUBTOPOLOGIES_MAX: usize = 1_000;
-/// Names of topics in a topology, with repeats.
+/// The most topic names in a topology, counting repeats.
 pub(super) const TOPICS_MAX: usize = 5_000;
 pub(super) const TASKS_MAX: usize = 10_000;
 pub(super) const STANDBYS_MAX: usize = 20_000;
-/// Input and changelog partitions of all tasks.
+/// The most input and changelog partitions of all tasks.
 pub(super) const PARTITIONS_MAX: usize = 100_000;
 /// The longest id of a member or a subtopology.
 pub(super) const ID_BYTES_MAX: usize = 128;
-/// An encoded topology or processor graph.
+/// The largest encoded topology or processor graph.
 pub(super) const TOPOLOGY_BYTES_MAX: usize = 1 << 20;
-/// A member's encoded metadata.
+/// The largest encoded metadata of a member.
 pub(super) const MEMBER_BYTES_MAX: usize = 8 << 10;
-/// Reported task offsets that are kept for a member.
+/// The most reported task offsets that are kept for a member.
 pub(super) const OFFSETS_MAX: usize = 1_000;
-/// Tags that the assignor compares.
+/// The most client tags that the assignor compares.
 pub(super) const TAGS_MAX: usize = 8;
 /// Memory of one entry in a set of tasks.
 pub(super) const TASK_BYTES: usize = 80;
@@ -25,4 +25,4 @@ pub(super) const TASK_BYTES: usize = 80;
 pub const QUICK_HEARTBEAT_MS: i32 = 500;
 /// Time after an assignment until tasks that standbys took over beyond their share are moved on.
 /// The members that will get them restore their state meanwhile, as standbys.
-pub(super) const REVIEW_DELAY_MS: i64 = 60_000;
+pub(super) const BALANCE_CHECK_DELAY_MS: i64 = 60_000;

@@ -7,7 +7,7 @@ use purlin_base::protocol::messages::streams_group_heartbeat::TaskOffset;
 
 pub(super) const EPOCH_JOIN: i32 = 0;
 /// The epoch of a static member that has stopped, and keeps its tasks.
-pub(super) const EPOCH_AWAY: i32 = -2;
+pub(super) const EPOCH_STATIC_LEAVE: i32 = -2;
 
 const STABLE: i8 = 1;
 const REVOKING: i8 = 2;
@@ -17,14 +17,14 @@ const WAITING: i8 = 3;
 pub(super) struct Member {
     pub(super) metadata: MemberValue,
     pub(super) metadata_bytes: usize,
-    pub(super) current: Current,
+    pub(super) current: CurrentAssignment,
     pub(super) target: Tasks,
     /// The offsets and end offsets that it last reported. Not stored.
     pub(super) offsets: [Vec<TaskOffset>; 2],
 }
 
 #[derive(Debug, Clone, Default, PartialEq)]
-pub(super) struct Current {
+pub(super) struct CurrentAssignment {
     pub(super) epoch: i32,
     pub(super) previous_epoch: i32,
     pub(super) assigned: Tasks,
@@ -44,7 +44,7 @@ impl Member {
     }
 }
 
-impl Current {
+impl CurrentAssignment {
     pub(super) fn held_since(&self, task: &(Task, Role)) -> Option<i32> {
         self.assigned.get(task).or_else(|| self.revoking.get(task)).copied()
     }

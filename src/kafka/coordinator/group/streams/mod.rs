@@ -35,7 +35,7 @@ use super::{Effects, Groups, Now, Topics};
 use crate::error::Refusal;
 use crate::limits::{GROUP_SHARD_MEMBERS_BYTES_MAX, GROUPS_PER_SHARD_MAX};
 use bytes::Bytes;
-use editor::Editor;
+use editor::GroupEditor;
 use purlin_base::protocol::messages::streams_group_describe::DescribedStreamsGroup;
 use purlin_base::protocol::messages::streams_group_heartbeat::{
     InternalTopic, StreamsGroupHeartbeatResponse,
@@ -57,7 +57,7 @@ pub enum StreamsResponse {
     Done,
 }
 
-/// What the rules of streams groups borrow of a shard for one step.
+/// Handles the requests of streams groups. It borrows a shard's state for one step.
 pub(super) struct StreamsGroups<'a> {
     table: &'a mut GroupTable,
     timers: &'a mut Timers,
@@ -72,7 +72,7 @@ impl<'a> StreamsGroups<'a> {
     pub(super) fn add_empty_streams_group(&mut self, step: &mut Step<'_>, name: &Str) {
         self.table.groups.insert(name.detach(), Group::Streams(Box::default()));
         self.edit_streams(step, name, |editor| {
-            editor.write_head(|head| head.epoch = 1);
+            editor.write_group_value(|group_value| group_value.epoch = 1);
             editor.write_target_epoch();
         });
     }
@@ -81,11 +81,11 @@ impl<'a> StreamsGroups<'a> {
         &mut self,
         step: &mut Step<'_>,
         name: &Str,
-        edit: impl FnOnce(&mut Editor<'_, '_>) -> T,
+        edit: impl FnOnce(&mut GroupEditor<'_, '_>) -> T,
     ) -> Option<T> {
         let Group::Streams(group) = self.table.groups.get_mut(name)? else { return None };
         self.table.members_bytes -= group.bytes();
-        let result = edit(&mut Editor::new(name, group, step, self.timers));
+        let result = edit(&mut GroupEditor::new(name, group, step, self.timers));
         self.table.members_bytes += group.bytes();
         Some(result)
     }
@@ -94,18 +94,18 @@ impl<'a> StreamsGroups<'a> {
         self.edit_streams(step, name, |editor| editor.remove(id));
     }
 
-    pub(super) fn note_streams_rewinds(
+    pub(super) fn record_streams_rewinds(
         &mut self,
         step: &mut Step<'_>,
         name: &Str,
         id: &Str,
         claim: &CommitClaim<'_>,
     ) {
-        self.edit_streams(step, name, |editor| editor.note_rewinds(id, claim));
+        self.edit_streams(step, name, |editor| editor.record_rewinds(id, claim));
     }
 
     /// Deletes a streams group, which must be empty. Its offsets stay.
-    pub(super) fn forget_streams_group(&mut self, step: &mut Step<'_>, name: &Str) {
+    pub(super) fn delete_streams_group(&mut self, step: &mut Step<'_>, name: &Str) {
         let tombstones = [
             StreamsRecord::Graph(None),
             StreamsRecord::Topology(None),
@@ -123,9 +123,9 @@ impl<'a> StreamsGroups<'a> {
         for (name, group) in &mut self.table.groups {
             let Group::Streams(group) = group else { continue };
             group.refresh(step.topics);
-            group.review_at_ms = Some(step.now.monotonic_ms + limits::REVIEW_DELAY_MS);
+            group.balance_check_at_ms = Some(step.now.monotonic_ms + limits::BALANCE_CHECK_DELAY_MS);
             let ids: Vec<Str> = group.members.keys().cloned().collect();
-            let mut editor = Editor::new(name, group, step, self.timers);
+            let mut editor = GroupEditor::new(name, group, step, self.timers);
             for id in &ids {
                 editor.start_session_timer(id);
                 editor.start_revocation_timer(id);
@@ -166,7 +166,7 @@ impl Groups {
                     )),
                 );
             }
-            self.forget_group(&mut step, name);
+            self.write_group_tombstones(&mut step, name);
             self.table.groups.insert(name.detach(), Group::Streams(Box::default()));
             self.streams().edit_streams(&mut step, name, |editor| heartbeat.create(editor));
         }
@@ -196,7 +196,7 @@ impl Groups {
             }
         });
         let response = response.unwrap_or_else(|| {
-            if is_heartbeat && self.table.may_be_arriving(topics, name) {
+            if is_heartbeat && self.table.may_have_mirrored_members(topics, name) {
                 return Err(ErrorCode::UnknownMemberId.into());
             }
             let why = match self.table.groups.get(name) {

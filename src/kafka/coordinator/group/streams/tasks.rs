@@ -25,10 +25,10 @@ pub(super) fn to_stored(tasks: &Tasks, role: Role) -> Vec<StoredTasks> {
         .filter(|((_, task_role), _)| *task_role == role)
         .map(|(((id, partition), _), epoch)| (id, *partition, *epoch))
         .collect();
-    let row = |same: &[(&Str, PartitionIndex, i32)]| StoredTasks {
-        subtopology: same[0].0.clone(),
-        partitions: same.iter().map(|task| task.1).collect(),
-        epochs: same.iter().map(|task| task.2).filter(|epoch| *epoch > 0).collect(),
+    let row = |chunk: &[(&Str, PartitionIndex, i32)]| StoredTasks {
+        subtopology: chunk[0].0.clone(),
+        partitions: chunk.iter().map(|task| task.1).collect(),
+        epochs: chunk.iter().map(|task| task.2).filter(|epoch| *epoch > 0).collect(),
         ..Default::default()
     };
     all.chunk_by(|a, b| a.0 == b.0).map(row).collect()

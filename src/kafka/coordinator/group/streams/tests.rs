@@ -3,7 +3,7 @@
 use super::super::offsets::tests::{all, commit_as};
 use super::super::testing::Script;
 use super::super::{Caller, Request, Response};
-use super::assignor::{Candidate, assign};
+use super::assignor::{AssignorMember, assign};
 use super::tasks::{Role, Task, Tasks, from_wire, to_wire};
 use super::*;
 use purlin_base::env::rng::Seeded;
@@ -327,7 +327,7 @@ fn few_tasks_move_and_standbys_in_another_zone_take_over() {
         let members: Vec<_> = previous
             .iter()
             .zip(["a1", "b1", "a2", "b2", "a3", "b3"])
-            .map(|(previous, process)| Candidate {
+            .map(|(previous, process)| AssignorMember {
                 process,
                 tags: vec![Some(&process[..1])],
                 previous,
@@ -372,7 +372,7 @@ fn instances_share_the_tasks_and_the_load_of_one_that_fails() {
             let members: Vec<_> = previous
                 .iter()
                 .enumerate()
-                .map(|(at, previous)| Candidate {
+                .map(|(at, previous)| AssignorMember {
                     process: ["a", "b", "c", "d", "e"][at / threads],
                     tags: Vec::new(),
                     previous,
@@ -411,7 +411,7 @@ fn assign_stages(threads: &[(String, Tasks)], stages: &[Vec<i32>; 2]) -> Vec<Tas
     });
     let members: Vec<_> = threads
         .iter()
-        .map(|(process, previous)| Candidate {
+        .map(|(process, previous)| AssignorMember {
             process,
             tags: Vec::new(),
             previous,

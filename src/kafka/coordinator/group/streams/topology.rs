@@ -21,12 +21,12 @@ pub(super) struct Layout {
     problem: Option<Status>,
 }
 
-pub(super) fn condition(status_code: i8, detail: impl Into<Str>) -> Status {
+pub(super) fn new_status(status_code: i8, detail: impl Into<Str>) -> Status {
     Status { status_code, status_detail: detail.into(), ..Default::default() }
 }
 
 /// Joins the first five names for a message, and counts the rest.
-fn some(names: impl IntoIterator<Item = impl ToString>) -> String {
+fn summarize_names(names: impl IntoIterator<Item = impl ToString>) -> String {
     let mut names = names.into_iter();
     let first = names.by_ref().take(5).map(|name| name.to_string()).collect::<Vec<_>>().join(", ");
     match names.count() {
@@ -38,12 +38,12 @@ fn some(names: impl IntoIterator<Item = impl ToString>) -> String {
 /// Finds the faults that no change of topics could mend.
 pub(super) fn check(topology: &Topology) -> Result<(), String> {
     let parts = &topology.subtopologies;
-    let joined: usize = parts
+    let copartitioned: usize = parts
         .iter()
         .flat_map(|subtopology| &subtopology.copartition_groups)
         .map(|group| 1 + group.source_topics.len() + group.repartition_source_topics.len())
         .sum();
-    if parts.len() > SUBTOPOLOGIES_MAX || topology.topics().count().max(joined) > TOPICS_MAX {
+    if parts.len() > SUBTOPOLOGIES_MAX || topology.topics().count().max(copartitioned) > TOPICS_MAX {
         return Err(format!(
             "a topology has at most {SUBTOPOLOGIES_MAX} subtopologies and {TOPICS_MAX} topics"
         ));
@@ -67,7 +67,7 @@ pub(super) fn check(topology: &Topology) -> Result<(), String> {
             "sets the partition count of a changelog"
         } else if part.repartition_source_topics.iter().any(|topic| topic.partitions < 0) {
             "has a negative partition count"
-        } else if part.copartition_groups.iter().any(|group| joined_topics(part, group).is_none()) {
+        } else if part.copartition_groups.iter().any(|group| copartitioned_topics(part, group).is_none()) {
             "copartitions a topic that it does not read"
         } else {
             continue;
@@ -106,17 +106,17 @@ fn check_size(parts: &[Subtopology], counts: &Counts) -> Result<(), String> {
 
 /// The topics of a copartition group, each with whether its partition count is fixed. Returns
 /// `None` if an index is out of range.
-fn joined_topics<'a>(
+fn copartitioned_topics<'a>(
     part: &'a Subtopology,
     group: &CopartitionGroup,
 ) -> Option<Vec<(&'a Str, bool)>> {
     let sources = group
         .source_topics
         .iter()
-        .map(|at| Some((part.source_topics.get(usize::try_from(*at).ok()?)?, true)));
-    let internal = group.repartition_source_topics.iter().map(|at| {
+        .map(|index| Some((part.source_topics.get(usize::try_from(*index).ok()?)?, true)));
+    let internal = group.repartition_source_topics.iter().map(|index| {
         part.repartition_source_topics
-            .get(usize::try_from(*at).ok()?)
+            .get(usize::try_from(*index).ok()?)
             .map(|topic| (&topic.name, topic.partitions > 0))
     });
     sources.chain(internal).chain(group.source_topic_regex.iter().map(|_| None)).collect()
@@ -128,7 +128,7 @@ fn max_input_partitions(part: &Subtopology, counts: &Counts) -> Option<i32> {
 
 /// Gives each repartition topic the count of its writer, or `least` if that is more. One known
 /// input suffices, because a foreign-key join is a cycle.
-fn propagate(parts: &[Subtopology], counts: &mut Counts, least: &dyn Fn(&Str) -> i32) {
+fn propagate(parts: &[Subtopology], counts: &mut Counts, min_partitions: &dyn Fn(&Str) -> i32) {
     let fixed = parts
         .iter()
         .flat_map(|subtopology| &subtopology.repartition_source_topics)
@@ -141,28 +141,28 @@ fn propagate(parts: &[Subtopology], counts: &mut Counts, least: &dyn Fn(&Str) ->
         pending.retain(|part| {
             let Some(count) = max_input_partitions(part, counts) else { return true };
             for sink in &part.repartition_sink_topics {
-                counts.entry(sink.clone()).or_insert_with(|| count.max(least(sink)));
+                counts.entry(sink.clone()).or_insert_with(|| count.max(min_partitions(sink)));
             }
             false
         });
     }
 }
 
-fn copartition(joined: &[(&Str, bool)], counts: &mut Counts) -> Result<(), String> {
+fn copartition(copartitioned: &[(&Str, bool)], counts: &mut Counts) -> Result<(), String> {
     let count = |name: &Str| counts.get(name).copied().unwrap_or(0);
-    let fixed = || joined.iter().filter(|topic| topic.1).map(|topic| (topic.0, count(topic.0)));
+    let fixed = || copartitioned.iter().filter(|topic| topic.1).map(|topic| (topic.0, count(topic.0)));
     let common = fixed()
         .next()
         .map(|topic| topic.1)
-        .or_else(|| joined.iter().map(|topic| count(topic.0)).max())
+        .or_else(|| copartitioned.iter().map(|topic| count(topic.0)).max())
         .unwrap_or(0);
     if fixed().any(|topic| topic.1 != common) {
         return Err(format!(
             "joined topics need equal partition counts: {}",
-            some(fixed().map(|(name, count)| format!("{name} has {count}")))
+            summarize_names(fixed().map(|(name, count)| format!("{name} has {count}")))
         ));
     }
-    counts.extend(joined.iter().map(|topic| (topic.0.clone(), common)));
+    counts.extend(copartitioned.iter().map(|topic| (topic.0.clone(), common)));
     Ok(())
 }
 
@@ -180,9 +180,9 @@ impl Layout {
     fn derive(
         parts: &[Subtopology],
         topics: &dyn Topics,
-        least: &dyn Fn(&Str) -> i32,
+        min_partitions: &dyn Fn(&Str) -> i32,
     ) -> Result<Self, Status> {
-        let wrong = |detail: String| condition(status::WRONG_PARTITIONING, detail);
+        let partitioning_error = |detail: String| new_status(status::WRONG_PARTITIONING, detail);
         let sources = || parts.iter().flat_map(|subtopology| &subtopology.source_topics);
         let mut partitions: Counts = sources()
             .filter_map(|topic| Some((topic.clone(), topics.by_name(topic)?.partition_count)))
@@ -190,20 +190,20 @@ impl Layout {
         let absent: BTreeSet<_> =
             sources().filter(|topic| !partitions.contains_key(*topic)).collect_tree();
         if !absent.is_empty() {
-            return Err(condition(
+            return Err(new_status(
                 status::MISSING_SOURCE,
-                format!("create the missing source topics: {}", some(absent)),
+                format!("create the missing source topics: {}", summarize_names(absent)),
             ));
         }
-        propagate(parts, &mut partitions, least);
+        propagate(parts, &mut partitions, min_partitions);
         for part in parts {
-            for joined in
-                part.copartition_groups.iter().filter_map(|group| joined_topics(part, group))
+            for copartitioned in
+                part.copartition_groups.iter().filter_map(|group| copartitioned_topics(part, group))
             {
-                copartition(&joined, &mut partitions).map_err(wrong)?;
+                copartition(&copartitioned, &mut partitions).map_err(partitioning_error)?;
             }
         }
-        check_size(parts, &partitions).map_err(wrong)?;
+        check_size(parts, &partitions).map_err(partitioning_error)?;
         let tasks: Counts = parts
             .iter()
             .map(|subtopology| {
@@ -231,7 +231,7 @@ impl Layout {
                 None => layout.missing.push(topic),
                 Some(count) if count == topic.partitions => {}
                 Some(count) => {
-                    return Err(wrong(format!(
+                    return Err(partitioning_error(format!(
                         "the internal topic {name} has {count} partitions, and needs {}; reset the application",
                         topic.partitions
                     )));
@@ -241,9 +241,9 @@ impl Layout {
         if !layout.missing.is_empty() {
             let detail = format!(
                 "internal topics are missing: {}",
-                some(layout.missing.iter().map(|topic| &topic.name))
+                summarize_names(layout.missing.iter().map(|topic| &topic.name))
             );
-            layout.problem = Some(condition(status::MISSING_INTERNAL, detail));
+            layout.problem = Some(new_status(status::MISSING_INTERNAL, detail));
         }
         Ok(layout)
     }

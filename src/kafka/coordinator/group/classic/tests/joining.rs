@@ -59,7 +59,7 @@ fn trap_7_join_member_id_required() {
     assert_eq!(late.error_code, ErrorCode::UnknownMemberId);
 }
 
-/// compat-traps 7, static: the id of a member begins with its static name, or with the client's.
+/// compat-traps 7, static: the id of a member begins with its instance id, or with the client's.
 #[test]
 fn trap_7_static_id_format() {
     let mut fixture = GroupFixture::default();

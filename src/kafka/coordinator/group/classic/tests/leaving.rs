@@ -2,7 +2,7 @@
 
 use super::*;
 
-/// compat-traps 7, leave: several at once, each with its own error, and by static name.
+/// compat-traps 7, leave: several at once, each with its own error, and by instance id.
 #[test]
 fn trap_7_leave_batch() {
     let mut fixture = GroupFixture::default();

@@ -35,7 +35,7 @@ struct Life {
     waiting: BTreeSet<Ticket>,
     /// The protocol of each generation, as its members were told.
     reported: BTreeMap<i32, Option<Str>>,
-    /// Who owns a partition in a generation: a static name, or an id.
+    /// Who owns a partition in a generation: an instance id, or an id.
     owners: BTreeMap<(i32, String), Str>,
     assigned: usize,
 }
@@ -243,10 +243,10 @@ impl Life {
             assert!(member.is_waiting() && !member.is_new || session(id), "{id} lives for ever");
         }
         assert_eq!(
-            group.state == super::super::State::PreparingRebalance || !group.returned.is_empty(),
+            group.state == super::super::State::PreparingRebalance || !group.rejoined_static_members.is_empty(),
             is_set(Timer::Join { group: "g".into() })
         );
-        assert_eq!(!group.unsynced.is_empty(), is_set(Timer::Sync { group: "g".into() }));
+        assert_eq!(!group.pending_sync.is_empty(), is_set(Timer::Sync { group: "g".into() }));
         assert_eq!(groups.table.members_bytes, group.members_bytes + group.assignments_bytes);
     }
 }

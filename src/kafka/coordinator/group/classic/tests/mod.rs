@@ -160,7 +160,7 @@ impl GroupFixture {
         }
     }
 
-    /// Members leave, named by id and static name.
+    /// Members leave, named by id and instance id.
     fn leave(&mut self, version: i16, members: &[(&str, Option<&str>)]) -> LeaveGroupResponse {
         let member = |(id, instance): &(&str, Option<&str>)| LeavingMember {
             member_id: (*id).into(),

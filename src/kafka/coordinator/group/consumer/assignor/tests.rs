@@ -1,9 +1,8 @@
 //! Both assignors, by examples and by properties.
 
 use super::*;
-use crate::group::consumer::partitions::Partition;
 use proptest::prelude::*;
-use purlin_base::types::PartitionIndex;
+use purlin_base::types::{PartitionId, PartitionIndex};
 use std::collections::BTreeMap;
 
 fn topic(number: usize) -> TopicId {
@@ -38,7 +37,7 @@ impl World {
                 classes.push(wanted.clone());
                 classes.len() - 1
             });
-            members.push(Candidate { id, instance: instance.as_ref(), class, held });
+            members.push(AssignorMember { id, instance: instance.as_ref(), class, held });
         }
         let topics = self.topics.iter().enumerate().map(|(number, count)| (topic(number), *count));
         let result = assignor(&AssignmentInput { members, classes, topics: topics.collect() });
@@ -54,22 +53,22 @@ impl World {
     /// The partition numbers that a member has of a topic.
     fn of(&self, member: &str, of: usize) -> Vec<i32> {
         let held = self.members[member].2.iter();
-        held.filter(|(id, _)| *id == topic(of)).map(|(_, index)| index.0).collect()
+        held.filter(|id| id.topic_id == topic(of)).map(|id| id.partition.0).collect()
     }
 
     /// Every wanted partition has one owner, who wants it.
     fn check(&self) {
-        let mut owners: BTreeMap<Partition, &str> = BTreeMap::new();
+        let mut owners: BTreeMap<PartitionId, &str> = BTreeMap::new();
         for (id, (_, wanted, held)) in &self.members {
             for partition in held {
-                assert!(wanted.binary_search_by_key(&partition.0, |number| topic(*number)).is_ok());
+                assert!(wanted.binary_search_by_key(&partition.topic_id, |number| topic(*number)).is_ok());
                 assert_eq!(owners.insert(*partition, id), None, "two owners");
             }
         }
         for (number, count) in self.topics.iter().enumerate() {
             let is_wanted = self.members.values().any(|(_, wanted, _)| wanted.contains(&number));
             for index in 0..*count {
-                let owner = owners.get(&(topic(number), PartitionIndex(index)));
+                let owner = owners.get(&PartitionId::new(topic(number), PartitionIndex(index)));
                 assert_eq!(owner.is_some(), is_wanted, "topic {number}, partition {index}");
             }
         }

@@ -8,6 +8,7 @@ use super::reading::{Reader, Reading};
 use super::*;
 use crate::group::{Group, Topics};
 use purlin_base::env::rng::Seeded;
+use purlin_base::types::PartitionId;
 use std::collections::{BTreeMap, BTreeSet};
 
 type Named = (Str, PartitionIndex);
@@ -19,11 +20,11 @@ struct Modern {
     instance: Option<String>,
     epoch: i32,
     /// What it has in its hands.
-    held: BTreeSet<(TopicId, PartitionIndex)>,
+    held: BTreeSet<PartitionId>,
     /// What of that it has to give up.
-    revoking: BTreeSet<(TopicId, PartitionIndex)>,
+    revoking: BTreeSet<PartitionId>,
     /// What it has said that it has.
-    reported: Option<BTreeSet<(TopicId, PartitionIndex)>>,
+    reported: Option<BTreeSet<PartitionId>>,
 }
 
 impl Modern {
@@ -53,9 +54,9 @@ impl Modern {
             };
         }
         if self.reported.as_ref() != Some(&self.held) {
-            let owned = self.held.iter().map(|(topic_id, index)| AssignedTopicPartitions {
-                topic_id: *topic_id,
-                partitions: vec![*index],
+            let owned = self.held.iter().map(|id| AssignedTopicPartitions {
+                topic_id: id.topic_id,
+                partitions: vec![id.partition],
                 ..Default::default()
             });
             request.topic_partitions = Some(owned.collect());
@@ -79,7 +80,7 @@ impl Modern {
         if let Some(assignment) = response.assignment {
             let topics = assignment.topic_partitions.iter();
             let assigned: BTreeSet<_> = topics
-                .flat_map(|topic| topic.partitions.iter().map(|index| (topic.topic_id, *index)))
+                .flat_map(|topic| topic.partitions.iter().map(|index| PartitionId::new(topic.topic_id, *index)))
                 .collect();
             self.held.extend(&assigned);
             self.revoking = self.held.difference(&assigned).copied().collect();
@@ -114,7 +115,7 @@ impl World {
         let topics = &self.script.topics;
         let modern = self.modern.values().flat_map(|member| {
             let held = member.held.iter();
-            let named = held.filter_map(|(id, index)| Some((topics.by_id(*id)?.name, *index)));
+            let named = held.filter_map(|id| Some((topics.by_id(id.topic_id)?.name, id.partition)));
             named.map(|partition| (partition, member.id.clone()))
         });
         let classic = self.classic.values().flat_map(|member| {
@@ -185,7 +186,7 @@ impl World {
             held: member
                 .held
                 .iter()
-                .filter_map(|(id, index)| Some((topics.by_id(*id)?.name, *index)))
+                .filter_map(|id| Some((topics.by_id(id.topic_id)?.name, id.partition)))
                 .collect(),
         });
         let classic = self.classic.values().map(|member| Reader {

@@ -38,7 +38,7 @@ fn join(member: &str, topics: &[&str]) -> ConsumerGroupHeartbeatRequest {
     }
 }
 
-/// The same, by the member of a static name.
+/// The same, by the member of an instance id.
 fn named(request: ConsumerGroupHeartbeatRequest, instance: &str) -> ConsumerGroupHeartbeatRequest {
     ConsumerGroupHeartbeatRequest { instance_id: Some(instance.into()), ..request }
 }
