@@ -12,10 +12,10 @@ const FREE_BYTES: usize = 1024 * 1024;
 /// The overhead that is charged for each item, in addition to its own size.
 pub(super) const ITEM_BYTES: usize = 1024;
 
-/// The tallies are halved this often.
+/// Each owner's byte count is halved at this interval.
 const HALF_LIFE_MS: i64 = 24 * 3_600_000;
 
-/// The most owners that are tracked. Those with the smallest tally are evicted for a new one.
+/// The most owners that are tracked. A new owner evicts those with the smallest byte count.
 const OWNERS_MAX: usize = 1024;
 
 /// How long health names an owner after a refusal.
@@ -30,6 +30,7 @@ pub enum Addition<'a> {
     Update(usize),
     /// The state of this many share-partitions.
     Queues(usize),
+    /// The offsets of a commit.
     Offsets(&'a [OffsetCommitTopic]),
 }
 
@@ -48,22 +49,23 @@ pub enum Shortage {
     Exhausted,
 }
 
+/// Tracks how much stored state each owner has created, and refuses heavy owners in a shortage.
 #[derive(Debug, Default)]
 pub struct Admission {
     shortage: Mutex<Shortage>,
-    tallies: Mutex<BTreeMap<String, Tally>>,
+    usage_by_owner: Mutex<BTreeMap<String, OwnerUsage>>,
 }
 
 /// The bytes that one owner has created lately.
 #[derive(Debug)]
-struct Tally {
+struct OwnerUsage {
     bytes: usize,
     halved_ms: i64,
     refused_ms: Option<i64>,
 }
 
-impl Tally {
-    fn was_refused_lately(&self, now_ms: i64) -> bool {
+impl OwnerUsage {
+    fn was_refused_recently(&self, now_ms: i64) -> bool {
         self.refused_ms.is_some_and(|at| now_ms - at < REFUSAL_SHOWN_MS)
     }
 }
@@ -77,41 +79,41 @@ impl Admission {
         *self.shortage.lock()
     }
 
-    /// Counts one new item, unless it is refused. `is_nearly_full` says that its own store is
-    /// nearly full.
+    /// Charges one new item to its owner, and returns false if it is refused. `is_nearly_full` says
+    /// that the store that would hold the item is nearly full.
     pub fn admit(&self, owner: &str, bytes: usize, is_nearly_full: bool, now_ms: i64) -> bool {
-        let mut tallies = self.tallies.lock();
-        if tallies.len() >= OWNERS_MAX && !tallies.contains_key(owner) {
-            let least = tallies.values().map(|tally| tally.bytes).min();
-            tallies.retain(|_, tally| Some(tally.bytes) > least);
+        let mut usage_by_owner = self.usage_by_owner.lock();
+        if usage_by_owner.len() >= OWNERS_MAX && !usage_by_owner.contains_key(owner) {
+            let least = usage_by_owner.values().map(|usage| usage.bytes).min();
+            usage_by_owner.retain(|_, usage| Some(usage.bytes) > least);
         }
-        let tally = tallies.entry(owner.to_owned()).or_insert(Tally {
+        let usage = usage_by_owner.entry(owner.to_owned()).or_insert(OwnerUsage {
             bytes: 0,
             halved_ms: now_ms,
             refused_ms: None,
         });
-        while now_ms - tally.halved_ms >= HALF_LIFE_MS {
-            (tally.bytes, tally.halved_ms) = (tally.bytes / 2, tally.halved_ms + HALF_LIFE_MS);
+        while now_ms - usage.halved_ms >= HALF_LIFE_MS {
+            (usage.bytes, usage.halved_ms) = (usage.bytes / 2, usage.halved_ms + HALF_LIFE_MS);
         }
-        if tally.bytes >= FREE_BYTES && (is_nearly_full || self.shortage() != Shortage::None) {
-            if !tally.was_refused_lately(now_ms) {
+        if usage.bytes >= FREE_BYTES && (is_nearly_full || self.shortage() != Shortage::None) {
+            if !usage.was_refused_recently(now_ms) {
                 // The reason is logged, because most responses carry only an error code.
                 purlin_base::warn!(?owner, "refused a request: {REFUSAL}");
             }
-            tally.refused_ms = Some(now_ms);
+            usage.refused_ms = Some(now_ms);
             return false;
         }
-        tally.bytes += ITEM_BYTES + bytes;
+        usage.bytes += ITEM_BYTES + bytes;
         true
     }
 
     /// Lists each owner that has reached `FREE_BYTES`, its bytes, and whether it was refused
     /// lately.
     pub fn heavy_owners(&self, now_ms: i64) -> Vec<(String, usize, bool)> {
-        let tallies = self.tallies.lock();
-        let heavy = tallies.iter().filter(|(_, tally)| tally.bytes >= FREE_BYTES);
+        let usage_by_owner = self.usage_by_owner.lock();
+        let heavy = usage_by_owner.iter().filter(|(_, usage)| usage.bytes >= FREE_BYTES);
         heavy
-            .map(|(owner, tally)| (owner.clone(), tally.bytes, tally.was_refused_lately(now_ms)))
+            .map(|(owner, usage)| (owner.clone(), usage.bytes, usage.was_refused_recently(now_ms)))
             .collect()
     }
 }

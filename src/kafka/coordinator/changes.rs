@@ -8,12 +8,12 @@ use super::machine::Encoded;
 use crate::limits::metrics::LOGGED_CHANGES_MAX;
 use purlin_base::metrics;
 
-/// Members that the log line of a rebalance names.
+/// The most members that the log line of a rebalance names.
 const LOGGED_MEMBERS_MAX: usize = 10;
 /// Bytes of a group name or client id that a log line shows.
 const LOGGED_NAME_BYTES_MAX: usize = 256;
 
-/// Reports the records of one step.
+/// Logs the group changes in the records of one step, and counts rebalances.
 pub(super) fn report(records: &[Encoded]) {
     let mut logged = 0;
     for Encoded { key, value } in records.iter().filter(|record| !record.is_offset()) {
@@ -51,37 +51,37 @@ fn log(record: &Record) -> bool {
     match record {
         Record::ClassicGroup { group, value: Some(value) } if value.members.is_empty() => {
             purlin_base::info!(
-                group = short(group),
+                group = truncated(group),
                 generation = value.generation,
                 "group is empty"
             );
         }
         Record::ClassicGroup { group, value: Some(value) } => purlin_base::info!(
-            group = short(group),
+            group = truncated(group),
             generation = value.generation,
             members = value.members.len(),
             clients = clients(value),
             "group rebalanced"
         ),
         Record::Target { group, value: Some(value) } => {
-            purlin_base::info!(group = short(group), epoch = value.epoch, "group rebalanced");
+            purlin_base::info!(group = truncated(group), epoch = value.epoch, "group rebalanced");
         }
         Record::Member { group, member, value: Some(value) } => purlin_base::info!(
-            group = short(group),
-            member = short(member),
-            client_id = short(&value.client_id),
+            group = truncated(group),
+            member = truncated(member),
+            client_id = truncated(&value.client_id),
             peer = value.client_host.trim_start_matches('/'),
             "group member joined or changed its subscription"
         ),
         Record::Member { group, member, value: None } => {
-            purlin_base::info!(group = short(group), member = short(member), "group member left");
+            purlin_base::info!(group = truncated(group), member = truncated(member), "group member left");
         }
         // A group that changes its protocol is removed under the old one.
         Record::ClassicGroup { group, value: None } => {
-            purlin_base::info!(group = short(group), protocol = "classic", "group removed");
+            purlin_base::info!(group = truncated(group), protocol = "classic", "group removed");
         }
         Record::ConsumerGroup { group, value: None } => {
-            purlin_base::info!(group = short(group), protocol = "consumer", "group removed");
+            purlin_base::info!(group = truncated(group), protocol = "consumer", "group removed");
         }
         _ => return false,
     }
@@ -90,20 +90,20 @@ fn log(record: &Record) -> bool {
 
 /// As [`log`], for a share group.
 fn log_share(group: &str, record: &ShareRecord) -> bool {
-    let group = short(group);
+    let group = truncated(group);
     match record {
         ShareRecord::Target(Some(value)) => {
             purlin_base::info!(group, epoch = value.epoch, "group rebalanced")
         }
         ShareRecord::Member(member, Some(value)) => purlin_base::info!(
             group,
-            member = short(member),
-            client_id = short(&value.client_id),
+            member = truncated(member),
+            client_id = truncated(&value.client_id),
             peer = value.client_host.trim_start_matches('/'),
             "group member joined or changed its subscription"
         ),
         ShareRecord::Member(member, None) => {
-            purlin_base::info!(group, member = short(member), "group member left")
+            purlin_base::info!(group, member = truncated(member), "group member left")
         }
         ShareRecord::Group(None) => purlin_base::info!(group, protocol = "share", "group removed"),
         _ => return false,
@@ -114,31 +114,31 @@ fn log_share(group: &str, record: &ShareRecord) -> bool {
 /// The first members, as `client id@address`.
 fn clients(group: &ClassicGroupValue) -> String {
     let shown = group.members.iter().take(LOGGED_MEMBERS_MAX).map(|member| {
-        format!("{}@{}", short(&member.client_id), member.client_host.trim_start_matches('/'))
+        format!("{}@{}", truncated(&member.client_id), member.client_host.trim_start_matches('/'))
     });
     shown.collect::<Vec<_>>().join(",")
 }
 
 /// Truncates a name for the log, because clients choose names of up to 32 KiB.
-fn short(name: &str) -> &str {
+fn truncated(name: &str) -> &str {
     (0..=LOGGED_NAME_BYTES_MAX).rev().find_map(|end| name.get(..end)).unwrap_or_default()
 }
 
 fn log_streams(group: &str, record: &StreamsRecord) -> bool {
-    let group = short(group);
+    let group = truncated(group);
     match record {
         StreamsRecord::Target(Some(value)) => {
             purlin_base::info!(group, epoch = value.epoch, "group rebalanced")
         }
         StreamsRecord::Member(member, Some(value)) => purlin_base::info!(
             group,
-            member = short(member),
-            client_id = short(&value.client_id),
-            process = short(&value.process),
+            member = truncated(member),
+            client_id = truncated(&value.client_id),
+            process = truncated(&value.process),
             "group member joined or changed"
         ),
         StreamsRecord::Member(member, None) => {
-            purlin_base::info!(group, member = short(member), "group member left")
+            purlin_base::info!(group, member = truncated(member), "group member left")
         }
         StreamsRecord::Group(None) => {
             purlin_base::info!(group, protocol = "streams", "group removed")

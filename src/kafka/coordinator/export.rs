@@ -15,14 +15,14 @@ use std::time::Duration;
 use tokio::time::error::Elapsed;
 use tokio::time::{Instant, timeout};
 
-/// How long it waits for a shard that is loading.
+/// How long an export waits for a shard that is loading.
 const CATALOG_LOAD_WAIT_MS: u64 = 20;
 
 /// The positions that could be read, and the shards and share groups that could not.
 #[derive(Debug, Default)]
 pub struct Export {
     pub positions: Positions,
-    /// The time that it took, without timeouts.
+    /// The time that the export took, excluding waits that timed out.
     pub busy: Duration,
     unread_shards: BTreeSet<PartitionIndex>,
     unread_share_groups: BTreeSet<String>,
@@ -33,7 +33,7 @@ impl Export {
         self.unread_shards.is_empty() && self.unread_share_groups.is_empty()
     }
 
-    /// Whether the group may have positions that this lacks.
+    /// Whether the group may have positions that this export lacks.
     pub fn lacks(&self, coordinators: &Coordinators, group: &str) -> bool {
         self.unread_share_groups.contains(group)
             || coordinators
@@ -96,7 +96,7 @@ impl Coordinators {
                 None => all.unread_shards.extend([shard]),
             }
         }
-        all.merge(join_all(by_leader.iter().map(|(node, led)| self.export_node(*node, led))).await);
+        all.merge(join_all(by_leader.iter().map(|(node, led_shards)| self.export_node(*node, led_shards))).await);
         all
     }
 
@@ -105,7 +105,7 @@ impl Coordinators {
         let mut part = Export::default();
         part.unread_shards.extend(shards);
         for shard in shards {
-            let begun = Instant::now();
+            let started_at = Instant::now();
             let Ok(pages) = self.export_shard(node, *shard).await else { break };
             let Some(pages) = pages else { continue };
             for page in pages {
@@ -115,7 +115,7 @@ impl Coordinators {
                 }
             }
             part.unread_shards.remove(shard);
-            part.busy += begun.elapsed();
+            part.busy += started_at.elapsed();
         }
         part
     }
@@ -148,12 +148,12 @@ impl Coordinators {
         part.unread_share_groups.extend(groups.iter().cloned());
         let limit = Duration::from_millis(CATALOG_CALL_MS + LISTING_WAIT_MS_MAX);
         for group in groups {
-            let begun = Instant::now();
+            let started_at = Instant::now();
             let Ok(rows) = timeout(limit, self.shares.progress(group, true)).await else { break };
             let Ok(rows) = rows else { continue };
             // A row without a lag may mean a wait for a partition's leader, which is not busy time.
             if rows.iter().all(|(row, lag)| row.start.is_none() || lag.is_some()) {
-                part.busy += begun.elapsed();
+                part.busy += started_at.elapsed();
             }
             let rows = rows.into_iter().filter_map(|(row, _)| {
                 let topic_id = row.topic;

@@ -35,7 +35,7 @@ pub enum GroupRequest {
         request: OffsetCommitRequest,
     },
     /// Stores offset 0 where a TxnOffsetCommit was refused for a position in a deleted topic.
-    StartRefused(Str, Vec<OffsetCommitTopicResult>),
+    ResetRefusedOffsets(Str, Vec<OffsetCommitTopicResult>),
     Share(ShareRequest),
     Streams(Str, StreamsRequest),
     Mirror {
@@ -116,9 +116,9 @@ impl Machine for Groups {
             GroupRequest::TxnOffsetCommit { version, producer_id, request } => {
                 self.handle_txn_commit(now, topics, ticket, version, producer_id, request).into()
             }
-            GroupRequest::StartRefused(group, results) => {
+            GroupRequest::ResetRefusedOffsets(group, results) => {
                 let mut output =
-                    Output::<Self>::from(self.start_refused(now, topics, &group, &results));
+                    Output::<Self>::from(self.reset_refused_offsets(now, topics, &group, &results));
                 output.responses.push((ticket, GroupResponse::Started));
                 output
             }
@@ -189,7 +189,7 @@ impl Machine for Groups {
 
 impl Driver<Groups> for Settings {
     fn create(&self) -> Groups {
-        Groups::new(self.groups_for())
+        Groups::new(self.group_config())
     }
 
     fn appended(&self, records: &[Encoded]) {

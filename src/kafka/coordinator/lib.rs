@@ -50,7 +50,7 @@ pub use runtime::topic::SHARE_STATE_TOPIC;
 pub use settings::{OffsetsTopic, Settings};
 
 use futures::future::BoxFuture;
-use group::{Groups, WhoseOffset};
+use group::{Groups, OffsetKey};
 use groups::{GroupRequest, GroupResponse};
 use purlin_admin_api::positions::CommittedOffset;
 use purlin_base::env::clock::Clock;
@@ -62,7 +62,7 @@ use purlin_metadata::limits::GROUP_NAME_BYTES_MAX;
 use purlin_replication::partition::Table;
 use purlin_settings::config::BrokerConfig;
 use runtime::source::Source;
-use runtime::{Local, Runtime};
+use runtime::{LocalNode, Runtime};
 use share::Shares;
 use std::sync::Arc;
 use transactions::{Network, Transactions};
@@ -78,9 +78,9 @@ pub struct Coordinators {
 
 /// A committed offset, for metrics.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Committed {
+pub struct GroupOffset {
     /// The group, topic and partition.
-    pub whose: WhoseOffset,
+    pub key: OffsetKey,
     /// The next offset to be read.
     pub offset: Offset,
 }
@@ -96,7 +96,7 @@ impl Coordinators {
         clock: Arc<dyn Clock>,
         settings: Settings,
     ) -> Arc<Self> {
-        let local = Local { node_id, metadata: Source::Quorum(metadata), partitions, clock };
+        let local = LocalNode { node_id, metadata: Source::Quorum(metadata), partitions, clock };
         Self::assemble(local, settings, &BrokerConfig::default(), None)
     }
 
@@ -109,12 +109,12 @@ impl Coordinators {
         network: Network,
     ) -> Arc<Self> {
         let metadata = Source::Quorum(metadata);
-        let local = Local { node_id: network.node_id(), metadata, partitions, clock };
+        let local = LocalNode { node_id: network.node_id(), metadata, partitions, clock };
         Self::assemble(local, Settings::of(config), config, Some(network))
     }
 
     fn assemble(
-        local: Local,
+        local: LocalNode,
         settings: Settings,
         config: &BrokerConfig,
         network: Option<Network>,
@@ -129,7 +129,7 @@ impl Coordinators {
     }
 
     /// What another state machine needs to run on this node, in a [`Runtime`] of its own.
-    pub fn local(&self) -> &Local {
+    pub fn local(&self) -> &LocalNode {
         &self.groups.local
     }
 
@@ -163,8 +163,8 @@ impl Coordinators {
         self.groups.ensure_topic().await
     }
 
-    /// Asks the group's coordinator, which has to be this node. Joins and syncs wait for the other
-    /// members.
+    /// Sends a request to the group's coordinator, which must be this node. Joins and syncs wait
+    /// for the other members.
     ///
     /// # Errors
     /// See [`Error`]. Whether something was stored is unknown then.
@@ -234,8 +234,8 @@ impl Coordinators {
         Ok(responses.into_iter().filter_map(GroupResponse::into_plain).collect())
     }
 
-    /// The partition of the offsets topic that a group belongs to, whoever leads it; nothing while
-    /// there is no such topic.
+    /// The partition of the offsets topic that a group belongs to, whoever leads it. Returns `None`
+    /// until that topic exists.
     #[must_use]
     pub fn partition_of(&self, group: &str) -> Option<PartitionIndex> {
         self.groups.partition_of(group)
@@ -243,11 +243,11 @@ impl Coordinators {
 
     /// The committed offsets of all groups in this node's shards, for metrics.
     #[must_use]
-    pub fn committed(&self) -> Vec<Committed> {
+    pub fn committed(&self) -> Vec<GroupOffset> {
         let mut all = Vec::new();
         for shard in self.groups.all() {
             shard.inspect(|groups| {
-                all.extend(groups.committed().map(|(whose, offset)| Committed { whose, offset }));
+                all.extend(groups.committed().map(|(key, offset)| GroupOffset { key, offset }));
             });
         }
         all

@@ -6,23 +6,23 @@ pub mod metrics;
 pub(crate) mod share;
 pub mod txn;
 
-/// Bytes of records after which a step leaves what can wait to the next.
+/// The bytes of records after which a step defers work that can wait.
 pub const GROUP_STEP_BYTES: usize = 256 * 1024;
 
-/// Groups of one shard. Joins that would make more are refused.
+/// The most groups in one shard. Joins that would create more are refused.
 pub const GROUPS_PER_SHARD_MAX: usize = 50_000;
 
-/// Bytes of the records that one request may make of offsets: they are written as one batch.
+/// The most bytes of offset records for one request. They are written as one batch.
 pub const GROUP_COMMIT_BYTES_MAX: usize = 8 * 1024 * 1024;
 
 /// Bytes that the committed offsets of one shard may take in memory, roughly.
 pub const GROUP_OFFSETS_BYTES_MAX: usize = 256 * 1024 * 1024;
 
-/// Bytes of the records of one step, which are one batch.
+/// The most bytes of the records of one step, which form one batch.
 pub const GROUP_BATCH_BYTES_MAX: usize = 16 * 1024 * 1024;
 
 /// The interval at which a partition that cannot commit is checked again.
-pub const GROUP_STALLED_LOOK_MS: u64 = 100;
+pub const GROUP_STALLED_CHECK_MS: u64 = 100;
 
 /// The replication factor of internal topics, once the cluster has that many nodes.
 pub const INTERNAL_REPLICAS_MAX: usize = 3;
@@ -34,7 +34,7 @@ pub const GROUP_MEMBERS_MAX: usize = 10_000;
 /// The most bytes of one classic group's members: their names and protocol metadata.
 pub const GROUP_MEMBERS_BYTES_MAX: usize = 8 * 1024 * 1024;
 
-/// Bytes that the leader of a classic group assigns to all members.
+/// The most bytes of all assignments of a classic group.
 pub const GROUP_ASSIGNMENTS_BYTES_MAX: usize = 6 * 1024 * 1024;
 
 /// The most bytes of all members in a shard, including classic groups' assignments.

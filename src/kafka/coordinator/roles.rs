@@ -59,8 +59,8 @@ impl<'a> Roles<'a> {
         Self { node, metadata, partitions }
     }
 
-    /// Waits while the node is about to take any of `roles`. Gives false if the time ran out.
-    /// A node that is up to date neither reads them nor allocates.
+    /// Waits while the node is about to take any of `roles`. Returns false on a timeout. A node
+    /// that is up to date neither iterates over `roles` nor allocates.
     pub fn hold<'r: 'a>(
         self,
         roles: impl IntoIterator<Item = Role<'r>>,
@@ -93,9 +93,9 @@ impl<'a> Roles<'a> {
     fn is_pending(self, image: &Image, Role { name, id, index }: Role<'_>) -> bool {
         let topic = if id.is_zero() { image.topic_by_name(name) } else { image.topic_by_id(id) };
         let Some(topic) = topic else { return false };
-        let Some(decided) = topic.partition(index) else { return false };
-        let taken = || self.partitions.by_id(topic.id, index)?.leadership();
-        decided.leader == Some(self.node)
-            && taken().is_none_or(|(epoch, _)| epoch < decided.leader_epoch)
+        let Some(state) = topic.partition(index) else { return false };
+        let local_leadership = || self.partitions.by_id(topic.id, index)?.leadership();
+        state.leader == Some(self.node)
+            && local_leadership().is_none_or(|(epoch, _)| epoch < state.leader_epoch)
     }
 }

@@ -13,8 +13,8 @@ pub struct Settings {
     /// The settings of groups.
     pub groups: Arc<GroupConfig>,
     /// Whether `group.initial.rebalance.delay.ms` was set; else the cluster decides.
-    pub delay_given: bool,
-    /// How the offsets topic is made.
+    pub is_initial_delay_set: bool,
+    /// How the offsets topic is created.
     pub topic: OffsetsTopic,
 }
 
@@ -36,7 +36,7 @@ impl Settings {
     pub fn of(config: &BrokerConfig) -> Self {
         Self {
             groups: Arc::new(GroupConfig::of(config)),
-            delay_given: broker::GROUP_INITIAL_REBALANCE_DELAY_MS.given(config).is_some(),
+            is_initial_delay_set: broker::GROUP_INITIAL_REBALANCE_DELAY_MS.given(config).is_some(),
             topic: OffsetsTopic {
                 partitions: broker::OFFSETS_TOPIC_NUM_PARTITIONS
                     .given(config)
@@ -51,8 +51,8 @@ impl Settings {
 
     /// The group settings of a shard. An unset initial delay follows the cluster as it grows.
     #[must_use]
-    pub(super) fn groups_for(&self) -> Arc<GroupConfig> {
-        if self.delay_given {
+    pub(super) fn group_config(&self) -> Arc<GroupConfig> {
+        if self.is_initial_delay_set {
             return Arc::clone(&self.groups);
         }
         Arc::new(GroupConfig { initial_rebalance_delay_ms: -1, ..GroupConfig::clone(&self.groups) })

@@ -2,7 +2,7 @@
 
 pub use super::runtime::surroundings::{PeerCall, Surroundings};
 
-use super::runtime::Local;
+use super::runtime::LocalNode;
 use super::runtime::source::Source;
 use super::runtime::topics::change;
 use super::transactions::Network;
@@ -16,14 +16,14 @@ use std::sync::Arc;
 impl Coordinators {
     /// Coordinators that [`Self::follow`] keeps current, in place of [`Self::oversee`].
     pub fn simulated(
-        surroundings: &Arc<Surroundings>,
+        environment: &Arc<Surroundings>,
         partitions: Arc<Table>,
         clock: Arc<dyn Clock>,
         config: &BrokerConfig,
     ) -> Arc<Self> {
-        let metadata = Source::Simulated(Arc::clone(surroundings));
-        let local = Local { node_id: surroundings.node_id, metadata, partitions, clock };
-        let network = Network::Simulated(Arc::clone(surroundings));
+        let metadata = Source::Simulated(Arc::clone(environment));
+        let local = LocalNode { node_id: environment.node_id, metadata, partitions, clock };
+        let network = Network::Simulated(Arc::clone(environment));
         Self::assemble(local, Settings::of(config), config, Some(network))
     }
 

@@ -1,6 +1,6 @@
 //! Limits of share groups: their members and their stored delivery state.
 
-/// Characters of a member id, as in Kafka.
+/// The most characters of a member id, as in Kafka.
 pub(crate) const MEMBER_ID_CHARS_MAX: usize = 36;
 
 /// Bytes that one member's subscription and names may take.
@@ -9,13 +9,13 @@ pub(crate) const MEMBER_BYTES_MAX: usize = 256 * 1024;
 /// Bytes that all members of a group may take. It keeps a new assignment within one batch.
 pub(crate) const GROUP_BYTES_MAX: usize = 4 * 1024 * 1024;
 
-/// Ranges in the state of one share-partition: two for each unfinished record.
+/// The most ranges in the state of one share-partition: two for each unfinished record.
 pub(crate) const RANGES_MAX: usize = 3_200_000;
 
-/// Partitions that a member serves beyond its own. Every fetch looks at all of them.
+/// The most partitions that a member serves beyond its own. Every fetch examines all of them.
 pub(crate) const SHARED_PARTITIONS_MAX: usize = 64;
 
-/// Memory for the delivery state of one shard.
+/// The most memory for the delivery state of one shard.
 pub(crate) const SHARD_BYTES_MAX: usize = 128 * 1024 * 1024;
 
 /// Bytes after which a call, a response or a batch of records takes no further operation.

@@ -1,9 +1,9 @@
 //! Bounds of transactions.
 
-/// Bytes of a transactional id.
+/// The most bytes of a transactional id.
 pub const ID_BYTES_MAX: usize = 1024;
 
-/// Partitions of one transaction. Each state record lists all of them.
+/// The most partitions in one transaction. Each state record lists all of them.
 pub(crate) const PARTITIONS_MAX: usize = 10_000;
 
 /// Estimated memory of one coordinator shard at which new transactional ids are rejected: about

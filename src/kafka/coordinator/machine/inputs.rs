@@ -7,9 +7,9 @@ use std::collections::BTreeSet;
 /// The time of a step.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Now {
-    /// For sessions and timeouts: milliseconds on a clock that never goes back.
+    /// The monotonic time in milliseconds, for sessions and timeouts.
     pub monotonic_ms: i64,
-    /// For what is stored: the wall clock.
+    /// The wall-clock time, for stored records.
     pub time: TimestampMs,
 }
 

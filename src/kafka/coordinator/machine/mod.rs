@@ -112,13 +112,13 @@ pub enum Entry {
     },
 }
 
-/// What a step decided.
+/// The records, responses and effects that a step has produced.
 #[derive(Debug)]
 #[must_use]
 pub struct Output<M: Machine> {
-    /// Written as one batch. They are applied already.
+    /// The records, which are written as one batch. They are applied already.
     pub records: Vec<Encoded>,
-    /// Sent once the records, and all before them, are committed.
+    /// The responses, which are sent once the records, and all before them, are committed.
     pub responses: Vec<(Ticket, M::Response)>,
     pub effects: Vec<M::Effect>,
 }

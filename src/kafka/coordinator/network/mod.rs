@@ -5,12 +5,12 @@ pub(crate) mod attempts;
 use super::network::attempts::Attempt;
 use crate::limits::txn::{PEER_CALL_MS, PEER_CALLS_MAX};
 use crate::runtime::surroundings::Surroundings;
-use crate::share_state::api::{Key, Listed, Operation};
+use crate::share_state::api::{Key, ListedPartition, Operation};
 use crate::share_state::machine::Outcomes;
 use crate::txn::Producer;
 use purlin_admin_api::positions::{OffsetsCursor, OffsetsPage};
 use purlin_base::env::sync::Mutex;
-use purlin_base::types::{LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId, TopicPartition};
+use purlin_base::types::{LeaderEpoch, NodeId, Offset, PartitionId, PartitionIndex, TopicPartition};
 use purlin_replication::partition::Marker;
 use purlin_rpc::{Declined, Message, Payload, Peers, Reply, Request, Service};
 use serde::de::DeserializeOwned;
@@ -80,9 +80,9 @@ pub(crate) enum ShareCall {
     /// The share-partitions that `leader` serves.
     List {
         leader: NodeId,
-        reply: Reply<Vec<Listed>>,
+        reply: Reply<Vec<ListedPartition>>,
     },
-    Bounds(Vec<(TopicId, PartitionIndex)>, Reply<Vec<Option<Bounds>>>),
+    Bounds(Vec<PartitionId>, Reply<Vec<Option<Bounds>>>),
     Backlogs(Vec<Key>, Reply<()>),
 }
 
@@ -112,7 +112,7 @@ impl Network {
     pub(crate) fn node_id(&self) -> NodeId {
         match self {
             Self::Rpc(rpc) => rpc.peers.node_id(),
-            Self::Simulated(surroundings) => surroundings.node_id,
+            Self::Simulated(environment) => environment.node_id,
         }
     }
 
@@ -135,8 +135,8 @@ impl Network {
                 let log = |error: &purlin_rpc::Error| purlin_base::debug!(%node, %error, "transaction call failed");
                 response.await.inspect_err(log).ok()
             }
-            Self::Simulated(surroundings) => {
-                request.serve_by(|request| surroundings.call(node, request)).await
+            Self::Simulated(environment) => {
+                request.serve_by(|request| environment.call(node, request)).await
             }
         }
     }
@@ -147,12 +147,12 @@ impl Network {
     ) -> Result<Payload, Declined> {
         match self {
             Self::Rpc(rpc) => rpc.peers.serve(LIMIT, handler).await,
-            Self::Simulated(_) => timeout(LIMIT, handler).await.ok().flatten().ok_or_else(unserved),
+            Self::Simulated(_) => timeout(LIMIT, handler).await.ok().flatten().ok_or_else(not_completed_error),
         }
     }
 }
 
-pub(crate) fn unserved() -> Declined {
+pub(crate) fn not_completed_error() -> Declined {
     Declined("the transaction call was not completed".to_owned())
 }
 

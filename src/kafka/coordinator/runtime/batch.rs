@@ -9,8 +9,8 @@ use purlin_base::protocol::records::{
 use purlin_base::types::{Offset, ProducerEpoch, ProducerId, Sequence, TimestampMs};
 use std::fmt::Display;
 
-/// What a record takes besides key and value.
-const RECORD_BYTES_AROUND: usize = 32;
+/// The estimated bytes of a record besides its key and value.
+const RECORD_OVERHEAD_BYTES: usize = 32;
 
 /// One batch with all records, so that all are stored or none. With a producer, the batch is part
 /// of that producer's transaction.
@@ -20,7 +20,7 @@ pub(crate) fn pack(
     producer: Option<(ProducerId, ProducerEpoch)>,
 ) -> Bytes {
     let sizes = records.iter().map(|record| {
-        record.key.len() + record.value.as_ref().map_or(0, Bytes::len) + RECORD_BYTES_AROUND
+        record.key.len() + record.value.as_ref().map_or(0, Bytes::len) + RECORD_OVERHEAD_BYTES
     });
     let mut builder = BatchBuilder::with_capacity(Compression::None, sizes.sum());
     if let Some((id, epoch)) = producer {

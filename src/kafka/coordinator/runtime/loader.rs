@@ -5,7 +5,7 @@
 //! certain of its whole log.
 
 use super::batch::{Malformed, unpack};
-use crate::limits::GROUP_STALLED_LOOK_MS;
+use crate::limits::GROUP_STALLED_CHECK_MS;
 use crate::machine::Machine;
 use purlin_base::env::spawn;
 use purlin_base::types::mutant::Mutant;
@@ -41,7 +41,7 @@ pub(crate) async fn load<M: Machine>(
     epoch: LeaderEpoch,
     mut machine: M,
 ) -> Result<M, Error> {
-    let end = all_committed(partition, epoch).await?;
+    let end = wait_for_committed_end(partition, epoch).await?;
     if Mutant::GroupsServedUnread.is_active() {
         return Ok(machine);
     }
@@ -74,28 +74,27 @@ pub(crate) async fn load<M: Machine>(
                 was_replaced = false;
             }
             None if was_replaced => return Err(Error::Unreadable(next)),
-            // A cleaner may have replaced the segment meanwhile: the next look finds it as it is
-            // now.
+            // The log cleaner may have replaced the segment meanwhile, so the read is retried once.
             None => was_replaced = true,
         }
     }
     Ok(machine)
 }
 
-/// Waits until the whole log is known to be committed, and says where it ends.
-async fn all_committed(partition: &Partition, epoch: LeaderEpoch) -> Result<Offset, Error> {
+/// Waits until the whole log is known to be committed, and returns its end offset.
+async fn wait_for_committed_end(partition: &Partition, epoch: LeaderEpoch) -> Result<Offset, Error> {
     let wake = Arc::new(Notify::new());
     let _watch = partition.watch(Arc::clone(&wake));
     loop {
         match partition.leadership() {
-            Some((ours, _)) if ours == epoch => {}
+            Some((current_epoch, _)) if current_epoch == epoch => {}
             _ => return Err(partition::Error::NotLeader.into()),
         }
         let offsets = partition.offsets()?;
         if offsets.high_watermark >= offsets.log_end {
             return Ok(offsets.log_end);
         }
-        let look = Duration::from_millis(GROUP_STALLED_LOOK_MS);
-        let _ = tokio::time::timeout(look, wake.notified()).await;
+        let check_interval = Duration::from_millis(GROUP_STALLED_CHECK_MS);
+        let _ = tokio::time::timeout(check_interval, wake.notified()).await;
     }
 }

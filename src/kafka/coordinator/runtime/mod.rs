@@ -1,6 +1,6 @@
 //! The shards of one internal topic on this node, for any state machine.
 //!
-//! `shard` joins a state machine to its partition, `loader` replays it, `oversight` follows
+//! `shard` joins a state machine to its partition, `loader` replays it, `leadership` follows
 //! leaderships, and `topic` creates the topic.
 
 pub(crate) mod batch;
@@ -34,14 +34,14 @@ const GROUP_LOAD_WAIT_MS: u64 = 2_000;
 
 /// The parts of the node that coordinators use.
 #[derive(Debug, Clone)]
-pub struct Local {
+pub struct LocalNode {
     pub(super) node_id: NodeId,
     pub(super) metadata: Source,
     pub(super) partitions: Arc<Table>,
     pub clock: Arc<dyn Clock>,
 }
 
-impl Local {
+impl LocalNode {
     /// As [`Roles::hold`]. The simulation takes its roles together with the metadata.
     pub(super) async fn hold(&self, roles: &[Role<'_>]) -> bool {
         let Source::Quorum(metadata) = &self.metadata else { return true };
@@ -65,14 +65,14 @@ pub trait Driver<M: Machine>: Debug + Send + Sync {
 /// One shard per partition of [`Machine::TOPIC`] that this node leads.
 #[derive(Debug)]
 pub struct Runtime<M: Machine> {
-    pub(super) local: Local,
+    pub(super) local: LocalNode,
     pub(super) spec: TopicSpec,
     driver: Arc<dyn Driver<M>>,
     shards: Mutex<BTreeMap<PartitionIndex, Arc<Shard<M>>>>,
 }
 
 impl<M: Machine> Runtime<M> {
-    pub fn new(local: Local, spec: TopicSpec, driver: Arc<dyn Driver<M>>) -> Self {
+    pub fn new(local: LocalNode, spec: TopicSpec, driver: Arc<dyn Driver<M>>) -> Self {
         Self { local, spec, driver, shards: Mutex::default() }
     }
 
@@ -87,8 +87,8 @@ impl<M: Machine> Runtime<M> {
     }
 
     /// Looks at the state that holds `key`, if it is loaded here.
-    pub(super) fn inspect<T>(&self, key: &str, look: impl FnOnce(&M) -> Option<T>) -> Option<T> {
-        self.shard(self.partition_of(key)?)?.inspect(look)?
+    pub(super) fn inspect<T>(&self, key: &str, read: impl FnOnce(&M) -> Option<T>) -> Option<T> {
+        self.shard(self.partition_of(key)?)?.inspect(read)?
     }
 
     /// The loaded shard that holds `key`.
@@ -103,7 +103,7 @@ impl<M: Machine> Runtime<M> {
         }
         let shard = self.shard(index).ok_or(Error::NotCoordinator)?;
         let wait = Duration::from_millis(GROUP_LOAD_WAIT_MS);
-        tokio::time::timeout(wait, shard.settled()).await.map_err(|_| Error::Loading)?;
+        tokio::time::timeout(wait, shard.wait_until_loaded()).await.map_err(|_| Error::Loading)?;
         Ok(shard)
     }
 
@@ -125,7 +125,7 @@ impl<M: Machine> Runtime<M> {
             return Err(Error::Loading);
         }
         let mut responses = Vec::new();
-        for index in self.led() {
+        for index in self.led_partitions() {
             let response = async { self.loaded_shard(index).await?.call(request()).await };
             match response.await {
                 Ok(response) => responses.push(response),
@@ -144,14 +144,15 @@ impl<M: Machine> Runtime<M> {
 
     /// Starts a shard for each new leadership, and ends those whose leadership is over.
     pub(super) fn follow_leaderships(&self) {
-        // A request may start a shard meanwhile, for a leadership that `led` does not show yet.
+        // A request may start a shard meanwhile, for a leadership that `led_partitions` does not
+        // show yet.
         let known = self.all();
-        let led = self.led();
-        for index in &led {
+        let led_partitions = self.led_partitions();
+        for index in &led_partitions {
             let _ = self.shard(*index);
         }
         self.retain(|index, shard| {
-            led.contains(&index) || !known.iter().any(|old| Arc::ptr_eq(old, shard))
+            led_partitions.contains(&index) || !known.iter().any(|old| Arc::ptr_eq(old, shard))
         });
     }
 
@@ -167,7 +168,7 @@ impl<M: Machine> Runtime<M> {
     }
 
     /// The partitions that this node leads.
-    fn led(&self) -> Vec<PartitionIndex> {
+    fn led_partitions(&self) -> Vec<PartitionIndex> {
         let image = self.local.metadata.image();
         let Some(topic) = image.topic_by_name(M::TOPIC) else { return Vec::new() };
         let leads = |index| self.partition(index).is_some_and(|partition| partition.is_leader());
@@ -185,8 +186,8 @@ impl<M: Machine> Runtime<M> {
         let partition = self.partition(index)?;
         let (epoch, _) = partition.leadership()?;
         let mut shards = self.shards.lock();
-        let old = shards.get(&index).filter(|shard| shard.is_of(&partition, epoch));
-        if let Some(shard) = old.filter(|shard| !shard.is_due_again()) {
+        let old = shards.get(&index).filter(|shard| shard.belongs_to(&partition, epoch));
+        if let Some(shard) = old.filter(|shard| !shard.is_reload_due()) {
             return Some(Arc::clone(shard));
         }
         // The previous failure is still reported until a load succeeds.

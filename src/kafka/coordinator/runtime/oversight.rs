@@ -9,18 +9,18 @@ use std::time::Duration;
 use tokio::time::timeout;
 
 /// The interval at which the node checks which partitions of an internal topic it leads.
-const GROUP_OVERSIGHT_MS: u64 = 500;
+const LEADERSHIP_CHECK_MS: u64 = 500;
 
 impl<M: Machine> Runtime<M> {
     /// Starts and ends shards until the shutdown. A request starts its own shard, so this serves
     /// the timers and effects of shards that get no requests.
     pub async fn oversee(&self, mut shutdown: Shutdown) {
-        let Some(mut news) = self.local.metadata.subscribe() else { return };
-        let interval = Duration::from_millis(GROUP_OVERSIGHT_MS);
+        let Some(mut updates) = self.local.metadata.subscribe() else { return };
+        let interval = Duration::from_millis(LEADERSHIP_CHECK_MS);
         loop {
             tokio::select! {
                 () = shutdown.wait() => break,
-                next = news.next() => {
+                next = updates.next() => {
                     let Some((image, delta)) = next else { break };
                     if let Some(change) = change(&image, &delta) {
                         for shard in self.all() {

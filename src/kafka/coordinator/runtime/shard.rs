@@ -10,9 +10,9 @@
 use super::batch::pack;
 use super::source::Source;
 use super::topics::ImageTopics;
-use super::{Driver, Local, loader};
+use super::{Driver, LocalNode, loader};
 use crate::Error;
-use crate::limits::GROUP_STALLED_LOOK_MS;
+use crate::limits::GROUP_STALLED_CHECK_MS;
 use crate::machine::{Entry, Machine, Now, Output, Ticket, TopicsChange};
 use purlin_base::env::clock::Clock;
 use purlin_base::env::spawn;
@@ -27,7 +27,7 @@ use tokio::sync::futures::Notified;
 use tokio::sync::{Notify, oneshot, watch};
 use tokio::time::Instant;
 
-/// Milliseconds that a response waits for the records that it rests on (Kafka's
+/// Milliseconds that a response waits for its records to commit (Kafka's
 /// `offsets.commit.timeout.ms`).
 const GROUP_COMMIT_MS_MAX: u64 = 5_000;
 /// Milliseconds before a shard that failed is loaded again.
@@ -39,7 +39,7 @@ const MALFORMED_RELOAD_MS: i64 = 10_000;
 const WAKE_MS_MAX: i64 = 3_600_000;
 
 /// Delay before the next attempt on a partition that cannot commit.
-const STALLED_LOOK: Duration = Duration::from_millis(GROUP_STALLED_LOOK_MS);
+const STALLED_CHECK_INTERVAL: Duration = Duration::from_millis(GROUP_STALLED_CHECK_MS);
 
 /// One shard.
 #[derive(Debug)]
@@ -51,8 +51,8 @@ pub struct Shard<M: Machine> {
     driver: Arc<dyn Driver<M>>,
     state: Mutex<State<M>>,
     phase: watch::Sender<Phase>,
-    /// Notified when the next timer may be due earlier than it was, and when the shard is over.
-    retimed: Notify,
+    /// Notified when the next timer may have become due earlier, and when the shard ends.
+    timer_changed: Notify,
     effect_done: Notify,
 }
 
@@ -61,7 +61,7 @@ pub struct Shard<M: Machine> {
 enum Phase {
     Loading,
     Serving,
-    Over,
+    Ended,
 }
 
 #[derive(Debug)]
@@ -70,16 +70,16 @@ enum State<M: Machine> {
         /// The malformed record that failed the previous load.
         failure: Option<String>,
     },
-    Serving(Box<Serving<M>>),
-    /// The shard has ended. It may be loaded again from `again_at_ms`, if this node still leads.
-    Over {
-        again_at_ms: i64,
+    Serving(Box<ServingState<M>>),
+    /// The shard has ended. It may be loaded again from `reload_at_ms`, if this node still leads.
+    Ended {
+        reload_at_ms: i64,
         failure: Option<String>,
     },
 }
 
 #[derive(Debug)]
-struct Serving<M: Machine> {
+struct ServingState<M: Machine> {
     machine: M,
     waiting: BTreeMap<Ticket, oneshot::Sender<Reply<M>>>,
     last_ticket: u64,
@@ -91,7 +91,7 @@ struct Serving<M: Machine> {
     wakes_at_ms: i64,
 }
 
-/// A response, and what has to be committed before it may leave.
+/// A response, and the append that must be committed before it is sent.
 #[derive(Debug)]
 struct Reply<M: Machine> {
     response: M::Response,
@@ -112,7 +112,7 @@ impl<M: Machine> Shard<M> {
     pub(crate) fn new(
         partition: Arc<Partition>,
         epoch: LeaderEpoch,
-        local: &Local,
+        local: &LocalNode,
         driver: Arc<dyn Driver<M>>,
         failure: Option<String>,
     ) -> Arc<Self> {
@@ -124,7 +124,7 @@ impl<M: Machine> Shard<M> {
             driver,
             state: Mutex::new(State::Loading { failure }),
             phase: watch::Sender::new(Phase::Loading),
-            retimed: Notify::new(),
+            timer_changed: Notify::new(),
             effect_done: Notify::new(),
         })
     }
@@ -143,34 +143,34 @@ impl<M: Machine> Shard<M> {
     }
 
     /// Whether the shard belongs to this leadership of this very partition.
-    pub(crate) fn is_of(&self, partition: &Arc<Partition>, epoch: LeaderEpoch) -> bool {
+    pub(crate) fn belongs_to(&self, partition: &Arc<Partition>, epoch: LeaderEpoch) -> bool {
         Arc::ptr_eq(&self.partition, partition) && self.epoch == epoch
     }
 
     /// Whether the shard has failed, and it is time to load it again.
-    pub(crate) fn is_due_again(&self) -> bool {
+    pub(crate) fn is_reload_due(&self) -> bool {
         let now_ms = self.clock.monotonic_ms();
-        matches!(*self.lock(), State::Over { again_at_ms, .. } if again_at_ms <= now_ms)
+        matches!(*self.lock(), State::Ended { reload_at_ms, .. } if reload_at_ms <= now_ms)
     }
 
     /// The malformed record that keeps the shard from loading.
     pub fn load_failure(&self) -> Option<String> {
         match &*self.lock() {
-            State::Loading { failure } | State::Over { failure, .. } => failure.clone(),
+            State::Loading { failure } | State::Ended { failure, .. } => failure.clone(),
             State::Serving(_) => None,
         }
     }
 
     /// Reads the state machine, if it is loaded. It may be ahead of the committed log.
-    pub fn inspect<T>(&self, look: impl FnOnce(&M) -> T) -> Option<T> {
+    pub fn inspect<T>(&self, read: impl FnOnce(&M) -> T) -> Option<T> {
         match &*self.lock() {
-            State::Serving(serving) => Some(look(&serving.machine)),
-            State::Loading { .. } | State::Over { .. } => None,
+            State::Serving(serving) => Some(read(&serving.machine)),
+            State::Loading { .. } | State::Ended { .. } => None,
         }
     }
 
     /// Waits until loading has succeeded or failed.
-    pub(crate) async fn settled(&self) {
+    pub(crate) async fn wait_until_loaded(&self) {
         // The sender lives as long as the shard.
         let _ = self.phase.subscribe().wait_for(|phase| *phase != Phase::Loading).await;
     }
@@ -182,15 +182,15 @@ impl<M: Machine> Shard<M> {
 
     /// Ends the shard. A client that waits for a response looks for the coordinator again.
     pub(crate) fn end(&self) {
-        self.over(&mut self.lock(), None);
+        self.mark_ended(&mut self.lock(), None);
     }
 
-    fn over(&self, state: &mut State<M>, failure: Option<String>) {
+    fn mark_ended(&self, state: &mut State<M>, failure: Option<String>) {
         let delay_ms = if failure.is_some() { MALFORMED_RELOAD_MS } else { GROUP_RELOAD_MS };
-        let again_at_ms = self.clock.monotonic_ms().saturating_add(delay_ms);
-        *state = State::Over { again_at_ms, failure };
-        self.phase.send_replace(Phase::Over);
-        self.retimed.notify_one();
+        let reload_at_ms = self.clock.monotonic_ms().saturating_add(delay_ms);
+        *state = State::Ended { reload_at_ms, failure };
+        self.phase.send_replace(Phase::Ended);
+        self.timer_changed.notify_one();
         self.effect_done.notify_waiters();
     }
 
@@ -202,7 +202,7 @@ impl<M: Machine> Shard<M> {
             Err(poisoned) => {
                 self.state.clear_poison();
                 let mut state = poisoned.into_inner();
-                self.over(&mut state, None);
+                self.mark_ended(&mut state, None);
                 state
             }
         }
@@ -219,7 +219,7 @@ impl<M: Machine> Shard<M> {
             Ok(machine) => self.serve(machine),
             Err(loader::Error::Malformed(error)) => {
                 purlin_base::error!(%partition, %error, "the coordinator cannot load its state");
-                self.over(&mut self.lock(), Some(format!("{partition} ({error})")));
+                self.mark_ended(&mut self.lock(), Some(format!("{partition} ({error})")));
             }
             Err(error) => {
                 purlin_base::warn!(%partition, %error, "the coordinator cannot load its state yet");
@@ -232,7 +232,7 @@ impl<M: Machine> Shard<M> {
                 continue;
             }
             tokio::select! {
-                () = self.retimed.notified() => {}
+                () = self.timer_changed.notified() => {}
                 () = tokio::time::sleep(wait) => {}
             }
         }
@@ -246,7 +246,7 @@ impl<M: Machine> Shard<M> {
         let now = self.now();
         machine.limit_ages(self.clock.expiry_time(now.time));
         let output = machine.loaded(now, &ImageTopics(&self.metadata.image()));
-        *state = State::Serving(Box::new(Serving {
+        *state = State::Serving(Box::new(ServingState {
             machine,
             waiting: BTreeMap::new(),
             last_ticket: 0,
@@ -255,7 +255,7 @@ impl<M: Machine> Shard<M> {
             wakes_at_ms: i64::MAX,
         }));
         self.phase.send_replace(Phase::Serving);
-        // A failure ends the shard, which is all that there is to do about it.
+        // A failure ends the shard, and needs no further handling.
         let _ = self.apply_output(&mut state, output, None);
     }
 
@@ -273,9 +273,9 @@ impl<M: Machine> Shard<M> {
         }
         match self.check(serving) {
             Ok(()) => {}
-            Err(Error::Unavailable) => return Some(STALLED_LOOK),
+            Err(Error::Unavailable) => return Some(STALLED_CHECK_INTERVAL),
             Err(_) => {
-                self.over(&mut state, None);
+                self.mark_ended(&mut state, None);
                 return None;
             }
         }
@@ -288,8 +288,8 @@ impl<M: Machine> Shard<M> {
         Some(Duration::ZERO)
     }
 
-    /// Whether what is decided now can be stored.
-    fn check(&self, serving: &mut Serving<M>) -> Result<(), Error> {
+    /// Checks that the partition can commit records now. After a stall, it postpones the timers.
+    fn check(&self, serving: &mut ServingState<M>) -> Result<(), Error> {
         let now_ms = self.clock.monotonic_ms();
         match self
             .partition
@@ -385,21 +385,21 @@ impl<M: Machine> Shard<M> {
         &self,
         state: &'a mut State<M>,
         is_read: bool,
-    ) -> Result<&'a mut Serving<M>, Error> {
+    ) -> Result<&'a mut ServingState<M>, Error> {
         if let State::Serving(serving) = state {
             match self.check(serving) {
                 Ok(()) => {}
                 Err(Error::Unavailable) if is_read => {}
                 Err(Error::Unavailable) => return Err(Error::Unavailable),
                 Err(error) => {
-                    self.over(state, None);
+                    self.mark_ended(state, None);
                     return Err(error);
                 }
             }
         }
         match state {
             State::Serving(serving) => Ok(serving),
-            State::Loading { .. } | State::Over { .. } => Err(Error::Loading),
+            State::Loading { .. } | State::Ended { .. } => Err(Error::Loading),
         }
     }
 
@@ -408,9 +408,9 @@ impl<M: Machine> Shard<M> {
         reply: oneshot::Receiver<Reply<M>>,
         must_be_current: bool,
     ) -> Result<M::Response, Error> {
-        // The shard is over: another node may coordinate by now.
+        // A dropped sender means that the shard has ended, and another node may coordinate by now.
         let reply = reply.await.map_err(|_| Error::NotCoordinator)?;
-        self.committed_upto(reply.written).await?;
+        self.wait_until_committed(reply.written).await?;
         if must_be_current && !reply.has_written && !self.is_sole_leader() {
             // Another node may have taken over while this one was paused or cut off.
             return Err(Error::NotCoordinator);
@@ -426,8 +426,8 @@ impl<M: Machine> Shard<M> {
         is_current && !self.metadata.may_be_fenced()
     }
 
-    /// Stores what a step decided, hands out its responses and starts its effects. If it cannot be
-    /// stored, the shard is over: its memory is ahead of the log.
+    /// Appends a step's records, hands out its responses and starts its effects. If the append
+    /// fails, the shard ends, because its memory is ahead of the log.
     fn apply_output(
         self: &Arc<Self>,
         state: &mut State<M>,
@@ -443,7 +443,7 @@ impl<M: Machine> Shard<M> {
                 Err(error) => {
                     let partition = self.partition.topic_partition();
                     purlin_base::warn!(%partition, %error, "coordinator records were rejected; reloading the shard");
-                    self.over(state, None);
+                    self.mark_ended(state, None);
                     return Err(to_coordinator_error(&error));
                 }
             }
@@ -460,7 +460,7 @@ impl<M: Machine> Shard<M> {
             self.start_effect(effect, written);
         }
         if serving.machine.due_at_ms().is_some_and(|due_at_ms| due_at_ms < serving.wakes_at_ms) {
-            self.retimed.notify_one();
+            self.timer_changed.notify_one();
         }
         Ok(())
     }
@@ -469,10 +469,10 @@ impl<M: Machine> Shard<M> {
         let shard = Arc::clone(self);
         spawn::spawn("coordinator effect", async move {
             let mut phase = shard.phase.subscribe();
-            let over = async { drop(phase.wait_for(|phase| *phase == Phase::Over).await) };
+            let ended = async { drop(phase.wait_for(|phase| *phase == Phase::Ended).await) };
             tokio::select! {
                 biased;
-                () = over => {}
+                () = ended => {}
                 () = shard.perform(effect, written) => {}
             }
         });
@@ -480,8 +480,8 @@ impl<M: Machine> Shard<M> {
 
     /// Performs an effect and reports back. Retries until the caller sees the shard end.
     async fn perform(self: &Arc<Self>, effect: M::Effect, written: Option<Appended>) {
-        while self.committed_upto(written).await.is_err() {
-            tokio::time::sleep(STALLED_LOOK).await;
+        while self.wait_until_committed(written).await.is_err() {
+            tokio::time::sleep(STALLED_CHECK_INTERVAL).await;
         }
         let report = self.driver.perform(effect, self.epoch).await;
         loop {
@@ -501,12 +501,12 @@ impl<M: Machine> Shard<M> {
                     break;
                 }
             }
-            tokio::time::sleep(STALLED_LOOK).await;
+            tokio::time::sleep(STALLED_CHECK_INTERVAL).await;
         }
         self.effect_done.notify_waiters();
     }
 
-    async fn committed_upto(&self, written: Option<Appended>) -> Result<(), Error> {
+    async fn wait_until_committed(&self, written: Option<Appended>) -> Result<(), Error> {
         let Some(written) = written else { return Ok(()) };
         if Mutant::GroupAnswersNotAwaited.is_active() {
             return Ok(());

@@ -15,14 +15,14 @@ impl Source {
     pub(crate) fn image(&self) -> Arc<Image> {
         match self {
             Self::Quorum(handle) => handle.image(),
-            Self::Simulated(surroundings) => surroundings.image(),
+            Self::Simulated(environment) => environment.image(),
         }
     }
 
     pub(crate) fn may_be_fenced(&self) -> bool {
         match self {
             Self::Quorum(handle) => handle.may_be_fenced(),
-            Self::Simulated(surroundings) => !surroundings.has_lease(),
+            Self::Simulated(environment) => !environment.has_lease(),
         }
     }
 

@@ -59,8 +59,8 @@ impl<M: Machine> Runtime<M> {
             return Ok(());
         }
         let wanted = &self.spec;
-        let alone = image.brokers().count() <= 1;
-        let partitions = if alone { GROUP_SHARDS_ALONE } else { GROUP_SHARDS_DEFAULT };
+        let is_single_node = image.brokers().count() <= 1;
+        let partitions = if is_single_node { GROUP_SHARDS_ALONE } else { GROUP_SHARDS_DEFAULT };
         let config = |name: &str, value: String| (name.to_owned(), Some(value));
         let mut configs = vec![
             config(topic::CLEANUP_POLICY.name, "compact".to_owned()),
@@ -81,7 +81,7 @@ impl<M: Machine> Runtime<M> {
                 Replicas::Exactly(factor) => factor,
                 // -1 selects the controller's default, which would also count cordoned nodes.
                 Replicas::UpTo(INTERNAL_REPLICAS_MAX) if !has_cordon => -1,
-                Replicas::UpTo(most) => factor_possible(&image, most),
+                Replicas::UpTo(factor_max) => achievable_replication_factor(&image, factor_max),
             },
             assignments: Vec::new(),
             configs,
@@ -100,15 +100,15 @@ impl<M: Machine> Runtime<M> {
     /// Gives the topic more replicas once there are more nodes. The controller's node does it.
     pub(crate) async fn raise_replication_factor(&self) {
         let image = self.local.metadata.image();
-        let most = match self.spec.replicas {
-            Replicas::UpTo(most) => most,
+        let factor_max = match self.spec.replicas {
+            Replicas::UpTo(factor_max) => factor_max,
             // The removal of a node may have lowered it.
             Replicas::Exactly(factor) => usize::from(factor.unsigned_abs()),
         };
         if image.controller() != Some(self.local.node_id) {
             return;
         }
-        let Some(factor) = factor_due(&image, M::TOPIC, most) else { return };
+        let Some(factor) = raised_replication_factor(&image, M::TOPIC, factor_max) else { return };
         let topics = [M::TOPIC.to_owned()];
         let plan = plan_replication_factor(&Layout::of(image.state()), Some(&topics), factor);
         let partitions = match plan {
@@ -127,24 +127,25 @@ impl<M: Machine> Runtime<M> {
 }
 
 /// One replica per node that is alive, up to `most`.
-fn factor_possible(image: &Image, most: usize) -> i16 {
+fn achievable_replication_factor(image: &Image, factor_max: usize) -> i16 {
     // Draining and cordoned nodes do not count, because they are about to leave.
     let stays = |broker: &&Arc<Broker>| {
         !image.state().broker_flags(broker.id).is_draining()
             && !image.state().broker_flags(broker.id).is_cordoned()
     };
     let alive = image.brokers_alive().filter(stays).count();
-    i16::try_from(alive.min(most).max(1)).unwrap_or(i16::MAX)
+    i16::try_from(alive.min(factor_max).max(1)).unwrap_or(i16::MAX)
 }
 
-/// The replication factor that the topic should get, if it has less and nothing moves.
-fn factor_due(image: &Image, topic: &str, most: usize) -> Option<i16> {
+/// The replication factor that the topic should get, if it has fewer replicas and no reassignment
+/// is in progress.
+fn raised_replication_factor(image: &Image, topic: &str, factor_max: usize) -> Option<i16> {
     let topic = image.topic_by_name(topic)?;
-    let factor = factor_possible(image, most);
+    let factor = achievable_replication_factor(image, factor_max);
     let wanted = usize::from(factor.unsigned_abs());
-    let is_short = topic.partitions().any(|(_, partition)| partition.replicas.len() < wanted);
-    let moves = topic.partitions().any(|(_, partition)| partition.is_reassigning());
-    (is_short && !moves).then_some(factor)
+    let lacks_replicas = topic.partitions().any(|(_, partition)| partition.replicas.len() < wanted);
+    let is_reassigning = topic.partitions().any(|(_, partition)| partition.is_reassigning());
+    (lacks_replicas && !is_reassigning).then_some(factor)
 }
 
 #[cfg(test)]

@@ -14,7 +14,7 @@ use purlin_metadata::state::{self, Delta, TopicChange};
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct ImageTopics<'a>(pub(crate) &'a Image);
 
-fn seen(topic: &state::Topic) -> Topic {
+fn to_machine_topic(topic: &state::Topic) -> Topic {
     Topic {
         name: Str::from(topic.name.as_str()),
         id: topic.id,
@@ -24,11 +24,11 @@ fn seen(topic: &state::Topic) -> Topic {
 
 impl Topics for ImageTopics<'_> {
     fn by_name(&self, name: &str) -> Option<Topic> {
-        self.0.topic_by_name(name).map(seen)
+        self.0.topic_by_name(name).map(to_machine_topic)
     }
 
     fn by_id(&self, id: TopicId) -> Option<Topic> {
-        self.0.topic_by_id(id).map(seen)
+        self.0.topic_by_id(id).map(to_machine_topic)
     }
 
     fn each_name(&self, each: &mut dyn FnMut(&str)) {
@@ -85,8 +85,8 @@ impl Topics for ImageTopics<'_> {
         // The consumers of a mirror's source bring that cluster's epochs.
         let is_copy =
             self.0.state().mirrors().link(topic).is_some_and(|link| link.source_id.is_some());
-        let own = self.0.topic_by_id(topic).filter(|_| !is_copy);
-        own.map_or(LeaderEpoch::ZERO, state::Topic::first_epoch)
+        let local_topic = self.0.topic_by_id(topic).filter(|_| !is_copy);
+        local_topic.map_or(LeaderEpoch::ZERO, state::Topic::first_epoch)
     }
 
     fn restored_end(&self, topic: TopicId, index: PartitionIndex) -> Option<Offset> {
@@ -110,11 +110,11 @@ impl Topics for ImageTopics<'_> {
     }
 }
 
-/// What a delta means for groups; nothing if it does not concern them.
+/// Extracts the created, changed and deleted topics of a delta. Returns `None` if there are none.
 pub(crate) fn change(image: &Image, delta: &Delta) -> Option<TopicsChange> {
     let mut change = TopicsChange::default();
-    for (id, what) in &delta.topics {
-        match what {
+    for (id, topic_change) in &delta.topics {
+        match topic_change {
             TopicChange::Created | TopicChange::Changed(_) => {
                 if let Some(topic) = image.topic_by_id(*id) {
                     change.changed.insert(Str::from(topic.name.as_str()));

@@ -18,7 +18,7 @@ use purlin_base::protocol::messages::share_group_heartbeat::{
     ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse,
 };
 use purlin_base::protocol::{ErrorCode, Str};
-use purlin_base::types::{NodeId, Offset, PartitionIndex, TopicId};
+use purlin_base::types::{NodeId, Offset, PartitionId, PartitionIndex, TopicId};
 use purlin_metadata::limits::GROUP_NAME_BYTES_MAX;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -168,7 +168,7 @@ impl Shares {
                 let message = "the group's state is too large for one response";
                 return Err(Refusal::new(ErrorCode::MessageTooLarge, message));
             }
-            let after = all.last().map(|row| (row.topic, row.partition));
+            let after = all.last().map(|row| PartitionId::new(row.topic, row.partition));
             let operation = if with_finished {
                 Operation::Describe { group: group.into(), after }
             } else {
@@ -187,12 +187,12 @@ impl Shares {
 
     async fn with_lag(&self, rows: Vec<Progress>) -> Vec<(Progress, Option<i64>)> {
         let image = self.runtime.local.metadata.image();
-        let mut by_leader: BTreeMap<NodeId, Vec<(TopicId, PartitionIndex)>> = BTreeMap::new();
+        let mut by_leader: BTreeMap<NodeId, Vec<PartitionId>> = BTreeMap::new();
         for row in rows.iter().filter(|row| row.start.is_some()) {
             let state =
                 image.topic_by_id(row.topic).and_then(|topic| topic.partition(row.partition));
             if let Some(leader) = state.and_then(|state| state.leader) {
-                by_leader.entry(leader).or_default().push((row.topic, row.partition));
+                by_leader.entry(leader).or_default().push(PartitionId::new(row.topic, row.partition));
             }
         }
         let calls = by_leader.iter().map(|(node, led)| self.bounds_from(*node, led.clone()));
@@ -201,7 +201,7 @@ impl Shares {
         let bounds: BTreeMap<_, _> =
             bounds.flat_map(|(led, response)| led.into_iter().zip(response)).collect_tree();
         let complete = |mut row: Progress| {
-            let bounds = bounds.get(&(row.topic, row.partition)).copied().flatten();
+            let bounds = bounds.get(&PartitionId::new(row.topic, row.partition)).copied().flatten();
             let lag = bounds.and_then(|(log_start, end)| row.lag(log_start, end));
             (row, lag)
         };

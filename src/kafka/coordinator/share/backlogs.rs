@@ -4,7 +4,7 @@ use crate::limits::share::SHARED_PARTITIONS_MAX;
 use crate::share_state::api::Key;
 use purlin_base::env::sync::Mutex;
 use purlin_base::ordered::CollectTree as _;
-use purlin_base::types::{PartitionIndex, TopicId};
+use purlin_base::types::{PartitionId, PartitionIndex, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -26,13 +26,13 @@ impl Backlogs {
         );
     }
 
-    pub(super) fn of(&self, group: &str) -> BTreeSet<(TopicId, PartitionIndex)> {
+    pub(super) fn of(&self, group: &str) -> BTreeSet<PartitionId> {
         let all = self.0.lock();
         let now = Instant::now();
         let first = Key { group: group.into(), topic: TopicId::ZERO, partition: PartitionIndex(0) };
-        let own = all.range(first..).take_while(|(key, _)| *key.group == *group);
-        own.filter(|(_, until)| now < **until)
-            .map(|(key, _)| (key.topic, key.partition))
+        let of_group = all.range(first..).take_while(|(key, _)| *key.group == *group);
+        of_group.filter(|(_, until)| now < **until)
+            .map(|(key, _)| PartitionId::new(key.topic, key.partition))
             .take(SHARED_PARTITIONS_MAX)
             .collect_tree()
     }

@@ -6,13 +6,13 @@
 use super::Shares;
 use crate::limits::share::{LISTED_BYTES_MAX, LISTING_WAIT_MS_MAX, RETRY_MS, STEP_BYTES};
 use crate::network::{Bounds, PeerRequest, ShareCall};
-use crate::share_state::api::{Key, Listed, Operation, Outcome, ROW_BYTES, StateError};
+use crate::share_state::api::{Key, ListedPartition, Operation, Outcome, ROW_BYTES, StateError};
 use crate::share_state::machine::Outcomes;
 use crate::{OFFSETS_TOPIC, SHARE_STATE_TOPIC};
 use purlin_base::env::spawn;
 use purlin_base::env::sync::Mutex;
 use purlin_base::ordered::SortDyn as _;
-use purlin_base::types::{NodeId, PartitionIndex, TopicId};
+use purlin_base::types::{NodeId, PartitionId, PartitionIndex, TopicId};
 use purlin_rpc::Payload;
 use serde::de::DeserializeOwned;
 use std::collections::btree_map::Entry;
@@ -66,9 +66,9 @@ impl Queues {
 }
 
 /// Frees a shard's queue if its task ends early, so that the next operation starts another.
-struct Sending<'a>(&'a Queues, Option<PartitionIndex>);
+struct QueueGuard<'a>(&'a Queues, Option<PartitionIndex>);
 
-impl Drop for Sending<'_> {
+impl Drop for QueueGuard<'_> {
     fn drop(&mut self) {
         if let Some(shard) = self.1 {
             self.0.0.lock().remove(&shard);
@@ -79,12 +79,12 @@ impl Drop for Sending<'_> {
 impl Shares {
     /// Runs an operation, and retries it through a failover. Every operation may be repeated.
     pub(super) async fn run(self: &Arc<Self>, operation: Operation) -> Result<Outcome, StateError> {
-        let began = Instant::now();
+        let started_at = Instant::now();
         let attempts = async {
             loop {
                 let outcome = match self.runtime.partition_of(operation.group()) {
                     Some(shard) => self.submit(shard, operation.clone()).await,
-                    None if began.elapsed() < Duration::from_millis(TOPIC_WAIT_MS) => {
+                    None if started_at.elapsed() < Duration::from_millis(TOPIC_WAIT_MS) => {
                         Err(StateError::Unavailable)
                     }
                     None => Err(StateError::Gone),
@@ -95,7 +95,7 @@ impl Shares {
                 }
             }
         };
-        let deadline = began + Duration::from_millis(OPERATION_MS_MAX);
+        let deadline = started_at + Duration::from_millis(OPERATION_MS_MAX);
         timeout_at(deadline, attempts).await.unwrap_or(Err(StateError::Unavailable))
     }
 
@@ -125,7 +125,7 @@ impl Shares {
     }
 
     async fn send_queued(self: Arc<Self>, shard: PartitionIndex) {
-        let mut sending = Sending(&self.queues, Some(shard));
+        let mut guard = QueueGuard(&self.queues, Some(shard));
         // Lets the other partitions of the same request join the first call.
         tokio::task::yield_now().await;
         while let Some((operations, replies)) = self.queues.take(shard) {
@@ -135,7 +135,7 @@ impl Shares {
                 let _ = reply.send(outcome);
             }
         }
-        sending.1 = None;
+        guard.1 = None;
     }
 
     async fn send(&self, shard: PartitionIndex, operations: Vec<Operation>) -> Option<Outcomes> {
@@ -146,7 +146,7 @@ impl Shares {
         };
         let node = leader()?;
         if node == local.node_id {
-            return self.apply_here(shard, operations).await;
+            return self.apply_local(shard, operations).await;
         }
         // A call to a silent node would outlast the election of its successor.
         let deposed = async {
@@ -173,15 +173,15 @@ impl Shares {
         self.network.as_ref()?.call(node, |reply| PeerRequest::Share(call(reply))).await
     }
 
-    async fn apply_here(&self, shard: PartitionIndex, batch: Vec<Operation>) -> Option<Outcomes> {
+    async fn apply_local(&self, shard: PartitionIndex, batch: Vec<Operation>) -> Option<Outcomes> {
         self.runtime.loaded_shard(shard).await.ok()?.call(batch).await.ok()
     }
 
     /// The share-partitions in the shards of `node` whose partitions this node leads.
-    pub(super) async fn list_from(&self, node: NodeId) -> Vec<Listed> {
+    pub(super) async fn list_from(&self, node: NodeId) -> Vec<ListedPartition> {
         let leader = self.runtime.local.node_id;
         if node == leader {
-            return self.list_here(leader);
+            return self.list_local(leader);
         }
         let call = self.call(node, |reply| ShareCall::List { leader, reply });
         timeout(Duration::from_millis(LISTING_WAIT_MS_MAX), call)
@@ -191,7 +191,7 @@ impl Shares {
             .unwrap_or_default()
     }
 
-    fn list_here(&self, leader: NodeId) -> Vec<Listed> {
+    fn list_local(&self, leader: NodeId) -> Vec<ListedPartition> {
         let image = self.runtime.local.metadata.image();
         let is_led = |topic: TopicId, index: PartitionIndex| {
             let partition = image.topic_by_id(topic).and_then(|topic| topic.partition(index));
@@ -199,7 +199,7 @@ impl Shares {
         };
         let shards = self.runtime.all();
         let lists = shards.iter().filter_map(|shard| shard.inspect(|store| store.list(&is_led)));
-        let mut listed: Vec<Listed> = lists.flatten().collect();
+        let mut listed: Vec<ListedPartition> = lists.flatten().collect();
         // Dead letters make progress only if their leader learns of them.
         listed.sort_dyn_by_key(|row| !row.has_archiving);
         let mut bytes = 0;
@@ -214,10 +214,10 @@ impl Shares {
     pub(super) async fn bounds_from(
         &self,
         node: NodeId,
-        partitions: Vec<(TopicId, PartitionIndex)>,
+        partitions: Vec<PartitionId>,
     ) -> Vec<Option<Bounds>> {
         if node == self.runtime.local.node_id {
-            return self.bounds_here(&partitions);
+            return self.local_bounds(&partitions);
         }
         let call = self.call(node, |reply| ShareCall::Bounds(partitions, reply));
         timeout(Duration::from_millis(LISTING_WAIT_MS_MAX), call)
@@ -227,9 +227,9 @@ impl Shares {
             .unwrap_or_default()
     }
 
-    fn bounds_here(&self, partitions: &[(TopicId, PartitionIndex)]) -> Vec<Option<Bounds>> {
-        let bounds = |(topic, index): &(TopicId, PartitionIndex)| {
-            let partition = self.runtime.local.partitions.by_id(*topic, *index)?;
+    fn local_bounds(&self, partitions: &[PartitionId]) -> Vec<Option<Bounds>> {
+        let bounds = |id: &PartitionId| {
+            let partition = self.runtime.local.partitions.by_id(id.topic_id, id.partition)?;
             let offsets = partition.offsets().ok().filter(|_| partition.is_leader())?;
             Some((offsets.log_start, offsets.high_watermark))
         };
@@ -262,14 +262,14 @@ impl Shares {
     pub(crate) async fn serve_peer(&self, call: ShareCall) -> Payload {
         match call {
             ShareCall::Apply { shard, operations, reply } => {
-                reply.with(&self.apply_here(shard, operations).await)
+                reply.with(&self.apply_local(shard, operations).await)
             }
-            ShareCall::List { leader, reply } => reply.with(&self.list_here(leader)),
+            ShareCall::List { leader, reply } => reply.with(&self.list_local(leader)),
             ShareCall::Backlogs(keys, reply) => {
                 self.backlogs.note(keys);
                 reply.with(&())
             }
-            ShareCall::Bounds(partitions, reply) => reply.with(&self.bounds_here(&partitions)),
+            ShareCall::Bounds(partitions, reply) => reply.with(&self.local_bounds(&partitions)),
         }
     }
 }

@@ -25,7 +25,7 @@ pub use crate::share_state::api::RecordState;
 pub use crate::share_state::api::StateError;
 pub use crate::share_state::api::Token;
 pub use crate::share_state::api::Write;
-pub(crate) use crate::share_state::api::{Holds, Listed};
+pub(crate) use crate::share_state::api::{Holds, ListedPartition};
 pub use crate::share_state::ranges::Ranges;
 pub use admin::Reset;
 
@@ -72,7 +72,7 @@ impl Shares {
             min_insync_replicas: broker::SHARE_COORDINATOR_STATE_TOPIC_MIN_ISR.given(config),
         };
         Self {
-            runtime: Runtime::new(groups.local.clone(), spec, Arc::new(machine::Stores)),
+            runtime: Runtime::new(groups.local.clone(), spec, Arc::new(machine::StoreDriver)),
             groups,
             network,
             statics: StaticConfigs(config.given().clone()),
@@ -188,7 +188,7 @@ impl Shares {
     }
 
     /// The share-partitions whose partitions this node leads, from the shards that respond.
-    pub async fn led_here(self: &Arc<Self>) -> Vec<Listed> {
+    pub async fn led_here(self: &Arc<Self>) -> Vec<ListedPartition> {
         let image = self.runtime.local.metadata.image();
         let Some(topic) = image.topic_by_name(SHARE_STATE_TOPIC) else { return Vec::new() };
         let nodes: BTreeSet<NodeId> =

@@ -3,7 +3,7 @@
 
 use super::ranges::Ranges;
 use bytes::Bytes;
-use purlin_base::types::{LeaderEpoch, Offset, PartitionIndex, TopicId};
+use purlin_base::types::{LeaderEpoch, Offset, PartitionId, PartitionIndex, TopicId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -104,7 +104,7 @@ pub struct DeadLetterMark {
 }
 
 /// By dead-letter partition, the lowest offset that a search may still need.
-pub(crate) type Holds = BTreeMap<(TopicId, PartitionIndex), Offset>;
+pub(crate) type Holds = BTreeMap<PartitionId, Offset>;
 
 /// The right to write one share-partition. A shard never issues a token twice.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -160,7 +160,7 @@ impl IndexPage {
 
 /// A share-partition that has a start offset.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Listed {
+pub struct ListedPartition {
     pub key: Key,
     pub(crate) start: Offset,
     pub has_archiving: bool,
@@ -224,7 +224,7 @@ pub enum Operation {
     /// Reads a page of the group's progress.
     Describe {
         group: Arc<str>,
-        after: Option<(TopicId, PartitionIndex)>,
+        after: Option<PartitionId>,
     },
     /// Replaced by `DueLettersIn`. It keeps its index, and is refused.
     DueLetters {
@@ -242,7 +242,7 @@ pub enum Operation {
     /// Like `Describe`, but only the number of finished offsets is exact.
     Summarize {
         group: Arc<str>,
-        after: Option<(TopicId, PartitionIndex)>,
+        after: Option<PartitionId>,
     },
     /// Reads the ranges in Archiving from `first` to `last`, if the owner may write their letters
     /// to this topic now.

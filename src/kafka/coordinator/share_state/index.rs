@@ -72,11 +72,11 @@ impl Indexes {
     /// Deletes one page of the group and topic of `key`, and returns its tombstone.
     pub(crate) fn delete_one(&mut self, key: &Key) -> Option<Encoded> {
         let lowest = (Key { partition: PartitionIndex(0), ..key.clone() }, Offset(i64::MIN));
-        let (found, first) =
+        let (first_key, first) =
             self.pages.range(lowest..).next().map(|(page_key, _)| page_key.clone())?;
-        if (&found.group, found.topic) != (&key.group, key.topic) {
+        if (&first_key.group, first_key.topic) != (&key.group, key.topic) {
             return None;
         }
-        self.write(&found, IndexPage { first, bytes: Bytes::new() })
+        self.write(&first_key, IndexPage { first, bytes: Bytes::new() })
     }
 }

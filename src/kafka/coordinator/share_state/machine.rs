@@ -28,7 +28,7 @@ impl Machine for Store {
     }
 
     fn loaded(&mut self, _: Now, topics: &dyn Topics) -> Output<Self> {
-        self.note_deleted(&|id| topics.by_id(id).is_none());
+        self.mark_deleted_topics(&|id| topics.by_id(id).is_none());
         Output::default()
     }
 
@@ -68,7 +68,7 @@ impl Machine for Store {
 
     fn topics_changed(&mut self, _: Now, _: &dyn Topics, change: &TopicsChange) -> Output<Self> {
         if !change.deleted.is_empty() {
-            self.note_deleted(&|id| change.deleted.iter().any(|(_, deleted)| *deleted == id));
+            self.mark_deleted_topics(&|id| change.deleted.iter().any(|(_, deleted)| *deleted == id));
         }
         Output::default()
     }
@@ -76,9 +76,9 @@ impl Machine for Store {
 
 /// Creates empty stores.
 #[derive(Debug)]
-pub(crate) struct Stores;
+pub(crate) struct StoreDriver;
 
-impl Driver<Store> for Stores {
+impl Driver<Store> for StoreDriver {
     fn create(&self) -> Store {
         Store::default()
     }

@@ -78,13 +78,13 @@ impl Block {
         let mut next = Offset::ZERO;
         for range in ranges {
             let fields = [(HAS_GAP, range.first.since(next)), (HAS_LENGTH, range.len() - 1)];
-            let at = bytes.len();
+            let head_index = bytes.len();
             bytes.push(
                 range.state.number()
                     | (range.deliveries.min(MANY_DELIVERIES) as u8) << DELIVERIES_SHIFT,
             );
             for (flag, value) in fields.into_iter().filter(|(_, value)| *value > 0) {
-                bytes[at] |= flag;
+                bytes[head_index] |= flag;
                 put_varint(&mut bytes, value.unsigned_abs());
             }
             if range.deliveries >= MANY_DELIVERIES {
@@ -155,11 +155,11 @@ impl Ranges {
                 let first = self
                     .block_index(change.first.plus(-1))
                     .min(self.blocks.len().saturating_sub(1));
-                let reach = self.blocks.get(first + 1).map_or(Offset(i64::MAX), |block| block.last);
-                let count = sorted.partition_point(|range| range.first <= reach).max(1);
-                let (these, rest) = sorted.split_at(count);
-                let last = self.block_index(these[count - 1].last.next());
-                self.rewrite(first..last + 1, these, start);
+                let last_offset = self.blocks.get(first + 1).map_or(Offset(i64::MAX), |block| block.last);
+                let count = sorted.partition_point(|range| range.first <= last_offset).max(1);
+                let (chunk, rest) = sorted.split_at(count);
+                let last = self.block_index(chunk[count - 1].last.next());
+                self.rewrite(first..last + 1, chunk, start);
                 sorted = rest;
             }
         }
@@ -275,7 +275,7 @@ impl<'de> Deserialize<'de> for Ranges {
 
 /// Lays `above` over `below`, and drops what precedes `start`. Each input is sorted and disjoint.
 fn merge(below: impl Iterator<Item = Range>, above: &[Range], start: Offset) -> Vec<Range> {
-    let mut merged = Merged { ranges: Vec::with_capacity(above.len()), next: start };
+    let mut merged = RangeMerger { ranges: Vec::with_capacity(above.len()), next: start };
     let mut below = below.peekable();
     for range in above {
         while let Some(old) = below.next_if(|old| old.last < range.first) {
@@ -290,13 +290,13 @@ fn merge(below: impl Iterator<Item = Range>, above: &[Range], start: Offset) -> 
     merged.ranges
 }
 
-struct Merged {
+struct RangeMerger {
     ranges: Vec<Range>,
     /// The first offset that is not merged yet.
     next: Offset,
 }
 
-impl Merged {
+impl RangeMerger {
     fn push(&mut self, mut range: Range) {
         range.first = range.first.max(self.next);
         if range.first > range.last {

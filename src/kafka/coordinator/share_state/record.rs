@@ -29,7 +29,8 @@ schema! {
         topic: TopicId, 101..;
         /// The partition.
         partition: PartitionIndex, 102..;
-        /// The update's position after its snapshot. Reusing positions lets compaction drop updates.
+        /// The update's position after its snapshot. Reusing positions lets compaction drop
+        /// updates.
         slot: i16, 103..;
         /// The page's first offset.
         first: Offset, 104..;
@@ -69,7 +70,7 @@ schema! {
         packed: Bytes, 0.., tag 0;
         /// Unfinished offsets that were deleted.
         expired: i64, 0.., tag 1;
-        /// When the last of them was.
+        /// When the last of those offsets was deleted.
         expired_at_ms: i64, 0.., tag 2;
     }
 

@@ -2,7 +2,7 @@
 //! replay gives the same state, with or without compaction.
 
 use super::api::{
-    Claimed, DeadLetterMark, Expired, Holds, IndexPage, Key, Listed, Operation, Outcome, Progress,
+    Claimed, DeadLetterMark, Expired, Holds, IndexPage, Key, ListedPartition, Operation, Outcome, Progress,
     RANGE_BYTES, ROW_BYTES, Range, STORED_RANGE_BYTES, StateError, Token, Write,
 };
 use super::index::Indexes;
@@ -13,7 +13,7 @@ use super::record::{
 use crate::limits::share::{RANGES_MAX, SHARD_BYTES_MAX, STEP_BYTES};
 use crate::machine::{Encoded, Topics};
 use bytes::Bytes;
-use purlin_base::types::{LeaderEpoch, Offset, PartitionIndex, TopicId};
+use purlin_base::types::{LeaderEpoch, Offset, PartitionId, PartitionIndex, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -53,11 +53,11 @@ struct TopicState {
     /// The leader epochs of the partitions below `initial_count`, when the group first read the
     /// topic. Old records have none.
     initial_epochs: Vec<LeaderEpoch>,
-    partitions: BTreeMap<PartitionIndex, Stored>,
+    partitions: BTreeMap<PartitionIndex, SharePartitionState>,
 }
 
 #[derive(Debug, Clone, PartialEq)]
-struct Stored {
+struct SharePartitionState {
     token: Token,
     leader_epoch: LeaderEpoch,
     sequence: u64,
@@ -94,8 +94,8 @@ impl Batch {
 impl TopicState {
     /// The state of a partition without a record. One that was added later starts at 0, because
     /// `latest` would skip its first records (KAFKA-20742).
-    fn initial(&self, partition: PartitionIndex) -> Stored {
-        Stored {
+    fn initial(&self, partition: PartitionIndex) -> SharePartitionState {
+        SharePartitionState {
             token: NO_OWNER,
             leader_epoch: LeaderEpoch(0),
             sequence: 0,
@@ -109,12 +109,12 @@ impl TopicState {
         }
     }
 
-    fn get(&self, partition: PartitionIndex) -> Stored {
+    fn get(&self, partition: PartitionIndex) -> SharePartitionState {
         self.partitions.get(&partition).cloned().unwrap_or_else(|| self.initial(partition))
     }
 }
 
-impl Stored {
+impl SharePartitionState {
     fn has_archiving(&self) -> bool {
         self.ranges.archiving(Offset::ZERO).next().is_some()
     }
@@ -126,12 +126,12 @@ impl Stored {
     /// Builds the record for `changes`, which are applied already. It is an update, or a snapshot
     /// once the updates since the last one have cost about as much as a snapshot.
     fn record(&mut self, key: &Key, changes: &[Range]) -> Encoded {
-        let [least, most] = UPDATES_PER_SNAPSHOT;
+        let [updates_min, updates_max] = UPDATES_PER_SNAPSHOT;
         let len = self.ranges.len();
         self.updated_ranges += changes.len();
         if len <= SNAPSHOT_RANGES_SMALL.max(2 * changes.len()).max(self.updated_ranges / 2)
             || changes.len() > PLAIN_RANGES_MAX
-            || usize::from(self.updates.unsigned_abs()) >= (len / 16).clamp(least, most)
+            || usize::from(self.updates.unsigned_abs()) >= (len / 16).clamp(updates_min, updates_max)
         {
             return self.snapshot(key);
         }
@@ -329,7 +329,7 @@ impl Store {
         let token = Token(self.last_token + 1);
         let claimed =
             Claimed { token, start: old.start, ranges: old.ranges.clone(), mark: old.mark };
-        let mut new = Stored { token, leader_epoch, sequence: 0, ..old };
+        let mut new = SharePartitionState { token, leader_epoch, sequence: 0, ..old };
         self.check_capacity(key, &new)?;
         // This may be an update, because deliveries wait for it and a snapshot may have megabytes.
         batch.push(new.record(key, &[]));
@@ -367,14 +367,14 @@ impl Store {
         let mut holds = Holds::new();
         for stored in self.topics.values().flat_map(|topic| topic.partitions.values()) {
             if let Some(mark) = stored.mark.filter(|_| stored.has_archiving()) {
-                let lowest = holds.entry((mark.topic, mark.partition)).or_insert(mark.offset);
+                let lowest = holds.entry(PartitionId::new(mark.topic, mark.partition)).or_insert(mark.offset);
                 *lowest = mark.offset.min(*lowest);
             }
         }
         holds
     }
 
-    fn owned(&self, key: &Key, token: Token) -> Result<&Stored, StateError> {
+    fn owned(&self, key: &Key, token: Token) -> Result<&SharePartitionState, StateError> {
         let topic = self.topics.get(&key.of_topic()).ok_or(StateError::Gone)?;
         let stored = topic.partitions.get(&key.partition);
         stored.filter(|stored| stored.token == token).ok_or(StateError::Fenced)
@@ -431,14 +431,14 @@ impl Store {
     ) -> Result<Outcome, StateError> {
         let old = self.topic_entry(key).get(key.partition);
         let start = start.map(|start| ranges.overlay(finished, start));
-        let new = Stored { token: NO_OWNER, sequence: 0, start, ranges, mark: None, ..old };
+        let new = SharePartitionState { token: NO_OWNER, sequence: 0, start, ranges, mark: None, ..old };
         self.snapshot(key, new, batch).map(|()| Outcome::Done)
     }
 
     fn snapshot(
         &mut self,
         key: &Key,
-        mut new: Stored,
+        mut new: SharePartitionState,
         batch: &mut Batch,
     ) -> Result<(), StateError> {
         self.check_capacity(key, &new)?;
@@ -448,7 +448,7 @@ impl Store {
     }
 
     /// Fails if `new` exceeds a limit. A full shard still accepts changes that do not grow it.
-    fn check_capacity(&self, key: &Key, new: &Stored) -> Result<(), StateError> {
+    fn check_capacity(&self, key: &Key, new: &SharePartitionState) -> Result<(), StateError> {
         let grows = || {
             self.stored(key).is_none_or(|old| {
                 old.bytes() < new.bytes()
@@ -463,7 +463,7 @@ impl Store {
         Ok(())
     }
 
-    fn stored(&self, key: &Key) -> Option<&Stored> {
+    fn stored(&self, key: &Key) -> Option<&SharePartitionState> {
         self.topics.get(&key.of_topic())?.partitions.get(&key.partition)
     }
 
@@ -474,13 +474,13 @@ impl Store {
         })
     }
 
-    fn put(&mut self, key: &Key, new: Stored) {
+    fn put(&mut self, key: &Key, new: SharePartitionState) {
         self.bytes += new.bytes();
         let old = self.topic_entry(key).partitions.insert(key.partition, new);
         self.bytes -= old.map_or(0, |old| old.bytes());
     }
 
-    fn remove(&mut self, key: &Key) -> Option<Stored> {
+    fn remove(&mut self, key: &Key) -> Option<SharePartitionState> {
         let old = self.topics.get_mut(&key.of_topic())?.partitions.remove(&key.partition)?;
         self.bytes -= old.bytes();
         Some(old)
@@ -488,7 +488,7 @@ impl Store {
 
     fn remove_topic(&mut self, key: &Key) {
         if let Some(old) = self.topics.remove(&key.of_topic()) {
-            let partitions: usize = old.partitions.values().map(Stored::bytes).sum();
+            let partitions: usize = old.partitions.values().map(SharePartitionState::bytes).sum();
             self.bytes -=
                 ROW_BYTES + key.group.len() + partitions + size_of_val(&*old.initial_epochs);
         }
@@ -546,15 +546,15 @@ impl Store {
         &self,
         topics: &dyn Topics,
         group: &Arc<str>,
-        after: Option<(TopicId, PartitionIndex)>,
+        after: Option<PartitionId>,
         ranges_max: usize,
     ) -> Outcome {
         let mut rows = Vec::new();
         let mut bytes = 0;
-        for (topic, state) in self.of_group(group, after.map_or(TopicId::ZERO, |(id, _)| id)) {
+        for (topic, state) in self.of_group(group, after.map_or(TopicId::ZERO, |id| id.topic_id)) {
             let count = topics.by_id(topic).map_or(0, |known| known.partition_count);
             let partitions = (0..count).map(PartitionIndex);
-            for partition in partitions.filter(|partition| Some((topic, *partition)) > after) {
+            for partition in partitions.filter(|partition| Some(PartitionId::new(topic, *partition)) > after) {
                 if bytes >= STEP_BYTES {
                     return Outcome::Described { rows, is_last: false };
                 }
@@ -571,7 +571,7 @@ impl Store {
     }
 
     /// The share-partitions that have a start offset, of the partitions that `is_wanted` selects.
-    pub(crate) fn list(&self, is_wanted: &dyn Fn(TopicId, PartitionIndex) -> bool) -> Vec<Listed> {
+    pub(crate) fn list(&self, is_wanted: &dyn Fn(TopicId, PartitionIndex) -> bool) -> Vec<ListedPartition> {
         let mut listed = Vec::new();
         for ((group, topic), state) in &self.topics {
             for (partition, stored) in &state.partitions {
@@ -580,14 +580,14 @@ impl Store {
                 };
                 let key = Key { group: Arc::clone(group), topic: *topic, partition: *partition };
                 let has_archiving = stored.has_archiving();
-                listed.push(Listed { key, start, has_archiving });
+                listed.push(ListedPartition { key, start, has_archiving });
             }
         }
         listed
     }
 
     /// Schedules the state of deleted topics for [`Self::sweep`].
-    pub(crate) fn note_deleted(&mut self, is_deleted: &dyn Fn(TopicId) -> bool) {
+    pub(crate) fn mark_deleted_topics(&mut self, is_deleted: &dyn Fn(TopicId) -> bool) {
         self.obsolete.extend(self.topics.keys().filter(|(_, id)| is_deleted(*id)).cloned());
     }
 
@@ -614,7 +614,7 @@ impl Store {
             (record::TOPIC, Some(value)) => self.set_initial(&key, read_value(value)?),
             (record::TOPIC, None) => self.remove_topic(&key),
             (record::SNAPSHOT, Some(value)) => {
-                let (mut stored, ranges) = Stored::parse(read_value(value)?)?;
+                let (mut stored, ranges) = SharePartitionState::parse(read_value(value)?)?;
                 stored.start = stored.start.map(|start| stored.ranges.overlay(&ranges, start));
                 self.put(&key, stored);
             }
@@ -624,14 +624,14 @@ impl Store {
             }
             (record::PAGE, None) => self.indexes.set(&key, layout.first, &[]),
             (record::UPDATE, Some(value)) => {
-                let (update, mut changes) = Stored::parse(read_value(value)?)?;
+                let (update, mut changes) = SharePartitionState::parse(read_value(value)?)?;
                 changes.extend(update.ranges.iter());
                 // Without a snapshot before it, the update is older than the one that follows.
-                if let Some(Stored { mut ranges, updated_ranges, .. }) = self.remove(&key) {
+                if let Some(SharePartitionState { mut ranges, updated_ranges, .. }) = self.remove(&key) {
                     let start = Some(ranges.overlay(&changes, update.start.unwrap_or(Offset(0))));
                     let updates = layout.slot.saturating_add(1);
                     let updated_ranges = updated_ranges + changes.len();
-                    self.put(&key, Stored { start, ranges, updates, updated_ranges, ..update });
+                    self.put(&key, SharePartitionState { start, ranges, updates, updated_ranges, ..update });
                 }
             }
             _ => {}

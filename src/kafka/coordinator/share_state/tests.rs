@@ -145,7 +145,7 @@ fn compaction_bounds_the_log_and_a_deleted_topic_leaves_only_the_token_counter()
     shard.assert_replays();
 
     let mut batch = Batch::default();
-    shard.store.note_deleted(&|id| id == TOPIC);
+    shard.store.mark_deleted_topics(&|id| id == TOPIC);
     shard.store.sweep(&mut batch);
     shard.log.extend(batch.records);
     assert_eq!(shard.compacted(shard.log.len()).len(), 1);

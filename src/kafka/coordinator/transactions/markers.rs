@@ -97,18 +97,18 @@ impl Markers {
         names: Vec<TopicPartition>,
     ) -> Vec<TopicPartition> {
         let codes = if leader == self.groups.local.node_id {
-            join_all(names.iter().map(|name| self.write_here(marker, name, None))).await
+            join_all(names.iter().map(|name| self.write_local(marker, name, None))).await
         } else {
             let Some(network) = &self.network else { return names };
             // A node that was removed coordinates nothing, and is about to unload its shards.
-            let Some(own) = image.broker(self.groups.local.node_id) else { return names };
+            let Some(local_broker) = image.broker(self.groups.local.node_id) else { return names };
             let with_epoch = |name: &TopicPartition| {
                 let state = image.partition(name);
                 (name.clone(), state.map_or(LeaderEpoch::NONE, |state| state.leader_epoch))
             };
             let request = |reply| PeerRequest::WriteFencedMarkers {
                 marker: *marker,
-                attempt: self.attempts.current(own.id, own.epoch),
+                attempt: self.attempts.current(local_broker.id, local_broker.epoch),
                 partitions: names.iter().map(with_epoch).collect(),
                 reply,
             };
@@ -141,7 +141,7 @@ impl Markers {
 
     /// Appends a marker to a partition that this node leads, and waits until it is replicated.
     /// One from another node comes with its attempt, and the leader epoch that it was sent to.
-    pub(super) async fn write_here(
+    pub(super) async fn write_local(
         &self,
         marker: &Marker,
         name: &TopicPartition,

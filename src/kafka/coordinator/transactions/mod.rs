@@ -7,7 +7,7 @@ mod pause;
 pub use crate::network::Network;
 
 use super::group::record::Record;
-use super::group::{Groups, OF_DELETED_TOPIC};
+use super::group::{Groups, DELETED_TOPIC_ERROR};
 use super::groups::{GroupRequest, GroupResponse};
 use super::runtime::Runtime;
 use super::runtime::shard::{Shard, TxnWriteError, to_coordinator_error};
@@ -49,7 +49,7 @@ const BUSY_WAIT_MS: u64 = 1_000;
 const HANGING_GRACE_MS_MAX: i64 = 60_000;
 
 /// The first flexible version of TxnOffsetCommit. Its clients can be asked to repeat the request.
-const COMMIT_REPEATED_SINCE: i16 = 3;
+const COMMIT_RETRIABLE_FROM: i16 = 3;
 
 /// The transaction coordinator of this node.
 #[derive(Debug)]
@@ -240,14 +240,14 @@ impl Transactions {
             partitions,
         };
         if leader == local.node_id {
-            return self.enlist_here(enlistment).await;
+            return self.enlist_local(enlistment).await;
         }
         let network = self.markers.network.as_ref().ok_or(ErrorCode::CoordinatorNotAvailable)?;
         let response = network.call(leader, |reply| PeerRequest::Enlist(enlistment, reply)).await;
         response.ok_or(ErrorCode::CoordinatorNotAvailable)?.map_err(ErrorCode::from_i16)
     }
 
-    async fn enlist_here(&self, requested: Enlistment) -> Result<Vec<TopicPartition>, ErrorCode> {
+    async fn enlist_local(&self, requested: Enlistment) -> Result<Vec<TopicPartition>, ErrorCode> {
         let Enlistment { transactional_id, producer, add, partitions } = requested;
         let operation = match add {
             true => Operation::Add { producer, partitions },
@@ -297,7 +297,7 @@ impl Transactions {
         }
         // Whichever node took this transaction's first offsets has made sure that they were not
         // late.
-        if version >= COMMIT_REPEATED_SINCE {
+        if version >= COMMIT_RETRIABLE_FROM {
             guard.trust_opening();
         }
         writer.screen(shard.partition(), &mut guard, &|stored| repeats(&request, stored)).map_err(
@@ -312,7 +312,7 @@ impl Transactions {
         let request = GroupRequest::TxnOffsetCommit { version, producer_id, request };
         match shard.call_in_transaction(request, &guard).await {
             Ok(GroupResponse::Plain(super::Response::OffsetCommit(response))) => {
-                start_refused_partitions(&shard, group, response).await.map_err(Error::code)
+                reset_refused_partitions(&shard, group, response).await.map_err(Error::code)
             }
             Ok(_) => Err(ErrorCode::NotCoordinator),
             Err(TxnWriteError::Shard(error)) => Err(error.code()),
@@ -325,7 +325,7 @@ impl Transactions {
 
     /// Appends a marker to a partition that this node leads, and waits until it is replicated.
     pub async fn write_marker(&self, marker: &Marker, name: &TopicPartition) -> ErrorCode {
-        self.markers.write_here(marker, name, None).await
+        self.markers.write_local(marker, name, None).await
     }
 
     /// Serves another node's call.
@@ -342,7 +342,7 @@ impl Transactions {
         let serving = async move {
             Some(match request {
                 PeerRequest::Enlist(requested, reply) => {
-                    reply.with(&this.enlist_here(requested).await.map_err(ErrorCode::to_i16))
+                    reply.with(&this.enlist_local(requested).await.map_err(ErrorCode::to_i16))
                 }
                 PeerRequest::Offsets { shard, from, reply } => {
                     reply.with(&this.markers.groups.export_page(shard, &from).await)
@@ -353,14 +353,14 @@ impl Transactions {
                 }
                 PeerRequest::WriteFencedMarkers { marker, attempt, partitions, reply } => {
                     let writes = partitions.iter().map(|(name, epoch)| {
-                        this.markers.write_here(&marker, name, Some((attempt, *epoch)))
+                        this.markers.write_local(&marker, name, Some((attempt, *epoch)))
                     });
                     let codes = join_all(writes).await.into_iter().map(ErrorCode::to_i16);
                     reply.with(&codes.collect())
                 }
             })
         };
-        self.markers.network.as_ref().ok_or_else(network::unserved)?.serve(serving).await
+        self.markers.network.as_ref().ok_or_else(network::not_completed_error)?.serve(serving).await
     }
 }
 
@@ -396,16 +396,16 @@ impl Writer {
 
 /// Stores offset 0 for the group wherever a position in a deleted topic was refused. That needs a
 /// separate write, because the transaction will abort.
-async fn start_refused_partitions(
+async fn reset_refused_partitions(
     shard: &Arc<Shard<Groups>>,
     group: Str,
     mut response: OffsetCommitResponse,
 ) -> Result<OffsetCommitResponse, Error> {
     let mut rows = response.topics.iter().flat_map(|topic| &topic.partitions);
-    if rows.any(|row| row.error_code == OF_DELETED_TOPIC) {
-        shard.call(GroupRequest::StartRefused(group, response.topics.clone())).await?;
+    if rows.any(|row| row.error_code == DELETED_TOPIC_ERROR) {
+        shard.call(GroupRequest::ResetRefusedOffsets(group, response.topics.clone())).await?;
         let rows = response.topics.iter_mut().flat_map(|topic| &mut topic.partitions);
-        for row in rows.filter(|row| row.error_code == OF_DELETED_TOPIC) {
+        for row in rows.filter(|row| row.error_code == DELETED_TOPIC_ERROR) {
             // Clients abort after this code, and go back to the committed offsets.
             row.error_code = ErrorCode::IllegalGeneration;
         }

@@ -19,7 +19,7 @@ pub(super) struct Connections {
 }
 
 impl Connections {
-    pub(super) fn unseen_before(moment: Moment) -> Self {
+    pub(super) fn after_failover(moment: Moment) -> Self {
         Self { failover: RetryChallenge::before(moment), ..Self::default() }
     }
 
@@ -29,7 +29,7 @@ impl Connections {
         *self = Self { init: self.init, ..Self::default() };
     }
 
-    pub(super) fn note_init(&mut self, sender: Sender) {
+    pub(super) fn record_init(&mut self, sender: Sender) {
         self.init = RetryChallenge::before(sender.opened);
     }
 
@@ -41,7 +41,7 @@ impl Connections {
         Sender { opened, confirmed }: Sender,
     ) -> Result<(), Late> {
         // A client may send EndTxn behind AddPartitionsToTxn, without waiting.
-        let (producer, acts, position) = match operation {
+        let (producer, changes_state, position) = match operation {
             // A connection that has served before belongs to a pool of producers, as in Flink.
             Operation::Init { held: None, .. } if confirmed == opened => {
                 return self.init.check(opened, opened, 0);
@@ -56,7 +56,7 @@ impl Connections {
             return Ok(());
         }
         let order = self.newest.check(opened);
-        if !acts {
+        if !changes_state {
             return Ok(());
         }
         order.and_then(|()| self.failover.check(opened, confirmed, position))

@@ -84,7 +84,7 @@ impl Default for Config {
 #[derive(Debug)]
 pub(super) struct TxnShard {
     config: Config,
-    ids: BTreeMap<Str, Slot>,
+    ids: BTreeMap<Str, TxnEntry>,
     /// Time-outs and expiries, on the monotonic clock.
     timers: BTreeSet<(i64, Str)>,
     /// Estimated memory.
@@ -99,11 +99,11 @@ pub(super) struct TxnShard {
 }
 
 #[derive(Debug)]
-struct Slot {
+struct TxnEntry {
     stored: Transaction,
     due_ms: Option<i64>,
     /// When this shard wrote or loaded it, on the monotonic clock.
-    seen_ms: i64,
+    touched_ms: i64,
     connections: Connections,
 }
 
@@ -133,7 +133,7 @@ impl TxnShard {
 
     /// Estimates the memory of an id and its transaction.
     pub(super) fn id_bytes(&self, id: &str) -> Option<usize> {
-        self.ids.get(id).map(|slot| bytes_of(id, &slot.stored))
+        self.ids.get(id).map(|txn_entry| bytes_of(id, &txn_entry.stored))
     }
 
     pub(super) fn new(config: Config, since: Moment) -> Self {
@@ -142,12 +142,12 @@ impl TxnShard {
     }
 
     pub(super) fn open_count(&self) -> usize {
-        let states = self.ids.values().map(|slot| slot.stored.state);
+        let states = self.ids.values().map(|txn_entry| txn_entry.stored.state);
         states.filter(|state| *state == State::Ongoing || state.is_prepared()).count()
     }
 
     fn get(&self, id: &str) -> Option<&Transaction> {
-        self.ids.get(id).map(|slot| &slot.stored)
+        self.ids.get(id).map(|txn_entry| &txn_entry.stored)
     }
 
     fn apply(&mut self, Record { id, value }: Record) {
@@ -164,7 +164,7 @@ impl TxnShard {
         }
         if let Some(stored) = value {
             self.bytes += bytes_of(&id, &stored);
-            self.ids.insert(id, Slot { stored, due_ms: None, seen_ms: 0, connections });
+            self.ids.insert(id, TxnEntry { stored, due_ms: None, touched_ms: 0, connections });
         }
     }
 
@@ -177,8 +177,8 @@ impl TxnShard {
         let encoded = record.encode();
         step.bytes += encoded.key.len() + encoded.value.as_ref().map_or(0, |value| value.len());
         step.output.records.push(encoded);
-        let open = self.ids.get(id.as_str()).filter(|slot| slot.stored.state == State::Ongoing);
-        let timeout_at_ms = open.and_then(|slot| slot.due_ms);
+        let open = self.ids.get(id.as_str()).filter(|txn_entry| txn_entry.stored.state == State::Ongoing);
+        let timeout_at_ms = open.and_then(|txn_entry| txn_entry.due_ms);
         self.apply(record);
         self.schedule(step, id, |stored, limit_ms| match timeout_at_ms {
             Some(due_ms) if stored.state == State::Ongoing => due_ms - now_ms,
@@ -189,7 +189,7 @@ impl TxnShard {
     /// Starts what follows the stored state: its markers, its time-out or its expiry. `left_ms`
     /// says how much remains of the whole time-out or expiration.
     fn schedule(&mut self, step: &mut Step, id: &str, left_ms: impl Fn(&Transaction, i64) -> i64) {
-        let Some((id, Slot { stored, .. })) = self.ids.get_key_value(id) else { return };
+        let Some((id, TxnEntry { stored, .. })) = self.ids.get_key_value(id) else { return };
         let id = id.clone();
         if stored.state.is_prepared() {
             return step.output.effects.push(Completion {
@@ -205,8 +205,8 @@ impl TxnShard {
             _ => self.config.expiration_ms,
         };
         let due_ms = step.now.monotonic_ms.saturating_add(left_ms(stored, limit_ms));
-        if let Some(slot) = self.ids.get_mut(&id) {
-            (slot.due_ms, slot.seen_ms) = (Some(due_ms), step.now.monotonic_ms);
+        if let Some(txn_entry) = self.ids.get_mut(&id) {
+            (txn_entry.due_ms, txn_entry.touched_ms) = (Some(due_ms), step.now.monotonic_ms);
         }
         self.timers.insert((due_ms, id));
     }
@@ -215,28 +215,28 @@ impl TxnShard {
     /// this node's setting and from its wall clock at the time, and either may have been wrong.
     fn expire(&mut self, step: &mut Step, (due_ms, id): (i64, Str)) {
         self.timers.remove(&(due_ms, id.clone()));
-        let Some(slot) = self.ids.get_mut(&id) else { return };
+        let Some(txn_entry) = self.ids.get_mut(&id) else { return };
         let Now { monotonic_ms, time } = step.now;
-        let unused_ms = time.since(slot.stored.updated).0.max(monotonic_ms - slot.seen_ms);
-        let own_ms = self.config.expiration_ms;
-        let left_ms = self.expiration_ms_min.map_or(own_ms, |ms| ms.max(own_ms) - unused_ms);
+        let unused_ms = time.since(txn_entry.stored.updated).0.max(monotonic_ms - txn_entry.touched_ms);
+        let local_expiration_ms = self.config.expiration_ms;
+        let left_ms = self.expiration_ms_min.map_or(local_expiration_ms, |ms| ms.max(local_expiration_ms) - unused_ms);
         if left_ms <= 0 {
             return self.write(step, &id, None);
         }
         let due_ms = monotonic_ms.saturating_add(left_ms.min(EXPIRY_RECHECK_MS));
-        slot.due_ms = Some(due_ms);
+        txn_entry.due_ms = Some(due_ms);
         self.timers.insert((due_ms, id));
     }
 
     fn list(&self, now: Now, filter: &Filter) -> Response {
         let Filter { states, producer_ids, older_than_ms } = filter;
-        let matching = self.ids.iter().filter(|(_, Slot { stored, .. })| {
+        let matching = self.ids.iter().filter(|(_, TxnEntry { stored, .. })| {
             states.as_ref().is_none_or(|states| states.contains(&stored.state))
                 && (producer_ids.is_empty() || producer_ids.contains(&stored.producer_id))
                 && older_than_ms.is_none_or(|ms| now.time.0.saturating_sub(stored.started.0) > ms)
         });
         let row =
-            |(id, slot): (&Str, &Slot)| (id.clone(), slot.stored.producer_id, slot.stored.state);
+            |(id, txn_entry): (&Str, &TxnEntry)| (id.clone(), txn_entry.stored.producer_id, txn_entry.stored.state);
         Response::Listed(matching.map(row).collect())
     }
 
@@ -283,8 +283,8 @@ impl Machine for TxnShard {
             let age_ms = earliest.map_or(0, |time| time.0.saturating_sub(since.0).max(0));
             limit_ms.saturating_sub(age_ms)
         };
-        for slot in self.ids.values_mut() {
-            slot.connections = Connections::unseen_before(self.since);
+        for txn_entry in self.ids.values_mut() {
+            txn_entry.connections = Connections::after_failover(self.since);
         }
         for id in self.ids.keys().cloned().collect::<Vec<_>>() {
             self.schedule(&mut step, &id, left_ms);
@@ -303,19 +303,19 @@ impl Machine for TxnShard {
         let mut step = Step::new(now);
         let response = match request {
             Request::Id { id, operation, fresh, sender } => {
-                let slot = self.ids.get_mut(&id).zip(sender);
-                let screened = slot.map_or(Ok(()), |(slot, sender)| {
-                    slot.connections.screen(&slot.stored, &operation, sender)
+                let txn_entry = self.ids.get_mut(&id).zip(sender);
+                let screened = txn_entry.map_or(Ok(()), |(txn_entry, sender)| {
+                    txn_entry.connections.screen(&txn_entry.stored, &operation, sender)
                 });
                 let is_init = matches!(operation, Operation::Init { .. });
                 let response = match screened {
                     Ok(()) => self.operate(&mut step, topics, &id, operation, fresh),
                     Err(why) => Ok(Response::Late(why)),
                 };
-                if let (true, Ok(Response::Done(_)), Some((slot, sender))) =
+                if let (true, Ok(Response::Done(_)), Some((txn_entry, sender))) =
                     (is_init, &response, self.ids.get_mut(&id).zip(sender))
                 {
-                    slot.connections.note_init(sender);
+                    txn_entry.connections.record_init(sender);
                 }
                 response.unwrap_or_else(Response::Failed)
             }

@@ -227,8 +227,8 @@ mod layout {
             previous_producer_id: ProducerId, 1.., tag 0, default ProducerId::NONE;
             next_producer_id: ProducerId, 1.., tag 1, default ProducerId::NONE;
             version: i16, 1.., tag 2;
-            // Kafka keeps this in memory only, and its tools skip the tag. Stored, it lets a producer
-            // recover from a time-out after a failover.
+            // Kafka keeps this in memory only, and its tools skip the tag. Stored, it lets a
+            // producer recover from a time-out after a failover.
             last_epoch: ProducerEpoch, 1.., tag 10_000, default ProducerEpoch::NONE;
         }
 

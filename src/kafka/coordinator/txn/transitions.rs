@@ -230,7 +230,7 @@ impl TxnShard {
         if next.state != State::Ongoing {
             next.state = State::Ongoing;
             next.started = step.now.time;
-            // The producer knows its epoch, so a request with the previous one is a stray.
+            // The producer knows its epoch, so a request with the previous one is stale.
             next.last_epoch = ProducerEpoch::NONE;
         }
         self.write(step, id, Some(next));
@@ -252,7 +252,7 @@ impl TxnShard {
                 self.write(step, id, Some(decided));
                 Ok(Response::Done(producer))
             }
-            _ => repeat(&stored, commit),
+            _ => repeated_end_response(&stored, commit),
         }
     }
 
@@ -269,7 +269,7 @@ impl TxnShard {
             if matches!(next.state, State::Empty | State::Ongoing) {
                 return Err(ErrorCode::ProducerFenced);
             }
-            repeat(&next, commit)?;
+            repeated_end_response(&next, commit)?;
             // The coordinator aborted the transaction at the last epoch, without a new producer id.
             if next.epoch > EPOCH_MAX {
                 let Some(fresh) = fresh else { return Ok(Response::NeedsProducerId) };
@@ -322,7 +322,7 @@ fn prepared(commit: bool) -> State {
 }
 
 /// The response to an EndTxn for a transaction that has ended already.
-fn repeat(stored: &Transaction, commit: bool) -> Outcome {
+fn repeated_end_response(stored: &Transaction, commit: bool) -> Outcome {
     match (stored.state, commit) {
         (State::CompleteCommit, true) | (State::CompleteAbort, false) => {
             Ok(Response::Done(stored.producer()))
