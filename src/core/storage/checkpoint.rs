@@ -23,7 +23,7 @@ pub const RECOVERY_POINT: &str = "recovery-point-offset-checkpoint";
 pub const HIGH_WATERMARK: &str = "replication-offset-checkpoint";
 /// Log start offsets that lie inside of a segment.
 pub const LOG_START: &str = "log-start-offset-checkpoint";
-/// Up to where compacted logs are compacted.
+/// The offset up to which each log is compacted.
 pub const COMPACTED: &str = "cleaner-offset-checkpoint";
 /// Identity of a data directory.
 pub const META_PROPERTIES: &str = "meta.properties";
@@ -47,7 +47,7 @@ impl MetaProperties {
     /// Reads the file; `None` when there is none.
     ///
     /// # Errors
-    /// [`Error::Malformed`], and those of the disk.
+    /// [`Error::Malformed`], and I/O errors.
     pub fn read(disk: &Arc<dyn Disk>, data_dir: &Path) -> Result<Option<Self>, Error> {
         Ok(Self::read_versioned(disk, data_dir)?.map(|(identity, _)| identity))
     }
@@ -99,7 +99,7 @@ impl MetaProperties {
     /// that the previous release can open the directory too.
     ///
     /// # Errors
-    /// Those of the disk.
+    /// I/O errors.
     pub fn write(&self, disk: &Arc<dyn Disk>, data_dir: &Path) -> Result<(), Error> {
         self.write_versioned(disk, data_dir, MetadataVersion::PREVIOUS)
     }
@@ -166,7 +166,7 @@ fn parse_offsets(text: &str) -> Option<BTreeMap<TopicPartition, Offset>> {
 /// Reads a file of offsets by partition. A missing or malformed one reads as empty: it is a hint.
 ///
 /// # Errors
-/// Those of the disk.
+/// I/O errors.
 pub fn read_offsets(
     disk: &Arc<dyn Disk>,
     data_dir: &Path,
@@ -187,7 +187,7 @@ pub fn read_offsets(
 /// Replaces a file of offsets by partition, in one durable step.
 ///
 /// # Errors
-/// Those of the disk.
+/// I/O errors.
 pub fn write_offsets(
     disk: &Arc<dyn Disk>,
     data_dir: &Path,
@@ -205,7 +205,7 @@ pub fn write_offsets(
 /// The topic id in a partition directory's `partition.metadata`; `None` when there is no file.
 ///
 /// # Errors
-/// [`Error::Malformed`], and those of the disk.
+/// [`Error::Malformed`], and I/O errors.
 pub fn read_topic_id(disk: &Arc<dyn Disk>, dir: &Path) -> Result<Option<TopicId>, Error> {
     let path = dir.join(PARTITION_METADATA);
     let Some(bytes) = access::read_small(&**disk, &path)? else {
@@ -239,7 +239,7 @@ pub(super) fn write_topic_id(disk: &dyn Disk, dir: &Path, id: TopicId) -> Result
 /// Writes the clean shutdown marker. This must be the last step before the process ends.
 ///
 /// # Errors
-/// Those of the disk.
+/// I/O errors.
 pub fn write_clean_shutdown(disk: &Arc<dyn Disk>, data_dir: &Path) -> Result<(), Error> {
     let path = data_dir.join(CLEAN_SHUTDOWN);
     access::replace_small(&**disk, &path, b"{\"version\":0}").map_err(Error::io(&path))
@@ -249,7 +249,7 @@ pub fn write_clean_shutdown(disk: &Arc<dyn Disk>, data_dir: &Path) -> Result<(),
 /// find it.
 ///
 /// # Errors
-/// Those of the disk.
+/// I/O errors.
 pub fn take_clean_shutdown(disk: &Arc<dyn Disk>, data_dir: &Path) -> Result<bool, Error> {
     let path = data_dir.join(CLEAN_SHUTDOWN);
     match disk.open(&path, OpenMode::Read) {

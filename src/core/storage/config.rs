@@ -126,7 +126,7 @@ pub struct TimestampedOffset {
     pub leader_epoch: LeaderEpoch,
 }
 
-/// What `DescribeProducers` tells of one active producer.
+/// What `DescribeProducers` reports about one active producer.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ActiveProducer {
     /// The producer's id.

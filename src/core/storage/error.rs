@@ -11,21 +11,21 @@ pub enum Error {
     /// The offset is below the log start offset or above the log end offset.
     #[error("offset {requested} is outside of the log, which spans {start} to {end}")]
     OutOfRange {
-        /// What was asked for.
+        /// The requested offset.
         requested: Offset,
         /// The log start offset.
         start: Offset,
         /// The log end offset.
         end: Offset,
     },
-    /// The bytes were deleted or truncated while they were read: look again.
+    /// The bytes were deleted or truncated while they were read: the caller should retry.
     #[error("the log was truncated or deleted during the read")]
     Moved,
     /// The caller has cancelled the work.
     #[error("the work was called off")]
     CalledOff,
-    /// Stored bytes are not what was written. They must not be served: repair from another
-    /// replica, or give the partition up.
+    /// Stored bytes are not what was written. They must not be served: repair from another replica,
+    /// or take the partition offline.
     #[error("stored batch at offset {offset} in {path} is corrupt: {what}")]
     Corrupt {
         /// The first offset that cannot be read.
@@ -40,10 +40,10 @@ pub enum Error {
     Io {
         /// The file or directory.
         path: PathBuf,
-        /// What the file system said.
+        /// The file system's error.
         source: io::Error,
     },
-    /// A write or sync failed before, and the log takes nothing any more.
+    /// A write or sync failed before, and the log accepts no more writes.
     #[error("the log failed and accepts no more writes: {0}")]
     Failed(String),
     /// A file of text or fixed layout does not have that layout.
@@ -69,11 +69,11 @@ pub(super) fn is_shortage(error: &io::Error) -> bool {
 /// memory.
 #[derive(Debug, thiserror::Error)]
 #[error(transparent)]
-pub(super) struct Unwritten(pub(super) io::Error);
+pub(super) struct StagedWriteError(pub(super) io::Error);
 
 /// Whether a failed sync may be repeated.
 pub(super) fn is_postponed(error: &io::Error) -> bool {
-    is_descriptor_shortage(error) || error.get_ref().is_some_and(|inner| inner.is::<Unwritten>())
+    is_descriptor_shortage(error) || error.get_ref().is_some_and(|inner| inner.is::<StagedWriteError>())
 }
 
 /// Whether a file could not be opened for lack of descriptors. The operation has done nothing.
@@ -138,12 +138,12 @@ pub enum AppendError {
     /// The batch or some of its records break the rules.
     #[error("{message}")]
     InvalidRecord {
-        /// About the batch.
+        /// The error of the whole batch.
         message: String,
-        /// About single records; empty when the batch as a whole is wrong.
+        /// The errors of single records; empty when the batch as a whole is wrong.
         records: Vec<RecordError>,
     },
-    /// The bytes changed on the way, or are no batch.
+    /// The checksum is wrong, or the bytes are not a batch.
     #[error("{0}")]
     Corrupt(String),
     /// The batch is larger than `max.message.bytes`.
@@ -162,12 +162,12 @@ pub enum AppendError {
         /// The topic's limit.
         bytes_max: usize,
     },
-    /// A record's time is too far off, or the producer claims to stamp for the broker.
+    /// A record's time is too far off, or the producer has set `LogAppendTime`.
     #[error("{message}")]
     InvalidTimestamp {
-        /// About the batch.
+        /// The error of the whole batch.
         message: String,
-        /// About single records.
+        /// The errors of single records.
         records: Vec<RecordError>,
     },
     /// The codec bits name no codec.
@@ -192,7 +192,7 @@ pub enum AppendError {
          producer.id.expiration.ms, or raise purlin.memory.bytes"
     )]
     TooManyProducers,
-    /// A write or sync failed, now or before, and the log takes nothing any more.
+    /// A write or sync failed, now or before, and the log accepts no more writes.
     #[error("the log failed and accepts no more writes: {0}")]
     Failed(String),
 }
@@ -203,7 +203,7 @@ pub(super) fn is_full(error: &io::Error) -> bool {
 
 /// Ignores a full disk in an optional recovery step, because a log must still open then. For
 /// example, reads detect a corrupt range even if its placeholder was not written.
-pub(super) fn unless_full(result: Result<(), Error>) -> Result<(), Error> {
+pub(super) fn ignore_disk_full(result: Result<(), Error>) -> Result<(), Error> {
     match result {
         Err(Error::Io { path, source }) if is_full(&source) => {
             purlin_base::warn!(path = %path.display(), "the disk is full; a recovery step was skipped");

@@ -87,7 +87,7 @@ pub use batch::validate::Incoming;
 pub use config::{
     AbortedTransaction, ActiveProducer, Appended, LogConfig, Origin, TimestampedOffset,
 };
-pub use directory::job_memory::{JobMemory, MemoryTaken, Queueing};
+pub use directory::job_memory::{JobMemory, MemoryExhausted, Queueing};
 pub use directory::quarantine::{Quarantined, Reason, list_quarantine, list_segments, list_strays};
 pub use directory::removed::remove_dir;
 pub use directory::shared::{Integrity, Shared, SharedBounds};
@@ -102,7 +102,7 @@ pub use flush::{FlushJob, LoggedFlush};
 pub use integrity::offline::OfflineLogs;
 pub use integrity::repair::RepairJob;
 pub use integrity::repairer::Repairer;
-pub use local::ahead::{AheadPlan, Piece};
+pub use local::ahead::{ReadAheadPlan, Piece};
 pub use local::checkpointer::{CheckpointJob, Checkpointer};
 pub use local::durability::Durability;
 pub use local::flushing::Flushing;

@@ -54,7 +54,7 @@ pub(crate) fn filler(offsets: Range<Offset>, epoch: LeaderEpoch) -> Encoded {
     BatchHeader { crc, ..header }.encode()
 }
 
-/// Whether the batch stands for records that this replica gave up.
+/// Whether the batch stands for records that this replica has recorded as lost.
 pub fn is_filler(header: &BatchHeader) -> bool {
     header.record_count == 0 && header.base_timestamp == FILLER
 }

@@ -13,19 +13,19 @@ pub(crate) fn find(
     batch: &[u8],
     from: Offset,
     upto: Offset,
-    fits: impl Fn(TimestampMs) -> bool,
+    predicate: impl Fn(TimestampMs) -> bool,
 ) -> Result<Option<(Offset, TimestampMs)>, BatchError> {
-    let mut found = None;
-    each(header, batch, from..upto, |offset, timestamp| {
-        if found.is_none() && fits(timestamp) {
-            found = Some((offset, timestamp));
+    let mut first_match = None;
+    for_each_record(header, batch, from..upto, |offset, timestamp| {
+        if first_match.is_none() && predicate(timestamp) {
+            first_match = Some((offset, timestamp));
         }
     })?;
-    Ok(found)
+    Ok(first_match)
 }
 
 /// Visits the records among `offsets`.
-pub(crate) fn each(
+pub(crate) fn for_each_record(
     header: &BatchHeader,
     batch: &[u8],
     offsets: Range<Offset>,

@@ -18,7 +18,7 @@ pub(crate) enum Step {
         header: BatchHeader,
     },
     /// Bytes that are not a batch. The scanner does not advance.
-    Bad {
+    Invalid {
         /// The position of the invalid bytes.
         position: u64,
     },
@@ -53,7 +53,7 @@ impl<'a> Scanner<'a> {
                 self.next = position + header.total_bytes() as u64;
                 Ok(Step::Batch { header })
             }
-            _ => Ok(Step::Bad { position }),
+            _ => Ok(Step::Invalid { position }),
         }
     }
 
@@ -65,22 +65,22 @@ impl<'a> Scanner<'a> {
     pub(crate) fn bytes(&mut self, position: u64, count: usize) -> io::Result<&[u8]> {
         let buffered = self.buffer_at + self.buffer.len() as u64;
         if position < self.buffer_at || position + count as u64 > buffered {
-            let want = count.max(limits::SCAN_BUFFER_BYTES);
-            let want = want.min(usize::try_from(self.end - position).unwrap_or(usize::MAX));
-            if want > self.buffer.capacity() {
+            let read_bytes = count.max(limits::SCAN_BUFFER_BYTES);
+            let read_bytes = read_bytes.min(usize::try_from(self.end - position).unwrap_or(usize::MAX));
+            if read_bytes > self.buffer.capacity() {
                 // Unlike `resize`, a new vector neither copies the old bytes nor zeroes the new
                 // ones one by one.
-                self.buffer = vec![0; want];
+                self.buffer = vec![0; read_bytes];
             }
-            self.buffer.resize(want, 0);
+            self.buffer.resize(read_bytes, 0);
             let read = self.file.read_at(&mut self.buffer, position)?;
             self.buffer.truncate(read);
             self.buffer_at = position;
         }
         // The position is at or after the buffer's start, by the lines above.
         let from = usize::try_from(position - self.buffer_at).unwrap_or(usize::MAX);
-        let have = self.buffer.get(from..).unwrap_or_default();
-        Ok(&have[..count.min(have.len())])
+        let available = self.buffer.get(from..).unwrap_or_default();
+        Ok(&available[..count.min(available.len())])
     }
 }
 
@@ -89,12 +89,12 @@ pub(crate) fn is_zero_filled(file: &dyn DiskFile, from: u64, end: u64) -> io::Re
     let mut buffer = vec![0; SCAN_BUFFER_BYTES];
     let mut at = from;
     while at < end {
-        let want = buffer.len().min(usize::try_from(end - at).unwrap_or(usize::MAX));
-        let read = file.read_at(&mut buffer[..want], at)?;
+        let read_bytes = buffer.len().min(usize::try_from(end - at).unwrap_or(usize::MAX));
+        let read = file.read_at(&mut buffer[..read_bytes], at)?;
         if buffer[..read].iter().any(|byte| *byte != 0) {
             return Ok(false);
         }
-        if read < want {
+        if read < read_bytes {
             break;
         }
         at += read as u64;

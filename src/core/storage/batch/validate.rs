@@ -1,4 +1,4 @@
-//! Whether a batch from a client may be appended; the rules are those of Kafka's broker.
+//! Validates a batch before a leader appends it, by the rules of Kafka's broker.
 
 use crate::config::{LogConfig, Origin};
 use crate::error::{AppendError, RecordError};
@@ -25,7 +25,7 @@ const QUICK_RATIO_MAX: usize = 255;
 
 /// What the checks learned about a batch.
 #[derive(Debug, Clone)]
-pub(crate) struct Checked {
+pub(crate) struct ValidatedBatch {
     pub(crate) header: BatchHeader,
     /// The largest timestamp of its records, whatever the header says.
     pub(crate) max_timestamp: TimestampMs,
@@ -34,22 +34,23 @@ pub(crate) struct Checked {
 /// A batch on its way to a leader's log. Its header is parsed once.
 #[derive(Debug)]
 pub struct Incoming {
-    pub(crate) batch: Body,
+    pub(crate) batch: BatchBytes,
     header: Result<BatchHeader, BatchError>,
-    pub(crate) checked: Option<Result<Checked, AppendError>>,
+    pub(crate) checked: Option<Result<ValidatedBatch, AppendError>>,
     /// Whether the response waits for a flush, so that the batch may wait in memory.
     pub(crate) may_queue: bool,
     checks_delays: bool,
 }
 
+/// The memory that holds a batch.
 #[derive(Debug, Clone)]
-pub(crate) enum Body {
+pub(crate) enum BatchBytes {
     Shared(Bytes),
     /// The batch's own slice of a request's buffer, which can be stamped without a copy.
     Part(BytesMut),
 }
 
-impl std::ops::Deref for Body {
+impl std::ops::Deref for BatchBytes {
     type Target = [u8];
 
     fn deref(&self) -> &[u8] {
@@ -60,7 +61,7 @@ impl std::ops::Deref for Body {
     }
 }
 
-impl Body {
+impl BatchBytes {
     /// Copies the bytes only if others hold them too.
     pub(crate) fn into_mut(self) -> BytesMut {
         match self {
@@ -72,37 +73,37 @@ impl Body {
 
 impl From<Bytes> for Incoming {
     fn from(batch: Bytes) -> Self {
-        Self::new(Body::Shared(batch))
+        Self::new(BatchBytes::Shared(batch))
     }
 }
 
 impl Incoming {
-    fn new(batch: Body) -> Self {
+    fn new(batch: BatchBytes) -> Self {
         let header = BatchHeader::parse(&batch);
         Self { header, batch, checked: None, may_queue: true, checks_delays: false }
     }
 
     /// A batch that is stored without a copy, and then keeps the rest of its buffer in memory.
     pub fn part(batch: BytesMut) -> Self {
-        Self::new(Body::Part(batch))
+        Self::new(BatchBytes::Part(batch))
     }
 
+    /// Whether the batch is still a mutable slice of its request's buffer.
     pub fn is_part(&self) -> bool {
-        matches!(self.batch, Body::Part(_))
+        matches!(self.batch, BatchBytes::Part(_))
     }
 
     pub fn bytes(&self) -> &[u8] {
         &self.batch
     }
 
-    /// The bytes, for work that keeps slices of them. Afterwards the batch is no
-    /// [part](Self::part).
+    /// The bytes, for work that keeps slices of them. Afterwards `is_part` is false.
     pub fn share(&mut self) -> Bytes {
         let bytes = match &mut self.batch {
-            Body::Shared(bytes) => std::mem::take(bytes),
-            Body::Part(bytes) => std::mem::take(bytes).freeze(),
+            BatchBytes::Shared(bytes) => std::mem::take(bytes),
+            BatchBytes::Part(bytes) => std::mem::take(bytes).freeze(),
         };
-        self.batch = Body::Shared(bytes.clone());
+        self.batch = BatchBytes::Shared(bytes.clone());
         bytes
     }
 
@@ -118,9 +119,9 @@ impl Incoming {
         codec.check_arriving(self.batch.get(BatchHeader::SIZE..).unwrap_or_default())
     }
 
-    /// The same batch in memory of its own.
+    /// Copies the batch, so that it no longer keeps its request's buffer alive.
     pub fn detached(self) -> Self {
-        Self { batch: Body::Shared(Bytes::copy_from_slice(&self.batch)), ..self }
+        Self { batch: BatchBytes::Shared(Bytes::copy_from_slice(&self.batch)), ..self }
     }
 
     /// Whether validation takes long enough to be done without the log's lock.
@@ -174,7 +175,7 @@ pub(crate) fn check(
     config: &LogConfig,
     origin: Origin,
     now: TimestampMs,
-) -> Result<Checked, AppendError> {
+) -> Result<ValidatedBatch, AppendError> {
     let batch = &incoming.batch[..];
     if batch.is_empty() {
         return Err(invalid("there is no record batch"));
@@ -204,7 +205,7 @@ pub(crate) fn check(
         check_records(&header, incoming, config, now)
     } else {
         let max_timestamp = header.max_timestamp;
-        Ok(Checked { header, max_timestamp })
+        Ok(ValidatedBatch { header, max_timestamp })
     }
 }
 
@@ -240,15 +241,15 @@ fn check_client_header(header: &BatchHeader) -> Result<(), AppendError> {
     Ok(())
 }
 
-/// Looks at the records one by one.
+/// Validates each record of a batch.
 fn check_records(
     header: &BatchHeader,
     incoming: &Incoming,
     config: &LogConfig,
     now: TimestampMs,
-) -> Result<Checked, AppendError> {
-    let unread = || Findings {
-        keys: config.compact,
+) -> Result<ValidatedBatch, AppendError> {
+    let new_checks = || RecordChecks {
+        requires_keys: config.compact,
         checks_delays: incoming.checks_delays,
         retention: RetentionTime::of(config.retention_ms, config.delete),
         now,
@@ -261,29 +262,29 @@ fn check_records(
             TimestampKind::LogAppendTime => i64::MAX,
         },
         max_timestamp: TimestampMs::NONE,
-        gap: None,
-        bad_time: false,
+        offset_gap: None,
+        has_invalid_timestamp: false,
         errors: Vec::new(),
         error_count: 0,
     };
     let scan = |bytes_max| {
-        let mut findings = unread();
-        scan_records(incoming.bytes(), bytes_max, |record| findings.look(header, record))
-            .map(|()| findings)
+        let mut checks = new_checks();
+        scan_records(incoming.bytes(), bytes_max, |record| checks.check_record(header, record))
+            .map(|()| checks)
     };
-    let findings = without_stalling(header, scan).map_err(|error| match error {
+    let checks = scan_without_blocking_worker(header, scan).map_err(|error| match error {
         BatchError::Codec(_) => AppendError::UnsupportedCodec(error.to_string()),
         error => invalid(error.to_string()),
     })?;
-    if let Some((index, delta)) = findings.gap {
+    if let Some((index, delta)) = checks.offset_gap {
         return Err(invalid(format!("record {index} has offset delta {delta}")));
     }
-    if findings.error_count == 0 {
-        return Ok(Checked { header: header.clone(), max_timestamp: findings.max_timestamp });
+    if checks.error_count == 0 {
+        return Ok(ValidatedBatch { header: header.clone(), max_timestamp: checks.max_timestamp });
     }
-    let count = findings.error_count;
-    let records = findings.errors;
-    Err(match findings.bad_time {
+    let count = checks.error_count;
+    let records = checks.errors;
+    Err(match checks.has_invalid_timestamp {
         true => AppendError::InvalidTimestamp {
             message: format!(
                 "{count} records of the batch have errors, invalid timestamps among them"
@@ -300,7 +301,7 @@ fn check_records(
 /// Runs `scan`, which takes a limit for the decompressed bytes, so that an async worker's other
 /// tasks do not wait for long. Handing them over costs more than most small batches, so those are
 /// tried in place first.
-fn without_stalling<T>(
+fn scan_without_blocking_worker<T>(
     header: &BatchHeader,
     scan: impl Fn(usize) -> Result<T, BatchError>,
 ) -> Result<T, BatchError> {
@@ -315,48 +316,49 @@ fn without_stalling<T>(
     spawn::in_place_if(is_slow, || scan(purlin_base::limits::DECOMPRESSED_BYTES_MAX))
 }
 
-struct Findings {
+/// The rules for the records of one batch, and the violations that were found so far.
+struct RecordChecks {
     /// Whether each record needs a key.
-    keys: bool,
+    requires_keys: bool,
     checks_delays: bool,
     retention: Option<RetentionTime>,
     now: TimestampMs,
     earliest: i64,
     latest: i64,
     max_timestamp: TimestampMs,
-    gap: Option<(usize, i32)>,
-    bad_time: bool,
+    offset_gap: Option<(usize, i32)>,
+    has_invalid_timestamp: bool,
     errors: Vec<RecordError>,
     error_count: usize,
 }
 
-impl Findings {
-    fn look(&mut self, header: &BatchHeader, record: RecordMeta) {
-        if self.gap.is_none() && usize::try_from(record.offset_delta) != Ok(record.index) {
-            self.gap = Some((record.index, record.offset_delta));
+impl RecordChecks {
+    fn check_record(&mut self, header: &BatchHeader, record: RecordMeta) {
+        if self.offset_gap.is_none() && usize::try_from(record.offset_delta) != Ok(record.index) {
+            self.offset_gap = Some((record.index, record.offset_delta));
         }
         let timestamp = header.record_timestamp(record.timestamp_delta);
         self.max_timestamp = self.max_timestamp.max(timestamp);
         let in_range = (self.earliest..=self.latest).contains(&timestamp.0);
         if record.has_overlong_number {
             self.refuse(record.index, "a varint of the record has more than five bytes".to_owned());
-        } else if self.keys && !record.has_key() {
+        } else if self.requires_keys && !record.has_key() {
             self.refuse(record.index, "a record of a compacted topic needs a key".to_owned());
         } else if timestamp != TimestampMs::NONE && !in_range {
-            self.bad_time = true;
+            self.has_invalid_timestamp = true;
             self.refuse(record.index, self.describe_bad_time(timestamp));
-        } else if let Some(cause) = self.bad_delay(record.due) {
+        } else if let Some(cause) = self.delay_error(record.due) {
             self.refuse(record.index, cause);
         }
     }
 
     /// Explains why a record with this due time would be delivered too early or never, if so.
-    fn bad_delay(&self, due: Due) -> Option<String> {
+    fn delay_error(&self, due: Due) -> Option<String> {
         match due {
             Due::At(time) if self.checks_delays => {
                 let delay_ms = time.0.saturating_sub(self.now.0);
                 let RetentionTime { ms } =
-                    self.retention.filter(|kept| kept.ends_within(delay_ms))?;
+                    self.retention.filter(|retention| retention.ends_within(delay_ms))?;
                 Some(format!(
                     "{DELIVER_AT} is {delay_ms} ms ahead, so the record would be deleted before it \
                      is due; raise the topic's retention.ms, which is {ms}"
@@ -481,7 +483,7 @@ mod tests {
                     Ok(is_worker().is_err())
                 };
                 let header = BatchHeader::parse(&batch).expect("a header");
-                let found = spawn::as_worker(true, || without_stalling(&header, scan));
+                let found = spawn::as_worker(true, || scan_without_blocking_worker(&header, scan));
                 assert_eq!((found, records.get()), (Ok(is_quick), 1), "{codec:?}");
             }
         }

@@ -1,15 +1,15 @@
-//! What becomes of one batch: kept byte for byte, packed anew with fewer records, or dropped.
+//! Decides whether compaction keeps a batch, re-encodes it with fewer records, or drops it.
 //!
 //! The rules are those of Kafka's cleaner (KIP-98, KIP-534), and one of ours: the first batch of
-//! each leader epoch stays, without records if need be, so that the epochs can always be told from
-//! the batches, here and on every replica that copies them.
+//! each leader epoch stays, without records if need be, so that the epochs can always be derived
+//! from the batches, here and on every replica that copies them.
 
 use super::Expiry;
 use super::keys::KeyMap;
 use crate::batch::records;
 use crate::config::AbortedTransaction;
 use crate::limits::COMPACT_BATCH_BYTES_MAX;
-use crate::state::expiring::Expiring;
+use crate::state::expiring::DeleteHorizons;
 use crate::state::producers::Producers;
 use purlin_base::ordered::CollectTree as _;
 use purlin_base::protocol::records::{
@@ -31,7 +31,7 @@ pub(super) enum BatchAction {
     Drop,
 }
 
-/// A batch's fate, and the largest timestamp of the records that stay.
+/// The action for a batch, and the largest timestamp of the records that stay.
 #[derive(Debug)]
 pub(super) struct FilteredBatch {
     pub(super) action: BatchAction,
@@ -40,21 +40,21 @@ pub(super) struct FilteredBatch {
 
 /// The state of an active producer that must stay recoverable from the log.
 #[derive(Debug)]
-struct Active {
+struct ActiveProducerState {
     epoch: ProducerEpoch,
     /// Whether it has written data in this epoch.
     has_batches: bool,
     /// The last offset of its newest batch that no truncation can remove.
-    last_settled: Option<Offset>,
+    last_committed_offset: Option<Offset>,
 }
 
-/// The aborted transactions that reach into a log's part, by producer and marker.
+/// The aborted transactions that overlap the compacted range, by producer and marker.
 #[derive(Debug, Default)]
-pub(super) struct Aborted(BTreeMap<(ProducerId, Offset), AbortedTransaction>);
+pub(super) struct AbortedTransactions(BTreeMap<(ProducerId, Offset), AbortedTransaction>);
 
-impl Aborted {
+impl AbortedTransactions {
     pub(super) fn new(transactions: Vec<AbortedTransaction>) -> Self {
-        let by_marker = |one: AbortedTransaction| ((one.producer_id, one.last_offset), one);
+        let by_marker = |transaction: AbortedTransaction| ((transaction.producer_id, transaction.last_offset), transaction);
         Self(transactions.into_iter().map(by_marker).collect_tree())
     }
 
@@ -62,14 +62,14 @@ impl Aborted {
     pub(super) fn covers(&self, header: &BatchHeader) -> bool {
         let id = header.producer_id;
         header.is_transactional()
-            && self.0.range((id, header.base_offset)..).next().is_some_and(|((owner, _), one)| {
-                *owner == id && one.first_offset <= header.base_offset
+            && self.0.range((id, header.base_offset)..).next().is_some_and(|((owner, _), transaction)| {
+                *owner == id && transaction.first_offset <= header.base_offset
             })
     }
 
     /// Whether a transaction begins before `offset`, and has its marker there or later.
     pub(super) fn spans(&self, offset: Offset) -> bool {
-        self.0.values().any(|one| one.first_offset < offset && offset <= one.last_offset)
+        self.0.values().any(|transaction| transaction.first_offset < offset && offset <= transaction.last_offset)
     }
 
     fn ended_by(&self, header: &BatchHeader) -> Option<AbortedTransaction> {
@@ -86,9 +86,9 @@ pub(super) struct Filter {
     now: TimestampMs,
     expiry: Expiry,
     delete_retention_ms: i64,
-    producers: HashMap<ProducerId, Active>,
-    aborted: Aborted,
-    /// The producers whose transaction has shown records, but no marker yet.
+    producers: HashMap<ProducerId, ActiveProducerState>,
+    aborted: AbortedTransactions,
+    /// The producers whose transaction has records so far, but no marker yet.
     in_transaction: HashSet<ProducerId>,
     last_epoch: Option<LeaderEpoch>,
     /// Aborted transactions whose markers stay: the transaction index of what is written.
@@ -99,7 +99,7 @@ pub(super) struct Filter {
     pub(super) has_expired_any: bool,
     /// The offset after the last expired tombstone among them.
     pub(super) tombstones_removed_below: Offset,
-    pub(super) expiring: Expiring,
+    pub(super) delete_horizons: DeleteHorizons,
     /// Whether the round skips earlier segments. They may hold the records that a tombstone or
     /// marker applies to, so no delete horizon may be set.
     pub(super) is_partial: bool,
@@ -110,14 +110,14 @@ impl Filter {
         keys: KeyMap,
         upto: Offset,
         (now, delete_retention_ms, expiry): (TimestampMs, i64, Expiry),
-        (producers, settled): (&Producers, Offset),
-        aborted: Aborted,
+        (producers, committed_upto): (&Producers, Offset),
+        aborted: AbortedTransactions,
     ) -> Self {
-        let active = |producer: &crate::state::producers::Producer| Active {
+        let active = |producer: &crate::state::producers::Producer| ActiveProducerState {
             epoch: producer.epoch,
             has_batches: !producer.batches.is_empty(),
-            last_settled: (producer.batches.iter().map(|seen| seen.last_offset))
-                .rfind(|offset| *offset < settled),
+            last_committed_offset: (producer.batches.iter().map(|batch| batch.last_offset))
+                .rfind(|offset| *offset < committed_upto),
         };
         Self {
             keys,
@@ -136,7 +136,7 @@ impl Filter {
             records_removed: 0,
             has_expired_any: false,
             tombstones_removed_below: Offset::ZERO,
-            expiring: Expiring::default(),
+            delete_horizons: DeleteHorizons::default(),
             is_partial: false,
         }
     }
@@ -158,7 +158,7 @@ impl Filter {
             self.filter_data(header, batch)
         };
         let filtered = match filtered.action {
-            BatchAction::Drop if begins_epoch => empty(header, KeepReason::Placeholder),
+            BatchAction::Drop if begins_epoch => without_records(header, KeepReason::Placeholder),
             _ => filtered,
         };
         let filtered = match filtered.action {
@@ -177,7 +177,7 @@ impl Filter {
         if let Some(kept) =
             kept.filter(|kept| kept.has_delete_horizon() && !self.has_expired(header))
         {
-            self.expiring.note(kept.base_timestamp, kept.next_offset());
+            self.delete_horizons.note(kept.base_timestamp, kept.next_offset());
         }
         filtered
     }
@@ -189,15 +189,15 @@ impl Filter {
         if header.last_offset() >= self.upto {
             return keep(header);
         }
-        let remembered = self.remembers(header);
+        let holds_producer_state = self.holds_last_sequence(header);
         if header.record_count == 0 {
-            return if remembered { keep(header) } else { dropped() };
+            return if holds_producer_state { keep(header) } else { dropped() };
         }
-        let left = if self.aborted.covers(header) {
+        let remaining = if self.aborted.covers(header) {
             self.records_removed += u64::from(header.record_count.unsigned_abs());
             None
         } else {
-            match self.select(header, batch) {
+            match self.filter_records(header, batch) {
                 Ok(filtered) => filtered,
                 Err(error) => {
                     // The log accepted this batch as it is, so compaction must not discard it.
@@ -209,21 +209,21 @@ impl Filter {
                 }
             }
         };
-        match left {
+        match remaining {
             Some(filtered) => filtered,
-            None if remembered => empty(header, KeepReason::Producer),
+            None if holds_producer_state => without_records(header, KeepReason::Producer),
             None => dropped(),
         }
     }
 
     /// Whether this batch holds its producer's last sequence number.
-    fn remembers(&self, header: &BatchHeader) -> bool {
+    fn holds_last_sequence(&self, header: &BatchHeader) -> bool {
         let active = self.producers.get(&header.producer_id);
-        active.is_some_and(|active| active.last_settled == Some(header.last_offset()))
+        active.is_some_and(|active| active.last_committed_offset == Some(header.last_offset()))
     }
 
     /// Picks the records that stay; `None` when there are none.
-    fn select(
+    fn filter_records(
         &mut self,
         header: &BatchHeader,
         batch: &[u8],
@@ -245,8 +245,8 @@ impl Filter {
             let is_newest = self.keys.newest(key).is_none_or(|newest| {
                 (offset >= newest) != Mutant::NewestRecordCompacted.is_active()
             });
-            let is_due = self.has_expired(header);
-            if !is_newest || (!record.has_value && is_due) {
+            let is_past_horizon = self.has_expired(header);
+            if !is_newest || (!record.has_value && is_past_horizon) {
                 if is_newest {
                     (self.has_expired_any, self.tombstones_removed_below) = (true, offset.next());
                 }
@@ -254,7 +254,7 @@ impl Filter {
             }
             if !record.has_value {
                 let at = header.has_delete_horizon().then_some(header.base_timestamp);
-                self.expiring.note_tombstone(at.unwrap_or(TimestampMs::NONE), offset);
+                self.delete_horizons.note_tombstone(at.unwrap_or(TimestampMs::NONE), offset);
             }
             kept_count += 1;
             has_tombstone |= !record.has_value;
@@ -305,37 +305,37 @@ impl Filter {
         count: usize,
     ) -> Result<Vec<u8>, BatchError> {
         let horizon = TimestampMs(self.now.0.saturating_add(self.delete_retention_ms));
-        let mut moved = Vec::with_capacity(records.len() + 8 * count);
+        let mut rebased = Vec::with_capacity(records.len() + 8 * count);
         for record in RawRecords::new(records, count) {
             let record = record?;
             let time = header.base_timestamp.0.wrapping_add(record.timestamp_delta);
-            record.write_with_delta(time.wrapping_sub(horizon.0), &mut moved);
+            record.write_with_delta(time.wrapping_sub(horizon.0), &mut rebased);
         }
         let header = BatchHeader {
             attributes: header.attributes | BatchHeader::DELETE_HORIZON_BIT,
             base_timestamp: horizon,
             ..header.clone()
         };
-        pack_records(&header, &moved)
+        pack_records(&header, &rebased)
     }
 
     /// A marker stays as long as records of its transaction do, and then for as long as a
     /// tombstone: a reader that has seen some of them must see the end, too.
     fn filter_control(&mut self, header: &BatchHeader, batch: &[u8]) -> FilteredBatch {
         let marker = records::marker(header, batch).ok().flatten().map(|(marker, _)| marker.kind);
-        let ends = matches!(marker, Some(ControlKind::Abort | ControlKind::Commit));
-        let has_records = ends && self.in_transaction.remove(&header.producer_id);
-        let in_reach = header.last_offset() < self.upto;
-        if has_records || !in_reach {
+        let ends_transaction = matches!(marker, Some(ControlKind::Abort | ControlKind::Commit));
+        let has_records = ends_transaction && self.in_transaction.remove(&header.producer_id);
+        let is_in_range = header.last_offset() < self.upto;
+        if has_records || !is_in_range {
             self.still_aborted.extend(self.aborted.ended_by(header));
             return keep(header);
         }
-        let remembered = self.producers.get(&header.producer_id).is_some_and(|active| {
+        let holds_producer_state = self.producers.get(&header.producer_id).is_some_and(|active| {
             // Nothing else tells the producer's epoch, by which older ones are fenced.
             !active.has_batches && active.epoch == header.producer_epoch
         });
         match marker {
-            _ if header.record_count == 0 && remembered => keep(header),
+            _ if header.record_count == 0 && holds_producer_state => keep(header),
             _ if header.record_count == 0 => dropped(),
             Some(ControlKind::Other(_)) | None => keep(header),
             _ if self.is_partial => keep(header),
@@ -343,7 +343,7 @@ impl Filter {
             _ if !self.has_expired(header) => keep(header),
             _ => {
                 self.has_expired_any = true;
-                if remembered { empty(header, KeepReason::Producer) } else { dropped() }
+                if holds_producer_state { without_records(header, KeepReason::Producer) } else { dropped() }
             }
         }
     }
@@ -377,27 +377,27 @@ enum KeepReason {
 }
 
 /// The batch without its records. Its offsets, its epoch and its largest timestamp stay.
-fn empty(header: &BatchHeader, reason: KeepReason) -> FilteredBatch {
-    let about_producer = BatchHeader::TRANSACTIONAL_BIT | BatchHeader::CONTROL_BIT;
-    let mut left = BatchHeader {
-        attributes: header.attributes & (BatchHeader::LOG_APPEND_TIME_BIT | about_producer),
+fn without_records(header: &BatchHeader, reason: KeepReason) -> FilteredBatch {
+    let producer_bits = BatchHeader::TRANSACTIONAL_BIT | BatchHeader::CONTROL_BIT;
+    let mut remaining = BatchHeader {
+        attributes: header.attributes & (BatchHeader::LOG_APPEND_TIME_BIT | producer_bits),
         base_timestamp: TimestampMs::NONE,
         record_count: 0,
         ..header.clone()
     };
     if reason == KeepReason::Placeholder {
-        left.attributes &= !about_producer;
-        left.producer_id = ProducerId::NONE;
-        left.producer_epoch = ProducerEpoch::NONE;
-        left.base_sequence = Sequence::NONE;
+        remaining.attributes &= !producer_bits;
+        remaining.producer_id = ProducerId::NONE;
+        remaining.producer_epoch = ProducerEpoch::NONE;
+        remaining.base_sequence = Sequence::NONE;
     } else if let Some(time) = header.key_time() {
-        left.base_timestamp = time;
+        remaining.base_timestamp = time;
     }
     let timestamp = match header.timestamp_kind() {
         TimestampKind::CreateTime => TimestampMs::NONE,
         TimestampKind::LogAppendTime => header.max_timestamp,
     };
-    match pack_records(&left, &[]) {
+    match pack_records(&remaining, &[]) {
         Ok(bytes) => FilteredBatch { action: BatchAction::Change(bytes), timestamp },
         // Packing cannot fail without a codec and without records, and keeping the batch is safe.
         Err(_) => FilteredBatch { action: BatchAction::Keep, timestamp },
@@ -406,5 +406,5 @@ fn empty(header: &BatchHeader, reason: KeepReason) -> FilteredBatch {
 
 /// An empty batch that keeps only the offsets and the leader epoch of `header`.
 pub(super) fn placeholder(header: &BatchHeader) -> FilteredBatch {
-    empty(header, KeepReason::Placeholder)
+    without_records(header, KeepReason::Placeholder)
 }

@@ -1,7 +1,7 @@
 //! The newest offset of every key, within a bound of memory.
 //!
-//! Keys are told apart by 128 bits of a hash whose key is drawn anew for each map: without that key
-//! nobody can construct a collision, and one by chance is negligible (decision 030).
+//! Keys are identified by a 128-bit keyed hash, whose hash key is random for each map: without that
+//! key nobody can construct a collision, and one by chance is negligible (decision 030).
 
 use purlin_base::types::Offset;
 use std::collections::HashMap;
@@ -20,9 +20,9 @@ impl Hash for Digest {
 
 /// An identity hasher, because a digest is already a hash.
 #[derive(Debug, Default)]
-struct Taken(u64);
+struct IdentityHasher(u64);
 
-impl Hasher for Taken {
+impl Hasher for IdentityHasher {
     fn write(&mut self, bytes: &[u8]) {
         for byte in bytes {
             self.0 = self.0.rotate_left(8) ^ u64::from(*byte);
@@ -38,15 +38,15 @@ impl Hasher for Taken {
     }
 }
 
-/// Bytes of one slot in the table (digest, offset, mark), plus half as much again, because the old
-/// table is still there while a larger one is filled.
+/// Bytes of one slot in the table (digest, offset, control byte), plus half as much again, because
+/// the old table is still there while a larger one is filled.
 const SLOT_BYTES: usize = 38;
 
 /// The newest offset of every key that was noted.
 #[derive(Debug)]
 pub(super) struct KeyMap {
     hasher: RandomState,
-    newest: HashMap<Digest, Offset, BuildHasherDefault<Taken>>,
+    newest: HashMap<Digest, Offset, BuildHasherDefault<IdentityHasher>>,
     keys_max: usize,
 }
 
@@ -70,8 +70,8 @@ impl KeyMap {
         let digest = self.digest(key);
         let is_full = self.newest.len() >= self.keys_max;
         match self.newest.entry(digest) {
-            Entry::Occupied(mut known) => {
-                known.insert(offset);
+            Entry::Occupied(mut occupied) => {
+                occupied.insert(offset);
             }
             Entry::Vacant(_) if is_full => return false,
             Entry::Vacant(vacant) => {

@@ -1,4 +1,4 @@
-//! Compaction: of every key the last record stays, at its own offset.
+//! Compaction keeps the last record of every key, at its original offset.
 //!
 //! [`compact`] does one round over one log: it notes the newest offset of each key in the part that
 //! was not compacted yet, then rewrites the segments, from the first on, without the superseded
@@ -25,7 +25,7 @@ mod plan;
 mod replace;
 mod round;
 
-pub(super) use replace::end_replacements;
+pub(super) use replace::finish_interrupted_replacements;
 pub use round::compact;
 
 use super::local::log::Log;
@@ -33,7 +33,7 @@ use purlin_base::types::Offset;
 
 /// A log that can be compacted. It takes the log's lock itself.
 pub trait CompactTarget {
-    /// Does one short step under the lock. `None` when the log was closed, deleted or given up.
+    /// Does one short step under the lock. `None` when the log was closed, deleted or abandoned.
     fn with_log<T>(&self, step: impl FnOnce(&mut Log) -> T) -> Option<T>;
 }
 
@@ -82,15 +82,15 @@ impl Dirtiness {
 /// What a round did.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Compacted {
-    /// Up to where the log is compacted now.
+    /// The offset up to which the log is now compacted.
     pub upto: Offset,
-    /// Different keys in the part that was dirty.
+    /// The number of distinct keys in the dirty range.
     pub keys: usize,
     /// Bytes of segments that were read, each counted once.
     pub bytes_before: u64,
     /// Bytes of the segments that took their place.
     pub bytes_after: u64,
-    /// Records that are gone.
+    /// The number of records that were removed.
     pub records_removed: u64,
     /// The number of segments that the round read.
     pub segments_before: usize,

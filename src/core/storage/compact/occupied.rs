@@ -8,11 +8,12 @@ use purlin_base::protocol::records::{BatchHeader, BatchIter};
 use purlin_base::types::Offset;
 use std::ops::Range;
 
-/// Who reads through the Kafka port.
+/// The kind of client that fetches, which decides which empty batches it gets.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Audience {
     Consumer,
-    /// A mirror or a backup, which also needs the empty batches that hold idempotency keys.
+    /// A client that copies the log, and so also needs the empty batches that hold idempotency
+    /// keys.
     Copier,
 }
 
@@ -22,7 +23,7 @@ impl Audience {
     }
 }
 
-/// Stored batches as a reader gets them.
+/// The batches that remain for a reader after the empty ones are removed.
 pub enum Occupied {
     /// There are no batches.
     Nothing,

@@ -1,14 +1,14 @@
-//! A segment that is being written, under temporary names, to take the place of one or more.
+//! Writes a compacted segment under temporary names, to replace one or more old segments.
 
 use super::filter::{BatchAction, FilteredBatch, placeholder};
-use super::plan::{Plan, Source};
+use super::plan::{Plan, SourceSegment};
 use crate::config::AbortedTransaction;
 use crate::directory::gap_index;
 use crate::error::Error;
-use crate::file::access::{FileKind, path_of, unless_missing};
+use crate::file::access::{FileKind, path_of, ignore_not_found};
 use crate::file::index::Entry;
 use crate::local::txn_index;
-use crate::segments::segment::Indexed;
+use crate::segments::segment::IndexEntries;
 use purlin_base::env::disk::{DiskFile, OpenMode};
 use purlin_base::protocol::records::BatchHeader;
 use purlin_base::types::{Offset, TimestampMs};
@@ -35,7 +35,7 @@ pub(super) fn cleaned_path(dir: &Path, base: Offset, kind: FileKind) -> PathBuf 
 }
 
 /// A compacted segment that is being written.
-pub(super) struct Output<'a> {
+pub(super) struct SegmentWriter<'a> {
     plan: &'a Plan,
     base: Offset,
     file: Arc<dyn DiskFile>,
@@ -43,9 +43,9 @@ pub(super) struct Output<'a> {
     written: u64,
     unsynced: u64,
     gaps: Option<gap_index::Writer>,
-    indexed: Indexed,
-    sources: Vec<Source>,
-    /// The last batch of the source, if nothing of it stayed so far.
+    indexed: IndexEntries,
+    sources: Vec<SourceSegment>,
+    /// The last batch of the source, if it was dropped.
     dropped: Option<(BatchHeader, Vec<u8>)>,
     /// Batches that were changed or dropped.
     changes: u64,
@@ -53,17 +53,17 @@ pub(super) struct Output<'a> {
 
 /// A segment that is written and synced, under temporary names.
 #[derive(Debug)]
-pub(crate) struct Finished {
+pub(crate) struct CompactedSegment {
     pub(crate) base: Offset,
     pub(crate) size: u64,
-    pub(crate) indexed: Indexed,
+    pub(crate) indexed: IndexEntries,
     pub(crate) has_txn_index: bool,
     pub(crate) txn_crc: u32,
     pub(crate) has_gap_index: bool,
-    pub(super) sources: Vec<Source>,
+    pub(super) sources: Vec<SourceSegment>,
 }
 
-impl<'a> Output<'a> {
+impl<'a> SegmentWriter<'a> {
     pub(super) fn create(plan: &'a Plan, base: Offset) -> Result<Self, Error> {
         let path = cleaned_path(&plan.dir, base, FileKind::Log);
         let file = plan.disk.open(&path, OpenMode::CreateOrTruncate).map_err(Error::io(&path))?;
@@ -78,7 +78,7 @@ impl<'a> Output<'a> {
                 let path = cleaned_path(&plan.dir, base, FileKind::GapIndex);
                 gap_index::Writer::new(Arc::clone(&plan.disk), path, base)
             }),
-            indexed: Indexed::default(),
+            indexed: IndexEntries::default(),
             sources: Vec::new(),
             dropped: None,
             changes: 0,
@@ -89,14 +89,14 @@ impl<'a> Output<'a> {
         self.written + self.buffer.len() as u64
     }
 
-    /// By how many bytes a batch may grow, if `to_come` bytes of its source segment have yet to be
-    /// added.
-    pub(super) fn growth_max(&self, to_come: u64) -> usize {
-        usize::try_from(SPAN_MAX.saturating_sub(self.size() + to_come)).unwrap_or(usize::MAX)
+    /// By how many bytes a batch may grow, if `remaining_bytes` bytes of its source segment have
+    /// yet to be added.
+    pub(super) fn growth_max(&self, remaining_bytes: u64) -> usize {
+        usize::try_from(SPAN_MAX.saturating_sub(self.size() + remaining_bytes)).unwrap_or(usize::MAX)
     }
 
     /// Whether another segment still fits into this one.
-    pub(super) fn has_capacity_for(&self, source: &Source) -> bool {
+    pub(super) fn has_capacity_for(&self, source: &SourceSegment) -> bool {
         let span = source.end.since(self.base);
         self.sources.len() < COMPACT_SEGMENTS_MERGED_MAX
             && self.size() + source.size <= self.plan.segment_bytes.min(SPAN_MAX)
@@ -106,7 +106,7 @@ impl<'a> Output<'a> {
     }
 
     /// Notes that all batches of `source` were added.
-    pub(super) fn end_source(&mut self, source: &Source) {
+    pub(super) fn end_source(&mut self, source: &SourceSegment) {
         self.sources.push(source.clone());
     }
 
@@ -127,9 +127,9 @@ impl<'a> Output<'a> {
             }
             BatchAction::Drop => {
                 self.changes += 1;
-                let small = batch.len() <= BatchHeader::SIZE;
-                let same = if small { batch.to_vec() } else { Vec::new() };
-                self.dropped = Some((header.clone(), same));
+                let is_empty_batch = batch.len() <= BatchHeader::SIZE;
+                let empty_batch_bytes = if is_empty_batch { batch.to_vec() } else { Vec::new() };
+                self.dropped = Some((header.clone(), empty_batch_bytes));
                 Ok(())
             }
         }
@@ -171,17 +171,17 @@ impl<'a> Output<'a> {
         Ok(())
     }
 
-    /// Writes the rest, the indexes and the `.swap` mark that tells recovery of the replacement,
+    /// Writes the rest, the indexes and the `.swap` marker that tells recovery of the replacement,
     /// all durably. `None` when the segment would be the same as before.
     pub(super) fn finish(
         mut self,
         aborted: &[AbortedTransaction],
-    ) -> Result<Option<Finished>, Error> {
-        if let Some((header, before)) = self.dropped.take() {
+    ) -> Result<Option<CompactedSegment>, Error> {
+        if let Some((header, original)) = self.dropped.take() {
             // The segment has to end where it ended.
             let FilteredBatch { action, timestamp } = placeholder(&header);
             if let BatchAction::Change(bytes) = action {
-                self.changes -= u64::from(bytes == before);
+                self.changes -= u64::from(bytes == original);
                 self.push(&header, &bytes, timestamp)?;
             }
         }
@@ -195,24 +195,24 @@ impl<'a> Output<'a> {
         self.file.sync_data().map_err(Error::io(&self.plan.dir))?;
         self.indexed.add_time();
         let base = self.base;
-        self.write_small(FileKind::Index, &encode(&self.indexed.positions, base))?;
-        self.write_small(FileKind::TimeIndex, &encode(&self.indexed.times, base))?;
+        self.write_index_file(FileKind::Index, &encode(&self.indexed.positions, base))?;
+        self.write_index_file(FileKind::TimeIndex, &encode(&self.indexed.times, base))?;
         if !aborted.is_empty() {
             let bytes: Vec<u8> = aborted.iter().flat_map(txn_index::encode).collect();
-            self.write_small(FileKind::TxnIndex, &bytes)?;
+            self.write_index_file(FileKind::TxnIndex, &bytes)?;
         }
         let Self { plan, written: size, indexed, sources, gaps, .. } = self;
         let has_gap_index =
             gaps.map_or(Ok(false), gap_index::Writer::finish).map_err(Error::io(&plan.dir))?;
-        let mark = super::replace::mark_path(&plan.dir, base);
-        plan.disk.open(&mark, OpenMode::CreateOrWrite).map_err(Error::io(&mark))?;
+        let swap_marker = super::replace::swap_marker_path(&plan.dir, base);
+        plan.disk.open(&swap_marker, OpenMode::CreateOrWrite).map_err(Error::io(&swap_marker))?;
         plan.disk.sync_dir(&plan.dir).map_err(Error::io(&plan.dir))?;
         let has_txn_index = !aborted.is_empty();
         let txn_crc = txn_index::checksum_of(aborted);
-        Ok(Some(Finished { base, size, indexed, has_txn_index, txn_crc, has_gap_index, sources }))
+        Ok(Some(CompactedSegment { base, size, indexed, has_txn_index, txn_crc, has_gap_index, sources }))
     }
 
-    fn write_small(&self, kind: FileKind, bytes: &[u8]) -> Result<(), Error> {
+    fn write_index_file(&self, kind: FileKind, bytes: &[u8]) -> Result<(), Error> {
         let path = cleaned_path(&self.plan.dir, self.base, kind);
         let file = self.plan.disk.open(&path, OpenMode::CreateOrTruncate);
         let written = file.and_then(|file| {
@@ -229,11 +229,12 @@ impl<'a> Output<'a> {
     }
 }
 
-/// Removes what was written under temporary names. What stays is removed at the next start.
+/// Removes what was written under temporary names. A file that cannot be removed now is removed at
+/// the next start.
 pub(super) fn discard(plan: &Plan, base: Offset) {
     for kind in FileKind::ALL {
         let path = cleaned_path(&plan.dir, base, kind);
-        if let Err(error) = unless_missing(plan.disk.remove_file(&path)) {
+        if let Err(error) = ignore_not_found(plan.disk.remove_file(&path)) {
             purlin_base::debug!(path = %path.display(), %error, "a temporary file stays for now");
         }
     }

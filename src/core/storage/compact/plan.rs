@@ -1,6 +1,6 @@
 //! Plans a round of compaction under the log's lock, so that the round itself can run without it.
 
-use super::filter::Aborted;
+use super::filter::AbortedTransactions;
 use super::{CompactionLimits, Dirtiness};
 use crate::config::LogConfig;
 use crate::directory::log_dir::LogDir;
@@ -10,9 +10,9 @@ use crate::error::Error;
 use crate::local::log::Log;
 use crate::segments::list::Segments;
 use crate::segments::segment::Segment;
-use crate::state::compaction::Progress;
+use crate::state::compaction::CompactionProgress;
 use crate::state::epochs::Epochs;
-use crate::state::moves::{MoveWatch, Moves};
+use crate::state::moves::{RewriteWatch, RewriteCounter};
 use crate::state::producers::Producers;
 use purlin_base::env::disk::Disk;
 use purlin_base::types::{LeaderEpoch, Offset, TimestampMs};
@@ -21,7 +21,7 @@ use std::sync::Arc;
 
 /// One segment as it was when the round was planned.
 #[derive(Debug, Clone)]
-pub(super) struct Source {
+pub(super) struct SourceSegment {
     pub(super) files: Arc<SegmentFiles>,
     pub(super) size: u64,
     /// Where the next segment begins.
@@ -36,7 +36,7 @@ pub(super) struct Plan {
     pub(super) disk: Arc<dyn Disk>,
     pub(super) shared: Arc<Shared>,
     /// The segments to compact, from the log's first on.
-    pub(super) sources: Vec<Source>,
+    pub(super) sources: Vec<SourceSegment>,
     /// Before this offset the log is compacted.
     pub(super) first_dirty: Offset,
     /// No round of this process has confirmed `first_dirty`.
@@ -51,9 +51,9 @@ pub(super) struct Plan {
     pub(super) epochs: Epochs,
     pub(super) required_epochs: Vec<(LeaderEpoch, Offset)>,
     /// Records before this offset are committed and flushed.
-    pub(super) settled: Offset,
-    pub(super) aborted: Aborted,
-    pub(super) moves: MoveWatch,
+    pub(super) committed_upto: Offset,
+    pub(super) aborted: AbortedTransactions,
+    pub(super) rewrites: RewriteWatch,
 }
 
 impl Plan {
@@ -71,17 +71,17 @@ impl Plan {
 
     /// Whether the log's segments were changed, or the log was closed, since the round was planned.
     pub(super) fn is_stale(&self) -> bool {
-        self.moves.has_moved()
+        self.rewrites.has_changed()
     }
 }
 
 impl Log {
-    /// Finds out what there is to compact.
+    /// Returns the view that decides what there is to compact.
     #[must_use]
     pub fn compaction(&self) -> CompactionPlanner<'_> {
-        let Self { dir, config, segments, epochs, producers, compacted, moves, .. } = self;
+        let Self { dir, config, segments, epochs, producers, compacted, rewrites, .. } = self;
         let is_corrupt = self.corrupt_ranges().first_offset().is_some();
-        CompactionPlanner { dir, config, segments, epochs, producers, compacted, moves, is_corrupt }
+        CompactionPlanner { dir, config, segments, epochs, producers, compacted, rewrites, is_corrupt }
     }
 
     /// Restores the compacted offset from a checkpoint. It is only a hint: an impossible offset
@@ -90,12 +90,12 @@ impl Log {
         self.compacted.restore(offset, self.segments.end());
     }
 
-    /// Begins another segment if the one that is written to has waited for too long, so that a log
-    /// that nobody writes to any more is compacted, too; or if it has `bytes_max`. After `true`,
-    /// the log needs a flush.
+    /// Rolls the active segment if its first record is too old, so that an idle log is compacted
+    /// too. It also rolls a segment that has reached `bytes_max`. After `true`, the log needs a
+    /// flush.
     ///
     /// # Errors
-    /// Those of the disk.
+    /// I/O errors.
     pub fn seal_for_compaction(&mut self, bytes_max: u64) -> Result<bool, Error> {
         self.dir.check_failure()?;
         let now = self.dir.clock.now();
@@ -119,8 +119,8 @@ pub struct CompactionPlanner<'a> {
     segments: &'a Segments,
     epochs: &'a Epochs,
     producers: &'a Producers,
-    compacted: &'a Progress,
-    moves: &'a Moves,
+    compacted: &'a CompactionProgress,
+    rewrites: &'a RewriteCounter,
     is_corrupt: bool,
 }
 
@@ -134,28 +134,28 @@ impl CompactionPlanner<'_> {
     /// or has corruption that must be repaired first.
     ///
     /// # Errors
-    /// Those of the disk, and [`Error::Corrupt`].
+    /// I/O errors, and [`Error::Corrupt`].
     pub fn dirtiness(&self, stable: Offset) -> Result<Option<Dirtiness>, Error> {
         if !self.config.compact || self.dir.failure().is_some() || self.is_corrupt {
             return Ok(None);
         }
         let count = self.compactable_count(stable)?;
         let first_dirty = self.compacted.first_dirty(self.segments.start());
-        let mut found = Dirtiness { clean_bytes: 0, dirty_bytes: 0, is_overdue: false };
+        let mut dirtiness = Dirtiness { clean_bytes: 0, dirty_bytes: 0, is_overdue: false };
         let now = self.dir.clock.now();
-        let overdue = now.0.saturating_sub(self.config.compaction_lag_ms_max);
+        let overdue_before_ms = now.0.saturating_sub(self.config.compaction_lag_ms_max);
         for (segment_index, segment) in self.segments.iter().enumerate().take(count) {
             if self.segments.end_of(segment_index) <= first_dirty {
-                found.clean_bytes += segment.size;
+                dirtiness.clean_bytes += segment.size;
                 continue;
             }
-            found.dirty_bytes += segment.size;
+            dirtiness.dirty_bytes += segment.size;
             // This check costs a read, so it is skipped if the topic sets no maximum lag.
             if self.config.compaction_lag_ms_max < i64::MAX {
-                found.is_overdue |= first_record_time(segment, now)?.0 < overdue;
+                dirtiness.is_overdue |= first_record_time(segment, now)?.0 < overdue_before_ms;
             }
         }
-        Ok(Some(found))
+        Ok(Some(dirtiness))
     }
 
     /// How many segments, from the first on, may be compacted.
@@ -165,7 +165,7 @@ impl CompactionPlanner<'_> {
         let Some(now) = self.dir.clock.expiry_time(self.dir.clock.now()) else { return Ok(0) };
         let limit = stable.min(self.segments.flushed());
         let lag_ms = self.config.compaction_lag_ms_min;
-        let too_young = now.0.saturating_sub(lag_ms);
+        let newest_allowed_ms = now.0.saturating_sub(lag_ms);
         let mut count = 0;
         for (segment_index, segment) in self.segments.iter().enumerate() {
             let is_active = segment_index + 1 == self.segments.len();
@@ -173,7 +173,7 @@ impl CompactionPlanner<'_> {
                 break;
             }
             let was_compacted = self.segments.end_of(segment_index) <= self.compacted.upto();
-            if lag_ms > 0 && !was_compacted && segment.max()?.timestamp.0 > too_young {
+            if lag_ms > 0 && !was_compacted && segment.max()?.timestamp.0 > newest_allowed_ms {
                 break;
             }
             count += 1;
@@ -185,13 +185,13 @@ impl CompactionPlanner<'_> {
     pub(super) fn plan(&self, limits: &CompactionLimits) -> Result<Option<Plan>, Error> {
         self.dir.check_failure()?;
         let count = self.compactable_count(limits.stable)?;
-        let source = |(segment_index, segment): (usize, &Segment)| Source {
+        let source = |(segment_index, segment): (usize, &Segment)| SourceSegment {
             files: Arc::clone(&segment.files),
             size: segment.size,
             end: self.segments.end_of(segment_index),
             created: segment.created,
         };
-        let sources: Vec<Source> =
+        let sources: Vec<SourceSegment> =
             self.segments.iter().enumerate().take(count).map(source).collect();
         let (Some(first), Some(last)) = (sources.first(), sources.last()) else {
             return Ok(None);
@@ -221,9 +221,9 @@ impl CompactionPlanner<'_> {
                 .saturating_add(latest.since(now).0),
             now,
             producers: self.producers.clone(),
-            settled: limits.stable.min(self.segments.flushed()),
-            aborted: Aborted::new(aborted),
-            moves: self.moves.watch(),
+            committed_upto: limits.stable.min(self.segments.flushed()),
+            aborted: AbortedTransactions::new(aborted),
+            rewrites: self.rewrites.watch(),
         }))
     }
 }

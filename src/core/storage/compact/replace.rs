@@ -1,63 +1,63 @@
 //! Replaces old segments by a compacted one, in steps that are safe against a crash at any point.
 //!
 //! 1. Without the lock: all files of the new segment are written as `….cleaned` and synced, then
-//!    the mark `BASE.swap` (empty), then the directory is synced.
+//!    the marker `BASE.swap` (empty), then the directory is synced.
 //! 2. Under the lock: the new files are renamed over those of the first old segment.
 //! 3. Without the lock: the directory is synced. Under it: the other old segments are renamed to
-//!    `….deleted`. Without it: the directory is synced again. Under it: the mark is removed.
+//!    `….deleted`. Without it: the directory is synced again. Under it: the marker is removed.
 //!
-//! A start that finds a mark removes the old segments that the segment of that name covers, and
-//! rebuilds its indexes. A truncation in between has to end the replacement first.
+//! A recovery that finds a marker removes the old segments that the segment of that name covers,
+//! and rebuilds its indexes. A truncation in between has to end the replacement first.
 
-use super::output::{Finished, cleaned_path};
+use super::output::{CompactedSegment, cleaned_path};
 use crate::directory::log_dir::LogDir;
 use crate::directory::segment_files::SegmentFiles;
 use crate::directory::walk::{End, Extent, Walker};
 use crate::error::Error;
 use crate::file::access::{FileKind, parse_name, path_of, remove};
-use crate::segments::editor::{Editor, Replaced};
+use crate::segments::editor::{Editor, ReplacedSegments};
 use crate::segments::segment::Segment;
-use crate::state::moves::MoveWatch;
+use crate::state::moves::RewriteWatch;
 use purlin_base::env::disk::{Disk, OpenMode};
 use purlin_base::types::{Offset, TimestampMs};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-const MARK: &str = ".swap";
+const SWAP_SUFFIX: &str = ".swap";
 
-/// The mark of a segment that is taking the place of others.
-pub(super) fn mark_path(dir: &Path, base: Offset) -> PathBuf {
-    dir.join(format!("{:020}{MARK}", base.0))
+/// The path of the marker file that exists while a segment is replacing others.
+pub(super) fn swap_marker_path(dir: &Path, base: Offset) -> PathBuf {
+    dir.join(format!("{:020}{SWAP_SUFFIX}", base.0))
 }
 
 impl Editor<'_> {
-    /// Puts a finished segment in the place of those that it was made from, if they still are what
-    /// they were. Returns a new watch, which this replacement does not invalidate.
+    /// Puts a finished segment in the place of those that it was made from, if they are unchanged.
+    /// Returns a new watch, which this replacement does not invalidate.
     pub(super) fn replace_segments(
         &mut self,
-        finished: Finished,
-        moves: &MoveWatch,
-    ) -> Result<MoveWatch, Error> {
+        finished: CompactedSegment,
+        rewrites: &RewriteWatch,
+    ) -> Result<RewriteWatch, Error> {
         self.dir.check_failure()?;
         self.finish_replacement()?;
         let sources = &finished.sources;
         let first = sources.first().ok_or(Error::Moved)?;
         let segment_index =
-            self.segments.iter().position(|one| Arc::ptr_eq(&one.files, &first.files));
+            self.segments.iter().position(|segment| Arc::ptr_eq(&segment.files, &first.files));
         let segment_index = segment_index.ok_or(Error::Moved)?;
-        let same = sources.iter().enumerate().all(|(index, source)| {
+        let are_unchanged = sources.iter().enumerate().all(|(index, source)| {
             self.segments.get(segment_index + index).is_some_and(|segment| {
                 Arc::ptr_eq(&segment.files, &source.files) && segment.size == source.size
             })
         });
-        let sealed = segment_index + sources.len() < self.segments.len();
-        if moves.has_moved() || !same || !sealed {
+        let are_sealed = segment_index + sources.len() < self.segments.len();
+        if rewrites.has_changed() || !are_unchanged || !are_sealed {
             return Err(Error::Moved);
         }
         // Reads in flight must be invalidated, or they would find other bytes than they planned
         // for.
-        self.begin_move()?;
+        self.begin_rewrite()?;
         let base = finished.base;
         let rename = |kind| {
             let path = path_of(self.dir, base, kind);
@@ -87,45 +87,45 @@ impl Editor<'_> {
         self.segments.range(segment_index..segment_index + count).for_each(|old| old.files.close());
         self.dir
             .require_order(self.segments.replace(segment_index..segment_index + count, segment))?;
-        // What is cached may be of transactions whose abort is forgotten with their records.
+        // The tail cache may hold aborted batches that the new transaction index no longer lists.
         self.tail.drop_before(end);
-        *self.replaced = Some(Replaced { by: base, covered });
+        *self.replaced = Some(ReplacedSegments { by: base, covered });
         // Without the transaction index, aborted records would pass for committed ones.
-        self.dir.or_fail(aborted)?;
-        self.dir.or_fail(gaps)?;
-        Ok(self.moves.watch())
+        self.dir.fail_on_error(aborted)?;
+        self.dir.fail_on_error(gaps)?;
+        Ok(self.rewrites.watch())
     }
 
-    /// Renames what is left of the old segments, so that no start takes it for a part of the log.
-    /// Returns the renamed files, for the caller to delete. The names of the new segment must be
-    /// durable.
+    /// Renames what is left of the old segments, so that recovery does not take it for a part of
+    /// the log. Returns the renamed files, for the caller to delete. The names of the new segment
+    /// must be durable.
     pub(super) fn rename_replaced(&mut self) -> Result<Vec<PathBuf>, Error> {
         let Some(replaced) = &self.replaced else { return Ok(Vec::new()) };
-        let mut aside = Vec::new();
+        let mut deleted_paths = Vec::new();
         for base in &replaced.covered {
             for kind in FileKind::ALL {
                 let path = path_of(self.dir, *base, kind);
-                let mut gone = path.clone().into_os_string();
-                gone.push(".deleted");
-                let gone = PathBuf::from(gone);
-                match self.dir.disk.rename(&path, &gone) {
-                    Ok(()) => aside.push(gone),
+                let mut deleted_path = path.clone().into_os_string();
+                deleted_path.push(".deleted");
+                let deleted_path = PathBuf::from(deleted_path);
+                match self.dir.disk.rename(&path, &deleted_path) {
+                    Ok(()) => deleted_paths.push(deleted_path),
                     Err(error) if error.kind() == io::ErrorKind::NotFound => {}
                     Err(error) => return Err(Error::io(&path)(error)),
                 }
             }
         }
-        Ok(aside)
+        Ok(deleted_paths)
     }
 
-    /// Removes the mark. The old segments must be durably gone.
-    pub(super) fn forget_replaced(&mut self) -> Result<(), Error> {
+    /// Removes the swap marker. The old segments must be durably gone.
+    pub(super) fn remove_swap_marker(&mut self) -> Result<(), Error> {
         match self.replaced.take() {
             Some(replaced) => {
                 // The next flush makes the removal durable. Until then, a restart only repeats its
                 // check.
-                self.unsynced.note_names();
-                remove(&*self.dir.disk, &mark_path(self.dir, replaced.by))
+                self.unsynced.note_dir_change();
+                remove(&*self.dir.disk, &swap_marker_path(self.dir, replaced.by))
             }
             None => Ok(()),
         }
@@ -135,7 +135,7 @@ impl Editor<'_> {
     /// of old segments would otherwise come back, or take a new one's name.
     pub(crate) fn finish_replacement(&mut self) -> Result<(), Error> {
         let Some(replaced) = &self.replaced else { return Ok(()) };
-        let settle = || {
+        let remove_replaced = || {
             self.dir.sync()?;
             for base in &replaced.covered {
                 for kind in FileKind::ALL {
@@ -144,33 +144,33 @@ impl Editor<'_> {
             }
             if replaced.covered.is_empty() { Ok(()) } else { self.dir.sync() }
         };
-        let settled = settle();
-        self.dir.or_retry(settled)?;
-        self.forget_replaced()
+        let removed = remove_replaced();
+        self.dir.fail_unless_retryable(removed)?;
+        self.remove_swap_marker()
     }
 }
 
-/// At a start: ends the replacements that a crash interrupted. Gives the marks, which may go once
-/// all that follows from this is durable.
-pub(crate) fn end_replacements(disk: &dyn Disk, dir: &Path) -> Result<Vec<PathBuf>, Error> {
+/// Finishes, at startup, the replacements that a crash interrupted. Returns their swap markers,
+/// which the caller removes once recovery has made its changes durable.
+pub(crate) fn finish_interrupted_replacements(disk: &dyn Disk, dir: &Path) -> Result<Vec<PathBuf>, Error> {
     let names = disk.list(dir).map_err(Error::io(dir))?;
     let is_log = |name: &str| match parse_name(name) {
         Some((base, FileKind::Log)) => Some(base),
         _ => None,
     };
     let bases: Vec<Offset> = names.iter().filter_map(|entry| is_log(&entry.name)).collect();
-    let marked = |name: &str| is_log(&format!("{}.log", name.strip_suffix(MARK)?));
-    let mut marks = Vec::new();
-    for base in names.iter().filter_map(|entry| marked(&entry.name)) {
-        if marks.is_empty() {
+    let swap_marker_base = |name: &str| is_log(&format!("{}.log", name.strip_suffix(SWAP_SUFFIX)?));
+    let mut swap_markers = Vec::new();
+    for base in names.iter().filter_map(|entry| swap_marker_base(&entry.name)) {
+        if swap_markers.is_empty() {
             // What a process saw before it was killed may not be durable yet.
             disk.sync_dir(dir).map_err(Error::io(dir))?;
         }
-        marks.push(mark_path(dir, base));
+        swap_markers.push(swap_marker_path(dir, base));
         if !bases.contains(&base) {
             continue;
         }
-        let (end, has_markers) = end_of(disk, dir, base, &bases)?;
+        let (end, has_markers) = scan_segment_end(disk, dir, base, &bases)?;
         for covered in bases.iter().filter(|other| **other > base && **other < end) {
             remove(disk, &path_of(dir, *covered, FileKind::Log))?;
         }
@@ -180,11 +180,11 @@ pub(crate) fn end_replacements(disk: &dyn Disk, dir: &Path) -> Result<Vec<PathBu
         }
         invalidate_txn_index(disk, dir, base, has_markers)?;
     }
-    Ok(marks)
+    Ok(swap_markers)
 }
 
 /// Where the last batch of a segment's file ends, and whether there are control batches.
-fn end_of(
+fn scan_segment_end(
     disk: &dyn Disk,
     dir: &Path,
     base: Offset,
@@ -215,17 +215,17 @@ fn invalidate_txn_index(
 ) -> Result<(), Error> {
     let path = path_of(dir, base, FileKind::TxnIndex);
     if has_markers || disk.exists(&path).map_err(Error::io(&path))? {
-        let spoil = disk
+        let written = disk
             .open(&path, OpenMode::CreateOrTruncate)
             .and_then(|file| file.write_all_at(&[0], 0));
-        spoil.map_err(Error::io(&path))?;
+        written.map_err(Error::io(&path))?;
     }
     Ok(())
 }
 
 impl Segment {
     /// A segment that compaction has written, and whose files have their names now.
-    fn replacing(dir: &LogDir, written: Finished, created: TimestampMs) -> Self {
+    fn replacing(dir: &LogDir, written: CompactedSegment, created: TimestampMs) -> Self {
         let files = SegmentFiles::new(dir, written.base);
         let mut segment = Self::with_files(files, written.size, created);
         segment.has_txn_index = written.has_txn_index;

@@ -1,10 +1,10 @@
-//! One round over one log, nearly all of it without the log's lock.
+//! Runs one round of compaction over one log, almost entirely without the log's lock.
 
-use super::filter::{Aborted, Filter};
+use super::filter::{AbortedTransactions, Filter};
 use super::keys::KeyMap;
-use super::output::{Finished, Output, discard};
-use super::plan::{Plan, Source};
-use super::replace::mark_path;
+use super::output::{CompactedSegment, SegmentWriter, discard};
+use super::plan::{Plan, SourceSegment};
+use super::replace::swap_marker_path;
 use super::{CompactTarget, Compacted, CompactionLimits, Expiry};
 use crate::directory::job_memory::Queueing;
 use crate::directory::walk::{End, Extent, Item, Walker};
@@ -23,16 +23,16 @@ const COMPACT_PACE_BYTES: u64 = 256 * 1024;
 type Pace<'a> = &'a mut dyn FnMut(u64) -> bool;
 
 /// Counts bytes for a [`Pace`].
-struct Meter<'a> {
+struct Throttle<'a> {
     pace: Pace<'a>,
     bytes: u64,
 }
 
-impl Meter<'_> {
+impl Throttle<'_> {
     /// Reports the bytes that were counted since the last call.
     fn end(&mut self) {
         if self.bytes > 0 {
-            // The work is done: it can't be called off any more.
+            // The work is done, so a cancellation is ignored.
             let _ = (self.pace)(std::mem::take(&mut self.bytes));
         }
     }
@@ -47,7 +47,7 @@ impl Meter<'_> {
     }
 }
 
-/// Compacts what is dirty of a log, as far as the keys fit into memory. `None` when there is
+/// Compacts the dirty range of a log, as far as the keys fit into memory. `None` when there is
 /// nothing to do. What was done before an error stays done, and the next round begins where this
 /// one did.
 ///
@@ -61,17 +61,17 @@ pub fn compact(
     pace: &mut dyn FnMut(u64) -> bool,
 ) -> Result<Option<Compacted>, Error> {
     let lacks_space = |result: &Result<_, Error>| matches!(result, Err(Error::Io { source, .. }) if is_full(source));
-    let whole = round(target, limits, expiry, 0, pace);
-    if !lacks_space(&whole) {
-        return whole;
+    let full_round = round(target, limits, expiry, 0, pace);
+    if !lacks_space(&full_round) {
+        return full_round;
     }
     // The live records of the first segments may not fit, although later ones are mostly garbage.
-    let mut skips =
+    let mut partial_rounds =
         (0..usize::BITS).map(|power| round(target, limits, Expiry::Deferred, 1 << power, pace));
-    match skips.find(|result| !lacks_space(result)) {
-        Some(Ok(Some(done))) if done.bytes_after < done.bytes_before => Ok(Some(done)),
+    match partial_rounds.find(|result| !lacks_space(result)) {
+        Some(Ok(Some(stats))) if stats.bytes_after < stats.bytes_before => Ok(Some(stats)),
         Some(Err(error)) => Err(error),
-        _ => whole,
+        _ => full_round,
     }
 }
 
@@ -84,17 +84,17 @@ fn round(
 ) -> Result<Option<Compacted>, Error> {
     let planned = target.with_log(|log| log.compaction().plan(limits)).ok_or(Error::Moved)?;
     let Some(mut plan) = planned?.and_then(|plan| plan.skipping(skipped)) else { return Ok(None) };
-    let mut meter = Meter { pace, bytes: 0 };
-    let done = run(target, &mut plan, limits, expiry, &mut meter);
-    meter.end();
-    match done {
-        // What was read of a log that changed meanwhile says nothing about the disk.
+    let mut throttle = Throttle { pace, bytes: 0 };
+    let stats = run(target, &mut plan, limits, expiry, &mut throttle);
+    throttle.end();
+    match stats {
+        // An error is no disk fault if the log changed during the round.
         Err(Error::Corrupt { .. } | Error::Io { .. }) if plan.is_stale() => Err(Error::Moved),
         Err(Error::Io { source, .. }) if source.kind() == io::ErrorKind::NotFound => {
             Err(Error::Moved)
         }
         Err(error) => Err(error),
-        Ok(done) => Ok(Some(done)),
+        Ok(stats) => Ok(Some(stats)),
     }
 }
 
@@ -103,31 +103,31 @@ fn run(
     plan: &mut Plan,
     limits: &CompactionLimits,
     expiry: Expiry,
-    meter: &mut Meter<'_>,
+    throttle: &mut Throttle<'_>,
 ) -> Result<Compacted, Error> {
-    let (keys, upto) = read_keys(plan, limits.keys_bytes_max, meter)?;
-    let mut done = Compacted { upto, keys: keys.len(), ..Compacted::default() };
-    let aborted: Aborted = std::mem::take(&mut plan.aborted);
+    let (keys, upto) = read_keys(plan, limits.keys_bytes_max, throttle)?;
+    let mut stats = Compacted { upto, keys: keys.len(), ..Compacted::default() };
+    let aborted: AbortedTransactions = std::mem::take(&mut plan.aborted);
     let times = (plan.now, plan.delete_retention_ms, expiry);
-    let mut filter = Filter::new(keys, upto, times, (&plan.producers, plan.settled), aborted);
+    let mut filter = Filter::new(keys, upto, times, (&plan.producers, plan.committed_upto), aborted);
     filter.is_partial = plan.is_partial;
     let count = plan.sources.iter().take_while(|source| source.files.base < upto).count();
     let mut at = 0;
     while at < count {
-        let written = write_next(plan, &plan.sources[at..count], &mut filter, meter);
-        let (taken, finished) = match written {
+        let written = write_next(plan, &plan.sources[at..count], &mut filter, throttle);
+        let (source_count, finished) = match written {
             Ok(written) => written,
             Err(error) => {
                 discard(plan, plan.sources[at].files.base);
                 return Err(error);
             }
         };
-        let before: u64 = plan.sources[at..at + taken].iter().map(|source| source.size).sum();
-        done.segments_before += taken;
-        done.segments_after += 1;
-        done.bytes_before += before;
-        done.bytes_after += finished.as_ref().map_or(before, |finished| finished.size);
-        at += taken;
+        let before: u64 = plan.sources[at..at + source_count].iter().map(|source| source.size).sum();
+        stats.segments_before += source_count;
+        stats.segments_after += 1;
+        stats.bytes_before += before;
+        stats.bytes_after += finished.as_ref().map_or(before, |finished| finished.size);
+        at += source_count;
         if let Some(finished) = finished {
             let base = finished.base;
             let expires = std::mem::take(&mut filter.has_expired_any)
@@ -136,26 +136,27 @@ fn run(
                 .inspect_err(|_| discard(plan, base))?;
         }
     }
-    done.records_removed = filter.records_removed;
-    let noted = target.with_log(|log| {
+    stats.records_removed = filter.records_removed;
+    let was_recorded = target.with_log(|log| {
         let is_current = !plan.is_stale();
         if is_current && !plan.is_partial {
-            log.compacted.end_round(upto, filter.expiring);
+            log.compacted.end_round(upto, filter.delete_horizons);
         }
         is_current
     });
-    if noted == Some(true) { Ok(done) } else { Err(Error::Moved) }
+    if was_recorded == Some(true) { Ok(stats) } else { Err(Error::Moved) }
 }
 
-/// Notes the newest offset of every key in the dirty part. Gives up to where that is complete.
+/// Notes the newest offset of every key in the dirty part. Also returns the offset up to which the
+/// map is complete.
 fn read_keys(
     plan: &Plan,
     bytes_max: usize,
-    meter: &mut Meter<'_>,
+    throttle: &mut Throttle<'_>,
 ) -> Result<(KeyMap, Offset), Error> {
     let mut keys = KeyMap::new(bytes_max);
     if plan.is_hint
-        && let Some(full_at) = read_tombstones(plan, &mut keys, meter)?
+        && let Some(full_at) = read_tombstones(plan, &mut keys, throttle)?
     {
         return Ok((keys, full_at));
     }
@@ -163,7 +164,7 @@ fn read_keys(
     for source in plan.sources.iter().filter(|source| source.end > plan.first_dirty) {
         let mut full_at = None;
         each_batch(plan, source, |header, batch, _| {
-            meter.count(batch.len())?;
+            throttle.count(batch.len())?;
             if header.last_offset() < plan.first_dirty {
                 return Ok(true);
             }
@@ -191,17 +192,17 @@ fn read_keys(
 }
 
 /// Notes the tombstones of the part that a checkpoint says is clean. If the checkpoint is wrong, a
-/// tombstone could otherwise expire before the values that it deletes. Gives the offset at which
+/// tombstone could otherwise expire before the values that it deletes. Returns the offset at which
 /// they no longer fit.
 fn read_tombstones(
     plan: &Plan,
     keys: &mut KeyMap,
-    meter: &mut Meter<'_>,
+    throttle: &mut Throttle<'_>,
 ) -> Result<Option<Offset>, Error> {
     let mut full_at = None;
     for source in plan.sources.iter().take_while(|source| source.files.base < plan.first_dirty) {
         each_batch(plan, source, |header, batch, _| {
-            meter.count(batch.len())?;
+            throttle.count(batch.len())?;
             let is_clean = header.base_offset < plan.first_dirty;
             if is_clean && !note_keys(plan, header, batch, keys) {
                 full_at = Some(header.base_offset);
@@ -225,12 +226,12 @@ fn note_keys(plan: &Plan, header: &BatchHeader, batch: &[u8], keys: &mut KeyMap)
         // The batch will stay as it is, and so will the records that it supersedes.
         return true;
     };
-    let whole = RawRecords::new(&records, count).all(|record| record.is_ok());
-    !whole
+    let is_well_formed = RawRecords::new(&records, count).all(|record| record.is_ok());
+    !is_well_formed
         || RawRecords::new(&records, count).map_while(Result::ok).all(|record| {
             let offset = header.base_offset.plus(i64::from(record.offset_delta));
-            let is_settled = offset < plan.first_dirty && (record.has_value || !plan.is_hint);
-            record.key.is_none_or(|key| is_settled || keys.note(key, offset))
+            let is_already_compacted = offset < plan.first_dirty && (record.has_value || !plan.is_hint);
+            record.key.is_none_or(|key| is_already_compacted || keys.note(key, offset))
         })
 }
 
@@ -238,15 +239,15 @@ fn note_keys(plan: &Plan, header: &BatchHeader, batch: &[u8], keys: &mut KeyMap)
 /// segment unless nothing has changed.
 fn write_next(
     plan: &Plan,
-    sources: &[Source],
+    sources: &[SourceSegment],
     filter: &mut Filter,
-    meter: &mut Meter<'_>,
-) -> Result<(usize, Option<Finished>), Error> {
-    let mut output = Output::create(plan, sources[0].files.base)?;
+    throttle: &mut Throttle<'_>,
+) -> Result<(usize, Option<CompactedSegment>), Error> {
+    let mut output = SegmentWriter::create(plan, sources[0].files.base)?;
     filter.still_aborted.clear();
-    let mut taken = 0;
+    let mut source_count = 0;
     for source in sources {
-        if taken > 0 && !output.has_capacity_for(source) {
+        if source_count > 0 && !output.has_capacity_for(source) {
             break;
         }
         each_batch(plan, source, |header, batch, position| {
@@ -254,20 +255,20 @@ fn write_next(
                 filter.filter_batch(header, batch, output.growth_max(source.size - position));
             output.add(header, batch, filtered)?;
             // The batch counts twice, because it is read and mostly written again.
-            meter.count(2 * batch.len())?;
+            throttle.count(2 * batch.len())?;
             Ok(true)
         })?;
         output.end_source(source);
-        taken += 1;
+        source_count += 1;
     }
-    Ok((taken, output.finish(&filter.still_aborted)?))
+    Ok((source_count, output.finish(&filter.still_aborted)?))
 }
 
-/// Goes through the batches of a segment, checksums checked, until `look` says that it is enough.
+/// Passes each verified batch of a segment to `visit`, until that returns false.
 fn each_batch(
     plan: &Plan,
-    source: &Source,
-    mut look: impl FnMut(&BatchHeader, &[u8], u64) -> Result<bool, Error>,
+    source: &SourceSegment,
+    mut visit: impl FnMut(&BatchHeader, &[u8], u64) -> Result<bool, Error>,
 ) -> Result<(), Error> {
     let path = || source.files.path(FileKind::Log);
     let io = |error| Error::Io { path: path(), source: error };
@@ -275,8 +276,8 @@ fn each_batch(
     let extent =
         Extent { base: source.files.base, size: source.size, end: End::Sealed(source.end) };
     let mut walker = Walker::new(&*file, extent)
-        .checked(source.files.gap_index())
-        .in_epochs(&plan.required_epochs);
+        .with_gap_index(source.files.gap_index())
+        .with_required_epochs(&plan.required_epochs);
     loop {
         if plan.is_stale() || source.files.is_removed() {
             return Err(Error::Moved);
@@ -299,11 +300,11 @@ fn each_batch(
         // A corrupt field must not decide which batch stays as the first of its epoch.
         header.leader_epoch =
             plan.epochs.epoch_for(header.base_offset).unwrap_or(header.leader_epoch);
-        let goes_on = look(&header, batch, position);
+        let should_continue = visit(&header, batch, position);
         if lease.is_some() {
             walker.free_buffer();
         }
-        if !goes_on? {
+        if !should_continue? {
             return Ok(());
         }
     }
@@ -314,33 +315,33 @@ fn each_batch(
 fn install_segment(
     target: &impl CompactTarget,
     plan: &mut Plan,
-    finished: Finished,
+    finished: CompactedSegment,
     expires: Option<Offset>,
 ) -> Result<(), Error> {
-    let mark = mark_path(&plan.dir, finished.base);
+    let swap_marker = swap_marker_path(&plan.dir, finished.base);
     let replaced = target.with_log(|log| {
         if let Some(tombstones_below) = expires {
             log.compacted.note_expiry(tombstones_below);
         }
-        log.editor().replace_segments(finished, &plan.moves)
+        log.editor().replace_segments(finished, &plan.rewrites)
     });
-    plan.moves = match replaced.unwrap_or(Err(Error::Moved)) {
+    plan.rewrites = match replaced.unwrap_or(Err(Error::Moved)) {
         Err(Error::Moved) => {
-            // Nothing was done. A leftover mark only makes the next start check the segment and
-            // rebuild its indexes.
-            let _ = plan.disk.remove_file(&mark);
+            // Nothing was done. A leftover swap marker only makes the next start check the segment
+            // and rebuild its indexes.
+            let _ = plan.disk.remove_file(&swap_marker);
             return Err(Error::Moved);
         }
         replaced => replaced?,
     };
-    // The new segment's names have to last before the old ones go.
-    sync_names(target, plan)?;
-    let gone = target.with_log(|log| log.editor().rename_replaced()).ok_or(Error::Moved)??;
-    if !gone.is_empty() {
-        sync_names(target, plan)?;
+    // The new segment's names must be durable before the old segments are removed.
+    sync_directory(target, plan)?;
+    let deleted_paths = target.with_log(|log| log.editor().rename_replaced()).ok_or(Error::Moved)??;
+    if !deleted_paths.is_empty() {
+        sync_directory(target, plan)?;
     }
-    target.with_log(|log| log.editor().forget_replaced()).ok_or(Error::Moved)??;
-    for path in gone {
+    target.with_log(|log| log.editor().remove_swap_marker()).ok_or(Error::Moved)??;
+    for path in deleted_paths {
         if let Err(error) = plan.disk.remove_file(&path) {
             purlin_base::warn!(path = %path.display(), %error, "cannot be removed; the next start does");
         }
@@ -348,7 +349,7 @@ fn install_segment(
     Ok(())
 }
 
-fn sync_names(target: &impl CompactTarget, plan: &Plan) -> Result<(), Error> {
+fn sync_directory(target: &impl CompactTarget, plan: &Plan) -> Result<(), Error> {
     let synced = plan.disk.sync_dir(&plan.dir).map_err(Error::io(&plan.dir));
     if let Err(error) = &synced
         && !error.is_descriptor_shortage()

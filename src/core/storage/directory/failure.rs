@@ -24,11 +24,11 @@ impl LogDir {
 
     /// Marks the log as failed for good.
     pub fn fail(&mut self, why: &str) {
-        self.fail_by(why, None);
+        self.fail_with_cause(why, None);
     }
 
     /// As [`Self::fail`]. The `cause` tells whether reopening helps.
-    pub(crate) fn fail_by(&mut self, why: &str, cause: Option<&io::Error>) {
+    pub(crate) fn fail_with_cause(&mut self, why: &str, cause: Option<&io::Error>) {
         purlin_base::error!(dir = %self.display(), why, "the log accepts no more writes");
         if self.failure.reason.is_none() {
             let is_reopenable = cause.is_some_and(|cause| self.reopening_fixes(cause));
@@ -38,8 +38,8 @@ impl LogDir {
 
     /// An assertion that stays on in release builds. A violation fails the log, which takes its
     /// replica offline. Call it before the write that it guards.
-    pub(crate) fn require(&mut self, holds: bool, what: fmt::Arguments<'_>) -> Result<(), Error> {
-        if holds { Ok(()) } else { Err(self.violated(&what)) }
+    pub(crate) fn require(&mut self, condition: bool, what: fmt::Arguments<'_>) -> Result<(), Error> {
+        if condition { Ok(()) } else { Err(self.fail_assertion(&what)) }
     }
 
     /// As [`Self::require`], for what the segments assert.
@@ -47,32 +47,33 @@ impl LogDir {
         &mut self,
         result: Result<T, OrderViolation>,
     ) -> Result<T, Error> {
-        result.map_err(|OrderViolation(what)| self.violated(&what))
+        result.map_err(|OrderViolation(what)| self.fail_assertion(&what))
     }
 
     #[cold]
-    fn violated(&mut self, what: &dyn fmt::Display) -> Error {
+    fn fail_assertion(&mut self, what: &dyn fmt::Display) -> Error {
         let why = format!("assertion failed: {what}");
         self.fail(&why);
         Error::Failed(why)
     }
 
     /// Marks the log as failed if this is an error.
-    pub(crate) fn or_fail<T>(&mut self, result: Result<T, Error>) -> Result<T, Error> {
+    pub(crate) fn fail_on_error<T>(&mut self, result: Result<T, Error>) -> Result<T, Error> {
         match &result {
             Ok(_) => {}
-            Err(error @ Error::Io { source, .. }) => self.fail_by(&error.to_string(), Some(source)),
+            Err(error @ Error::Io { source, .. }) => self.fail_with_cause(&error.to_string(), Some(source)),
             Err(error) => self.fail(&error.to_string()),
         }
         result
     }
 
-    /// As [`Self::or_fail`], for a step that can be repeated once there are file descriptors again.
-    pub(crate) fn or_retry<T>(&mut self, result: Result<T, Error>) -> Result<T, Error> {
+    /// As [`Self::fail_on_error`], for a step that can be repeated once there are file descriptors
+    /// again.
+    pub(crate) fn fail_unless_retryable<T>(&mut self, result: Result<T, Error>) -> Result<T, Error> {
         if result.as_ref().is_err_and(Error::is_descriptor_shortage) {
             result
         } else {
-            self.or_fail(result)
+            self.fail_on_error(result)
         }
     }
 

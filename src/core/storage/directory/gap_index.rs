@@ -55,24 +55,24 @@ pub(crate) fn follows_gap(header: &BatchHeader, next: Offset) -> bool {
 
 /// Finds the rows for batches that are shown to it in order.
 #[derive(Debug, Default)]
-pub(crate) struct Gaps {
+pub(crate) struct GapTracker {
     /// Position, base offset and checksum of the last batch, unless it has a row.
     previous: Option<(u64, Offset, u32)>,
 }
 
-impl Gaps {
+impl GapTracker {
     /// Notes a batch, and returns the rows for both sides of the gap before it, if there is one.
     /// `next` is the offset at which the previous batch ended.
-    pub(crate) fn pass(
+    pub(crate) fn observe(
         &mut self,
         position: u64,
         header: &BatchHeader,
         next: Offset,
     ) -> impl Iterator<Item = Row> + use<> {
         let before = self.previous.replace((position, header.base_offset, header.crc));
-        let due =
+        let batches =
             if follows_gap(header, next) { [before, self.previous.take()] } else { [None, None] };
-        due.into_iter().flatten().map(|(position, base, crc)| encode(position, base, crc))
+        batches.into_iter().flatten().map(|(position, base, crc)| encode(position, base, crc))
     }
 }
 
@@ -157,18 +157,18 @@ pub(crate) struct Writer {
     disk: Arc<dyn Disk>,
     path: PathBuf,
     file: Option<Arc<dyn DiskFile>>,
-    gaps: Gaps,
+    gaps: GapTracker,
     next: Offset,
     rows: Vec<Row>,
 }
 
 impl Writer {
     pub(crate) fn new(disk: Arc<dyn Disk>, path: PathBuf, base: Offset) -> Self {
-        Self { disk, path, file: None, gaps: Gaps::default(), next: base, rows: Vec::new() }
+        Self { disk, path, file: None, gaps: GapTracker::default(), next: base, rows: Vec::new() }
     }
 
     pub(crate) fn add(&mut self, position: u64, header: &BatchHeader) -> io::Result<()> {
-        self.rows.extend(self.gaps.pass(position, header, self.next));
+        self.rows.extend(self.gaps.observe(position, header, self.next));
         self.next = header.next_offset();
         if self.rows.len() >= BLOCK_ROWS { self.write() } else { Ok(()) }
     }

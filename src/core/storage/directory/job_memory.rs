@@ -11,7 +11,7 @@ use tokio::runtime::Handle;
 use tokio::time::timeout;
 
 /// Batches up to this size are read without a reservation.
-pub(crate) const FREE_BYTES_MAX: usize = 2 * 1024 * 1024;
+pub(crate) const UNRESERVED_BYTES_MAX: usize = 2 * 1024 * 1024;
 
 /// The longest wait for memory. It is shorter than the deadlines of audits' and repairs' calls.
 const WAIT_MAX: Duration = Duration::from_secs(3);
@@ -24,9 +24,9 @@ pub enum Queueing {
     Never,
 }
 
-/// Other jobs hold the memory.
+/// The reservation failed, because other jobs hold the memory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct MemoryTaken;
+pub struct MemoryExhausted;
 
 /// The budget that a node's logs share. A batch that exceeds it is loaded alone.
 #[derive(Debug, Clone)]
@@ -42,16 +42,16 @@ impl JobMemory {
         &self,
         bytes: usize,
         queueing: Queueing,
-    ) -> Result<Option<Lease>, MemoryTaken> {
-        if bytes <= FREE_BYTES_MAX {
+    ) -> Result<Option<Lease>, MemoryExhausted> {
+        if bytes <= UNRESERVED_BYTES_MAX {
             return Ok(None);
         }
         let wait = || {
             let runtime = Handle::try_current().ok().filter(|_| queueing == Queueing::Wait)?;
-            let turn = async { timeout(WAIT_MAX, self.0.take(bytes)).await.ok() };
-            spawn::in_place(|| runtime.block_on(turn))
+            let lease = async { timeout(WAIT_MAX, self.0.take(bytes)).await.ok() };
+            spawn::in_place(|| runtime.block_on(lease))
         };
-        self.0.try_take(bytes).or_else(wait).map(Some).ok_or(MemoryTaken)
+        self.0.try_take(bytes).or_else(wait).map(Some).ok_or(MemoryExhausted)
     }
 }
 

@@ -10,6 +10,7 @@ pub(crate) enum Layout {
     /// tools use this, because another release may open their directory next.
     Basic,
     /// The layout of a running node's partitions. It adds the write-ahead log, and the files that
-    /// back what Kafka's formats leave unchecked. The gate enables the latest version's formats.
+    /// verify fields without a checksum in Kafka's formats. The gate enables the latest version's
+    /// formats.
     Full(VersionGate),
 }

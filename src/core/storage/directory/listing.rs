@@ -1,11 +1,10 @@
 //! What a log's directory holds, by the names of its files.
 
-use crate::durability::offsets::Key;
 use crate::error::Error;
-use crate::file::access::{FileKind, parse_name, unless_missing};
+use crate::file::access::{FileKind, parse_name, ignore_not_found};
 use purlin_base::env::disk::Disk;
 use purlin_base::ordered::CollectTree as _;
-use purlin_base::types::{Offset, TopicPartition};
+use purlin_base::types::{Offset, PartitionId, TopicPartition};
 use std::collections::BTreeSet;
 use std::path::Path;
 
@@ -19,7 +18,7 @@ pub(crate) struct Listing {
 impl Listing {
     /// A missing directory is empty.
     pub(crate) fn read(disk: &dyn Disk, dir: &Path) -> Result<Self, Error> {
-        let entries = unless_missing(disk.list(dir)).map_err(Error::io(dir))?;
+        let entries = ignore_not_found(disk.list(dir)).map_err(Error::io(dir))?;
         let names = entries
             .into_iter()
             .filter(|entry| !entry.is_dir)
@@ -40,12 +39,12 @@ impl Listing {
 pub(crate) fn is_renamed_for_removal(
     disk: &dyn Disk,
     logs_dir: &Path,
-    key: Key,
+    partition_id: PartitionId,
 ) -> Result<bool, Error> {
-    let (topic_id, index) = key;
-    let mark = format!(".{topic_id}");
+    let PartitionId { topic_id, partition: index } = partition_id;
+    let topic_suffix = format!(".{topic_id}");
     // A long name is shortened, and loses its partition number.
-    let is_its = |name: &str| TopicPartition::parse(name).is_none_or(|one| one.partition == index);
-    let names = unless_missing(disk.list(logs_dir)).map_err(Error::io(logs_dir))?;
-    Ok(names.iter().any(|entry| entry.name.split_once(&mark).is_some_and(|(name, _)| is_its(name))))
+    let is_this_partition = |name: &str| TopicPartition::parse(name).is_none_or(|parsed| parsed.partition == index);
+    let names = ignore_not_found(disk.list(logs_dir)).map_err(Error::io(logs_dir))?;
+    Ok(names.iter().any(|entry| entry.name.split_once(&topic_suffix).is_some_and(|(name, _)| is_this_partition(name))))
 }

@@ -3,15 +3,15 @@
 use super::failure::Failure;
 use super::job_memory::JobMemory;
 use super::shared::Shared;
-use super::wal::{Member, Wal};
-use crate::durability::offsets::{Durable, Key};
+use super::wal::{WalMember, Wal};
+use crate::durability::offsets::DurableOffsets;
 use crate::error::Error;
 use crate::file::access::{FileKind, parse_name, path_of, remove};
 use crate::state::producers::Producers;
 use purlin_base::env::clock::Clock;
 use purlin_base::env::disk::Disk;
 use purlin_base::types::version::Feature;
-use purlin_base::types::{LeaderEpoch, Offset};
+use purlin_base::types::{LeaderEpoch, Offset, PartitionId};
 use std::ops::Deref;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -23,8 +23,8 @@ pub struct LogDir {
     pub(crate) path: PathBuf,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) shared: Arc<Shared>,
-    /// The log's key in `durable-offsets`.
-    pub(crate) key: Option<Key>,
+    /// The log's key in `durable-offsets`, or `None` if the log has no topic id.
+    pub(crate) partition_id: Option<PartitionId>,
     /// Whether another replica can supply a batch that this one cannot verify.
     pub has_peers: bool,
     pub(crate) failure: Failure,
@@ -47,16 +47,16 @@ impl LogDir {
         self.shared.has_full_layout()
     }
 
-    /// The write-ahead log, if the log that has this `member` may use it.
-    pub(crate) fn wal_for(&self, member: Option<&Arc<Member>>) -> Option<&Arc<Wal>> {
-        let is_enabled = member.is_some() && self.has_full_layout();
+    /// The write-ahead log, if the log that has this `wal_member` may use it.
+    pub(crate) fn wal_for(&self, wal_member: Option<&Arc<WalMember>>) -> Option<&Arc<Wal>> {
+        let is_enabled = wal_member.is_some() && self.has_full_layout();
         self.shared.wal.get().filter(|_| is_enabled)
     }
 
     /// Links the log's idempotency keys to the node's index.
-    pub(crate) fn list_keys(&self, producers: &mut Producers) {
-        if let Some((_, partition)) = self.key {
-            producers.keys.list_in(self.shared.key_index(), partition);
+    pub(crate) fn link_key_index(&self, producers: &mut Producers) {
+        if let Some(PartitionId { partition, .. }) = self.partition_id {
+            producers.keys.link_index(self.shared.key_index(), partition);
         }
     }
 
@@ -68,7 +68,7 @@ impl LogDir {
     /// Charges the tail cache for the rest of a buffer of which [parts](crate::Incoming::part) were
     /// appended.
     pub fn charge_tail(&self, bytes: usize) {
-        self.shared.tails.charge(bytes);
+        self.shared.tail_budget.charge(bytes);
     }
 
     /// Makes the names of its files durable.
@@ -76,8 +76,8 @@ impl LogDir {
         self.disk.sync_dir(self).map_err(Error::io(self))
     }
 
-    pub(crate) fn read_derived(&self, path: &Path) -> Result<Option<Vec<u8>>, Error> {
-        self.shared.read_derived(&*self.disk, path)
+    pub(crate) fn read_optional_file(&self, path: &Path) -> Result<Option<Vec<u8>>, Error> {
+        self.shared.read_optional_file(&*self.disk, path)
     }
 
     /// Removes one file of a segment, which may be gone already.
@@ -96,9 +96,9 @@ impl LogDir {
     }
 
     /// Removes the producer snapshots at the offsets that are chosen.
-    pub(crate) fn remove_snapshots(&self, chosen: impl Fn(Offset) -> bool) -> Result<(), Error> {
+    pub(crate) fn remove_snapshots(&self, should_remove: impl Fn(Offset) -> bool) -> Result<(), Error> {
         for offset in self.snapshot_offsets()? {
-            if chosen(offset) {
+            if should_remove(offset) {
                 self.remove(offset, FileKind::Snapshot)?;
             }
         }
@@ -112,19 +112,19 @@ impl LogDir {
             let last_epoch = if end < old.flushed { LeaderEpoch::NONE } else { old.last_epoch };
             let flushed = old.flushed.min(end);
             let recovery_point = old.recovery_point.min(end);
-            Some(Durable { flushed, last_epoch, recovery_point, ..old })
+            Some(DurableOffsets { flushed, last_epoch, recovery_point, ..old })
         })?;
-        self.shared.epoch_starts.withdraw(self.key, end)
+        self.shared.epoch_starts.remove_from(self.partition_id, end)
     }
 
     /// Changes or removes the log's entry durably, if it has one.
     pub(crate) fn change_durable(
         &self,
-        change: impl FnOnce(Durable) -> Option<Durable>,
+        change: impl FnOnce(DurableOffsets) -> Option<DurableOffsets>,
     ) -> Result<(), Error> {
         let table = &self.shared.durable;
-        match self.key {
-            Some(key) if table.update(key, |old| old.and_then(change))? => table.sync(),
+        match self.partition_id {
+            Some(partition_id) if table.update(partition_id, |old| old.and_then(change))? => table.sync(),
             _ => Ok(()),
         }
     }

@@ -2,15 +2,15 @@
 //!
 //! A file is `LOG/FROM-UPTO-TIME.REASON` and holds segment bytes as they were. Its name is also the
 //! durable record of a loss, which health reports until an operator acknowledges it. At the size
-//! limit, files of milder reasons go first, then older ones. The record of a loss is only emptied,
-//! unless the limit on the number of files is reached.
+//! limit, files with less severe reasons are evicted first, then older ones. The record of a loss
+//! is only emptied, unless the limit on the number of files is reached.
 
 use super::log_dir::LogDir;
 use super::segment_files::SegmentFiles;
 use super::walk::{End, Extent, Item, Walker};
 use crate::batch::scan::is_zero_filled;
 use crate::error::{Error, is_full};
-use crate::file::access::{FileKind, copy_range, parse_name, unless_missing};
+use crate::file::access::{FileKind, copy_range, parse_name, ignore_not_found};
 use crate::limits::storage::CORRUPT_BATCH_OFFSETS_MAX;
 use purlin_base::env::disk::{Disk, DiskFile, OpenMode};
 use purlin_base::env::sync::Mutex;
@@ -27,7 +27,7 @@ const QUARANTINE_BYTES_MAX: u64 = 256 * 1024 * 1024;
 /// The most files in a node's quarantine.
 const QUARANTINE_FILES_MAX: usize = 4096;
 
-/// Why bytes were quarantined, from the mildest reason to the gravest.
+/// Why bytes were quarantined, in ascending order of severity.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Reason {
     /// An incomplete last write.
@@ -38,7 +38,7 @@ pub enum Reason {
     Suspect,
     /// Corrupt bytes, and whatever was truncated with them.
     Corrupt,
-    /// Offsets that were given up, and that readers skip.
+    /// Offsets that were recorded as lost, and that readers skip.
     Lost,
     /// Committed records that were truncated because the leader does not have them.
     Committed,
@@ -130,7 +130,7 @@ pub fn list_quarantine(disk: Arc<dyn Disk>, data_dir: &Path) -> Result<Vec<Quara
     quarantine.refresh().map(|()| quarantine.files())
 }
 
-/// The segments of the replicas that a node has set aside whole, as if they were quarantined.
+/// The segments of the replicas that a node has renamed to `.stray`, as if they were quarantined.
 pub fn list_strays(disk: &dyn Disk, logs_dir: &Path) -> io::Result<Vec<Quarantined>> {
     let mut files = Vec::new();
     for dir in disk.list(logs_dir)? {
@@ -161,20 +161,20 @@ pub fn list_segments(disk: &dyn Disk, dir: &Path, log: &str) -> io::Result<Vec<Q
 }
 
 /// Bytes of a segment file.
-pub(crate) type Piece<'a> = (&'a SegmentFiles, Range<u64>);
+pub(crate) type SegmentRange<'a> = (&'a SegmentFiles, Range<u64>);
 
 /// A file to copy from.
-pub(crate) trait Source {
+pub(crate) trait CopySource {
     fn open(&self) -> io::Result<Arc<dyn DiskFile>>;
 }
 
-impl Source for SegmentFiles {
+impl CopySource for SegmentFiles {
     fn open(&self) -> io::Result<Arc<dyn DiskFile>> {
         self.log()
     }
 }
 
-impl Source for Arc<dyn DiskFile> {
+impl CopySource for Arc<dyn DiskFile> {
     fn open(&self) -> io::Result<Arc<dyn DiskFile>> {
         Ok(Arc::clone(self))
     }
@@ -215,7 +215,7 @@ impl Quarantine {
     /// Lists the directory once, and afterwards forgets the files that an operator has removed.
     pub(crate) fn refresh(&self) -> Result<(), Error> {
         let mut is_listed = self.writer.lock();
-        let mut files = self.known(&mut is_listed).map_err(Error::io(&self.dir))?;
+        let mut files = self.load_files(&mut is_listed).map_err(Error::io(&self.dir))?;
         files.retain(|file| self.disk.exists(&file.path).unwrap_or(true));
         self.publish(files);
         Ok(())
@@ -225,15 +225,15 @@ impl Quarantine {
     pub(crate) fn acknowledge(&self, file: &Quarantined) -> io::Result<()> {
         let _writer = self.writer.lock();
         let mut files = self.files();
-        let Some(known) = files.iter_mut().find(|one| one.path == file.path) else { return Ok(()) };
-        known.reason = Reason::Divergent;
-        known.path.set_extension(known.reason.name());
-        self.disk.rename(&file.path, &known.path)?;
+        let Some(listed_file) = files.iter_mut().find(|listed| listed.path == file.path) else { return Ok(()) };
+        listed_file.reason = Reason::Divergent;
+        listed_file.path.set_extension(listed_file.reason.name());
+        self.disk.rename(&file.path, &listed_file.path)?;
         self.publish(files);
         self.disk.sync_dir(&self.dir.join(&file.log))
     }
 
-    fn known(&self, is_listed: &mut bool) -> io::Result<Vec<Quarantined>> {
+    fn load_files(&self, is_listed: &mut bool) -> io::Result<Vec<Quarantined>> {
         if !*is_listed && self.disk.exists(&self.dir)? {
             let mut files = Vec::new();
             for log in self.disk.list(&self.dir)?.into_iter().filter(|entry| entry.is_dir) {
@@ -273,12 +273,12 @@ impl Quarantine {
     }
 
     /// Copies bytes here, durably. A full disk does not stop the caller.
-    pub(crate) fn keep(
+    pub(crate) fn store(
         &self,
         log: &str,
         offsets: Range<Offset>,
         (now, reason): (TimestampMs, Reason),
-        pieces: &[(&impl Source, Range<u64>)],
+        pieces: &[(&impl CopySource, Range<u64>)],
     ) -> Result<(), Error> {
         match self.add(log, &offsets, (now, reason), pieces) {
             Err(error) if is_full(&error) => {
@@ -296,10 +296,10 @@ impl Quarantine {
         log: &str,
         offsets: &Range<Offset>,
         (now, reason): (TimestampMs, Reason),
-        pieces: &[(&impl Source, Range<u64>)],
+        pieces: &[(&impl CopySource, Range<u64>)],
     ) -> io::Result<()> {
         let mut is_listed = self.writer.lock();
-        let mut files = self.known(&mut is_listed)?;
+        let mut files = self.load_files(&mut is_listed)?;
         // Each file gets a later time than all others, so that names are distinct.
         let time = files.iter().map(|file| TimestampMs(file.time.0 + 1)).fold(now, Ord::max);
         let mut entry = self.entry(log, offsets, time, reason);
@@ -322,7 +322,8 @@ impl Quarantine {
         written
     }
 
-    /// Frees space for a new file, and returns its allowed size. `None` if graver files leave none.
+    /// Frees space for a new file, and returns its allowed size. `None` if files with more severe
+    /// reasons leave no room.
     fn evict(
         &self,
         files: &mut Vec<Quarantined>,
@@ -333,12 +334,12 @@ impl Quarantine {
         let mut used: u64 = files.iter().map(|file| file.bytes).sum();
         let mut at = 0;
         while at < files.len() && files[at].reason <= reason {
-            let is_crowded = files.len() >= QUARANTINE_FILES_MAX;
-            if !is_crowded && used + wanted <= self.bytes_max {
+            let has_too_many_files = files.len() >= QUARANTINE_FILES_MAX;
+            if !has_too_many_files && used + wanted <= self.bytes_max {
                 break;
             }
             used -= std::mem::take(&mut files[at].bytes);
-            let evicted = if is_crowded || !files[at].reason.is_loss() {
+            let evicted = if has_too_many_files || !files[at].reason.is_loss() {
                 self.disk.remove_file(&files.remove(at).path)
             } else {
                 at += 1;
@@ -346,7 +347,7 @@ impl Quarantine {
                     .open(&files[at - 1].path, OpenMode::Write)
                     .and_then(|file| file.set_len(0))
             };
-            unless_missing(evicted)?;
+            ignore_not_found(evicted)?;
         }
         Ok((files.len() < QUARANTINE_FILES_MAX).then_some(self.bytes_max.saturating_sub(used)))
     }
@@ -354,7 +355,7 @@ impl Quarantine {
     fn write(
         &self,
         entry: &Quarantined,
-        pieces: &[(&impl Source, Range<u64>)],
+        pieces: &[(&impl CopySource, Range<u64>)],
         bytes_max: u64,
     ) -> io::Result<u64> {
         let dir = self.dir.join(&entry.log);
@@ -381,9 +382,9 @@ impl LogDir {
         &self,
         offsets: Range<Offset>,
         reason: Reason,
-        pieces: &[Piece<'_>],
+        pieces: &[SegmentRange<'_>],
     ) -> Result<(), Error> {
         let log = self.file_name().unwrap_or_default().to_string_lossy();
-        self.shared.quarantine.keep(&log, offsets, (self.clock.now(), reason), pieces)
+        self.shared.quarantine.store(&log, offsets, (self.clock.now(), reason), pieces)
     }
 }

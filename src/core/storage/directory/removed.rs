@@ -27,7 +27,7 @@ pub(crate) struct RemovedFiles(Arc<Chores<Arc<dyn DiskFile>>>);
 
 impl RemovedFiles {
     pub(crate) fn new() -> Self {
-        Self(Chores::new("free removed files", |file: Arc<dyn DiskFile>| shorten(&*file)))
+        Self(Chores::new("free removed files", |file: Arc<dyn DiskFile>| truncate_in_steps(&*file)))
     }
 
     /// Takes a file that was removed, and that nobody uses any more.
@@ -42,7 +42,7 @@ impl RemovedFiles {
 
 /// Truncates a file in steps until little is left. If that fails, closing it frees the rest. A file
 /// with another hard link, such as in a backup, stays as it is.
-fn shorten(file: &dyn DiskFile) {
+fn truncate_in_steps(file: &dyn DiskFile) {
     if !file.has_name().is_ok_and(|has_name| !has_name) {
         return;
     }
@@ -60,14 +60,14 @@ fn shorten(file: &dyn DiskFile) {
 /// files are truncated in steps.
 ///
 /// # Errors
-/// Those of the disk; part of it may be left.
+/// I/O errors; part of it may be left.
 pub fn remove_dir(disk: &dyn Disk, dir: &Path) -> io::Result<()> {
     for entry in disk.list(dir)?.iter().filter(|entry| !entry.is_dir) {
         let path = dir.join(&entry.name);
         let file = disk.open(&path, OpenMode::Write);
         disk.remove_file(&path)?;
         if let Ok(file) = file {
-            shorten(&*file);
+            truncate_in_steps(&*file);
         }
     }
     disk.remove_dir_all(dir)

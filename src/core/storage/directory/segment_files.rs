@@ -4,7 +4,7 @@ use super::gap_index::{self, GapIndex};
 use super::log_dir::LogDir;
 use super::shared::Shared;
 use super::stage::StagedFile;
-use crate::file::access::{FileKind, path_of, unless_missing};
+use crate::file::access::{FileKind, path_of, ignore_not_found};
 use crate::file::unreadable::BadBlocks;
 use crate::state::page_window::{Access, Readers, Span};
 use purlin_base::env::disk::{Disk, DiskFile, OpenMode};
@@ -41,14 +41,14 @@ pub(crate) struct SegmentFiles {
     /// Whether the files were removed.
     is_removed: AtomicBool,
     /// Whether removal has begun, so that a missing file is no fault.
-    pub(crate) is_leaving: AtomicBool,
+    pub(crate) is_being_removed: AtomicBool,
     /// Whether an index entry was found that does not fit the log.
-    pub(crate) suspect: AtomicBool,
+    pub(crate) has_suspect_indexes: AtomicBool,
     /// Whether the transaction index failed its check. It is not used until it is rebuilt.
     txn_index_suspect: AtomicBool,
     has_gap_index: AtomicBool,
     /// Whether a streamed response met a batch that it could not send.
-    is_irregular: AtomicBool,
+    is_unstreamable: AtomicBool,
     /// The reads that will not look for its bytes in the page cache, because one has missed them.
     probes_skipped: AtomicU32,
     /// Whether a lookup met a hole that the log does not know.
@@ -83,7 +83,7 @@ impl SegmentFiles {
             ),
             txn_index_suspect: AtomicBool::new(false),
             has_gap_index: AtomicBool::new(false),
-            is_irregular: AtomicBool::new(false),
+            is_unstreamable: AtomicBool::new(false),
             probes_skipped: AtomicU32::new(0),
             needs_scrub: AtomicBool::new(false),
             base,
@@ -92,14 +92,15 @@ impl SegmentFiles {
             shared,
             pinned: Mutex::new(None),
             is_removed: AtomicBool::new(false),
-            is_leaving: AtomicBool::new(false),
-            suspect: AtomicBool::new(false),
+            is_being_removed: AtomicBool::new(false),
+            has_suspect_indexes: AtomicBool::new(false),
             was_used: AtomicBool::new(false),
             used_ms: AtomicI64::new(i64::MIN),
         }
     }
 
-    /// Tells this segment from all others that the process has opened in its data directory.
+    /// Distinguishes this segment from all others that the process has opened in its data
+    /// directory.
     pub(crate) fn id(&self) -> u64 {
         self.id
     }
@@ -115,7 +116,7 @@ impl SegmentFiles {
 
     /// The log file, for reading. Its bad blocks read as corrupt bytes.
     pub(crate) fn log(&self) -> io::Result<Arc<dyn DiskFile>> {
-        self.bad_blocks.around_opened(match self.pinned() {
+        self.bad_blocks.mask_opened(match self.pinned() {
             Some(file) => Ok(file),
             None => self.cached(FileKind::Log, OpenMode::Read),
         })
@@ -130,46 +131,46 @@ impl SegmentFiles {
     }
 
     /// Whether its batches are consecutive, intact and not empty, as far as is known.
-    pub(crate) fn is_regular(&self) -> bool {
-        !self.has_gap_index() && !self.is_irregular.load(Ordering::Relaxed)
+    pub(crate) fn is_streamable(&self) -> bool {
+        !self.has_gap_index() && !self.is_unstreamable.load(Ordering::Relaxed)
     }
 
     /// Notes that bytes of the log file were not in the page cache.
-    pub(crate) fn note_miss(&self) {
+    pub(crate) fn note_page_cache_miss(&self) {
         self.probes_skipped.store(PROBES_SKIPPED_AFTER_MISS, Ordering::Relaxed);
     }
 
     /// Whether this read should look for its bytes in the page cache. It counts the read.
-    pub(crate) fn may_probe(&self) -> bool {
+    pub(crate) fn may_probe_page_cache(&self) -> bool {
         let skip = |left: u32| left.checked_sub(1);
         self.probes_skipped.try_update(Ordering::Relaxed, Ordering::Relaxed, skip).is_err()
     }
 
     /// Notes that a streamed response met a batch that it could not send, so no later read of this
     /// segment is streamed.
-    pub(crate) fn set_irregular(&self) {
-        self.is_irregular.store(true, Ordering::Relaxed);
+    pub(crate) fn mark_unstreamable(&self) {
+        self.is_unstreamable.store(true, Ordering::Relaxed);
     }
 
-    /// Takes note of bytes of the log file that were just written or read, and lets the system have
-    /// pages that nobody is likely to want any more.
-    pub(crate) fn passed(self: &Arc<Self>, bytes: Range<u64>, access: Access, by: &Arc<Readers>) {
+    /// Records that bytes of the log file were just written or read, and evicts the pages that no
+    /// reader is likely to need from the page cache.
+    pub(crate) fn note_access(self: &Arc<Self>, bytes: Range<u64>, access: Access, readers: &Arc<Readers>) {
         self.was_used.store(true, Ordering::Relaxed);
         if access == Access::Read {
-            by.note_read();
+            readers.note_read();
         }
         if bytes.is_empty() || !self.shared.pages.is_enabled() {
             return;
         }
         let piece = Span { file: Arc::downgrade(self), base: self.base, bytes };
-        for Span { file, bytes, .. } in self.shared.pages.pass(piece, access, by) {
+        for Span { file, bytes, .. } in self.shared.pages.record_access(piece, access, readers) {
             if let Some(file) = file.upgrade().filter(|file| !file.is_removed()) {
                 spawn::in_place(|| file.release_pages(bytes));
             }
         }
     }
 
-    /// Whether readers are unlikely to miss its pages.
+    /// Whether its pages can be evicted from the page cache without slowing readers.
     pub(crate) fn is_cold(&self, now: TimestampMs) -> bool {
         if self.was_used.swap(false, Ordering::Relaxed) {
             self.used_ms.store(now.0, Ordering::Relaxed);
@@ -187,8 +188,8 @@ impl SegmentFiles {
     }
 
     /// Whether the disk can spare `bytes` for an optional write.
-    pub(crate) fn can_spare(&self, bytes: u64) -> bool {
-        self.shared.space.can_spare(bytes)
+    pub(crate) fn try_deduct_space(&self, bytes: u64) -> bool {
+        self.shared.space.try_deduct_space(bytes)
     }
 
     /// Whether `bytes` of disk blocks may be allocated ahead of the writes.
@@ -304,9 +305,9 @@ impl SegmentFiles {
 
     /// Drops the handles if the log file was removed or replaced while it had no descriptor, so
     /// that the next use finds what has the name now.
-    pub(crate) fn forget_if_lost(&self) {
-        let found = self.log().and_then(|file| file.has_name());
-        if found.is_err_and(|error| error.kind() == io::ErrorKind::NotFound) {
+    pub(crate) fn close_if_missing(&self) {
+        let has_name = self.log().and_then(|file| file.has_name());
+        if has_name.is_err_and(|error| error.kind() == io::ErrorKind::NotFound) {
             self.close();
         }
     }
@@ -318,26 +319,26 @@ impl SegmentFiles {
 
     /// Notes that the indexes contradict the log; they are rebuilt when there is time.
     pub(crate) fn mark_indexes_suspect(&self, why: &str) {
-        if !self.suspect.swap(true, Ordering::Relaxed) {
+        if !self.has_suspect_indexes.swap(true, Ordering::Relaxed) {
             let path = self.path(FileKind::Log);
             purlin_base::warn!(path = %path.display(), why, "an index is unusable; reading without it");
         }
     }
 
     /// Removes the files, the log file first and by a step of its own, so that a crash leaves
-    /// either a whole segment or one that is known to be gone. Reads under way go on with what they
-    /// have, and the disk space is free when the last of them ends.
+    /// either a whole segment or one that is known to be gone. Reads in progress continue with
+    /// their open handles, and the disk space is free when the last of them ends.
     pub(crate) fn remove(&self) -> io::Result<()> {
         self.shared.open_files.forget(self.id);
         // If the file cannot be kept open, its space is freed at once.
         let _ = self.log_for_writing();
-        self.is_leaving.store(true, Ordering::Release);
-        unless_missing(self.disk.remove_file(&self.path(FileKind::Log)))?;
+        self.is_being_removed.store(true, Ordering::Release);
+        ignore_not_found(self.disk.remove_file(&self.path(FileKind::Log)))?;
         self.disk.sync_dir(&self.dir)?;
         // The flag is set only now, because a file that a power cut can bring back must be whole.
         self.is_removed.store(true, Ordering::Relaxed);
         for kind in FileKind::ALL.into_iter().filter(|kind| *kind != FileKind::Log) {
-            unless_missing(self.disk.remove_file(&self.path(kind)))?;
+            ignore_not_found(self.disk.remove_file(&self.path(kind)))?;
         }
         Ok(())
     }

@@ -7,11 +7,11 @@ use super::layout::Layout;
 use super::quarantine::{Quarantine, Quarantined};
 use super::removed::RemovedFiles;
 use super::segment_files::SegmentFiles;
-use super::space::Space;
+use super::space::DiskSpaceGuard;
 use super::wal::{Wal, WalBounds, WalStats};
 use crate::durability::discards::Discards;
 use crate::durability::epoch_starts::EpochStarts;
-use crate::durability::offsets::Durable;
+use crate::durability::offsets::DurableOffsets;
 use crate::error::Error;
 use crate::file::access::{OpenFiles, read_small};
 use crate::file::slots::Slots;
@@ -34,7 +34,7 @@ use tokio::sync::Semaphore;
 
 /// The most bytes of read buffers that are pooled for reuse.
 const READ_BUFFER_BYTES_KEPT_MAX: usize = 16 * 1024 * 1024;
-/// Bytes that are read before anybody asks for them, per data directory, over all partitions.
+/// The most bytes of read-ahead, per data directory, over all partitions.
 const READ_AHEAD_BYTES_MAX: usize = 16 * 1024 * 1024;
 
 /// The bounds of [`Shared`].
@@ -78,7 +78,7 @@ pub struct Integrity {
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct Counts {
+pub(crate) struct IntegrityCounters {
     pub(crate) scrubbed_bytes: AtomicU64,
     scrub_passes: AtomicU64,
     pub(crate) corrupt_ranges: AtomicU64,
@@ -89,34 +89,34 @@ pub(crate) struct Counts {
 #[derive(Debug)]
 pub struct Shared {
     pub(crate) open_files: OpenFiles,
-    pub(crate) tails: TailBudget,
+    pub(crate) tail_budget: TailBudget,
     pub(crate) pages: PageWindow<Weak<SegmentFiles>>,
-    pub(crate) space: Space,
+    pub(crate) space: DiskSpaceGuard,
     pub(crate) removed: RemovedFiles,
     /// The buffers for reads from the disk.
     pub(crate) buffers: Arc<Buffers>,
     /// The memory budget of read-ahead.
-    pub(crate) ahead_bytes: Arc<Semaphore>,
-    ahead_bytes_max: usize,
+    pub(crate) read_ahead_permits: Arc<Semaphore>,
+    read_ahead_bytes_max: usize,
     pub(crate) job_memory: JobMemory,
     producers_max: AtomicU64,
     keys_max: AtomicUsize,
     key_index: Arc<KeyIndex>,
-    pub(crate) durable: Slots<Durable>,
+    pub(crate) durable: Slots<DurableOffsets>,
     pub(crate) epoch_starts: Arc<EpochStarts>,
     pub(crate) quarantine: Quarantine,
     discards: Discards,
-    pub(crate) counts: Counts,
+    pub(crate) counts: IntegrityCounters,
     pub(crate) read_errors: Arc<ReadErrors>,
     pub(crate) wal: OnceLock<Arc<Wal>>,
     /// [`Layout::Basic`] unless it is set.
     layout: OnceLock<Layout>,
-    segments: AtomicU64,
+    next_segment_id: AtomicU64,
     flushed_bytes: AtomicU64,
 }
 
 impl Shared {
-    /// For the logs under `data_dir`, with the bounds of `limits`.
+    /// Creates the resources for the logs under `data_dir`, with the default bounds.
     #[must_use]
     pub fn new(disk: Arc<dyn Disk>, data_dir: &Path) -> Arc<Self> {
         Self::with_bounds(disk, data_dir, SharedBounds::default())
@@ -131,7 +131,7 @@ impl Shared {
         shared
     }
 
-    /// For the logs under `data_dir`, with custom bounds.
+    /// Creates the resources for the logs under `data_dir`, with custom bounds.
     #[must_use]
     pub fn with_bounds(disk: Arc<dyn Disk>, data_dir: &Path, bounds: SharedBounds) -> Arc<Self> {
         Self::within(disk, data_dir, bounds, MemoryBudget::default())
@@ -145,38 +145,38 @@ impl Shared {
         budget: MemoryBudget,
     ) -> Arc<Self> {
         let half = budget.share(Pool::DISK_READS) / 2;
-        let ahead_bytes_max = READ_AHEAD_BYTES_MAX.min(half);
+        let read_ahead_bytes_max = READ_AHEAD_BYTES_MAX.min(half);
         Arc::new(Self {
             open_files: OpenFiles::new(bounds.open_files_max),
-            tails: TailBudget::new(bounds.tail_bytes_max),
+            tail_budget: TailBudget::new(bounds.tail_bytes_max),
             pages: PageWindow::new(bounds.page_window_bytes),
             epoch_starts: Arc::new(EpochStarts::new(Arc::clone(&disk), data_dir)),
             durable: Slots::new(Arc::clone(&disk), data_dir),
             quarantine: Quarantine::new(Arc::clone(&disk), data_dir),
             discards: Discards::new(Arc::clone(&disk), data_dir),
-            counts: Counts::default(),
+            counts: IntegrityCounters::default(),
             read_errors: Arc::default(),
             wal: OnceLock::new(),
             layout: OnceLock::new(),
-            space: Space::new(disk, data_dir, bounds.reserve_bytes),
+            space: DiskSpaceGuard::new(disk, data_dir, bounds.reserve_bytes),
             removed: RemovedFiles::new(),
             buffers: Buffers::new(READ_BUFFER_BYTES_KEPT_MAX.min(half)),
-            ahead_bytes: Arc::new(Semaphore::new(ahead_bytes_max)),
-            ahead_bytes_max,
+            read_ahead_permits: Arc::new(Semaphore::new(read_ahead_bytes_max)),
+            read_ahead_bytes_max,
             job_memory: JobMemory::new(budget),
             producers_max: AtomicU64::new(u64::MAX),
             keys_max: AtomicUsize::new(usize::MAX),
             key_index: Arc::default(),
-            segments: AtomicU64::new(0),
+            next_segment_id: AtomicU64::new(0),
             flushed_bytes: AtomicU64::new(0),
         })
     }
 
     /// The bytes in the logs' pools.
     pub fn memory(&self) -> [(Pool, usize); 3] {
-        let ahead = self.ahead_bytes_max - self.ahead_bytes.available_permits();
+        let ahead = self.read_ahead_bytes_max - self.read_ahead_permits.available_permits();
         [
-            (Pool::TAIL_CACHE, self.tails.bytes()),
+            (Pool::TAIL_CACHE, self.tail_budget.bytes()),
             (Pool::WRITE_STAGE, self.wal.get().map_or(0, |wal| wal.stage.bytes() as usize)),
             (Pool::DISK_READS, ahead + self.buffers.bytes()),
         ]
@@ -184,7 +184,7 @@ impl Shared {
 
     /// Frees the read buffers, and the cached batches that were there at the previous call.
     pub fn age_caches(&self) {
-        self.tails.age();
+        self.tail_budget.age();
         self.buffers.clear();
     }
 
@@ -263,7 +263,7 @@ impl Shared {
     /// Whether `durable-offsets` knows the replica in `dir` under this topic id.
     pub fn has_durable_offsets(&self, topic_id: purlin_base::types::TopicId, dir: &Path) -> bool {
         matches!(
-            self.durable.get(crate::durability::offsets::key_of(Some(topic_id), dir)),
+            self.durable.get(crate::durability::offsets::partition_id_of(Some(topic_id), dir)),
             Ok(Some(_))
         )
     }
@@ -305,7 +305,7 @@ impl Shared {
 
     /// Reads a small file that the log can do without. One that cannot be read is returned empty,
     /// which every format treats as corrupt.
-    pub(crate) fn read_derived(
+    pub(crate) fn read_optional_file(
         &self,
         disk: &dyn Disk,
         path: &Path,
@@ -337,9 +337,9 @@ impl Shared {
         &self,
         assigned: impl Fn(TopicId, PartitionIndex) -> bool,
     ) -> Result<(), Error> {
-        self.durable.retain(|(topic, partition)| assigned(topic, partition))?;
+        self.durable.retain(|id| assigned(id.topic_id, id.partition))?;
         self.sync_all_durable_offsets()?;
-        self.epoch_starts.retain(|(topic, partition)| assigned(topic, partition))
+        self.epoch_starts.retain(|id| assigned(id.topic_id, id.partition))
     }
 
     /// Syncs `durable-offsets` with all its entries.
@@ -353,6 +353,6 @@ impl Shared {
 
     /// A number that no other open segment has.
     pub(crate) fn next_segment_id(&self) -> u64 {
-        self.segments.fetch_add(1, Ordering::Relaxed)
+        self.next_segment_id.fetch_add(1, Ordering::Relaxed)
     }
 }

@@ -19,7 +19,7 @@ const UNRESERVED_SPACE_BYTES_MIN: u64 = 1024 * 1024 * 1024;
 
 /// One reservation takes at most the free space divided by this, because others may reserve too
 /// before the next check.
-const SET_ASIDE_DIVISOR: u64 = 16;
+const PREALLOCATION_DIVISOR: u64 = 16;
 
 /// Blocks that are reserved ahead and still unused may total the usable space divided by this. They
 /// are released at twice as much.
@@ -27,29 +27,29 @@ const UNUSED_DIVISOR: u64 = 8;
 
 /// The guard of one data directory.
 #[derive(Debug)]
-pub(crate) struct Space {
+pub(crate) struct DiskSpaceGuard {
     disk: Arc<dyn Disk>,
     dir: PathBuf,
     reserve_bytes: u64,
-    /// Bytes that may be appended before the disk is asked again.
-    granted: AtomicI64,
-    /// What could be appended when the disk was last asked.
+    /// Bytes that may be appended before the free space is checked again.
+    bytes_until_check: AtomicI64,
+    /// The free bytes beyond the reserve at the last check.
     usable_bytes: AtomicU64,
     /// An upper bound on the bytes that are reserved and unused.
     unused_bytes: AtomicU64,
     /// Whether the last check found too little space, so that a change is logged only once.
-    full: AtomicBool,
-    /// Whether an append was rejected since the disk monitor last asked.
-    rejected: AtomicBool,
+    is_full: AtomicBool,
+    /// Whether an append was rejected since the last `take_space_rejection`.
+    was_rejected: AtomicBool,
 }
 
 impl crate::Shared {
     /// Whether an append was rejected for lack of space since the previous call.
     pub fn take_space_rejection(&self) -> bool {
-        self.space.rejected.swap(false, Ordering::Relaxed)
+        self.space.was_rejected.swap(false, Ordering::Relaxed)
     }
 
-    /// The free bytes beyond the reserve, if the disk tells. May wait for it.
+    /// The free bytes beyond the reserve, if the disk reports them. This may block.
     pub fn usable_bytes(&self) -> Option<u64> {
         Some(self.space.available_bytes()?.saturating_sub(self.space.reserve_bytes))
     }
@@ -67,23 +67,23 @@ impl crate::Shared {
     }
 }
 
-impl Space {
+impl DiskSpaceGuard {
     pub(crate) fn new(disk: Arc<dyn Disk>, dir: &Path, reserve_bytes: u64) -> Self {
         Self {
             disk,
             dir: dir.to_owned(),
             reserve_bytes,
-            granted: AtomicI64::new(0),
+            bytes_until_check: AtomicI64::new(0),
             usable_bytes: AtomicU64::new(0),
             unused_bytes: AtomicU64::new(0),
-            full: AtomicBool::new(false),
-            rejected: AtomicBool::new(false),
+            is_full: AtomicBool::new(false),
+            was_rejected: AtomicBool::new(false),
         }
     }
 
     /// Whether `bytes` may be appended; if not, says why.
     pub(crate) fn admit(&self, bytes: usize, origin: Origin) -> Result<(), String> {
-        if self.can_spare(bytes as u64) {
+        if self.try_deduct_space(bytes as u64) {
             return Ok(());
         }
         let space = match spawn::in_place(|| self.disk.space(&self.dir)) {
@@ -97,16 +97,16 @@ impl Space {
         let usable = space.available_bytes.saturating_sub(self.reserve_bytes);
         self.usable_bytes.store(usable, Ordering::Relaxed);
         let grant = usable.saturating_sub(bytes as u64).min(DISK_RECHECK_BYTES);
-        self.granted.store(i64::try_from(grant).unwrap_or(i64::MAX), Ordering::Relaxed);
-        let enough = match origin {
+        self.bytes_until_check.store(i64::try_from(grant).unwrap_or(i64::MAX), Ordering::Relaxed);
+        let has_space = match origin {
             Origin::Client | Origin::Coordinator | Origin::Replica => bytes as u64 <= usable,
             Origin::Raft => bytes as u64 <= space.available_bytes,
         };
-        self.report(enough, space.available_bytes);
-        if enough {
+        self.report(has_space, space.available_bytes);
+        if has_space {
             return Ok(());
         }
-        self.rejected.store(true, Ordering::Relaxed);
+        self.was_rejected.store(true, Ordering::Relaxed);
         Err(format!(
             "{} bytes are available at {}, of which {} are held in reserve",
             space.available_bytes,
@@ -126,15 +126,15 @@ impl Space {
 
     /// Whether the cleaner may write `bytes`. It frees space, so it may use half of the reserve.
     pub(crate) fn admits_cleaner(&self, bytes: u64) -> bool {
-        self.can_spare(bytes)
+        self.try_deduct_space(bytes)
             || self.available_bytes().is_none_or(|free| free >= self.reserve_bytes / 2 + bytes)
     }
 
     /// Deducts `bytes` from what may be appended before the next check of the disk, and returns
     /// whether that covered them.
-    pub(crate) fn can_spare(&self, bytes: u64) -> bool {
-        let want = i64::try_from(bytes).unwrap_or(i64::MAX);
-        self.granted.fetch_sub(want, Ordering::Relaxed) >= want
+    pub(crate) fn try_deduct_space(&self, bytes: u64) -> bool {
+        let needed = i64::try_from(bytes).unwrap_or(i64::MAX);
+        self.bytes_until_check.fetch_sub(needed, Ordering::Relaxed) >= needed
     }
 
     /// Whether there is so much free space that small appends may be queued without a reservation.
@@ -150,20 +150,20 @@ impl Space {
             self.usable_bytes.load(Ordering::Relaxed).saturating_sub(self.reserve_bytes / 2);
         let unused = self.unused_bytes.load(Ordering::Relaxed);
         let has_capacity =
-            spare / SET_ASIDE_DIVISOR >= bytes && spare / UNUSED_DIVISOR >= unused + bytes;
+            spare / PREALLOCATION_DIVISOR >= bytes && spare / UNUSED_DIVISOR >= unused + bytes;
         if has_capacity {
             self.unused_bytes.fetch_add(bytes, Ordering::Relaxed);
-            self.granted.store(0, Ordering::Relaxed);
+            self.bytes_until_check.store(0, Ordering::Relaxed);
         }
         has_capacity
     }
 
     /// Tells the operator when the disk becomes full, and when it has space again.
-    fn report(&self, enough: bool, available_bytes: u64) {
-        let was_full = self.full.swap(!enough, Ordering::Relaxed);
+    fn report(&self, has_space: bool, available_bytes: u64) {
+        let was_full = self.is_full.swap(!has_space, Ordering::Relaxed);
         let dir = self.dir.display();
         let reserve_bytes = self.reserve_bytes;
-        match (was_full, enough) {
+        match (was_full, has_space) {
             (false, false) => purlin_base::error!(
                 %dir, available_bytes, reserve_bytes,
                 "the disk is full: rejecting produce requests; delete topics, shorten retention, or \

@@ -7,7 +7,7 @@ use super::gap_index::GapIndex;
 use crate::batch::placeholder::is_placeholder;
 use crate::batch::scan::Scanner;
 use crate::limits::SCAN_BUFFER_BYTES;
-use crate::state::epochs::{is_foreign, successor_confirms_epoch};
+use crate::state::epochs::{has_wrong_epoch, successor_confirms_epoch};
 use purlin_base::env::disk::DiskFile;
 use purlin_base::limits::STORED_BATCH_BYTES_MAX;
 use purlin_base::protocol::records::BatchHeader;
@@ -32,23 +32,23 @@ pub(crate) enum End {
     Unknown {
         /// An offset at which a batch ended when the log was flushed.
         flushed: Option<Offset>,
-        jumps: Jumps,
+        offset_gaps: OffsetGaps,
     },
 }
 
 /// What is known about the gaps that compaction leaves in a log's offsets.
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum Jumps {
+pub(crate) enum OffsetGaps {
     /// The log has no gaps.
     Impossible,
     /// A flush syncs the gap index with the batches, and peers have what was acknowledged.
-    Indexed,
+    InGapIndex,
     /// Any batch may follow a gap.
     Possible,
 }
 
 impl End {
-    pub(crate) const UNKNOWN: Self = Self::Unknown { flushed: None, jumps: Jumps::Possible };
+    pub(crate) const UNKNOWN: Self = Self::Unknown { flushed: None, offset_gaps: OffsetGaps::Possible };
 
     pub(crate) fn offset(self) -> Option<Offset> {
         match self {
@@ -68,7 +68,7 @@ pub(crate) struct Extent {
 
 impl Extent {
     /// No batch of the segment ends above this: indexes hold 31-bit relative offsets.
-    fn reach(&self) -> Offset {
+    fn offset_limit(&self) -> Offset {
         Offset(self.base.0.saturating_add(1 << 31))
     }
 }
@@ -90,12 +90,14 @@ impl Hole {
     }
 }
 
+/// What a walk finds at one position.
 #[derive(Debug)]
 pub(crate) enum Item {
     Batch { position: u64, header: BatchHeader },
     Hole(Hole),
 }
 
+/// Iterates over the intact batches and the holes of one segment.
 pub(crate) struct Walker<'a> {
     source: Scanner<'a>,
     extent: Extent,
@@ -129,12 +131,12 @@ impl<'a> Walker<'a> {
 
     /// Also rejects batches of another epoch, which an older copy of the file may hold. A later
     /// batch with the right epoch shows that only the field is corrupt.
-    pub(crate) fn in_epochs(self, epochs: &'a [(LeaderEpoch, Offset)]) -> Self {
+    pub(crate) fn with_required_epochs(self, epochs: &'a [(LeaderEpoch, Offset)]) -> Self {
         Self { epochs, ..self }
     }
 
     /// Also compares base offsets with the segment's gap index.
-    pub(crate) fn checked(self, gaps: GapIndex) -> Self {
+    pub(crate) fn with_gap_index(self, gaps: GapIndex) -> Self {
         Self { gaps, ..self }
     }
 
@@ -159,7 +161,7 @@ impl<'a> Walker<'a> {
         let mut has_placeholder = false;
         if position >= self.extent.size {
             match self.extent.end {
-                End::Sealed(end) if from < end && end <= self.extent.reach() => self.next = end,
+                End::Sealed(end) if from < end && end <= self.extent.offset_limit() => self.next = end,
                 _ => return Ok(None),
             }
         } else if let Some(header) = self.verified(position)? {
@@ -170,7 +172,7 @@ impl<'a> Walker<'a> {
                 return Ok(Some(Item::Batch { position, header }));
             }
         } else {
-            let end = self.extent.end.offset().unwrap_or(from).min(self.extent.reach()).max(from);
+            let end = self.extent.end.offset().unwrap_or(from).min(self.extent.offset_limit()).max(from);
             (self.position, self.next) = self.resynchronise()?.unwrap_or((self.extent.size, end));
         }
         let bytes = position..self.position;
@@ -228,12 +230,12 @@ impl<'a> Walker<'a> {
         let in_bounds = after <= self.extent.size
             && header.base_offset >= self.next
             && header.last_offset_delta >= 0
-            && header.next_offset() <= self.extent.reach();
+            && header.next_offset() <= self.extent.offset_limit();
         let is_intact = in_bounds
             && (is_placeholder(&header)
                 || (bytes <= STORED_BATCH_BYTES_MAX
                     && self.has_right_checksum(&header, position)?
-                    && self.is_in_place(&header, position)?));
+                    && self.has_expected_offset_and_epoch(&header, position)?));
         Ok(is_intact.then_some(header))
     }
 
@@ -246,8 +248,8 @@ impl<'a> Walker<'a> {
         Ok(self.checksum(0, covered)? == header.crc)
     }
 
-    fn is_in_place(&mut self, header: &BatchHeader, position: u64) -> io::Result<bool> {
-        if is_foreign(self.epochs, header) {
+    fn has_expected_offset_and_epoch(&mut self, header: &BatchHeader, position: u64) -> io::Result<bool> {
+        if has_wrong_epoch(self.epochs, header) {
             let successor = self.header(position + header.total_bytes() as u64)?;
             if !successor_confirms_epoch(self.epochs, successor) {
                 return Ok(false);
@@ -258,35 +260,35 @@ impl<'a> Walker<'a> {
                 && self.extent.end.offset().is_none_or(|end| {
                     header.base_offset == self.next || header.next_offset() <= end
                 })),
-            None => Ok(header.base_offset == self.next || self.may_jump(header, position)?),
+            None => Ok(header.base_offset == self.next || self.is_gap_real(header, position)?),
         }
     }
 
-    /// Whether a jump in offsets before this batch is real, rather than a corrupt base offset.
-    fn may_jump(&mut self, header: &BatchHeader, position: u64) -> io::Result<bool> {
+    /// Whether a gap in offsets before this batch is real, rather than a corrupt base offset.
+    fn is_gap_real(&mut self, header: &BatchHeader, position: u64) -> io::Result<bool> {
         let end = header.next_offset();
         if self.extent.end.offset().is_some_and(|bound| end > bound) {
             return Ok(false);
         }
-        let end_without_jump = self.next.plus(end.since(header.base_offset));
+        let end_without_gap = self.next.plus(end.since(header.base_offset));
         // A successor that fits neither end is torn or corrupt itself, and proves nothing.
         if let Some(successor) = self.header(position + header.total_bytes() as u64)?
-            && successor.base_offset >= end_without_jump
+            && successor.base_offset >= end_without_gap
         {
             return Ok(successor.base_offset >= end);
         }
         let follows_hole = position > self.position;
         Ok(match self.extent.end {
-            End::Unknown { flushed, jumps } if !follows_hole && flushed != Some(end) => match jumps
+            End::Unknown { flushed, offset_gaps } if !follows_hole && flushed != Some(end) => match offset_gaps
             {
-                Jumps::Impossible => false,
+                OffsetGaps::Impossible => false,
                 // Either the base offset is corrupt, or the batch was never flushed.
-                Jumps::Indexed if flushed.is_none_or(|flushed| flushed <= self.next) => {
+                OffsetGaps::InGapIndex if flushed.is_none_or(|flushed| flushed <= self.next) => {
                     self.unindexed = Some(position);
                     false
                 }
-                Jumps::Indexed | Jumps::Possible => {
-                    flushed != Some(end_without_jump) || flushed == Some(header.base_offset)
+                OffsetGaps::InGapIndex | OffsetGaps::Possible => {
+                    flushed != Some(end_without_gap) || flushed == Some(header.base_offset)
                 }
             },
             _ => true,
@@ -298,8 +300,8 @@ impl<'a> Walker<'a> {
     /// A record's value may itself contain a batch. So if the bad batch still has its header, a
     /// candidate inside it counts only if the checksum proves that its length field was wrong.
     fn resynchronise(&mut self) -> io::Result<Option<(u64, Offset)>> {
-        let bad = self.header(self.position)?.filter(|header| header.base_offset == self.next);
-        let bad_end = self.position + bad.as_ref().map_or(0, |header| header.total_bytes() as u64);
+        let corrupt_header = self.header(self.position)?.filter(|header| header.base_offset == self.next);
+        let corrupt_end = self.position + corrupt_header.as_ref().map_or(0, |header| header.total_bytes() as u64);
         let mut crc = 0;
         let mut crc_upto = self.position + BatchHeader::CRC_COVERS_FROM as u64;
         let mut at = self.position + HEADER_BYTES;
@@ -309,13 +311,13 @@ impl<'a> Walker<'a> {
             if header.base_offset == self.next {
                 continue;
             }
-            let is_real = match &bad {
-                Some(bad) if candidate < bad_end && bad.record_count > 0 => {
+            let is_real = match &corrupt_header {
+                Some(corrupt_header) if candidate < corrupt_end && corrupt_header.record_count > 0 => {
                     crc = self.checksum(crc, crc_upto..candidate)?;
                     crc_upto = candidate;
-                    crc == bad.crc
+                    crc == corrupt_header.crc
                 }
-                _ => candidate == bad_end || self.has_plausible_successor(candidate, &header)?,
+                _ => candidate == corrupt_end || self.has_plausible_successor(candidate, &header)?,
             };
             if is_real {
                 return Ok(Some((candidate, header.base_offset)));

@@ -18,19 +18,19 @@ struct Rows<E, D> {
     path: Arc<Path>,
     position: u64,
     size: usize,
-    before: Option<E>,
+    previous: Option<E>,
     decode: D,
-    waiting: Option<Entry>,
+    pending_entry: Option<Entry>,
     ended: bool,
 }
 
 impl<E: Copy, D: FnMut(&[u8], Option<E>) -> (E, Entry, Option<&'static str>)> Rows<E, D> {
     fn new(file: Arc<dyn DiskFile>, path: Arc<Path>, size: usize, decode: D) -> Self {
         let position = 0;
-        let before = None;
-        let waiting = None;
+        let previous = None;
+        let pending_entry = None;
         let ended = false;
-        Self { file, path, position, size, before, decode, waiting, ended }
+        Self { file, path, position, size, previous, decode, pending_entry, ended }
     }
 
     fn row(&mut self) -> Result<Option<Entry>, Error> {
@@ -51,11 +51,11 @@ impl<E: Copy, D: FnMut(&[u8], Option<E>) -> (E, Entry, Option<&'static str>)> Ro
                 format!("the last {left} bytes begin with an entry of zeros: preallocated space");
             return Ok(Some(problem(self.position, what)));
         }
-        let (entry, shown, complaint) = (self.decode)(bytes, self.before);
-        self.before = Some(entry);
-        self.waiting = complaint.map(|complaint| problem(self.position, complaint));
+        let (entry, dump_entry, defect) = (self.decode)(bytes, self.previous);
+        self.previous = Some(entry);
+        self.pending_entry = defect.map(|defect| problem(self.position, defect));
         self.position += self.size as u64;
-        Ok(Some(shown))
+        Ok(Some(dump_entry))
     }
 }
 
@@ -65,8 +65,8 @@ impl<E: Copy, D: FnMut(&[u8], Option<E>) -> (E, Entry, Option<&'static str>)> It
     type Item = Result<Entry, Error>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        if let Some(waiting) = self.waiting.take() {
-            return Some(Ok(waiting));
+        if let Some(pending_entry) = self.pending_entry.take() {
+            return Some(Ok(pending_entry));
         }
         if self.ended {
             return None;
@@ -84,12 +84,12 @@ pub(super) fn positions(
     path: Arc<Path>,
     base: Offset,
 ) -> impl Iterator<Item = Result<Entry, Error>> {
-    Rows::new(file, path, PositionEntry::SIZE, move |bytes, before: Option<PositionEntry>| {
+    Rows::new(file, path, PositionEntry::SIZE, move |bytes, previous: Option<PositionEntry>| {
         let entry = PositionEntry::decode(bytes, base);
-        let shown = Entry::Position { offset: entry.offset, position: entry.position };
-        let ascends = before
-            .is_none_or(|before| before.offset < entry.offset && before.position < entry.position);
-        (entry, shown, (!ascends).then_some(NOT_ASCENDING))
+        let dump_entry = Entry::Position { offset: entry.offset, position: entry.position };
+        let ascends = previous
+            .is_none_or(|previous| previous.offset < entry.offset && previous.position < entry.position);
+        (entry, dump_entry, (!ascends).then_some(NOT_ASCENDING))
     })
 }
 
@@ -98,13 +98,13 @@ pub(super) fn times(
     path: Arc<Path>,
     base: Offset,
 ) -> impl Iterator<Item = Result<Entry, Error>> {
-    Rows::new(file, path, TimeEntry::SIZE, move |bytes, before: Option<TimeEntry>| {
+    Rows::new(file, path, TimeEntry::SIZE, move |bytes, previous: Option<TimeEntry>| {
         let entry = TimeEntry::decode(bytes, base);
-        let shown = Entry::Time { timestamp: entry.timestamp, offset: entry.offset };
-        let ascends = before.is_none_or(|before| {
-            before.timestamp < entry.timestamp && before.offset < entry.offset
+        let dump_entry = Entry::Time { timestamp: entry.timestamp, offset: entry.offset };
+        let ascends = previous.is_none_or(|previous| {
+            previous.timestamp < entry.timestamp && previous.offset < entry.offset
         });
-        (entry, shown, (!ascends).then_some(NOT_ASCENDING))
+        (entry, dump_entry, (!ascends).then_some(NOT_ASCENDING))
     })
 }
 
@@ -113,18 +113,18 @@ pub(super) fn aborted(
     path: Arc<Path>,
     base: Offset,
 ) -> impl Iterator<Item = Result<Entry, Error>> {
-    Rows::new(file, path, txn_index::ENTRY_BYTES, move |bytes, before: Option<Offset>| {
+    Rows::new(file, path, txn_index::ENTRY_BYTES, move |bytes, previous: Option<Offset>| {
         let AbortedTransaction { producer_id, first_offset, last_offset, last_stable_offset } =
             txn_index::decode(bytes);
-        let shown = Entry::Aborted { producer_id, first_offset, last_offset, last_stable_offset };
-        let complaint = if bytes[..2] != [0, 0] {
+        let dump_entry = Entry::Aborted { producer_id, first_offset, last_offset, last_stable_offset };
+        let defect = if bytes[..2] != [0, 0] {
             Some("the entry's version is not 0")
-        } else if last_offset < base || before.is_some_and(|before| before >= last_offset) {
+        } else if last_offset < base || previous.is_some_and(|previous| previous >= last_offset) {
             Some(NOT_ASCENDING)
         } else {
             None
         };
-        (last_offset, shown, complaint)
+        (last_offset, dump_entry, defect)
     })
 }
 

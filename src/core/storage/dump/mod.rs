@@ -236,7 +236,7 @@ pub fn kind_of(name: &str) -> Option<Kind> {
 /// Opens a file for a dump. `deep` gives the records of each batch too.
 ///
 /// # Errors
-/// Those of the disk. A name that [`kind_of`] does not know gives [`Error::Malformed`].
+/// I/O errors. A name that [`kind_of`] does not know gives [`Error::Malformed`].
 pub fn dump(disk: &dyn Disk, path: &Path, deep: bool) -> Result<(Kind, Entries), Error> {
     let name = path.file_name().map(|name| name.to_string_lossy().into_owned());
     let name = name.unwrap_or_default();
@@ -268,12 +268,12 @@ fn problem(position: u64, problem: impl Into<String>) -> Entry {
     Entry::Problem { position, problem: problem.into() }
 }
 
-fn wal_entry(part: wal::Described) -> Entry {
+fn wal_entry(part: wal::DumpItem) -> Entry {
     match part {
-        wal::Described::Entry { position, value } => {
+        wal::DumpItem::Entry { position, value } => {
             Entry::Property { key: position.to_string(), value }
         }
-        wal::Described::Corrupt { position, problem } => Entry::Problem { position, problem },
+        wal::DumpItem::Corrupt { position, problem } => Entry::Problem { position, problem },
     }
 }
 

@@ -22,7 +22,7 @@ pub(super) struct Batches {
     /// Records of the batch before that are still to come.
     records: Option<(BatchHeader, u64, Records)>,
     /// An entry to yield before the next batch is read.
-    waiting: Option<Entry>,
+    pending_entry: Option<Entry>,
     ended: bool,
 }
 
@@ -35,7 +35,7 @@ impl Batches {
             next_offset: base,
             deep,
             records: None,
-            waiting: None,
+            pending_entry: None,
             ended: false,
         }
     }
@@ -79,14 +79,14 @@ impl Batches {
                 "the batch begins at offset {}, before {} where it may begin",
                 header.base_offset, self.next_offset
             );
-            self.waiting = Some(problem(position, what));
+            self.pending_entry = Some(problem(position, what));
         }
         if !is_valid {
-            self.waiting = Some(problem(position, "the checksum does not fit the bytes"));
+            self.pending_entry = Some(problem(position, "the checksum does not fit the bytes"));
         } else if self.deep {
             match decode_records(&batch, purlin_base::limits::DECOMPRESSED_BYTES_MAX) {
                 Ok(records) => self.records = Some((header.clone(), position, records)),
-                Err(error) => self.waiting = Some(problem(position, error.to_string())),
+                Err(error) => self.pending_entry = Some(problem(position, error.to_string())),
             }
         }
         self.next_offset = header.next_offset();
@@ -121,8 +121,8 @@ impl Iterator for Batches {
     type Item = Result<Entry, Error>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        if let Some(waiting) = self.waiting.take() {
-            return Some(Ok(waiting));
+        if let Some(pending_entry) = self.pending_entry.take() {
+            return Some(Ok(pending_entry));
         }
         if let Some(record) = self.record() {
             return Some(Ok(record));

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 struct Barrier {
     participants: usize,
-    absent: Mutex<usize>,
+    pending_count: Mutex<usize>,
     complete: Condvar,
 }
 
@@ -18,7 +18,7 @@ impl Participant {
     pub(crate) fn group(count: usize) -> impl Iterator<Item = Self> {
         let barrier = Arc::new(Barrier {
             participants: count,
-            absent: Mutex::new(count),
+            pending_count: Mutex::new(count),
             complete: Condvar::new(),
         });
         std::iter::repeat_n(barrier, count).map(Self)
@@ -32,17 +32,17 @@ impl Participant {
     pub(crate) fn wait(self) {
         let barrier = Arc::clone(&self.0);
         drop(self);
-        let mut absent = barrier.absent.lock();
-        barrier.complete.wait_while_for(&mut absent, |absent| *absent > 0, STREAM_STRAGGLER_WAIT);
+        let mut pending_count = barrier.pending_count.lock();
+        barrier.complete.wait_while_for(&mut pending_count, |pending_count| *pending_count > 0, STREAM_STRAGGLER_WAIT);
     }
 }
 
 impl Drop for Participant {
     fn drop(&mut self) {
-        let mut absent = self.0.absent.lock();
-        *absent -= 1;
-        if *absent == 0 {
-            drop(absent);
+        let mut pending_count = self.0.pending_count.lock();
+        *pending_count -= 1;
+        if *pending_count == 0 {
+            drop(pending_count);
             self.0.complete.notify_all();
         }
     }

@@ -4,7 +4,7 @@
 //! One empty file stands for all of them, so that a start needs one sync. If the next start still
 //! finds it, every log is assumed to have lost its tail.
 
-use crate::error::{Error, unless_full};
+use crate::error::{Error, ignore_disk_full};
 use crate::file::access::replace_small;
 use purlin_base::env::disk::Disk;
 use purlin_base::env::sync::{Mutex, MutexGuard};
@@ -56,7 +56,7 @@ impl Discards {
         }
         let written = replace_small(&*self.disk, &self.path, &[]);
         state.has_file = written.is_ok();
-        unless_full(written.map_err(Error::io(&self.path)))
+        ignore_disk_full(written.map_err(Error::io(&self.path)))
     }
 
     /// Whether the log in the directory of this name may have lost its tail.

@@ -7,33 +7,33 @@
 //! - An entry is durable before its batch counts as flushed.
 //! - It is removed durably before its batch is truncated.
 
-use super::offsets::{Key, get_key, put_key};
+use super::offsets::{get_partition_id, put_partition_id};
 use crate::error::Error;
 use crate::file::slots::{Row, Slots};
 use bytes::{Buf as _, BufMut as _};
 use purlin_base::env::disk::Disk;
 use purlin_base::env::sync::Mutex;
 use purlin_base::ordered::CollectTree as _;
-use purlin_base::types::{LeaderEpoch, Offset};
+use purlin_base::types::{LeaderEpoch, Offset, PartitionId};
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 
 /// One log's epochs, by the base offset of their first batch.
-pub(crate) type Starts = BTreeMap<Offset, LeaderEpoch>;
+pub(crate) type EpochsByOffset = BTreeMap<Offset, LeaderEpoch>;
 
 impl Row for LeaderEpoch {
-    type Key = (Key, Offset);
+    type Key = (PartitionId, Offset);
     const FILE: &str = "epoch-starts";
 
     fn encode(&self, (log, start): Self::Key, mut out: &mut [u8]) {
-        put_key(log, &mut out);
+        put_partition_id(log, &mut out);
         out.put_i64_le(start.0);
         out.put_i32_le(self.0);
     }
 
     fn decode(mut bytes: &[u8]) -> (Self::Key, Self) {
-        ((get_key(&mut bytes), Offset(bytes.get_i64_le())), Self(bytes.get_i32_le()))
+        ((get_partition_id(&mut bytes), Offset(bytes.get_i64_le())), Self(bytes.get_i32_le()))
     }
 }
 
@@ -49,8 +49,8 @@ impl EpochStarts {
         Self { slots: Slots::new(disk, data_dir), has_failed: Mutex::new(false) }
     }
 
-    pub(crate) fn of(&self, log: Option<Key>) -> Result<Starts, Error> {
-        let Some(log) = log else { return Ok(Starts::new()) };
+    pub(crate) fn of(&self, log: Option<PartitionId>) -> Result<EpochsByOffset, Error> {
+        let Some(log) = log else { return Ok(EpochsByOffset::new()) };
         let entries = self.slots.entries((log, Offset::ZERO)..(log, Offset(i64::MAX)))?;
         Ok(entries.into_iter().map(|((_, start), epoch)| (start, epoch)).collect_tree())
     }
@@ -65,7 +65,7 @@ impl EpochStarts {
     /// sync.
     pub(crate) fn record(
         &self,
-        log: Key,
+        log: PartitionId,
         (epoch, start): (LeaderEpoch, Offset),
         saved_upto: Offset,
     ) -> Result<bool, Error> {
@@ -81,7 +81,7 @@ impl EpochStarts {
     }
 
     /// Durably removes the epochs that begin at `end` or later.
-    pub(crate) fn withdraw(&self, log: Option<Key>, end: Offset) -> Result<(), Error> {
+    pub(crate) fn remove_from(&self, log: Option<PartitionId>, end: Offset) -> Result<(), Error> {
         let later = self.of(log)?.split_off(&end);
         let Some(log) = log.filter(|_| !later.is_empty()) else { return Ok(()) };
         for start in later.into_keys().rev() {
@@ -105,7 +105,7 @@ impl EpochStarts {
 
     /// Durably removes the epochs of the logs that `keep` rejects. They would contradict a later
     /// replica of the same partition.
-    pub(crate) fn retain(&self, keep: impl Fn(Key) -> bool) -> Result<(), Error> {
+    pub(crate) fn retain(&self, keep: impl Fn(PartitionId) -> bool) -> Result<(), Error> {
         self.slots.retain(|(log, _)| keep(log))?;
         self.sync()
     }
@@ -121,21 +121,21 @@ mod tests {
     fn a_power_loss_does_not_bring_back_the_epochs_of_a_removed_replica() {
         for seed in 0..8 {
             let disk = MemoryDisk::new();
-            let log = (TopicId([1; 16]), PartitionIndex(0));
+            let log = PartitionId::new(TopicId([1; 16]), PartitionIndex(0));
             let open = || EpochStarts::new(Arc::new(disk.clone()), Path::new("/"));
             let starts = open();
             starts.record(log, (LeaderEpoch(1), Offset::ZERO), Offset::ZERO).expect("written");
             starts.sync().expect("synced");
             starts.retain(|_| false).expect("removed");
             disk.crash(seed);
-            assert_eq!(open().of(Some(log)).expect("read"), Starts::new());
+            assert_eq!(open().of(Some(log)).expect("read"), EpochsByOffset::new());
         }
     }
 
     #[test]
     fn an_entry_is_durable_after_a_sync_that_follows_a_failed_one() {
         let disk = MemoryDisk::new();
-        let log = (TopicId([1; 16]), PartitionIndex(0));
+        let log = PartitionId::new(TopicId([1; 16]), PartitionIndex(0));
         let open = || EpochStarts::new(Arc::new(disk.clone()), Path::new("/"));
         let starts = open();
         starts.record(log, (LeaderEpoch(3), Offset(7)), Offset::ZERO).expect("written");

@@ -7,19 +7,18 @@
 
 use crate::file::slots::Row;
 use bytes::{Buf as _, BufMut as _};
-use purlin_base::types::{LeaderEpoch, Offset, PartitionIndex, TopicId, TopicPartition};
+use purlin_base::types::{LeaderEpoch, Offset, PartitionId, PartitionIndex, TopicId, TopicPartition};
 use std::path::Path;
 
-pub(crate) type Key = (TopicId, PartitionIndex);
-
 /// The key of the log in `dir`, if it belongs to a topic.
-pub(crate) fn key_of(topic_id: Option<TopicId>, dir: &Path) -> Option<Key> {
-    Some((topic_id?, TopicPartition::parse(dir.file_name()?.to_str()?)?.partition))
+pub(crate) fn partition_id_of(topic_id: Option<TopicId>, dir: &Path) -> Option<PartitionId> {
+    let partition = TopicPartition::parse(dir.file_name()?.to_str()?)?.partition;
+    Some(PartitionId::new(topic_id?, partition))
 }
 
 /// One log's entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Durable {
+pub(crate) struct DurableOffsets {
     pub(crate) start: Offset,
     /// Base offset of the segment that holds `start`.
     pub(crate) first_base: Offset,
@@ -31,21 +30,21 @@ pub(crate) struct Durable {
     pub(crate) epochs_crc: u32,
 }
 
-pub(crate) fn put_key((topic, partition): Key, out: &mut &mut [u8]) {
-    out.put_slice(&topic.0);
-    out.put_i32_le(partition.0);
+pub(crate) fn put_partition_id(id: PartitionId, out: &mut &mut [u8]) {
+    out.put_slice(&id.topic_id.0);
+    out.put_i32_le(id.partition.0);
 }
 
-pub(crate) fn get_key(bytes: &mut &[u8]) -> Key {
-    (TopicId(bytes.get_u128().to_be_bytes()), PartitionIndex(bytes.get_i32_le()))
+pub(crate) fn get_partition_id(bytes: &mut &[u8]) -> PartitionId {
+    PartitionId::new(TopicId(bytes.get_u128().to_be_bytes()), PartitionIndex(bytes.get_i32_le()))
 }
 
-impl Row for Durable {
-    type Key = Key;
+impl Row for DurableOffsets {
+    type Key = PartitionId;
     const FILE: &str = "durable-offsets";
 
-    fn encode(&self, key: Key, mut out: &mut [u8]) {
-        put_key(key, &mut out);
+    fn encode(&self, partition_id: PartitionId, mut out: &mut [u8]) {
+        put_partition_id(partition_id, &mut out);
         for offset in [self.start, self.first_base, self.flushed, self.recovery_point] {
             out.put_i64_le(offset.0);
         }
@@ -53,12 +52,12 @@ impl Row for Durable {
         out.put_u32_le(self.epochs_crc);
     }
 
-    fn decode(mut rest: &[u8]) -> (Key, Self) {
-        let key = get_key(&mut rest);
+    fn decode(mut rest: &[u8]) -> (PartitionId, Self) {
+        let partition_id = get_partition_id(&mut rest);
         let [start, first_base, flushed, recovery_point] =
             [(); 4].map(|()| Offset(rest.get_i64_le()));
         let last_epoch = LeaderEpoch(rest.get_i32_le());
         let epochs_crc = rest.get_u32_le();
-        (key, Self { start, first_base, flushed, last_epoch, recovery_point, epochs_crc })
+        (partition_id, Self { start, first_base, flushed, last_epoch, recovery_point, epochs_crc })
     }
 }

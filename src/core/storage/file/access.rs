@@ -63,18 +63,18 @@ pub(crate) fn parse_name(name: &str) -> Option<(Offset, FileKind)> {
     Some((Offset(digits.parse().ok()?), kind))
 }
 
-type Key = (u64, FileKind);
+type FileKey = (u64, FileKind);
 
 #[derive(Default)]
-struct Opened {
-    files: HashMap<Key, (Arc<dyn DiskFile>, u64)>,
-    by_use: BTreeMap<u64, Key>,
+struct FileCache {
+    files: HashMap<FileKey, (Arc<dyn DiskFile>, u64)>,
+    by_use: BTreeMap<u64, FileKey>,
     uses: u64,
 }
 
 /// Open files of segments that are not written to: the least recently used is closed first.
 pub(crate) struct OpenFiles {
-    opened: Mutex<Opened>,
+    opened: Mutex<FileCache>,
     count_max: usize,
 }
 
@@ -92,7 +92,7 @@ impl OpenFiles {
     /// Returns the cached file, or calls `open` and caches the result.
     pub(crate) fn get(
         &self,
-        key: Key,
+        key: FileKey,
         open: impl FnOnce() -> io::Result<Arc<dyn DiskFile>>,
     ) -> io::Result<Arc<dyn DiskFile>> {
         if let Some(file) = self.touch(key) {
@@ -104,28 +104,28 @@ impl OpenFiles {
     }
 
     /// Returns the file if it is cached, and marks it as recently used.
-    pub(crate) fn touch(&self, key: Key) -> Option<Arc<dyn DiskFile>> {
+    pub(crate) fn touch(&self, key: FileKey) -> Option<Arc<dyn DiskFile>> {
         let mut opened = self.opened.lock();
         opened.uses += 1;
-        let now = opened.uses;
+        let use_count = opened.uses;
         let (file, used) = opened.files.get_mut(&key)?;
         let file = Arc::clone(file);
-        let before = std::mem::replace(used, now);
+        let before = std::mem::replace(used, use_count);
         opened.by_use.remove(&before);
-        opened.by_use.insert(now, key);
+        opened.by_use.insert(use_count, key);
         Some(file)
     }
 
-    fn insert(&self, key: Key, file: Arc<dyn DiskFile>) {
+    fn insert(&self, key: FileKey, file: Arc<dyn DiskFile>) {
         let mut closed = Vec::new();
         let mut opened = self.opened.lock();
         opened.uses += 1;
-        let now = opened.uses;
-        if let Some((old, used)) = opened.files.insert(key, (file, now)) {
+        let use_count = opened.uses;
+        if let Some((old, used)) = opened.files.insert(key, (file, use_count)) {
             opened.by_use.remove(&used);
             closed.push(old);
         }
-        opened.by_use.insert(now, key);
+        opened.by_use.insert(use_count, key);
         while opened.files.len() > self.count_max
             && let Some((_, oldest)) = opened.by_use.pop_first()
         {
@@ -159,9 +159,9 @@ impl OpenFiles {
 /// Reads a whole small file; `None` when it is not there.
 ///
 /// # Errors
-/// [`Error::Malformed`] when it is too large, and those of the disk.
+/// [`Error::Malformed`] when it is too large, and I/O errors.
 pub fn read_small(disk: &dyn Disk, path: &Path) -> Result<Option<Vec<u8>>, Error> {
-    let opened = unless_missing(disk.open(path, OpenMode::Read).map(Some));
+    let opened = ignore_not_found(disk.open(path, OpenMode::Read).map(Some));
     let Some(file) = opened.map_err(Error::io(path))? else { return Ok(None) };
     let length = file.len().map_err(Error::io(path))?;
     if length > limits::SMALL_FILE_BYTES_MAX {
@@ -207,7 +207,7 @@ pub(crate) fn copy_range(
 /// Replaces a whole small file in one durable step: temporary file, sync, rename, directory sync.
 ///
 /// # Errors
-/// Those of the disk.
+/// I/O errors.
 pub fn replace_small(disk: &dyn Disk, path: &Path, bytes: &[u8]) -> io::Result<()> {
     let mut temporary = path.as_os_str().to_owned();
     temporary.push(".tmp");
@@ -221,11 +221,11 @@ pub fn replace_small(disk: &dyn Disk, path: &Path, bytes: &[u8]) -> io::Result<(
 
 /// Removes a file that may be gone already.
 pub(crate) fn remove(disk: &dyn Disk, path: &Path) -> Result<(), Error> {
-    unless_missing(disk.remove_file(path)).map_err(Error::io(path))
+    ignore_not_found(disk.remove_file(path)).map_err(Error::io(path))
 }
 
 /// The default in place of the error for a missing file or directory.
-pub(crate) fn unless_missing<T: Default>(result: io::Result<T>) -> io::Result<T> {
+pub(crate) fn ignore_not_found<T: Default>(result: io::Result<T>) -> io::Result<T> {
     match result {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(T::default()),
         other => other,

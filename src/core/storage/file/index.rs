@@ -88,14 +88,15 @@ impl Entry for TimeEntry {
 /// A binary search reads the remaining entries at once when at most this many are left.
 const BLOCK_ENTRIES: u64 = 256;
 
-/// The last of `count` entries in `file` for which `fits` holds, where `fits` holds for a prefix.
+/// The last of `count` entries in `file` for which `predicate` holds. It must hold for a prefix of
+/// the entries.
 pub(crate) fn last_where<E: Entry>(
     file: &dyn DiskFile,
     base: Offset,
     count: u64,
-    fits: impl Fn(E) -> bool,
+    predicate: impl Fn(E) -> bool,
 ) -> io::Result<Option<E>> {
-    Ok(last_within(file, base, 0..count, fits)?.map(|(_, entry)| entry))
+    Ok(last_within(file, base, 0..count, predicate)?.map(|(_, entry)| entry))
 }
 
 /// As [`last_where`], among the entries with these numbers, which may reach beyond the file's end.
@@ -104,16 +105,16 @@ pub(crate) fn last_within<E: Entry>(
     file: &dyn DiskFile,
     base: Offset,
     numbers: Range<u64>,
-    fits: impl Fn(E) -> bool,
+    predicate: impl Fn(E) -> bool,
 ) -> io::Result<Option<(u64, E)>> {
     let Range { start: mut low, end: mut high } = numbers;
-    let mut one = [0u8; 16];
+    let mut entry_buffer = [0u8; 16];
     while high - low > BLOCK_ENTRIES {
         let middle = low + (high - low) / 2;
-        let bytes = &mut one[..E::SIZE];
+        let bytes = &mut entry_buffer[..E::SIZE];
         if file.read_at(bytes, middle * E::SIZE as u64)? < E::SIZE {
             high = middle;
-        } else if fits(E::decode(bytes, base)) {
+        } else if predicate(E::decode(bytes, base)) {
             low = middle;
         } else {
             high = middle;
@@ -123,7 +124,7 @@ pub(crate) fn last_within<E: Entry>(
     let mut block = vec![0; usize::try_from(high - low).unwrap_or(0) * E::SIZE];
     let read = file.read_at(&mut block, low * E::SIZE as u64)?;
     let entries = block[..read].chunks_exact(E::SIZE).map(|bytes| E::decode(bytes, base));
-    Ok((low..).zip(entries).take_while(|(_, entry)| fits(*entry)).last())
+    Ok((low..).zip(entries).take_while(|(_, entry)| predicate(*entry)).last())
 }
 
 /// All entries of a file's bytes. An incomplete last entry is ignored.

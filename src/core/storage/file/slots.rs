@@ -182,7 +182,7 @@ impl<R: Row> Slots<R> {
         }
         table.is_dirty = true;
         slots.sort_unstable();
-        for run in slots.chunk_by(|one, next| next - one <= RUN_GAP_BYTES) {
+        for run in slots.chunk_by(|previous, next| next - previous <= RUN_GAP_BYTES) {
             let bytes = &table.image[run[0]..run[run.len() - 1] + ENTRY_BYTES];
             file.write_all_at(bytes, run[0] as u64).map_err(self.io())?;
         }

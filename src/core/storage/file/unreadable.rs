@@ -1,4 +1,4 @@
-//! Reading around bad blocks, so that a read error costs what corruption of those bytes would.
+//! Reading around bad blocks, so that a read error is handled like corruption of those bytes.
 //!
 //! A failed read is repeated block by block. A block that fails again reads as `0xff`, which is
 //! neither a batch nor preallocated space, so checksums turn it into a hole that a peer can repair.
@@ -62,12 +62,12 @@ impl BadBlocks {
     }
 
     /// A read-only view of `file` that records its bad blocks here.
-    pub(crate) fn around(self: &Arc<Self>, file: Arc<dyn DiskFile>) -> Arc<dyn DiskFile> {
+    pub(crate) fn mask(self: &Arc<Self>, file: Arc<dyn DiskFile>) -> Arc<dyn DiskFile> {
         Arc::new(ReadOnly(BadBlockMask { file: Some(file), bad: Arc::clone(self) }))
     }
 
-    /// As [`Self::around`]. If the device failed the open, every block is bad.
-    pub(crate) fn around_opened(
+    /// As [`Self::mask`]. If the device failed the open, every block is bad.
+    pub(crate) fn mask_opened(
         self: &Arc<Self>,
         opened: io::Result<Arc<dyn DiskFile>>,
     ) -> io::Result<Arc<dyn DiskFile>> {
@@ -75,7 +75,7 @@ impl BadBlocks {
             Err(error) if error.raw_os_error() == Some(rustix::io::Errno::IO.raw_os_error()) => {
                 Ok(Arc::new(ReadOnly(BadBlockMask { file: None, bad: Arc::clone(self) })))
             }
-            opened => Ok(self.around(opened?)),
+            opened => Ok(self.mask(opened?)),
         }
     }
 

@@ -25,12 +25,12 @@ thread_local! {
 }
 
 /// Queues the held requests, after a panic too.
-struct Release;
+struct EnqueueOnDrop;
 
-impl Drop for Release {
+impl Drop for EnqueueOnDrop {
     fn drop(&mut self) {
         let held = HELD.take().unwrap_or_default();
-        for run in held.chunk_by(|one, next| one.flusher.is(&next.flusher)) {
+        for run in held.chunk_by(|previous, next| previous.flusher.is_same_as(&next.flusher)) {
             let can_wait = run.iter().all(|request| request.can_wait);
             run[0]
                 .flusher
@@ -43,11 +43,11 @@ impl Drop for Release {
 /// readers. It must not wait for one of them. Larger writes are flushed as they come, so that they
 /// overlap with syncs.
 pub fn batch_flushes<T>(bytes: usize, append: impl FnOnce() -> T) -> T {
-    let begins = bytes <= FLUSH_BATCH_BYTES_MAX && HELD.with_borrow(Option::is_none);
+    let is_outermost = bytes <= FLUSH_BATCH_BYTES_MAX && HELD.with_borrow(Option::is_none);
     wakeups::together(|| {
-        let _release = begins.then(|| {
+        let _release = is_outermost.then(|| {
             HELD.set(Some(Group::new()));
-            Release
+            EnqueueOnDrop
         });
         append()
     })

@@ -6,7 +6,7 @@
 
 use super::delay::FlushDelay;
 use super::pipelining::Pipelining;
-use super::streams::{Logged, Next, StreamQueue, Turn};
+use super::streams::{WalSync, StreamStep, StreamQueue, GroupFlush};
 use super::{DurableUpdate, FlushJob, batching};
 use crate::file::group::Group;
 use purlin_base::env::batch_waker::BatchWaker;
@@ -58,6 +58,7 @@ pub trait FlushTarget: Send + Sync {
 
 type Target = Arc<dyn FlushTarget>;
 
+/// The state of one log's flush.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Phase {
     Queued,
@@ -123,33 +124,34 @@ impl Queue {
     }
 }
 
-struct Work {
+/// The queue and the condition variables that all flusher threads share.
+struct FlusherState {
     started: RunningInstant,
     /// The number of threads that may sync segments at once.
     threads: usize,
     is_threaded: bool,
     queue: Mutex<Queue>,
-    more: Condvar,
-    more_streams: Condvar,
+    work_available: Condvar,
+    stream_work_available: Condvar,
     delay: FlushDelay,
     /// Ends the collecting thread's wait for `due`.
-    urgent: Condvar,
+    urgent_request: Condvar,
     batch_waker: OnceLock<Arc<BatchWaker>>,
 }
 
 /// Stops the threads when the last handle goes.
-struct Handle(Arc<Work>);
+struct Handle(Arc<FlusherState>);
 
 impl Drop for Handle {
     fn drop(&mut self) {
         self.0.queue.lock().stopped = true;
-        self.0.more.notify_all();
-        self.0.more_streams.notify_all();
+        self.0.work_available.notify_all();
+        self.0.stream_work_available.notify_all();
     }
 }
 
-/// The node's flusher threads. They end, after what was asked for is done, when the last handle is
-/// dropped.
+/// The node's flusher threads. They end, after the requested flushes are done, when the last handle
+/// is dropped.
 #[derive(Clone)]
 pub struct Flusher(Arc<Handle>);
 
@@ -165,8 +167,8 @@ fn identity(target: &Target) -> usize {
 }
 
 /// Runs a target's code. A panic ends only that flush.
-fn guarded<T>(work: impl FnOnce() -> T) -> Option<T> {
-    catch_unwind(AssertUnwindSafe(work))
+fn catch_panic<T>(call: impl FnOnce() -> T) -> Option<T> {
+    catch_unwind(AssertUnwindSafe(call))
         .map_err(|panic| spawn::count_panic("flusher", &*panic))
         .ok()
 }
@@ -179,15 +181,15 @@ impl Flusher {
     /// # Errors
     /// When the system refuses a thread.
     pub fn start(threads: usize) -> io::Result<Self> {
-        let work = Arc::new(Work::new(threads));
-        let flusher = Self(Arc::new(Handle(Arc::clone(&work))));
+        let state = Arc::new(FlusherState::new(threads));
+        let flusher = Self(Arc::new(Handle(Arc::clone(&state))));
         let alternates = std::env::var_os(purlin_base::development::ALTERNATE_FLUSHES_VARIABLE);
         if alternates.is_some_and(|value| value == "1") {
             flusher.alternate_routes();
         }
         for _ in 0..threads + usize::from(threads > 0) {
-            let work = Arc::clone(&work);
-            spawn::thread("flusher", move || work.serve())?;
+            let state = Arc::clone(&state);
+            spawn::thread("flusher", move || state.serve())?;
         }
         Ok(flusher)
     }
@@ -196,7 +198,7 @@ impl Flusher {
     /// simulations and tests, which decide when a flush happens.
     #[must_use]
     pub fn manual() -> Self {
-        Self(Arc::new(Handle(Arc::new(Work::new(0)))))
+        Self(Arc::new(Handle(Arc::new(FlusherState::new(0)))))
     }
 
     /// Leaves the wake-ups after a flush to the runtime of `batch_waker`. Only the first call
@@ -253,14 +255,14 @@ impl Flusher {
         targets: impl Iterator<Item = (&'a Target, u64)>,
         can_wait: bool,
     ) {
-        let work = &self.0.0;
+        let state = &self.0.0;
         let now = RunningInstant::now();
-        let mut queue = work.queue.lock();
+        let mut queue = state.queue.lock();
         // Only an idle flusher needs a wake-up. Otherwise a thread is on its way, or will look
         // again when it is done.
         let was_idle = !queue.is_collecting && !queue.can_collect();
         if can_wait && queue.requested.is_empty() {
-            queue.due = work.delay.get().map(|delay| now + delay);
+            queue.due = state.delay.get().map(|delay| now + delay);
         }
         let mut logs = 0;
         let mut total = 0;
@@ -269,7 +271,7 @@ impl Flusher {
             match queue.phases.get_mut(&identity(target)) {
                 Some(Phase::Queued) => queue.streams.grow(identity(target), bytes),
                 Some(phase) => *phase = Phase::RunningAgain(bytes),
-                None => _ = work.route(&mut queue, target, bytes, now),
+                None => _ = state.route(&mut queue, target, bytes, now),
             }
         }
         // A flush that can wait has a delay of its own.
@@ -278,66 +280,66 @@ impl Flusher {
             queue.due = queue.pipelining.due();
         }
         let wakes = was_idle && queue.can_collect();
-        work.unlock(queue);
+        state.unlock(queue);
         if wakes {
-            work.more.notify_one();
+            state.work_available.notify_one();
         }
     }
 
-    pub(crate) fn is(&self, other: &Self) -> bool {
+    pub(crate) fn is_same_as(&self, other: &Self) -> bool {
         Arc::ptr_eq(&self.0, &other.0)
     }
 
-    /// Flushes, on the calling thread, everything that was asked for by now.
+    /// Flushes, on the calling thread, everything that was requested so far.
     pub fn flush_waiting(&self) {
-        let work = &self.0.0;
+        let state = &self.0.0;
         let mut takes_requests = true;
         loop {
-            let step = work.next(&mut work.queue.lock(), takes_requests);
+            let step = state.next(&mut state.queue.lock(), takes_requests);
             let Some(step) = step else { return };
             takes_requests = false;
-            work.run(step);
+            state.run(step);
         }
     }
 
     /// As [`Self::flush_waiting`], with the requests as one group of streams. For simulations.
     pub fn flush_waiting_as_streams(&self) {
-        let work = &self.0.0;
-        let mut queue = work.queue.lock();
+        let state = &self.0.0;
+        let mut queue = state.queue.lock();
         let requested = take(&mut queue.requested).into_iter();
         queue
             .streams
             .force_group(requested.map(|request| (identity(&request.1), request)), Duration::ZERO);
         loop {
             match queue.streams.next(Duration::ZERO) {
-                Next::Flush(turn) => work.flush_stream(queue, turn),
-                Next::Announce(wakers) => work.announce_streams(queue, wakers),
-                Next::WaitUntil(_) | Next::Idle => break,
+                StreamStep::Flush(flush) => state.flush_stream(queue, flush),
+                StreamStep::Wake(wakers) => state.wake_stream_waiters(queue, wakers),
+                StreamStep::WaitUntil(_) | StreamStep::Idle => break,
             }
-            queue = work.queue.lock();
+            queue = state.queue.lock();
         }
         drop(queue);
         self.flush_waiting();
     }
 }
 
-impl Work {
+impl FlusherState {
     fn new(threads: usize) -> Self {
         Self {
             started: RunningInstant::now(),
             threads: threads.max(1),
             is_threaded: threads > 0,
             queue: Mutex::default(),
-            more: Condvar::new(),
-            more_streams: Condvar::new(),
+            work_available: Condvar::new(),
+            stream_work_available: Condvar::new(),
             delay: FlushDelay::default(),
-            urgent: Condvar::new(),
+            urgent_request: Condvar::new(),
             batch_waker: OnceLock::new(),
         }
     }
 
     /// Runs `finish`, which ends flushes, and then wakes all their waiters together.
-    fn announce(&self, finish: impl FnOnce()) {
+    fn finish_and_wake(&self, finish: impl FnOnce()) {
         match self.batch_waker.get() {
             Some(batch_waker) => batch_waker.together(finish),
             None => wakeups::together(finish),
@@ -354,9 +356,9 @@ impl Work {
     ) -> bool {
         queue.set(target, Phase::Queued);
         let add_thread = || {
-            let work = Arc::clone(self);
+            let state = Arc::clone(self);
             self.is_threaded
-                && spawn::thread("stream-flusher", move || work.serve_streams()).is_ok()
+                && spawn::thread("stream-flusher", move || state.serve_streams()).is_ok()
         };
         let request = (now, Arc::clone(target));
         // Once the flusher has stopped, the stream threads may be gone, so nothing is routed to
@@ -368,7 +370,7 @@ impl Work {
     }
 
     /// Ends a target's flush, and queues the next if it was asked for.
-    fn done(self: &Arc<Self>, queue: &mut Queue, target: &Target) {
+    fn end_flush(self: &Arc<Self>, queue: &mut Queue, target: &Target) {
         if let Some(Phase::RunningAgain(bytes)) = queue.phases.remove(&identity(target))
             && self.route(queue, target, bytes, RunningInstant::now())
         {
@@ -385,13 +387,13 @@ impl Work {
                     let has_more = queue.can_collect() || queue.can_sync(self.threads);
                     drop(queue);
                     if has_more {
-                        self.more.notify_one();
+                        self.work_available.notify_one();
                     }
                     self.run(step);
                     queue = self.queue.lock();
                 }
                 None if queue.stopped => return,
-                None => self.more.wait(&mut queue),
+                None => self.work_available.wait(&mut queue),
             }
         }
     }
@@ -401,19 +403,19 @@ impl Work {
         loop {
             let now = self.started.elapsed();
             match queue.streams.next(now) {
-                Next::Flush(turn) => {
-                    self.flush_stream(queue, turn);
+                StreamStep::Flush(flush) => {
+                    self.flush_stream(queue, flush);
                     queue = self.queue.lock();
                 }
-                Next::Announce(wakers) => {
-                    self.announce_streams(queue, wakers);
+                StreamStep::Wake(wakers) => {
+                    self.wake_stream_waiters(queue, wakers);
                     queue = self.queue.lock();
                 }
-                Next::WaitUntil(due) => {
-                    self.more_streams.wait_for(&mut queue, due.saturating_sub(now));
+                StreamStep::WaitUntil(due) => {
+                    self.stream_work_available.wait_for(&mut queue, due.saturating_sub(now));
                 }
-                Next::Idle if queue.stopped => break,
-                Next::Idle => self.more_streams.wait(&mut queue),
+                StreamStep::Idle if queue.stopped => break,
+                StreamStep::Idle => self.stream_work_available.wait(&mut queue),
             }
         }
         drop(queue);
@@ -424,38 +426,38 @@ impl Work {
     fn flush_stream(
         self: &Arc<Self>,
         mut queue: MutexGuard<'_, Queue>,
-        turn: Turn<(RunningInstant, Target)>,
+        flush: GroupFlush<(RunningInstant, Target)>,
     ) {
-        let Turn { log: (_, target), group, participant } = turn;
+        let GroupFlush { log: (_, target), group, participant } = flush;
         queue.set(&target, Phase::Running);
         self.unlock(queue);
         let sync =
             || target.start_segment_flush().map(|job| (job.run_with(Some(participant)), job));
-        let synced = guarded(sync).flatten();
+        let synced = catch_panic(sync).flatten();
         let mut bytes = synced.as_ref().map_or(0, |(_, job)| job.bytes);
         let mut queue = self.queue.lock();
-        if let Some(Phase::RunningAgain(more)) = queue.phases.get(&identity(&target)) {
-            bytes += more;
+        if let Some(Phase::RunningAgain(next_bytes)) = queue.phases.get(&identity(&target)) {
+            bytes += next_bytes;
         }
         queue.streams.note_synced(group, bytes, self.started.elapsed());
         drop(queue);
         let wakers = synced.and_then(|(result, job)| {
-            guarded(|| wakeups::withheld(|| target.finish_flush(job, result)))
+            catch_panic(|| wakeups::withheld(|| target.finish_flush(job, result)))
         });
         let mut queue = self.queue.lock();
-        queue.streams.leave(group, wakers.into_iter().flatten(), self.started.elapsed());
-        self.done(&mut queue, &target);
+        queue.streams.finish_flush(group, wakers.into_iter().flatten(), self.started.elapsed());
+        self.end_flush(&mut queue, &target);
         let can_collect = queue.can_collect();
         self.unlock(queue);
         if can_collect {
-            self.more.notify_one();
+            self.work_available.notify_one();
         }
     }
 
-    fn announce_streams(&self, queue: MutexGuard<'_, Queue>, wakers: Vec<Waker>) {
+    fn wake_stream_waiters(&self, queue: MutexGuard<'_, Queue>, wakers: Vec<Waker>) {
         // This thread looks at the queue again next, so no other needs to be woken.
         drop(queue);
-        guarded(|| self.announce(|| wakers.into_iter().for_each(wakeups::wake)));
+        catch_panic(|| self.finish_and_wake(|| wakers.into_iter().for_each(wakeups::wake)));
     }
 
     /// Releases the queue's lock, wakes the threads that streams need, and ends the collecting
@@ -465,10 +467,10 @@ impl Work {
         let wake_ups = queue.streams.take_wake_ups();
         drop(queue);
         for _ in 0..wake_ups {
-            self.more_streams.notify_one();
+            self.stream_work_available.notify_one();
         }
         if is_urgent {
-            self.urgent.notify_one();
+            self.urgent_request.notify_one();
         }
     }
 
@@ -479,7 +481,7 @@ impl Work {
             return;
         };
         (queue.is_collecting, queue.is_delaying) = (true, true);
-        let wait = self.urgent.wait_while_for(queue, |queue| queue.due().is_some(), rest);
+        let wait = self.urgent_request.wait_while_for(queue, |queue| queue.due().is_some(), rest);
         self.delay.note_wait(wait.timed_out());
         (queue.is_collecting, queue.is_delaying) = (false, false);
     }
@@ -512,9 +514,9 @@ impl Work {
     /// Runs one step. It wakes no thread for the work that it leaves in the queue: the caller looks
     /// there next.
     fn run(self: &Arc<Self>, step: Step) {
-        let done = match step {
+        let finished_targets = match step {
             Step::Collect(requested, started) => return self.collect(requested, started),
-            Step::Flush(target) => match guarded(|| target.start_flush()).flatten() {
+            Step::Flush(target) => match catch_panic(|| target.start_flush()).flatten() {
                 Some(job) if job.small.is_some() => {
                     self.queue.lock().started.push((target, job));
                     Vec::new()
@@ -524,13 +526,13 @@ impl Work {
             },
             Step::Sync(target, job) => vec![self.sync(target, job)],
             Step::Finish(target, job) => {
-                guarded(|| self.announce(|| target.finish_flush(job, Ok(()))));
+                catch_panic(|| self.finish_and_wake(|| target.finish_flush(job, Ok(()))));
                 vec![target]
             }
         };
         let mut queue = self.queue.lock();
         queue.syncing -= 1;
-        done.iter().for_each(|target| self.done(&mut queue, target));
+        finished_targets.iter().for_each(|target| self.end_flush(&mut queue, target));
         // The lock is released before the targets are dropped: one may hold the last handle, whose
         // drop takes the lock.
         self.unlock(queue);
@@ -541,12 +543,12 @@ impl Work {
         mut requested: VecDeque<(RunningInstant, Target)>,
         mut small: Vec<(Target, FlushJob)>,
     ) {
-        let mut done = Group::new();
+        let mut finished_targets = Group::new();
         let mut others = Vec::new();
         for (since, target) in requested.drain(..) {
-            match guarded(|| target.start_small_flush()) {
+            match catch_panic(|| target.start_small_flush()) {
                 Some(Poll::Ready(Some(job))) => small.push((target, job)),
-                Some(Poll::Ready(None)) | None => done.push(target),
+                Some(Poll::Ready(None)) | None => finished_targets.push(target),
                 Some(Poll::Pending) => others.push((since, target)),
             }
         }
@@ -556,47 +558,47 @@ impl Work {
             queue.waiting.extend(others);
             drop(queue);
             if !small.is_empty() {
-                self.more.notify_one();
+                self.work_available.notify_one();
             }
         }
         let began = self.started.elapsed();
-        let is_durable = guarded(|| commit(&mut small)) == Some(true);
-        let took = self.started.elapsed().saturating_sub(began);
-        let wal = small.first().and_then(|(_, job)| job.member.as_ref()?.wal());
+        let is_durable = catch_panic(|| commit(&mut small)) == Some(true);
+        let duration = self.started.elapsed().saturating_sub(began);
+        let wal = small.first().and_then(|(_, job)| job.wal_member.as_ref()?.wal());
         let is_reclaiming = wal.map(|wal| wal.is_reclaiming());
         let sizes: Group<_> = small.iter().map(|(_, job)| job.bytes).collect();
         let mut rest = Vec::new();
-        self.announce(|| {
+        self.finish_and_wake(|| {
             for (target, mut job) in small.drain(..) {
                 if !is_durable {
                     job.small = None;
                     rest.push(Step::Sync(target, job));
-                } else if let Some(job) = guarded(|| target.finish_small_flush(job)).flatten() {
+                } else if let Some(job) = catch_panic(|| target.finish_small_flush(job)).flatten() {
                     rest.push(Step::Finish(target, job));
                 } else {
-                    done.push(target);
+                    finished_targets.push(target);
                 }
             }
         });
         self.delay.end_group();
         let mut queue = self.queue.lock();
         if let Some(is_reclaiming) = is_reclaiming {
-            let sync = Logged { sizes: &sizes, took, is_reclaiming };
-            queue.streams.note_logged(sync, self.started.elapsed());
+            let sync = WalSync { sizes: &sizes, duration, is_reclaiming };
+            queue.streams.note_wal_sync(sync, self.started.elapsed());
         }
         queue.pipelining.end_sync();
         queue.handed_over.extend(rest.into_iter().map(|step| (RunningInstant::now(), step)));
-        done.iter().for_each(|target| self.done(&mut queue, target));
+        finished_targets.iter().for_each(|target| self.end_flush(&mut queue, target));
         queue.is_collecting = false;
         (queue.spare_requested, queue.spare_started) = (requested, small);
         self.unlock(queue);
     }
 
     fn sync(&self, target: Target, job: FlushJob) -> Target {
-        guarded(|| {
+        catch_panic(|| {
             let result = job.run();
             self.queue.lock().streams.note_ungrouped_flush(job.bytes);
-            self.announce(|| target.finish_flush(job, result));
+            self.finish_and_wake(|| target.finish_flush(job, result));
         });
         target
     }
@@ -607,8 +609,8 @@ impl Work {
 fn commit(jobs: &mut [(Target, FlushJob)]) -> bool {
     let entries: Group<_> =
         jobs.iter().filter_map(|(_, job)| Some(&job.small.as_ref()?.entry)).collect();
-    let Some(wal) = entries.first().and_then(|entry| entry.member.wal()) else { return false };
-    let is_ours = entries.iter().all(|entry| entry.member.is_of(&wal));
+    let Some(wal) = entries.first().and_then(|entry| entry.wal_member.wal()) else { return false };
+    let is_ours = entries.iter().all(|entry| entry.wal_member.belongs_to(&wal));
     // The logs of one write-ahead log share this file too.
     let epochs = jobs.iter().find_map(|(_, job)| job.epochs.as_ref());
     if !is_ours

@@ -19,14 +19,14 @@ pub(crate) mod streams;
 pub use super::flush::flusher::{FlushTarget, Flusher};
 
 use super::directory::shared::Shared;
-use super::directory::wal::{Entry, Member};
+use super::directory::wal::{Entry, WalMember};
 use super::durability::barrier::Participant;
 use super::durability::epoch_starts::EpochStarts;
-use super::durability::offsets::{Durable, Key};
+use super::durability::offsets::DurableOffsets;
 use super::error::Error;
-use super::state::moves::MoveWatch;
+use super::state::moves::RewriteWatch;
 use purlin_base::env::disk::{Disk, DiskFile};
-use purlin_base::types::Offset;
+use purlin_base::types::{Offset, PartitionId};
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -42,7 +42,7 @@ pub struct FlushJob {
     pub(super) upto: Offset,
     pub(super) bytes: u64,
     /// `None` unless the log may use the write-ahead log.
-    pub(super) member: Option<Arc<Member>>,
+    pub(super) wal_member: Option<Arc<WalMember>>,
     /// The write-ahead log entry of a small flush, for which syncing the segment is only the
     /// fallback. It is boxed, because a job is moved many times.
     pub(super) small: Option<Box<SmallFlush>>,
@@ -103,12 +103,12 @@ impl FlushJob {
     pub(super) fn run_with(&self, participant: Option<Participant>) -> io::Result<()> {
         self.epochs.iter().try_for_each(|file| file.sync()).map_err(io::Error::other)?;
         if let Some(SmallFlush { entry, .. }) = self.small.as_deref()
-            && entry.member.wal().is_some_and(|wal| wal.append(&[entry]))
+            && entry.wal_member.wal().is_some_and(|wal| wal.append(&[entry]))
         {
             return Ok(());
         }
-        match &self.member {
-            Some(member) => member.sync_with(&self.files, participant)?,
+        match &self.wal_member {
+            Some(wal_member) => wal_member.sync_with(&self.files, participant)?,
             None => self.files.iter().try_for_each(|file| file.sync_data())?,
         }
         self.dir.as_deref().map_or(Ok(()), |(disk, dir)| disk.sync_dir(dir))
@@ -119,34 +119,34 @@ impl FlushJob {
 #[derive(Debug)]
 pub struct DurableUpdate {
     pub(super) shared: Arc<Shared>,
-    pub(super) key: Key,
-    pub(super) entry: Durable,
-    pub(super) moves: MoveWatch,
+    pub(super) partition_id: PartitionId,
+    pub(super) entry: DurableOffsets,
+    pub(super) rewrites: RewriteWatch,
 }
 
 impl DurableUpdate {
     /// Writes the entry, unless the log was truncated or flushed further in the meantime.
     pub fn write(self) {
-        log_failure(self.shared.durable.update(self.key, |old| self.apply(old)).map(drop));
+        log_failure(self.shared.durable.update(self.partition_id, |old| self.apply(old)).map(drop));
     }
 
     /// As [`Self::write`], for logs of one data directory. Returns whether all were written.
     pub(super) fn write_all(updates: &[&Self]) -> bool {
         let Some(first) = updates.first() else { return false };
         let changes =
-            updates.iter().map(|one| (one.key, |old| one.apply(Some(old)).unwrap_or(old)));
+            updates.iter().map(|update| (update.partition_id, |old| update.apply(Some(old)).unwrap_or(old)));
         let written = first.shared.durable.update_all(changes);
         let is_complete = matches!(written, Ok(count) if count == updates.len());
         log_failure(written.map(drop));
         is_complete
     }
 
-    fn apply(&self, old: Option<Durable>) -> Option<Durable> {
+    fn apply(&self, old: Option<DurableOffsets>) -> Option<DurableOffsets> {
         match old {
-            _ if self.moves.has_moved() => old,
+            _ if self.rewrites.has_changed() => old,
             Some(newer) if newer.flushed > self.entry.flushed => old,
-            Some(Durable { start, first_base, .. }) => {
-                Some(Durable { start, first_base, ..self.entry })
+            Some(DurableOffsets { start, first_base, .. }) => {
+                Some(DurableOffsets { start, first_base, ..self.entry })
             }
             None => Some(self.entry),
         }

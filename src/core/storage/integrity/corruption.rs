@@ -1,5 +1,5 @@
-//! The ranges that this replica cannot serve, until they are repaired, and the marks that keep
-//! one history on all replicas (decision 050).
+//! The ranges that this replica cannot serve, until they are repaired, and the marker that makes a
+//! replica copy the whole log again (decision 050).
 
 use crate::batch::placeholder::filler;
 use crate::config::Origin;
@@ -9,7 +9,7 @@ use crate::directory::walk::Item;
 use crate::error::{AppendError, Error};
 use crate::file::access;
 use crate::local::log::Log;
-use crate::segments::ledger::{CorruptRange, CorruptionKind, Ledger};
+use crate::segments::ledger::{CorruptRange, CorruptionKind, CorruptionLedger};
 use crate::segments::list::Segments;
 use crate::segments::segment::Segment;
 use bytes::Bytes;
@@ -21,14 +21,14 @@ use std::ops::Range;
 use std::sync::atomic::Ordering;
 
 /// An empty file: the log's contents are wrong, although their checksums may be right.
-const COPY_AFRESH: &str = "copy-afresh";
+const FRESH_COPY_MARKER: &str = "copy-afresh";
 
 /// The ledger's ranges, limited to the offsets that the log has now.
 #[derive(Debug, Clone, Copy)]
 pub struct CorruptRanges<'a> {
     pub(super) dir: &'a LogDir,
     pub(super) segments: &'a Segments,
-    pub(super) ledger: &'a Ledger,
+    pub(super) ledger: &'a CorruptionLedger,
 }
 
 impl CorruptRanges<'_> {
@@ -69,9 +69,9 @@ impl CorruptRanges<'_> {
     /// May wait for the disk.
     #[must_use]
     pub fn is_corrupt_throughout(self, offsets: Range<Offset>) -> bool {
-        let held = self.segments.start()..self.segments.end();
+        let log_offsets = self.segments.start()..self.segments.end();
         let mut from = self.end_of_holes(offsets.start);
-        while from < offsets.end && held.contains(&from) {
+        while from < offsets.end && log_offsets.contains(&from) {
             let segment_index = self.segments.index_of(from);
             let upto = match self.segments.item_at(segment_index, from, self.ledger) {
                 Ok(Some(Item::Hole(hole))) => hole.offsets.end,
@@ -111,7 +111,7 @@ impl CorruptRanges<'_> {
     /// Whether [`CorruptionMarks::require_fresh_copy`] was called on the present contents.
     pub fn needs_fresh_copy(self) -> bool {
         self.ledger.reported().is_some()
-            && self.dir.disk.exists(&self.dir.join(COPY_AFRESH)).unwrap_or(false)
+            && self.dir.disk.exists(&self.dir.join(FRESH_COPY_MARKER)).unwrap_or(false)
     }
 
     pub(crate) fn missing_tail(self) -> Option<CorruptRange> {
@@ -133,8 +133,8 @@ impl Log {
         CorruptionMarks { dir: &self.dir, segments: &self.segments, ledger: &mut self.corruption }
     }
 
-    /// Gives up the missing tail, as the leader of `epoch`. If it was durable, the loss is recorded
-    /// and the log continues after it, so that its offsets are not assigned twice.
+    /// Accepts the loss of the missing tail, as the leader of `epoch`. If it was durable, the loss
+    /// is recorded and the log continues after it, so that its offsets are not assigned twice.
     pub fn skip_missing_tail(&mut self, epoch: LeaderEpoch) -> Result<(), Error> {
         let Some(CorruptRange { from, upto, kind }) = self.corrupt_ranges().missing_tail() else {
             return Ok(());
@@ -160,7 +160,7 @@ impl Log {
         self.segments.start() == self.segments.end()
             && self.size_bytes() == 0
             && self.producers.last_stable_offset(self.segments.end()) == self.segments.end()
-            && !self.producers.shows_markers()
+            && !self.producers.has_producer_with_marker()
     }
 }
 
@@ -169,14 +169,14 @@ impl Log {
 pub struct CorruptionMarks<'a> {
     dir: &'a LogDir,
     segments: &'a Segments,
-    ledger: &'a mut Ledger,
+    ledger: &'a mut CorruptionLedger,
 }
 
 impl CorruptionMarks<'_> {
     /// Records durably that the batch at `offset` is corrupt.
     ///
     /// # Errors
-    /// Those of the disk; it is remembered in memory all the same.
+    /// I/O errors; it is remembered in memory all the same.
     pub fn mark_corrupt(&mut self, offset: Offset) -> Result<(), Error> {
         if !self.ledger.knows(offset) {
             self.ledger.report(offset.max(self.segments.start()));
@@ -207,18 +207,18 @@ impl CorruptionMarks<'_> {
     /// Marks the whole log as corrupt, so that no scrub or restart takes it for intact again.
     pub fn require_fresh_copy(&mut self) -> Result<(), Error> {
         let marked = self.mark_corrupt(self.segments.start());
-        let path = self.dir.join(COPY_AFRESH);
+        let path = self.dir.join(FRESH_COPY_MARKER);
         access::replace_small(&*self.dir.disk, &path, &[]).map_err(Error::io(&path))?;
         marked
     }
 }
 
 impl LogDir {
-    /// Removes the mark once the contents are gone. One that stays only makes a later repair copy
-    /// more than it needs to.
+    /// Removes the fresh-copy marker once the contents are gone. A marker that stays only makes a
+    /// later repair copy more than it needs to.
     pub fn forget_fresh_copy(&self) {
-        if let Err(error) = access::unless_missing(self.disk.remove_file(&self.join(COPY_AFRESH))) {
-            purlin_base::warn!(dir = %self.display(), %error, "cannot remove {COPY_AFRESH}");
+        if let Err(error) = access::ignore_not_found(self.disk.remove_file(&self.join(FRESH_COPY_MARKER))) {
+            purlin_base::warn!(dir = %self.display(), %error, "cannot remove {FRESH_COPY_MARKER}");
         }
     }
 }

@@ -6,8 +6,8 @@ use crate::directory::gap_index::GapIndex;
 use crate::directory::listing::{Listing, is_renamed_for_removal};
 use crate::directory::shared::Shared;
 use crate::directory::wal::{self, Contents, Overlay, WalBounds};
-use crate::directory::walk::{Extent, Jumps};
-use crate::durability::offsets::{Durable, Key, key_of};
+use crate::directory::walk::{Extent, OffsetGaps};
+use crate::durability::offsets::{DurableOffsets, partition_id_of};
 use crate::error::Error;
 use crate::file::access::{FileKind, copy_range, parse_name, path_of};
 use crate::file::read_only::ReadOnly;
@@ -15,12 +15,12 @@ use crate::file::unreadable::BadBlocks;
 use crate::local::log::Log;
 use crate::recovery::hints::{OpenHints, Redundancy};
 use crate::recovery::plan::{Action, Evidence, RecoveryScan};
-use crate::segments::ledger::{CorruptRange, CorruptionKind, Ledger};
+use crate::segments::ledger::{CorruptRange, CorruptionKind, CorruptionLedger};
 use purlin_base::env::clock::Clock;
 use purlin_base::env::disk::{Disk, DiskFile, OpenMode};
 use purlin_base::env::sync::Mutex;
 use purlin_base::ordered::CollectTree as _;
-use purlin_base::types::{LeaderEpoch, Offset, PartitionIndex, TopicId, TopicPartition};
+use purlin_base::types::{LeaderEpoch, Offset, PartitionId, TopicId, TopicPartition};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::ops::Range;
@@ -51,7 +51,7 @@ pub struct OfflineLogs {
     partitions: Vec<TopicPartition>,
     /// The partitions without a directory, each with its topic id if that is known.
     missing: BTreeMap<TopicPartition, Option<TopicId>>,
-    unnamed: Vec<Key>,
+    unnamed: Vec<PartitionId>,
     flushed: BTreeMap<TopicPartition, Offset>,
     clean_shutdown: bool,
     data_dir: PathBuf,
@@ -92,60 +92,60 @@ impl OfflineLogs {
         let identified: Vec<_> = self.partitions.iter().filter_map(id_of).collect();
         let mut topics: BTreeMap<_, _> =
             identified.iter().map(|(id, name)| (*id, name.topic.clone())).collect_tree();
-        for (name, stream) in &self.wal.lock().streams {
-            topics.extend(TopicPartition::parse(name).map(|name| (stream.topic_id, name.topic)));
+        for (name, log_entries) in &self.wal.lock().entries_by_log {
+            topics.extend(TopicPartition::parse(name).map(|name| (log_entries.topic_id, name.topic)));
         }
         let present: BTreeSet<_> = self.partitions.iter().cloned().collect_tree();
         let known: BTreeSet<_> =
-            identified.iter().map(|(id, name)| (*id, name.partition)).collect_tree();
+            identified.iter().map(|(id, name)| PartitionId::new(*id, name.partition)).collect_tree();
         let checkpointed = self.flushed.iter().filter(|(name, _)| !present.contains(*name));
         let mut checkpointed: BTreeMap<_, _> = checkpointed.collect_tree();
         let mut unnamed = Vec::new();
         let entries = self.shared.durable.entries(..)?;
-        for (key, entry) in entries.iter().copied() {
-            if known.contains(&key) {
+        for (partition_id, entry) in entries.iter().copied() {
+            if known.contains(&partition_id) {
                 continue;
             }
-            let name = topics.get(&key.0).map(|topic| TopicPartition::new(topic.clone(), key.1));
-            if is_renamed_for_removal(&*self.disk, &self.dir, key)? {
-                checkpointed.retain(|one, _| one.partition != key.1);
+            let name = topics.get(&partition_id.topic_id).map(|topic| TopicPartition::new(topic.clone(), partition_id.partition));
+            if is_renamed_for_removal(&*self.disk, &self.dir, partition_id)? {
+                checkpointed.retain(|listed, _| listed.partition != partition_id.partition);
             } else if let Some(name) = name {
                 checkpointed.remove(&name);
                 if !present.contains(&name) {
-                    self.missing.insert(name, Some(key.0));
+                    self.missing.insert(name, Some(partition_id.topic_id));
                 }
             } else {
-                unnamed.push((key, entry));
+                unnamed.push((partition_id, entry));
             }
         }
         for (&name, &flushed) in &checkpointed {
             // Entries have no names, so one counts only if no other could be this partition's.
-            let fits = |((_, index), _): &(Key, Durable)| *index == name.partition;
-            let is_clear = unnamed.iter().filter(|one| fits(one)).count() == 1
-                && checkpointed.keys().filter(|one| one.partition == name.partition).count() == 1;
-            let id = unnamed.iter().find(|one| is_clear && fits(one)).map(|(key, _)| key.0);
+            let fits = |(partition_id, _): &(PartitionId, DurableOffsets)| partition_id.partition == name.partition;
+            let is_unambiguous = unnamed.iter().filter(|entry| fits(entry)).count() == 1
+                && checkpointed.keys().filter(|listed| listed.partition == name.partition).count() == 1;
+            let id = unnamed.iter().find(|entry| is_unambiguous && fits(entry)).map(|(partition_id, _)| partition_id.topic_id);
             if id.is_some() || *flushed > Offset::ZERO {
                 self.missing.insert(name.clone(), id);
             }
         }
         // A directory whose `partition.metadata` is corrupt may be the one that an entry means.
         let named: BTreeSet<_> = identified.iter().map(|(_, name)| name).collect_tree();
-        let stored: BTreeSet<_> = entries.iter().map(|one| one.0).collect_tree();
+        let stored: BTreeSet<_> = entries.iter().map(|(partition_id, _)| *partition_id).collect_tree();
         let unmatched =
-            identified.iter().filter(|(id, name)| !stored.contains(&(*id, name.partition)));
+            identified.iter().filter(|(id, name)| !stored.contains(&PartitionId::new(*id, name.partition)));
         let unconfirmed = present.iter().filter(|name| !named.contains(name));
-        let explained: BTreeSet<_> = (unconfirmed.chain(unmatched.map(|one| &one.1)))
+        let explained: BTreeSet<_> = (unconfirmed.chain(unmatched.map(|(_, name)| name)))
             .chain(self.missing.keys())
             .map(|name| name.partition)
             .collect_tree();
-        unnamed.retain(|(key, entry)| entry.flushed > entry.start && !explained.contains(&key.1));
-        self.unnamed = unnamed.into_iter().map(|(key, _)| key).collect();
+        unnamed.retain(|(partition_id, entry)| entry.flushed > entry.start && !explained.contains(&partition_id.partition));
+        self.unnamed = unnamed.into_iter().map(|(partition_id, _)| partition_id).collect();
         self.partitions.extend(self.missing.keys().cloned());
         Ok(())
     }
 
     /// The replicas that have lost their directory, and whose topic no file names.
-    pub fn unnamed_missing(&self) -> &[(TopicId, PartitionIndex)] {
+    pub fn unnamed_missing(&self) -> &[PartitionId] {
         &self.unnamed
     }
 
@@ -173,13 +173,13 @@ impl OfflineLogs {
     /// Reads every batch of a log, as it will be after replay. Changes no file.
     pub fn inspect(&self, name: &TopicPartition) -> Result<Inspection, Error> {
         let (dir, hints) = self.locate(name);
-        let mut durable = self.shared.durable.get(key_of(hints.topic_id, &dir))?;
-        let overlay = match self.wal.lock().streams.get(&name.to_string()) {
-            Some(stream) => wal::overlaid(&self.disk, &dir, stream, &mut durable)?,
+        let mut durable = self.shared.durable.get(partition_id_of(hints.topic_id, &dir))?;
+        let overlay = match self.wal.lock().entries_by_log.get(&name.to_string()) {
+            Some(log_entries) => wal::overlaid(&self.disk, &dir, log_entries, &mut durable)?,
             None => None,
         };
-        let found = inspect(&self.shared, &*self.disk, &dir, &hints, durable, overlay)?;
-        Ok(Inspection { is_missing: self.missing.contains_key(name), ..found })
+        let inspection = inspect(&self.shared, &*self.disk, &dir, &hints, durable, overlay)?;
+        Ok(Inspection { is_missing: self.missing.contains_key(name), ..inspection })
     }
 
     /// The corrupt byte ranges of the write-ahead log, each with its file.
@@ -188,7 +188,7 @@ impl OfflineLogs {
             .lock()
             .corruptions
             .iter()
-            .map(|one| (one.path.clone(), one.bytes.clone()))
+            .map(|corruption| (corruption.path.clone(), corruption.bytes.clone()))
             .collect()
     }
 
@@ -201,7 +201,7 @@ impl OfflineLogs {
         Ok(())
     }
 
-    /// Gives up the corrupt ranges of a log, so that readers skip them.
+    /// Records the corrupt ranges of a log as lost, so that readers skip them.
     pub fn repair(&self, name: &TopicPartition, clock: Arc<dyn Clock>) -> Result<(), Error> {
         self.replay_wal(Arc::clone(&clock))?;
         for path in self.inspect(name)?.unreadable {
@@ -218,7 +218,7 @@ impl OfflineLogs {
     /// Replaces a segment with a copy in which its bad blocks are corrupt bytes.
     fn rewrite(&self, path: &Path) -> io::Result<()> {
         let source = self.disk.open(path, OpenMode::Read)?;
-        let source = BadBlocks::new(path.to_owned(), Arc::default()).around(source);
+        let source = BadBlocks::new(path.to_owned(), Arc::default()).mask(source);
         let temporary = path.with_extension("tmp");
         let copy = self.disk.open(&temporary, OpenMode::CreateOrTruncate)?;
         copy_range(&*source, 0..source.len()?, &*copy, 0)?;
@@ -234,20 +234,20 @@ fn inspect(
     disk: &dyn Disk,
     dir: &Path,
     hints: &OpenHints,
-    durable: Option<Durable>,
+    durable: Option<DurableOffsets>,
     overlay: Option<Overlay>,
 ) -> Result<Inspection, Error> {
     // The topic's settings are not known here, so gaps are allowed.
-    let evidence = Evidence::new(hints, durable, Jumps::Possible);
+    let evidence = Evidence::new(hints, durable, OffsetGaps::Possible);
     let mut listing = Listing::read(disk, dir)?;
-    let overlaid = overlay.as_ref().and_then(|one| parse_name(one.path.file_name()?.to_str()?));
+    let overlaid = overlay.as_ref().and_then(|overlay| parse_name(overlay.path.file_name()?.to_str()?));
     if let Some((base, _)) = overlaid
         && let Err(segment_index) = listing.bases.binary_search(&base)
     {
         listing.bases.insert(segment_index, base);
     }
     let overlay =
-        overlay.map(|one| (one.path.clone(), Arc::new(ReadOnly(one)) as Arc<dyn DiskFile>));
+        overlay.map(|overlay| (overlay.path.clone(), Arc::new(ReadOnly(overlay)) as Arc<dyn DiskFile>));
     let mut unreadable = Vec::new();
     let recorded_start = crate::recovery::open::recorded_start(hints, durable);
     let first = listing.bases.first().copied().unwrap_or(recorded_start);
@@ -261,28 +261,28 @@ fn inspect(
                 Some((overlaid, file)) if *overlaid == path => Arc::clone(file),
                 _ => disk.open(&path, OpenMode::Read).map_err(Error::io(&path))?,
             };
-            let bad = BadBlocks::new(path.clone(), Arc::default());
+            let bad_blocks = BadBlocks::new(path.clone(), Arc::default());
             let extent = Extent { base, size: file.len().map_err(Error::io(&path))?, end };
             let gaps = disk.open(&path_of(dir, base, FileKind::GapIndex), OpenMode::Read);
-            scan.read(&*bad.around(file), GapIndex::new(gaps.ok()), extent, None, |_| {})
+            scan.read(&*bad_blocks.mask(file), GapIndex::new(gaps.ok()), extent, None, |_| {})
                 .map_err(Error::io(&path))?;
-            unreadable.extend((!bad.is_empty()).then_some(path));
+            unreadable.extend((!bad_blocks.is_empty()).then_some(path));
         }
     }
     let intact_bytes = scan.intact_bytes;
     let plan = scan.decide(&evidence);
     let mut corruption =
         vec![CorruptRange { from: start, upto: first, kind: CorruptionKind::Corrupt }];
-    for (finding, action) in plan.actions {
+    for (segment_hole, action) in plan.actions {
         let kind = match action {
             Action::Isolate => CorruptionKind::Corrupt,
             Action::Skip(kind) => kind,
             Action::Trim | Action::Truncate => continue,
         };
-        let offsets = finding.hole.offsets;
+        let offsets = segment_hole.hole.offsets;
         corruption.push(CorruptRange { from: offsets.start.max(start), upto: offsets.end, kind });
     }
-    let mut ledger = Ledger::read(shared, disk, dir)?;
+    let mut ledger = CorruptionLedger::read(shared, disk, dir)?;
     if let Some(missing) = plan.missing {
         ledger.add_missing(missing);
     }
@@ -300,7 +300,8 @@ impl Inspection {
 }
 
 impl Log {
-    /// Verifies every segment, and gives up all corrupt ranges: readers skip them from now on.
+    /// Verifies every segment, and records all corrupt ranges as lost: readers skip them from now
+    /// on.
     pub(crate) fn accept_losses(&mut self) -> Result<(), Error> {
         self.repairer().scrub_all()?;
         for hole in self.corrupt_ranges().holes().collect::<Vec<_>>() {
@@ -308,6 +309,6 @@ impl Log {
         }
         self.skip_missing_tail(self.epochs.latest().unwrap_or(LeaderEpoch::NONE))?;
         self.flushing().flush_now()?;
-        self.editor().settle_corruption()
+        self.editor().prune_corruption_ledger()
     }
 }

@@ -9,12 +9,12 @@ use crate::batch::placeholder::filler;
 use crate::directory::quarantine::Reason;
 use crate::directory::segment_files::SegmentFiles;
 use crate::directory::walk::{End, Extent, Hole, Item, Walker};
-use crate::durability::offsets::Durable;
+use crate::durability::offsets::DurableOffsets;
 use crate::error::Error;
 use crate::file::access::{FileKind, copy_range};
 use crate::segments::editor::Editor;
-use crate::segments::segment::{Indexed, Segment};
-use crate::state::moves::MoveWatch;
+use crate::segments::segment::{IndexEntries, Segment};
+use crate::state::moves::RewriteWatch;
 use purlin_base::env::disk::{Disk, DiskFile, OpenMode};
 use purlin_base::protocol::records::{BatchHeader, BatchIter};
 use purlin_base::types::{LeaderEpoch, Offset};
@@ -30,7 +30,7 @@ pub struct RepairJob {
     disk: Arc<dyn Disk>,
     source: Arc<SegmentFiles>,
     extent: Extent,
-    moves: MoveWatch,
+    rewrites: RewriteWatch,
     hole: Hole,
     /// The offsets that are still needed.
     wanted: Range<Offset>,
@@ -48,7 +48,7 @@ pub struct RepairJob {
     path: PathBuf,
     output: Arc<dyn DiskFile>,
     size: u64,
-    indexed: Indexed,
+    indexed: IndexEntries,
     indexed_upto: (u64, Offset),
 }
 
@@ -174,24 +174,24 @@ impl Repairer<'_> {
         let path = self.dir.join(format!("repair-{}.tmp", self.dir.shared.next_segment_id()));
         let from = self.segments.start().clamp(hole.offsets.start, hole.offsets.end);
         // Before the first known epoch, that epoch stands in, as it does at the log start.
-        let known = self.epochs.first_start().map_or(from, |first| first.max(from));
+        let first_known_offset = self.epochs.first_start().map_or(from, |first| first.max(from));
         Ok(RepairJob {
             output: disk.open(&path, OpenMode::CreateOrTruncate).map_err(Error::io(&path))?,
             disk,
             source,
             extent,
-            moves: self.moves.watch(),
+            rewrites: self.rewrites.watch(),
             wanted: from..hole.offsets.end,
             deleted_upto: from,
             written_upto: hole.offsets.start,
-            epoch: self.epochs.epoch_for(known).unwrap_or(LeaderEpoch::NONE),
+            epoch: self.epochs.epoch_for(first_known_offset).unwrap_or(LeaderEpoch::NONE),
             epochs: Vec::new(),
             has_transactions: false,
             segment_bytes: u64::from(self.config.segment_bytes),
             index_interval: u64::from(self.config.index_interval_bytes),
             path,
             size: hole.bytes.start,
-            indexed: Indexed::default(),
+            indexed: IndexEntries::default(),
             indexed_upto: (0, extent.base),
             hole,
         })
@@ -199,10 +199,10 @@ impl Repairer<'_> {
 
     /// Puts a repaired segment in place, after [`RepairJob::copy_rest`].
     pub fn finish_repair(&mut self, mut job: RepairJob) -> Result<(), Error> {
-        let segment_index = self.editor().index_if_unchanged(&job.source, &job.moves)?;
+        let segment_index = self.editor().index_if_unchanged(&job.source, &job.rewrites)?;
         // Producer state that was replayed across the hole lacks its batches.
         let must_rebuild =
-            job.has_transactions || self.txn_basis.was_replayed_below(job.hole.offsets.end);
+            job.has_transactions || self.txn_provenance.was_replayed_below(job.hole.offsets.end);
         if must_rebuild {
             self.derived().mark_for_rebuild(segment_index)?;
         }
@@ -218,7 +218,7 @@ impl Repairer<'_> {
         for ((epoch, start), end) in
             job.epochs.iter().zip(ends).filter(|(_, end)| *end > self.segments.start())
         {
-            self.epochs.learn(*epoch, self.segments.start().max(*start)..end);
+            self.epochs.record_repaired_range(*epoch, self.segments.start().max(*start)..end);
         }
         if !has_empty_epoch {
             // An epoch that was only assumed for the hole may have been pushed to the log end.
@@ -230,14 +230,15 @@ impl Repairer<'_> {
         }
         if must_rebuild {
             let rebuilt = self.derived().rebuild_producers_and_aborted(base, segment_index);
-            self.dir.or_fail(rebuilt)?;
+            self.dir.fail_on_error(rebuilt)?;
         }
         self.dir.shared.counts.repaired_ranges.fetch_add(1, Ordering::Relaxed);
         purlin_base::info!(dir = %self.dir.display(), %from, upto = %job.wanted.start, "repaired a corrupt range");
         self.corruption.save(self.dir)
     }
 
-    /// Gives up the hole that holds `offset`, so that readers skip it. Records a loss if `is_loss`.
+    /// Replaces the hole that holds `offset` with a filler, so that readers skip it. Records a loss
+    /// if `is_loss`.
     pub(crate) fn skip_hole(&mut self, offset: Offset, is_loss: bool) -> Result<(), Error> {
         let mut job = self.start_repair(offset)?;
         let lost = job.wanted.clone();
@@ -248,7 +249,7 @@ impl Repairer<'_> {
         }
         self.editor().swap_in(&mut job, false)?;
         self.corruption.retain_holes(|start| start != job.hole.offsets.start);
-        if self.producers.is_undecided() {
+        if self.producers.has_undecided_transaction() {
             self.derived().rebuild_producers()?;
         }
         self.corruption.save(self.dir)
@@ -258,8 +259,8 @@ impl Repairer<'_> {
     pub(crate) fn restore_unlinked(&mut self, segment_index: usize) -> Result<(), Error> {
         let base = self.segments[segment_index].base();
         purlin_base::error!(dir = %self.dir.display(), %base, "an open segment was deleted or replaced; restoring it");
-        let nothing = Hole { bytes: 0..0, offsets: base..base, has_placeholder: false };
-        let mut job = self.repair_job(segment_index, nothing)?;
+        let empty_hole = Hole { bytes: 0..0, offsets: base..base, has_placeholder: false };
+        let mut job = self.repair_job(segment_index, empty_hole)?;
         job.copy_rest()?;
         self.editor().swap_in(&mut job, false)
     }
@@ -267,7 +268,7 @@ impl Repairer<'_> {
 
 impl Editor<'_> {
     fn swap_in(&mut self, job: &mut RepairJob, has_new_epochs: bool) -> Result<(), Error> {
-        let segment_index = self.index_if_unchanged(&job.source, &job.moves)?;
+        let segment_index = self.index_if_unchanged(&job.source, &job.rewrites)?;
         let base = job.extent.base;
         let written = job.written_upto;
         let upto = job.hole.offsets.end;
@@ -282,12 +283,12 @@ impl Editor<'_> {
         if !appended.is_empty() {
             job.copy_tail(appended).map_err(Error::io(&job.path))?;
         }
-        self.begin_move()?;
+        self.begin_rewrite()?;
         if has_new_epochs {
             // Until the next checkpoint, only the batches have the epochs that the hole hid.
             let from = job.hole.offsets.start;
             self.dir.change_durable(|old| {
-                Some(Durable { recovery_point: old.recovery_point.min(from), ..old })
+                Some(DurableOffsets { recovery_point: old.recovery_point.min(from), ..old })
             })?;
         }
         let path = job.source.path(FileKind::Log);
@@ -312,7 +313,7 @@ impl Editor<'_> {
         // The peer may have compacted aborted records away, and the rebuilt index then forgets
         // them.
         self.tail.drop_before(upto);
-        self.unsynced.note_names();
-        self.dir.or_fail(self.dir.sync())
+        self.unsynced.note_dir_change();
+        self.dir.fail_on_error(self.dir.sync())
     }
 }

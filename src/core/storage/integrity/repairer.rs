@@ -5,19 +5,19 @@
 use super::corruption::CorruptRanges;
 use crate::config::LogConfig;
 use crate::directory::log_dir::LogDir;
-use crate::directory::wal::Member;
+use crate::directory::wal::WalMember;
 use crate::local::log::Log;
-use crate::local::rebuild::Derived;
-use crate::local::txn_index::TxnBasis;
-use crate::segments::editor::{Editor, Replaced};
-use crate::segments::ledger::Ledger;
+use crate::local::rebuild::DerivedState;
+use crate::local::txn_index::TxnProvenance;
+use crate::segments::editor::{Editor, ReplacedSegments};
+use crate::segments::ledger::CorruptionLedger;
 use crate::segments::list::Segments;
 use crate::state::checkpoints::Checkpoints;
 use crate::state::epochs::Epochs;
-use crate::state::moves::Moves;
+use crate::state::moves::RewriteCounter;
 use crate::state::producers::Producers;
 use crate::state::tail::Tail;
-use crate::state::unsynced::Unsynced;
+use crate::state::unsynced::UnsyncedChanges;
 use std::sync::Arc;
 
 /// Finds and replaces corrupt batches, and then corrects the epochs and producer state that were
@@ -26,17 +26,17 @@ use std::sync::Arc;
 pub struct Repairer<'a> {
     pub(super) dir: &'a mut LogDir,
     pub(super) config: &'a LogConfig,
-    member: &'a Option<Arc<Member>>,
+    wal_member: &'a Option<Arc<WalMember>>,
     pub(super) segments: &'a mut Segments,
-    pub(super) corruption: &'a mut Ledger,
-    replaced: &'a mut Option<Replaced>,
+    pub(super) corruption: &'a mut CorruptionLedger,
+    replaced: &'a mut Option<ReplacedSegments>,
     pub(super) epochs: &'a mut Epochs,
     pub(super) producers: &'a mut Producers,
-    pub(super) txn_basis: &'a mut TxnBasis,
+    pub(super) txn_provenance: &'a mut TxnProvenance,
     checkpoints: &'a mut Checkpoints,
-    pub(super) unsynced: &'a mut Unsynced,
+    pub(super) unsynced: &'a mut UnsyncedChanges,
     tail: &'a Tail,
-    pub(super) moves: &'a Moves,
+    pub(super) rewrites: &'a RewriteCounter,
 }
 
 impl Log {
@@ -45,33 +45,33 @@ impl Log {
         let Self {
             dir,
             config,
-            member,
+            wal_member,
             segments,
             corruption,
             replaced,
             epochs,
             producers,
-            txn_basis,
+            txn_provenance,
             checkpoints,
             unsynced,
             tail,
-            moves,
+            rewrites,
             ..
         } = self;
         Repairer {
             dir,
             config,
-            member,
+            wal_member,
             segments,
             corruption,
             replaced,
             epochs,
             producers,
-            txn_basis,
+            txn_provenance,
             checkpoints,
             unsynced,
             tail,
-            moves,
+            rewrites,
         }
     }
 }
@@ -85,18 +85,18 @@ impl Repairer<'_> {
             replaced,
             unsynced,
             tail,
-            moves,
-            member,
+            rewrites,
+            wal_member,
             checkpoints,
             ..
         } = self;
-        Editor { dir, segments, corruption, replaced, unsynced, tail, moves, member, checkpoints }
+        Editor { dir, segments, corruption, replaced, unsynced, tail, rewrites, wal_member, checkpoints }
     }
 
-    pub(super) fn derived(&mut self) -> Derived<'_> {
-        let Self { dir, segments, producers, txn_basis, unsynced, tail, config, .. } = self;
+    pub(super) fn derived(&mut self) -> DerivedState<'_> {
+        let Self { dir, segments, producers, txn_provenance, unsynced, tail, config, .. } = self;
         let is_compacted = config.compact;
-        Derived { dir, segments, producers, txn_basis, unsynced, tail, is_compacted }
+        DerivedState { dir, segments, producers, txn_provenance, unsynced, tail, is_compacted }
     }
 
     pub(super) fn corrupt_ranges(&self) -> CorruptRanges<'_> {

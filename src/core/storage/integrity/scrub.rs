@@ -7,7 +7,7 @@ use super::index_check::IndexCheck;
 use super::repairer::Repairer;
 use crate::batch::placeholder::placeholder;
 use crate::batch::scan::is_zero_filled;
-use crate::directory::gap_index::{self, Gaps};
+use crate::directory::gap_index::{self, GapTracker};
 use crate::directory::quarantine::Reason;
 use crate::directory::segment_files::SegmentFiles;
 use crate::directory::walk::{End, Extent, HEADER_BYTES, Hole, Item, Walker};
@@ -16,10 +16,10 @@ use crate::file::access::FileKind;
 use crate::limits::SCAN_BUFFER_BYTES;
 use crate::local::txn_index;
 use crate::segments::editor::Editor;
-use crate::segments::ledger::Ledger;
+use crate::segments::ledger::CorruptionLedger;
 use crate::segments::list::Segments;
 use crate::segments::segment::Segment;
-use crate::state::moves::MoveWatch;
+use crate::state::moves::RewriteWatch;
 use purlin_base::env::disk::{Disk, DiskFile, OpenMode};
 use purlin_base::types::mutant::Mutant;
 use purlin_base::types::{LeaderEpoch, Offset};
@@ -34,7 +34,7 @@ pub struct ScrubJob {
     files: Arc<SegmentFiles>,
     extent: Extent,
     epochs: Vec<(LeaderEpoch, Offset)>,
-    moves: MoveWatch,
+    rewrites: RewriteWatch,
     reported: Option<Offset>,
     /// Whether to drop the pages that were read.
     evicts: bool,
@@ -58,7 +58,7 @@ impl NewGapIndex {
     fn write(&self, files: &SegmentFiles, log: &dyn DiskFile, extent: Extent) -> io::Result<bool> {
         let mut writer =
             gap_index::Writer::new(Arc::clone(&self.disk), self.path.clone(), extent.base);
-        let mut walker = Walker::new(log, extent).checked(files.gap_index());
+        let mut walker = Walker::new(log, extent).with_gap_index(files.gap_index());
         while let Some(item) = walker.step()? {
             let Item::Batch { position, header } = item else { return Ok(false) };
             writer.add(position, &header)?;
@@ -93,7 +93,7 @@ impl ScrubJob {
     /// Reads the segment. `pace` is told the bytes read; it may wait, or cancel by returning false.
     pub fn run(&mut self, pace: &mut dyn FnMut(u64) -> bool) -> Result<(), Error> {
         let path = self.files.path(FileKind::Log);
-        self.files.forget_if_lost();
+        self.files.close_if_missing();
         let file = match self.files.log() {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 let Extent { base, end, .. } = self.extent;
@@ -108,9 +108,9 @@ impl ScrubJob {
             self.file = FileState::Unlinked;
         }
         let mut walker = Walker::new(&*file, self.extent)
-            .checked(self.files.gap_index())
-            .in_epochs(&self.epochs);
-        let mut gaps = Gaps::default();
+            .with_gap_index(self.files.gap_index())
+            .with_required_epochs(&self.epochs);
+        let mut gaps = GapTracker::default();
         let mut rows = self.files.gap_index();
         let mut next = self.extent.base;
         let mut lacks_rows = false;
@@ -120,7 +120,7 @@ impl ScrubJob {
             indexes.observe(&item);
             match item {
                 Item::Batch { position, header } => {
-                    lacks_rows |= gaps.pass(position, &header, next).any(|row| !rows.contains(&row))
+                    lacks_rows |= gaps.observe(position, &header, next).any(|row| !rows.contains(&row))
                 }
                 Item::Hole(hole) => self.holes.push(hole),
             }
@@ -174,7 +174,7 @@ impl Repairer<'_> {
             files: Arc::clone(&self.segments[segment_index].files),
             extent: self.segments.extent(segment_index),
             epochs: self.segments.required_epochs(self.epochs, self.dir.has_peers),
-            moves: self.moves.watch(),
+            rewrites: self.rewrites.watch(),
             reported: self
                 .corruption
                 .reported()
@@ -196,9 +196,9 @@ impl Repairer<'_> {
     /// segment.
     ///
     /// # Errors
-    /// [`Error::Moved`] if the segment changed in the meantime, and those of the disk.
+    /// [`Error::Moved`] if the segment changed in the meantime, and I/O errors.
     pub fn finish_scrub(&mut self, job: &ScrubJob) -> Result<(), Error> {
-        let segment_index = self.editor().index_if_unchanged(&job.files, &job.moves)?;
+        let segment_index = self.editor().index_if_unchanged(&job.files, &job.rewrites)?;
         self.dir.shared.counts.scrubbed_bytes.fetch_add(job.extent.size, Ordering::Relaxed);
         if job.file != FileState::Present {
             // The whole directory may be gone.
@@ -215,7 +215,7 @@ impl Repairer<'_> {
                 let path = segment.files.path(FileKind::Log);
                 self.dir.disk.open(&path, OpenMode::CreateNew).map_err(Error::io(&path))?;
                 (segment.size, segment.length) = (0, 0);
-                self.unsynced.note_names();
+                self.unsynced.note_dir_change();
             }
         }
         let base = job.extent.base;
@@ -235,18 +235,18 @@ impl Repairer<'_> {
         });
         let was_corrupt = had_holes || !job.files.bad_blocks.is_empty();
         self.check_derived(segment_index, job, was_corrupt && job.holes.is_empty())?;
-        self.corruption.locate(job.reported);
-        self.editor().settle_corruption()
+        self.corruption.clear_report(job.reported);
+        self.editor().prune_corruption_ledger()
     }
 
-    /// Rebuilds the indexes and producer state of a scrubbed segment where they are wrong. If the
-    /// segment `has_healed`, which means that it reads correctly again, they may all lack the
-    /// batches that could not be read.
+    /// Rebuilds the indexes and producer state of a scrubbed segment where they are wrong. If an
+    /// earlier error has gone (`is_readable_again`), they may all lack the batches that could not
+    /// be read.
     fn check_derived(
         &mut self,
         segment_index: usize,
         job: &ScrubJob,
-        has_healed: bool,
+        is_readable_again: bool,
     ) -> Result<(), Error> {
         let segment = &self.segments[segment_index];
         if let Some(NewGapIndex { path, written: Some(Ok(true)), .. }) = &job.gap_index {
@@ -256,7 +256,7 @@ impl Repairer<'_> {
             segment.files.set_has_gap_index(true);
             self.dir.sync()?;
         }
-        if has_healed || job.has_wrong_index {
+        if is_readable_again || job.has_wrong_index {
             segment.files.mark_indexes_suspect("it does not match the batches");
             self.segments.repair_indexes(self.config)?;
         }
@@ -267,15 +267,15 @@ impl Repairer<'_> {
             segment.files.set_txn_index_suspect(true);
         }
         txn_index::verified(segment).map_err(segment.io())?;
-        if has_healed {
+        if is_readable_again {
             segment.files.bad_blocks.clear();
-            if self.txn_basis.was_replayed_below(self.segments.end_of(segment_index))
-                || self.txn_basis.has_checksums()
+            if self.txn_provenance.was_replayed_below(self.segments.end_of(segment_index))
+                || self.txn_provenance.has_checksums()
             {
                 self.derived().mark_for_rebuild(segment_index)?;
                 let rebuilt =
                     self.derived().rebuild_producers_and_aborted(job.extent.base, segment_index);
-                self.dir.or_fail(rebuilt)?;
+                self.dir.fail_on_error(rebuilt)?;
             }
         }
         Ok(())
@@ -311,7 +311,7 @@ impl Editor<'_> {
             reason,
             &[(&self.segments[segment_index].files, bytes.clone())],
         )?;
-        self.begin_move()?;
+        self.begin_rewrite()?;
         if bytes.is_empty() && from > base {
             // Whole segments may be missing, whose batches would not fit into this one.
             self.finish_replacement()?;
@@ -359,7 +359,7 @@ impl Segments {
         &self,
         segment_index: usize,
         offset: Offset,
-        corruption: &Ledger,
+        corruption: &CorruptionLedger,
     ) -> Result<Option<Item>, Error> {
         let segment = &self[segment_index];
         let seek = || {
@@ -367,7 +367,7 @@ impl Segments {
             let from = corruption.hole_at(offset).map_or(offset, |from| from.plus(-1));
             let start = segment.scan_start(from)?;
             Walker::at(&*segment.files.log()?, self.extent(segment_index), start)?
-                .checked(segment.files.gap_index())
+                .with_gap_index(segment.files.gap_index())
                 .seek(offset)
         };
         seek().map_err(segment.io())

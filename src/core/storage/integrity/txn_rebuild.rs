@@ -10,7 +10,7 @@ use crate::directory::walk::{Extent, Item, Walker};
 use crate::error::Error;
 use crate::file::access::{FileKind, path_of};
 use crate::local::txn_index;
-use crate::state::moves::MoveWatch;
+use crate::state::moves::RewriteWatch;
 use crate::state::producers::{self, Producers};
 use purlin_base::types::{Offset, TimestampMs};
 use std::io;
@@ -22,13 +22,13 @@ pub struct TxnIndexJob {
     /// The segments between the snapshot and the target.
     earlier: Vec<(Arc<SegmentFiles>, Extent)>,
     target: (Arc<SegmentFiles>, Extent),
-    moves: MoveWatch,
+    rewrites: RewriteWatch,
     /// Holes below the log start hide nothing that a reader could see.
     start: Offset,
     now: TimestampMs,
     producers: Producers,
     cursor: (u64, Offset),
-    found: Vec<AbortedTransaction>,
+    aborted: Vec<AbortedTransaction>,
 }
 
 impl TxnIndexJob {
@@ -38,7 +38,7 @@ impl TxnIndexJob {
         for (files, extent) in std::mem::take(&mut self.earlier) {
             self.replay(&files, extent, (0, extent.base))?;
         }
-        self.found.clear();
+        self.aborted.clear();
         self.replay_target(self.target.1)
     }
 
@@ -64,7 +64,7 @@ impl TxnIndexJob {
                 }
                 Item::Batch { position, header } => {
                     let replayed = self.producers.replay(&mut walker, position, &header, self.now);
-                    self.found.extend(replayed.map_err(Error::io(&path))?);
+                    self.aborted.extend(replayed.map_err(Error::io(&path))?);
                 }
                 Item::Hole(_) => {}
             }
@@ -78,7 +78,7 @@ impl Repairer<'_> {
     /// none, or a hole has to be repaired first.
     pub fn start_txn_rebuild(&self) -> Result<Option<TxnIndexJob>, Error> {
         let Some(segment_index) =
-            self.segments.iter().position(|one| one.files.is_txn_index_suspect())
+            self.segments.iter().position(|segment| segment.files.is_txn_index_suspect())
         else {
             return Ok(None);
         };
@@ -87,7 +87,7 @@ impl Repairer<'_> {
         let mut producers = Producers::default();
         for before in (0..=segment_index).rev() {
             let path = path_of(self.dir, self.segments[before].base(), FileKind::Snapshot);
-            let bytes = self.dir.read_derived(&path)?;
+            let bytes = self.dir.read_optional_file(&path)?;
             if let Some(rows) = bytes.as_deref().and_then(producers::decode) {
                 (first, producers) = (before, Producers::restored(rows, now));
                 break;
@@ -104,20 +104,20 @@ impl Repairer<'_> {
         Ok(Some(TxnIndexJob {
             earlier: (first..segment_index).map(view).collect(),
             target: view(segment_index),
-            moves: self.moves.watch(),
+            rewrites: self.rewrites.watch(),
             start: self.segments.start(),
             now,
             producers,
             cursor: (0, self.segments[segment_index].base()),
-            found: Vec::new(),
+            aborted: Vec::new(),
         }))
     }
 
     /// Writes the index, after `TxnIndexJob::run`.
     pub fn finish_txn_rebuild(&mut self, mut job: TxnIndexJob) -> Result<(), Error> {
-        let segment_index = self.editor().index_if_unchanged(&job.target.0, &job.moves)?;
+        let segment_index = self.editor().index_if_unchanged(&job.target.0, &job.rewrites)?;
         job.replay_target(self.segments.extent(segment_index))?;
-        self.derived().write_txn_index(segment_index, &job.found)?;
+        self.derived().write_txn_index(segment_index, &job.aborted)?;
         self.derived().record_txn_checksums();
         let segment = &self.segments[segment_index];
         if txn_index::verified(segment).map_err(segment.io())?.is_none() {

@@ -7,7 +7,7 @@
 
 use super::log::Log;
 use super::read::ReadPlan;
-use crate::state::moves::MoveWatch;
+use crate::state::moves::RewriteWatch;
 use bytes::Bytes;
 use purlin_base::protocol::records::BatchIter;
 use purlin_base::types::Offset;
@@ -16,7 +16,7 @@ use tokio::sync::OwnedSemaphorePermit;
 
 /// The location of a piece's batches, and the memory that is reserved for them.
 #[derive(Debug)]
-pub struct AheadPlan {
+pub struct ReadAheadPlan {
     plan: ReadPlan,
     permit: OwnedSemaphorePermit,
 }
@@ -28,7 +28,7 @@ pub struct Piece {
     /// The offset after the last batch.
     next: Offset,
     /// Detects whether the segments have changed since the piece was planned.
-    moves: MoveWatch,
+    rewrites: RewriteWatch,
     /// The reserved memory, which is released when the piece is dropped.
     _permit: OwnedSemaphorePermit,
 }
@@ -37,27 +37,27 @@ impl ReadPlan {
     /// Plans the piece from `next` on, with this read's size limit. `None` if the tail cache holds
     /// it, nothing is left to read, or the read-ahead budget is spent.
     #[must_use]
-    pub fn ahead(&self, log: &Log, next: Offset) -> Option<AheadPlan> {
+    pub fn ahead(&self, log: &Log, next: Offset) -> Option<ReadAheadPlan> {
         let mut plan = self.read_on(log, next).filter(|plan| !plan.is_cached())?;
         let bytes = u32::try_from(plan.bytes_max).ok()?;
-        let permit = Arc::clone(&log.dir.shared.ahead_bytes).try_acquire_many_owned(bytes).ok()?;
+        let permit = Arc::clone(&log.dir.shared.read_ahead_permits).try_acquire_many_owned(bytes).ok()?;
         // Even the first batch must not exceed the reserved memory.
         plan.at_least_one = false;
-        Some(AheadPlan { plan, permit })
+        Some(ReadAheadPlan { plan, permit })
     }
 
     /// The piece's batches, if they are within this plan's limits and the segments are unchanged.
     /// The caller must check that the piece begins at this plan's offset.
     #[must_use]
     pub fn take(&self, piece: Piece) -> Option<Bytes> {
-        let fits = piece.moves.agrees_with(&self.moves)
+        let fits = piece.rewrites.is_same_version(&self.rewrites)
             && piece.next <= self.upto
             && piece.bytes.len() <= self.bytes_max;
         fits.then_some(piece.bytes)
     }
 }
 
-impl AheadPlan {
+impl ReadAheadPlan {
     /// Whether a fetch could stream these batches from the page cache. Never waits for the device.
     #[must_use]
     pub fn can_stream(&self) -> bool {
@@ -71,6 +71,6 @@ impl AheadPlan {
         let bytes = self.plan.execute().ok()?;
         let last = BatchIter::new(&bytes).map_while(Result::ok).last()?;
         let next = last.0.next_offset();
-        Some(Piece { bytes, next, moves: self.plan.moves, _permit: self.permit })
+        Some(Piece { bytes, next, rewrites: self.plan.rewrites, _permit: self.permit })
     }
 }

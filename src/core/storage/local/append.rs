@@ -8,25 +8,24 @@
 use super::log::Log;
 use super::txn_index;
 use crate::batch::records;
-use crate::batch::validate::{self, Checked, Incoming};
+use crate::batch::validate::{self, ValidatedBatch, Incoming};
 use crate::config::{Appended, LogConfig, Origin};
 use crate::directory::gap_index;
 use crate::directory::log_dir::LogDir;
-use crate::directory::wal::Member;
-use crate::durability::offsets::Key;
+use crate::directory::wal::WalMember;
 use crate::error::{AppendError, Error, is_descriptor_shortage, is_full};
 use crate::file::access::FileKind;
 use crate::segments::list::Segments;
 use crate::segments::segment::Segment;
-use crate::state::page_window::{Access, whole_steps};
+use crate::state::page_window::{Access, completed_steps};
 use crate::state::producers::{self, KeyError, Keys};
-use crate::state::unsynced::Unsynced;
+use crate::state::unsynced::UnsyncedChanges;
 use bytes::Bytes;
 use purlin_base::env::disk::DiskFile;
 use purlin_base::env::spawn;
 use purlin_base::protocol::records::{BatchHeader, BatchIter, ControlRecord, TimestampKind};
 use purlin_base::types::mutant::Mutant;
-use purlin_base::types::{LeaderEpoch, Offset, TimestampMs};
+use purlin_base::types::{LeaderEpoch, Offset, PartitionId, TimestampMs};
 use smallvec::SmallVec;
 use std::io;
 use std::ops::Range;
@@ -45,27 +44,28 @@ struct Route {
 }
 
 /// A batch that is about to be written.
-struct Planned {
+struct PendingBatch {
     header: BatchHeader,
     marker: Option<(ControlRecord, TimestampMs)>,
     /// Where it lies in the bytes to be written.
-    at: Range<usize>,
+    byte_range: Range<usize>,
 }
 
 /// A segment's positions and relative offsets must fit Kafka's signed 32 bits.
 const SEGMENT_SPAN_MAX: i64 = i32::MAX as i64;
 
 impl Log {
-    /// Appends exactly one batch as leader: checks it, gives it the next offset, stamps it. A batch
-    /// that an idempotent producer sent before is not appended again but answered with where it is.
+    /// Appends exactly one batch as leader: validates it, assigns its offsets, and stamps its
+    /// header. For a duplicate from an idempotent producer, it returns the original offsets.
     ///
-    /// Nothing is synced. The caller flushes, and waits if it promised to.
+    /// Nothing is synced. The caller flushes, and waits for that if the acknowledgement requires
+    /// it.
     ///
     /// # Errors
     /// Each variant tells the caller which error to send to the producer.
     ///
     /// # Panics
-    /// When the epoch is older than the log's newest: the caller was to check its leadership.
+    /// When the epoch is older than the log's newest: the caller must check its leadership.
     pub fn append_as_leader(
         &mut self,
         batch: Bytes,
@@ -95,27 +95,27 @@ impl Log {
         let checked = incoming.checked.take();
         let check = |time| validate::check(&incoming, &self.config, origin, time);
         // While the nodes' clocks disagree, a timestamp is valid if it is so by either.
-        let Checked { mut header, max_timestamp } =
+        let ValidatedBatch { mut header, max_timestamp } =
             checked.unwrap_or_else(|| check(now)).or_else(|error| {
                 let earliest = self.dir.clock.expiry_time(now).filter(|time| *time < now);
                 earliest.map_or(Err(error), check)
             })?;
         let Incoming { batch, may_queue, .. } = incoming;
         let mut marker = marker_of(&header, &batch)?;
-        if let Some(seen) = self.producers.check(&header, marker.map(|found| found.0), origin)?
+        if let Some(original) = self.producers.check(&header, marker.map(|(control, _)| control), origin)?
             && !Mutant::DuplicateAppended.is_active()
         {
             if !may_queue {
                 self.segments
                     .write_staged()
-                    .map_err(|error| self.dir.refused("appending", error))?;
+                    .map_err(|error| self.dir.append_error("appending", error))?;
             }
-            return Ok(duplicate(seen, &self.config, self.segments.start()));
+            return Ok(duplicate(original, &self.config, self.segments.start()));
         }
         let is_key = header.has_idempotency_key();
         if !is_key
             && origin == Origin::Client
-            && self.producers.is_surplus(&header, self.dir.shared.producers_max())
+            && self.producers.exceeds_producer_limit(&header, self.dir.shared.producers_max())
         {
             return Err(AppendError::TooManyProducers);
         }
@@ -144,13 +144,13 @@ impl Log {
             header.max_timestamp = max_timestamp;
         }
         let bytes = bytes.freeze();
-        let at = 0..bytes.len();
+        let byte_range = 0..bytes.len();
         let base_offset = header.base_offset;
         let last_offset = header.last_offset();
         let route = Route { may_queue, is_follower: false, has_gap: false };
-        self.write(&bytes, &[Planned { header, marker, at }], route, now)?;
+        self.write(&bytes, &[PendingBatch { header, marker, byte_range }], route, now)?;
         if is_key {
-            self.producers.keys.claim_newest();
+            self.producers.keys.mark_newest_as_leader_append();
         }
         Ok(Appended {
             base_offset,
@@ -167,7 +167,7 @@ impl Log {
     ///
     /// # Errors
     /// [`AppendError::Corrupt`] and [`AppendError::UnexpectedOffset`] before anything is appended.
-    /// A full or failed disk may come when some of the batches are on the log; its end says which.
+    /// After a disk error, some of the batches may be appended; the log end offset shows which.
     pub fn append_as_follower(
         &mut self,
         batches: Bytes,
@@ -186,13 +186,13 @@ impl Log {
             let policy = RollPolicy { dir: &self.dir, config: &self.config };
             let run = policy.run_length(&self.segments, &planned[from..]);
             let until = from + run;
-            let bytes = batches.slice(planned[from].at.start..planned[until - 1].at.end);
-            let shift = planned[from].at.start;
+            let bytes = batches.slice(planned[from].byte_range.start..planned[until - 1].byte_range.end);
+            let shift = planned[from].byte_range.start;
             let run = &mut planned[from..until];
             let mut next = self.segments.end();
             let mut has_gap = false;
             for batch in run.iter_mut() {
-                batch.at = batch.at.start - shift..batch.at.end - shift;
+                batch.byte_range = batch.byte_range.start - shift..batch.byte_range.end - shift;
                 has_gap |= gap_index::follows_gap(&batch.header, next);
                 next = batch.header.next_offset();
             }
@@ -234,7 +234,7 @@ impl Log {
     fn write(
         &mut self,
         bytes: &Bytes,
-        run: &[Planned],
+        run: &[PendingBatch],
         route: Route,
         now: TimestampMs,
     ) -> Result<(), AppendError> {
@@ -254,9 +254,9 @@ impl Log {
             match spawn::in_place(|| self.roll(base)) {
                 // The next append rolls instead.
                 Err(error)
-                    if is_descriptor_shortage(&error) && self.segments.can_overfill(bytes, run) => {
+                    if is_descriptor_shortage(&error) && self.segments.can_exceed_segment_bytes(bytes, run) => {
                 }
-                rolled => rolled.map_err(|error| self.dir.refused("rolling a segment", error))?,
+                rolled => rolled.map_err(|error| self.dir.append_error("rolling a segment", error))?,
             }
         }
         let gap_file = if route.has_gap { self.side_files().open_gap_index()? } else { None };
@@ -264,47 +264,47 @@ impl Log {
             run.iter().map(|batch| (batch.header.base_offset, batch.header.last_offset()));
         let admitted = self.segments.admit(offsets, bytes.len() as u64);
         self.dir.require_order(admitted).map_err(|error| AppendError::Failed(error.to_string()))?;
-        self.store(bytes, route).map_err(|error| self.dir.refused("appending", error))?;
+        self.store(bytes, route).map_err(|error| self.dir.append_error("appending", error))?;
         self.unsynced.note_append(bytes.len());
         let interval = u64::from(self.config.index_interval_bytes);
         let mut gap_rows = Vec::new();
-        let mut begun = Vec::new();
+        let mut new_epochs = Vec::new();
         for batch in run {
             let header = &batch.header;
             if self.epochs.epoch_for(self.segments.end().plus(-1)) != Some(header.leader_epoch) {
-                begun.push((header.leader_epoch, header.base_offset));
+                new_epochs.push((header.leader_epoch, header.base_offset));
             }
             let next = self.segments.end();
             let active = self.segments.active();
-            gap_rows.extend(active.gaps.pass(active.size, header, next));
-            active.note(header, interval);
+            gap_rows.extend(active.gaps.observe(active.size, header, next));
+            active.note_batch(header, interval);
             self.epochs.assign(header.leader_epoch, header.base_offset);
             self.segments.set_end(header.next_offset());
             if header.has_idempotency_key() {
-                self.dir.list_keys(&mut self.producers);
+                self.dir.link_key_index(&mut self.producers);
             }
             let completed = self.producers.apply(header, batch.marker, now);
             if let Some(completed) = completed.filter(|completed| completed.aborted) {
                 spawn::in_place(|| self.side_files().note_aborted(&completed))?;
             }
-            let stored = bytes.slice(batch.at.clone());
+            let stored = bytes.slice(batch.byte_range.clone());
             let base = header.base_offset;
             let last = header.last_offset();
-            self.dir.shared.tails.push(&self.tail, base, last, stored);
+            self.dir.shared.tail_budget.push(&self.tail, base, last, stored);
         }
         let active = self.segments.back().expect("invariant: it was just written to");
-        let written = whole_steps(active.size - bytes.len() as u64, active.size);
-        active.files.passed(written, Access::Written, &self.readers);
-        let has_headers_to_back_up = !begun.is_empty() || !gap_rows.is_empty();
-        let Some(key) =
-            self.dir.key.filter(|_| has_headers_to_back_up && self.dir.has_full_layout())
+        let written = completed_steps(active.size - bytes.len() as u64, active.size);
+        active.files.note_access(written, Access::Written, &self.readers);
+        let has_headers_to_back_up = !new_epochs.is_empty() || !gap_rows.is_empty();
+        let Some(partition_id) =
+            self.dir.partition_id.filter(|_| has_headers_to_back_up && self.dir.has_full_layout())
         else {
             return Ok(());
         };
         let backed_up =
-            spawn::in_place(|| self.side_files().back_up_headers(key, &begun, gap_file, &gap_rows));
+            spawn::in_place(|| self.side_files().back_up_headers(partition_id, &new_epochs, gap_file, &gap_rows));
         // The batches are on the log already, so they cannot be refused any more.
-        self.dir.or_fail(backed_up).map_err(|error| AppendError::Failed(error.to_string()))
+        self.dir.fail_on_error(backed_up).map_err(|error| AppendError::Failed(error.to_string()))
     }
 
     /// Seals the segment that is written to, and begins the next at `base`.
@@ -320,7 +320,7 @@ impl Log {
             old.files.write_staged()?;
         }
         let next = Segment::create(&self.dir, base)?;
-        self.unsynced.note_names();
+        self.unsynced.note_dir_change();
         if let Some(old) = self.segments.iter_mut().next_back() {
             let files = old.finish()?;
             self.unsynced.note_files(files);
@@ -337,7 +337,7 @@ impl Log {
 
     /// Puts `bytes` after the last batch: into the write stage if possible, or else into the file.
     fn store(&mut self, bytes: &Bytes, route: Route) -> io::Result<()> {
-        let wal = self.dir.wal_for(self.member.as_ref());
+        let wal = self.dir.wal_for(self.wal_member.as_ref());
         let has_wal = wal.is_some();
         // With write caching, a record is acknowledged without a flush.
         let may_queue = route.may_queue && has_wal && !self.config.write_caching;
@@ -365,7 +365,7 @@ impl Log {
     }
 }
 
-pub(crate) fn aborted(completed: &producers::Completed) -> crate::config::AbortedTransaction {
+pub(crate) fn aborted(completed: &producers::CompletedTransaction) -> crate::config::AbortedTransaction {
     crate::config::AbortedTransaction {
         first_offset: completed.first_offset,
         producer_id: completed.producer_id,
@@ -378,15 +378,15 @@ impl Segments {
     /// Writes or discards the queued batches, so that they cannot overwrite the records of the next
     /// log in this directory. Those in the write-ahead log may stay, because they are synced before
     /// that log opens.
-    pub(crate) fn leave_stage(&self, member: Option<&Member>) {
+    pub(crate) fn drain_write_stage(&self, wal_member: Option<&WalMember>) {
         let file = self.back().and_then(|active| active.files.pinned());
         if let Some(file) = file.filter(|file| file.write_queued().is_err()) {
-            file.discard_from(member.map_or(0, |member| member.logged_end()));
+            file.discard_from(wal_member.map_or(0, |wal_member| wal_member.logged_end()));
         }
     }
 
     /// Whether the active segment's format can hold the run, whatever `segment.bytes` says.
-    fn can_overfill(&self, bytes: &Bytes, run: &[Planned]) -> bool {
+    fn can_exceed_segment_bytes(&self, bytes: &Bytes, run: &[PendingBatch]) -> bool {
         self.back().zip(run.last()).is_some_and(|(active, last)| {
             active.size + bytes.len() as u64 <= SEGMENT_SPAN_MAX.unsigned_abs()
                 && last.header.last_offset().since(active.base()) <= SEGMENT_SPAN_MAX
@@ -414,8 +414,8 @@ fn probe(
     config: &LogConfig,
     log_start_offset: Offset,
 ) -> Result<Appended, AppendError> {
-    if let Some(seen) = keys.check(header)? {
-        return Ok(duplicate(seen, config, log_start_offset));
+    if let Some(original) = keys.check(header)? {
+        return Ok(duplicate(original, config, log_start_offset));
     }
     Ok(Appended {
         base_offset: Offset::NONE,
@@ -427,12 +427,12 @@ fn probe(
     })
 }
 
-fn duplicate(seen: producers::Seen, config: &LogConfig, log_start_offset: Offset) -> Appended {
+fn duplicate(original: producers::BatchMetadata, config: &LogConfig, log_start_offset: Offset) -> Appended {
     let stamped = config.timestamp_kind == TimestampKind::LogAppendTime;
     Appended {
-        base_offset: seen.first_offset,
-        last_offset: seen.last_offset,
-        append_time: stamped.then_some(seen.timestamp),
+        base_offset: original.first_offset,
+        last_offset: original.last_offset,
+        append_time: stamped.then_some(original.timestamp),
         log_start_offset,
         duplicate: true,
         bytes: Bytes::new(),
@@ -440,9 +440,9 @@ fn duplicate(seen: producers::Seen, config: &LogConfig, log_start_offset: Offset
 }
 
 /// Parses a leader's batches, which must begin at `next` or later.
-fn plan_replicated(batches: &Bytes, mut next: Offset) -> Result<SmallVec<Planned, 2>, AppendError> {
+fn plan_replicated(batches: &Bytes, mut next: Offset) -> Result<SmallVec<PendingBatch, 2>, AppendError> {
     let mut planned = SmallVec::new();
-    let mut at = 0;
+    let mut position = 0;
     for batch in BatchIter::new(batches) {
         let corrupt = |error: &dyn std::fmt::Display| AppendError::Corrupt(error.to_string());
         let (_, bytes) = batch.map_err(|error| corrupt(&error))?;
@@ -459,9 +459,9 @@ fn plan_replicated(batches: &Bytes, mut next: Offset) -> Result<SmallVec<Planned
             purlin_base::warn!(%error, "a control batch without a readable marker");
             None
         });
-        let end = at + bytes.len();
-        planned.push(Planned { header, marker, at: at..end });
-        at = end;
+        let end = position + bytes.len();
+        planned.push(PendingBatch { header, marker, byte_range: position..end });
+        position = end;
     }
     Ok(planned)
 }
@@ -480,12 +480,12 @@ impl LogDir {
         self.failure().map_or(Ok(()), |why| Err(AppendError::Failed(why.to_owned())))
     }
 
-    fn refused(&mut self, doing: &str, error: io::Error) -> AppendError {
+    fn append_error(&mut self, action: &str, error: io::Error) -> AppendError {
         if is_full(&error) || is_descriptor_shortage(&error) {
-            return AppendError::DiskFull(format!("{doing}: {error}"));
+            return AppendError::DiskFull(format!("{action}: {error}"));
         }
-        let why = format!("{doing}: {error}");
-        self.fail_by(&why, Some(&error));
+        let why = format!("{action}: {error}");
+        self.fail_with_cause(&why, Some(&error));
         AppendError::Failed(why)
     }
 }
@@ -498,7 +498,7 @@ struct RollPolicy<'a> {
 
 impl RollPolicy<'_> {
     /// How many of the batches go into one segment with one write.
-    fn run_length(&self, segments: &Segments, planned: &[Planned]) -> usize {
+    fn run_length(&self, segments: &Segments, planned: &[PendingBatch]) -> usize {
         let [first, _, ..] = planned else {
             return planned.len();
         };
@@ -506,7 +506,7 @@ impl RollPolicy<'_> {
         // The rest of this segment, if the first fits there; else a new one.
         let active = segments.back();
         let (size, base) = match active {
-            Some(active) if !self.must_roll(active, first, first.at.len()) => {
+            Some(active) if !self.must_roll(active, first, first.byte_range.len()) => {
                 (active.size, active.base())
             }
             _ => (0, segments.end()),
@@ -514,7 +514,7 @@ impl RollPolicy<'_> {
         let mut bytes = size;
         let mut count = 0;
         for batch in planned {
-            bytes += batch.at.len() as u64;
+            bytes += batch.byte_range.len() as u64;
             let fits = bytes <= limit && batch.header.last_offset().since(base) <= SEGMENT_SPAN_MAX;
             if count > 0 && !fits {
                 break;
@@ -524,14 +524,14 @@ impl RollPolicy<'_> {
         count
     }
 
-    fn must_roll(&self, active: &Segment, first: &Planned, bytes: usize) -> bool {
+    fn must_roll(&self, active: &Segment, first: &PendingBatch, bytes: usize) -> bool {
         if active.size == 0 {
             // An empty segment is rolled only if the offsets jump beyond its 31-bit range.
             return first.header.last_offset().since(active.base()) > SEGMENT_SPAN_MAX;
         }
         let limit = u64::from(self.config.segment_bytes).min(SEGMENT_SPAN_MAX.unsigned_abs());
         let index_max = u64::from(self.config.index_bytes_max).saturating_sub(24);
-        let waited = match active.first_timestamp() {
+        let age_ms = match active.first_timestamp() {
             Ok(Some(start)) if start > TimestampMs::NONE => {
                 first.header.max_timestamp.since(start).0
             }
@@ -541,7 +541,7 @@ impl RollPolicy<'_> {
             || first.header.last_offset().since(active.base()) > SEGMENT_SPAN_MAX
             || active.positions.bytes() > index_max
             || active.times.bytes() > index_max
-            || waited > self.config.roll_ms()
+            || age_ms > self.config.roll_ms()
     }
 }
 
@@ -549,29 +549,29 @@ impl RollPolicy<'_> {
 struct SideFiles<'a> {
     dir: &'a mut LogDir,
     segments: &'a mut Segments,
-    unsynced: &'a mut Unsynced,
+    unsynced: &'a mut UnsyncedChanges,
 }
 
 impl SideFiles<'_> {
     /// Opens the gap index, if the log keeps one. That happens first, because a lack of file
     /// descriptors can refuse the run only before it is stored.
     fn open_gap_index(&mut self) -> Result<Option<Arc<dyn DiskFile>>, AppendError> {
-        if self.dir.key.is_none() || !self.dir.has_full_layout() {
+        if self.dir.partition_id.is_none() || !self.dir.has_full_layout() {
             return Ok(None);
         }
         let files = &self.segments.active().files;
         if !files.has_gap_index() {
-            self.unsynced.note_names();
+            self.unsynced.note_dir_change();
         }
         let opened = spawn::in_place(|| files.open_gap_index());
-        opened.map(Some).map_err(|error| self.dir.refused("opening a gap index", error))
+        opened.map(Some).map_err(|error| self.dir.append_error("opening a gap index", error))
     }
 
     /// Records the epochs and base offsets that no neighbouring batch confirms.
     fn back_up_headers(
         &mut self,
-        key: Key,
-        begun: &[(LeaderEpoch, Offset)],
+        partition_id: PartitionId,
+        new_epochs: &[(LeaderEpoch, Offset)],
         gap_file: Option<Arc<dyn DiskFile>>,
         gap_rows: &[gap_index::Row],
     ) -> Result<(), Error> {
@@ -579,10 +579,10 @@ impl SideFiles<'_> {
             .dir
             .shared
             .durable
-            .get(self.dir.key)?
+            .get(self.dir.partition_id)?
             .map_or(Offset::ZERO, |durable| durable.recovery_point);
-        for epoch in begun.iter().filter(|(epoch, _)| epoch.is_known()) {
-            if self.dir.shared.epoch_starts.record(key, *epoch, saved_upto)? {
+        for epoch in new_epochs.iter().filter(|(epoch, _)| epoch.is_known()) {
+            if self.dir.shared.epoch_starts.record(partition_id, *epoch, saved_upto)? {
                 self.unsynced.note_epoch();
             }
         }
@@ -595,11 +595,11 @@ impl SideFiles<'_> {
         Ok(())
     }
 
-    fn note_aborted(&mut self, completed: &producers::Completed) -> Result<(), AppendError> {
+    fn note_aborted(&mut self, completed: &producers::CompletedTransaction) -> Result<(), AppendError> {
         let active = self.segments.active();
         if !active.has_txn_index {
             active.has_txn_index = true;
-            self.unsynced.note_names();
+            self.unsynced.note_dir_change();
         }
         match txn_index::append(self.segments.active(), &aborted(completed)) {
             Ok(file) => {
@@ -609,7 +609,7 @@ impl SideFiles<'_> {
             // The marker is on the log already, so this cannot be refused any more.
             Err(error) => {
                 let why = format!("writing the transaction index: {error}");
-                self.dir.fail_by(&why, Some(&error));
+                self.dir.fail_with_cause(&why, Some(&error));
                 Err(AppendError::Failed(why))
             }
         }

@@ -4,21 +4,21 @@
 //! derived from them.
 
 use super::log::Log;
-use super::rebuild::Derived;
+use super::rebuild::DerivedState;
 use super::resume;
-use super::txn_index::TxnBasis;
+use super::txn_index::TxnProvenance;
 use crate::config::LogConfig;
 use crate::directory::log_dir::LogDir;
-use crate::directory::wal::Member;
+use crate::directory::wal::WalMember;
 use crate::error::Error;
 use crate::file::access;
-use crate::segments::ledger::Ledger;
+use crate::segments::ledger::CorruptionLedger;
 use crate::segments::list::Segments;
 use crate::state::checkpoints::Checkpoints;
 use crate::state::epochs::{self, Epochs};
 use crate::state::producers::Producers;
 use crate::state::tail::Tail;
-use crate::state::unsynced::Unsynced;
+use crate::state::unsynced::UnsyncedChanges;
 use purlin_base::env::disk::Disk;
 use purlin_base::types::Offset;
 use std::io;
@@ -62,14 +62,14 @@ impl CheckpointJob {
 pub struct Checkpointer<'a> {
     dir: &'a LogDir,
     config: &'a LogConfig,
-    member: &'a Option<Arc<Member>>,
+    wal_member: &'a Option<Arc<WalMember>>,
     segments: &'a mut Segments,
     epochs: &'a mut Epochs,
     checkpoints: &'a mut Checkpoints,
-    corruption: &'a mut Ledger,
+    corruption: &'a mut CorruptionLedger,
     producers: &'a mut Producers,
-    txn_basis: &'a mut TxnBasis,
-    unsynced: &'a mut Unsynced,
+    txn_provenance: &'a mut TxnProvenance,
+    unsynced: &'a mut UnsyncedChanges,
     tail: &'a Tail,
 }
 
@@ -79,13 +79,13 @@ impl Log {
         let Self {
             dir,
             config,
-            member,
+            wal_member,
             segments,
             epochs,
             checkpoints,
             corruption,
             producers,
-            txn_basis,
+            txn_provenance,
             unsynced,
             tail,
             ..
@@ -93,13 +93,13 @@ impl Log {
         Checkpointer {
             dir,
             config,
-            member,
+            wal_member,
             segments,
             epochs,
             checkpoints,
             corruption,
             producers,
-            txn_basis,
+            txn_provenance,
             unsynced,
             tail,
         }
@@ -112,15 +112,15 @@ impl Checkpointer<'_> {
     /// job is writing them.
     ///
     /// # Errors
-    /// Those of the disk.
+    /// I/O errors.
     pub fn start_checkpoint(&mut self) -> Result<Option<CheckpointJob>, Error> {
         self.dir.check_failure()?;
         let active = self.segments.active();
         // An idle log opens no file.
-        if active.positions.has_waiting() || active.times.has_waiting() {
-            active.write_waiting();
+        if active.positions.has_buffered() || active.times.has_buffered() {
+            active.write_buffered();
         }
-        self.corruption.settle_and_save(self.segments, self.dir)?;
+        self.corruption.prune_and_save(self.segments, self.dir)?;
         self.segments.repair_indexes(self.config)?;
         self.derived().update_txn_checksums();
         if self.checkpoints.is_writing() {
@@ -144,7 +144,7 @@ impl Checkpointer<'_> {
         Ok(Some(CheckpointJob { disk, dir, epochs, resume }))
     }
 
-    /// Takes note of a checkpoint that ended. The recovery point may have moved.
+    /// Records the outcome of a checkpoint job. The recovery point may have moved.
     ///
     /// # Errors
     /// The error in `result`. The epochs' file then has its old or its new content, and will be
@@ -166,7 +166,7 @@ impl Checkpointer<'_> {
     /// Runs a whole checkpoint, and blocks until it is done.
     ///
     /// # Errors
-    /// Those of the disk.
+    /// I/O errors.
     pub fn checkpoint(&mut self) -> Result<(), Error> {
         let Some(job) = self.start_checkpoint()? else { return Ok(()) };
         let result = job.run();
@@ -189,19 +189,19 @@ impl Checkpointer<'_> {
         // covers.
         let key_bytes = (self.producers.keys.count() * INTERVAL_BYTES_PER_KEY) as u64;
         let interval =
-            self.dir.wal_for(self.member.as_ref())?.bounds.resume_interval_bytes.max(key_bytes);
+            self.dir.wal_for(self.wal_member.as_ref())?.bounds.resume_interval_bytes.max(key_bytes);
         self.derived().note_txn_indexes();
         let active = self.segments.back()?;
         let is_due = active.size >= self.checkpoints.resume_position(active.base()) + interval;
-        if !is_due || !self.corruption.is_empty() || self.producers.is_undecided() {
+        if !is_due || !self.corruption.is_empty() || self.producers.has_undecided_transaction() {
             return None;
         }
         resume::capture(self.segments, self.producers, self.checkpoints)
     }
 
-    fn derived(&mut self) -> Derived<'_> {
-        let Self { dir, segments, producers, txn_basis, unsynced, tail, config, .. } = self;
+    fn derived(&mut self) -> DerivedState<'_> {
+        let Self { dir, segments, producers, txn_provenance, unsynced, tail, config, .. } = self;
         let is_compacted = config.compact;
-        Derived { dir, segments, producers, txn_basis, unsynced, tail, is_compacted }
+        DerivedState { dir, segments, producers, txn_provenance, unsynced, tail, is_compacted }
     }
 }

@@ -2,16 +2,16 @@
 
 use super::log::Log;
 use crate::directory::log_dir::LogDir;
-use crate::directory::wal::{Entry, EntryLocation, Member};
-use crate::durability::offsets::Durable;
+use crate::directory::wal::{Entry, EntryLocation, WalMember};
+use crate::durability::offsets::DurableOffsets;
 use crate::error::Error;
 use crate::flush::DurableUpdate;
 use crate::segments::list::Segments;
 use crate::state::checkpoints::Checkpoints;
 use crate::state::epochs::Epochs;
-use crate::state::moves::Moves;
+use crate::state::moves::RewriteCounter;
 use crate::state::tail::Tail;
-use crate::state::unsynced::Unsynced;
+use crate::state::unsynced::UnsyncedChanges;
 use purlin_base::types::{LeaderEpoch, Offset};
 use std::io;
 use std::sync::Arc;
@@ -20,13 +20,13 @@ use std::sync::Arc;
 #[derive(Debug)]
 pub struct Durability<'a> {
     pub(super) dir: &'a LogDir,
-    pub(super) member: &'a Option<Arc<Member>>,
+    pub(super) wal_member: &'a Option<Arc<WalMember>>,
     pub(super) segments: &'a Segments,
-    pub(super) unsynced: &'a Unsynced,
+    pub(super) unsynced: &'a UnsyncedChanges,
     pub(super) epochs: &'a Epochs,
     pub(super) checkpoints: &'a Checkpoints,
     pub(super) tail: &'a Tail,
-    pub(super) moves: &'a Moves,
+    pub(super) rewrites: &'a RewriteCounter,
 }
 
 impl Log {
@@ -34,8 +34,8 @@ impl Log {
     #[must_use]
     #[inline]
     pub fn durability(&self) -> Durability<'_> {
-        let Self { dir, member, segments, unsynced, epochs, checkpoints, tail, moves, .. } = self;
-        Durability { dir, member, segments, unsynced, epochs, checkpoints, tail, moves }
+        let Self { dir, wal_member, segments, unsynced, epochs, checkpoints, tail, rewrites, .. } = self;
+        Durability { dir, wal_member, segments, unsynced, epochs, checkpoints, tail, rewrites }
     }
 }
 
@@ -65,7 +65,7 @@ impl Durability<'_> {
     /// Whether a background sync has failed, which the next flush reports.
     pub fn has_failed_in_background(&self) -> bool {
         self.dir.failure().is_none()
-            && self.member.as_ref().is_some_and(|member| member.failure().is_some())
+            && self.wal_member.as_ref().is_some_and(|wal_member| wal_member.failure().is_some())
     }
 
     /// The offset from which recovery must read batches after a crash. All before it is durable,
@@ -73,7 +73,7 @@ impl Durability<'_> {
     #[must_use]
     pub fn recovery_point(&self) -> Offset {
         let unsaved = self.epochs.unsaved_from();
-        let unsynced = self.member.as_ref().and_then(|member| member.unsynced_from());
+        let unsynced = self.wal_member.as_ref().and_then(|wal_member| wal_member.unsynced_from());
         let points =
             unsaved.map(|from| from.max(self.segments.start())).into_iter().chain(unsynced);
         points.fold(self.segments.flushed(), Offset::min)
@@ -89,8 +89,8 @@ impl Durability<'_> {
             synced.map_or(self.segments.flushed(), |synced| synced.max(self.segments.flushed()));
         Some(DurableUpdate {
             shared: Arc::clone(&self.dir.shared),
-            key: self.dir.key?,
-            entry: Durable {
+            partition_id: self.dir.partition_id?,
+            entry: DurableOffsets {
                 start: self.segments.start(),
                 first_base: self
                     .segments
@@ -101,7 +101,7 @@ impl Durability<'_> {
                 recovery_point: self.recovery_point(),
                 epochs_crc: self.checkpoints.epochs_crc(),
             },
-            moves: self.moves.watch(),
+            rewrites: self.rewrites.watch(),
         })
     }
 
@@ -115,30 +115,30 @@ impl Durability<'_> {
     /// Raises the log start in `durable-offsets`, before the offsets below it are deleted.
     pub(crate) fn raise_durable_start(&self, start: Offset) -> Result<(), Error> {
         let first_base = self.segments[self.segments.index_of(start)].base();
-        self.dir.change_durable(|old| Some(Durable { start, first_base, ..old }))
+        self.dir.change_durable(|old| Some(DurableOffsets { start, first_base, ..old }))
     }
 
     pub(super) fn needs_flush(&self) -> bool {
         self.segments.flushed() < self.segments.end()
-            || self.unsynced.has_files_or_names()
+            || self.unsynced.has_files_or_dir_change()
             || self.segments.iter().any(|segment| segment.dirty)
     }
 
     /// Whether some records are durable only in the write-ahead log.
-    pub(super) fn is_logged(&self) -> bool {
-        self.member.as_ref().is_some_and(|member| member.unsynced_from().is_some())
+    pub(super) fn has_records_only_in_wal(&self) -> bool {
+        self.wal_member.as_ref().is_some_and(|wal_member| wal_member.unsynced_from().is_some())
     }
 
     /// Whether the error is a missing file whose records only the write-ahead log can restore.
     /// Only a restart replays that, so reopening the log would not help.
     pub(super) fn needs_replay(&self, error: &io::Error) -> bool {
-        error.kind() == io::ErrorKind::NotFound && self.is_logged()
+        error.kind() == io::ErrorKind::NotFound && self.has_records_only_in_wal()
     }
 
     /// The entry for the next flush. `None` unless a few bytes at the end of the active segment are
     /// all that changed: replay restores nothing else.
     pub(super) fn wal_entry(&self) -> Option<Entry> {
-        let wal = self.dir.wal_for(self.member.as_ref())?;
+        let wal = self.dir.wal_for(self.wal_member.as_ref())?;
         let mut newest_first = self.segments.iter().rev();
         let active = newest_first.next()?;
         let bytes = self.unsynced.only_appends()?;
@@ -159,6 +159,6 @@ impl Durability<'_> {
             position: active.size.checked_sub(bytes)?,
             epoch: self.epochs.epoch_for(self.segments.end().plus(-1))?,
         };
-        self.member.as_ref()?.entry(active.files.pinned()?, location, batches)
+        self.wal_member.as_ref()?.entry(active.files.pinned()?, location, batches)
     }
 }

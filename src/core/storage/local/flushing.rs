@@ -4,15 +4,15 @@
 use super::durability::Durability;
 use super::log::Log;
 use crate::directory::log_dir::LogDir;
-use crate::directory::wal::Member;
+use crate::directory::wal::WalMember;
 use crate::error::{Error, is_postponed};
 use crate::flush::{FlushJob, LoggedFlush, SmallFlush};
 use crate::segments::list::Segments;
 use crate::state::checkpoints::Checkpoints;
 use crate::state::epochs::Epochs;
-use crate::state::moves::Moves;
+use crate::state::moves::RewriteCounter;
 use crate::state::tail::Tail;
-use crate::state::unsynced::Unsynced;
+use crate::state::unsynced::UnsyncedChanges;
 use purlin_base::env::disk::DiskFile;
 use purlin_base::types::Offset;
 use purlin_base::types::mutant::Mutant;
@@ -23,21 +23,21 @@ use std::sync::Arc;
 #[derive(Debug)]
 pub struct Flushing<'a> {
     dir: &'a mut LogDir,
-    member: &'a Option<Arc<Member>>,
+    wal_member: &'a Option<Arc<WalMember>>,
     segments: &'a mut Segments,
-    unsynced: &'a mut Unsynced,
+    unsynced: &'a mut UnsyncedChanges,
     epochs: &'a Epochs,
     checkpoints: &'a Checkpoints,
     tail: &'a Tail,
-    moves: &'a Moves,
+    rewrites: &'a RewriteCounter,
 }
 
 impl Log {
     /// Starts and finishes flushes.
     #[inline]
     pub fn flushing(&mut self) -> Flushing<'_> {
-        let Self { dir, member, segments, unsynced, epochs, checkpoints, tail, moves, .. } = self;
-        Flushing { dir, member, segments, unsynced, epochs, checkpoints, tail, moves }
+        let Self { dir, wal_member, segments, unsynced, epochs, checkpoints, tail, rewrites, .. } = self;
+        Flushing { dir, wal_member, segments, unsynced, epochs, checkpoints, tail, rewrites }
     }
 }
 
@@ -76,7 +76,7 @@ impl Flushing<'_> {
 
     fn can_flush(&mut self) -> bool {
         if self.durability().has_failed_in_background() {
-            let why = self.member.as_ref().and_then(|member| member.failure());
+            let why = self.wal_member.as_ref().and_then(|wal_member| wal_member.failure());
             self.dir.fail(&format!("a sync failed: {}", why.unwrap_or_default()));
         }
         self.dir.failure().is_none() && self.unsynced.in_flight().is_none()
@@ -101,25 +101,25 @@ impl Flushing<'_> {
         }
         if let Some(error) = unopened {
             let cause = (!self.durability().needs_replay(&error)).then_some(&error);
-            self.dir.fail_by(&format!("opening a segment to sync it: {error}"), cause);
+            self.dir.fail_with_cause(&format!("opening a segment to sync it: {error}"), cause);
             return None;
         }
         Some(self.begin_job(files))
     }
 
     fn begin_job(&mut self, files: Vec<Arc<dyn DiskFile>>) -> FlushJob {
-        let taken = self.unsynced.begin_flush(self.segments.end());
+        let contents = self.unsynced.begin_flush(self.segments.end());
         FlushJob {
             files,
-            dir: taken
-                .names
+            dir: contents
+                .dir_changed
                 .then(|| Box::new((Arc::clone(&self.dir.disk), self.dir.to_path_buf()))),
             upto: self.segments.end(),
-            bytes: taken.bytes,
-            member: self.dir.wal_for(self.member.as_ref()).and(self.member.clone()),
+            bytes: contents.bytes,
+            wal_member: self.dir.wal_for(self.wal_member.as_ref()).and(self.wal_member.clone()),
             small: None,
             is_recorded: false,
-            epochs: taken.epochs.then(|| Arc::clone(&self.dir.shared.epoch_starts)),
+            epochs: contents.epochs.then(|| Arc::clone(&self.dir.shared.epoch_starts)),
         }
     }
 
@@ -132,7 +132,7 @@ impl Flushing<'_> {
         if result.as_ref().is_err_and(is_postponed) {
             self.unsynced.end_flush();
             self.unsynced.note_files(job.files);
-            self.unsynced.note_names();
+            self.unsynced.note_dir_change();
             return result.map(|()| self.segments.flushed()).map_err(Error::io(self.dir));
         }
         if let Err(error) = result
@@ -142,7 +142,7 @@ impl Flushing<'_> {
             // disk.
             let may_reopen =
                 error.kind() == io::ErrorKind::NotFound && !self.durability().needs_replay(&error);
-            self.dir.fail_by(&format!("a sync failed: {error}"), may_reopen.then_some(&error));
+            self.dir.fail_with_cause(&format!("a sync failed: {error}"), may_reopen.then_some(&error));
         }
         self.end_flush(job.upto, job.bytes)
     }
@@ -164,7 +164,7 @@ impl Flushing<'_> {
     pub(crate) fn flush_now(&mut self) -> Result<(), Error> {
         self.dir.check_failure()?;
         if self.can_flush()
-            && (self.durability().is_logged() || self.durability().needs_flush())
+            && (self.durability().has_records_only_in_wal() || self.durability().needs_flush())
             && let Some(job) = self.start_sync()
         {
             let result = job.run();
@@ -174,7 +174,7 @@ impl Flushing<'_> {
     }
 
     fn durability(&self) -> Durability<'_> {
-        let Self { dir, member, segments, unsynced, epochs, checkpoints, tail, moves } = self;
-        Durability { dir, member, segments, unsynced, epochs, checkpoints, tail, moves }
+        let Self { dir, wal_member, segments, unsynced, epochs, checkpoints, tail, rewrites } = self;
+        Durability { dir, wal_member, segments, unsynced, epochs, checkpoints, tail, rewrites }
     }
 }

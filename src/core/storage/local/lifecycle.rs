@@ -15,12 +15,12 @@ impl Log {
             && !self.corrupt_ranges().needs_repair()
     }
 
-    /// Flushes, and writes everything that makes the next open quick. Gives the log end offset,
+    /// Flushes, and writes everything that makes the next open quick. Returns the log end offset,
     /// which is then also the flushed offset. Finish a flush or a checkpoint that is under way
     /// first.
     ///
     /// # Errors
-    /// Those of the disk, and [`Error::Failed`] for a log that failed before, or is still being
+    /// I/O errors, and [`Error::Failed`] for a log that failed before, or is still being
     /// flushed: it must be scanned at the next open, so the caller must not write the clean
     /// shutdown marker.
     pub fn close(mut self) -> Result<Offset, Error> {
@@ -40,7 +40,7 @@ impl Log {
             self.checkpointer().write_epochs()?;
         }
         self.flushing().flush_now()?;
-        self.editor().settle_corruption()?;
+        self.editor().prune_corruption_ledger()?;
         self.durability().record_flushed();
         for segment in self.segments.iter() {
             segment.files.close();

@@ -2,23 +2,23 @@
 //!
 //! The log has no lock of its own, because its owner locks it along with the partition's state.
 
-use super::txn_index::TxnBasis;
+use super::txn_index::TxnProvenance;
 use crate::config::{ActiveProducer, LogConfig};
 use crate::directory::log_dir::LogDir;
-use crate::directory::wal::Member;
+use crate::directory::wal::WalMember;
 use crate::error::Error;
-use crate::segments::editor::{Editor, Replaced};
-use crate::segments::ledger::Ledger;
+use crate::segments::editor::{Editor, ReplacedSegments};
+use crate::segments::ledger::CorruptionLedger;
 use crate::segments::list::Segments;
-use crate::state::ages::Ages;
+use crate::state::ages::ObservedTimes;
 use crate::state::checkpoints::Checkpoints;
-use crate::state::compaction::Progress;
+use crate::state::compaction::CompactionProgress;
 use crate::state::epochs::Epochs;
-use crate::state::moves::Moves;
+use crate::state::moves::RewriteCounter;
 use crate::state::page_window::Readers;
 use crate::state::producers::Producers;
 use crate::state::tail::Tail;
-use crate::state::unsynced::Unsynced;
+use crate::state::unsynced::UnsyncedChanges;
 use purlin_base::types::{LeaderEpoch, Offset};
 use std::path::Path;
 use std::sync::Arc;
@@ -30,7 +30,7 @@ pub struct Log {
     pub(crate) dir: LogDir,
     pub(crate) config: LogConfig,
     /// The log's state in the write-ahead log, or `None` if it uses none.
-    pub(crate) member: Option<Arc<Member>>,
+    pub(crate) wal_member: Option<Arc<WalMember>>,
 
     // What appends and flushes change.
     pub(crate) segments: Segments,
@@ -39,17 +39,17 @@ pub struct Log {
     pub(crate) tail: Arc<Tail>,
     /// Tracks the readers of the segment files, so that their pages stay cached.
     pub(crate) readers: Arc<Readers>,
-    pub(crate) unsynced: Unsynced,
+    pub(crate) unsynced: UnsyncedChanges,
 
     // What only faults, recovery and background work change.
-    pub(crate) moves: Moves,
-    pub(crate) corruption: Ledger,
+    pub(crate) rewrites: RewriteCounter,
+    pub(crate) corruption: CorruptionLedger,
     pub(crate) checkpoints: Checkpoints,
-    pub(crate) txn_basis: TxnBasis,
-    pub(crate) compacted: Progress,
+    pub(crate) txn_provenance: TxnProvenance,
+    pub(crate) compacted: CompactionProgress,
     /// Old segments that compaction has replaced, while their files may still be there.
-    pub(crate) replaced: Option<Replaced>,
-    pub(crate) ages: Ages,
+    pub(crate) replaced: Option<ReplacedSegments>,
+    pub(crate) observed_times: ObservedTimes,
     /// Where recovery found other epochs than those that were flushed.
     pub(crate) diverges_at: Option<Offset>,
 }
@@ -57,10 +57,10 @@ pub struct Log {
 impl Drop for Log {
     /// Invalidates planned reads, because another log may soon have files with the same names.
     fn drop(&mut self) {
-        self.moves.announce();
-        self.segments.leave_stage(self.member.as_deref());
-        if let Some(member) = &self.member {
-            member.leave();
+        self.rewrites.increment();
+        self.segments.drain_write_stage(self.wal_member.as_deref());
+        if let Some(wal_member) = &self.wal_member {
+            wal_member.mark_closed();
         }
     }
 }
@@ -84,7 +84,7 @@ impl Log {
             // A queued batch would now be acknowledged without a flush, so the queue is written
             // first. An error fails the log.
             let written = self.segments.write_staged().map_err(Error::io(&self.dir));
-            let _ = self.dir.or_fail(written);
+            let _ = self.dir.fail_on_error(written);
         }
         self.config = config;
     }
@@ -154,7 +154,7 @@ impl Log {
         &mut self.dir
     }
 
-    pub fn ledger(&self) -> &Ledger {
+    pub fn ledger(&self) -> &CorruptionLedger {
         &self.corruption
     }
 
@@ -177,9 +177,9 @@ impl Log {
     }
 
     pub(crate) fn editor(&mut self) -> Editor<'_> {
-        let Self { dir, segments, corruption, replaced, unsynced, tail, moves, member, .. } = self;
+        let Self { dir, segments, corruption, replaced, unsynced, tail, rewrites, wal_member, .. } = self;
         let checkpoints = &mut self.checkpoints;
-        Editor { dir, segments, corruption, replaced, unsynced, tail, moves, member, checkpoints }
+        Editor { dir, segments, corruption, replaced, unsynced, tail, rewrites, wal_member, checkpoints }
     }
 
     /// Which leader epoch began where.
@@ -191,7 +191,7 @@ impl Log {
         &mut self.epochs
     }
 
-    pub fn compaction_progress(&self) -> &Progress {
+    pub fn compaction_progress(&self) -> &CompactionProgress {
         &self.compacted
     }
 }

@@ -7,7 +7,7 @@ use crate::batch::records;
 use crate::config::TimestampedOffset;
 use crate::directory::walk::{Item, Walker};
 use crate::error::Error;
-use crate::segments::ledger::Ledger;
+use crate::segments::ledger::CorruptionLedger;
 use crate::segments::list::Segments;
 use crate::segments::segment::Segment;
 use purlin_base::protocol::records::BatchHeader;
@@ -20,11 +20,11 @@ use std::sync::atomic::Ordering;
 #[derive(Debug)]
 pub struct TimeLookup<'a> {
     segments: &'a Segments,
-    corruption: &'a Ledger,
+    corruption: &'a CorruptionLedger,
 }
 
 impl Log {
-    /// For look-ups by timestamp.
+    /// Returns the view for look-ups by timestamp.
     #[must_use]
     pub fn by_time(&self) -> TimeLookup<'_> {
         TimeLookup { segments: &self.segments, corruption: &self.corruption }
@@ -35,7 +35,7 @@ impl TimeLookup<'_> {
     /// The first record before `upto` whose timestamp is `target` or later.
     ///
     /// # Errors
-    /// [`Error::Corrupt`], and those of the disk.
+    /// [`Error::Corrupt`], and I/O errors.
     pub fn offset_for_timestamp(
         &self,
         target: TimestampMs,
@@ -53,10 +53,10 @@ impl TimeLookup<'_> {
             // that timestamp.
             let entry = segment.time_entry(|entry| entry.timestamp < target)?;
             let start = entry.map_or(0, |(_, position)| position);
-            let fits = |batch: &BatchHeader, time| !batch.is_control() && time >= target;
-            let found = self.first_record(segment, start, upto, fits)?;
-            if found.is_some() {
-                return Ok(found);
+            let predicate = |batch: &BatchHeader, time| !batch.is_control() && time >= target;
+            let record = self.first_record(segment, start, upto, predicate)?;
+            if record.is_some() {
+                return Ok(record);
             }
         }
         Ok(None)
@@ -66,10 +66,10 @@ impl TimeLookup<'_> {
     /// As in Kafka, that can be a transaction's marker.
     ///
     /// # Errors
-    /// [`Error::Corrupt`], and those of the disk.
+    /// [`Error::Corrupt`], and I/O errors.
     pub fn max_timestamp(&self, upto: Offset) -> Result<Option<TimestampedOffset>, Error> {
         let mut bounds = BinaryHeap::new();
-        for (at, segment) in
+        for (segment_index, segment) in
             self.segments.iter().enumerate().skip(self.segments.index_of(self.segments.start()))
         {
             if segment.base() >= upto || segment.size == 0 {
@@ -83,20 +83,20 @@ impl TimeLookup<'_> {
             } else if segment.max()?.offset >= upto {
                 max = segment.max_before(upto)?.timestamp;
             }
-            bounds.push((max, Reverse(at)));
+            bounds.push((max, Reverse(segment_index)));
         }
-        while let Some((max, Reverse(at))) =
+        while let Some((max, Reverse(segment_index))) =
             bounds.pop().filter(|bound| bound.0 > TimestampMs::NONE)
         {
-            let segment = &self.segments[at];
+            let segment = &self.segments[segment_index];
             let entry = segment.time_entry(|entry| entry.timestamp < max)?;
             let start = entry.map_or(0, |(_, position)| position);
-            if let Some(found) = self.first_record(segment, start, upto, |_, time| time >= max)? {
-                return Ok(Some(found));
+            if let Some(record) = self.first_record(segment, start, upto, |_, time| time >= max)? {
+                return Ok(Some(record));
             }
             // A batch that compaction has emptied keeps its timestamp.
             let lower = self.max_from_start(segment, upto)?;
-            bounds.extend((lower < max).then_some((lower, Reverse(at))));
+            bounds.extend((lower < max).then_some((lower, Reverse(segment_index))));
         }
         Ok(None)
     }
@@ -104,7 +104,7 @@ impl TimeLookup<'_> {
     fn max_from_start(&self, segment: &Segment, upto: Offset) -> Result<TimestampMs, Error> {
         let mut max = TimestampMs::NONE;
         self.each_batch(segment, 0, upto, |header, batch| {
-            records::each(header, batch, self.segments.start()..upto, |_, time| {
+            records::for_each_record(header, batch, self.segments.start()..upto, |_, time| {
                 max = max.max(time)
             })
             .map_err(|error| segment.corrupt(header.base_offset, error.to_string()))?;
@@ -118,14 +118,14 @@ impl TimeLookup<'_> {
         segment: &Segment,
         start: u64,
         upto: Offset,
-        fits: impl Fn(&BatchHeader, TimestampMs) -> bool,
+        predicate: impl Fn(&BatchHeader, TimestampMs) -> bool,
     ) -> Result<Option<TimestampedOffset>, Error> {
         self.each_batch(segment, start, upto, |header, batch| {
-            let found = records::find(header, batch, self.segments.start(), upto, |time| {
-                fits(header, time)
+            let record = records::find(header, batch, self.segments.start(), upto, |time| {
+                predicate(header, time)
             })
             .map_err(|error| segment.corrupt(header.base_offset, error.to_string()))?;
-            Ok(found.map(|(offset, timestamp)| TimestampedOffset {
+            Ok(record.map(|(offset, timestamp)| TimestampedOffset {
                 offset,
                 timestamp,
                 leader_epoch: header.leader_epoch,
@@ -134,26 +134,26 @@ impl TimeLookup<'_> {
     }
 
     /// Goes through the batches that reach beyond the log start and begin before `upto`, until
-    /// `look` finds something. Checksums are checked.
+    /// `visit` finds something. Each batch is verified.
     fn each_batch<T>(
         &self,
         segment: &Segment,
         start: u64,
         upto: Offset,
-        mut look: impl FnMut(&BatchHeader, &[u8]) -> Result<Option<T>, Error>,
+        mut visit: impl FnMut(&BatchHeader, &[u8]) -> Result<Option<T>, Error>,
     ) -> Result<Option<T>, Error> {
         let file = segment.files.log().map_err(segment.io())?;
         let extent = self.segments.extent(self.segments.index_of(segment.base()));
-        let mut walker = Walker::at(&*file, extent, start)
+        let mut walker = Walker::segment_index(&*file, extent, start)
             .map_err(segment.io())?
-            .checked(segment.files.gap_index());
+            .with_gap_index(segment.files.gap_index());
         loop {
             match walker.seek(self.segments.start()).map_err(segment.io())? {
                 Some(Item::Batch { position, header }) if header.base_offset < upto => {
                     let batch =
                         walker.bytes(position, header.total_bytes()).map_err(segment.io())?;
-                    if let Some(found) = look(&header, batch)? {
-                        return Ok(Some(found));
+                    if let Some(record) = visit(&header, batch)? {
+                        return Ok(Some(record));
                     }
                 }
                 Some(Item::Hole(hole)) if hole.offsets.start < upto.min(hole.offsets.end) => {

@@ -1,5 +1,6 @@
 //! Reading whole batches: from the tail cache, or from a file with every checksum checked. The
-//! leader epoch, which no checksum covers, is stamped anew where the log knows better.
+//! leader epoch, which no checksum covers, is corrected where it differs from the log's epoch
+//! cache.
 
 mod locate;
 mod outgoing;
@@ -13,7 +14,7 @@ use super::log::Log;
 use super::txn_index;
 use crate::batch::placeholder::is_placeholder;
 use crate::config::AbortedTransaction;
-use crate::directory::job_memory::{FREE_BYTES_MAX, JobMemory, MemoryTaken, Queueing};
+use crate::directory::job_memory::{UNRESERVED_BYTES_MAX, JobMemory, MemoryExhausted, Queueing};
 use crate::directory::segment_files::SegmentFiles;
 use crate::directory::walk::{Extent, Item, Walker};
 use crate::error::Error;
@@ -21,8 +22,8 @@ use crate::file::access::FileKind;
 use crate::file::index::PositionEntry;
 use crate::segments::column::find_written;
 use crate::segments::list::Segments;
-use crate::state::epochs::{epoch_of, is_foreign, successor_confirms_epoch};
-use crate::state::moves::MoveWatch;
+use crate::state::epochs::{epoch_of, has_wrong_epoch, successor_confirms_epoch};
+use crate::state::moves::RewriteWatch;
 use crate::state::page_window::{Access, Readers};
 use crate::state::tail::Batches;
 use bytes::Bytes;
@@ -37,7 +38,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 /// One segment as it was when the plan was made.
 #[derive(Debug)]
-struct View {
+struct SegmentView {
     files: Arc<SegmentFiles>,
     extent: Extent,
     /// An index entry that is not in a file yet.
@@ -50,7 +51,7 @@ enum Source {
     Disk {
         /// At most two segments. The second is read if the first has no batch at or after the
         /// offset.
-        views: Vec<View>,
+        views: Vec<SegmentView>,
         /// The leader epochs from the read's offset on, with their starts.
         epochs: Vec<(LeaderEpoch, Offset)>,
         /// Whether compaction has passed the offset, and so may have left empty batches after it.
@@ -97,14 +98,14 @@ pub struct ReadPlan {
     pub(crate) at_least_one: bool,
     limit: Option<Arc<BatchLimit>>,
     readers: Arc<Readers>,
-    pub(crate) moves: MoveWatch,
+    pub(crate) rewrites: RewriteWatch,
     buffers: Arc<Buffers>,
     has_peers: bool,
 }
 
 /// The bytes that are read at a time while looking for the batch that holds an offset. It is seldom
 /// further than this from its index entry.
-const LOOK_BYTES: usize = 8 * 1024;
+const HEADER_SEARCH_BYTES: usize = 8 * 1024;
 
 /// Copying a smaller batch in vain costs less than the further reads that would avoid it.
 const LARGE_BATCH_BYTES: usize = 256 * 1024;
@@ -112,7 +113,8 @@ const LARGE_BATCH_BYTES: usize = 256 * 1024;
 impl Log {
     /// Plans to read whole batches: from the one that holds `from` on, as long as they end before
     /// `upto` and fit into `bytes_max` together. The first is read whatever its size if
-    /// `at_least_one_batch`. The first may begin before `from`: readers skip.
+    /// `at_least_one_batch`. The first may begin before `from`, and readers skip its earlier
+    /// records.
     ///
     /// # Errors
     /// [`Error::OutOfRange`] when `from` is below the log start or above the log end.
@@ -152,7 +154,7 @@ impl Log {
             at_least_one: at_least_one_batch,
             limit: None,
             readers: Arc::clone(&self.readers),
-            moves: self.moves.watch(),
+            rewrites: self.rewrites.watch(),
             buffers: Arc::clone(&self.dir.shared.buffers),
             has_peers: self.dir.has_peers,
         })
@@ -204,8 +206,8 @@ impl Segments {
 }
 
 impl ReadPlan {
-    /// The same read, from an offset further on; `None` when that is beyond all that was planned
-    /// for.
+    /// Plans the same read from a later offset. Returns `None` if that is at or beyond this plan's
+    /// end.
     #[must_use]
     pub fn read_on(&self, log: &Log, from: Offset) -> Option<Self> {
         if from >= self.upto {
@@ -268,14 +270,14 @@ impl ReadPlan {
     /// nothing fits or nothing is there. May block on the disk.
     ///
     /// # Errors
-    /// [`Error::Moved`], [`Error::Corrupt`], and those of the disk.
+    /// [`Error::Moved`], [`Error::Corrupt`], and I/O errors.
     pub fn execute(&self) -> Result<Bytes, Error> {
         let views = match &self.source {
             Source::Cached(chunks) => return Ok(join(chunks)),
             Source::Disk { views, .. } => views,
         };
         let result = self.read_views(views);
-        if self.moves.has_moved() {
+        if self.rewrites.has_changed() {
             return Err(Error::Moved);
         }
         match result {
@@ -286,7 +288,7 @@ impl ReadPlan {
         }
     }
 
-    fn read_views(&self, views: &[View]) -> Result<Bytes, Error> {
+    fn read_views(&self, views: &[SegmentView]) -> Result<Bytes, Error> {
         for view in views {
             let entry = view.hint.or_else(|| {
                 find_written(&view.files, FileKind::Index, |entry: PositionEntry| {
@@ -298,7 +300,7 @@ impl ReadPlan {
                 Ok(Some(bytes)) => return Ok(bytes),
                 Err(Error::Io { path, source })
                     if source.kind() == io::ErrorKind::NotFound
-                        && !view.files.is_leaving.load(Ordering::Acquire) =>
+                        && !view.files.is_being_removed.load(Ordering::Acquire) =>
                 {
                     let offset = self.from.max(view.extent.base);
                     return Err(Error::Corrupt {
@@ -314,12 +316,12 @@ impl ReadPlan {
     }
 
     /// The batches of one segment; `None` when all of it lies before the offset.
-    fn read_view(&self, view: &View, entry: Option<PositionEntry>) -> Result<Option<Bytes>, Error> {
+    fn read_view(&self, view: &SegmentView, entry: Option<PositionEntry>) -> Result<Option<Bytes>, Error> {
         let path = || view.files.path(FileKind::Log);
         let io = |source| Error::Io { path: path(), source };
         let corrupt = |offset, what| Error::Corrupt { offset, path: path(), what };
         let file = view.files.log().map_err(io)?;
-        let mut window = Window::new(&*file, view.extent.size);
+        let mut window = ReadBuffer::new(&*file, view.extent.size);
         let mut start = (0, view.extent.base);
         if let Some(entry) = entry {
             match window.start_of(entry).map_err(io)? {
@@ -328,15 +330,15 @@ impl ReadPlan {
             }
         }
         if let Some((at, first)) = window.seek_contiguous(start, self.from).map_err(io)?
-            && !is_foreign(self.required_epochs(), &first)
+            && !has_wrong_epoch(self.required_epochs(), &first)
             && let Some(bytes) = self.read_batches(view, &*file, at, &first).map_err(io)?
         {
             return Ok(Some(bytes));
         }
         // A gap from compaction, or corruption: unverified headers must not decide what is skipped.
         let mut walker = Walker::resume(&*file, view.extent, start)
-            .checked(view.files.gap_index())
-            .in_epochs(self.required_epochs());
+            .with_gap_index(view.files.gap_index())
+            .with_required_epochs(self.required_epochs());
         match walker.seek(self.from).map_err(io)? {
             Some(Item::Batch { position, header }) => {
                 let bytes = self.read_batches(view, &*file, position, &header).map_err(io)?;
@@ -354,30 +356,30 @@ impl ReadPlan {
     /// The batches from `first` on, which begins at `at`; `None` if it is corrupt.
     fn read_batches(
         &self,
-        view: &View,
+        view: &SegmentView,
         file: &dyn DiskFile,
         at: u64,
         first: &BatchHeader,
     ) -> io::Result<Option<Bytes>> {
-        let need = first.total_bytes();
-        if need > self.bytes_max
-            && !(self.at_least_one && self.limit.as_ref().is_none_or(|limit| limit.admits(need)))
+        let needed_bytes = first.total_bytes();
+        if needed_bytes > self.bytes_max
+            && !(self.at_least_one && self.limit.as_ref().is_none_or(|limit| limit.admits(needed_bytes)))
         {
             return Ok(Some(Bytes::new()));
         }
-        let want = need.max(self.bytes_max);
-        let want = want.min(usize::try_from(view.extent.size - at).unwrap_or(usize::MAX));
-        let mut have = self.buffers.take(want).unwrap_or_else(|| vec![0; want]);
-        if have.len() < want {
-            have.resize(want, 0);
+        let wanted_bytes = needed_bytes.max(self.bytes_max);
+        let wanted_bytes = wanted_bytes.min(usize::try_from(view.extent.size - at).unwrap_or(usize::MAX));
+        let mut buffer = self.buffers.take(wanted_bytes).unwrap_or_else(|| vec![0; wanted_bytes]);
+        if buffer.len() < wanted_bytes {
+            buffer.resize(wanted_bytes, 0);
         }
         // The read overwrites the buffer's earlier contents, and any rest is truncated.
-        let read = read_fitting(file, &mut have[..want], at, need)?;
-        let Some(whole) = self.whole_batches(&mut have[..read], at, first, view) else {
+        let read = read_fitting(file, &mut buffer[..wanted_bytes], at, needed_bytes)?;
+        let Some(verified_bytes) = self.whole_batches(&mut buffer[..read], at, first, view) else {
             return Ok(None);
         };
-        view.files.passed(at..at + whole as u64, Access::Read, &self.readers);
-        Ok(Some(self.buffers.lend(have).slice(..whole)))
+        view.files.note_access(at..at + verified_bytes as u64, Access::Read, &self.readers);
+        Ok(Some(self.buffers.lend(buffer).slice(..verified_bytes)))
     }
 
     /// The leader epoch that a batch must have, if that is known.
@@ -394,28 +396,28 @@ impl ReadPlan {
         }
     }
 
-    /// Bytes of the batches that end before the bound, every checksum checked. `None` if the first
-    /// is corrupt.
+    /// Returns the size of the verified batches that end before `upto`. `None` if the first is
+    /// corrupt.
     fn whole_batches(
         &self,
         bytes: &mut [u8],
         at: u64,
         first: &BatchHeader,
-        view: &View,
+        view: &SegmentView,
     ) -> Option<usize> {
         let path = || view.files.path(FileKind::Log);
-        let mut taken = 0;
+        let mut verified_bytes = 0;
         let mut next = first.base_offset;
         let mut gaps = view.files.gap_index();
-        while let Some(rest) = bytes.get_mut(taken..) {
+        while let Some(rest) = bytes.get_mut(verified_bytes..) {
             let header = match BatchHeader::parse_checked(rest) {
                 Ok(header)
-                    if follows(next, &header, rest, view)
-                        && gaps.confirms(at + taken as u64, &header) != Some(false) =>
+                    if is_base_offset_confirmed(next, &header, rest, view)
+                        && gaps.confirms(at + verified_bytes as u64, &header) != Some(false) =>
                 {
                     header
                 }
-                _ if taken == 0 => return None,
+                _ if verified_bytes == 0 => return None,
                 // The batch is incomplete or corrupt. The next read begins here, and finds out
                 // which.
                 _ => break,
@@ -423,8 +425,8 @@ impl ReadPlan {
             next = header.next_offset();
             let required = self.required_epochs();
             // The caller has checked the first batch, and the next read will check this one.
-            let is_unverified = taken > 0
-                && is_foreign(required, &header)
+            let is_unverified = verified_bytes > 0
+                && has_wrong_epoch(required, &header)
                 && !successor_confirms_epoch(
                     required,
                     BatchHeader::parse(&rest[header.total_bytes()..]).ok(),
@@ -441,9 +443,9 @@ impl ReadPlan {
                 purlin_base::warn!(path = %path.display(), %offset, %epoch, %found, "repaired a corrupt leader epoch");
                 BatchHeader::stamp(rest, offset, epoch);
             }
-            taken += header.total_bytes();
+            verified_bytes += header.total_bytes();
         }
-        Some(taken)
+        Some(verified_bytes)
     }
 }
 
@@ -475,7 +477,7 @@ fn read_fitting(
 
 /// Whether the base offset of the batch at the start of `bytes` is confirmed: by its predecessor,
 /// which ended at `next`, or after a gap by what follows it.
-fn follows(next: Offset, header: &BatchHeader, bytes: &[u8], view: &View) -> bool {
+fn is_base_offset_confirmed(next: Offset, header: &BatchHeader, bytes: &[u8], view: &SegmentView) -> bool {
     if header.base_offset <= next {
         return header.base_offset == next;
     }
@@ -491,30 +493,30 @@ fn follows(next: Offset, header: &BatchHeader, bytes: &[u8], view: &View) -> boo
 fn join(chunks: &[Bytes]) -> Bytes {
     match chunks {
         [] => Bytes::new(),
-        [one] => one.clone(),
-        many => Bytes::from(many.concat()),
+        [chunk] => chunk.clone(),
+        several => Bytes::from(several.concat()),
     }
 }
 
 /// A buffered range of a file, which is read again only when it lacks the requested bytes.
-struct Window<'a> {
+struct ReadBuffer<'a> {
     file: &'a dyn DiskFile,
     end: u64,
     bytes: Vec<u8>,
     at: u64,
 }
 
-impl<'a> Window<'a> {
+impl<'a> ReadBuffer<'a> {
     fn new(file: &'a dyn DiskFile, end: u64) -> Self {
         Self { file, end, bytes: Vec::new(), at: 0 }
     }
 
-    fn load(&mut self, at: u64, need: usize, want: usize) -> io::Result<()> {
+    fn load(&mut self, at: u64, needed_bytes: usize, wanted_bytes: usize) -> io::Result<()> {
         let left = usize::try_from(self.end.saturating_sub(at)).unwrap_or(usize::MAX);
-        let need = need.min(left);
-        let covered = at >= self.at && at + need as u64 <= self.at + self.bytes.len() as u64;
+        let needed_bytes = needed_bytes.min(left);
+        let covered = at >= self.at && at + needed_bytes as u64 <= self.at + self.bytes.len() as u64;
         if !covered || self.bytes.is_empty() {
-            self.bytes = vec![0; want.max(need).min(left)];
+            self.bytes = vec![0; wanted_bytes.max(needed_bytes).min(left)];
             let read = self.file.read_at(&mut self.bytes, at)?;
             self.bytes.truncate(read);
             self.at = at;
@@ -527,7 +529,7 @@ impl<'a> Window<'a> {
     }
 
     fn header(&mut self, at: u64) -> io::Result<Option<BatchHeader>> {
-        self.load(at, BatchHeader::SIZE, LOOK_BYTES)?;
+        self.load(at, BatchHeader::SIZE, HEADER_SEARCH_BYTES)?;
         Ok(BatchHeader::parse(&self.bytes[self.index(at)..]).ok())
     }
 
@@ -559,11 +561,11 @@ impl<'a> Window<'a> {
 }
 
 impl Segments {
-    fn views(&self, from: Offset) -> Vec<View> {
-        let view = |segment_index: usize| View {
+    fn views(&self, from: Offset) -> Vec<SegmentView> {
+        let view = |segment_index: usize| SegmentView {
             files: Arc::clone(&self[segment_index].files),
             extent: self.extent(segment_index),
-            hint: self[segment_index].positions.last_waiting(|entry| entry.offset <= from),
+            hint: self[segment_index].positions.last_buffered(|entry| entry.offset <= from),
         };
         let has_offsets =
             |segment_index: &usize| self.end_of(*segment_index) > self[*segment_index].base();
@@ -583,8 +585,8 @@ impl JobMemory {
         &self,
         mut plan: ReadPlan,
         queueing: Queueing,
-    ) -> Result<Result<Bytes, Error>, MemoryTaken> {
-        let bytes = match plan.execute_within(FREE_BYTES_MAX, ReadPlan::execute) {
+    ) -> Result<Result<Bytes, Error>, MemoryExhausted> {
+        let bytes = match plan.execute_within(UNRESERVED_BYTES_MAX, ReadPlan::execute) {
             Ok(small) => return Ok(small),
             Err(bytes) => bytes,
         };

@@ -3,7 +3,7 @@
 
 use super::append::aborted;
 use super::log::Log;
-use super::txn_index::TxnBasis;
+use super::txn_index::TxnProvenance;
 use crate::batch::placeholder::is_filler;
 use crate::batch::records;
 use crate::config::AbortedTransaction;
@@ -13,10 +13,10 @@ use crate::error::Error;
 use crate::file::access::{FileKind, path_of};
 use crate::segments::list::Segments;
 use crate::segments::segment::Segment;
-use crate::state::checkpoints::Resume;
+use crate::state::checkpoints::RecoveryCheckpoint;
 use crate::state::producers::{self, Producers};
 use crate::state::tail::Tail;
-use crate::state::unsynced::Unsynced;
+use crate::state::unsynced::UnsyncedChanges;
 use purlin_base::env::disk::OpenMode;
 use purlin_base::protocol::records::BatchHeader;
 use purlin_base::types::{Offset, ProducerId, TimestampMs};
@@ -28,29 +28,29 @@ use std::sync::atomic::Ordering;
 const PRODUCER_WINDOW_SCAN_BYTES: u64 = 1024 * 1024;
 
 /// The state that a log derives from its batches: producers, and the transaction indexes.
-pub(crate) struct Derived<'a> {
+pub(crate) struct DerivedState<'a> {
     pub(crate) dir: &'a LogDir,
     pub(crate) segments: &'a mut Segments,
     pub(crate) producers: &'a mut Producers,
-    pub(crate) txn_basis: &'a mut TxnBasis,
-    pub(crate) unsynced: &'a mut Unsynced,
+    pub(crate) txn_provenance: &'a mut TxnProvenance,
+    pub(crate) unsynced: &'a mut UnsyncedChanges,
     pub(crate) tail: &'a Tail,
     pub(crate) is_compacted: bool,
 }
 
 impl Log {
-    pub(crate) fn derived(&mut self) -> Derived<'_> {
-        let Self { dir, segments, producers, txn_basis, unsynced, tail, config, .. } = self;
+    pub(crate) fn derived(&mut self) -> DerivedState<'_> {
+        let Self { dir, segments, producers, txn_provenance, unsynced, tail, config, .. } = self;
         let is_compacted = config.compact;
-        Derived { dir, segments, producers, txn_basis, unsynced, tail, is_compacted }
+        DerivedState { dir, segments, producers, txn_provenance, unsynced, tail, is_compacted }
     }
 }
 
-impl Derived<'_> {
-    /// Writes the producers as they are at the log's end, even if there are none: that spares
-    /// the next open from looking for some.
+impl DerivedState<'_> {
+    /// Writes the producers as they are at the log's end, even if there are none: the next open
+    /// then need not scan the batches for producers.
     pub(crate) fn write_snapshot(&mut self) -> Result<(), Error> {
-        if self.producers.is_undecided() {
+        if self.producers.has_undecided_transaction() {
             // The next start has to meet the corrupt range again.
             return Ok(());
         }
@@ -60,7 +60,7 @@ impl Derived<'_> {
         let file = self.dir.disk.open(&path, OpenMode::CreateOrTruncate);
         let written = file.and_then(|file| file.write_all_at(&bytes, 0).map(|()| file));
         self.unsynced.note_files([written.map_err(Error::io(&path))?]);
-        self.unsynced.note_names();
+        self.unsynced.note_dir_change();
         self.record_txn_checksums();
         Ok(())
     }
@@ -79,7 +79,7 @@ impl Derived<'_> {
         segment_index: usize,
     ) -> Result<(), Error> {
         self.dir.remove_snapshots(|offset| offset > from)?;
-        if self.txn_basis.has_checksums() {
+        if self.txn_provenance.has_checksums() {
             // New checksums mark the rebuild as done, so the outdated snapshots must be durably
             // gone first.
             self.dir.sync()?;
@@ -94,14 +94,14 @@ impl Derived<'_> {
     pub(crate) fn resume_producers_and_aborted(
         &mut self,
         segment_index: usize,
-        resume: Resume,
+        resume: RecoveryCheckpoint,
     ) -> Result<(), Error> {
         let base = self.segments[segment_index].base();
         let now = self.dir.clock.now();
         self.dir.remove_snapshots(|offset| offset > base)?;
         *self.producers = resume.producers;
-        self.dir.list_keys(self.producers);
-        self.txn_basis.note_replay(resume.cursor.1);
+        self.dir.link_key_index(self.producers);
+        self.txn_provenance.note_replay(resume.cursor.1);
         self.replay_from(segment_index, resume.cursor, Some(resume.aborted), now)?;
         for later in segment_index + 1..self.segments.len() {
             self.replay_segment(later, base, true, now)?;
@@ -119,7 +119,7 @@ impl Derived<'_> {
         let usable = self.dir.snapshot_offsets()?.into_iter().filter(|offset| *offset >= first);
         for offset in usable.rev() {
             let path = path_of(self.dir, offset, FileKind::Snapshot);
-            let bytes = self.dir.read_derived(&path)?.unwrap_or_default();
+            let bytes = self.dir.read_optional_file(&path)?.unwrap_or_default();
             if let Some(rows) = producers::decode(&bytes) {
                 *self.producers = Producers::restored(rows, now);
                 from = offset;
@@ -127,12 +127,12 @@ impl Derived<'_> {
             }
             purlin_base::warn!(path = %path.display(), "ignoring a corrupt producer snapshot");
             self.dir.disk.remove_file(&path).map_err(Error::io(&path))?;
-            self.unsynced.note_names();
+            self.unsynced.note_dir_change();
         }
-        self.dir.list_keys(self.producers);
-        self.txn_basis.note_replay(from);
+        self.dir.link_key_index(self.producers);
+        self.txn_provenance.note_replay(from);
         if !self.producers.is_empty() {
-            self.fill_windows(from)?;
+            self.restore_recent_batches(from)?;
         }
         for segment_index in self.segments.index_of(from)..self.segments.len() {
             let index = index_from.is_some_and(|index_from| segment_index >= index_from);
@@ -220,13 +220,13 @@ impl Derived<'_> {
     }
 
     /// A snapshot keeps one batch per producer. The others of each window lie shortly before it.
-    fn fill_windows(&mut self, upto: Offset) -> Result<(), Error> {
-        let mut left = PRODUCER_WINDOW_SCAN_BYTES;
+    fn restore_recent_batches(&mut self, upto: Offset) -> Result<(), Error> {
+        let mut bytes_left = PRODUCER_WINDOW_SCAN_BYTES;
         let mut segment_index = self.segments.partition_point(|segment| segment.base() < upto);
-        while left > 0 && segment_index > 0 {
+        while bytes_left > 0 && segment_index > 0 {
             segment_index -= 1;
             let headers = match self.segments.get(segment_index) {
-                Some(segment) => idempotent_before(segment, upto, &mut left)?,
+                Some(segment) => idempotent_before(segment, upto, &mut bytes_left)?,
                 None => Vec::new(),
             };
             for header in headers.iter().rev() {
@@ -238,21 +238,21 @@ impl Derived<'_> {
 }
 
 /// The headers of the last idempotent batches of a segment that begin before an offset, from at
-/// most `left` bytes, which are used up.
+/// most `bytes_left` bytes, which are used up.
 fn idempotent_before(
     segment: &Segment,
     upto: Offset,
-    left: &mut u64,
+    bytes_left: &mut u64,
 ) -> Result<Vec<BatchHeader>, Error> {
     let end = segment.locate(upto)?.map_or(segment.size, |(position, _)| position);
-    let reach = end.saturating_sub(*left);
+    let scan_from = end.saturating_sub(*bytes_left);
     let mut start = 0;
-    if reach > 0 {
-        let entry = segment.positions.find(&segment.files, |entry| entry.position <= reach);
+    if scan_from > 0 {
+        let entry = segment.positions.find(&segment.files, |entry| entry.position <= scan_from);
         let fitting = entry.map(|entry| segment.scan_start(entry.offset));
         start = fitting.transpose().map_err(segment.io())?.unwrap_or(0);
     }
-    *left = left.saturating_sub(end - start);
+    *bytes_left = bytes_left.saturating_sub(end - start);
     let file = segment.files.log().map_err(segment.io())?;
     let mut walker = segment.walk(&*file, start)?;
     let mut headers = Vec::new();
@@ -284,7 +284,7 @@ impl Producers {
             // An unreadable control record did not count as a marker when it was appended either.
             marker = records::marker(header, batch).ok().flatten();
         }
-        Ok(self.apply(header, marker, now).filter(|done| done.aborted).as_ref().map(aborted))
+        Ok(self.apply(header, marker, now).filter(|completed| completed.aborted).as_ref().map(aborted))
     }
 }
 

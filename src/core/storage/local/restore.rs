@@ -1,4 +1,4 @@
-//! Appending the batches of a backup or a mirror at their original offsets.
+//! Appends batches that were copied from another log, and keeps their original offsets.
 
 use super::log::Log;
 use crate::batch::validate::invalid;
@@ -21,28 +21,31 @@ pub struct RestoredBatches {
     /// The base offset and position of each batch.
     starts: Vec<(Offset, usize)>,
     end: Offset,
-    is_mirrored: bool,
+    /// Whether another broker has validated the batches. They may then be from any producer, and
+    /// fill any number of segments.
+    is_prevalidated: bool,
 }
 
 impl RestoredBatches {
-    /// Validates a backup's batches, of which there must be at least one.
+    /// Fully validates the batches, of which there must be at least one.
     pub fn check(bytes: &[u8]) -> Result<Self, AppendError> {
         Self::new(bytes.into(), false)
     }
 
-    /// Batches that another broker has validated. As on a follower, they are not decompressed.
+    /// Accepts batches that another broker has validated. As on a follower, they are not
+    /// decompressed.
     pub fn mirrored(bytes: Vec<u8>) -> Result<Self, AppendError> {
         Self::new(Bytes::from(bytes).into(), true)
     }
 
-    fn new(bytes: BytesMut, is_mirrored: bool) -> Result<Self, AppendError> {
+    fn new(bytes: BytesMut, is_prevalidated: bool) -> Result<Self, AppendError> {
         let corrupt = |error: BatchError| AppendError::Corrupt(error.to_string());
         let mut starts = Vec::new();
         let mut position = 0;
         let mut end = None;
         for batch in BatchIter::new(&bytes) {
             let (header, batch) = batch.map_err(corrupt)?;
-            if !is_mirrored {
+            if !is_prevalidated {
                 check_batch(&BatchHeader::parse_checked(batch).map_err(corrupt)?, batch)?;
             }
             if end.is_some_and(|end| end != header.base_offset) {
@@ -53,7 +56,7 @@ impl RestoredBatches {
             end = Some(header.next_offset());
         }
         let end = end.ok_or_else(|| invalid("there is no record batch"))?;
-        Ok(Self { bytes, starts, end, is_mirrored })
+        Ok(Self { bytes, starts, end, is_prevalidated })
     }
 
     /// The offset after the last batch.
@@ -95,16 +98,16 @@ impl Log {
         epoch: LeaderEpoch,
     ) -> Result<(), AppendError> {
         // Produce requests are rejected during a restore, but a transaction marker also takes an
-        // offset, and the backup's record at that offset would count as a duplicate.
+        // offset, and the restored record at that offset would count as a duplicate.
         if let Some((id, _)) = self.producers.iter().next()
             && id < RESTORED_PRODUCER_MIN
-            && !batches.is_mirrored
+            && !batches.is_prevalidated
         {
             return Err(invalid(format!(
                 "producer {id} wrote to the partition during the restore"
             )));
         }
-        let RestoredBatches { mut bytes, starts, end, is_mirrored } = batches;
+        let RestoredBatches { mut bytes, starts, end, is_prevalidated } = batches;
         if end <= self.segments.end() {
             return Ok(());
         }
@@ -119,7 +122,7 @@ impl Log {
         let bytes_max = self.config.segment_bytes as usize;
         let segments = size / bytes_max.max(1)
             + (end.since(self.segments.end()) / i64::from(i32::MAX)) as usize;
-        if !is_mirrored && segments.min(starts.len() - first) > SEGMENTS_PER_REQUEST {
+        if !is_prevalidated && segments.min(starts.len() - first) > SEGMENTS_PER_REQUEST {
             return Err(AppendError::LargerThanSegment { bytes: size, bytes_max });
         }
         for (base, position) in &starts[first..] {

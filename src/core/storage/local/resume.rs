@@ -13,8 +13,8 @@ use crate::file::index::TimeEntry;
 use crate::limits::SMALL_FILE_BYTES_MAX;
 use crate::segments::list::Segments;
 use crate::segments::segment::Segment;
-use crate::state::checkpoints::{Checkpoints, Resume};
-use crate::state::producers::{Producers, Stored};
+use crate::state::checkpoints::{Checkpoints, RecoveryCheckpoint};
+use crate::state::producers::{Producers, StoredProducers};
 use purlin_base::binary::{self, FIXINT};
 use purlin_base::env::disk::{Disk, OpenMode};
 use purlin_base::types::mutant::Mutant;
@@ -41,7 +41,7 @@ struct Content {
     /// For the offset index and the time index: the number of entries, and the offset of the last.
     indexes: [(u64, Option<Offset>); 2],
     aborted_crc: u32,
-    producers: Stored,
+    producers: StoredProducers,
 }
 
 /// `None` if the file would be too large to be read again.
@@ -111,8 +111,8 @@ pub(crate) fn read(
     dir: &LogDir,
     segment: &Segment,
     recovery_point: Offset,
-) -> Result<Option<Resume>, Error> {
-    let bytes = dir.read_derived(&dir.join(FILE))?;
+) -> Result<Option<RecoveryCheckpoint>, Error> {
+    let bytes = dir.read_optional_file(&dir.join(FILE))?;
     let Some(content) = bytes.and_then(|bytes| decode(&bytes)).filter(|content| {
         content.segment == segment.base()
             && content.position <= segment.size
@@ -132,7 +132,7 @@ pub(crate) fn read(
         && segment.times.last_of(files, times).map(|entry| entry.offset) == last_time;
     let aborted = aborted_before(txn_index::stored(segment), offset);
     let aborted = aborted.filter(|(_, crc)| matches && *crc == content.aborted_crc);
-    Ok(aborted.map(|(aborted, _)| Resume {
+    Ok(aborted.map(|(aborted, _)| RecoveryCheckpoint {
         cursor: (position, offset),
         max: TimeEntry { timestamp: content.max.0, offset: content.max.1 },
         index_entries: [positions, times],

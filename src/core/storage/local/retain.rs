@@ -1,4 +1,4 @@
-//! Deleting from the front: retention, DeleteRecords, Raft purge.
+//! Deletes from the start of a log, for retention, DeleteRecords and Raft purges.
 //!
 //! Segments go oldest first, each removal durable before the next, so a crash never leaves a hole.
 
@@ -6,10 +6,10 @@ use super::log::Log;
 use crate::config::LogConfig;
 use crate::error::Error;
 use crate::segments::editor::Editor;
-use crate::segments::ledger::Ledger;
+use crate::segments::ledger::CorruptionLedger;
 use crate::segments::list::{Removed, Segments, remove_segment};
 use crate::segments::segment::Segment;
-use crate::state::ages::Ages;
+use crate::state::ages::ObservedTimes;
 use purlin_base::env::clock::Clock;
 use purlin_base::protocol::records::TimestampKind;
 use purlin_base::types::pauses::PartitionPauses;
@@ -35,17 +35,17 @@ impl Log {
         self.editor().remove_front(count)
     }
 
-    pub fn retention(&self, now: TimestampMs, high_watermark: Offset) -> Retainer<'_> {
-        let Self { segments, corruption, ages, config, dir, .. } = self;
+    pub fn retention(&self, now: TimestampMs, high_watermark: Offset) -> RetentionPlanner<'_> {
+        let Self { segments, corruption, observed_times, config, dir, .. } = self;
         let clock = &*dir.clock;
-        Retainer { segments, corruption, ages, config, clock, now, high_watermark, pauses: None }
+        RetentionPlanner { segments, corruption, observed_times, config, clock, now, high_watermark, pauses: None }
     }
 
-    /// Removes the segments below the log start, and forgets producers that were not heard for
-    /// long. Also rebuilds the indexes that reads found corrupt.
+    /// Removes the segments below the log start, and expires idle producers. Also rebuilds the
+    /// indexes that reads found corrupt.
     ///
     /// # Errors
-    /// Those of the disk; a failed removal fails the log.
+    /// I/O errors; a failed removal fails the log.
     pub fn remove_deleted(
         &mut self,
         now: TimestampMs,
@@ -55,14 +55,14 @@ impl Log {
         let start = self.segments.start();
         if let Some(now) = self.dir.clock.expiry_time(now) {
             let expiration_ms = Some(self.config.producer_expiration_ms)
-                .filter(|ms| now.since(self.ages.process_start(&*self.dir.clock)).0 >= *ms);
+                .filter(|ms| now.since(self.observed_times.process_start(&*self.dir.clock)).0 >= *ms);
             self.producers.expire(now, expiration_ms.unwrap_or(i64::MAX), high_watermark);
         }
         self.segments.repair_indexes(&self.config)?;
         if start == self.segments.end() && self.segments.active().size > 0 {
             // Every segment is removed, so the next append needs a new one.
             let rolled = self.roll(self.segments.end()).map_err(Error::io(&self.dir));
-            self.dir.or_retry(rolled)?;
+            self.dir.fail_unless_retryable(rolled)?;
         }
         let count = self.segments.segments_below(start);
         if count == 0 {
@@ -74,7 +74,7 @@ impl Log {
 
     fn set_start(&mut self, start: Offset) -> Result<(), Error> {
         let recorded = self.durability().raise_durable_start(start);
-        self.dir.or_retry(recorded)?;
+        self.dir.fail_unless_retryable(recorded)?;
         self.dir.require_order(self.segments.raise_start(start))?;
         self.producers.note_start(start);
         self.epochs.truncate_from_start(start);
@@ -86,10 +86,10 @@ impl Log {
 /// Finds the log start that a limit asks for: at least the present one, and never above the high
 /// watermark. It deletes nothing.
 #[derive(Debug)]
-pub struct Retainer<'a> {
+pub struct RetentionPlanner<'a> {
     segments: &'a Segments,
-    corruption: &'a Ledger,
-    ages: &'a Ages,
+    corruption: &'a CorruptionLedger,
+    observed_times: &'a ObservedTimes,
     config: &'a LogConfig,
     clock: &'a dyn Clock,
     now: TimestampMs,
@@ -97,7 +97,7 @@ pub struct Retainer<'a> {
     pauses: Option<&'a PartitionPauses>,
 }
 
-impl<'a> Retainer<'a> {
+impl<'a> RetentionPlanner<'a> {
     /// Excludes the duration of these pauses from the age of records.
     #[must_use]
     pub fn with_pauses(self, pauses: &'a PartitionPauses) -> Self {
@@ -121,11 +121,11 @@ impl<'a> Retainer<'a> {
     }
 
     fn start_after(&self, too_old: usize, limit: Retention) -> Offset {
-        let first_kept = self.segments.get(too_old.max(self.segments_too_many(limit.bytes)));
+        let first_kept = self.segments.get(too_old.max(self.segments_over_size_limit(limit.bytes)));
         first_kept.map_or(self.segments.end(), Segment::base).max(self.segments.start())
     }
 
-    fn segments_too_old(&self, ms: i64, only_moves: bool) -> Result<usize, Error> {
+    fn segments_too_old(&self, ms: i64, is_tiering: bool) -> Result<usize, Error> {
         let mut count = 0;
         let Some(now) = self.clock.expiry_time(self.now).filter(|_| ms >= 0) else {
             return Ok(count);
@@ -148,21 +148,21 @@ impl<'a> Retainer<'a> {
             }
             if self.config.timestamp_kind == TimestampKind::LogAppendTime {
                 let later = self.segments.end_of(segment_index)..self.high_watermark;
-                newest = self.ages.appended(self.clock, now, newest, later);
+                newest = self.observed_times.appended(self.clock, now, newest, later);
             }
             // Without a usable timestamp, the age counts from when the segment was created or
             // loaded.
-            let is_usable = newest > TimestampMs::NONE && !(only_moves && newest > now);
+            let is_usable = newest > TimestampMs::NONE && !(is_tiering && newest > now);
             let newest = if is_usable {
                 newest
             } else {
-                segment.created.max(self.ages.process_start(self.clock))
+                segment.created.max(self.observed_times.process_start(self.clock))
             };
-            let pauses = self.pauses.filter(|_| !only_moves);
+            let pauses = self.pauses.filter(|_| !is_tiering);
             let first = segment.base().max(self.segments.start());
             let aged_from = pauses.map_or(newest, |pauses| pauses.aged_from(first, newest));
-            let old = now.since(aged_from).0 > ms;
-            if !old || self.segments.end_of(segment_index) > self.high_watermark {
+            let is_too_old = now.since(aged_from).0 > ms;
+            if !is_too_old || self.segments.end_of(segment_index) > self.high_watermark {
                 break;
             }
             count += 1;
@@ -170,18 +170,18 @@ impl<'a> Retainer<'a> {
         Ok(count)
     }
 
-    fn segments_too_many(&self, bytes: i64) -> usize {
+    fn segments_over_size_limit(&self, bytes: i64) -> usize {
         let Ok(bytes_max) = u64::try_from(bytes) else {
             return 0;
         };
-        let mut beyond = self.segments.size_bytes().saturating_sub(bytes_max);
+        let mut excess_bytes = self.segments.size_bytes().saturating_sub(bytes_max);
         let mut count = 0;
         for (segment_index, segment) in self.segments.iter().enumerate() {
-            let goes = segment.size > 0 && beyond >= segment.size;
-            if !goes || self.segments.end_of(segment_index) > self.high_watermark {
+            let is_removable = segment.size > 0 && excess_bytes >= segment.size;
+            if !is_removable || self.segments.end_of(segment_index) > self.high_watermark {
                 break;
             }
-            beyond -= segment.size;
+            excess_bytes -= segment.size;
             count += 1;
         }
         count
@@ -203,24 +203,24 @@ impl Editor<'_> {
         if count > 0 {
             self.finish_replacement()?;
         }
-        if count > 0 && self.unsynced.has_names() {
+        if count > 0 && self.unsynced.has_dir_change() {
             // Without this sync, a power cut could also lose the remaining segments, whose names
             // may never have been synced.
             let synced = self.dir.sync();
-            self.dir.or_retry(synced)?;
+            self.dir.fail_unless_retryable(synced)?;
         }
         for _ in 0..count {
             let segment = self.dir.require_order(self.segments.take_first())?;
-            let gone = remove_segment(&segment);
-            self.unsynced.note_names();
-            removed.push(self.dir.or_retry(gone)?);
+            let removal = remove_segment(&segment);
+            self.unsynced.note_dir_change();
+            removed.push(self.dir.fail_unless_retryable(removal)?);
         }
         if let Some(first) = self.segments.front().map(Segment::base)
             && !removed.is_empty()
         {
             self.dir.remove_snapshots(|offset| offset < first)?;
         }
-        self.settle_corruption()
+        self.prune_corruption_ledger()
     }
 }
 
@@ -235,7 +235,7 @@ impl Segments {
     pub(crate) fn repair_indexes(&mut self, config: &LogConfig) -> Result<(), Error> {
         let interval = u64::from(config.index_interval_bytes);
         for segment in self.iter_mut() {
-            if segment.files.suspect.load(Ordering::Relaxed) {
+            if segment.files.has_suspect_indexes.load(Ordering::Relaxed) {
                 segment.rebuild_indexes(interval)?;
             }
         }

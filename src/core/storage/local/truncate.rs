@@ -10,7 +10,7 @@ use crate::directory::quarantine::Reason;
 use crate::directory::walk::Item;
 use crate::error::Error;
 use crate::file::access::{FileKind, path_of, replace_small};
-use crate::segments::ledger::Ledger;
+use crate::segments::ledger::CorruptionLedger;
 use crate::segments::list::Segments;
 use crate::segments::segment::Segment;
 use crate::state::producers::{self, Producers};
@@ -28,7 +28,7 @@ impl Log {
     /// again before the next append.
     ///
     /// # Errors
-    /// Those of the disk, which fail the log.
+    /// I/O errors, which fail the log.
     pub fn truncate_to(&mut self, offset: Offset) -> Result<(), Error> {
         self.dir.check_failure()?;
         if offset < self.segments.start() {
@@ -38,17 +38,17 @@ impl Log {
             self.epochs.truncate_from_end(offset);
             return Ok(());
         }
-        self.editor().begin_move()?;
+        self.editor().begin_rewrite()?;
         self.editor().finish_replacement()?;
         self.epochs.truncate_from_end(offset);
         let truncated = self.truncate_from(offset);
-        self.dir.or_fail(truncated)?;
+        self.dir.fail_on_error(truncated)?;
         if self.segments.end() < self.segments.start() {
             // The truncated batch began below the log start.
             return self.reset_to(self.segments.start());
         }
-        let settled = self.editor().settle_corruption();
-        self.dir.or_fail(settled)
+        let settled = self.editor().prune_corruption_ledger();
+        self.dir.fail_on_error(settled)
     }
 
     fn truncate_from(&mut self, offset: Offset) -> Result<(), Error> {
@@ -87,7 +87,7 @@ impl Log {
     /// Drops everything; the log then starts and ends at `offset`. Durable on return.
     ///
     /// # Errors
-    /// Those of the disk, which fail the log.
+    /// I/O errors, which fail the log.
     pub fn reset_to(&mut self, offset: Offset) -> Result<(), Error> {
         self.restart_at(offset, &[])
     }
@@ -95,21 +95,21 @@ impl Log {
     /// As [`Self::reset_to`], with the producers of a snapshot, unless that is empty.
     pub fn restart_at(&mut self, offset: Offset, snapshot: &[u8]) -> Result<(), Error> {
         self.dir.check_failure()?;
-        self.editor().begin_move()?;
+        self.editor().begin_rewrite()?;
         self.editor().finish_replacement()?;
         let reset =
-            self.drop_all(offset, snapshot).and_then(|()| self.editor().settle_corruption());
-        self.dir.or_fail(reset)?;
+            self.drop_all(offset, snapshot).and_then(|()| self.editor().prune_corruption_ledger());
+        self.dir.fail_on_error(reset)?;
         self.durability().record_flushed();
         // Without its entry in `durable-offsets`, recovery would take the offsets below for lost.
         let recorded = self.dir.shared.durable.sync_if_dirty();
-        self.dir.or_fail(recorded)?;
+        self.dir.fail_on_error(recorded)?;
         Ok(())
     }
 
     fn drop_all(&mut self, offset: Offset, snapshot: &[u8]) -> Result<(), Error> {
         self.dir.change_durable(|_| None)?;
-        self.dir.shared.epoch_starts.withdraw(self.dir.key, Offset::ZERO)?;
+        self.dir.shared.epoch_starts.remove_from(self.dir.partition_id, Offset::ZERO)?;
         // The snapshots go first, or a crash could leave producers whose batches are gone.
         self.dir.remove_snapshots(|_| true)?;
         self.dir.sync()?;
@@ -152,13 +152,13 @@ impl Log {
         }
         self.corruption.retain_holes(|_| false);
         self.unsynced.forget_files();
-        self.unsynced.note_names();
+        self.unsynced.note_dir_change();
         self.dir.require_order(self.segments.restart(offset))?;
         self.compacted.restart(offset);
         self.unsynced.truncate(Offset(i64::MIN));
         self.epochs.clear(offset);
         self.producers = Producers::restored(rows, self.dir.clock.now());
-        self.dir.list_keys(&mut self.producers);
+        self.dir.link_key_index(&mut self.producers);
         self.tail.truncate(Offset(i64::MIN));
         Ok(())
     }
@@ -199,7 +199,7 @@ impl Segments {
         &self,
         segment_index: usize,
         offset: Offset,
-        ledger: &Ledger,
+        ledger: &CorruptionLedger,
         compacted: Offset,
     ) -> Result<(u64, Offset), Error> {
         let segment = &self[segment_index];
@@ -217,7 +217,7 @@ impl Segments {
     }
 
     /// The index of the segment that is the active one after truncating to `offset`.
-    fn last_index(&self, offset: Offset, ledger: &Ledger) -> Result<usize, Error> {
+    fn last_index(&self, offset: Offset, ledger: &CorruptionLedger) -> Result<usize, Error> {
         let before = self.index_of(offset.plus(-1));
         let segment_index = self.index_of(offset);
         if before == segment_index {

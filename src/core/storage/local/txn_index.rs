@@ -10,7 +10,7 @@
 //! An index without a matching row is rebuilt, so a row with an impossible size records that a
 //! rebuild is pending.
 
-use super::rebuild::Derived;
+use super::rebuild::DerivedState;
 use crate::checkpoint::{encode_rows, parse_rows};
 use crate::config::AbortedTransaction;
 use crate::directory::segment_files::SegmentFiles;
@@ -28,7 +28,7 @@ use std::sync::Arc;
 
 pub(crate) const CHECKSUMS_FILE: &str = "txnindex-checksums";
 /// The size in a checksum row that marks a pending rebuild. No segment has this size.
-pub(crate) const OWED: u64 = u64::MAX;
+pub(crate) const REBUILD_PENDING_SIZE: u64 = u64::MAX;
 
 /// Bytes of an entry.
 pub(crate) const ENTRY_BYTES: usize = 34;
@@ -106,7 +106,7 @@ pub(crate) fn verified(segment: &Segment) -> io::Result<Option<Vec<AbortedTransa
     Ok(entries)
 }
 
-/// Adds an entry. Gives the file, which has to be synced: unlike the others, this index cannot be
+/// Adds an entry. Returns the file, which has to be synced: unlike the others, this index cannot be
 /// checked against the batch it points at.
 pub(crate) fn append(
     segment: &mut Segment,
@@ -118,7 +118,7 @@ pub(crate) fn append(
     Ok(file)
 }
 
-/// Replaces all entries. Gives the file, which has to be synced.
+/// Replaces all entries. Returns the file, which has to be synced.
 pub(crate) fn replace(
     segment: &mut Segment,
     entries: &[AbortedTransaction],
@@ -151,14 +151,14 @@ pub(crate) fn parse_checksums(bytes: &[u8]) -> Option<BTreeMap<Offset, (u64, u32
 
 /// What a log's producer state and transaction indexes were derived from.
 #[derive(Debug, Default)]
-pub(crate) struct TxnBasis {
+pub(crate) struct TxnProvenance {
     /// Checksum of the checksums' file on disk, if there is one.
     checksums_crc: Option<u32>,
     /// The lowest offset from which producer state was rebuilt from the segments. It only falls.
     replayed_from: Option<Offset>,
 }
 
-impl TxnBasis {
+impl TxnProvenance {
     pub(crate) fn has_checksums(&self) -> bool {
         self.checksums_crc.is_some()
     }
@@ -178,13 +178,13 @@ impl TxnBasis {
     }
 }
 
-impl Derived<'_> {
+impl DerivedState<'_> {
     /// Must be called before a snapshot, which has to show that transaction indexes exist even
     /// after their producers have expired.
     pub(crate) fn note_txn_indexes(&mut self) {
         let is_needed =
             self.dir.has_full_layout() && self.segments.iter().any(|segment| segment.has_txn_index);
-        self.producers.had_markers = is_needed && !self.producers.shows_markers();
+        self.producers.had_markers = is_needed && !self.producers.has_producer_with_marker();
     }
 
     /// Replaces the index of the segment at `segment_index`. The next flush syncs it.
@@ -202,7 +202,7 @@ impl Derived<'_> {
         let path = segment.files.path(FileKind::TxnIndex);
         let written = replace(segment, entries).map_err(Error::io(&path))?;
         self.unsynced.note_files([written]);
-        self.unsynced.note_names();
+        self.unsynced.note_dir_change();
         Ok(())
     }
 
@@ -216,13 +216,13 @@ impl Derived<'_> {
         self.segments[segment_index].files.set_txn_index_suspect(true);
         let path = self.dir.join(CHECKSUMS_FILE);
         let text = self.segments.txn_checksums_text();
-        self.txn_basis.checksums_crc = Some(crc32c::crc32c(text.as_bytes()));
+        self.txn_provenance.checksums_crc = Some(crc32c::crc32c(text.as_bytes()));
         replace_small(&*self.dir.disk, &path, text.as_bytes()).map_err(Error::io(&path))
     }
 
     /// Records the checksums if they have changed, as a compaction does.
     pub(crate) fn update_txn_checksums(&mut self) {
-        if self.txn_basis.checksums_crc
+        if self.txn_provenance.checksums_crc
             != Some(crc32c::crc32c(self.segments.txn_checksums_text().as_bytes()))
         {
             self.record_txn_checksums();
@@ -235,7 +235,7 @@ impl Derived<'_> {
             return;
         }
         let path = self.dir.join(CHECKSUMS_FILE);
-        let is_needed = self.txn_basis.checksums_crc.is_some()
+        let is_needed = self.txn_provenance.checksums_crc.is_some()
             || self.segments.iter().any(|segment| segment.has_txn_index)
             || self.producers.has_markers();
         if !is_needed {
@@ -252,24 +252,24 @@ impl Derived<'_> {
         match written {
             Ok(file) => {
                 self.unsynced.note_files([file]);
-                self.txn_basis.checksums_crc = crc;
+                self.txn_provenance.checksums_crc = crc;
             }
             // A full disk must not fail a start or a stop for this.
             Err(error) => {
                 purlin_base::warn!(%error, path = %path.display(), "no checksums were written");
-                self.txn_basis.checksums_crc = Some(0);
+                self.txn_provenance.checksums_crc = Some(0);
             }
         }
-        self.unsynced.note_names();
+        self.unsynced.note_dir_change();
     }
 }
 
 impl Segments {
     fn txn_checksums_text(&self) -> String {
         let row = |segment: &Segment| {
-            let is_owed = segment.files.is_txn_index_suspect();
-            let size = if is_owed { OWED } else { segment.size };
-            (segment.has_txn_index || is_owed)
+            let needs_rebuild = segment.files.is_txn_index_suspect();
+            let size = if needs_rebuild { REBUILD_PENDING_SIZE } else { segment.size };
+            (segment.has_txn_index || needs_rebuild)
                 .then(|| format!("{} {size} {}", segment.base(), segment.txn_crc))
         };
         encode_rows(self.iter().filter_map(row))

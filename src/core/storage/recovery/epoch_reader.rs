@@ -4,8 +4,8 @@
 //! guesses: a batch whose epoch is unverified counts as corrupt, and is fetched again.
 
 use crate::directory::walk::{Hole, Item};
-use crate::durability::epoch_starts::Starts;
-use crate::durability::offsets::Durable;
+use crate::durability::epoch_starts::EpochsByOffset;
+use crate::durability::offsets::DurableOffsets;
 use crate::state::epochs::Epochs;
 use purlin_base::types::{LeaderEpoch, Offset};
 
@@ -19,14 +19,14 @@ pub(crate) struct UnverifiedBatch {
 
 /// An epoch checkpoint that the batches contradict, although it has the right checksum.
 #[derive(Clone, Default)]
-pub(crate) struct Disputed {
+pub(crate) struct ContradictedEpochs {
     pub(crate) epochs: Epochs,
     /// Below this offset, its epochs were those of durable batches.
     pub(crate) upto: Offset,
 }
 
 /// A batch that waits for its successor to be read.
-struct Pending {
+struct PendingBatch {
     segment: Offset,
     /// The batch, and the gap before it.
     span: Hole,
@@ -36,6 +36,7 @@ struct Pending {
     previous: Option<LeaderEpoch>,
 }
 
+/// The leader epoch that the evidence suggests for a batch.
 enum InferredEpoch {
     Certain(LeaderEpoch),
     /// The evidence conflicts. This is the best guess.
@@ -49,14 +50,14 @@ pub(crate) struct EpochReader {
     in_file: Epochs,
     epochs: Epochs,
     verified_upto: Offset,
-    durable: Option<Durable>,
-    starts: Starts,
-    disputed: Disputed,
+    durable: Option<DurableOffsets>,
+    starts: EpochsByOffset,
+    contradicted: ContradictedEpochs,
     /// The offset from which peers can supply batches, or `None` without peers.
     repairable: Option<Offset>,
     /// The base offset of the last segment.
     last_segment: Offset,
-    pending: Option<Pending>,
+    pending: Option<PendingBatch>,
     unverified: Vec<UnverifiedBatch>,
 }
 
@@ -64,8 +65,8 @@ impl EpochReader {
     pub(crate) fn new(
         in_file: Epochs,
         verified_upto: Offset,
-        durable: Option<Durable>,
-        starts: Starts,
+        durable: Option<DurableOffsets>,
+        starts: EpochsByOffset,
         log_start: Offset,
         last_segment: Offset,
         has_peers: bool,
@@ -85,7 +86,7 @@ impl EpochReader {
             verified_upto,
             durable,
             starts,
-            disputed: Disputed::default(),
+            contradicted: ContradictedEpochs::default(),
             repairable,
             last_segment,
             pending: None,
@@ -94,8 +95,8 @@ impl EpochReader {
     }
 
     /// Also compares the batches with a checkpoint that recovery has discarded.
-    pub(crate) fn against(self, disputed: Disputed) -> Self {
-        Self { disputed, ..self }
+    pub(crate) fn with_contradicted(self, contradicted: ContradictedEpochs) -> Self {
+        Self { contradicted, ..self }
     }
 
     pub(crate) fn observe(&mut self, segment: Offset, item: &Item) {
@@ -112,13 +113,13 @@ impl EpochReader {
                 let bytes = *position..position + header.total_bytes() as u64;
                 let span =
                     Hole { bytes, offsets: from..header.next_offset(), has_placeholder: false };
-                self.settle(Some(epoch));
-                self.pending = Some(Pending { segment, span, base, epoch, previous });
+                self.resolve_pending(Some(epoch));
+                self.pending = Some(PendingBatch { segment, span, base, epoch, previous });
             }
             Item::Hole(hole) if hole.offsets.is_empty() => {}
             // Only the file knows which epochs began in a hole.
             Item::Hole(hole) => {
-                self.settle(None);
+                self.resolve_pending(None);
                 for (epoch, start) in self.in_file.between(hole.offsets.start, hole.offsets.end) {
                     if hole.offsets.contains(&start) {
                         self.epochs.assign(epoch, start);
@@ -129,7 +130,7 @@ impl EpochReader {
     }
 
     /// Decides on the last batch, given the epoch field of the one `after` it.
-    pub(crate) fn settle(&mut self, after: Option<LeaderEpoch>) {
+    pub(crate) fn resolve_pending(&mut self, after: Option<LeaderEpoch>) {
         let Some(batch) = self.pending.take() else { return };
         let end = batch.span.offsets.end;
         let has_none = batch.epoch == LeaderEpoch::NONE && !self.starts.contains_key(&batch.base);
@@ -160,64 +161,64 @@ impl EpochReader {
     /// Whether another epoch is recorded for this batch, as in an older copy of its segment, whose
     /// truncated batches confirm each other. A leader detects such divergence only at the end of
     /// the log, so the last segment is exempt.
-    fn is_superseded(&self, batch: &Pending, epoch: LeaderEpoch) -> bool {
+    fn is_superseded(&self, batch: &PendingBatch, epoch: LeaderEpoch) -> bool {
         // `epoch-starts` may lack entries, so an older epoch there proves nothing.
         let has_newer =
-            self.starts.range(..=batch.base).next_back().is_some_and(|(_, begun)| *begun > epoch);
-        let was_another = batch.span.offsets.end <= self.disputed.upto
-            && self.disputed.epochs.epoch_for(batch.base).is_some_and(|saved| saved != epoch);
-        batch.segment < self.last_segment && (has_newer || was_another)
+            self.starts.range(..=batch.base).next_back().is_some_and(|(_, started_epoch)| *started_epoch > epoch);
+        let had_other_epoch = batch.span.offsets.end <= self.contradicted.upto
+            && self.contradicted.epochs.epoch_for(batch.base).is_some_and(|saved| saved != epoch);
+        batch.segment < self.last_segment && (has_newer || had_other_epoch)
     }
 
-    fn infer_epoch(&self, batch: &Pending, after: Option<LeaderEpoch>) -> InferredEpoch {
-        let found = batch.epoch;
+    fn infer_epoch(&self, batch: &PendingBatch, after: Option<LeaderEpoch>) -> InferredEpoch {
+        let stored_epoch = batch.epoch;
         let end = batch.span.offsets.end;
         let before = self.epochs.latest();
         let flushed =
             self.durable.filter(|durable| durable.flushed == end).map(|durable| durable.last_epoch);
         let recorded = self.starts.get(&batch.base).copied().or(flushed);
-        let is_too_old = !found.is_known() || Some(found) < before;
+        let is_too_old = !stored_epoch.is_known() || Some(stored_epoch) < before;
         match (recorded, before) {
-            (Some(recorded), _) if recorded == found || Some(recorded) == after || is_too_old => {
+            (Some(recorded), _) if recorded == stored_epoch || Some(recorded) == after || is_too_old => {
                 return InferredEpoch::Certain(recorded);
             }
             (_, Some(before)) if Some(before) == after => return InferredEpoch::Certain(before),
             (Some(recorded), _) => return InferredEpoch::Contradicted(recorded),
-            _ if [before, batch.previous].contains(&Some(found)) => {
-                return InferredEpoch::Certain(found);
+            _ if [before, batch.previous].contains(&Some(stored_epoch)) => {
+                return InferredEpoch::Certain(stored_epoch);
             }
             _ => {}
         }
         let covering = self.starts.range(..batch.base).next_back().map(|(_, epoch)| *epoch);
         let is_confirmed =
-            covering == Some(found) || self.in_file.epoch_for(batch.base) == Some(found);
-        let starts_later = self.starts.range(end..).any(|(_, epoch)| *epoch == found);
-        let is_too_new = (after.is_some_and(|after| after < found) && before <= after)
+            covering == Some(stored_epoch) || self.in_file.epoch_for(batch.base) == Some(stored_epoch);
+        let starts_later = self.starts.range(end..).any(|(_, epoch)| *epoch == stored_epoch);
+        let is_too_new = (after.is_some_and(|after| after < stored_epoch) && before <= after)
             || self
                 .durable
-                .is_some_and(|durable| end < durable.flushed && durable.last_epoch < found);
-        if !is_too_old && (is_confirmed || (after == Some(found) && !starts_later)) {
-            InferredEpoch::Certain(found)
+                .is_some_and(|durable| end < durable.flushed && durable.last_epoch < stored_epoch);
+        if !is_too_old && (is_confirmed || (after == Some(stored_epoch) && !starts_later)) {
+            InferredEpoch::Certain(stored_epoch)
         } else if is_too_old || is_too_new || starts_later {
             let newest = self
                 .durable
                 .filter(|durable| end < durable.flushed)
-                .map_or(found, |durable| durable.last_epoch);
-            InferredEpoch::Contradicted(before.unwrap_or(if found <= newest {
-                found
+                .map_or(stored_epoch, |durable| durable.last_epoch);
+            InferredEpoch::Contradicted(before.unwrap_or(if stored_epoch <= newest {
+                stored_epoch
             } else {
                 LeaderEpoch::NONE
             }))
         } else if covering.is_some() {
             InferredEpoch::Unrecorded
         } else {
-            InferredEpoch::Certain(found)
+            InferredEpoch::Certain(stored_epoch)
         }
     }
 
     /// Returns the unverified batches in log order. It is called after the last batch.
     pub(crate) fn take_unverified(&mut self) -> Vec<UnverifiedBatch> {
-        self.settle(None);
+        self.resolve_pending(None);
         std::mem::take(&mut self.unverified)
     }
 
@@ -242,7 +243,7 @@ mod tests {
             Epochs::default(),
             start,
             None,
-            Starts::new(),
+            EpochsByOffset::new(),
             start,
             start,
             has_peers,

@@ -48,9 +48,9 @@ pub struct RecoveryReport {
     /// Corrupt ranges of durable records, each of one or more batches, that have intact batches
     /// after them. They are kept, and reading them gives an error.
     pub corrupt_batches: usize,
-    /// Whether the log now ends below the flushed checkpoint: something that was durable is gone.
-    /// Also set when that checkpoint is missing and whole segments had to go. A replica of which
-    /// this is true must not be elected before it has copied what it lost.
+    /// Whether the log now ends below the flushed checkpoint: durable records are missing. Also set
+    /// when that checkpoint is missing and whole segments were removed. A replica of which this is
+    /// true must not be elected before it has copied what it lost.
     pub lost_flushed: bool,
     /// The first corrupt batch that was kept, or that an earlier run has found. A replica with one
     /// must not be elected while another has the records.

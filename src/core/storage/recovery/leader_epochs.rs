@@ -1,14 +1,14 @@
-//! Leader epochs at a start. Neither their checkpoint file nor a batch's epoch field has a
-//! checksum, so both are checked against `durable-offsets` and `epoch-starts`, and against each
-//! other.
+//! Recovers the leader epochs when a log opens. Neither their checkpoint file nor a batch's epoch
+//! field has a checksum, so both are checked against `durable-offsets` and `epoch-starts`, and
+//! against each other.
 
-use super::epoch_reader::{Disputed, EpochReader};
+use super::epoch_reader::{ContradictedEpochs, EpochReader};
 use super::open::Recovery;
 use crate::directory::quarantine::Reason;
 use crate::directory::walk::{End, Item, Walker};
-use crate::durability::epoch_starts::Starts;
-use crate::durability::offsets::Durable;
-use crate::error::{Error, unless_full};
+use crate::durability::epoch_starts::EpochsByOffset;
+use crate::durability::offsets::DurableOffsets;
+use crate::error::{Error, ignore_disk_full};
 use crate::segments::list::Segments;
 use crate::segments::segment::Segment;
 use crate::state::epochs::{self, Epochs};
@@ -23,21 +23,21 @@ impl Recovery {
     /// Loads the epochs, and returns the offset below which they are right: `upto` or more.
     pub(crate) fn load_epochs(&mut self, upto: Offset) -> Result<Offset, Error> {
         let path = self.log.dir.join(epochs::FILE);
-        let bytes = self.log.dir.read_derived(&path)?.unwrap_or_default();
+        let bytes = self.log.dir.read_optional_file(&path)?.unwrap_or_default();
         self.log.checkpoints.note_epochs(&bytes);
         let parsed = std::str::from_utf8(&bytes).ok().and_then(Epochs::parse);
         let mut parsed = parsed.unwrap_or_default();
-        let vouched =
+        let matching_durable =
             self.durable.filter(|durable| durable.epochs_crc == self.log.checkpoints.epochs_crc());
         let mut verified_upto =
-            vouched.map(|durable| durable.recovery_point).filter(|point| *point >= upto);
-        let is_altered = self.durable.is_some() && vouched.is_none();
+            matching_durable.map(|durable| durable.recovery_point).filter(|point| *point >= upto);
+        let is_altered = self.durable.is_some() && matching_durable.is_none();
         let rows_max = if is_altered { usize::MAX } else { EPOCH_ROWS_CHECKED_MAX };
         let agrees = match verified_upto {
             Some(point) => {
                 !self.log.dir.has_peers
                     || point <= self.log.segments.start()
-                    || self.log.segments.ends_as(&parsed, point)?
+                    || self.log.segments.last_batch_agrees(&parsed, point)?
             }
             None => {
                 !self.lacks_recorded_epoch(&parsed, upto)?
@@ -48,8 +48,8 @@ impl Recovery {
             verified_upto = None;
             purlin_base::warn!(dir = %self.log.dir.display(), "the leader epoch checkpoint contradicts the log; rebuilding it");
             // Either side may be the older copy, so a batch that differs is fetched again.
-            let saved_upto = vouched.map_or(Offset::ZERO, |durable| durable.recovery_point);
-            self.disputed = Disputed {
+            let saved_upto = matching_durable.map_or(Offset::ZERO, |durable| durable.recovery_point);
+            self.contradicted = ContradictedEpochs {
                 epochs: std::mem::take(&mut parsed),
                 upto: saved_upto.min(self.log.corruption.epochs_proven_upto()),
             };
@@ -62,7 +62,7 @@ impl Recovery {
         let mut reader = self.epoch_reader(Epochs::default(), Offset::ZERO)?;
         let has_first = known_from <= self.log.segments.start();
         let is_complete = verified_upto.is_some() && has_first;
-        let proof = vouched.filter(|_| agrees && has_first);
+        let proof = matching_durable.filter(|_| agrees && has_first);
         let proven_upto = proof.map_or(Offset::ZERO, |durable| durable.recovery_point);
         self.log.corruption.mark_epochs_unverified_from(proven_upto);
         for (segment_index, segment) in self.log.segments.iter().enumerate() {
@@ -78,7 +78,7 @@ impl Recovery {
                 if let Item::Batch { header, .. } = &item
                     && header.base_offset >= known_from
                 {
-                    reader.settle(Some(header.leader_epoch));
+                    reader.resolve_pending(Some(header.leader_epoch));
                     break;
                 }
                 reader.observe(segment.base(), &item);
@@ -87,7 +87,7 @@ impl Recovery {
                     // A hole may hide the start of an epoch, so an election has to know of it.
                     Item::Hole(hole) => {
                         let from = hole.offsets.start.max(self.log.segments.start());
-                        if self.log.dir.key.is_none() || from >= hole.offsets.end.min(known_from) {
+                        if self.log.dir.partition_id.is_none() || from >= hole.offsets.end.min(known_from) {
                             continue;
                         }
                         if !self.log.corruption.knows(from) {
@@ -102,7 +102,7 @@ impl Recovery {
             }
         }
         for batch in reader.take_unverified() {
-            unless_full(self.log.editor().isolate(batch.segment, &batch.hole, Reason::Corrupt))?;
+            ignore_disk_full(self.log.editor().isolate(batch.segment, &batch.hole, Reason::Corrupt))?;
             self.log
                 .corruption
                 .report_once(batch.hole.offsets.start.max(self.log.segments.start()));
@@ -116,7 +116,7 @@ impl Recovery {
     /// Whether `epoch-starts` has an epoch before `upto` that the file lacks. An older copy of the
     /// file agrees with the batches if their segments are as old.
     fn lacks_recorded_epoch(&self, file: &Epochs, upto: Offset) -> Result<bool, Error> {
-        let starts = self.log.dir.shared.epoch_starts.of(self.log.dir.key)?;
+        let starts = self.log.dir.shared.epoch_starts.of(self.log.dir.partition_id)?;
         let is_lacking = |(start, epoch): (&Offset, &LeaderEpoch)| {
             *start >= self.log.segments.start()
                 && file.epoch_for(*start).is_some_and(|in_file| in_file < *epoch)
@@ -127,7 +127,7 @@ impl Recovery {
     /// Decides how far the epochs are proven, once all holes are known. Beyond the checkpoint, an
     /// epoch is proven by the recorded start of the very next one. After a skipped number it is
     /// not, because that epoch may have lost both its batches and its entry.
-    pub(crate) fn prove_epochs(&mut self, starts: &Starts) {
+    pub(crate) fn prove_epochs(&mut self, starts: &EpochsByOffset) {
         let log = &mut self.log;
         let mut upto = log.corruption.epochs_proven_upto().max(log.segments.start());
         for &[(epoch, start), (next, end)] in log.epochs_with_records().array_windows() {
@@ -145,28 +145,28 @@ impl Recovery {
         in_file: Epochs,
         verified_upto: Offset,
     ) -> Result<EpochReader, Error> {
-        let starts = self.log.dir.shared.epoch_starts.of(self.log.dir.key)?;
+        let starts = self.log.dir.shared.epoch_starts.of(self.log.dir.partition_id)?;
         let start = self.log.segments.start();
         let has_peers = self.log.dir.has_peers;
         let last = self.log.segments.back().map_or(start, Segment::base);
         let reader =
             EpochReader::new(in_file, verified_upto, self.durable, starts, start, last, has_peers);
-        Ok(reader.against(self.disputed.clone()))
+        Ok(reader.with_contradicted(self.contradicted.clone()))
     }
 
     /// The offset from which the log may hold other records than were flushed, as an older copy
     /// does.
-    pub(crate) fn divergence_offset(&self, durable: Durable, starts: &Starts) -> Option<Offset> {
+    pub(crate) fn divergence_offset(&self, durable: DurableOffsets, starts: &EpochsByOffset) -> Option<Offset> {
         let log_start = self.log.segments.start();
         let log_end = self.log.segments.end();
         let last = durable.flushed.min(log_end).plus(-1);
-        let own = self.log.epochs.epoch_for(last).filter(|_| last >= log_start)?;
+        let log_epoch = self.log.epochs.epoch_for(last).filter(|_| last >= log_start)?;
         let covering = starts.range(..=last).next_back().map(|(_, epoch)| *epoch);
         let flushed = Some(durable.last_epoch).filter(|epoch| epoch.is_known());
         let recorded = if log_end < durable.flushed { covering.or(flushed) } else { flushed };
-        let agrees = (flushed == Some(own) || recorded.is_none_or(|epoch| epoch == own))
-            && covering <= Some(own);
-        let ended = starts.iter().skip_while(|(_, epoch)| **epoch != own).nth(1);
+        let agrees = (flushed == Some(log_epoch) || recorded.is_none_or(|epoch| epoch == log_epoch))
+            && covering <= Some(log_epoch);
+        let ended = starts.iter().skip_while(|(_, epoch)| **epoch != log_epoch).nth(1);
         (!agrees).then(|| ended.map_or(log_start, |(start, _)| log_start.max(*start)))
     }
 }
@@ -174,7 +174,7 @@ impl Recovery {
 impl Segments {
     /// Whether the last batch before `upto` has the epoch that the file says. If not, its segment
     /// may be an older copy, with records that were truncated since.
-    fn ends_as(&self, file: &Epochs, upto: Offset) -> Result<bool, Error> {
+    fn last_batch_agrees(&self, file: &Epochs, upto: Offset) -> Result<bool, Error> {
         let segment = &self[self.index_of(upto.plus(-1))];
         let log = segment.files.log().map_err(segment.io())?;
         let start = segment.scan_start(upto.plus(-1)).map_err(segment.io())?;
@@ -185,7 +185,7 @@ impl Segments {
             && let Some((_, header)) = walker.next_batch().map_err(segment.io())?
             && header.base_offset < upto
         {
-            agrees = !epochs::is_foreign(&epochs, &header);
+            agrees = !epochs::has_wrong_epoch(&epochs, &header);
         }
         Ok(agrees)
     }
@@ -211,9 +211,9 @@ impl Segments {
             }
             // If a single batch has an epoch that no row names, the batch is corrupt and not the
             // file.
-            let is_stray = rows.iter().all(|row| row.0 != header.leader_epoch)
+            let is_batch_corrupt = rows.iter().all(|row| row.0 != header.leader_epoch)
                 && segment.locate(header.next_offset())?.is_some_and(|(_, next)| agrees(&next));
-            if !is_stray {
+            if !is_batch_corrupt {
                 return Ok(false);
             }
         }

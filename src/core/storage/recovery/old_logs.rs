@@ -5,7 +5,7 @@
 //!
 //! | Below version | A log has no | So |
 //! |---|---|---|
-//! | 3 | entry in `durable-offsets` or `replica-checkpoint` | it needs the mark of this module |
+//! | 3 | entry in `durable-offsets` or `replica-checkpoint` | it needs this module's marker file |
 //! | 4 | row in `high-watermarks` | readers see its newest records only once it has a leader |
 //! | 7 | `recovery-checkpoint`, write-ahead log | recovery reads whole segments |
 //! | 8 | `txnindex-checksums`, unless it has aborts | its transaction indexes are rebuilt once |
@@ -24,7 +24,7 @@
 use crate::checkpoint::MetaProperties;
 use crate::directory::log_dir::LogDir;
 use crate::error::Error;
-use crate::file::access::{remove, replace_small, unless_missing};
+use crate::file::access::{remove, replace_small, ignore_not_found};
 use purlin_base::env::disk::Disk;
 use purlin_base::types::TopicPartition;
 use purlin_base::types::version::MetadataVersion;
@@ -46,7 +46,7 @@ pub fn prepare_old_logs(disk: &Arc<dyn Disk>, data_dir: &Path) -> Result<(), Err
         return Ok(());
     }
     let logs_dir = data_dir.join("logs");
-    for entry in unless_missing(disk.list(&logs_dir)).map_err(Error::io(&logs_dir))? {
+    for entry in ignore_not_found(disk.list(&logs_dir)).map_err(Error::io(&logs_dir))? {
         if entry.is_dir && TopicPartition::parse(&entry.name).is_some() {
             let path = logs_dir.join(&entry.name).join(MARK);
             replace_small(&**disk, &path, &[]).map_err(Error::io(&path))?;
@@ -62,7 +62,7 @@ pub fn is_old_log(disk: &dyn Disk, dir: &Path) -> io::Result<bool> {
 
 /// Removes the mark of a log that has been recovered. It stays if the entry could not be written.
 pub(crate) fn remove_mark(dir: &LogDir) -> Result<(), Error> {
-    if dir.shared.durable.get(dir.key)?.is_none() {
+    if dir.shared.durable.get(dir.partition_id)?.is_none() {
         return Ok(());
     }
     // An earlier process may have written the entry, and been killed before it synced it.

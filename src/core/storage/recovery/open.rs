@@ -2,24 +2,24 @@
 //!
 //! A corrupt index, snapshot or checkpoint never keeps a log from opening.
 
-use super::epoch_reader::Disputed;
+use super::epoch_reader::ContradictedEpochs;
 use super::hints::{OpenHints, RecoveryReport, Redundancy};
 use super::old_logs;
 use super::plan::Evidence;
 use crate::checkpoint;
-use crate::compact::end_replacements;
+use crate::compact::finish_interrupted_replacements;
 use crate::config::LogConfig;
 use crate::directory::listing::Listing;
 use crate::directory::log_dir::LogDir;
 use crate::directory::quarantine::Reason;
 use crate::directory::shared::Shared;
-use crate::directory::wal::Member;
-use crate::directory::walk::{Hole, Jumps};
-use crate::durability::offsets::{Durable, key_of};
-use crate::error::{Error, unless_full};
+use crate::directory::wal::WalMember;
+use crate::directory::walk::{Hole, OffsetGaps};
+use crate::durability::offsets::{DurableOffsets, partition_id_of};
+use crate::error::{Error, ignore_disk_full};
 use crate::file::access::{FileKind, parse_name};
 use crate::local::log::Log;
-use crate::segments::ledger::{CorruptionKind, Ledger};
+use crate::segments::ledger::{CorruptionKind, CorruptionLedger};
 use crate::segments::list::Segments;
 use crate::segments::segment::Segment;
 use crate::state::epochs::Epochs;
@@ -43,7 +43,7 @@ impl Listing {
     pub(crate) fn missing_first(
         &self,
         hints: &OpenHints,
-        durable: Option<Durable>,
+        durable: Option<DurableOffsets>,
         has_peers: bool,
     ) -> Option<Offset> {
         let first = *self.bases.first()?;
@@ -62,7 +62,7 @@ impl Listing {
 }
 
 /// The log start offset that was recorded last, preferring the record with a checksum.
-pub(crate) fn recorded_start(hints: &OpenHints, durable: Option<Durable>) -> Offset {
+pub(crate) fn recorded_start(hints: &OpenHints, durable: Option<DurableOffsets>) -> Offset {
     let start = durable.map(|durable| durable.start).or(hints.log_start_checkpoint);
     start.unwrap_or_default().max(Offset::ZERO)
 }
@@ -82,48 +82,48 @@ impl Log {
         let parent = dir.parent().unwrap_or(Path::new("."));
         let private = || Shared::with_basic_layout(Arc::clone(&disk), parent);
         let shared = hints.shared.clone().unwrap_or_else(private);
-        let key = key_of(hints.topic_id, dir);
+        let partition_id = partition_id_of(hints.topic_id, dir);
         let name = dir.file_name().unwrap_or_default().to_string_lossy();
-        let mut member = None;
-        if let (Some(wal), Some((topic_id, _))) = (shared.wal.get(), key) {
+        let mut wal_member = None;
+        if let (Some(wal), Some(id)) = (shared.wal.get(), partition_id) {
             wal.prepare_open(&name)?;
-            member = Some(Member::new(wal, &name, topic_id));
+            wal_member = Some(WalMember::new(wal, &name, id.topic_id));
         }
         let is_new = !disk.exists(dir).map_err(Error::io(dir))?;
         if is_new {
             disk.create_dir_all(dir).map_err(Error::io(dir))?;
         }
-        let durable = shared.durable.get(key)?;
-        let jumps = match hints.redundancy {
-            Redundancy::Sole | Redundancy::Replicated if !config.compact => Jumps::Impossible,
-            Redundancy::Replicated if key.is_some() && shared.has_full_layout() => Jumps::Indexed,
-            _ => Jumps::Possible,
+        let durable = shared.durable.get(partition_id)?;
+        let offset_gaps = match hints.redundancy {
+            Redundancy::Sole | Redundancy::Replicated if !config.compact => OffsetGaps::Impossible,
+            Redundancy::Replicated if partition_id.is_some() && shared.has_full_layout() => OffsetGaps::InGapIndex,
+            _ => OffsetGaps::Possible,
         };
-        let evidence = Evidence::new(&hints, durable, jumps);
-        let corruption = Ledger::read(&shared, &*disk, dir)?;
+        let evidence = Evidence::new(&hints, durable, offset_gaps);
+        let corruption = CorruptionLedger::read(&shared, &*disk, dir)?;
         let path = dir.to_owned();
         let has_peers = hints.redundancy == Redundancy::Replicated;
         let log = Self {
-            dir: LogDir { disk, path, clock, shared, key, has_peers, failure: Default::default() },
+            dir: LogDir { disk, path, clock, shared, partition_id, has_peers, failure: Default::default() },
             config,
             segments: Segments::new(recorded_start(&hints, durable)),
             epochs: Epochs::default(),
             producers: Producers::default(),
             tail: Arc::new(Tail::default()),
             readers: Arc::default(),
-            moves: Default::default(),
+            rewrites: Default::default(),
             unsynced: Default::default(),
             diverges_at: None,
             checkpoints: Default::default(),
             corruption,
-            txn_basis: Default::default(),
+            txn_provenance: Default::default(),
             compacted: Default::default(),
             replaced: None,
-            member,
-            ages: Default::default(),
+            wal_member,
+            observed_times: Default::default(),
         };
-        let disputed = Disputed::default();
-        Recovery { log, hints, durable, evidence, disputed, report: RecoveryReport::default() }
+        let contradicted = ContradictedEpochs::default();
+        Recovery { log, hints, durable, evidence, contradicted, report: RecoveryReport::default() }
             .run(is_new, parent)
     }
 }
@@ -141,33 +141,33 @@ pub(crate) struct Recovery {
     pub(crate) log: Log,
     pub(crate) hints: OpenHints,
     /// The log's entry in `durable-offsets` before the recovery.
-    pub(crate) durable: Option<Durable>,
+    pub(crate) durable: Option<DurableOffsets>,
     pub(crate) evidence: Evidence,
-    pub(crate) disputed: Disputed,
+    pub(crate) contradicted: ContradictedEpochs,
     pub(crate) report: RecoveryReport,
 }
 
 impl Recovery {
     fn run(mut self, is_new: bool, parent: &Path) -> Result<(Log, RecoveryReport), Error> {
         let unwritten_id = self.check_identity()?;
-        let marks = end_replacements(&*self.log.dir.disk, &self.log.dir)?;
+        let swap_markers = finish_interrupted_replacements(&*self.log.dir.disk, &self.log.dir)?;
         let listing = Listing::read(&*self.log.dir.disk, &self.log.dir)?;
         let is_old = listing.names.contains(old_logs::MARK);
         self.load_segments(listing, is_old)?;
         let has_txn_checksums = self.has_txn_checksums()?;
-        let key = self.log.dir.key;
-        let starts = self.log.dir.shared.epoch_starts.of(key)?;
+        let partition_id = self.log.dir.partition_id;
+        let starts = self.log.dir.shared.epoch_starts.of(partition_id)?;
         self.recover()?;
         self.log.diverges_at =
             self.durable.and_then(|durable| self.divergence_offset(durable, &starts));
-        self.log.dir.shared.epoch_starts.withdraw(key, self.log.segments.end())?;
-        if key.is_some() && self.log.dir.has_full_layout() {
-            unless_full(self.log.dir.shared.epoch_starts.prepare())?;
+        self.log.dir.shared.epoch_starts.remove_from(partition_id, self.log.segments.end())?;
+        if partition_id.is_some() && self.log.dir.has_full_layout() {
+            ignore_disk_full(self.log.dir.shared.epoch_starts.prepare())?;
         }
         if !has_txn_checksums {
             self.rebuild_unverified()?;
         }
-        self.settle_start()?;
+        self.apply_log_start()?;
         self.prove_epochs(&starts);
         self.log.segments.active().load_for_writing()?;
         self.remove_stray_snapshots()?;
@@ -184,16 +184,16 @@ impl Recovery {
             log.dir.disk.sync_dir(parent).map_err(Error::io(parent))?;
         }
         log.dir.require_order(log.segments.finish_recovery())?;
-        for mark in marks {
-            log.dir.disk.remove_file(&mark).map_err(Error::io(&mark))?;
+        for swap_marker in swap_markers {
+            log.dir.disk.remove_file(&swap_marker).map_err(Error::io(&swap_marker))?;
         }
         // Without a checkpoint now, the recovery point would go back, and what lies above it could
         // be lost unnoticed.
-        unless_full(log.checkpointer().checkpoint())?;
-        log.editor().settle_corruption()?;
+        ignore_disk_full(log.checkpointer().checkpoint())?;
+        log.editor().prune_corruption_ledger()?;
         log.durability().record_flushed();
         if is_old && log.dir.has_full_layout() {
-            unless_full(old_logs::remove_mark(&log.dir))?;
+            ignore_disk_full(old_logs::remove_mark(&log.dir))?;
         }
         report.corrupt_from = log.corrupt_ranges().first_offset();
         report.lost_flushed |= log
@@ -260,7 +260,7 @@ impl Recovery {
             segment.files.set_has_gap_index(has(FileKind::GapIndex));
             if !has(FileKind::Index) || !has(FileKind::TimeIndex) {
                 self.report.rebuilt_files += 2;
-                self.log.unsynced.note_names();
+                self.log.unsynced.note_dir_change();
                 if let Err(error) = segment.rebuild_indexes(interval) {
                     segment.files.mark_indexes_suspect(&error.to_string());
                 }
@@ -274,7 +274,7 @@ impl Recovery {
             let offsets = base..self.log.segments[0].base();
             self.log.editor().insert_segment(0, base)?;
             let hole = Hole { bytes: 0..0, offsets, has_placeholder: false };
-            unless_full(self.log.editor().isolate(base, &hole, Reason::Corrupt))?;
+            ignore_disk_full(self.log.editor().isolate(base, &hole, Reason::Corrupt))?;
         }
         self.log.segments.clamp_start();
         if let Some(from) = self.log.corruption.reported() {
@@ -285,7 +285,7 @@ impl Recovery {
 
     fn remove_name(&mut self, name: &str) -> Result<(), Error> {
         let path = self.log.dir.join(name);
-        self.log.unsynced.note_names();
+        self.log.unsynced.note_dir_change();
         self.log.dir.disk.remove_file(&path).map_err(Error::io(&path))
     }
 
@@ -296,7 +296,7 @@ impl Recovery {
         self.log.dir.remove_snapshots(|offset| Some(offset) != newest && !bases.contains(&offset))
     }
 
-    fn settle_start(&mut self) -> Result<(), Error> {
+    fn apply_log_start(&mut self) -> Result<(), Error> {
         if self.log.segments.start() > self.log.segments.end() {
             let start = self.log.segments.start();
             self.log.reset_to(start)?;

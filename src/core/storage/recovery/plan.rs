@@ -6,8 +6,8 @@
 use super::epoch_reader::UnverifiedBatch;
 use super::hints::{OpenHints, Redundancy};
 use crate::directory::gap_index::GapIndex;
-use crate::directory::walk::{End, Extent, Hole, Item, Jumps, MAGIC_AT, Walker};
-use crate::durability::offsets::Durable;
+use crate::directory::walk::{End, Extent, Hole, Item, OffsetGaps, MAGIC_AT, Walker};
+use crate::durability::offsets::DurableOffsets;
 use crate::limits::storage::CORRUPT_BATCH_OFFSETS_MAX;
 use crate::segments::ledger::{CorruptRange, CorruptionKind};
 use purlin_base::env::disk::DiskFile;
@@ -27,31 +27,32 @@ pub(crate) struct Evidence {
     /// Whether `flushed` was recorded with every flush, rather than by a periodic checkpoint.
     is_current: bool,
     pub(crate) redundancy: Redundancy,
-    jumps: Jumps,
+    offset_gaps: OffsetGaps,
 }
 
 impl Evidence {
-    pub(crate) fn new(hints: &OpenHints, durable: Option<Durable>, jumps: Jumps) -> Self {
+    pub(crate) fn new(hints: &OpenHints, durable: Option<DurableOffsets>, offset_gaps: OffsetGaps) -> Self {
         let flushed = durable.map(|durable| durable.flushed).or(hints.flushed_checkpoint);
-        Self { flushed, is_current: durable.is_some(), redundancy: hints.redundancy, jumps }
+        Self { flushed, is_current: durable.is_some(), redundancy: hints.redundancy, offset_gaps }
     }
 
     /// How a segment ends, given the base offset of the next one.
     pub(crate) fn end(&self, next: Option<Offset>) -> End {
-        next.map_or(End::Unknown { flushed: self.flushed, jumps: self.jumps }, End::Sealed)
+        next.map_or(End::Unknown { flushed: self.flushed, offset_gaps: self.offset_gaps }, End::Sealed)
     }
 }
 
 /// A hole of the segment that begins at `base`.
 #[derive(Debug, Clone)]
-pub(crate) struct Finding {
+pub(crate) struct SegmentHole {
     pub(crate) base: Offset,
     pub(crate) hole: Hole,
-    shape: Shape,
+    hole_kind: HoleKind,
 }
 
+/// The likely cause of a hole.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Shape {
+enum HoleKind {
     /// An interrupted write explains it.
     Torn,
     /// A batch that was written completely, and spanned about so many offsets.
@@ -77,7 +78,7 @@ pub(crate) enum Action {
 #[derive(Debug)]
 pub(crate) struct Plan {
     /// In log order. Nothing follows [`Action::Truncate`].
-    pub(crate) actions: Vec<(Finding, Action)>,
+    pub(crate) actions: Vec<(SegmentHole, Action)>,
     pub(crate) end: Offset,
     /// Offsets from `end` on that the log once had.
     pub(crate) missing: Option<CorruptRange>,
@@ -86,7 +87,7 @@ pub(crate) struct Plan {
 /// Gathers holes, segment by segment.
 #[derive(Debug)]
 pub(crate) struct RecoveryScan {
-    findings: Vec<Finding>,
+    segment_holes: Vec<SegmentHole>,
     /// The offset after the last intact batch.
     intact_end: Offset,
     last_base: Offset,
@@ -95,7 +96,7 @@ pub(crate) struct RecoveryScan {
 
 impl RecoveryScan {
     pub(crate) fn starting_at(base: Offset) -> Self {
-        Self { findings: Vec::new(), intact_end: base, last_base: base, intact_bytes: 0 }
+        Self { segment_holes: Vec::new(), intact_end: base, last_base: base, intact_bytes: 0 }
     }
 
     /// Whether earlier segments reach beyond `base`, which makes the segment there a leftover.
@@ -115,7 +116,7 @@ impl RecoveryScan {
         self.last_base = extent.base;
         self.intact_end = cursor.map_or(self.intact_end, |cursor| cursor.1);
         let mut walker =
-            Walker::resume(file, extent, cursor.unwrap_or((0, extent.base))).checked(gaps);
+            Walker::resume(file, extent, cursor.unwrap_or((0, extent.base))).with_gap_index(gaps);
         while let Some(item) = walker.step()? {
             observe(&item);
             match item {
@@ -124,8 +125,8 @@ impl RecoveryScan {
                     self.intact_bytes += header.total_bytes() as u64;
                 }
                 Item::Hole(hole) => {
-                    let shape = shape_of(&mut walker, &hole, extent.size)?;
-                    self.findings.push(Finding { base: extent.base, hole, shape });
+                    let hole_kind = classify_hole(&mut walker, &hole, extent.size)?;
+                    self.segment_holes.push(SegmentHole { base: extent.base, hole, hole_kind });
                 }
             }
         }
@@ -139,28 +140,28 @@ impl RecoveryScan {
                 self.intact_end = hole.offsets.start;
             }
             let count = hole.offsets.end.since(hole.offsets.start);
-            let shape = if is_torn { Shape::Torn } else { Shape::Altered(count) };
-            self.findings.push(Finding { base: segment, hole, shape });
+            let hole_kind = if is_torn { HoleKind::Torn } else { HoleKind::Altered(count) };
+            self.segment_holes.push(SegmentHole { base: segment, hole, hole_kind });
         }
-        self.findings.sort_dyn_by_key(|finding| (finding.base, finding.hole.bytes.start));
+        self.segment_holes.sort_dyn_by_key(|segment_hole| (segment_hole.base, segment_hole.hole.bytes.start));
     }
 
     pub(crate) fn decide(self, evidence: &Evidence) -> Plan {
         let flushed = evidence.flushed.unwrap_or(Offset::ZERO);
         let mut actions = Vec::new();
         let mut end = self.intact_end.max(self.last_base);
-        let mut reached = self.intact_end.max(flushed);
+        let mut highest_offset = self.intact_end.max(flushed);
         let mut is_corrupt = false;
-        for finding in &self.findings {
-            let action = self.action(finding, evidence);
-            actions.push((finding.clone(), action));
+        for segment_hole in &self.segment_holes {
+            let action = self.action(segment_hole, evidence);
+            actions.push((segment_hole.clone(), action));
             if action == Action::Truncate {
-                end = finding.hole.offsets.start;
-                is_corrupt = finding.shape != Shape::Torn;
-                if let Shape::Altered(count) = finding.shape
-                    && reached <= end
+                end = segment_hole.hole.offsets.start;
+                is_corrupt = segment_hole.hole_kind != HoleKind::Torn;
+                if let HoleKind::Altered(count) = segment_hole.hole_kind
+                    && highest_offset <= end
                 {
-                    reached = end.plus(count);
+                    highest_offset = end.plus(count);
                 }
                 break;
             }
@@ -170,24 +171,24 @@ impl RecoveryScan {
         } else {
             CorruptionKind::Suspect
         };
-        let missing = (end < reached).then_some(CorruptRange { from: end, upto: reached, kind });
+        let missing = (end < highest_offset).then_some(CorruptRange { from: end, upto: highest_offset, kind });
         Plan { actions, end, missing }
     }
 
-    fn action(&self, finding: &Finding, evidence: &Evidence) -> Action {
-        let offsets = &finding.hole.offsets;
-        if offsets.is_empty() && finding.base < self.last_base {
+    fn action(&self, segment_hole: &SegmentHole, evidence: &Evidence) -> Action {
+        let offsets = &segment_hole.hole.offsets;
+        if offsets.is_empty() && segment_hole.base < self.last_base {
             Action::Trim
         } else if offsets.start >= self.intact_end || Mutant::RecoveryDropsTail.is_active() {
             Action::Truncate
         } else if evidence.flushed.is_some_and(|flushed| offsets.start < flushed) {
             Action::Isolate
-        } else if finding.hole.has_placeholder && evidence.redundancy == Redundancy::Replicated {
+        } else if segment_hole.hole.has_placeholder && evidence.redundancy == Redundancy::Replicated {
             // No interrupted write leaves a placeholder, so the later batches may be acknowledged.
             Action::Isolate
         } else if evidence.redundancy != Redundancy::Sole {
             Action::Truncate
-        } else if finding.shape != Shape::Torn {
+        } else if segment_hole.hole_kind != HoleKind::Torn {
             Action::Skip(CorruptionKind::Corrupt)
         } else if evidence.is_current {
             // The hole was never acknowledged. Keeping later batches would break their producers'
@@ -200,51 +201,51 @@ impl RecoveryScan {
 }
 
 /// Classifies a hole by the first batch in it.
-fn shape_of(walker: &mut Walker<'_>, hole: &Hole, file_size: u64) -> io::Result<Shape> {
+fn classify_hole(walker: &mut Walker<'_>, hole: &Hole, file_size: u64) -> io::Result<HoleKind> {
     if hole.has_placeholder {
-        return Ok(Shape::Altered(hole.offsets.end.since(hole.offsets.start)));
+        return Ok(HoleKind::Altered(hole.offsets.end.since(hole.offsets.start)));
     }
     if walker.is_unindexed(hole) {
         // A power loss can keep a batch and lose its row in the gap index.
-        return Ok(Shape::Torn);
+        return Ok(HoleKind::Torn);
     }
     let start = hole.bytes.start;
     let raw = walker.bytes(start, BatchHeader::SIZE)?.first_chunk::<{ BatchHeader::SIZE }>();
-    let Some(mut raw) = raw.copied() else { return Ok(Shape::Torn) };
+    let Some(mut raw) = raw.copied() else { return Ok(HoleKind::Torn) };
     let magic = std::mem::replace(&mut raw[MAGIC_AT], 2);
     let header = BatchHeader::parse(&raw).ok();
     let claimed_end = header.as_ref().map_or(hole.bytes.end, |h| start + h.total_bytes() as u64);
     if claimed_end > file_size && hole.bytes.end == file_size {
-        return Ok(Shape::Torn);
+        return Ok(HoleKind::Torn);
     }
     let end = claimed_end.min(hole.bytes.end);
     let has_offset = raw.starts_with(&hole.offsets.start.0.to_be_bytes());
     // Uncompressed records normally end in one zero, their header count.
     let is_plain = header.as_ref().is_some_and(|h| h.compression() == Ok(Compression::None));
-    let ending = 1 + u64::from(is_plain);
+    let trailing_zeros = 1 + u64::from(is_plain);
     let mut is_zero = |from: u64, upto: u64| {
         walker.bytes(from, (upto - from) as usize).map(|bytes| bytes.iter().all(|byte| *byte == 0))
     };
-    if is_zero(end - ending, end)?
+    if is_zero(end - trailing_zeros, end)?
         || is_zero(start + 8, start + BatchHeader::CRC_COVERS_FROM as u64)?
     {
-        return Ok(Shape::Torn);
+        return Ok(HoleKind::Torn);
     }
     let mut at = start;
-    while at < end - ending {
+    while at < end - trailing_zeros {
         let upto = (at + 1).next_multiple_of(SECTOR_BYTES).min(end);
         // The leading bytes of a correct base offset are zeros too.
         if !(has_offset && upto <= start + 8) && is_zero(at, upto)? {
-            return Ok(Shape::Torn);
+            return Ok(HoleKind::Torn);
         }
         at = upto;
     }
-    let Some(header) = header else { return Ok(Shape::Garbage) };
+    let Some(header) = header else { return Ok(HoleKind::Garbage) };
     let counts = [i64::from(header.last_offset_delta) + 1, i64::from(header.record_count)];
-    let signs = [has_offset, magic == 2, counts[0] == counts[1]];
-    if signs.into_iter().filter(|sign| *sign).count() < 2 {
-        return Ok(Shape::Garbage);
+    let header_matches = [has_offset, magic == 2, counts[0] == counts[1]];
+    if header_matches.into_iter().filter(|is_match| *is_match).count() < 2 {
+        return Ok(HoleKind::Garbage);
     }
     let plausible = counts.into_iter().filter(|count| *count <= CORRUPT_BATCH_OFFSETS_MAX);
-    Ok(Shape::Altered(plausible.fold(1, i64::max)))
+    Ok(HoleKind::Altered(plausible.fold(1, i64::max)))
 }

@@ -8,20 +8,20 @@
 use super::epoch_reader::EpochReader;
 use super::hints::Redundancy;
 use super::open::Recovery;
-use super::plan::{Action, Evidence, Finding, Plan, RecoveryScan};
+use super::plan::{Action, Evidence, SegmentHole, Plan, RecoveryScan};
 use crate::batch::scan::is_zero_filled;
 use crate::checkpoint::read_topic_id;
 use crate::directory::quarantine::Reason;
 use crate::directory::walk::{Item, Walker};
-use crate::error::{Error, unless_full};
+use crate::error::{Error, ignore_disk_full};
 use crate::file::access::copy_range;
 use crate::limits::storage::RESYNC_BYTES_MAX;
 use crate::local::resume;
 use crate::segments::ledger::CorruptionKind;
 use crate::segments::list::Segments;
-use crate::segments::segment::{Indexed, Segment};
-use crate::state::checkpoints::Resume;
-use crate::state::page_window::{Access, whole_steps};
+use crate::segments::segment::{IndexEntries, Segment};
+use crate::state::checkpoints::RecoveryCheckpoint;
+use crate::state::page_window::{Access, completed_steps};
 use purlin_base::types::Offset;
 use purlin_base::types::mutant::Mutant;
 
@@ -62,7 +62,7 @@ impl Recovery {
         self.check_readable(&plan)?;
         self.log.segments.set_end(plan.end);
         self.log.epochs = epochs.finish(plan.end);
-        self.log.unsynced.note_names();
+        self.log.unsynced.note_dir_change();
         if let Some(missing) = plan.missing {
             self.log.corruption.add_missing(missing);
             self.log.corruption.save(&self.log.dir)?;
@@ -78,7 +78,7 @@ impl Recovery {
         self.log.dir.lower_durable(self.log.segments.end())?;
         self.report.lost_flushed =
             self.evidence.flushed.is_none() && self.report.removed_segments > 0;
-        self.rewrite_unproven(self.evidence.flushed.map_or(base, |flushed| flushed.max(base)))?;
+        self.rewrite_unsynced(self.evidence.flushed.map_or(base, |flushed| flushed.max(base)))?;
         match resume {
             Some(resume) => self.log.derived().resume_producers_and_aborted(first, resume),
             None => self.log.derived().rebuild_producers_and_aborted(base, first),
@@ -89,20 +89,20 @@ impl Recovery {
     /// and only if another file shows that the disk reads at all.
     fn check_readable(&self, plan: &Plan) -> Result<(), Error> {
         let can_read = || matches!(read_topic_id(&self.log.dir.disk, &self.log.dir), Ok(Some(_)));
-        let has_bad_blocks = self.log.segments.iter().any(|one| !one.files.bad_blocks.is_empty());
+        let has_bad_blocks = self.log.segments.iter().any(|segment| !segment.files.bad_blocks.is_empty());
         if !has_bad_blocks || (self.evidence.redundancy == Redundancy::Replicated && can_read()) {
             return Ok(());
         }
-        if self.log.dir.key.is_none() {
+        if self.log.dir.partition_id.is_none() {
             // The metadata log has no scrub that would notice when the error has gone.
             let check = |segment: &Segment| segment.files.bad_blocks.check().map_err(segment.io());
             return self.log.segments.iter().try_for_each(check);
         }
         let removals = plan.actions.iter().filter(|(_, action)| *action != Action::Isolate);
-        for (finding, action) in removals {
-            let segment_index = self.log.segments.index_of(finding.base);
+        for (segment_hole, action) in removals {
+            let segment_index = self.log.segments.index_of(segment_hole.base);
             let segment = &self.log.segments[segment_index];
-            let bytes = finding.hole.bytes.start..segment.size;
+            let bytes = segment_hole.hole.bytes.start..segment.size;
             // Skipping a hole rewrites its whole segment.
             if matches!(action, Action::Skip(_)) || segment.files.bad_blocks.overlaps(&bytes) {
                 segment.files.bad_blocks.check().map_err(segment.io())?;
@@ -116,7 +116,7 @@ impl Recovery {
     fn scan(
         &mut self,
         first: usize,
-        resume: Option<&Resume>,
+        resume: Option<&RecoveryCheckpoint>,
         epochs: &mut EpochReader,
     ) -> Result<(RecoveryScan, Vec<usize>), Error> {
         let interval = u64::from(self.log.config.index_interval_bytes);
@@ -132,7 +132,7 @@ impl Recovery {
                 continue;
             }
             let file = segment.files.log().map_err(segment.io())?;
-            let mut indexed = Indexed::default();
+            let mut indexed = IndexEntries::default();
             let observe = |item: &Item| {
                 epochs.observe(segment.base(), item);
                 if let Item::Hole(hole) = item
@@ -142,8 +142,8 @@ impl Recovery {
                 }
                 if let Item::Batch { position, header } = item {
                     indexed.add(*position, header, header.max_timestamp, interval);
-                    let read = whole_steps(*position, position + header.total_bytes() as u64);
-                    segment.files.passed(read, Access::Read, &self.log.readers);
+                    let read = completed_steps(*position, position + header.total_bytes() as u64);
+                    segment.files.note_access(read, Access::Read, &self.log.readers);
                 }
             };
             let resume = resume.filter(|_| segment_index == first);
@@ -169,20 +169,20 @@ impl Recovery {
 
     /// Works from the end, because skipping a hole moves the bytes after it.
     fn apply_plan(&mut self, plan: &Plan) -> Result<(), Error> {
-        for (finding, action) in plan.actions.iter().rev() {
-            let Finding { base, hole, .. } = finding;
+        for (segment_hole, action) in plan.actions.iter().rev() {
+            let SegmentHole { base, hole, .. } = segment_hole;
             match *action {
                 Action::Trim => self.log.editor().trim_hole(*base, hole)?,
-                Action::Truncate => self.truncate_at(finding, plan)?,
+                Action::Truncate => self.truncate_at(segment_hole, plan)?,
                 Action::Isolate => {
                     self.report.corrupt_batches +=
                         usize::from(hole.offsets.end > self.log.segments.start());
-                    unless_full(self.log.editor().isolate(*base, hole, Reason::Corrupt))?;
+                    ignore_disk_full(self.log.editor().isolate(*base, hole, Reason::Corrupt))?;
                 }
                 Action::Skip(kind) => {
                     let is_loss = kind == CorruptionKind::Corrupt;
                     let isolated = self.log.editor().isolate(*base, hole, reason_of(kind));
-                    unless_full(isolated.and_then(|()| {
+                    ignore_disk_full(isolated.and_then(|()| {
                         self.log.repairer().skip_hole(hole.offsets.start, is_loss)
                     }))?;
                 }
@@ -191,9 +191,9 @@ impl Recovery {
         Ok(())
     }
 
-    fn truncate_at(&mut self, finding: &Finding, plan: &Plan) -> Result<(), Error> {
-        let segment_index = self.log.segments.index_of(finding.base);
-        let position = finding.hole.bytes.start;
+    fn truncate_at(&mut self, segment_hole: &SegmentHole, plan: &Plan) -> Result<(), Error> {
+        let segment_index = self.log.segments.index_of(segment_hole.base);
+        let position = segment_hole.hole.bytes.start;
         let segment = &self.log.segments[segment_index];
         let file = segment.files.log().map_err(segment.io())?;
         let mut pieces = self.log.segments.pieces_from(segment_index, position);
@@ -221,7 +221,7 @@ impl Recovery {
 
     /// Writes the bytes from `flushed` on again. After a failed fsync, Linux keeps the pages cached
     /// and marks them clean: recovery has read them as intact, but no sync would ever store them.
-    fn rewrite_unproven(&mut self, flushed: Offset) -> Result<(), Error> {
+    fn rewrite_unsynced(&mut self, flushed: Offset) -> Result<(), Error> {
         let mut budget = RESYNC_BYTES_MAX;
         let first = self.log.segments.index_of(flushed);
         for segment in self.log.segments.iter_mut().skip(first).rev() {
@@ -238,14 +238,14 @@ impl Recovery {
                 continue;
             }
             let copied = copy_range(&*file, from..segment.size, &*file, from);
-            unless_full(copied.map(drop).map_err(segment.io()))?;
+            ignore_disk_full(copied.map(drop).map_err(segment.io()))?;
             segment.dirty = true;
         }
         Ok(())
     }
 
     /// The checkpoint in the segment at `segment_index`, if it can be trusted.
-    pub(crate) fn read_resume(&self, segment_index: usize) -> Result<Option<Resume>, Error> {
+    pub(crate) fn read_resume(&self, segment_index: usize) -> Result<Option<RecoveryCheckpoint>, Error> {
         let Some(durable) = self.durable.filter(|_| self.log.corruption.is_empty()) else {
             return Ok(None);
         };
@@ -268,7 +268,7 @@ impl Segments {
         let start = last.scan_start(Offset(i64::MAX)).map_err(last.io())?;
         let mut walker = Walker::at(&*file, last.extent(evidence.end(None)), start)
             .map_err(last.io())?
-            .checked(last.files.gap_index());
+            .with_gap_index(last.files.gap_index());
         while let Some(item) = walker.step().map_err(last.io())? {
             if matches!(item, Item::Hole(_)) {
                 return Ok(None);

@@ -3,25 +3,25 @@
 
 use super::open::Recovery;
 use crate::checkpoint::encode_rows;
-use crate::error::{Error, unless_full};
+use crate::error::{Error, ignore_disk_full};
 use crate::file::access::replace_small;
-use crate::local::txn_index::{CHECKSUMS_FILE, OWED, checksum_of, parse_checksums, stored};
+use crate::local::txn_index::{CHECKSUMS_FILE, REBUILD_PENDING_SIZE, checksum_of, parse_checksums, stored};
 use std::collections::BTreeMap;
 
 impl Recovery {
     /// Checks the transaction indexes at startup. Returns the index of the first segment whose
     /// transaction index is malformed, altered, missing or without a checksum.
     pub(crate) fn load_txn_checksums(&mut self) -> Result<Option<usize>, Error> {
-        let bytes = self.log.dir.read_derived(&self.log.dir.join(CHECKSUMS_FILE))?;
-        self.log.txn_basis.note_checksums(bytes.as_deref());
+        let bytes = self.log.dir.read_optional_file(&self.log.dir.join(CHECKSUMS_FILE))?;
+        self.log.txn_provenance.note_checksums(bytes.as_deref());
         let Some(rows) = bytes.as_deref().map_or(Some(BTreeMap::new()), parse_checksums) else {
             // The file is replaced and not overwritten, because a bad block may not be writable
             // either.
             let path = self.log.dir.join(CHECKSUMS_FILE);
-            let owed =
-                encode_rows([format!("{} {OWED} 0", self.log.segments[0].base())].into_iter());
-            let written = replace_small(&*self.log.dir.disk, &path, owed.as_bytes());
-            unless_full(written.map_err(Error::io(&path)))?;
+            let pending_row =
+                encode_rows([format!("{} {REBUILD_PENDING_SIZE} 0", self.log.segments[0].base())].into_iter());
+            let written = replace_small(&*self.log.dir.disk, &path, pending_row.as_bytes());
+            ignore_disk_full(written.map_err(Error::io(&path)))?;
             return Ok(Some(0));
         };
         let needs_rows = self.log.dir.has_full_layout();
@@ -30,11 +30,11 @@ impl Recovery {
                 return Ok(Some(segment_index));
             };
             segment.txn_crc = checksum_of(&entries);
-            let is_vouched = match rows.get(&segment.base()) {
+            let matches_checksum = match rows.get(&segment.base()) {
                 Some(row) => *row == (segment.size, segment.txn_crc),
                 None => !(segment.has_txn_index && needs_rows),
             };
-            if !is_vouched {
+            if !matches_checksum {
                 return Ok(Some(segment_index));
             }
         }
@@ -53,7 +53,7 @@ impl Recovery {
         if !self.log.producers.has_markers() || !self.log.dir.has_full_layout() {
             return Ok(());
         }
-        unless_full(self.log.derived().mark_for_rebuild(0))?;
+        ignore_disk_full(self.log.derived().mark_for_rebuild(0))?;
         let first = self.log.segments[0].base();
         self.log.derived().rebuild_producers_and_aborted(first, 0)
     }

@@ -11,22 +11,22 @@ use purlin_base::env::spawn;
 use std::io;
 use std::sync::Arc;
 
-/// Index entries of one segment held back, to be written together.
+/// The most entries that one index buffers before it writes them.
 const INDEX_PENDING_ENTRIES_MAX: usize = 64;
 
 /// The entries of one index: those in its file, followed by the buffered ones.
 #[derive(Debug)]
-pub(crate) struct Column<E> {
+pub(crate) struct SegmentIndex<E> {
     kind: FileKind,
     /// The number of entries in the file. It is maintained only for the active segment.
     written: u64,
-    waiting: Vec<E>,
+    buffered: Vec<E>,
     last: Option<E>,
 }
 
-impl<E: Entry> Column<E> {
+impl<E: Entry> SegmentIndex<E> {
     pub(crate) fn new(kind: FileKind) -> Self {
-        Self { kind, written: 0, waiting: Vec::new(), last: None }
+        Self { kind, written: 0, buffered: Vec::new(), last: None }
     }
 
     pub(crate) fn last(&self) -> Option<E> {
@@ -38,7 +38,7 @@ impl<E: Entry> Column<E> {
     }
 
     pub(crate) fn count(&self) -> u64 {
-        self.written + self.waiting.len() as u64
+        self.written + self.buffered.len() as u64
     }
 
     /// The last of the file's first `count` entries, or `None` after an I/O error.
@@ -58,7 +58,7 @@ impl<E: Entry> Column<E> {
     /// Reads the number of entries and the last entry from the file, and drops the buffered ones.
     pub(crate) fn load(&mut self, files: &SegmentFiles) -> io::Result<()> {
         let file = files.index_for_writing(self.kind)?;
-        self.waiting.clear();
+        self.buffered.clear();
         self.written = file.len()? / E::SIZE as u64;
         self.last = last_where(&*file, files.base, self.written, |_| true)?;
         Ok(())
@@ -67,17 +67,17 @@ impl<E: Entry> Column<E> {
     /// Buffers an entry, and writes the buffer when it is full.
     pub(crate) fn append(&mut self, files: &SegmentFiles, entry: E) {
         self.last = Some(entry);
-        self.waiting.push(entry);
-        if self.waiting.len() >= INDEX_PENDING_ENTRIES_MAX {
-            spawn::in_place(|| self.write_waiting(files));
+        self.buffered.push(entry);
+        if self.buffered.len() >= INDEX_PENDING_ENTRIES_MAX {
+            spawn::in_place(|| self.write_buffered(files));
         }
     }
 
     /// Writes the buffered entries. An index is a hint, so an I/O error only drops the entries, and
     /// the index is rebuilt later.
-    pub(crate) fn write_waiting(&mut self, files: &SegmentFiles) -> Option<Arc<dyn DiskFile>> {
-        let mut bytes = Vec::with_capacity(self.waiting.len() * E::SIZE);
-        for entry in self.waiting.drain(..) {
+    pub(crate) fn write_buffered(&mut self, files: &SegmentFiles) -> Option<Arc<dyn DiskFile>> {
+        let mut bytes = Vec::with_capacity(self.buffered.len() * E::SIZE);
+        for entry in self.buffered.drain(..) {
             entry.encode(files.base, &mut bytes);
         }
         let written = files.index_for_writing(self.kind).and_then(|file| {
@@ -98,18 +98,19 @@ impl<E: Entry> Column<E> {
         }
     }
 
-    pub(crate) fn has_waiting(&self) -> bool {
-        !self.waiting.is_empty()
+    pub(crate) fn has_buffered(&self) -> bool {
+        !self.buffered.is_empty()
     }
 
-    /// The last waiting entry that fits.
-    pub(crate) fn last_waiting(&self, fits: impl Fn(E) -> bool) -> Option<E> {
-        self.waiting.iter().copied().rfind(|entry| fits(*entry))
+    /// The last buffered entry that satisfies `predicate`.
+    pub(crate) fn last_buffered(&self, predicate: impl Fn(E) -> bool) -> Option<E> {
+        self.buffered.iter().copied().rfind(|entry| predicate(*entry))
     }
 
-    /// The last entry that fits, where those that fit are a prefix. An I/O error gives `None`.
-    pub(crate) fn find(&self, files: &SegmentFiles, fits: impl Fn(E) -> bool) -> Option<E> {
-        self.last_waiting(&fits).or_else(|| find_written(files, self.kind, fits))
+    /// The last entry that satisfies `predicate`, which must hold for a prefix of the entries. An
+    /// I/O error gives `None`.
+    pub(crate) fn find(&self, files: &SegmentFiles, predicate: impl Fn(E) -> bool) -> Option<E> {
+        self.last_buffered(&predicate).or_else(|| find_written(files, self.kind, predicate))
     }
 
     /// Replaces all entries, written and buffered, by `entries`.
@@ -123,40 +124,40 @@ impl<E: Entry> Column<E> {
         if !bytes.is_empty() {
             file.write_all_at(&bytes, 0)?;
         }
-        self.waiting.clear();
+        self.buffered.clear();
         self.written = entries.len() as u64;
         self.last = entries.last().copied();
         Ok(())
     }
 
-    /// Drops the entries that do not fit, where those that fit are a prefix.
+    /// Keeps the leading entries that satisfy `predicate`, and drops the rest.
     pub(crate) fn truncate(
         &mut self,
         files: &SegmentFiles,
-        fits: impl Fn(E) -> bool,
+        predicate: impl Fn(E) -> bool,
     ) -> io::Result<()> {
         let file = files.index_for_writing(self.kind)?;
         let mut bytes = vec![0; usize::try_from(file.len()?).unwrap_or(0)];
         let read = file.read_at(&mut bytes, 0)?;
         let mut kept = crate::file::index::decode_all::<E>(&bytes[..read], files.base);
-        kept.append(&mut self.waiting);
-        kept.truncate(kept.iter().take_while(|entry| fits(**entry)).count());
+        kept.append(&mut self.buffered);
+        kept.truncate(kept.iter().take_while(|entry| predicate(**entry)).count());
         self.replace(files, &kept)
     }
 }
 
-/// The last entry in an index's file that fits, where those that fit are a prefix. An I/O error
-/// gives `None`, because an index is only a hint.
+/// The last entry in an index's file that satisfies `predicate`, which must hold for a prefix of
+/// the entries. An I/O error gives `None`, because an index is only a hint.
 pub(crate) fn find_written<E: Entry>(
     files: &SegmentFiles,
     kind: FileKind,
-    fits: impl Fn(E) -> bool,
+    predicate: impl Fn(E) -> bool,
 ) -> Option<E> {
-    let found = files.index(kind).and_then(|file| {
+    let result = files.index(kind).and_then(|file| {
         let count = file.len()? / E::SIZE as u64;
-        last_where(&*file, files.base, count, fits)
+        last_where(&*file, files.base, count, predicate)
     });
-    match found {
+    match result {
         Ok(entry) => entry,
         Err(error) => {
             files.mark_indexes_suspect(&error.to_string());

@@ -1,32 +1,33 @@
 //! The parts of a log that repair, compaction, retention and truncation borrow to change its
 //! segment files.
 //!
-//! It has no access to epochs, producers or settings. [`crate::Log`] brings those in line
+//! An `Editor` has no access to epochs, producers or settings. [`crate::Log`] updates those
 //! afterwards.
 
-use super::ledger::Ledger;
+use super::ledger::CorruptionLedger;
 use super::list::Segments;
 use super::segment::Segment;
 use crate::directory::log_dir::LogDir;
 use crate::directory::segment_files::SegmentFiles;
-use crate::directory::wal::Member;
+use crate::directory::wal::WalMember;
 use crate::error::Error;
 use crate::state::checkpoints::Checkpoints;
-use crate::state::moves::{MoveWatch, Moves};
+use crate::state::moves::{RewriteWatch, RewriteCounter};
 use crate::state::tail::Tail;
-use crate::state::unsynced::Unsynced;
+use crate::state::unsynced::UnsyncedChanges;
 use purlin_base::types::Offset;
 use std::sync::Arc;
 
+/// A view of a log that can change its segment files.
 pub(crate) struct Editor<'a> {
     pub(crate) dir: &'a mut LogDir,
     pub(crate) segments: &'a mut Segments,
-    pub(crate) corruption: &'a mut Ledger,
-    pub(crate) replaced: &'a mut Option<Replaced>,
-    pub(crate) unsynced: &'a mut Unsynced,
+    pub(crate) corruption: &'a mut CorruptionLedger,
+    pub(crate) replaced: &'a mut Option<ReplacedSegments>,
+    pub(crate) unsynced: &'a mut UnsyncedChanges,
     pub(crate) tail: &'a Tail,
-    pub(crate) moves: &'a Moves,
-    pub(crate) member: &'a Option<Arc<Member>>,
+    pub(crate) rewrites: &'a RewriteCounter,
+    pub(crate) wal_member: &'a Option<Arc<WalMember>>,
     pub(crate) checkpoints: &'a mut Checkpoints,
 }
 
@@ -34,16 +35,16 @@ impl Editor<'_> {
     /// Must be called before stored batches are truncated, overwritten or replaced. It cancels the
     /// log's write-ahead log entries, whose replay would undo the change, and invalidates the reads
     /// in flight.
-    pub(crate) fn begin_move(&mut self) -> Result<(), Error> {
+    pub(crate) fn begin_rewrite(&mut self) -> Result<(), Error> {
         let written = self.segments.write_staged().map_err(Error::io(self.dir));
-        self.dir.or_retry(written)?;
-        if let Some(member) = self.member {
-            let withdrawn = member.withdraw();
-            self.dir.or_retry(withdrawn)?;
+        self.dir.fail_unless_retryable(written)?;
+        if let Some(wal_member) = self.wal_member {
+            let withdrawn = wal_member.cancel_entries();
+            self.dir.fail_unless_retryable(withdrawn)?;
         }
         self.unsynced.note_rewrite();
         self.checkpoints.forget_resume();
-        self.moves.announce();
+        self.rewrites.increment();
         Ok(())
     }
 
@@ -51,12 +52,12 @@ impl Editor<'_> {
     pub(crate) fn index_if_unchanged(
         &self,
         files: &Arc<SegmentFiles>,
-        moves: &MoveWatch,
+        rewrites: &RewriteWatch,
     ) -> Result<usize, Error> {
         self.dir.check_failure()?;
         let segment_index = self.segments.index_of(files.base);
         let is_unchanged =
-            !moves.has_moved() && Arc::ptr_eq(&self.segments[segment_index].files, files);
+            !rewrites.has_changed() && Arc::ptr_eq(&self.segments[segment_index].files, files);
         if is_unchanged { Ok(segment_index) } else { Err(Error::Moved) }
     }
 
@@ -67,19 +68,19 @@ impl Editor<'_> {
     ) -> Result<(), Error> {
         self.dir.require_order(self.segments.check_order_at(segment_index, base))?;
         let segment = Segment::create(self.dir, base).map_err(Error::io(self.dir))?;
-        self.unsynced.note_names();
+        self.unsynced.note_dir_change();
         self.dir.require_order(self.segments.insert(segment_index, segment))
     }
 
     /// Forgets corruption outside the log, and a missing tail that is durable again.
-    pub(crate) fn settle_corruption(&mut self) -> Result<(), Error> {
-        self.corruption.settle_and_save(self.segments, self.dir)
+    pub(crate) fn prune_corruption_ledger(&mut self) -> Result<(), Error> {
+        self.corruption.prune_and_save(self.segments, self.dir)
     }
 }
 
 /// Old segments whose files may still be there.
 #[derive(Debug)]
-pub(crate) struct Replaced {
+pub(crate) struct ReplacedSegments {
     /// The base offset of the segment that replaced them.
     pub(crate) by: Offset,
     pub(crate) covered: Vec<Offset>,

@@ -3,8 +3,8 @@
 //! The first row is the lowest corrupt offset, and all that the first release reads. Further rows
 //! name the ranges whose bounds are known, and say how far the leader epochs are proven.
 //!
-//! Invariant: after a successful [`Ledger::save`], the file says what the ledger does, unless the
-//! disk is full.
+//! Invariant: after a successful [`CorruptionLedger::save`], the file says what the ledger does,
+//! unless the disk is full.
 
 use super::list::Segments;
 use crate::checkpoint::{encode_rows, parse_rows};
@@ -24,12 +24,12 @@ use std::path::Path;
 pub(crate) const FILE: &str = "damaged-from";
 
 /// The value of `epochs_proven_upto` if no corrupt range has hidden the start of an epoch.
-const ALL: Offset = Offset(i64::MAX);
+const ALL_EPOCHS_PROVEN: Offset = Offset(i64::MAX);
 
 /// The corrupt ranges of one log, as they are known in memory and as they were last saved.
 #[derive(Debug)]
-pub struct Ledger {
-    known: Content,
+pub struct CorruptionLedger {
+    current: Content,
     saved: Content,
     epochs_proven_upto: Offset,
 }
@@ -47,7 +47,7 @@ struct Content {
     epochs_proven_upto: Option<Offset>,
 }
 
-impl Ledger {
+impl CorruptionLedger {
     /// Reads the file. A malformed one still proves corruption, which is reported at the log's
     /// start.
     pub(crate) fn read(shared: &Shared, disk: &dyn Disk, dir: &Path) -> Result<Self, Error> {
@@ -55,30 +55,30 @@ impl Ledger {
             let parsed = std::str::from_utf8(&bytes).ok().and_then(Content::parse);
             parsed.unwrap_or(Content { reported: Some(Offset::ZERO), ..Content::default() })
         };
-        let known = shared.read_derived(disk, &dir.join(FILE))?.map(parse).unwrap_or_default();
-        let may_have_guessed = !known.is_empty() && !Mutant::GuessedEpochsTrusted.is_active();
+        let current = shared.read_optional_file(disk, &dir.join(FILE))?.map(parse).unwrap_or_default();
+        let may_have_guessed = !current.is_empty() && !Mutant::GuessedEpochsTrusted.is_active();
         let epochs_proven_upto =
-            if may_have_guessed { known.epochs_proven_upto.unwrap_or(Offset::ZERO) } else { ALL };
-        Ok(Self { saved: known.clone(), known, epochs_proven_upto })
+            if may_have_guessed { current.epochs_proven_upto.unwrap_or(Offset::ZERO) } else { ALL_EPOCHS_PROVEN };
+        Ok(Self { saved: current.clone(), current, epochs_proven_upto })
     }
 
     /// Brings the file up to date. On a full disk that is left to the next call.
     pub(crate) fn save(&mut self, dir: &LogDir) -> Result<(), Error> {
         let has_row = !self.is_empty() && dir.supports(Feature::ProvenEpochs);
-        self.known.epochs_proven_upto = has_row.then_some(self.epochs_proven_upto);
-        if self.known == self.saved {
+        self.current.epochs_proven_upto = has_row.then_some(self.epochs_proven_upto);
+        if self.current == self.saved {
             return Ok(());
         }
         let disk = &*dir.disk;
         let path = dir.join(FILE);
-        let saved = match self.known.encode() {
+        let saved = match self.current.encode() {
             Some(text) => access::replace_small(disk, &path, text.as_bytes()),
             None => {
-                access::unless_missing(disk.remove_file(&path)).and_then(|()| disk.sync_dir(dir))
+                access::ignore_not_found(disk.remove_file(&path)).and_then(|()| disk.sync_dir(dir))
             }
         };
         match saved {
-            Ok(()) => self.saved = self.known.clone(),
+            Ok(()) => self.saved = self.current.clone(),
             Err(error) if is_full(&error) => {}
             Err(error) => return Err(Error::io(&path)(error)),
         }
@@ -86,12 +86,12 @@ impl Ledger {
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.known.is_empty()
+        self.current.is_empty()
     }
 
     /// False if a full disk has refused the last save.
     pub(crate) fn is_saved(&self) -> bool {
-        self.known == self.saved
+        self.current == self.saved
     }
 
     /// Below this offset, the log knows the leader epoch of every record, also of a corrupt one.
@@ -115,9 +115,9 @@ impl Ledger {
     /// Records that recovery has proven the epochs below `upto`. If no corruption lies between that
     /// and the log's `end`, all epochs count as proven, because intact batches show their own.
     pub(crate) fn prove_epochs(&mut self, upto: Offset, end: Offset) {
-        let has_guess = self.known.holes.values().any(|hole_end| *hole_end > upto)
-            || (self.known.reported.is_some() && upto < end);
-        self.epochs_proven_upto = if has_guess { upto } else { ALL };
+        let has_guess = self.current.holes.values().any(|hole_end| *hole_end > upto)
+            || (self.current.reported.is_some() && upto < end);
+        self.epochs_proven_upto = if has_guess { upto } else { ALL_EPOCHS_PROVEN };
     }
 
     /// Whether a report of corruption at `offset` would add nothing.
@@ -127,55 +127,55 @@ impl Ledger {
 
     /// The start of the hole that holds `offset`.
     pub(crate) fn hole_at(&self, offset: Offset) -> Option<Offset> {
-        let (from, upto) = self.known.holes.range(..=offset).next_back()?;
+        let (from, upto) = self.current.holes.range(..=offset).next_back()?;
         (offset < *upto).then_some(*from)
     }
 
     /// Where corruption was reported that a scrub has yet to locate.
     pub fn reported(&self) -> Option<Offset> {
-        self.known.reported
+        self.current.reported
     }
 
     /// Records corruption at `offset` for a scrub to locate, in place of any earlier report.
     pub(crate) fn report(&mut self, offset: Offset) {
-        self.known.reported = Some(offset);
+        self.current.reported = Some(offset);
     }
 
     /// As `report`, but keeps an earlier report if there is one.
     pub(crate) fn report_once(&mut self, offset: Offset) {
-        self.known.reported.get_or_insert(offset);
+        self.current.reported.get_or_insert(offset);
     }
 
     /// Drops the report that a scrub began with, and keeps a newer one.
-    pub(crate) fn locate(&mut self, reported: Option<Offset>) {
-        self.known.reported.take_if(|from| Some(*from) == reported);
+    pub(crate) fn clear_report(&mut self, reported: Option<Offset>) {
+        self.current.reported.take_if(|from| Some(*from) == reported);
     }
 
     /// The end of each hole, by its start.
     pub(crate) fn holes(&self) -> &BTreeMap<Offset, Offset> {
-        &self.known.holes
+        &self.current.holes
     }
 
     /// Records a hole, and returns whether it is new.
     pub(crate) fn add_hole(&mut self, from: Offset, upto: Offset) -> bool {
-        self.known.holes.insert(from, upto).is_none()
+        self.current.holes.insert(from, upto).is_none()
     }
 
     /// Keeps the holes whose start `keep` accepts. Returns whether any was dropped.
     pub(crate) fn retain_holes(&mut self, keep: impl Fn(Offset) -> bool) -> bool {
-        let before = self.known.holes.len();
-        self.known.holes.retain(|from, _| keep(*from));
-        self.known.holes.len() < before
+        let before = self.current.holes.len();
+        self.current.holes.retain(|from, _| keep(*from));
+        self.current.holes.len() < before
     }
 
     pub(crate) fn missing(&self) -> Option<CorruptRange> {
-        self.known.missing
+        self.current.missing
     }
 
     /// Adds to the missing tail that an earlier recovery found.
     pub(crate) fn add_missing(&mut self, new: CorruptRange) {
-        let old = self.known.missing.filter(|old| old.upto > new.from).unwrap_or(new);
-        self.known.missing = Some(CorruptRange {
+        let old = self.current.missing.filter(|old| old.upto > new.from).unwrap_or(new);
+        self.current.missing = Some(CorruptRange {
             upto: old.upto.max(new.upto),
             kind: old.kind.max(new.kind),
             ..new
@@ -184,25 +184,25 @@ impl Ledger {
 
     /// Forgets the missing tail, and returns whether there was one.
     pub(crate) fn forget_missing(&mut self) -> bool {
-        self.known.missing.take().is_some()
+        self.current.missing.take().is_some()
     }
 
     /// Forgets corruption outside `segments`, and a missing tail that is durable again, and then
     /// writes the file.
-    pub(crate) fn settle_and_save(
+    pub(crate) fn prune_and_save(
         &mut self,
         segments: &Segments,
         dir: &LogDir,
     ) -> Result<(), Error> {
-        self.settle(segments.start()..segments.end(), segments.flushed());
+        self.prune(segments.start()..segments.end(), segments.flushed());
         self.save(dir)
     }
 
     /// Forgets corruption outside the log's `offsets`, and a missing tail that is durable again.
-    pub(crate) fn settle(&mut self, offsets: Range<Offset>, flushed: Offset) {
-        self.known.reported.take_if(|from| !offsets.contains(from));
-        self.known.holes.retain(|from, upto| *from < offsets.end && *upto > offsets.start);
-        self.known.missing.take_if(|missing| missing.upto <= flushed);
+    pub(crate) fn prune(&mut self, offsets: Range<Offset>, flushed: Offset) {
+        self.current.reported.take_if(|from| !offsets.contains(from));
+        self.current.holes.retain(|from, upto| *from < offsets.end && *upto > offsets.start);
+        self.current.missing.take_if(|missing| missing.upto <= flushed);
     }
 }
 
@@ -215,9 +215,9 @@ impl Content {
         let rows = parse_rows(text)?;
         let (lowest, ranges) = rows.split_first()?;
         let offset = |text: &str| text.parse().ok().map(Offset);
-        let mut found = Self::default();
+        let mut content = Self::default();
         if ranges.is_empty() {
-            found.reported = offset(lowest);
+            content.reported = offset(lowest);
         }
         for row in ranges {
             let fields: Vec<&str> = row.split(' ').collect();
@@ -225,19 +225,19 @@ impl Content {
             let from = offset(from)?;
             let upto = offset(upto)?;
             match label {
-                "reported" => found.reported = Some(from),
-                "epochs" => found.epochs_proven_upto = Some(upto),
-                "hole" => _ = found.holes.insert(from, upto),
+                "reported" => content.reported = Some(from),
+                "epochs" => content.epochs_proven_upto = Some(upto),
+                "hole" => _ = content.holes.insert(from, upto),
                 "missing" => {
-                    found.missing = Some(CorruptRange { from, upto, kind: CorruptionKind::Corrupt })
+                    content.missing = Some(CorruptRange { from, upto, kind: CorruptionKind::Corrupt })
                 }
                 _ => {
-                    found.missing = Some(CorruptRange { from, upto, kind: CorruptionKind::Suspect })
+                    content.missing = Some(CorruptRange { from, upto, kind: CorruptionKind::Suspect })
                 }
             }
         }
         // Encoding the result again verifies the labels and checksums.
-        (found.encode()? == text).then_some(found)
+        (content.encode()? == text).then_some(content)
     }
 
     /// `None` if there is nothing to remember.

@@ -8,12 +8,12 @@
 //! that follows it. The last base offset may be above `end`: a roll precedes a jump in offsets.
 
 use super::segment::Segment;
-use crate::directory::quarantine::Piece;
+use crate::directory::quarantine::SegmentRange;
 use crate::directory::walk::{End, Extent};
 use crate::error::{Error, OrderViolation};
 use crate::file::access::FileKind;
 use crate::state::epochs::Epochs;
-use crate::state::unsynced::Unsynced;
+use crate::state::unsynced::UnsyncedChanges;
 use purlin_base::types::{LeaderEpoch, Offset};
 use std::collections::{VecDeque, vec_deque};
 use std::io;
@@ -69,7 +69,7 @@ impl Segments {
 
     /// The disk space that is preallocated for later appends.
     pub fn unused_bytes(&self) -> u64 {
-        self.back().map_or(0, |active| active.blocks_end.saturating_sub(active.size))
+        self.back().map_or(0, |active| active.preallocated_end.saturating_sub(active.size))
     }
 
     pub(crate) fn iter_mut(&mut self) -> vec_deque::IterMut<'_, Segment> {
@@ -95,7 +95,8 @@ impl Segments {
         self[segment_index].extent(next.map_or(End::Active(self.end), End::Sealed))
     }
 
-    /// The epochs for `Walker::in_epochs`. A sole replica has no other history, and keeps all.
+    /// The epochs for `Walker::with_required_epochs`. A sole replica has no other history, and
+    /// keeps all.
     pub(crate) fn required_epochs(
         &self,
         epochs: &Epochs,
@@ -164,12 +165,12 @@ impl Segments {
     pub(crate) fn delete_back_to(
         &mut self,
         count: usize,
-        unsynced: &mut Unsynced,
+        unsynced: &mut UnsyncedChanges,
     ) -> Result<usize, Error> {
         let indexes = count..self.len();
         for segment_index in indexes.clone().rev() {
             self.delete(segment_index)?;
-            unsynced.note_names();
+            unsynced.note_dir_change();
         }
         Ok(indexes.len())
     }
@@ -251,7 +252,7 @@ impl Segments {
     }
 
     /// The log's bytes from a position of the segment at `segment_index` on.
-    pub(crate) fn pieces_from(&self, segment_index: usize, mut position: u64) -> Vec<Piece<'_>> {
+    pub(crate) fn pieces_from(&self, segment_index: usize, mut position: u64) -> Vec<SegmentRange<'_>> {
         let segments = self.range(segment_index..);
         segments
             .map(|segment| (&*segment.files, std::mem::take(&mut position)..segment.size))

@@ -27,12 +27,12 @@ const SEGMENT_AHEAD_BYTES_MIN: u64 = 1024 * 1024;
 const APPENDS_MIN: u64 = 4;
 
 /// The most bytes that are allocated ahead of the end of a segment of this size.
-pub(crate) fn blocks_ahead(size: u64) -> u64 {
+pub(crate) fn preallocated_bytes_max(size: u64) -> u64 {
     if size < SEGMENT_AHEAD_BYTES_MIN { 0 } else { size.min(SEGMENT_AHEAD_BYTES_MAX) }
 }
 
 impl Segment {
-    /// Writes bytes after the last batch. The caller then reports them to [`Self::note`].
+    /// Writes bytes after the last batch. The caller then reports them to [`Self::note_batch`].
     /// Preallocation is useless where a write-ahead log takes the small syncs.
     pub(crate) fn write(&mut self, bytes: &[u8], should_preallocate: bool) -> io::Result<()> {
         let file = self.files.log_for_writing()?;
@@ -63,10 +63,10 @@ impl Segment {
     /// limit. Otherwise the files of logs that grow side by side would be fragmented.
     fn preallocate_blocks(&mut self, file: &dyn DiskFile, bytes: u64) {
         let end = self.size + bytes;
-        let ahead = blocks_ahead(end);
-        if end > self.blocks_end && ahead > 0 && self.files.can_preallocate(ahead) {
+        let ahead = preallocated_bytes_max(end);
+        if end > self.preallocated_end && ahead > 0 && self.files.can_preallocate(ahead) {
             file.set_aside(self.size..end + ahead);
-            self.blocks_end = end + ahead;
+            self.preallocated_end = end + ahead;
         }
     }
 
@@ -86,7 +86,7 @@ impl Segment {
         // If earlier appends already wait for the next sync, they share its cost, so zeros gain
         // little.
         let is_worth_it = is_wanted && !self.dirty && zero_bytes >= APPENDS_MIN * written_bytes;
-        if !is_worth_it || !self.files.can_spare(zero_bytes) {
+        if !is_worth_it || !self.files.try_deduct_space(zero_bytes) {
             return Ok(());
         }
         self.length += zero_bytes;
@@ -110,7 +110,7 @@ impl Segment {
             match scanner.step().map_err(self.io())? {
                 Step::Batch { header, .. } => last = header.next_offset(),
                 Step::End => return Ok(()),
-                Step::Bad { position, .. } => break position,
+                Step::Invalid { position, .. } => break position,
             }
         };
         if last == next && is_zero_filled(&*file, end, self.size).map_err(self.io())? {
@@ -122,10 +122,10 @@ impl Segment {
 
     /// Releases the preallocated space. The file needs a sync if [`Self::dirty`] is set afterwards.
     pub(crate) fn trim(&mut self) -> io::Result<()> {
-        if self.length.max(self.blocks_end) > self.size {
+        if self.length.max(self.preallocated_end) > self.size {
             self.files.log_for_writing()?.set_len(self.size)?;
             self.length = self.size;
-            self.blocks_end = 0;
+            self.preallocated_end = 0;
             self.dirty = true;
         }
         Ok(())

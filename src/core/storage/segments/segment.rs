@@ -3,20 +3,20 @@
 //! Only the last segment of a log is appended to. The offset and time indexes are hints, so an
 //! entry is checked against its batch before it is used.
 
-use super::column::{Column, find_written};
-use super::preallocation::blocks_ahead;
+use super::column::{SegmentIndex, find_written};
+use super::preallocation::preallocated_bytes_max;
 use crate::batch::scan::{Scanner, Step};
-use crate::directory::gap_index::Gaps;
+use crate::directory::gap_index::GapTracker;
 use crate::directory::log_dir::LogDir;
 use crate::directory::segment_files::SegmentFiles;
-use crate::directory::stage::Push;
+use crate::directory::stage::PushOptions;
 use crate::directory::walk::{End, Extent, Walker};
 use crate::error::Error;
 use crate::file::access::FileKind;
 use crate::file::index::{PositionEntry, TimeEntry};
 use crate::limits::SEGMENT_AHEAD_BYTES_MAX;
 use crate::limits::wal::RESERVED_BYTES_MIN;
-use crate::state::checkpoints::Resume;
+use crate::state::checkpoints::RecoveryCheckpoint;
 use bytes::Bytes;
 use purlin_base::env::disk::{DiskFile, OpenMode};
 use purlin_base::env::spawn;
@@ -34,8 +34,8 @@ pub struct Segment {
     pub(crate) size: u64,
     /// The length of the log file: the batches, and the preallocated zeros after them.
     pub(crate) length: u64,
-    /// Up to where blocks may have been set aside for the log file.
-    pub(crate) blocks_end: u64,
+    /// The position up to which disk blocks may be preallocated for the log file.
+    pub(crate) preallocated_end: u64,
     /// Whether bytes were written that no flush has begun to sync.
     pub(crate) dirty: bool,
     pub(crate) has_txn_index: bool,
@@ -48,15 +48,15 @@ pub struct Segment {
     max: OnceLock<TimeEntry>,
     /// From a recovery checkpoint: a position with its offset, and the maximum before it.
     resumed_max: Option<((u64, Offset), TimeEntry)>,
-    pub(crate) positions: Column<PositionEntry>,
-    pub(crate) times: Column<TimeEntry>,
+    pub(crate) positions: SegmentIndex<PositionEntry>,
+    pub(crate) times: SegmentIndex<TimeEntry>,
     bytes_since_entry: u64,
-    pub(crate) gaps: Gaps,
+    pub(crate) gaps: GapTracker,
 }
 
 /// The index entries and timestamps that a scan of a segment's batches has collected.
 #[derive(Debug, Default)]
-pub(crate) struct Indexed {
+pub(crate) struct IndexEntries {
     pub(crate) positions: Vec<PositionEntry>,
     pub(crate) times: Vec<TimeEntry>,
     pub(crate) max: Option<TimeEntry>,
@@ -64,8 +64,8 @@ pub(crate) struct Indexed {
     since_entry: u64,
 }
 
-impl Indexed {
-    /// Takes note of one batch, front to back.
+impl IndexEntries {
+    /// Adds the entries for the next batch.
     pub(crate) fn add(
         &mut self,
         position: u64,
@@ -102,7 +102,7 @@ impl Segment {
             size,
             length: size,
             // A crash may have left blocks allocated beyond the end.
-            blocks_end: size + blocks_ahead(size),
+            preallocated_end: size + preallocated_bytes_max(size),
             dirty: false,
             has_txn_index: false,
             txn_crc: 0,
@@ -110,10 +110,10 @@ impl Segment {
             first_timestamp: OnceLock::new(),
             max: OnceLock::new(),
             resumed_max: None,
-            positions: Column::new(FileKind::Index),
-            times: Column::new(FileKind::TimeIndex),
+            positions: SegmentIndex::new(FileKind::Index),
+            times: SegmentIndex::new(FileKind::TimeIndex),
             bytes_since_entry: 0,
-            gaps: Gaps::default(),
+            gaps: GapTracker::default(),
         }
     }
 
@@ -149,9 +149,9 @@ impl Segment {
         Ok(segment)
     }
 
-    pub(crate) fn set_timestamps(&mut self, found: &Indexed) {
-        self.max = found.max.map(OnceLock::from).unwrap_or_default();
-        self.first_timestamp = found.first_timestamp.map(OnceLock::from).unwrap_or_default();
+    pub(crate) fn set_timestamps(&mut self, scanned: &IndexEntries) {
+        self.max = scanned.max.map(OnceLock::from).unwrap_or_default();
+        self.first_timestamp = scanned.first_timestamp.map(OnceLock::from).unwrap_or_default();
     }
 
     pub(crate) fn base(&self) -> Offset {
@@ -186,8 +186,8 @@ impl Segment {
         Ok(())
     }
 
-    /// Takes note of a batch that was written at the end.
-    pub(crate) fn note(&mut self, header: &BatchHeader, interval: u64) {
+    /// Updates the size and the indexes for a batch that was written at the end.
+    pub(crate) fn note_batch(&mut self, header: &BatchHeader, interval: u64) {
         let timestamp = header.max_timestamp;
         let position = self.size;
         let last = header.last_offset();
@@ -224,41 +224,41 @@ impl Segment {
         if let Some(max) = self.max.get().copied().filter(|_| self.size > 0) {
             self.note_time(max);
         }
-        Ok(self.write_waiting())
+        Ok(self.write_buffered())
     }
 
     /// Writes the buffered index entries, and returns the index files.
-    pub(crate) fn write_waiting(&mut self) -> Vec<Arc<dyn DiskFile>> {
-        let positions = self.positions.write_waiting(&self.files);
-        let times = self.times.write_waiting(&self.files);
+    pub(crate) fn write_buffered(&mut self) -> Vec<Arc<dyn DiskFile>> {
+        let positions = self.positions.write_buffered(&self.files);
+        let times = self.times.write_buffered(&self.files);
         positions.into_iter().chain(times).collect()
     }
 
     /// Replaces the indexes by the result of a scan of all batches.
-    pub(crate) fn replace_indexes(&mut self, mut found: Indexed) -> io::Result<()> {
-        found.add_time();
-        self.positions.replace(&self.files, &found.positions)?;
-        self.times.replace(&self.files, &found.times)?;
-        self.bytes_since_entry = found.since_entry;
-        self.set_timestamps(&found);
-        self.files.suspect.store(false, Ordering::Relaxed);
+    pub(crate) fn replace_indexes(&mut self, mut scanned: IndexEntries) -> io::Result<()> {
+        scanned.add_time();
+        self.positions.replace(&self.files, &scanned.positions)?;
+        self.times.replace(&self.files, &scanned.times)?;
+        self.bytes_since_entry = scanned.since_entry;
+        self.set_timestamps(&scanned);
+        self.files.has_suspect_indexes.store(false, Ordering::Relaxed);
         Ok(())
     }
 
     /// As [`Self::replace_indexes`], for the batches after a recovery checkpoint.
-    pub(crate) fn extend_indexes(&mut self, resume: &Resume, mut found: Indexed) -> io::Result<()> {
+    pub(crate) fn extend_indexes(&mut self, resume: &RecoveryCheckpoint, mut scanned: IndexEntries) -> io::Result<()> {
         self.resumed_max = Some((resume.cursor, resume.max));
         self.positions.keep(&self.files, resume.index_entries[0])?;
         self.times.keep(&self.files, resume.index_entries[1])?;
-        found.add_time();
-        for entry in found.positions {
+        scanned.add_time();
+        for entry in scanned.positions {
             self.positions.append(&self.files, entry);
         }
         // The largest timestamp so far may be from before the checkpoint.
         self.note_time(resume.max);
-        found.times.into_iter().for_each(|entry| self.note_time(entry));
-        self.bytes_since_entry = found.since_entry;
-        self.write_waiting();
+        scanned.times.into_iter().for_each(|entry| self.note_time(entry));
+        self.bytes_since_entry = scanned.since_entry;
+        self.write_buffered();
         Ok(())
     }
 
@@ -267,11 +267,11 @@ impl Segment {
         self.files.forget_cached();
         let file = self.files.log().map_err(self.io())?;
         let mut walker = self.walk(&*file, 0)?;
-        let mut found = Indexed::default();
+        let mut scanned = IndexEntries::default();
         while let Some((position, header)) = walker.next_batch().map_err(self.io())? {
-            found.add(position, &header, header.max_timestamp, interval);
+            scanned.add(position, &header, header.max_timestamp, interval);
         }
-        self.replace_indexes(found).map_err(self.io())
+        self.replace_indexes(scanned).map_err(self.io())
     }
 
     /// Where a scan for `target` may begin, by the index: the start of a batch at or before the
@@ -309,15 +309,15 @@ impl Segment {
         Error::Corrupt { offset, path: self.files.path(FileKind::Log), what }
     }
 
-    /// The last time entry that fits, and the position of its batch. The entry is checked against
-    /// that batch.
+    /// The last time entry that satisfies `predicate`, and the position of its batch. The entry is
+    /// checked against that batch.
     pub(crate) fn time_entry(
         &self,
-        fits: impl Fn(TimeEntry) -> bool,
+        predicate: impl Fn(TimeEntry) -> bool,
     ) -> Result<Option<(TimeEntry, u64)>, Error> {
-        let waiting = self.times.last_waiting(&fits);
-        let found = waiting.or_else(|| find_written(&self.files, FileKind::TimeIndex, &fits));
-        let Some(entry) = found else {
+        let buffered = self.times.last_buffered(&predicate);
+        let scanned = buffered.or_else(|| find_written(&self.files, FileKind::TimeIndex, &predicate));
+        let Some(entry) = scanned else {
             return Ok(None);
         };
         if let Some((position, header)) = self.locate(entry.offset)?
@@ -400,7 +400,7 @@ impl Segment {
         self.length = position;
         self.resumed_max.take_if(|(cursor, _)| position < cursor.0);
         self.dirty = false;
-        self.gaps = Gaps::default();
+        self.gaps = GapTracker::default();
         self.files.truncate_gap_index(position).map_err(self.io())?;
         let files = Arc::clone(&self.files);
         let positions = self.positions.truncate(&files, |entry| entry.offset < end);
@@ -427,12 +427,12 @@ impl Segment {
             if self.files.can_preallocate(reserved.end - reserved.start) {
                 // The end is noted even if the reservation fails, because that may leave some
                 // blocks allocated.
-                self.blocks_end = self.blocks_end.max(reserved.end);
+                self.preallocated_end = self.preallocated_end.max(reserved.end);
                 // Without a reservation the caller writes, and reports a full disk.
                 let _ = spawn::in_place(|| file.reserve(reserved));
             }
         }
-        let is_queued = file.push(bytes, self.size, Push { is_cached, is_deferred });
+        let is_queued = file.push(bytes, self.size, PushOptions { is_cached, is_deferred });
         if is_queued {
             self.length = self.length.max(end);
         }

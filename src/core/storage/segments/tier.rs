@@ -1,4 +1,5 @@
-//! What tiering asks of the local files. The log itself knows nothing of the remote tier.
+//! Queries about the local segments that tiered storage needs. The log itself knows nothing of the
+//! remote tier.
 
 use super::list::Segments;
 use crate::error::Error;

@@ -8,13 +8,13 @@ use std::sync::OnceLock;
 
 /// The times at which this process observed a log's offsets, independent of record timestamps.
 #[derive(Debug, Default)]
-pub(crate) struct Ages {
+pub(crate) struct ObservedTimes {
     started: OnceLock<TimestampMs>,
     /// The high watermark reached this offset before this elapsed time.
     reached: Mutex<Option<(Offset, i64)>>,
 }
 
-impl Ages {
+impl ObservedTimes {
     /// When the process started: a lower bound for the times that it has noted.
     pub(crate) fn process_start(&self, clock: &dyn Clock) -> TimestampMs {
         let start = || TimestampMs(clock.now().0.saturating_sub(clock.monotonic_ms()));

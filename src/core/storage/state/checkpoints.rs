@@ -56,7 +56,7 @@ impl Checkpoints {
 
 /// A verified recovery checkpoint: the state from which recovery resumes inside a segment.
 #[derive(Debug)]
-pub(crate) struct Resume {
+pub(crate) struct RecoveryCheckpoint {
     /// Position and offset of the first batch to read.
     pub(crate) cursor: (u64, Offset),
     pub(crate) max: TimeEntry,

@@ -3,23 +3,23 @@
 //! Invariant: the offset is at most the log's end, and one that is restored from a checkpoint is
 //! only a hint until a round has finished.
 
-use super::expiring::Expiring;
+use super::expiring::DeleteHorizons;
 use purlin_base::types::{Offset, TimestampMs};
 
 #[derive(Debug, Default)]
-pub struct Progress {
+pub struct CompactionProgress {
     upto: Offset,
     /// Whether `upto` comes from a checkpoint, which may be newer than restored segments.
     is_hint: bool,
     /// The tombstones and markers that the last round kept until their delete horizon.
-    expiring: Expiring,
+    delete_horizons: DeleteHorizons,
     /// Counts the segments that were replaced by one that lacks an expired tombstone or marker.
     expiries: i64,
     /// The offset after the last expired tombstone that was removed since the log was opened.
     tombstones_removed_below: Offset,
 }
 
-impl Progress {
+impl CompactionProgress {
     /// The offset up to which the log is compacted.
     pub fn upto(&self) -> Offset {
         self.upto
@@ -35,15 +35,15 @@ impl Progress {
     }
 
     pub(crate) fn expired_upto(&self, now: TimestampMs) -> Option<Offset> {
-        self.expiring.due(now).map(|due| due.min(self.upto))
+        self.delete_horizons.due(now).map(|due| due.min(self.upto))
     }
 
     pub(crate) fn restore(&mut self, offset: Offset, end: Offset) {
         (self.upto, self.is_hint) = (if offset <= end { offset } else { Offset::ZERO }, true);
     }
 
-    pub(crate) fn end_round(&mut self, upto: Offset, expiring: Expiring) {
-        (self.upto, self.is_hint, self.expiring) = (upto, false, expiring);
+    pub(crate) fn end_round(&mut self, upto: Offset, delete_horizons: DeleteHorizons) {
+        (self.upto, self.is_hint, self.delete_horizons) = (upto, false, delete_horizons);
     }
 
     pub(crate) fn note_expiry(&mut self, tombstones_below: Offset) {
@@ -59,7 +59,7 @@ impl Progress {
 
     /// The offset after the last tombstone that a compaction horizon at `horizon` lets expire.
     pub fn tombstones_below(&self, horizon: Offset) -> Offset {
-        self.expiring.tombstones_below(horizon)
+        self.delete_horizons.tombstones_below(horizon)
     }
 
     pub(crate) fn truncate(&mut self, end: Offset) {

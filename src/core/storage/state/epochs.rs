@@ -30,7 +30,7 @@ pub(crate) fn epoch_of(
 }
 
 /// Whether the batch has another epoch than the entries say.
-pub(crate) fn is_foreign(entries: &[(LeaderEpoch, Offset)], batch: &BatchHeader) -> bool {
+pub(crate) fn has_wrong_epoch(entries: &[(LeaderEpoch, Offset)], batch: &BatchHeader) -> bool {
     batch.leader_epoch != LeaderEpoch::NONE
         && epoch_of(entries, batch).is_some_and(|epoch| epoch != batch.leader_epoch)
 }
@@ -147,7 +147,7 @@ impl Epochs {
     }
 
     /// Records that `epoch` holds `offsets`, as repaired batches show.
-    pub(crate) fn learn(&mut self, epoch: LeaderEpoch, offsets: std::ops::Range<Offset>) {
+    pub(crate) fn record_repaired_range(&mut self, epoch: LeaderEpoch, offsets: std::ops::Range<Offset>) {
         let start = offsets.start;
         if !epoch.is_known()
             || matches!(self.between(start, offsets.end)[..], [known] if known.0 == epoch && known.1 <= start)

@@ -9,7 +9,7 @@ use std::ops::Range;
 const EXPIRY_TIMES_MAX: usize = 256;
 
 #[derive(Debug, Default)]
-pub(crate) struct Expiring {
+pub(crate) struct DeleteHorizons {
     /// For each delete horizon (KIP-534), the offset after the last batch that carries it.
     times: BTreeMap<TimestampMs, Offset>,
     /// Ascending ranges that cover the kept tombstones: one for each run with the same delete
@@ -17,7 +17,7 @@ pub(crate) struct Expiring {
     tombstones: Vec<(TimestampMs, Range<Offset>)>,
 }
 
-impl Expiring {
+impl DeleteHorizons {
     pub(crate) fn note(&mut self, at: TimestampMs, upto: Offset) {
         let known = self.times.entry(at).or_insert(upto);
         *known = upto.max(*known);

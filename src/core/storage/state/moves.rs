@@ -1,34 +1,34 @@
 //! Tells work that runs without a log's lock whether the segments are still as it saw them.
 //!
-//! Invariant: a *move*, which truncates, overwrites or replaces stored batches, is announced before
-//! it begins. Dropping the log counts as one. Appends and removals at the front do not.
+//! Invariant: a *rewrite*, which truncates, overwrites or replaces stored batches, is counted
+//! before it begins. Dropping the log counts as one. Appends and removals at the front do not.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 /// Counts one log's truncations, repairs and replaced segments.
 #[derive(Debug, Default)]
-pub(crate) struct Moves(Arc<AtomicU64>);
+pub(crate) struct RewriteCounter(Arc<AtomicU64>);
 
-/// The count at one moment.
+/// A snapshot of the counter, which detects later rewrites.
 #[derive(Debug, Clone)]
-pub(crate) struct MoveWatch {
+pub(crate) struct RewriteWatch {
     count: Arc<AtomicU64>,
     seen: u64,
 }
 
-impl Moves {
-    pub(crate) fn announce(&self) {
+impl RewriteCounter {
+    pub(crate) fn increment(&self) {
         self.0.fetch_add(1, Ordering::AcqRel);
     }
 
-    pub(crate) fn watch(&self) -> MoveWatch {
-        MoveWatch { count: Arc::clone(&self.0), seen: self.0.load(Ordering::Acquire) }
+    pub(crate) fn watch(&self) -> RewriteWatch {
+        RewriteWatch { count: Arc::clone(&self.0), seen: self.0.load(Ordering::Acquire) }
     }
 }
 
-impl MoveWatch {
-    pub(crate) fn has_moved(&self) -> bool {
+impl RewriteWatch {
+    pub(crate) fn has_changed(&self) -> bool {
         self.count.load(Ordering::Acquire) != self.seen
     }
 
@@ -36,8 +36,8 @@ impl MoveWatch {
         self.seen
     }
 
-    /// Whether both watches are of the same log, with no move between them.
-    pub(crate) fn agrees_with(&self, other: &Self) -> bool {
+    /// Whether both watches are of the same log, with no rewrite between them.
+    pub(crate) fn is_same_version(&self, other: &Self) -> bool {
         Arc::ptr_eq(&self.count, &other.count) && self.seen == other.seen
     }
 }

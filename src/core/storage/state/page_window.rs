@@ -24,10 +24,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 const CACHED_AFTER_READ_BYTES: u64 = 256 * 1024 * 1024;
 
 /// A smaller piece counts as this many bytes, which bounds the number of pieces in the window.
-const PIECE_BYTES_LEAST: u64 = 16 * 1024;
+const PIECE_BYTES_MIN: u64 = 16 * 1024;
 
 /// A piece that leaves the window is queued again only while fewer than this many are tracked.
-const PIECES_AGAIN_MAX: usize = 16 * 1024;
+const REQUEUED_PIECES_MAX: usize = 16 * 1024;
 
 /// A reader counts as active until this many windows of bytes have passed since its last read.
 const WINDOWS_REMEMBERED: u64 = 4;
@@ -36,7 +36,7 @@ const WINDOWS_REMEMBERED: u64 = 4;
 const STEP_BYTES: u64 = 1024 * 1024;
 
 /// The byte range of the `STEP_BYTES` pieces of a file that end between two positions.
-pub(crate) fn whole_steps(from: u64, upto: u64) -> Range<u64> {
+pub(crate) fn completed_steps(from: u64, upto: u64) -> Range<u64> {
     from - from % STEP_BYTES..upto - upto % STEP_BYTES
 }
 
@@ -70,8 +70,8 @@ struct Reads {
     /// Where the last piece ended.
     next: (Offset, u64),
     last: Option<u64>,
-    /// When somebody last read elsewhere than where the last piece ended.
-    elsewhere: Option<u64>,
+    /// When a read last began somewhere other than at the end of the previous one.
+    last_seek: Option<u64>,
 }
 
 impl Readers {
@@ -89,9 +89,9 @@ impl Readers {
     fn note<F>(&self, piece: &Span<F>, now: u64) {
         let mut reads = self.reads.lock();
         // Where a segment begins, the one before may have ended.
-        let goes_on = piece.bytes.start == 0 || reads.next == (piece.base, piece.bytes.start);
-        if !goes_on && reads.last.is_some() {
-            reads.elsewhere = Some(now);
+        let is_sequential = piece.bytes.start == 0 || reads.next == (piece.base, piece.bytes.start);
+        if !is_sequential && reads.last.is_some() {
+            reads.last_seek = Some(now);
         }
         reads.next = (piece.base, piece.bytes.end);
         reads.last = Some(now);
@@ -99,11 +99,11 @@ impl Readers {
 
     /// Whether a reader that was active at or after `since` may still need a piece with this kind
     /// of access.
-    fn want(&self, access: Access, since: u64) -> bool {
+    fn may_need(&self, access: Access, since: u64) -> bool {
         let reads = self.reads.lock();
         let last = match access {
             Access::Written => reads.last,
-            Access::Read => reads.elsewhere,
+            Access::Read => reads.last_seek,
         };
         last.is_some_and(|last| last >= since)
     }
@@ -144,7 +144,7 @@ impl<F: Clone> PageWindow<F> {
     }
 
     /// Adds a piece to the window, and returns the pieces whose pages should be released.
-    pub(crate) fn pass(
+    pub(crate) fn record_access(
         &self,
         piece: Span<F>,
         access: Access,
@@ -156,27 +156,27 @@ impl<F: Clone> PageWindow<F> {
         if access == Access::Read {
             readers.note(&piece, since);
         }
-        state.passed_bytes += (piece.bytes.end - piece.bytes.start).max(PIECE_BYTES_LEAST);
+        state.passed_bytes += (piece.bytes.end - piece.bytes.start).max(PIECE_BYTES_MIN);
         let readers = Arc::clone(readers);
         state.recent.push_back(PageAccess { piece, access, readers, since, is_released: false });
         let now = state.passed_bytes;
-        let begins = now.saturating_sub(self.bytes_max);
-        let remembered = now.saturating_sub(self.bytes_max.saturating_mul(WINDOWS_REMEMBERED));
-        let mut unwanted = Vec::new();
-        while state.recent.front().is_some_and(|oldest| oldest.since < begins)
+        let window_start = now.saturating_sub(self.bytes_max);
+        let active_since = now.saturating_sub(self.bytes_max.saturating_mul(WINDOWS_REMEMBERED));
+        let mut releasable = Vec::new();
+        while state.recent.front().is_some_and(|oldest| oldest.since < window_start)
             && let Some(mut oldest) = state.recent.pop_front()
         {
             let was_released = oldest.is_released;
-            oldest.is_released = !oldest.readers.want(oldest.access, remembered);
+            oldest.is_released = !oldest.readers.may_need(oldest.access, active_since);
             if oldest.is_released {
-                unwanted.push(oldest.piece.clone());
+                releasable.push(oldest.piece.clone());
             }
-            if !was_released && state.recent.len() < PIECES_AGAIN_MAX {
+            if !was_released && state.recent.len() < REQUEUED_PIECES_MAX {
                 oldest.since = now;
                 state.recent.push_back(oldest);
             }
         }
-        unwanted
+        releasable
     }
 }
 
@@ -188,14 +188,14 @@ mod tests {
     const MIB: u64 = 1024 * 1024;
 
     /// What is given back when the piece of a MiB that begins at `mib` is written or read.
-    fn pass(
+    fn record_access(
         window: &PageWindow<&'static str>,
         log: (&'static str, &Arc<Readers>),
         access: Access,
         mib: u64,
     ) -> Vec<(&'static str, u64)> {
         let piece = Span { file: log.0, base: Offset(7), bytes: mib * MIB..(mib + 1) * MIB };
-        let unwanted = window.pass(piece, access, log.1);
+        let unwanted = window.record_access(piece, access, log.1);
         unwanted.iter().map(|piece| (piece.file, piece.bytes.start / MIB)).collect()
     }
 
@@ -247,10 +247,10 @@ mod tests {
         let log = Arc::default();
         for at in 0..1000 {
             let piece = Span { file: (), base: Offset(0), bytes: at..at + 1 };
-            window.pass(piece, Read, &log);
+            window.record_access(piece, Read, &log);
         }
         let state = window.state.lock();
         let count = state.recent.len() as u64;
-        assert!(count <= 2 * MIB / PIECE_BYTES_LEAST + 1, "{count}");
+        assert!(count <= 2 * MIB / PIECE_BYTES_MIN + 1, "{count}");
     }
 }

@@ -1,9 +1,9 @@
 //! The tail cache: recent batches as they were appended, so that followers and consumers at the
 //! end of a log never touch a file.
 //!
-//! Each log has its own queue; one budget spans all logs of a data directory, and what was
-//! appended first leaves first. Batches also leave with age: on a quiet node, small ones would else
-//! pile up for days, each keeping a page of the heap resident.
+//! Each log has its own queue; one budget spans all logs of a data directory, and the oldest batch
+//! is evicted first. Batches also expire with age: on a quiet node, small ones would otherwise pile
+//! up for days, each keeping a page of the heap resident.
 //!
 //! Invariant: a queue holds a gapless run of batches up to the end of its log, or nothing.
 
@@ -57,17 +57,17 @@ impl Tail {
             Some(after) => chunks.len() - after,
             None => chunks.partition_point(|chunk| chunk.last < from),
         };
-        let mut taken = Batches::new();
+        let mut batches = Batches::new();
         let mut bytes = 0;
         for chunk in chunks.range(at..) {
             bytes += chunk.bytes.len();
-            let forced = taken.is_empty() && at_least_one;
+            let forced = batches.is_empty() && at_least_one;
             if chunk.last >= upto || (bytes > bytes_max && !forced) {
                 break;
             }
-            taken.push(chunk.bytes.clone());
+            batches.push(chunk.bytes.clone());
         }
-        Some(taken)
+        Some(batches)
     }
 
     /// Drops the batches that hold an offset at or above `end`.
@@ -106,14 +106,15 @@ fn shrink<T>(queue: &mut VecDeque<T>) {
     }
 }
 
+/// One batch in the eviction order, and the bytes that it is charged.
 #[derive(Debug)]
-struct Pushed {
+struct QueuedBatch {
     log: Weak<Tail>,
     last: Offset,
     bytes: usize,
 }
 
-impl Pushed {
+impl QueuedBatch {
     fn evict(self) {
         if let Some(log) = self.log.upgrade() {
             log.evict(self.last);
@@ -123,22 +124,22 @@ impl Pushed {
 
 #[derive(Debug, Default)]
 struct Queue {
-    pushed: VecDeque<Pushed>,
+    queued: VecDeque<QueuedBatch>,
     bytes: usize,
     /// How many entries at the front were already queued at the last [`TailBudget::age`].
     old: usize,
 }
 
 impl Queue {
-    fn pop(&mut self) -> Option<Pushed> {
-        let oldest = self.pushed.pop_front()?;
+    fn pop(&mut self) -> Option<QueuedBatch> {
+        let oldest = self.queued.pop_front()?;
         self.bytes -= oldest.bytes;
         self.old = self.old.saturating_sub(1);
         Some(oldest)
     }
 }
 
-/// What all tails of a data directory may hold together.
+/// The memory budget that all tail caches of a data directory share.
 #[derive(Debug)]
 pub(crate) struct TailBudget {
     queue: Mutex<Queue>,
@@ -158,8 +159,8 @@ impl TailBudget {
         self.queue.lock().bytes
     }
 
-    /// Adds one appended batch to its log's tail, and drops the oldest of all logs where the
-    /// budget asks for it.
+    /// Adds one appended batch to its log's tail, and drops the oldest of all logs if the budget is
+    /// exceeded.
     pub(crate) fn push(&self, log: &Arc<Tail>, base: Offset, last: Offset, bytes: Bytes) {
         let cost = bytes.len() + OVERHEAD_BYTES;
         if cost > self.bytes_max {
@@ -168,31 +169,31 @@ impl TailBudget {
             return;
         }
         log.push(Chunk { base, last, bytes });
-        self.enqueue(Pushed { log: Arc::downgrade(log), last, bytes: cost });
+        self.enqueue(QueuedBatch { log: Arc::downgrade(log), last, bytes: cost });
     }
 
     /// Counts memory that the latest batches hold beyond their own bytes, until they have left.
     pub(crate) fn charge(&self, bytes: usize) {
-        self.enqueue(Pushed {
+        self.enqueue(QueuedBatch {
             log: Weak::new(),
             last: Offset::NONE,
             bytes: bytes + OVERHEAD_BYTES,
         });
     }
 
-    fn enqueue(&self, pushed: Pushed) {
+    fn enqueue(&self, queued: QueuedBatch) {
         let mut evicted = SmallVec::<_, 4>::new();
         {
             let mut queue = self.queue.lock();
-            queue.bytes += pushed.bytes;
-            queue.pushed.push_back(pushed);
+            queue.bytes += queued.bytes;
+            queue.queued.push_back(queued);
             while queue.bytes > self.bytes_max
                 && let Some(oldest) = queue.pop()
             {
                 evicted.push(oldest);
             }
         }
-        evicted.into_iter().for_each(Pushed::evict);
+        evicted.into_iter().for_each(QueuedBatch::evict);
     }
 
     /// Drops the batches that were there at the previous call.
@@ -201,8 +202,8 @@ impl TailBudget {
             // The lock is taken for one batch at a time, since every append needs it.
             let mut queue = self.queue.lock();
             let Some(oldest) = (queue.old > 0).then(|| queue.pop()).flatten() else {
-                queue.old = queue.pushed.len();
-                return shrink(&mut queue.pushed);
+                queue.old = queue.queued.len();
+                return shrink(&mut queue.queued);
             };
             drop(queue);
             oldest.evict();

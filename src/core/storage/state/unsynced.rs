@@ -9,28 +9,28 @@ use purlin_base::types::Offset;
 use std::sync::Arc;
 
 #[derive(Debug, Default)]
-pub(crate) struct Unsynced {
+pub(crate) struct UnsyncedChanges {
     /// The bytes that were appended since the last flush began.
     bytes: u64,
     files: Vec<Arc<dyn DiskFile>>,
     /// Whether `epoch-starts` has an unsynced entry of this log.
     epochs: bool,
     /// Whether files were created or removed.
-    names: bool,
+    dir_changed: bool,
     /// Whether the active segment has changes that are no appends.
     rewrite: bool,
     /// The highest flushed offset that the flush in flight may report.
     in_flight: Option<Offset>,
 }
 
-/// What a flush has taken over.
-pub(crate) struct Taken {
+/// The changes that one flush makes durable.
+pub(crate) struct FlushContents {
     pub(crate) bytes: u64,
     pub(crate) epochs: bool,
-    pub(crate) names: bool,
+    pub(crate) dir_changed: bool,
 }
 
-impl Unsynced {
+impl UnsyncedChanges {
     pub(crate) fn note_append(&mut self, bytes: usize) {
         self.bytes += bytes as u64;
     }
@@ -43,8 +43,8 @@ impl Unsynced {
         self.epochs = true;
     }
 
-    pub(crate) fn note_names(&mut self) {
-        self.names = true;
+    pub(crate) fn note_dir_change(&mut self) {
+        self.dir_changed = true;
     }
 
     pub(crate) fn note_rewrite(&mut self) {
@@ -60,17 +60,17 @@ impl Unsynced {
         self.bytes
     }
 
-    pub(crate) fn has_names(&self) -> bool {
-        self.names
+    pub(crate) fn has_dir_change(&self) -> bool {
+        self.dir_changed
     }
 
-    pub(crate) fn has_files_or_names(&self) -> bool {
-        self.names || !self.files.is_empty()
+    pub(crate) fn has_files_or_dir_change(&self) -> bool {
+        self.dir_changed || !self.files.is_empty()
     }
 
     /// The appended bytes, if an entry in the write-ahead log would cover every change.
     pub(crate) fn only_appends(&self) -> Option<u64> {
-        (!self.rewrite && !self.has_files_or_names()).then_some(self.bytes)
+        (!self.rewrite && !self.has_files_or_dir_change()).then_some(self.bytes)
     }
 
     /// Takes the files that await a sync, for a flush that syncs the segments too.
@@ -79,13 +79,13 @@ impl Unsynced {
         std::mem::take(&mut self.files)
     }
 
-    pub(crate) fn begin_flush(&mut self, end: Offset) -> Taken {
+    pub(crate) fn begin_flush(&mut self, end: Offset) -> FlushContents {
         purlin_base::dev_assert!(
             self.in_flight.is_none() && self.files.is_empty() && !self.rewrite
         );
-        let Self { bytes, epochs, names, .. } =
+        let Self { bytes, epochs, dir_changed, .. } =
             std::mem::replace(self, Self { in_flight: Some(end), ..Self::default() });
-        Taken { bytes, epochs, names }
+        FlushContents { bytes, epochs, dir_changed }
     }
 
     /// Undoes [`Self::begin_flush`], for a flush of nothing but appends.

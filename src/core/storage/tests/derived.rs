@@ -207,7 +207,7 @@ fn the_scrub_rebuilds_an_offset_or_time_index_with_any_flipped_bit() {
             let found =
                 log.by_time().offset_for_timestamp(TimestampMs(NOW + 1), ALL).expect("look up");
             assert_eq!(found.map(|found| found.offset), Some(Offset(8)), "{suffix}, bit {bit}");
-            log.segments[0].files.suspect.store(false, std::sync::atomic::Ordering::Relaxed);
+            log.segments[0].files.has_suspect_indexes.store(false, std::sync::atomic::Ordering::Relaxed);
             log.repairer().scrub_all().expect("scrub");
             assert_eq!(content(), intact, "{suffix}, bit {bit}");
         }

@@ -168,8 +168,8 @@ fn a_log_that_appends_to_a_removed_segment_can_be_reopened_if_it_has_peers() {
 
 #[test]
 fn a_log_that_syncs_a_removed_segment_can_be_reopened_if_only_peers_have_its_records() {
-    for (has_peers, is_logged) in [(true, false), (false, false), (true, true)] {
-        println!("peers: {has_peers}, in the write-ahead log: {is_logged}");
+    for (has_peers, has_records_only_in_wal) in [(true, false), (false, false), (true, true)] {
+        println!("peers: {has_peers}, in the write-ahead log: {has_records_only_in_wal}");
         let node = Node::start(LogFixture::new(), 1 << 20);
         let mut log = node.open(0);
         log.dir.has_peers = has_peers;
@@ -180,14 +180,14 @@ fn a_log_that_syncs_a_removed_segment_can_be_reopened_if_only_peers_have_its_rec
         node.fixture.disk.remove_file(&log_file(0)).expect("remove");
         // A small append is queued without opening the file, so the sync is the first to miss it.
         append(&mut log, plain(1));
-        if is_logged {
+        if has_records_only_in_wal {
             assert_eq!(flush(&mut log), Offset(2));
         }
         let flushed = log.flushed_offset();
         assert!(matches!(log.flushing().flush_now(), Err(Error::Failed(_))));
         assert!(log.flushing().start_flush().is_none());
         assert_eq!(log.flushed_offset(), flushed);
-        assert_eq!(log.dir.is_reopenable(), has_peers && !is_logged);
+        assert_eq!(log.dir.is_reopenable(), has_peers && !has_records_only_in_wal);
         if log.dir.is_reopenable() {
             drop(log);
             assert!(node.open(0).flushed_offset() <= flushed);

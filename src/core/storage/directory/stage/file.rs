@@ -2,7 +2,7 @@
 
 use super::Stage;
 use crate::directory::wal::buffer::misalignment;
-use crate::error::{Unwritten, is_descriptor_shortage, is_full};
+use crate::error::{StagedWriteError, is_descriptor_shortage, is_full};
 use crate::file::group::Group;
 use crate::limits::wal::{
     DIRECT_ALIGNMENT_BYTES, DIRECT_WRITE_BYTES_MIN, RESERVED_BYTES_MIN, STAGE_WRITE_BYTES_MAX,
@@ -47,8 +47,8 @@ struct Queue {
     /// Whether the batches should end up in the page cache.
     is_cached: bool,
     /// Whether the file is in the background writer's backlog.
-    is_enlisted: bool,
-    /// Whether the last write failed. Appends then write for themselves, and so report the error.
+    is_in_backlog: bool,
+    /// Whether the last write failed. Appends then bypass the queue, and so report the error.
     is_failing: bool,
     /// Whether a batch may hold the memory of its whole request.
     holds_requests: bool,
@@ -64,7 +64,7 @@ impl Queue {
 
 /// How a batch is queued.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Push {
+pub(crate) struct PushOptions {
     /// Whether the batch should end up in the page cache.
     pub(crate) is_cached: bool,
     /// Whether the batch may be queued without a reservation of disk space.
@@ -87,9 +87,9 @@ impl StagedFile {
         queue.bytes.end - queue.bytes.start
     }
 
-    /// Whether the queue, with `more` bytes, is too small to reopen the file for.
-    pub(crate) fn can_defer(&self, more: u64) -> bool {
-        !self.file.has_descriptor() && self.queued_bytes() + more <= RESERVED_BYTES_MIN
+    /// Whether the queue, with `added_bytes` bytes, is too small to reopen the file for.
+    pub(crate) fn can_defer(&self, added_bytes: u64) -> bool {
+        !self.file.has_descriptor() && self.queued_bytes() + added_bytes <= RESERVED_BYTES_MIN
     }
 
     /// Queues `bytes` for `position`, the end of the batches so far, without a system call. After
@@ -98,7 +98,7 @@ impl StagedFile {
         self: &Arc<Self>,
         bytes: &Bytes,
         position: u64,
-        Push { is_cached, is_deferred }: Push,
+        PushOptions { is_cached, is_deferred }: PushOptions,
     ) -> bool {
         let Some(stage) = &self.stage else { return false };
         let length = bytes.len() as u64;
@@ -118,7 +118,7 @@ impl StagedFile {
         queue.batches.push(if is_deferred { Bytes::copy_from_slice(bytes) } else { bytes.clone() });
         queue.holds_requests |= !is_deferred;
         queue.is_cached = is_cached;
-        let is_new = !std::mem::replace(&mut queue.is_enlisted, true);
+        let is_new = !std::mem::replace(&mut queue.is_in_backlog, true);
         drop(queue);
         if is_new {
             stage.schedule_write(Arc::downgrade(self));
@@ -132,11 +132,11 @@ impl StagedFile {
     }
 
     pub(super) fn write_in_background(self: &Arc<Self>, stage: &Arc<Stage>) {
-        if self.queued_bytes() > 0 && self.can_defer(0) && !stage.is_filling(stage.bytes()) {
+        if self.queued_bytes() > 0 && self.can_defer(0) && !stage.is_half_full(stage.bytes()) {
             self.queue.lock().release_requests();
             return stage.schedule_write(Arc::downgrade(self));
         }
-        self.queue.lock().is_enlisted = false;
+        self.queue.lock().is_in_backlog = false;
         if let Err(error) = self.write_queue(true) {
             purlin_base::debug!(%error, "a segment write failed; the next append or sync repeats it");
         }
@@ -144,7 +144,7 @@ impl StagedFile {
 
     /// Forgets the queued batches that end after `position`.
     pub(crate) fn discard_from(&self, position: u64) {
-        let _alone = purlin_base::env::spawn::lock_in_place(&self.writing);
+        let _guard = purlin_base::env::spawn::lock_in_place(&self.writing);
         let mut queue = self.queue.lock();
         while queue.bytes.end > position
             && let Some(batch) = queue.batches.pop()
@@ -159,7 +159,7 @@ impl StagedFile {
             return Ok(());
         }
         self.write_queue(true).map_err(|error| {
-            if is_full(&error) { io::Error::new(error.kind(), Unwritten(error)) } else { error }
+            if is_full(&error) { io::Error::new(error.kind(), StagedWriteError(error)) } else { error }
         })
     }
 
@@ -175,7 +175,7 @@ impl StagedFile {
             return Ok(());
         };
         spawn::in_place(|| {
-            let _alone = self.writing.lock();
+            let _guard = self.writing.lock();
             let (bytes, batches, is_cached) = {
                 let queue = self.queue.lock();
                 (queue.bytes.clone(), queue.batches.clone(), queue.is_cached)
@@ -224,9 +224,9 @@ impl StagedFile {
                 () if is_direct && at < blocks.start => blocks.start,
                 () => bytes.end,
             };
-            let most =
+            let write_bytes_max =
                 if is_aligned { STAGE_WRITE_BYTES_MAX as u64 } else { CACHED_WRITE_BYTES_MAX };
-            let length = (end - at).min(most);
+            let length = (end - at).min(write_bytes_max);
             let piece = &mut buffer[skipped..][..length as usize];
             copy_from(batches, at - bytes.start, piece);
             if is_aligned {
@@ -392,7 +392,7 @@ mod tests {
         let file = StagedFile::new(open(0).unwrap(), Some(Arc::clone(&stage)));
         file.queue.lock().reserved_end = 100;
         let request = Bytes::from(vec![7; 1_000]);
-        assert!(file.push(&request.slice(..100), 0, Push { is_cached: true, is_deferred: false }));
+        assert!(file.push(&request.slice(..100), 0, PushOptions { is_cached: true, is_deferred: false }));
         let _others: Vec<_> = (1..9).map(|name| open(name).unwrap()).collect();
 
         file.write_in_background(&stage);

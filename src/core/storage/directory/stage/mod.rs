@@ -11,11 +11,11 @@
 //! - Reads see queued bytes. A sync, and every other change of the file, writes them first.
 //! - A batch is acknowledged only after the kernel has it, in its segment or in the write-ahead
 //!   log. So one that is acknowledged without a flush is not queued.
-//! - The queued bytes of all logs are bounded. Beyond that, appends write for themselves.
+//! - The queued bytes of all logs are bounded. Beyond that, appends bypass the stage.
 
 mod file;
 
-pub(crate) use file::{Push, StagedFile};
+pub(crate) use file::{PushOptions, StagedFile};
 
 use crate::limits::wal::STAGE_WRITE_BYTES_MAX;
 use purlin_base::env::buffers::Buffers;
@@ -43,7 +43,7 @@ pub(crate) struct Stage {
     allows_direct: [AtomicBool; 2],
     buffers: Arc<Buffers>,
     backlog: Mutex<Backlog>,
-    filling: Condvar,
+    half_full: Condvar,
 }
 
 #[derive(Debug, Default)]
@@ -65,7 +65,7 @@ impl Stage {
             allows_direct: [false, true].map(allows),
             buffers: Buffers::new(STAGE_BUFFERS_BYTES_MAX),
             backlog: Mutex::default(),
-            filling: Condvar::new(),
+            half_full: Condvar::new(),
         })
     }
 
@@ -94,11 +94,11 @@ impl Stage {
         let Ok(before) = self.bytes.try_update(Ordering::Relaxed, Ordering::Relaxed, add) else {
             return false;
         };
-        if !self.is_filling(before) && self.is_filling(before + bytes) {
+        if !self.is_half_full(before) && self.is_half_full(before + bytes) {
             // The lock ensures that the writer is either waiting or yet to look, so no wake-up is
             // lost.
             let _backlog = self.backlog.lock();
-            self.filling.notify_one();
+            self.half_full.notify_one();
         }
         true
     }
@@ -108,7 +108,7 @@ impl Stage {
     }
 
     /// Whether `bytes` exceed half of the budget, from which the background writer stops waiting.
-    fn is_filling(&self, bytes: u64) -> bool {
+    fn is_half_full(&self, bytes: u64) -> bool {
         bytes > self.bytes_max / 2
     }
 
@@ -122,11 +122,11 @@ impl Stage {
         if !backlog.has_writer {
             let stage = Arc::clone(self);
             // After a failure, the next file tries again, and syncs write what they need.
-            backlog.has_writer = spawn::thread("segment-writer", move || stage.serve()).is_ok();
+            backlog.has_writer = spawn::thread("segment-writer", move || stage.run_writer()).is_ok();
         }
     }
 
-    fn serve(self: &Arc<Self>) {
+    fn run_writer(self: &Arc<Self>) {
         while let Some(files) = self.next_round() {
             spawn::in_parallel("segment-writer", 1, files, |file| {
                 file.upgrade().inspect(|file| file.write_in_background(self));
@@ -138,11 +138,11 @@ impl Stage {
     /// Waits until the backlog is old or large enough. `None` ends the writer.
     fn next_round(&self) -> Option<Vec<Weak<StagedFile>>> {
         let can_wait =
-            |backlog: &mut Backlog| backlog.files.is_empty() || !self.is_filling(self.bytes());
+            |backlog: &mut Backlog| backlog.files.is_empty() || !self.is_half_full(self.bytes());
         let mut backlog = self.backlog.lock();
         let waits = (backlog.files.len() as u64 / STAGE_FILES_PER_WAIT).max(1);
         let wait = Duration::from_millis(STAGE_MS_MAX * waits);
-        self.filling.wait_while_for(&mut backlog, can_wait, wait);
+        self.half_full.wait_while_for(&mut backlog, can_wait, wait);
         backlog.has_writer = !backlog.files.is_empty();
         backlog.has_writer.then(|| std::mem::take(&mut backlog.files))
     }

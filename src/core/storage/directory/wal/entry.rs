@@ -9,7 +9,7 @@
 //! The salt is random and part of the file's name. Neither a record's value nor what is left in a
 //! reused file can therefore pass for an entry.
 
-use super::member::Member;
+use super::member::WalMember;
 use crate::state::tail::Batches;
 use bytes::{Buf as _, BufMut as _};
 use purlin_base::env::rng;
@@ -73,7 +73,7 @@ impl EntryLocation {
 /// One flush of one log, to be written.
 #[derive(Debug)]
 pub(crate) struct Entry {
-    pub(crate) member: Arc<Member>,
+    pub(crate) wal_member: Arc<WalMember>,
     pub(super) generation: u64,
     pub(super) location: EntryLocation,
     pub(super) batches: Batches,

@@ -3,10 +3,10 @@
 //! A cancellation can be lost with the end of the write-ahead log. The entries before it then
 //! describe batches that were truncated or compacted, and others may lie in their place.
 
-use super::scan::Stored;
+use super::scan::StoredEntry;
 use crate::batch::scan::{Scanner, Step};
-use crate::directory::walk::{End, Extent, Jumps, Walker};
-use crate::durability::offsets::Durable;
+use crate::directory::walk::{End, Extent, OffsetGaps, Walker};
+use crate::durability::offsets::DurableOffsets;
 use crate::file::access::{FileKind, path_of};
 use crate::file::index::{Entry as _, PositionEntry, last_where};
 use purlin_base::env::disk::{Disk, DiskFile, OpenMode};
@@ -18,8 +18,8 @@ use std::io;
 use std::ops::Range;
 use std::path::Path;
 
-/// A segment before replay.
-pub(super) struct Target<'a> {
+/// The segment that entries would be replayed into.
+pub(super) struct ReplayTarget<'a> {
     pub(super) disk: &'a dyn Disk,
     pub(super) dir: &'a Path,
     pub(super) base: Offset,
@@ -27,32 +27,32 @@ pub(super) struct Target<'a> {
     pub(super) length: u64,
 }
 
-impl Target<'_> {
+impl ReplayTarget<'_> {
     /// How many of `entries` may be replayed. `next` is the base offset of the following segment.
     ///
     /// A segment is synced before its entries are cancelled. So once a cancellation is known to be
     /// lost, no entry is needed, and only those that change nothing count.
-    pub(super) fn fitting(
+    pub(super) fn replayable_count(
         &self,
-        entries: &[Stored],
+        entries: &[StoredEntry],
         next: Option<Offset>,
-        durable: Option<Durable>,
+        durable: Option<DurableOffsets>,
     ) -> io::Result<usize> {
         if Mutant::ReplayOverwritesBatches.is_active() {
             return self.fitting_by_first_batches(entries);
         }
-        let mut held = 0;
+        let mut matching_count = 0;
         for entry in entries {
             if entry.first_batch.is_some() && self.differs(entry, entry.in_segment())? {
                 break;
             }
-            held += 1;
+            matching_count += 1;
         }
         let overruns =
             entries.last().zip(next).is_some_and(|(last, next)| last.location.upto > next);
-        let is_stale = held < entries.len()
-            && (overruns || self.holds_other_batches(&entries[held..], durable)?);
-        Ok(if is_stale { held } else { entries.len() })
+        let is_stale = matching_count < entries.len()
+            && (overruns || self.holds_other_batches(&entries[matching_count..], durable)?);
+        Ok(if is_stale { matching_count } else { entries.len() })
     }
 
     /// The offset after the last intact batch.
@@ -65,11 +65,11 @@ impl Target<'_> {
     /// Whether writing `entries` would change an intact batch, or continue another history.
     fn holds_other_batches(
         &self,
-        entries: &[Stored],
-        durable: Option<Durable>,
+        entries: &[StoredEntry],
+        durable: Option<DurableOffsets>,
     ) -> io::Result<bool> {
         let (Some(first), Some(last)) = (entries.first(), entries.last()) else { return Ok(false) };
-        let end = End::Unknown { flushed: Some(first.location.from), jumps: Jumps::Possible };
+        let end = End::Unknown { flushed: Some(first.location.from), offset_gaps: OffsetGaps::Possible };
         let mut walker = self.walk_to(first.location.position, end)?;
         while let Some((position, header)) = walker.next_batch()?
             && position < last.in_segment().end
@@ -79,9 +79,9 @@ impl Target<'_> {
                 return Ok(true);
             }
             let from = entries.partition_point(|entry| entry.in_segment().end <= bytes.start);
-            let touched =
-                entries[from..].iter().take_while(|one| one.location.position < bytes.end);
-            for entry in touched.filter(|entry| entry.first_batch.is_some()) {
+            let overlapping =
+                entries[from..].iter().take_while(|entry| entry.location.position < bytes.end);
+            for entry in overlapping.filter(|entry| entry.first_batch.is_some()) {
                 if self.would_replace(entry, &header, bytes.clone())? {
                     return Ok(true);
                 }
@@ -90,29 +90,29 @@ impl Target<'_> {
         Ok(false)
     }
 
-    /// Whether `entry` has something else where the intact batch `found` lies.
+    /// Whether `entry` has something else where the intact batch `existing` lies.
     fn would_replace(
         &self,
-        entry: &Stored,
-        found: &BatchHeader,
+        entry: &StoredEntry,
+        existing: &BatchHeader,
         bytes: Range<u64>,
     ) -> io::Result<bool> {
         let covered = entry.in_segment();
-        let shared = bytes.start.max(covered.start)..bytes.end.min(covered.end);
-        if !self.differs(entry, shared.clone())? {
+        let overlap = bytes.start.max(covered.start)..bytes.end.min(covered.end);
+        if !self.differs(entry, overlap.clone())? {
             return Ok(false);
         }
         // No checksum covers a batch's offset and epoch, so replay may correct them. A newer epoch
         // is the same records again, from a later leader.
-        let at = entry.bytes.start + (shared.start - covered.start);
+        let at = entry.bytes.start + (overlap.start - covered.start);
         let logged = Scanner::new(&*entry.file, at, entry.bytes.end).step()?;
-        Ok(!matches!(logged, Step::Batch { header } if shared == bytes
-            && header.crc == found.crc
-            && header.leader_epoch >= found.leader_epoch))
+        Ok(!matches!(logged, Step::Batch { header } if overlap == bytes
+            && header.crc == existing.crc
+            && header.leader_epoch >= existing.leader_epoch))
     }
 
     /// Whether the segment lacks some of the bytes that `entry` has for these positions.
-    fn differs(&self, entry: &Stored, bytes: Range<u64>) -> io::Result<bool> {
+    fn differs(&self, entry: &StoredEntry, bytes: Range<u64>) -> io::Result<bool> {
         let count = (bytes.end - bytes.start) as usize;
         let mut stored = vec![0; count];
         let mut logged = vec![0; count];
@@ -122,7 +122,8 @@ impl Target<'_> {
         Ok(self.file.read_at(&mut stored, bytes.start)? < count || stored != logged)
     }
 
-    /// A walk from a batch before `position`, which the offset index may spare most of the segment.
+    /// Starts a walk at a batch before `position`. The offset index lets it skip most of the
+    /// segment.
     fn walk_to(&self, position: u64, end: End) -> io::Result<Walker<'_>> {
         let index = self.disk.open(&path_of(self.dir, self.base, FileKind::Index), OpenMode::Read);
         let hint = index.and_then(|index| {
@@ -142,7 +143,7 @@ impl Target<'_> {
 
     /// The deliberate bug of a mutant, for testing the tests: only the first batch of each entry is
     /// compared.
-    fn fitting_by_first_batches(&self, entries: &[Stored]) -> io::Result<usize> {
+    fn fitting_by_first_batches(&self, entries: &[StoredEntry]) -> io::Result<usize> {
         for (index, entry) in entries.iter().enumerate() {
             let position = entry.location.position;
             let mut scanner = Scanner::new(self.file, position, self.length);
@@ -162,7 +163,7 @@ impl Target<'_> {
 
 /// Whether the batch that ends where `entry` begins is of a later history. Its epoch counts only
 /// if `durable-offsets` confirms it, or one flipped bit would discard acknowledged entries.
-fn cannot_precede(batch: &BatchHeader, entry: &Stored, durable: Option<Durable>) -> bool {
+fn cannot_precede(batch: &BatchHeader, entry: &StoredEntry, durable: Option<DurableOffsets>) -> bool {
     let is_confirmed = durable.is_some_and(|durable| durable.last_epoch > entry.location.epoch);
     batch.next_offset() > entry.location.from
         || (is_confirmed && batch.leader_epoch > entry.location.epoch)

@@ -16,7 +16,7 @@ use std::sync::{Arc, OnceLock, Weak};
 /// One log's state in the write-ahead log. It is shared by the log, its flush jobs and the
 /// background sync, which never takes the log's lock.
 #[derive(Debug)]
-pub(crate) struct Member {
+pub(crate) struct WalMember {
     wal: Weak<Wal>,
     /// The log's directory.
     pub(super) name: String,
@@ -28,18 +28,19 @@ pub(crate) struct Member {
     state: Mutex<State>,
 }
 
+/// The part of a member that is behind its lock.
 #[derive(Debug)]
 struct State {
     /// The generation of new entries, or `None` once the log is gone.
     generation: Option<u64>,
     /// Whether an entry was made since the last cancellation.
     has_entries: bool,
-    unsynced: Option<Unsynced>,
+    unsynced: Option<UnsyncedRange>,
 }
 
 /// Records whose segment is not synced. A roll syncs it, so there is at most one.
 #[derive(Debug, Clone)]
-struct Unsynced {
+struct UnsyncedRange {
     file: Arc<dyn DiskFile>,
     generation: u64,
     from: Offset,
@@ -48,7 +49,7 @@ struct Unsynced {
     bytes: Range<u64>,
 }
 
-impl Member {
+impl WalMember {
     pub(crate) fn new(wal: &Arc<Wal>, name: &str, topic_id: TopicId) -> Arc<Self> {
         let generation = Some(wal.new_generation());
         Arc::new(Self {
@@ -65,7 +66,7 @@ impl Member {
         self.wal.upgrade()
     }
 
-    pub(crate) fn is_of(&self, wal: &Arc<Wal>) -> bool {
+    pub(crate) fn belongs_to(&self, wal: &Arc<Wal>) -> bool {
         std::ptr::eq(self.wal.as_ptr(), Arc::as_ptr(wal))
     }
 
@@ -97,10 +98,10 @@ impl Member {
         let (from, start) = earlier.unwrap_or((location.from, location.position));
         let end = location.position + batches.iter().map(|batch| batch.len() as u64).sum::<u64>();
         state.unsynced =
-            Some(Unsynced { file, generation, from, upto: location.upto, bytes: start..end });
+            Some(UnsyncedRange { file, generation, from, upto: location.upto, bytes: start..end });
         state.has_entries = true;
         Some(Entry {
-            member: Arc::clone(self),
+            wal_member: Arc::clone(self),
             generation,
             location,
             batches,
@@ -115,12 +116,12 @@ impl Member {
 
     /// Notes that the log is gone. Its entries stay, and its segment is still synced in the
     /// background.
-    pub(crate) fn leave(&self) {
+    pub(crate) fn mark_closed(&self) {
         self.state.lock().generation = None;
     }
 
     /// Syncs the segment and cancels the entries, including that of a flush in flight.
-    pub(crate) fn withdraw(&self) -> Result<(), Error> {
+    pub(crate) fn cancel_entries(&self) -> Result<(), Error> {
         let Some(wal) = self.wal().filter(|_| self.state.lock().has_entries) else { return Ok(()) };
         self.sync_segment().map_err(Error::io(&wal.logs_dir.join(&self.name)))?;
         if !Mutant::WalOutlivesTruncation.is_active() {
@@ -143,10 +144,10 @@ impl Member {
         files: &[Arc<dyn DiskFile>],
         participant: Option<Participant>,
     ) -> io::Result<()> {
-        let _alone = self.syncs.lock();
+        let _guard = self.syncs.lock();
         let unsynced = self.state.lock().unsynced.clone();
         let segment = unsynced.as_ref().map(|unsynced| &unsynced.file);
-        let segment = segment.filter(|one| !files.iter().any(|file| Arc::ptr_eq(file, one)));
+        let segment = segment.filter(|segment_file| !files.iter().any(|file| Arc::ptr_eq(file, segment_file)));
         self.check()?;
         let mut files = segment.into_iter().chain(files);
         if participant.is_some() && Mutant::StreamNotSynced.is_active() {
@@ -172,7 +173,7 @@ impl Member {
         }
     }
 
-    fn note_sync(&self, synced: Option<Unsynced>, result: io::Result<()>) -> io::Result<()> {
+    fn note_sync(&self, synced: Option<UnsyncedRange>, result: io::Result<()>) -> io::Result<()> {
         if let Err(error) = result {
             if !is_postponed(&error) && !Mutant::SyncErrorIgnored.is_active() {
                 self.failure.get_or_init(|| (error.kind(), error.to_string()));
@@ -180,11 +181,11 @@ impl Member {
             return Err(error);
         }
         let mut state = self.state.lock();
-        if let (Some(synced), Some(now)) = (synced, &mut state.unsynced)
-            && synced.generation == now.generation
+        if let (Some(synced), Some(current)) = (synced, &mut state.unsynced)
+            && synced.generation == current.generation
         {
-            (now.from, now.bytes.start) = (synced.upto, synced.bytes.end);
-            state.unsynced.take_if(|now| now.from >= now.upto);
+            (current.from, current.bytes.start) = (synced.upto, synced.bytes.end);
+            state.unsynced.take_if(|current| current.from >= current.upto);
         }
         Ok(())
     }

@@ -28,9 +28,9 @@ mod scan;
 mod writer;
 
 pub(crate) use entry::{Entry, EntryLocation};
-pub(crate) use member::Member;
+pub(crate) use member::WalMember;
 pub(crate) use overlay::{Overlay, overlaid};
-pub(crate) use scan::{Contents, Described, describe, is_file};
+pub(crate) use scan::{Contents, DumpItem, describe, is_file};
 
 use super::shared::Shared;
 use super::stage::Stage;
@@ -129,9 +129,9 @@ pub(crate) struct Wal {
     pub(crate) bounds: WalBounds,
     pub(crate) stage: Arc<Stage>,
     writer: Mutex<writer::Writer>,
-    reclaim: Mutex<reclaim::History>,
+    reclaim: Mutex<reclaim::ReclaimHistory>,
     /// The previous run's entries that are not in their segments yet. `None` until they are read.
-    unreplayed: Mutex<Option<BTreeMap<String, scan::Stream>>>,
+    unreplayed: Mutex<Option<BTreeMap<String, scan::LogEntries>>>,
     next_generation: AtomicU64,
     /// Set while no file has space, until the next reclaim.
     is_full: AtomicBool,
@@ -200,10 +200,10 @@ impl Wal {
     /// entries, and none of them is replayed later.
     pub(crate) fn prepare_open(&self, name: &str) -> Result<(), Error> {
         self.replay_log(name)?;
-        let previous = self.writer.lock().member(name);
+        let previous = self.writer.lock().wal_member(name);
         let dir = self.logs_dir.join(name);
         if let Some(previous) = previous {
-            previous.leave();
+            previous.mark_closed();
             if self.disk.exists(&dir).map_err(Error::io(&dir))? {
                 previous.sync_segment().map_err(Error::io(&dir))?;
             }

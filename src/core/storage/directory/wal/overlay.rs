@@ -1,7 +1,7 @@
 //! A segment as it will be after replay, for tools that must not change a file.
 
-use super::scan::{Stored, Stream};
-use crate::durability::offsets::Durable;
+use super::scan::{StoredEntry, LogEntries};
+use crate::durability::offsets::DurableOffsets;
 use crate::error::Error;
 use crate::file::read_only::View;
 use purlin_base::env::disk::{Disk, DiskFile, OpenMode};
@@ -16,25 +16,25 @@ pub(crate) struct Overlay {
     /// `None` if replay creates it again.
     segment: Option<Arc<dyn DiskFile>>,
     /// In the order of their positions.
-    entries: Vec<Stored>,
+    entries: Vec<StoredEntry>,
 }
 
 /// The segment of the log in `dir` that replay would change. Updates `durable` as replay would.
 pub(crate) fn overlaid(
     disk: &Arc<dyn Disk>,
     dir: &Path,
-    stream: &Stream,
-    durable: &mut Option<Durable>,
+    log_entries: &LogEntries,
+    durable: &mut Option<DurableOffsets>,
 ) -> Result<Option<Overlay>, Error> {
-    let Some(plan) = stream.plan(disk, dir, *durable)? else { return Ok(None) };
-    *durable = durable.map(|old| plan.raise(old));
+    let Some(plan) = log_entries.plan(disk, dir, *durable)? else { return Ok(None) };
+    *durable = durable.map(|old| plan.raise_flushed(old));
     let segment = (!plan.is_missing).then(|| disk.open(&plan.segment, OpenMode::Read));
     let segment = segment.transpose().map_err(Error::io(&plan.segment))?;
     let intact = plan.accepted.iter().filter(|entry| entry.first_batch.is_some());
     Ok(Some(Overlay { entries: intact.cloned().collect(), path: plan.segment, segment }))
 }
 
-fn end_of(entry: &Stored) -> u64 {
+fn end_of(entry: &StoredEntry) -> u64 {
     entry.in_segment().end
 }
 

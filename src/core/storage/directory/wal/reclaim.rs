@@ -2,10 +2,10 @@
 
 use super::Wal;
 use super::buffer::Buffer;
-use super::member::Member;
+use super::member::WalMember;
 use super::writer::File;
 use crate::error::{Error, is_descriptor_shortage};
-use crate::file::access::unless_missing;
+use crate::file::access::ignore_not_found;
 use crate::limits::wal::WAL_THREADS;
 use purlin_base::env::spawn;
 use purlin_base::env::sync::Mutex;
@@ -19,9 +19,9 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 /// but delays other writes.
 const WAL_BUSY_INTERVAL_MS: u64 = 5_000;
 
-/// What earlier reclaims have found.
+/// The outcome of earlier reclaims.
 #[derive(Debug, Default)]
-pub(super) struct History {
+pub(super) struct ReclaimHistory {
     /// When the last background reclaim ended, on the monotonic clock.
     ended_ms: Option<i64>,
     /// Why the directory could not be synced. Which of its files are durably gone is then unknown.
@@ -79,7 +79,7 @@ impl Wal {
         Ok(())
     }
 
-    fn reclaim(&self, history: &mut History, is_busy: bool, reuses: bool) -> Result<(), Error> {
+    fn reclaim(&self, history: &mut ReclaimHistory, is_busy: bool, reuses: bool) -> Result<(), Error> {
         let result = self.release_sealed(history, is_busy, reuses);
         if let (Err(error), false) = (&result, history.is_failing) {
             purlin_base::error!(
@@ -95,7 +95,7 @@ impl Wal {
 
     fn release_sealed(
         &self,
-        history: &mut History,
+        history: &mut ReclaimHistory,
         is_busy: bool,
         reuses: bool,
     ) -> Result<(), Error> {
@@ -105,12 +105,12 @@ impl Wal {
         self.replay_all()?;
         let (count, bytes, mut members) = {
             let writer = self.writer.lock();
-            let members = writer.live.values().filter_map(|live| live.member.clone());
+            let members = writer.live.values().filter_map(|live| live.wal_member.clone());
             (writer.sealed.len(), writer.bytes(), members.collect::<Vec<_>>())
         };
         if count > 0 && !Mutant::WalReleasedEarly.is_active() {
             // A simulation must repeat the order of its syncs.
-            members.sort_dyn_by(|one, other| one.name.cmp(&other.name));
+            members.sort_dyn_by(|left, right| left.name.cmp(&right.name));
             self.sync_segments(&members, is_busy)?;
         }
         let reuses = reuses && self.has_space_for(bytes);
@@ -132,22 +132,22 @@ impl Wal {
     /// Syncs one segment at a time, which leaves the device free for acknowledgements, or many at
     /// once when that is too slow for the load. `syncfs` would also wait for other programs'
     /// writes.
-    fn sync_segments(&self, members: &[Arc<Member>], is_busy: bool) -> Result<(), Error> {
+    fn sync_segments(&self, members: &[Arc<WalMember>], is_busy: bool) -> Result<(), Error> {
         let synced = AtomicUsize::new(0);
         let failure = Mutex::new(None);
-        let sync = |member: &Arc<Member>| match member.sync_segment() {
+        let sync = |wal_member: &Arc<WalMember>| match wal_member.sync_segment() {
             Ok(()) => _ = synced.fetch_add(1, Ordering::Relaxed),
             Err(error) => {
-                *failure.lock() = Some(Error::io(&self.logs_dir.join(&member.name))(error))
+                *failure.lock() = Some(Error::io(&self.logs_dir.join(&wal_member.name))(error))
             }
         };
         let sealed_before = self.sealed_count();
         let is_urgent = || is_busy || self.is_full() || self.sealed_count() > sealed_before + 1;
         let mut rest = members.iter();
         while !(self.bounds.is_threaded && is_urgent())
-            && let Some(member) = rest.next()
+            && let Some(wal_member) = rest.next()
         {
-            sync(member);
+            sync(wal_member);
         }
         spawn::in_parallel("wal-reclaim", WAL_THREADS, rest.collect(), sync);
         if synced.into_inner() == members.len() {
@@ -162,7 +162,7 @@ impl Wal {
     }
 
     /// Each file is durably gone before the next one: a cancellation must outlast what it cancels.
-    fn release_oldest(&self, history: &mut History, reuses: bool) -> io::Result<()> {
+    fn release_oldest(&self, history: &mut ReclaimHistory, reuses: bool) -> io::Result<()> {
         let (old, id) = {
             let mut writer = self.writer.lock();
             let Some(old) = writer.sealed.front().copied() else { return Ok(()) };
@@ -187,7 +187,7 @@ impl Wal {
         self.sealed_files.store(writer.sealed.len(), Ordering::Relaxed);
         writer.live.retain(|_, live| live.last_file > old.id.sequence);
         // Files are written in the order of their names.
-        if is_renamed && id.sequence > writer.last_used {
+        if is_renamed && id.sequence > writer.last_opened_sequence {
             writer.spare.push_back(spare);
         } else if is_renamed {
             drop(writer);
@@ -197,6 +197,6 @@ impl Wal {
     }
 
     fn remove(&self, file: File) -> io::Result<()> {
-        unless_missing(self.disk.remove_file(&self.dir.join(file.id.name())))
+        ignore_not_found(self.disk.remove_file(&self.dir.join(file.id.name())))
     }
 }

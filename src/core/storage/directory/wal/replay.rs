@@ -1,15 +1,15 @@
 //! Writes the previous run's entries to their segments. Repeating that changes nothing.
 
 use super::entry::EntryLocation;
-use super::fit::Target;
-use super::scan::{Contents, Stored, Stream};
-use super::writer::{File, Live};
+use super::fit::ReplayTarget;
+use super::scan::{Contents, StoredEntry, LogEntries};
+use super::writer::{File, LiveLog};
 use super::{DIR, Wal};
 use crate::checkpoint::{read_topic_id, resembles, write_topic_id};
 use crate::directory::listing::{Listing, is_renamed_for_removal};
 use crate::directory::quarantine::Reason;
 use crate::directory::shared::Shared;
-use crate::durability::offsets::{Durable, key_of};
+use crate::durability::offsets::{DurableOffsets, partition_id_of};
 use crate::error::Error;
 use crate::file::access::{FileKind, copy_range, path_of};
 use crate::file::unreadable::BadBlocks;
@@ -32,38 +32,39 @@ pub(super) struct Plan<'a> {
     /// Whether the segment, and perhaps its directory, has to be created again.
     pub(super) is_missing: bool,
     /// The entries that fit the segment, and those after them, which do not.
-    pub(super) accepted: &'a [Stored],
-    rejected: &'a [Stored],
+    pub(super) accepted: &'a [StoredEntry],
+    rejected: &'a [StoredEntry],
     /// How far the entries prove that the log was flushed, and the leader epoch there.
     flushed: Option<(Offset, LeaderEpoch)>,
 }
 
 impl Plan<'_> {
-    /// Adds the entries' evidence, so that recovery reports what is missing below it.
-    pub(super) fn raise(&self, durable: Durable) -> Durable {
+    /// Raises the flushed offset to what the entries prove, so that recovery reports what is
+    /// missing below it.
+    pub(super) fn raise_flushed(&self, durable: DurableOffsets) -> DurableOffsets {
         match self.flushed {
             // A newer epoch below the entries shows that they were truncated.
             Some((flushed, last_epoch))
                 if flushed > durable.flushed && last_epoch >= durable.last_epoch =>
             {
-                Durable { flushed, last_epoch, ..durable }
+                DurableOffsets { flushed, last_epoch, ..durable }
             }
             _ => durable,
         }
     }
 }
 
-impl Stream {
+impl LogEntries {
     /// Inspects the log in `dir`. `None` if the log or the segment was deleted on purpose.
     pub(super) fn plan(
         &self,
         disk: &Arc<dyn Disk>,
         dir: &Path,
-        durable: Option<Durable>,
+        durable: Option<DurableOffsets>,
     ) -> Result<Option<Plan<'_>>, Error> {
         let Some(first) = self.entries.first() else { return Ok(None) };
         match read_topic_id(disk, dir) {
-            Ok(Some(found)) if !resembles(found, self.topic_id) => return Ok(None),
+            Ok(Some(stored_id)) if !resembles(stored_id, self.topic_id) => return Ok(None),
             Err(error) if error.is_shortage() => return Err(error),
             _ => {}
         }
@@ -73,28 +74,28 @@ impl Stream {
         let next = bases.iter().copied().find(|other| *other > base);
         let segment = path_of(dir, base, FileKind::Log);
         let is_missing = !bases.contains(&base);
-        let (proven, length) = if is_missing {
-            let was_set_aside = match dir.parent().zip(key_of(Some(self.topic_id), dir)) {
-                Some((logs_dir, key)) if bases.is_empty() => {
-                    is_renamed_for_removal(disk, logs_dir, key)?
+        let (proven_count, length) = if is_missing {
+            let was_renamed = match dir.parent().zip(partition_id_of(Some(self.topic_id), dir)) {
+                Some((logs_dir, partition_id)) if bases.is_empty() => {
+                    is_renamed_for_removal(disk, logs_dir, partition_id)?
                 }
                 _ => false,
             };
-            if was_set_aside || !self.is_lost(disk, dir, &bases, durable)? {
+            if was_renamed || !self.is_lost(disk, dir, &bases, durable)? {
                 return Ok(None);
             }
             (self.entries.len(), 0)
         } else {
-            let fit = |target: &Target<'_>| {
-                Ok((target.fitting(&self.entries, next, durable)?, target.length))
+            let fit = |target: &ReplayTarget<'_>| {
+                Ok((target.replayable_count(&self.entries, next, durable)?, target.length))
             };
             inspect(disk, dir, base, fit)?
         };
         // A segment that lacks bytes before the first entry may be an older, divergent version.
-        let fitting = if (1..first.location.position).contains(&length) { 0 } else { proven };
-        let (accepted, rejected) = self.entries.split_at(fitting);
+        let replayable_count = if (1..first.location.position).contains(&length) { 0 } else { proven_count };
+        let (accepted, rejected) = self.entries.split_at(replayable_count);
         let flushed =
-            self.entries[..proven].last().map(|last| (last.location.upto, last.location.epoch));
+            self.entries[..proven_count].last().map(|last| (last.location.upto, last.location.epoch));
         Ok(Some(Plan { segment, is_missing, accepted, rejected, flushed }))
     }
 
@@ -107,7 +108,7 @@ impl Stream {
         disk: &dyn Disk,
         dir: &Path,
         bases: &[Offset],
-        durable: Option<Durable>,
+        durable: Option<DurableOffsets>,
     ) -> Result<bool, Error> {
         let (Some(durable), Some(last)) = (durable, self.entries.last()) else { return Ok(false) };
         let EntryLocation { segment: base, upto, .. } = last.location;
@@ -122,32 +123,32 @@ impl Stream {
     }
 }
 
-/// Opens the segment at `base` for `look`.
+/// Opens the segment at `base` for `visit`.
 fn inspect<T>(
     disk: &dyn Disk,
     dir: &Path,
     base: Offset,
-    look: impl FnOnce(&Target<'_>) -> io::Result<T>,
+    visit: impl FnOnce(&ReplayTarget<'_>) -> io::Result<T>,
 ) -> Result<T, Error> {
     let path = path_of(dir, base, FileKind::Log);
-    let looked = disk.open(&path, OpenMode::Read).and_then(|file| {
-        let file = BadBlocks::new(path.clone(), Arc::default()).around(file);
-        look(&Target { disk, dir, base, file: &*file, length: file.len()? })
+    let result = disk.open(&path, OpenMode::Read).and_then(|file| {
+        let file = BadBlocks::new(path.clone(), Arc::default()).mask(file);
+        visit(&ReplayTarget { disk, dir, base, file: &*file, length: file.len()? })
     });
-    looked.map_err(Error::io(&path))
+    result.map_err(Error::io(&path))
 }
 
-type Streams = BTreeMap<String, Stream>;
+type EntriesByLog = BTreeMap<String, LogEntries>;
 
 impl Wal {
     /// Replays the entries of the log `name`, if that has not succeeded yet.
     pub(super) fn replay_log(&self, name: &str) -> Result<(), Error> {
         let mut unreplayed = self.unreplayed()?;
-        let streams = unreplayed.get_or_insert_default();
-        if let Some(stream) = streams.get(name) {
-            self.replay(name, stream)?;
+        let entries_by_log = unreplayed.get_or_insert_default();
+        if let Some(log_entries) = entries_by_log.get(name) {
+            self.replay(name, log_entries)?;
             self.shared()?.durable.sync_if_dirty()?;
-            streams.remove(name);
+            entries_by_log.remove(name);
         }
         Ok(())
     }
@@ -155,8 +156,8 @@ impl Wal {
     /// Replays all entries that have not been yet. A log that fails does not stop the others.
     pub(super) fn replay_all(&self) -> Result<(), Error> {
         let mut unreplayed = self.unreplayed()?;
-        let streams = unreplayed.get_or_insert_default();
-        if streams.is_empty() {
+        let entries_by_log = unreplayed.get_or_insert_default();
+        if entries_by_log.is_empty() {
             return Ok(());
         }
         let done = Mutex::new(Vec::new());
@@ -165,8 +166,8 @@ impl Wal {
         spawn::in_parallel(
             "replay",
             threads,
-            streams.iter().collect(),
-            |(name, stream)| match self.replay(name, stream) {
+            entries_by_log.iter().collect(),
+            |(name, log_entries)| match self.replay(name, log_entries) {
                 Ok(()) => done.lock().push(name.clone()),
                 Err(error) => *failure.lock() = Some(error),
             },
@@ -175,9 +176,9 @@ impl Wal {
         let done = std::mem::take(&mut *done.lock());
         purlin_base::info!(partitions = done.len(), "replayed the write-ahead log");
         for name in done {
-            streams.remove(&name);
+            entries_by_log.remove(&name);
         }
-        if streams.is_empty() {
+        if entries_by_log.is_empty() {
             return Ok(());
         }
         let failure = failure.lock().take();
@@ -189,12 +190,12 @@ impl Wal {
     }
 
     /// Reads the files at the first call.
-    fn unreplayed(&self) -> Result<MutexGuard<'_, Option<Streams>>, Error> {
+    fn unreplayed(&self) -> Result<MutexGuard<'_, Option<EntriesByLog>>, Error> {
         let mut unreplayed = self.unreplayed.lock();
         if unreplayed.is_some() {
             return Ok(unreplayed);
         }
-        let Contents { files, mut streams, corruptions, has_invalid_bytes } =
+        let Contents { files, mut entries_by_log, corruptions, has_invalid_bytes } =
             Contents::read(&*self.disk, &self.dir)?;
         if self.disk.exists(&self.dir).map_err(Error::io(&self.dir))? {
             // A killed process may have released a file without making that durable.
@@ -204,38 +205,38 @@ impl Wal {
             // One write holds the entries of many logs.
             discards.record(None)?;
         }
-        for found in corruptions {
-            let path = found.path.display();
-            let bytes = found.bytes;
+        for corruption in corruptions {
+            let path = corruption.path.display();
+            let bytes = corruption.bytes;
             purlin_base::error!(%path, ?bytes, "the write-ahead log is corrupt; check the disk");
             let offsets = Offset::ZERO..Offset::ZERO;
             let cause = (self.clock.now(), Reason::Corrupt);
-            self.shared()?.quarantine.keep(DIR, offsets, cause, &[(&found.file, bytes)])?;
+            self.shared()?.quarantine.store(DIR, offsets, cause, &[(&corruption.file, bytes)])?;
         }
-        let generation = streams.values().map(|stream| stream.generation).max().unwrap_or(0);
+        let generation = entries_by_log.values().map(|log_entries| log_entries.generation).max().unwrap_or(0);
         self.next_generation.fetch_max(generation + 1, Ordering::Relaxed);
-        streams.retain(|_, stream| !stream.entries.is_empty());
+        entries_by_log.retain(|_, log_entries| !log_entries.entries.is_empty());
         let mut writer = self.writer.lock();
         let last_file = files.last().map_or(0, |(id, _)| id.sequence);
-        (writer.last_named, writer.last_used) = (last_file, last_file);
+        (writer.last_sequence, writer.last_opened_sequence) = (last_file, last_file);
         let files = files.into_iter().map(|(id, length)| File { id, length, is_reusable: false });
         writer.sealed.extend(files);
-        let live = |name: &String| (name.clone(), Live { member: None, last_file });
-        writer.live.extend(streams.keys().map(live));
-        *unreplayed = Some(streams);
+        let live = |name: &String| (name.clone(), LiveLog { wal_member: None, last_file });
+        writer.live.extend(entries_by_log.keys().map(live));
+        *unreplayed = Some(entries_by_log);
         self.is_unread.store(false, Ordering::Relaxed);
         Ok(unreplayed)
     }
 
-    fn replay(&self, name: &str, stream: &Stream) -> Result<(), Error> {
+    fn replay(&self, name: &str, log_entries: &LogEntries) -> Result<(), Error> {
         let shared = self.shared()?;
         let dir = self.logs_dir.join(name);
-        let key = key_of(Some(stream.topic_id), &dir);
-        let Some(plan) = stream.plan(&self.disk, &dir, shared.durable.get(key)?)? else {
+        let partition_id = partition_id_of(Some(log_entries.topic_id), &dir);
+        let Some(plan) = log_entries.plan(&self.disk, &dir, shared.durable.get(partition_id)?)? else {
             return Ok(());
         };
         if plan.is_missing {
-            self.recreate(&dir, stream, &plan.segment)?;
+            self.recreate(&dir, log_entries, &plan.segment)?;
         }
         if let Some((first, last)) = plan.rejected.first().zip(plan.rejected.last()) {
             let offsets = first.location.from..last.location.upto;
@@ -248,7 +249,7 @@ impl Wal {
             shared.discards().map_or(Ok(()), |discards| discards.record(Some(name)))?;
             let pieces: Vec<_> =
                 plan.rejected.iter().map(|entry| (&entry.file, entry.bytes.clone())).collect();
-            shared.quarantine.keep(name, offsets, (self.clock.now(), Reason::Suspect), &pieces)?;
+            shared.quarantine.store(name, offsets, (self.clock.now(), Reason::Suspect), &pieces)?;
         }
         // Bytes that the segment seems to hold are written too: after a failed sync, they may be in
         // memory only.
@@ -260,18 +261,18 @@ impl Wal {
             if Mutant::WalReplayNotSynced.is_active() { Ok(()) } else { segment.sync_data() }
         };
         write().map_err(Error::io(&plan.segment))?;
-        if let Some(key) = key {
-            shared.durable.update(key, |old| old.map(|old| plan.raise(old)))?;
+        if let Some(partition_id) = partition_id {
+            shared.durable.update(partition_id, |old| old.map(|old| plan.raise_flushed(old)))?;
         }
         Ok(())
     }
 
     /// Creates an empty segment for the entries. Recovery finds the holes around them.
-    fn recreate(&self, dir: &Path, stream: &Stream, segment: &Path) -> Result<(), Error> {
+    fn recreate(&self, dir: &Path, log_entries: &LogEntries, segment: &Path) -> Result<(), Error> {
         purlin_base::error!(path = %segment.display(), "a segment is missing; restoring what the write-ahead log has of it");
         self.disk.create_dir_all(dir).map_err(Error::io(dir))?;
         if matches!(read_topic_id(&self.disk, dir), Ok(None)) {
-            write_topic_id(&*self.disk, dir, stream.topic_id)?;
+            write_topic_id(&*self.disk, dir, log_entries.topic_id)?;
         }
         self.disk.open(segment, OpenMode::CreateOrWrite).map_err(Error::io(segment))?;
         for dir in [dir, &self.logs_dir, &self.data_dir] {

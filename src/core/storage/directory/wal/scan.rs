@@ -22,7 +22,7 @@ const SALT_BITS_WRONG_MAX: u32 = 8;
 
 /// An entry in a file.
 #[derive(Debug, Clone)]
-pub(super) struct Stored {
+pub(super) struct StoredEntry {
     pub(super) file: Arc<dyn DiskFile>,
     /// Where its batches are in that file.
     pub(super) bytes: Range<u64>,
@@ -31,7 +31,7 @@ pub(super) struct Stored {
     pub(super) first_batch: Option<(u32, LeaderEpoch)>,
 }
 
-impl Stored {
+impl StoredEntry {
     /// Where its batches belong in the segment.
     pub(super) fn in_segment(&self) -> Range<u64> {
         self.location.position..self.location.position + (self.bytes.end - self.bytes.start)
@@ -40,10 +40,10 @@ impl Stored {
 
 /// The entries of one log that replay considers: those of its newest generation and segment.
 #[derive(Debug, Clone)]
-pub(crate) struct Stream {
+pub(crate) struct LogEntries {
     pub(super) generation: u64,
     pub(crate) topic_id: TopicId,
-    pub(super) entries: Vec<Stored>,
+    pub(super) entries: Vec<StoredEntry>,
 }
 
 /// Bytes that were durable, and are no intact entries.
@@ -60,20 +60,20 @@ pub(crate) struct Contents {
     /// The files with their lengths, oldest first.
     pub(super) files: Vec<(FileId, u64)>,
     /// The entries to replay, by the name of their log's directory.
-    pub(crate) streams: BTreeMap<String, Stream>,
+    pub(crate) entries_by_log: BTreeMap<String, LogEntries>,
     pub(crate) corruptions: Vec<Corruption>,
     /// Whether an entry is torn or corrupt.
     pub(super) has_invalid_bytes: bool,
 }
 
 /// An entry whose header is intact.
-struct Found {
+struct ScannedEntry {
     number: u32,
     bytes: Range<u64>,
     name: String,
     generation: u64,
     topic_id: TopicId,
-    stored: Stored,
+    stored: StoredEntry,
     is_intact: bool,
 }
 
@@ -96,26 +96,26 @@ impl Contents {
     fn read_file(&mut self, id: FileId, path: &Path, file: &Arc<dyn DiskFile>) -> io::Result<()> {
         let length = file.len()?;
         self.files.push((id, length));
-        let bad = BadBlocks::new(path.to_owned(), Arc::default());
-        let tolerant = bad.around(Arc::clone(file));
-        let (found, synced) = entries(&tolerant, length, id.salt)?;
-        let unreadable = bad.ranges();
+        let bad_blocks = BadBlocks::new(path.to_owned(), Arc::default());
+        let masked_file = bad_blocks.mask(Arc::clone(file));
+        let (scanned, synced) = entries(&masked_file, length, id.salt)?;
+        let unreadable = bad_blocks.ranges();
         if unreadable.contains(&(0..length)) {
             // An outage is more likely than bad blocks, and the file may hold the only copies.
-            bad.check()?;
+            bad_blocks.check()?;
         }
-        let mut corrupt = corrupt_ranges(&found, synced, length);
-        let is_new = |bytes: &Range<u64>| !corrupt.iter().any(|one| one.contains(&bytes.start));
+        let mut corrupt = corrupt_ranges(&scanned, synced, length);
+        let is_new = |bytes: &Range<u64>| !corrupt.iter().any(|range| range.contains(&bytes.start));
         let unreadable: Vec<_> = unreadable.into_iter().filter(is_new).collect();
         corrupt.extend(unreadable);
         self.has_invalid_bytes |=
-            !corrupt.is_empty() || is_torn(&*tolerant, &found, length, id.salt)?;
+            !corrupt.is_empty() || is_torn(&*masked_file, &scanned, length, id.salt)?;
         for bytes in corrupt {
             let path = path.to_owned();
-            let file = Arc::clone(&tolerant);
+            let file = Arc::clone(&masked_file);
             self.corruptions.push(Corruption { path, bytes, file });
         }
-        for mut entry in found {
+        for mut entry in scanned {
             if entry.is_intact {
                 // A block that fails later must fail the replay, and not be copied.
                 entry.stored.file = Arc::clone(file);
@@ -126,22 +126,22 @@ impl Contents {
         Ok(())
     }
 
-    fn add(&mut self, entry: Found, was_durable: bool) {
-        let Found { name, generation, topic_id, stored, is_intact, .. } = entry;
-        let empty = Stream { generation, topic_id, entries: Vec::new() };
-        let stream = self.streams.entry(name).or_insert(empty);
-        if generation < stream.generation {
+    fn add(&mut self, entry: ScannedEntry, was_durable: bool) {
+        let ScannedEntry { name, generation, topic_id, stored, is_intact, .. } = entry;
+        let empty = LogEntries { generation, topic_id, entries: Vec::new() };
+        let log_entries = self.entries_by_log.entry(name).or_insert(empty);
+        if generation < log_entries.generation {
             return;
         }
         // A segment is synced before the next one gets an entry.
-        let is_same = |last: &Stored| last.location.segment == stored.location.segment;
-        if generation > stream.generation || !stream.entries.last().is_none_or(is_same) {
-            stream.entries.clear();
+        let is_same = |last: &StoredEntry| last.location.segment == stored.location.segment;
+        if generation > log_entries.generation || !log_entries.entries.last().is_none_or(is_same) {
+            log_entries.entries.clear();
         }
-        (stream.generation, stream.topic_id) = (generation, topic_id);
+        (log_entries.generation, log_entries.topic_id) = (generation, topic_id);
         // A corrupt entry still proves that its records were flushed.
         if !stored.bytes.is_empty() && (is_intact || was_durable) {
-            stream.entries.push(stored);
+            log_entries.entries.push(stored);
         }
     }
 }
@@ -151,20 +151,20 @@ pub(crate) fn is_file(name: &str) -> bool {
     FileId::parse(name).is_some()
 }
 
-/// A part of a file, in words for a dump.
-pub(crate) enum Described {
+/// An entry or a corrupt range of a file, described for a dump.
+pub(crate) enum DumpItem {
     Entry { position: u64, value: String },
     Corrupt { position: u64, problem: String },
 }
 
 /// A file's entries by position, and then its corrupt ranges.
-pub(crate) fn describe(file: &Arc<dyn DiskFile>, path: &Path) -> io::Result<Vec<Described>> {
+pub(crate) fn describe(file: &Arc<dyn DiskFile>, path: &Path) -> io::Result<Vec<DumpItem>> {
     let id = path.file_name().and_then(|name| FileId::parse(name.to_str()?));
     let id = id.ok_or(io::ErrorKind::InvalidFilename)?;
     let length = file.len()?;
-    let (found, synced) = entries(file, length, id.salt)?;
-    let row = |entry: &Found| {
-        let Found { name, generation, topic_id, stored, .. } = entry;
+    let (scanned, synced) = entries(file, length, id.salt)?;
+    let row = |entry: &ScannedEntry| {
+        let ScannedEntry { name, generation, topic_id, stored, .. } = entry;
         let EntryLocation { from, upto, segment, position, epoch } = stored.location;
         let content = match stored.bytes.end - stored.bytes.start {
             0 => "cancels earlier generations".to_owned(),
@@ -175,40 +175,40 @@ pub(crate) fn describe(file: &Arc<dyn DiskFile>, path: &Path) -> io::Result<Vec<
         };
         let state = if entry.is_intact { "" } else { " (torn or corrupt)" };
         let value = format!("{name}, generation {generation}: {content}{state}");
-        Described::Entry { position: entry.bytes.start, value }
+        DumpItem::Entry { position: entry.bytes.start, value }
     };
-    let problems = corrupt_ranges(&found, synced, length).into_iter().map(|bytes| {
+    let problems = corrupt_ranges(&scanned, synced, length).into_iter().map(|bytes| {
         let problem = format!("{} bytes of entries are corrupt", bytes.end - bytes.start);
-        Described::Corrupt { position: bytes.start, problem }
+        DumpItem::Corrupt { position: bytes.start, problem }
     });
-    Ok(found.iter().map(row).chain(problems).collect())
+    Ok(scanned.iter().map(row).chain(problems).collect())
 }
 
 /// The bytes in place of entries that are not intact, although `synced` says that they were
 /// durable.
-fn corrupt_ranges(found: &[Found], synced: u32, length: u64) -> Vec<Range<u64>> {
+fn corrupt_ranges(scanned: &[ScannedEntry], synced: u32, length: u64) -> Vec<Range<u64>> {
     let mut ranges = Vec::new();
     // Where the last intact entry ends, and the number of the next.
     let mut end = 0;
     let mut next = 0;
-    for entry in found.iter().filter(|entry| entry.is_intact) {
+    for entry in scanned.iter().filter(|entry| entry.is_intact) {
         if next < entry.number.min(synced) {
             ranges.push(end..entry.bytes.start);
         }
         (end, next) = (entry.bytes.end, entry.number.saturating_add(1));
     }
     ranges
-        .extend(found.last().filter(|_| next < synced).map(|last| end..last.bytes.end.min(length)));
+        .extend(scanned.last().filter(|_| next < synced).map(|last| end..last.bytes.end.min(length)));
     ranges
 }
 
 /// Whether the last write is incomplete: an entry is bad or missing, or the remains of one follow.
-fn is_torn(file: &dyn DiskFile, found: &[Found], length: u64, salt: u64) -> io::Result<bool> {
-    if found.iter().zip(0..).any(|(entry, number)| !entry.is_intact || entry.number != number) {
+fn is_torn(file: &dyn DiskFile, scanned: &[ScannedEntry], length: u64, salt: u64) -> io::Result<bool> {
+    if scanned.iter().zip(0..).any(|(entry, number)| !entry.is_intact || entry.number != number) {
         return Ok(true);
     }
     // A write begins at the end of the last entry, or at the next block.
-    let end = found.last().map_or(0, |last| last.bytes.end);
+    let end = scanned.last().map_or(0, |last| last.bytes.end);
     let mut source = Scanner::new(file, end, length);
     let mut words =
         source.bytes(end, WAL_BLOCK_BYTES as usize + 8)?.windows(8).filter_map(<[u8]>::first_chunk);
@@ -217,14 +217,14 @@ fn is_torn(file: &dyn DiskFile, found: &[Found], length: u64, salt: u64) -> io::
 
 /// The entries with an intact header, and how many of the file's entries are known to have been
 /// durable.
-fn entries(file: &Arc<dyn DiskFile>, length: u64, salt: u64) -> io::Result<(Vec<Found>, u32)> {
+fn entries(file: &Arc<dyn DiskFile>, length: u64, salt: u64) -> io::Result<(Vec<ScannedEntry>, u32)> {
     let mut source = Scanner::new(&**file, 0, length);
-    let mut found = Vec::new();
+    let mut scanned = Vec::new();
     let mut synced = 0;
     let mut at = 0;
     let mut last_end = 0;
     while let Some(start) =
-        find(&mut source, at..length.min(last_end + WAL_RESYNC_BYTES_MAX), salt)?
+        find_salt(&mut source, at..length.min(last_end + WAL_RESYNC_BYTES_MAX), salt)?
     {
         at = start + 1;
         let head = source.bytes(start, HEADER_BYTES_MAX)?;
@@ -240,8 +240,8 @@ fn entries(file: &Arc<dyn DiskFile>, length: u64, salt: u64) -> io::Result<(Vec<
         let first = BatchHeader::parse(batches).ok().filter(|_| is_intact);
         let first_batch = first.map(|first| (first.crc, first.leader_epoch));
         (at, last_end) = (bytes.end, bytes.end);
-        let stored = Stored { file: Arc::clone(file), bytes, location, first_batch };
-        found.push(Found {
+        let stored = StoredEntry { file: Arc::clone(file), bytes, location, first_batch };
+        scanned.push(ScannedEntry {
             number,
             bytes: start..at,
             name,
@@ -251,7 +251,7 @@ fn entries(file: &Arc<dyn DiskFile>, length: u64, salt: u64) -> io::Result<(Vec<
             is_intact,
         });
     }
-    Ok((found, synced))
+    Ok((scanned, synced))
 }
 
 /// Whether the writer could have made this header. Its name and position decide what replay writes
@@ -264,7 +264,7 @@ fn is_plausible(header: &Header<'_>) -> bool {
 }
 
 /// The first position in `range` at which the salt begins.
-fn find(source: &mut Scanner<'_>, mut range: Range<u64>, salt: u64) -> io::Result<Option<u64>> {
+fn find_salt(source: &mut Scanner<'_>, mut range: Range<u64>, salt: u64) -> io::Result<Option<u64>> {
     let salt = salt.to_le_bytes();
     while !range.is_empty() {
         let window = source.bytes(range.start, SCAN_BUFFER_BYTES / 64)?;

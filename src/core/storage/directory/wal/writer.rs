@@ -3,7 +3,7 @@
 use super::Wal;
 use super::buffer::{Buffer, misalignment};
 use super::entry::{Entry, EntryLocation, FileId, Header};
-use super::member::Member;
+use super::member::WalMember;
 use crate::error::{is_descriptor_shortage, is_full};
 use crate::file::group::Group;
 use crate::limits::wal::DIRECT_ALIGNMENT_BYTES;
@@ -46,8 +46,9 @@ pub(super) struct File {
     pub(super) is_reusable: bool,
 }
 
+/// The file that entries are appended to.
 #[derive(Debug)]
-struct Current {
+struct CurrentFile {
     file: File,
     handle: Arc<dyn DiskFile>,
     position: u64,
@@ -58,25 +59,25 @@ struct Current {
 
 /// A log that has entries which replay would apply.
 #[derive(Debug)]
-pub(super) struct Live {
+pub(super) struct LiveLog {
     /// `None` for entries of the previous run.
-    pub(super) member: Option<Arc<Member>>,
+    pub(super) wal_member: Option<Arc<WalMember>>,
     /// The sequence number of the file with its newest entry.
     pub(super) last_file: u64,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct Writer {
-    current: Option<Current>,
+    current: Option<CurrentFile>,
     /// Files that take no more entries, oldest first.
     pub(super) sealed: VecDeque<File>,
     /// Empty files, in the order of their sequence numbers.
     pub(super) spare: VecDeque<File>,
-    pub(super) live: FxHashMap<String, Live>,
+    pub(super) live: FxHashMap<String, LiveLog>,
     /// The highest sequence number that was given to a file.
-    pub(super) last_named: u64,
+    pub(super) last_sequence: u64,
     /// The highest sequence number of a file that was opened for entries.
-    pub(super) last_used: u64,
+    pub(super) last_opened_sequence: u64,
     /// Whether entries were appended since the last checkpoint.
     pub(super) was_used: bool,
     has_dir: bool,
@@ -95,8 +96,8 @@ struct Item<'a> {
 }
 
 impl Writer {
-    pub(super) fn member(&self, name: &str) -> Option<Arc<Member>> {
-        self.live.get(name)?.member.clone()
+    pub(super) fn wal_member(&self, name: &str) -> Option<Arc<WalMember>> {
+        self.live.get(name)?.wal_member.clone()
     }
 
     pub(super) fn seal(&mut self) {
@@ -109,15 +110,15 @@ impl Writer {
     }
 
     pub(super) fn next_id(&mut self) -> FileId {
-        self.last_named += 1;
-        FileId::new(self.last_named)
+        self.last_sequence += 1;
+        FileId::new(self.last_sequence)
     }
 
-    fn register(&mut self, member: &Arc<Member>) {
-        let live = Live { member: Some(Arc::clone(member)), last_file: self.last_used };
-        match self.live.get_mut(&member.name) {
-            Some(known) => *known = live,
-            None => drop(self.live.insert(member.name.clone(), live)),
+    fn register(&mut self, wal_member: &Arc<WalMember>) {
+        let live = LiveLog { wal_member: Some(Arc::clone(wal_member)), last_file: self.last_opened_sequence };
+        match self.live.get_mut(&wal_member.name) {
+            Some(existing) => *existing = live,
+            None => drop(self.live.insert(wal_member.name.clone(), live)),
         }
     }
 }
@@ -163,7 +164,7 @@ impl Wal {
         // segment.
         let entries: Group<_> = entries
             .iter()
-            .filter(|entry| entry.member.generation() == Some(entry.generation))
+            .filter(|entry| entry.wal_member.generation() == Some(entry.generation))
             .collect();
         if entries.is_empty() {
             return Ok(());
@@ -183,11 +184,11 @@ impl Wal {
         self.open_current(writer)?;
         // The logs are registered before the write, because a failed write may still leave entries
         // behind.
-        entries.iter().for_each(|entry| writer.register(&entry.member));
+        entries.iter().for_each(|entry| writer.register(&entry.wal_member));
         writer.was_used = true;
         let items = entries.iter().map(|entry| Item {
-            name: &entry.member.name,
-            topic_id: entry.member.topic_id,
+            name: &entry.wal_member.name,
+            topic_id: entry.wal_member.topic_id,
             generation: entry.generation,
             location: entry.location,
             batches: &entry.batches,
@@ -200,7 +201,7 @@ impl Wal {
         let mut writer = self.writer.lock();
         let Some(live) = writer.live.get(name) else { return Ok(()) };
         // An open log has taken its next generation already, and goes on in it.
-        let generation = live.member.as_ref().and_then(|member| member.generation());
+        let generation = live.wal_member.as_ref().and_then(|wal_member| wal_member.generation());
         let generation = generation.unwrap_or_else(|| self.new_generation());
         self.open_current(&mut writer)?;
         let item = Item {
@@ -228,7 +229,7 @@ impl Wal {
         let spare = writer.spare.pop_front();
         let mut file =
             spare.unwrap_or_else(|| File { id: writer.next_id(), length: 0, is_reusable: true });
-        writer.last_used = file.id.sequence;
+        writer.last_opened_sequence = file.id.sequence;
         let path = self.dir.join(file.id.name());
         let open = || {
             if spare.is_some() {
@@ -247,7 +248,7 @@ impl Wal {
             && self.bounds.block_bytes.is_multiple_of(DIRECT_ALIGNMENT_BYTES as u64);
         match opened {
             Ok(handle) => {
-                writer.current = Some(Current { file, handle, position: 0, entries: 0, is_direct })
+                writer.current = Some(CurrentFile { file, handle, position: 0, entries: 0, is_direct })
             }
             Err(error) => {
                 if self.disk.exists(&path).unwrap_or(true) {
@@ -281,7 +282,7 @@ impl Wal {
     }
 }
 
-impl Current {
+impl CurrentFile {
     fn write<'a>(
         &mut self,
         items: impl Iterator<Item = Item<'a>>,
@@ -315,13 +316,13 @@ impl Current {
     }
 
     fn write_out(&mut self, buffer: &mut Buffer, count: usize) -> io::Result<()> {
-        self.write_here(&buffer.aligned()[..count])?;
+        self.write_at_position(&buffer.aligned()[..count])?;
         self.position += count as u64;
         buffer.consume(count);
         Ok(())
     }
 
-    fn write_here(&self, bytes: &[u8]) -> io::Result<()> {
+    fn write_at_position(&self, bytes: &[u8]) -> io::Result<()> {
         match self.is_direct {
             true => self.handle.write_direct_at(bytes, self.position),
             false => self.handle.write_all_at(bytes, self.position),
@@ -333,7 +334,7 @@ impl Current {
         self.file.length = self.position;
         let ahead = self.position.min(WAL_PREALLOCATED_BYTES_MAX);
         if ahead >= WRITES_AHEAD_MIN * written {
-            self.write_here(&ZEROS[misalignment(&ZEROS)..][..ahead as usize])?;
+            self.write_at_position(&ZEROS[misalignment(&ZEROS)..][..ahead as usize])?;
             self.file.length += ahead;
         }
         Ok(())

@@ -9,14 +9,15 @@
 use crate::limits::wal::{STREAM_GATHER_WAIT, STREAM_STRAGGLER_WAIT, WAL_ENTRY_BYTES_MAX};
 use std::time::Duration;
 
-struct Waiting<T> {
+struct QueuedFlush<T> {
     id: usize,
     bytes: u64,
     log: T,
 }
 
-pub(super) struct Gathering<T> {
-    waiting: Vec<Waiting<T>>,
+/// Collects the flushes of the next commit group, and decides when it starts.
+pub(super) struct GroupBuilder<T> {
+    waiting: Vec<QueuedFlush<T>>,
     /// The last group's number, and how many of its flushes are still syncing.
     group: u64,
     unfinished: usize,
@@ -26,14 +27,14 @@ pub(super) struct Gathering<T> {
     deadline: Duration,
 }
 
-impl<T> Default for Gathering<T> {
+impl<T> Default for GroupBuilder<T> {
     fn default() -> Self {
         let (waiting, began, deadline) = Default::default();
         Self { waiting, group: 0, unfinished: 0, began, expected_bytes: 0, deadline }
     }
 }
 
-impl<T> Gathering<T> {
+impl<T> GroupBuilder<T> {
     pub(super) fn logs(&self) -> impl ExactSizeIterator<Item = &T> {
         self.waiting.iter().map(|waiting| &waiting.log)
     }
@@ -43,13 +44,13 @@ impl<T> Gathering<T> {
     }
 
     pub(super) fn push(&mut self, id: usize, bytes: u64, log: T) {
-        self.waiting.push(Waiting { id, bytes, log });
+        self.waiting.push(QueuedFlush { id, bytes, log });
     }
 
     /// Notes that a log, if it waits here, now has `bytes` to flush.
     pub(super) fn grow(&mut self, id: usize, bytes: u64) {
-        if let Some(known) = self.waiting.iter_mut().find(|waiting| waiting.id == id) {
-            known.bytes = known.bytes.max(bytes);
+        if let Some(queued) = self.waiting.iter_mut().find(|waiting| waiting.id == id) {
+            queued.bytes = queued.bytes.max(bytes);
         }
     }
 
@@ -98,7 +99,7 @@ mod tests {
     #[test]
     fn a_group_waits_only_for_what_the_producer_had_in_flight() {
         for in_flight in [1, 5] {
-            let mut gathering = Gathering::default();
+            let mut gathering = GroupBuilder::default();
             gathering.push(0, BATCH, ());
             assert_eq!(gathering.due(), AT_ONCE);
             let (group, _) = gathering.start(Duration::ZERO);
@@ -115,7 +116,7 @@ mod tests {
 
     #[test]
     fn a_hung_sync_delays_one_group() {
-        let mut gathering = Gathering::default();
+        let mut gathering = GroupBuilder::default();
         gathering.push(0, BATCH, ());
         let (hung, _) = gathering.start(Duration::ZERO);
         gathering.push(1, BATCH, ());

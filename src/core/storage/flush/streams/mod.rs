@@ -1,9 +1,9 @@
 //! Streams: logs whose flushes go to their segments, and not to the write-ahead log first, because
 //! the device lacks the bandwidth to write their bytes twice (decision 046).
 //!
-//! [`policy`] decides when a node flushes logs as streams. [`gathering`] forms their commit groups,
-//! and a barrier lets the syncs of one group share a commit of the file system's journal. Its
-//! [`waiters`] are woken together.
+//! [`policy`] decides when a node flushes logs as streams. `GroupBuilder` forms their commit
+//! groups, and a barrier lets the syncs of one group share a commit of the file system's journal.
+//! Its [`waiters`] are woken together.
 //!
 //! Both routes are durable, so a wrong guess only costs time.
 
@@ -14,5 +14,5 @@ mod policy_tests;
 mod queue;
 mod waiters;
 
-pub(crate) use policy::Logged;
-pub(crate) use queue::{Next, StreamQueue, Turn};
+pub(crate) use policy::WalSync;
+pub(crate) use queue::{StreamStep, StreamQueue, GroupFlush};

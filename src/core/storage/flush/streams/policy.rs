@@ -1,6 +1,6 @@
 //! Whether a node's larger flushes go to the write-ahead log, or sync their segments in groups.
 //!
-//! The write-ahead log syncs in one trip, but writes every byte twice. The node stays on it until
+//! The write-ahead log needs only one sync, but writes every byte twice. The node stays on it until
 //! the second write keeps the device busy. It then tries the segments, and keeps the faster route.
 //!
 //! The second write is deferred, so the write-ahead log looks faster than it is. A trial's first
@@ -22,7 +22,7 @@ const CONTENDED_MIN: Duration = Duration::from_millis(500);
 const CONTENDED_SHARE_MIN: f64 = 0.4;
 
 /// A smaller share is enough if the write-ahead log stalls. So is a shorter time, if it stalls
-/// behind a background sync: any other stall may be a hiccup.
+/// behind a background sync: any other stall may be transient.
 const STALLED_MIN: Duration = Duration::from_millis(200);
 const STALLED_SHARE_MIN: f64 = 0.2;
 
@@ -31,10 +31,10 @@ const RATE_MIN: f64 = 12e6;
 
 /// The write-ahead log is observed for this long. A period ends with a background sync if it can,
 /// so that it holds whole cycles.
-const LOGGED_PERIOD: RangeInclusive<Duration> = Duration::from_secs(2)..=Duration::from_secs(10);
+const WAL_PERIOD: RangeInclusive<Duration> = Duration::from_secs(2)..=Duration::from_secs(10);
 
 /// Groups after which a trial has caught up on the second write.
-const SETTLING_GROUPS: u32 = 16;
+const WARM_UP_GROUPS: u32 = 16;
 
 /// Streams are evaluated after this long. A longer silence is the clients', and does not count.
 const STREAM_PERIOD: Duration = Duration::from_secs(1);
@@ -54,36 +54,40 @@ const POOR_SHARE: f64 = 2.0 / 3.0;
 /// The pause after a lost trial, and the time after which streams that have won must win again.
 /// Each grows while the result stays the same. A first win may be luck.
 const BACKOFF: RangeInclusive<Duration> = Duration::from_secs(2)..=Duration::from_secs(128);
-const TERM: RangeInclusive<Duration> = Duration::from_secs(15)..=Duration::from_secs(1_920);
+const RETRIAL_INTERVAL: RangeInclusive<Duration> = Duration::from_secs(15)..=Duration::from_secs(1_920);
 
 /// How long each route lasts when they alternate.
 const ALTERNATION_MS: u128 = 250;
 
 /// One sync of the write-ahead log.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Logged<'a> {
+pub(crate) struct WalSync<'a> {
     /// The sizes of the flushes that shared the sync.
     pub(crate) sizes: &'a [u64],
-    pub(crate) took: Duration,
+    pub(crate) duration: Duration,
     /// Whether segments were being synced in the background.
     pub(crate) is_reclaiming: bool,
 }
 
+/// Where larger flushes go at present.
 #[derive(Debug, Default, Clone, Copy)]
 enum Route {
     #[default]
-    Logged,
+    Wal,
     /// Streams have begun, but this many more groups count towards the write-ahead log's period.
-    Settling(u32),
+    WarmingUp(u32),
+    /// Streams are being measured, and must reach `rate_min` bytes per second.
     Trial {
         rate_min: f64,
     },
+    /// Streams have won their trial.
     Streams {
         rate_min: f64,
         poor_periods: u32,
     },
 }
 
+/// The measurements of one observation period.
 #[derive(Debug, Default)]
 struct Period {
     began: Duration,
@@ -139,11 +143,11 @@ pub(super) struct StreamPolicy {
     was_contended: bool,
     next_trial: Duration,
     backoff: Duration,
-    term: Duration,
+    retrial_interval: Duration,
     alternates: bool,
 }
 
-fn grown(length: Duration, bounds: RangeInclusive<Duration>) -> Duration {
+fn quadrupled(length: Duration, bounds: RangeInclusive<Duration>) -> Duration {
     (4 * length).clamp(*bounds.start(), *bounds.end())
 }
 
@@ -162,7 +166,7 @@ impl StreamPolicy {
     }
 
     /// Notes a sync of the write-ahead log that has just ended.
-    pub(super) fn note_logged(&mut self, sync: Logged<'_>, now: Duration) {
+    pub(super) fn note_wal_sync(&mut self, sync: WalSync<'_>, now: Duration) {
         let large = sync.sizes.iter().filter(|bytes| STREAM_FLUSH_BYTES.contains(bytes));
         let bytes = if large.clone().count() <= STREAMS_MAX { large.sum() } else { 0 };
         if now < self.streams_end {
@@ -170,23 +174,23 @@ impl StreamPolicy {
             self.period.bytes += bytes;
             return;
         }
-        let began = now.saturating_sub(sync.took);
-        if !matches!(self.route, Route::Logged) || began > self.last_sync + STREAM_PERIOD {
-            (self.route, self.period, self.last_sync) = (Route::Logged, Period::new(began), began);
+        let began = now.saturating_sub(sync.duration);
+        if !matches!(self.route, Route::Wal) || began > self.last_sync + STREAM_PERIOD {
+            (self.route, self.period, self.last_sync) = (Route::Wal, Period::new(began), began);
         }
         self.last_sync = now;
-        let stalled = if sync.took >= STALL { sync.took } else { Duration::ZERO };
+        let stalled = if sync.duration >= STALL { sync.duration } else { Duration::ZERO };
         // The kernel may do the second write by itself, which shows only as stalls.
-        let contended = if sync.is_reclaiming { sync.took } else { stalled };
+        let contended = if sync.is_reclaiming { sync.duration } else { stalled };
         self.period.bytes += bytes;
         self.period.contended += contended;
         self.period.stalled += stalled;
         self.period.stalled_by_reclaim += stalled * u32::from(sync.is_reclaiming);
         let ends_cycle = self.was_contended && contended.is_zero();
         self.was_contended = !contended.is_zero();
-        let length = if ends_cycle { LOGGED_PERIOD.start() } else { LOGGED_PERIOD.end() };
+        let length = if ends_cycle { WAL_PERIOD.start() } else { WAL_PERIOD.end() };
         if now >= self.next_trial && self.period.is_short_of_bandwidth(now) {
-            (self.route, self.streams_end) = (Route::Settling(SETTLING_GROUPS), now + TRIAL_MAX);
+            (self.route, self.streams_end) = (Route::WarmingUp(WARM_UP_GROUPS), now + TRIAL_MAX);
         } else if self.period.elapsed(now) >= *length {
             self.period = Period::new(now);
         }
@@ -216,26 +220,26 @@ impl StreamPolicy {
         self.period.bytes += bytes;
         let rate = self.period.rate(now);
         self.route = match self.route {
-            Route::Logged => return None,
+            Route::Wal => return None,
             // A pause would count against one route, and another load may follow it.
-            Route::Settling(_) | Route::Trial { .. } if is_after_pause => {
+            Route::WarmingUp(_) | Route::Trial { .. } if is_after_pause => {
                 self.streams_end = now;
-                Route::Logged
+                Route::Wal
             }
-            Route::Settling(0) => Route::Trial { rate_min: self.period.rate_to_beat(now) },
-            Route::Settling(left) => {
-                self.route = Route::Settling(left - 1);
+            Route::WarmingUp(0) => Route::Trial { rate_min: self.period.rate_to_beat(now) },
+            Route::WarmingUp(left) => {
+                self.route = Route::WarmingUp(left - 1);
                 return None;
             }
             route if is_after_pause => route,
             _ if self.period.elapsed(now) < STREAM_PERIOD => return None,
             Route::Trial { rate_min } if rate >= rate_min => {
-                (self.term, self.backoff) = (grown(self.term, TERM), Duration::ZERO);
-                self.streams_end = now + self.term;
+                (self.retrial_interval, self.backoff) = (quadrupled(self.retrial_interval, RETRIAL_INTERVAL), Duration::ZERO);
+                self.streams_end = now + self.retrial_interval;
                 Route::Streams { rate_min: rate_min * POOR_SHARE, poor_periods: 0 }
             }
             Route::Trial { .. } => {
-                self.backoff = grown(self.backoff, BACKOFF);
+                self.backoff = quadrupled(self.backoff, BACKOFF);
                 self.end_streams(now)
             }
             Route::Streams { rate_min, poor_periods } => {
@@ -250,7 +254,7 @@ impl StreamPolicy {
     }
 
     fn end_streams(&mut self, now: Duration) -> Route {
-        (self.streams_end, self.next_trial, self.term) = (now, now + self.backoff, Duration::ZERO);
-        Route::Logged
+        (self.streams_end, self.next_trial, self.retrial_interval) = (now, now + self.backoff, Duration::ZERO);
+        Route::Wal
     }
 }

@@ -1,6 +1,6 @@
 //! The policy in front of a simulated device. Times are seconds, and rates bytes per second.
 
-use super::policy::{Logged, StreamPolicy};
+use super::policy::{WalSync, StreamPolicy};
 use crate::directory::wal::WAL_FILE_BYTES;
 use std::time::Duration;
 
@@ -86,14 +86,14 @@ impl Node {
         let is_reclaiming = self.reclaiming > 0.0 && !device.writes_back;
         let ahead = if device.is_fifo { self.reclaiming } else { self.reclaiming.min(bytes) };
         self.reclaiming -= ahead;
-        let took = ((bytes + ahead) / device.bytes).max(device.trip).max(1.0 / device.operations);
-        self.now += took;
+        let duration = ((bytes + ahead) / device.bytes).max(device.trip).max(1.0 / device.operations);
+        self.now += duration;
         self.deferred += bytes;
         if self.deferred >= WAL_FILE_BYTES as f64 && self.reclaiming == 0.0 {
             self.reclaiming = std::mem::take(&mut self.deferred);
         }
-        let sync = Logged { sizes, took: Duration::from_secs_f64(took), is_reclaiming };
-        self.policy.note_logged(sync, self.time());
+        let sync = WalSync { sizes, duration: Duration::from_secs_f64(duration), is_reclaiming };
+        self.policy.note_wal_sync(sync, self.time());
     }
 }
 

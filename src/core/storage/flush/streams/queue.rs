@@ -1,7 +1,7 @@
 //! The flusher's queue for streams. It tells the threads that serve it what to do next.
 
-use super::gathering::Gathering;
-use super::policy::{Logged, StreamPolicy};
+use super::gathering::GroupBuilder;
+use super::policy::{WalSync, StreamPolicy};
 use super::waiters::Waiters;
 use crate::durability::barrier::Participant;
 use crate::limits::wal::STREAMS_MAX;
@@ -13,17 +13,17 @@ use std::time::Duration;
 const STREAM_THREADS_MAX: usize = 16;
 
 /// One log's part in a commit group.
-pub(crate) struct Turn<T> {
+pub(crate) struct GroupFlush<T> {
     pub(crate) log: T,
     pub(crate) group: u64,
     pub(crate) participant: Participant,
 }
 
 /// What a thread does next.
-pub(crate) enum Next<T> {
-    Flush(Turn<T>),
+pub(crate) enum StreamStep<T> {
+    Flush(GroupFlush<T>),
     /// Wake these tasks, whose flushes have ended.
-    Announce(Vec<Waker>),
+    Wake(Vec<Waker>),
     /// Sleep until then, unless it is woken.
     WaitUntil(Duration),
     Idle,
@@ -32,22 +32,22 @@ pub(crate) enum Next<T> {
 /// The flushes of streams that wait or sync. Times count from the flusher's start.
 pub(crate) struct StreamQueue<T> {
     policy: StreamPolicy,
-    gathering: Gathering<T>,
-    turns: VecDeque<Turn<T>>,
+    next_group: GroupBuilder<T>,
+    ready_flushes: VecDeque<GroupFlush<T>>,
     waiters: Waiters,
     /// Logs that wait or sync here.
     logs: usize,
     threads: usize,
-    /// By when some thread will ask for its next step.
-    alarm: Option<Duration>,
-    /// Turns for which no thread was woken yet.
-    unannounced: usize,
+    /// The time by which some thread will wake up and call `next`.
+    next_wake_up: Option<Duration>,
+    /// Ready flushes for which no thread was woken yet.
+    unassigned_flushes: usize,
 }
 
 impl<T> Default for StreamQueue<T> {
     fn default() -> Self {
-        let (policy, gathering, turns, waiters) = Default::default();
-        Self { policy, gathering, turns, waiters, logs: 0, threads: 0, alarm: None, unannounced: 0 }
+        let (policy, next_group, ready_flushes, waiters) = Default::default();
+        Self { policy, next_group, ready_flushes, waiters, logs: 0, threads: 0, next_wake_up: None, unassigned_flushes: 0 }
     }
 }
 
@@ -57,8 +57,8 @@ impl<T> StreamQueue<T> {
         self.policy = StreamPolicy::alternating();
     }
 
-    pub(crate) fn note_logged(&mut self, sync: Logged<'_>, now: Duration) {
-        self.policy.note_logged(sync, now);
+    pub(crate) fn note_wal_sync(&mut self, sync: WalSync<'_>, now: Duration) {
+        self.policy.note_wal_sync(sync, now);
     }
 
     pub(crate) fn note_ungrouped_flush(&mut self, bytes: u64) {
@@ -67,7 +67,7 @@ impl<T> StreamQueue<T> {
 
     /// The logs that wait, oldest first.
     pub(crate) fn waiting(&self) -> impl Iterator<Item = &T> {
-        self.turns.iter().map(|turn| &turn.log).chain(self.gathering.logs())
+        self.ready_flushes.iter().map(|flush| &flush.log).chain(self.next_group.logs())
     }
 
     /// Queues a log with `bytes` to flush, or returns it if it cannot be a stream now. `add_thread`
@@ -89,80 +89,80 @@ impl<T> StreamQueue<T> {
             self.threads += 1;
         }
         self.logs += 1;
-        self.gathering.push(id, bytes, log);
+        self.next_group.push(id, bytes, log);
         None
     }
 
-    /// Starts a group of these logs, whatever the policy says, for a caller that takes all its
-    /// turns.
+    /// Starts a group of these logs, whatever the policy says, for a caller that runs all its
+    /// flushes.
     pub(crate) fn force_group(&mut self, logs: impl Iterator<Item = (usize, T)>, now: Duration) {
         for (id, log) in logs {
             self.logs += 1;
-            self.gathering.push(id, 0, log);
+            self.next_group.push(id, 0, log);
         }
-        if self.gathering.due().is_some() {
+        if self.next_group.due().is_some() {
             self.start_group(now);
         }
     }
 
     pub(crate) fn grow(&mut self, id: usize, bytes: u64) {
-        self.gathering.grow(id, bytes);
+        self.next_group.grow(id, bytes);
     }
 
-    pub(crate) fn next(&mut self, now: Duration) -> Next<T> {
-        self.alarm = None;
+    pub(crate) fn next(&mut self, now: Duration) -> StreamStep<T> {
+        self.next_wake_up = None;
         if self.waiters.due().is_some_and(|due| due <= now) {
-            return Next::Announce(self.waiters.take());
+            return StreamStep::Wake(self.waiters.take());
         }
-        if self.turns.is_empty() {
+        if self.ready_flushes.is_empty() {
             match self.due() {
-                None => return Next::Idle,
-                Some(due) if due > now => return Next::WaitUntil(*self.alarm.insert(due)),
+                None => return StreamStep::Idle,
+                Some(due) if due > now => return StreamStep::WaitUntil(*self.next_wake_up.insert(due)),
                 Some(_) => self.start_group(now),
             }
         }
-        self.turns.pop_front().map_or(Next::Idle, Next::Flush)
+        self.ready_flushes.pop_front().map_or(StreamStep::Idle, StreamStep::Flush)
     }
 
     fn due(&self) -> Option<Duration> {
-        self.gathering.due().into_iter().chain(self.waiters.due()).min()
+        self.next_group.due().into_iter().chain(self.waiters.due()).min()
     }
 
     fn start_group(&mut self, now: Duration) {
-        if let Some(rate) = self.policy.note_group(self.gathering.bytes(), now) {
+        if let Some(rate) = self.policy.note_group(self.next_group.bytes(), now) {
             purlin_base::info!(
                 mb_per_second = (rate / 1e6).round(),
                 "the disk is short of bandwidth, so larger flushes bypass the write-ahead log"
             );
         }
-        let (group, logs) = self.gathering.start(now);
+        let (group, logs) = self.next_group.start(now);
         self.waiters.expect(group, logs.len());
         // A barrier must not count on threads that are stuck in an earlier group.
         let free = self.threads.saturating_sub(self.logs - logs.len()).max(1);
-        self.unannounced = free.min(logs.len()) - 1;
+        self.unassigned_flushes = free.min(logs.len()) - 1;
         let barriers: Vec<_> =
             logs.chunks(free).map(|chunk| Participant::group(chunk.len())).collect();
         let paired = logs.into_iter().zip(barriers.into_iter().flatten());
-        self.turns.extend(paired.map(|(log, participant)| Turn { log, group, participant }));
+        self.ready_flushes.extend(paired.map(|(log, participant)| GroupFlush { log, group, participant }));
     }
 
-    /// See [`Gathering::finish`].
+    /// See [`GroupBuilder::finish`].
     pub(crate) fn note_synced(&mut self, group: u64, bytes: u64, now: Duration) {
         self.policy.note_synced(now);
-        self.gathering.finish(group, bytes, now);
+        self.next_group.finish(group, bytes, now);
     }
 
-    /// Ends a turn, which has left `wakers`. The caller asks for its next step at once.
-    pub(crate) fn leave(&mut self, group: u64, wakers: impl Iterator<Item = Waker>, now: Duration) {
+    /// Ends a flush, and holds back its `wakers`. The caller asks for its next step at once.
+    pub(crate) fn finish_flush(&mut self, group: u64, wakers: impl Iterator<Item = Waker>, now: Duration) {
         self.logs -= 1;
         self.waiters.hold(group, wakers, now);
-        self.alarm = self.alarm.into_iter().chain(self.waiters.due()).min();
+        self.next_wake_up = self.next_wake_up.into_iter().chain(self.waiters.due()).min();
     }
 
     /// How many sleeping threads the caller has to wake.
     pub(crate) fn take_wake_ups(&mut self) -> usize {
-        let sooner = self.due().filter(|due| self.alarm.is_none_or(|alarm| *due < alarm));
-        self.alarm = sooner.or(self.alarm);
-        std::mem::take(&mut self.unannounced) + usize::from(sooner.is_some())
+        let sooner = self.due().filter(|due| self.next_wake_up.is_none_or(|next_wake_up| *due < next_wake_up));
+        self.next_wake_up = sooner.or(self.next_wake_up);
+        std::mem::take(&mut self.unassigned_flushes) + usize::from(sooner.is_some())
     }
 }

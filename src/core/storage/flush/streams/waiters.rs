@@ -11,14 +11,14 @@ use std::time::Duration;
 pub(super) struct Waiters {
     /// The last group's number, and how many of its flushes have not ended.
     group: u64,
-    absent: usize,
+    unfinished_count: usize,
     wakers: Vec<Waker>,
     deadline: Duration,
 }
 
 impl Waiters {
     pub(super) fn expect(&mut self, group: u64, flushes: usize) {
-        (self.group, self.absent) = (group, flushes);
+        (self.group, self.unfinished_count) = (group, flushes);
     }
 
     /// Takes the wake-ups of a flush of `group` that has ended.
@@ -27,8 +27,8 @@ impl Waiters {
             self.deadline = now + STREAM_STRAGGLER_WAIT;
         }
         self.wakers.extend(wakers);
-        self.absent -= usize::from(group == self.group);
-        if group != self.group || self.absent == 0 {
+        self.unfinished_count -= usize::from(group == self.group);
+        if group != self.group || self.unfinished_count == 0 {
             self.deadline = Duration::ZERO;
         }
     }

@@ -5,7 +5,7 @@
 //!
 //! Invariant: the result is a hint. The stream verifies every batch in it.
 
-use super::{ReadPlan, Source, View, Window};
+use super::{ReadPlan, Source, SegmentView, ReadBuffer};
 use crate::directory::segment_files::SegmentFiles;
 use crate::file::access::FileKind;
 use crate::file::index::{PositionEntry, last_within};
@@ -47,9 +47,9 @@ pub(super) struct Cursor {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct CursorKey {
     segment: u64,
-    /// The log's count of moves. After a truncation or rewrite, the same position may lie inside
+    /// The log's count of rewrites. After a truncation or rewrite, the same position may lie inside
     /// another batch.
-    moves: u64,
+    rewrites: u64,
     offset: Offset,
 }
 
@@ -70,8 +70,8 @@ impl Cursors {
 }
 
 /// The whole batches that a read covers.
-pub(super) struct Located<'a> {
-    pub(super) view: &'a View,
+pub(super) struct BatchRange<'a> {
+    pub(super) view: &'a SegmentView,
     pub(super) bytes: Range<u64>,
     pub(super) first: BatchHeader,
     /// The offset after the last batch.
@@ -82,31 +82,31 @@ pub(super) struct Located<'a> {
 impl ReadPlan {
     /// `None` if the read is not one of consecutive batches in the page cache. [`Self::execute`]
     /// handles all other cases, and reports what is wrong.
-    pub(super) fn locate(&self, cursors: &Cursors) -> Option<Located<'_>> {
+    pub(super) fn locate(&self, cursors: &Cursors) -> Option<BatchRange<'_>> {
         let Source::Disk { views, is_compacted: false, .. } = &self.source else { return None };
         let view =
-            views.first().filter(|view| view.files.is_regular() && view.files.may_probe())?;
-        let log = Resident::of(view.files.if_open(FileKind::Log)?, Some(&view.files));
-        let index = view.files.if_open(FileKind::Index).map(|file| Resident::of(file, None));
+            views.first().filter(|view| view.files.is_streamable() && view.files.may_probe_page_cache())?;
+        let log = PageCacheFile::of(view.files.if_open(FileKind::Log)?, Some(&view.files));
+        let index = view.files.if_open(FileKind::Index).map(|file| PageCacheFile::of(file, None));
         let search = |entries: Range<u64>, fits: &dyn Fn(PositionEntry) -> bool| match &index {
             Some(index) => last_within(index, view.extent.base, entries, fits).ok(),
             // The entries after a hint are not in the file either.
             None => view.hint.map(|_| None),
         };
         let entries_max = view.extent.size / BatchHeader::SIZE as u64;
-        let mut window = Window::new(&log, view.extent.size);
+        let mut window = ReadBuffer::new(&log, view.extent.size);
         let key =
-            CursorKey { segment: view.files.id(), moves: self.moves.seen(), offset: self.from };
+            CursorKey { segment: view.files.id(), rewrites: self.rewrites.seen(), offset: self.from };
 
-        let (near, start) = match cursors.take(key) {
+        let (first_entry, start) = match cursors.take(key) {
             Some(cursor) => (cursor.entry, (cursor.position, self.from)),
             None => {
-                let found = search(0..entries_max, &|entry| entry.offset <= self.from)?;
-                let start = match view.hint.or(found.map(|(_, entry)| entry)) {
+                let index_entry = search(0..entries_max, &|entry| entry.offset <= self.from)?;
+                let start = match view.hint.or(index_entry.map(|(_, entry)| entry)) {
                     Some(entry) => window.start_of(entry).ok()??,
                     None => (0, view.extent.base),
                 };
-                (found.map_or(0, |(number, _)| number), start)
+                (index_entry.map_or(0, |(number, _)| number), start)
             }
         };
         let (at, first) = window.seek_contiguous(start, self.from).ok()??;
@@ -116,13 +116,13 @@ impl ReadPlan {
 
         let limit = view.extent.size.min(at.saturating_add(self.bytes_max as u64));
         let fits = |entry: PositionEntry| entry.position < limit && entry.offset < self.upto;
-        let found = match search(near..near + NEAR_ENTRIES, &fits)? {
-            Some((last, _)) if last + 1 == near + NEAR_ENTRIES => {
+        let index_entry = match search(first_entry..first_entry + NEAR_ENTRIES, &fits)? {
+            Some((last, _)) if last + 1 == first_entry + NEAR_ENTRIES => {
                 search(last..entries_max.max(last + 1), &fits)?
             }
-            found => found,
+            index_entry => index_entry,
         };
-        let (mut end, mut next) = match found {
+        let (mut end, mut next) = match index_entry {
             Some((_, entry)) if entry.position > at => window.start_of(entry).ok()??,
             _ => (at, first.base_offset),
         };
@@ -137,33 +137,33 @@ impl ReadPlan {
         let cursor = Cursor {
             key: CursorKey { offset: next, ..key },
             position: end,
-            entry: found.map_or(near, |(number, _)| number),
+            entry: index_entry.map_or(first_entry, |(number, _)| number),
         };
-        Some(Located { view, bytes: at..end, first, next, cursor })
+        Some(BatchRange { view, bytes: at..end, first, next, cursor })
     }
 }
 
 /// A file whose reads fail instead of waiting for the device, or of keeping a worker for long.
 #[derive(Debug)]
-struct Resident<'a> {
+struct PageCacheFile<'a> {
     file: Arc<dyn DiskFile>,
     /// The segment that is told of a miss, if this is its log file.
     segment: Option<&'a SegmentFiles>,
     reads: AtomicUsize,
 }
 
-impl<'a> Resident<'a> {
+impl<'a> PageCacheFile<'a> {
     fn of(file: Arc<dyn DiskFile>, segment: Option<&'a SegmentFiles>) -> ReadOnly<Self> {
         ReadOnly(Self { file, segment, reads: AtomicUsize::new(0) })
     }
 }
 
-impl read_only::View for Resident<'_> {
+impl read_only::View for PageCacheFile<'_> {
     fn read_at(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {
         let is_allowed = self.reads.fetch_add(1, Ordering::Relaxed) < SEARCH_READS_MAX;
         let read = is_allowed.then(|| self.file.read_resident_at(buffer, position)).flatten();
         if let Some(segment) = self.segment.filter(|_| is_allowed && read.is_none()) {
-            segment.note_miss();
+            segment.note_page_cache_miss();
         }
         read.ok_or_else(|| io::ErrorKind::WouldBlock.into())
     }

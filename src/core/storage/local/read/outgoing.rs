@@ -68,7 +68,7 @@ impl ReadPlan {
         let Source::Cached(batches) = &self.source else { return None };
         let next = BatchHeader::parse(batches.last()?).ok().map(|header| header.next_offset());
         let is_small = |batch: &Bytes| batch.len() < SHARED_BATCH_BYTES_MIN;
-        let mut runs = batches.chunk_by(|one, other| is_small(one) && is_small(other)).map(join);
+        let mut runs = batches.chunk_by(|left, right| is_small(left) && is_small(right)).map(join);
         Some(Outgoing { first: runs.next()?, rest: runs.map(Part::Memory).collect(), next })
     }
 }

@@ -14,13 +14,13 @@
 //!   left to [`ReadPlan::execute`].
 //! - It keeps no file open between pieces, so a frozen consumer pins no deleted segment.
 
-use super::locate::{Cursors, Located};
+use super::locate::{Cursors, BatchRange};
 use super::outgoing::{Outgoing, Part};
 use super::{ReadPlan, Source};
 use crate::directory::segment_files::SegmentFiles;
 use crate::file::access::FileKind;
 use crate::state::epochs::epoch_of;
-use crate::state::moves::MoveWatch;
+use crate::state::moves::RewriteWatch;
 use crate::state::page_window::{Access, Readers};
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -57,7 +57,7 @@ pub struct RecordStream {
     /// The size of the next batch, according to its unverified header.
     batch_bytes: usize,
     epochs: Vec<(LeaderEpoch, Offset)>,
-    moves: MoveWatch,
+    rewrites: RewriteWatch,
     readers: Arc<Readers>,
     buffers: Arc<Buffers>,
 }
@@ -79,7 +79,7 @@ impl ReadPlan {
     #[must_use]
     pub fn stream(&self, cursors: &Cursors) -> Option<Outgoing> {
         let Source::Disk { epochs, .. } = &self.source else { return None };
-        let Located { view, bytes, first, next, cursor } = self.locate(cursors)?;
+        let BatchRange { view, bytes, first, next, cursor } = self.locate(cursors)?;
         let mut stream = RecordStream {
             files: Arc::downgrade(&view.files),
             unsent: Bytes::new(),
@@ -87,7 +87,7 @@ impl ReadPlan {
             offsets: first.base_offset..next,
             batch_bytes: first.total_bytes(),
             epochs: epochs.clone(),
-            moves: self.moves.clone(),
+            rewrites: self.rewrites.clone(),
             readers: Arc::clone(&self.readers),
             buffers: Arc::clone(&self.buffers),
         };
@@ -132,7 +132,7 @@ impl RecordStream {
     /// Writes all that is left, and counts `left` down by it. Cancelling the call loses nothing.
     ///
     /// # Errors
-    /// Those of the socket, and `TimedOut` if it or the disk makes no progress for `stall_max`.
+    /// Socket errors, and `TimedOut` if it or the disk makes no progress for `stall_max`.
     pub fn write_to<'a>(
         &'a mut self,
         socket: &'a mut (dyn AsyncWrite + Unpin + Send),
@@ -198,22 +198,22 @@ impl RecordStream {
             count == Some(part.len())
         });
         let piece = if is_pooled { self.buffers.lend(buffer) } else { Bytes::from(buffer) };
-        // This is checked after the read, because a move is announced before it changes a byte.
-        if self.moves.has_moved() && !Mutant::StreamIgnoresMoves.is_active() {
+        // This is checked after the read, because a rewrite is counted before it changes a byte.
+        if self.rewrites.has_changed() && !Mutant::StreamIgnoresMoves.is_active() {
             return Err(ReadStop::Moved);
         }
-        if verified.is_unread {
-            files.note_miss();
+        if verified.has_read_failed {
+            files.note_page_cache_miss();
         }
         if verified.bytes == 0 {
-            let is_final = may_wait || !verified.is_unread;
+            let is_final = may_wait || !verified.has_read_failed;
             return Err(if is_final { ReadStop::Irregular } else { ReadStop::WouldBlock });
         }
         let read = self.bytes.start..self.bytes.start + verified.bytes as u64;
         self.bytes.start = read.end;
         self.offsets.start = verified.next;
         self.batch_bytes = verified.next_bytes;
-        files.passed(read, Access::Read, &self.readers);
+        files.note_access(read, Access::Read, &self.readers);
         Ok(piece.slice(..verified.bytes))
     }
 
@@ -223,14 +223,14 @@ impl RecordStream {
         buffer: &mut [u8],
         wanted: usize,
         read: impl Fn(&mut [u8], u64) -> bool,
-    ) -> Verified {
+    ) -> VerifiedPrefix {
         let left = self.unread();
         let mut filled = 0;
-        let mut verified = Verified {
+        let mut verified = VerifiedPrefix {
             bytes: 0,
             next: self.offsets.start,
             next_bytes: self.batch_bytes,
-            is_unread: false,
+            has_read_failed: false,
         };
         while verified.bytes < wanted.min(left) {
             let end = verified.bytes + verified.next_bytes;
@@ -242,7 +242,7 @@ impl RecordStream {
             if needed > filled {
                 let upto = needed.max(wanted).min(left);
                 if !read(&mut buffer[filled..upto], self.bytes.start + filled as u64) {
-                    verified.is_unread = true;
+                    verified.has_read_failed = true;
                     break;
                 }
                 filled = upto;
@@ -278,7 +278,7 @@ impl RecordStream {
         let files = self.files.upgrade();
         if let Some(files) = files.as_ref().filter(|_| stop == ReadStop::Irregular) {
             // Otherwise each fetch before that batch would be padded again.
-            files.set_irregular();
+            files.mark_unstreamable();
         }
         let path = files.map(|files| files.path(FileKind::Log));
         let offset = self.offsets.start;
@@ -290,14 +290,14 @@ impl RecordStream {
 }
 
 /// The batches at the start of a buffer that may be sent.
-struct Verified {
+struct VerifiedPrefix {
     bytes: usize,
     /// The offset after them.
     next: Offset,
     /// The size that the header after them claims, or 0.
     next_bytes: usize,
     /// Whether they end because a read failed.
-    is_unread: bool,
+    has_read_failed: bool,
 }
 
 /// The first `bytes` of a longer batch at `offset`, as a Kafka broker sends at a fetch's size

@@ -15,7 +15,7 @@ impl Producers {
         self.by_id.retain(|producer| {
             producer.transaction_start.is_some()
                 || producer.coordinator_epoch >= 0
-                || producer.batches.back().is_none_or(|seen| seen.last_offset >= fork)
+                || producer.batches.back().is_none_or(|batch| batch.last_offset >= fork)
         });
     }
 
@@ -38,14 +38,14 @@ impl Producers {
     /// Whether the producer has an open transaction here, at this epoch.
     pub fn is_in_transaction(&self, id: ProducerId, epoch: ProducerEpoch) -> bool {
         let producer = self.by_id.get(&id);
-        producer.is_some_and(|known| known.epoch == epoch && known.transaction_start.is_some())
+        producer.is_some_and(|producer| producer.epoch == epoch && producer.transaction_start.is_some())
     }
 
     /// Whether the producer's last marker or batch here may be an abort; `None` if it has neither
     /// at this epoch.
     pub fn has_aborted(&self, id: ProducerId, epoch: ProducerEpoch) -> Option<bool> {
-        let producer = self.by_id.get(&id).filter(|known| known.epoch == epoch)?;
-        let last = producer.batches.back().map_or(Offset::ZERO, |seen| seen.last_offset);
+        let producer = self.by_id.get(&id).filter(|producer| producer.epoch == epoch)?;
+        let last = producer.batches.back().map_or(Offset::ZERO, |batch| batch.last_offset);
         Some(last < producer.aborted_below(true))
     }
 
@@ -56,7 +56,7 @@ impl Producers {
         id: ProducerId,
         epoch: ProducerEpoch,
     ) -> Option<(Sequence, Offset)> {
-        let producer = self.by_id.get(&id).filter(|known| known.epoch == epoch)?;
+        let producer = self.by_id.get(&id).filter(|producer| producer.epoch == epoch)?;
         let start = producer.transaction_start.filter(|_| producer.aborted_upto != Offset::ZERO)?;
         let first = producer
             .batches
@@ -149,7 +149,7 @@ impl Producers {
         age_ms: i64,
     ) -> Vec<(ProducerId, Offset)> {
         let is_old = |id: &ProducerId| {
-            self.by_id.get(id).is_some_and(|known| now.since(known.opened).0 > age_ms)
+            self.by_id.get(id).is_some_and(|producer| now.since(producer.transaction_opened).0 > age_ms)
         };
         let open = self.open.iter();
         open.filter(|(_, id)| is_old(id)).map(|(first, id)| (*id, *first)).collect()

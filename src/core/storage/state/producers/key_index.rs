@@ -52,16 +52,16 @@ impl KeyIndex {
 
 /// A key table's link to the index, if it has one.
 #[derive(Debug, Default)]
-pub(super) struct Listing(Option<(Arc<KeyIndex>, PartitionIndex)>);
+pub(super) struct KeyIndexLink(Option<(Arc<KeyIndex>, PartitionIndex)>);
 
 /// A copy of a table, such as compaction's, must not remove the rows of the original.
-impl Clone for Listing {
+impl Clone for KeyIndexLink {
     fn clone(&self) -> Self {
         Self(None)
     }
 }
 
-impl Listing {
+impl KeyIndexLink {
     pub(super) fn new(index: &Arc<KeyIndex>, partition: PartitionIndex) -> Self {
         Self(Some((Arc::clone(index), partition)))
     }

@@ -4,7 +4,7 @@
 //! requests a node can remember. Each entry links to the previous one with the same hash. A chain
 //! ends where it leaves the queue, so removing the oldest entry needs no change to the chains.
 
-use super::packed::{put_near, take_near};
+use super::packed::{put_delta, take_delta};
 use purlin_base::types::{Offset, ProducerEpoch, ProducerId, Sequence, TimestampMs};
 use std::collections::VecDeque;
 use std::hash::{BuildHasher as _, RandomState};
@@ -25,9 +25,9 @@ pub(super) struct Entry {
     pub(super) timestamp: TimestampMs,
     /// When this replica saw the key, by its own clock. After a replay or a late copy, that is much
     /// later than the write.
-    pub(super) heard: TimestampMs,
-    /// This replica appended it as leader, so `heard` is exact.
-    pub(super) is_own: bool,
+    pub(super) last_seen: TimestampMs,
+    /// This replica appended it as leader, so `last_seen` is exact.
+    pub(super) is_leader_append: bool,
 }
 
 /// The fields of an entry that are random, and its link.
@@ -36,7 +36,7 @@ struct Slot {
     id: ProducerId,
     sequence: Sequence,
     /// The distance to the previous entry of its chain, or 0 if there is none.
-    back: u32,
+    previous_distance: u32,
 }
 
 /// The other fields of an entry, which are packed as differences from those of the previous one.
@@ -46,8 +46,8 @@ type Row = [i64; 5];
 struct Block {
     slots: Vec<Slot>,
     rows: Vec<u8>,
-    /// Has a bit for each entry's `is_own`.
-    own: u64,
+    /// Has a bit for each entry's `is_leader_append`.
+    leader_append_bits: u64,
 }
 
 impl Block {
@@ -55,8 +55,8 @@ impl Block {
         let mut bytes = self.rows.iter();
         let mut row = Row::default();
         self.slots.iter().enumerate().map(move |(index, slot)| {
-            row = row.map(|near| take_near(&mut bytes, near));
-            let [epoch, first_offset, last_offset_delta, timestamp, heard] = row;
+            row = row.map(|reference| take_delta(&mut bytes, reference));
+            let [epoch, first_offset, last_offset_delta, timestamp, last_seen] = row;
             Entry {
                 id: slot.id,
                 epoch: ProducerEpoch(epoch as i16),
@@ -64,8 +64,8 @@ impl Block {
                 first_offset: Offset(first_offset),
                 last_offset_delta: last_offset_delta as i32,
                 timestamp: TimestampMs(timestamp),
-                heard: TimestampMs(heard),
-                is_own: (self.own >> index) & 1 == 1,
+                last_seen: TimestampMs(last_seen),
+                is_leader_append: (self.leader_append_bits >> index) & 1 == 1,
             }
         })
     }
@@ -77,10 +77,10 @@ impl Block {
             entry.first_offset.0,
             entry.last_offset_delta.into(),
             entry.timestamp.0,
-            entry.heard.0,
+            entry.last_seen.0,
         ];
-        for (value, near) in row.into_iter().zip(previous) {
-            put_near(&mut self.rows, value, near);
+        for (value, reference) in row.into_iter().zip(previous) {
+            put_delta(&mut self.rows, value, reference);
         }
         row
     }
@@ -123,8 +123,8 @@ impl KeyQueue {
         while position >= self.start {
             match self.slot(position) {
                 slot if slot.id == id => return Some(position - self.start),
-                Slot { back: 0, .. } => break,
-                slot => position -= slot.back as usize,
+                Slot { previous_distance: 0, .. } => break,
+                slot => position -= slot.previous_distance as usize,
             }
         }
         None
@@ -151,8 +151,8 @@ impl KeyQueue {
             self.newest_row = Row::default();
         }
         let block = self.blocks.back_mut().expect("invariant: the end is within a block");
-        block.slots.push(Slot { id: entry.id, sequence: entry.sequence, back: 0 });
-        block.own |= u64::from(entry.is_own) << index;
+        block.slots.push(Slot { id: entry.id, sequence: entry.sequence, previous_distance: 0 });
+        block.leader_append_bits |= u64::from(entry.is_leader_append) << index;
         self.newest_row = block.pack(entry, self.newest_row);
         if index + 1 == BLOCK_ENTRIES {
             block.rows.shrink_to_fit();
@@ -165,9 +165,9 @@ impl KeyQueue {
     fn link(&mut self, position: usize) {
         let chain = self.chain_of(self.slot(position).id);
         let previous_end = std::mem::replace(&mut self.chains[chain], position + 1);
-        let back = if previous_end > self.start { position + 1 - previous_end } else { 0 };
+        let previous_distance = if previous_end > self.start { position + 1 - previous_end } else { 0 };
         let block = self.block_index(position);
-        self.blocks[block].slots[position % BLOCK_ENTRIES].back = back as u32;
+        self.blocks[block].slots[position % BLOCK_ENTRIES].previous_distance = previous_distance as u32;
     }
 
     fn rebuild_chains(&mut self) {
@@ -191,9 +191,9 @@ impl KeyQueue {
         Some(id)
     }
 
-    pub(super) fn claim_newest(&mut self) {
+    pub(super) fn mark_newest_as_leader_append(&mut self) {
         if let Some(block) = self.blocks.back_mut() {
-            block.own |= 1 << (block.slots.len() - 1);
+            block.leader_append_bits |= 1 << (block.slots.len() - 1);
         }
     }
 
@@ -229,8 +229,8 @@ mod tests {
             first_offset: Offset(7 * number),
             last_offset_delta: random.below(12) as i32,
             timestamp: TimestampMs(now - random.below(20) as i64),
-            heard: TimestampMs(now),
-            is_own: random.below(2) == 0,
+            last_seen: TimestampMs(now),
+            is_leader_append: random.below(2) == 0,
         }
     }
 
@@ -250,8 +250,8 @@ mod tests {
                         queue.push(&model[model.len() - 1]);
                     }
                     20 => {
-                        queue.claim_newest();
-                        model.iter_mut().rev().take(1).for_each(|entry| entry.is_own = true);
+                        queue.mark_newest_as_leader_append();
+                        model.iter_mut().rev().take(1).for_each(|entry| entry.is_leader_append = true);
                     }
                     21 => {
                         let count = random.below(model.len() as u64 + 1) as usize;

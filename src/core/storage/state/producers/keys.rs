@@ -6,9 +6,9 @@
 //! Invariant: keys leave in the order of the log, and a leader refuses a key rather than forget one
 //! early. So a follower's newest `KEYS_PER_LOG_MAX` include all that its leader knows.
 
-use super::key_index::{KeyIndex, Listing};
+use super::key_index::{KeyIndex, KeyIndexLink};
 use super::key_queue::{Entry, KeyQueue};
-use super::{Producer, Seen};
+use super::{Producer, BatchMetadata};
 use crate::error::AppendError;
 use purlin_base::protocol::records::BatchHeader;
 use purlin_base::types::idempotency::{CLOCK_SLACK_MS, KEY_PRODUCER_MIN, KEY_SEQUENCE_MIN};
@@ -23,9 +23,9 @@ const KEYS_PER_LOG_MAX: usize = 250_000;
 pub enum KeyError {
     /// The key is new, and the table is full until a key of this age has expired.
     TooMany { age_ms: u32 },
-    /// The key is new, and its sender has not heard of the topic's added partitions.
+    /// The key is new, and its sender does not know of the topic's added partitions.
     SenderLags,
-    /// The key is new, and this node has not heard of the topic's added partitions.
+    /// The key is new, and this node does not know of the topic's added partitions.
     LeaderLags,
 }
 
@@ -35,19 +35,19 @@ pub struct Keys {
     /// The keys, oldest first. One that the leader forgot and received again may be here twice.
     entries: KeyQueue,
     /// How many of the newest entries have no usable timestamp.
-    undated: usize,
-    listing: Listing,
+    undated_count: usize,
+    index_link: KeyIndexLink,
 }
 
 impl Drop for Keys {
     fn drop(&mut self) {
-        self.entries.ids().for_each(|id| self.listing.remove(id));
+        self.entries.ids().for_each(|id| self.index_link.remove(id));
     }
 }
 
 impl Entry {
-    fn seen(&self) -> Seen {
-        Seen {
+    fn batch_metadata(&self) -> BatchMetadata {
+        BatchMetadata {
             first_sequence: self.sequence,
             last_sequence: self.sequence.plus(self.last_offset_delta),
             first_offset: self.first_offset,
@@ -92,11 +92,11 @@ impl Keys {
     /// table that is more than half full dates those by the time in their batches, if that is
     /// earlier.
     fn created_at(&self, index: usize, entry: &Entry, count_max: usize) -> TimestampMs {
-        let left = self.count() - index;
-        let is_crowded = left > count_max.min(KEYS_PER_LOG_MAX) / 2;
-        match is_crowded && !entry.is_own && left > self.undated {
-            true => entry.heard.min(entry.timestamp),
-            false => entry.heard,
+        let remaining = self.count() - index;
+        let is_half_full = remaining > count_max.min(KEYS_PER_LOG_MAX) / 2;
+        match is_half_full && !entry.is_leader_append && remaining > self.undated_count {
+            true => entry.last_seen.min(entry.timestamp),
+            false => entry.last_seen,
         }
     }
 
@@ -105,17 +105,17 @@ impl Keys {
     }
 
     /// Shows these keys in the node's index, for as long as they are known. Repeating it is free.
-    pub(crate) fn list_in(&mut self, index: &Arc<KeyIndex>, partition: PartitionIndex) {
-        if !self.listing.is_linked() {
-            self.listing = Listing::new(index, partition);
-            self.entries.ids().for_each(|id| self.listing.add(id));
+    pub(crate) fn link_index(&mut self, index: &Arc<KeyIndex>, partition: PartitionIndex) {
+        if !self.index_link.is_linked() {
+            self.index_link = KeyIndexLink::new(index, partition);
+            self.entries.ids().for_each(|id| self.index_link.add(id));
         }
     }
 
     /// The earlier batch with this key. Fails if that was another request's. The batch's length is
     /// not compared, since a retry divides its records by the limits and the schema of its own
     /// time.
-    pub(crate) fn check(&self, header: &BatchHeader) -> Result<Option<Seen>, AppendError> {
+    pub(crate) fn check(&self, header: &BatchHeader) -> Result<Option<BatchMetadata>, AppendError> {
         let index = self.entries.find(header.producer_id);
         let Some(entry) = index.and_then(|index| self.entries.iter_from(index).next()) else {
             return Ok(None);
@@ -124,14 +124,14 @@ impl Keys {
             let cause = "the idempotency key was used for another request";
             return Err(AppendError::InvalidProducerEpoch(cause.to_owned()));
         }
-        Ok(Some(entry.seen()))
+        Ok(Some(entry.batch_metadata()))
     }
 
     pub(super) fn insert(
         &mut self,
         id: ProducerId,
         epoch: ProducerEpoch,
-        batch: Seen,
+        batch: BatchMetadata,
         now: TimestampMs,
     ) {
         if self.count() >= KEYS_PER_LOG_MAX {
@@ -140,11 +140,11 @@ impl Keys {
         // Compaction replaces the time by a delete horizon. Such a key is no younger than the next.
         let is_dated = (0..=now.0.saturating_add(CLOCK_SLACK_MS)).contains(&batch.timestamp.0);
         if !is_dated {
-            self.undated += 1;
-        } else if self.undated > 0 {
-            self.entries.set_newest_timestamps(std::mem::take(&mut self.undated), batch.timestamp);
+            self.undated_count += 1;
+        } else if self.undated_count > 0 {
+            self.entries.set_newest_timestamps(std::mem::take(&mut self.undated_count), batch.timestamp);
         }
-        self.listing.add(id);
+        self.index_link.add(id);
         self.entries.push(&Entry {
             id,
             epoch,
@@ -152,19 +152,19 @@ impl Keys {
             first_offset: batch.first_offset,
             last_offset_delta: batch.last_offset.since(batch.first_offset) as i32,
             timestamp: batch.timestamp,
-            heard: now,
-            is_own: false,
+            last_seen: now,
+            is_leader_append: false,
         });
     }
 
     /// Notes that this replica appended the newest key as leader.
-    pub(crate) fn claim_newest(&mut self) {
-        self.entries.claim_newest();
+    pub(crate) fn mark_newest_as_leader_append(&mut self) {
+        self.entries.mark_newest_as_leader_append();
     }
 
     /// Adds a producer that was read from a file if it stands for a key, and returns whether it
     /// did.
-    pub(super) fn adopt(&mut self, id: ProducerId, producer: &Producer) -> bool {
+    pub(super) fn insert_if_key(&mut self, id: ProducerId, producer: &Producer) -> bool {
         let is_key = id >= KEY_PRODUCER_MIN
             && producer.coordinator_epoch < 0
             && producer.transaction_start.is_none();
@@ -172,15 +172,15 @@ impl Keys {
             .batches
             .back()
             .filter(|batch| is_key && batch.first_sequence.0 >= KEY_SEQUENCE_MIN);
-        batch.inspect(|batch| self.insert(id, producer.epoch, **batch, producer.heard)).is_some()
+        batch.inspect(|batch| self.insert(id, producer.epoch, **batch, producer.last_seen)).is_some()
     }
 
     /// The keys as files and compaction see them, oldest first.
     pub(super) fn as_producers(&self) -> impl Iterator<Item = (ProducerId, Producer)> {
         self.entries.iter_from(0).map(|entry| {
             let timestamp = entry.timestamp;
-            let batches = [entry.seen()].into();
-            (entry.id, Producer { timestamp, batches, ..Producer::new(entry.epoch, entry.heard) })
+            let batches = [entry.batch_metadata()].into();
+            (entry.id, Producer { timestamp, batches, ..Producer::new(entry.epoch, entry.last_seen) })
         })
     }
 
@@ -195,8 +195,8 @@ impl Keys {
 
     fn remove_oldest(&mut self) {
         if let Some(id) = self.entries.pop().filter(|id| !self.knows(*id)) {
-            self.listing.remove(id);
+            self.index_link.remove(id);
         }
-        self.undated = self.undated.min(self.count());
+        self.undated_count = self.undated_count.min(self.count());
     }
 }

@@ -22,7 +22,7 @@ mod table;
 pub(crate) use key_index::KeyIndex;
 pub use keys::{KeyError, Keys};
 pub(crate) use snapshot::{decode, encode};
-pub(crate) use stored::Stored;
+pub(crate) use stored::StoredProducers;
 
 use crate::config::{ActiveProducer, Origin};
 use crate::error::AppendError;
@@ -39,9 +39,9 @@ const PRODUCERS_PER_LOG_MAX: usize = 100_000;
 /// Completed transactions remembered until the high watermark has passed their markers.
 const COMPLETED_TRANSACTIONS_MAX: usize = 10_000;
 
-/// One batch of a producer, as its retry would be recognised.
+/// The sequences and offsets of an appended batch, by which a retry is recognised.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Seen {
+pub(crate) struct BatchMetadata {
     pub(crate) first_sequence: Sequence,
     pub(crate) last_sequence: Sequence,
     pub(crate) first_offset: Offset,
@@ -58,16 +58,16 @@ pub(crate) struct Producer {
     pub(crate) timestamp: TimestampMs,
     pub(crate) transaction_start: Option<Offset>,
     /// The last batches of this epoch, oldest first.
-    pub(crate) batches: VecDeque<Seen>,
+    pub(crate) batches: VecDeque<BatchMetadata>,
     /// This log has seen the epoch begin, so its first sequence is 0. Files do not record this.
     saw_epoch_begin: bool,
     /// Batches below this offset were aborted, so a retry must not count as their duplicate. It is
     /// `NONE` if only a snapshot knows of the last marker, since that does not record its kind.
     pub(crate) aborted_upto: Offset,
     /// When this replica last saw a batch or marker of the producer, by its own clock.
-    heard: TimestampMs,
+    last_seen: TimestampMs,
     /// When this replica first saw the open transaction, by our clock.
-    opened: TimestampMs,
+    transaction_opened: TimestampMs,
     /// The last marker that this replica appended as leader without an epoch bump.
     ended_at: Offset,
 }
@@ -82,8 +82,8 @@ impl Producer {
             batches: VecDeque::new(),
             saw_epoch_begin: false,
             aborted_upto: Offset::ZERO,
-            heard: now,
-            opened: now,
+            last_seen: now,
+            transaction_opened: now,
             ended_at: Offset::NONE,
         }
     }
@@ -114,7 +114,7 @@ impl Producer {
     }
 
     fn last_sequence(&self) -> Sequence {
-        self.batches.back().map_or(Sequence::NONE, |seen| seen.last_sequence)
+        self.batches.back().map_or(Sequence::NONE, |batch| batch.last_sequence)
     }
 
     /// The offset below which a batch counts as aborted. If the last marker's kind is unknown, a
@@ -131,14 +131,14 @@ impl Producer {
         let last = self.last_sequence();
         let expected = if last == Sequence::NONE { Sequence(0) } else { last.plus(1) };
         let aborted_below = self.aborted_below(header.is_transactional());
-        let all_aborted = self.batches.back().is_none_or(|seen| seen.last_offset < aborted_below);
+        let all_aborted = self.batches.back().is_none_or(|batch| batch.last_offset < aborted_below);
         header.base_sequence == expected || (header.base_sequence == Sequence(0) && all_aborted)
     }
 }
 
 /// A transaction that a marker ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Completed {
+pub(crate) struct CompletedTransaction {
     pub(crate) producer_id: ProducerId,
     pub(crate) first_offset: Offset,
     /// The offset of the marker.
@@ -177,7 +177,7 @@ impl Producers {
         header: &BatchHeader,
         marker: Option<ControlRecord>,
         origin: Origin,
-    ) -> Result<Option<Seen>, AppendError> {
+    ) -> Result<Option<BatchMetadata>, AppendError> {
         if header.has_idempotency_key() {
             return self.keys.check(header);
         }
@@ -187,13 +187,13 @@ impl Producers {
         };
         let same_epoch = header.producer_epoch == producer.epoch;
         if origin == Origin::Client && same_epoch {
-            let repeated = producer.batches.iter().find(|seen| {
-                seen.first_sequence == header.base_sequence
-                    && seen.last_sequence == header.last_sequence()
-                    && seen.last_offset >= producer.aborted_below(header.is_transactional())
+            let repeated = producer.batches.iter().find(|batch| {
+                batch.first_sequence == header.base_sequence
+                    && batch.last_sequence == header.last_sequence()
+                    && batch.last_offset >= producer.aborted_below(header.is_transactional())
             });
-            if let Some(seen) = repeated {
-                return Ok(Some(*seen));
+            if let Some(batch) = repeated {
+                return Ok(Some(*batch));
             }
         }
         producer.check_epoch(id, header.producer_epoch)?;
@@ -235,12 +235,12 @@ impl Producers {
         header: &BatchHeader,
         marker: Option<(ControlRecord, TimestampMs)>,
         now: TimestampMs,
-    ) -> Option<Completed> {
+    ) -> Option<CompletedTransaction> {
         if !header.has_producer() {
             return None;
         }
         if header.has_idempotency_key() {
-            let batch = seen(header, header.key_time().unwrap_or(TimestampMs::NONE));
+            let batch = batch_metadata(header, header.key_time().unwrap_or(TimestampMs::NONE));
             self.keys.insert(header.producer_id, header.producer_epoch, batch, now);
             return None;
         }
@@ -249,11 +249,11 @@ impl Producers {
         let producer =
             self.by_id.get_or_insert(header.producer_id, Producer::new(header.producer_epoch, now));
         producer.set_epoch(header.producer_epoch);
-        producer.heard = now;
+        producer.last_seen = now;
         if header.is_control() {
             let (marker, timestamp) = marker?;
-            let ends = matches!(marker.kind, ControlKind::Abort | ControlKind::Commit);
-            if !ends {
+            let ends_transaction = matches!(marker.kind, ControlKind::Abort | ControlKind::Commit);
+            if !ends_transaction {
                 return None;
             }
             self.marker_end = Some(header.next_offset());
@@ -271,23 +271,23 @@ impl Producers {
         if producer.batches.len() == limits::PRODUCER_BATCHES_KEPT {
             producer.batches.pop_front();
         }
-        producer.batches.push_back(seen(header, header.max_timestamp));
+        producer.batches.push_back(batch_metadata(header, header.max_timestamp));
         if header.is_transactional() && producer.transaction_start.is_none() {
             producer.transaction_start = Some(header.base_offset);
-            producer.opened = now;
+            producer.transaction_opened = now;
             self.open.insert(header.base_offset, header.producer_id);
         }
         None
     }
 
-    fn complete(&mut self, header: &BatchHeader, first: Offset, aborted: bool) -> Completed {
+    fn complete(&mut self, header: &BatchHeader, first: Offset, aborted: bool) -> CompletedTransaction {
         let marker = header.last_offset();
         self.open.remove(&first);
         self.ended.insert(marker, first);
         if self.ended.len() > COMPLETED_TRANSACTIONS_MAX {
             self.ended.pop_first();
         }
-        Completed {
+        CompletedTransaction {
             producer_id: header.producer_id,
             first_offset: first,
             last_offset: marker,
@@ -323,7 +323,7 @@ impl Producers {
     }
 
     /// Whether the outcome of a transaction is unknown until a corrupt range is repaired.
-    pub(crate) fn is_undecided(&self) -> bool {
+    pub(crate) fn has_undecided_transaction(&self) -> bool {
         self.undecided.is_some()
     }
 
@@ -334,7 +334,7 @@ impl Producers {
         // and so is whether their transactions ended there.
         if let Some(end) = self.skipped_upto.take_if(|end| *end <= start) {
             self.by_id.retain(|producer| {
-                producer.batches.back().is_none_or(|seen| seen.last_offset >= end)
+                producer.batches.back().is_none_or(|batch| batch.last_offset >= end)
             });
             self.open.retain(|_, id| self.by_id.contains_key(id));
         }
@@ -345,14 +345,14 @@ impl Producers {
             return;
         }
         // A sixteenth of the producers is evicted at once, so that this search is rare.
-        let mut quiet: Vec<(TimestampMs, ProducerId)> = self
+        let mut idle: Vec<(TimestampMs, ProducerId)> = self
             .by_id
             .iter()
             .filter(|(_, producer)| producer.transaction_start.is_none())
-            .map(|(id, producer)| (producer.heard, id))
+            .map(|(id, producer)| (producer.last_seen, id))
             .collect();
-        quiet.sort_unstable();
-        for (_, id) in quiet.into_iter().take(PRODUCERS_PER_LOG_MAX / 16) {
+        idle.sort_unstable();
+        for (_, id) in idle.into_iter().take(PRODUCERS_PER_LOG_MAX / 16) {
             self.by_id.remove(&id);
         }
     }
@@ -370,21 +370,21 @@ impl Producers {
                     && header.last_sequence().plus(1) == first.first_sequence
             });
         if fits {
-            producer.batches.push_front(seen(header, timestamp));
+            producer.batches.push_front(batch_metadata(header, timestamp));
         }
         fits
     }
 
-    /// Forgets producers that were not heard for `expiration_ms` and have no open transaction, and
-    /// ended transactions that the high watermark has passed.
+    /// Forgets producers that were idle for `expiration_ms` and have no open transaction, and ended
+    /// transactions that the high watermark has passed.
     pub(crate) fn expire(&mut self, now: TimestampMs, expiration_ms: i64, high_watermark: Offset) {
         self.by_id.retain(|producer| {
-            producer.transaction_start.is_some() || now.since(producer.heard).0 < expiration_ms
+            producer.transaction_start.is_some() || now.since(producer.last_seen).0 < expiration_ms
         });
         self.ended.retain(|marker, _| *marker >= high_watermark);
     }
 
-    /// Up to where every transaction has ended and its marker is committed.
+    /// The offset below which every transaction has ended, and its marker is committed.
     pub(crate) fn last_stable_offset(&self, high_watermark: Offset) -> Offset {
         if Mutant::OpenTransactionsStable.is_active() {
             return high_watermark;
@@ -404,13 +404,13 @@ impl Producers {
         (self.len(), self.by_id.bytes())
     }
 
-    /// Shrinks the state, and forgets nothing.
+    /// Packs the producers to save memory, without dropping any.
     pub fn pack(&mut self) {
         self.by_id.pack();
     }
 
     /// Whether the batch is from a new producer, and `count_max` are known already.
-    pub(crate) fn is_surplus(&self, header: &BatchHeader, count_max: usize) -> bool {
+    pub(crate) fn exceeds_producer_limit(&self, header: &BatchHeader, count_max: usize) -> bool {
         self.len() >= count_max
             && header.has_producer()
             && !self.by_id.contains_key(&header.producer_id)
@@ -443,15 +443,15 @@ impl Producers {
     }
 
     /// Whether a producer that is still remembered has written a transaction marker.
-    pub(crate) fn shows_markers(&self) -> bool {
+    pub(crate) fn has_producer_with_marker(&self) -> bool {
         self.by_id.iter().any(|(_, producer)| producer.coordinator_epoch >= 0)
     }
 
     /// The rows of a snapshot or a recovery checkpoint.
     fn rows(&self) -> impl Iterator<Item = (ProducerId, Cow<'_, Producer>)> {
-        static NOBODY: Producer = Producer::new(ProducerEpoch::NONE, TimestampMs::NONE);
+        static PLACEHOLDER_PRODUCER: Producer = Producer::new(ProducerEpoch::NONE, TimestampMs::NONE);
         self.iter_with_keys()
-            .chain(self.had_markers.then_some((ProducerId::NONE, Cow::Borrowed(&NOBODY))))
+            .chain(self.had_markers.then_some((ProducerId::NONE, Cow::Borrowed(&PLACEHOLDER_PRODUCER))))
     }
 
     /// Adds a producer that a snapshot remembers.
@@ -475,18 +475,18 @@ impl Producers {
         if let Some(first) = row.transaction_start {
             self.open.insert(first, row.id);
         }
-        if !self.keys.adopt(row.id, &producer) {
+        if !self.keys.insert_if_key(row.id, &producer) {
             self.by_id.get_or_insert(row.id, producer);
         }
     }
 
     pub(crate) fn has_markers(&self) -> bool {
-        self.had_markers || self.shows_markers()
+        self.had_markers || self.has_producer_with_marker()
     }
 }
 
-fn seen(header: &BatchHeader, timestamp: TimestampMs) -> Seen {
-    Seen {
+fn batch_metadata(header: &BatchHeader, timestamp: TimestampMs) -> BatchMetadata {
+    BatchMetadata {
         first_sequence: header.base_sequence,
         last_sequence: header.last_sequence(),
         first_offset: header.base_offset,

@@ -9,7 +9,7 @@
 //! A log's own snapshot keeps only the last batch of each producer; -1 stands for none. A leader's
 //! snapshot for a new replica may have several rows for one producer.
 
-use super::{Producers, Seen};
+use super::{Producers, BatchMetadata};
 use bytes::Buf as _;
 use purlin_base::limits::SEED_BATCHES_MAX;
 use purlin_base::types::{Offset, ProducerEpoch, ProducerId, Sequence, TimestampMs};
@@ -26,7 +26,7 @@ pub(crate) struct Row {
     pub(crate) coordinator_epoch: i32,
     pub(crate) timestamp: TimestampMs,
     pub(crate) transaction_start: Option<Offset>,
-    pub(crate) last: Option<Seen>,
+    pub(crate) last: Option<BatchMetadata>,
 }
 
 /// The file's bytes.
@@ -56,17 +56,17 @@ impl Producers {
         let rows = self.iter_with_keys().flat_map(|(id, producer)| {
             let wanted = producer.aborted_below(true)..start;
             let batches = producer.batches.clone().into_iter();
-            batches.filter(move |batch| wanted.contains(&batch.last_offset)).map(move |seen| Row {
+            batches.filter(move |batch| wanted.contains(&batch.last_offset)).map(move |batch| Row {
                 id,
                 epoch: producer.epoch,
                 coordinator_epoch: -1,
-                timestamp: seen.timestamp,
+                timestamp: batch.timestamp,
                 transaction_start: None,
-                last: Some(seen),
+                last: Some(batch),
             })
         });
         let (keys, mut rows): (Vec<Row>, Vec<Row>) = rows.partition(|row| self.keys.knows(row.id));
-        rows.sort_unstable_by_key(|row| row.last.map(|seen| seen.last_offset));
+        rows.sort_unstable_by_key(|row| row.last.map(|batch| batch.last_offset));
         rows.drain(..rows.len().saturating_sub(SEED_BATCHES_MAX));
         rows.extend(keys);
         (!rows.is_empty()).then(|| encode_rows(rows.into_iter()))
@@ -79,9 +79,9 @@ fn encode_rows(producers: impl Iterator<Item = Row>) -> Vec<u8> {
     for producer in producers {
         count += 1;
         let Row { id, last, .. } = producer;
-        let sequence = last.map_or(Sequence::NONE, |seen| seen.last_sequence);
-        let offset = last.map_or(Offset::NONE, |seen| seen.last_offset);
-        let delta = last.map_or(0, |seen| seen.last_offset.since(seen.first_offset));
+        let sequence = last.map_or(Sequence::NONE, |batch| batch.last_sequence);
+        let offset = last.map_or(Offset::NONE, |batch| batch.last_offset);
+        let delta = last.map_or(0, |batch| batch.last_offset.since(batch.first_offset));
         // A batch spans fewer than 2^31 offsets.
         let delta = i32::try_from(delta).unwrap_or(0);
         let start = producer.transaction_start.unwrap_or(Offset::NONE);
@@ -133,7 +133,7 @@ fn decode_row(rest: &mut &[u8]) -> Option<Row> {
         // Sequences wrap from the largest to 0, and back.
         let first = i64::from(last_sequence) - i64::from(delta);
         let wrapped = if first < 0 { first + i64::from(i32::MAX) + 1 } else { first };
-        Seen {
+        BatchMetadata {
             first_sequence: Sequence(i32::try_from(wrapped).unwrap_or(last_sequence)),
             last_sequence: Sequence(last_sequence),
             first_offset: last_offset.plus(-i64::from(delta)),

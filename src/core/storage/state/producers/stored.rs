@@ -1,14 +1,14 @@
 //! Producers in a recovery checkpoint. Unlike Kafka's snapshot, this keeps each producer's recent
 //! batches and last abort, and the ended transactions.
 
-use super::{Producer, Producers, Seen};
+use super::{Producer, Producers, BatchMetadata};
 use purlin_base::ordered::CollectTree as _;
 use purlin_base::types::{Offset, ProducerEpoch, ProducerId, Sequence, TimestampMs};
 use serde::{Deserialize, Serialize};
 
 /// Part of a file format: the order of the fields is fixed.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct Stored {
+pub(crate) struct StoredProducers {
     producers: Vec<Row>,
     /// Marker and first offset of the transactions whose marker may not be committed.
     ended: Vec<(Offset, Offset)>,
@@ -27,10 +27,10 @@ struct Row {
 }
 
 impl Producers {
-    pub(crate) fn to_stored(&self) -> Stored {
-        let batch = |seen: &Seen| {
-            let Seen { first_sequence, last_sequence, first_offset, last_offset, timestamp } =
-                *seen;
+    pub(crate) fn to_stored(&self) -> StoredProducers {
+        let batch = |metadata: &BatchMetadata| {
+            let BatchMetadata { first_sequence, last_sequence, first_offset, last_offset, timestamp } =
+                *metadata;
             (first_sequence, last_sequence, first_offset, last_offset, timestamp)
         };
         let rows = self.rows().map(|(id, producer)| Row {
@@ -42,12 +42,12 @@ impl Producers {
             aborted_upto: producer.aborted_upto,
             batches: producer.batches.iter().map(batch).collect(),
         });
-        Stored { producers: rows.collect(), ended: self.ended.clone().into_iter().collect() }
+        StoredProducers { producers: rows.collect(), ended: self.ended.clone().into_iter().collect() }
     }
 
-    pub(crate) fn from_stored(stored: Stored, now: TimestampMs) -> Self {
-        let mut all = Self { ended: stored.ended.into_iter().collect_tree(), ..Self::default() };
-        let batch = |(first_sequence, last_sequence, first_offset, last_offset, timestamp)| Seen {
+    pub(crate) fn from_stored(stored: StoredProducers, now: TimestampMs) -> Self {
+        let mut restored = Self { ended: stored.ended.into_iter().collect_tree(), ..Self::default() };
+        let batch = |(first_sequence, last_sequence, first_offset, last_offset, timestamp)| BatchMetadata {
             first_sequence,
             last_sequence,
             first_offset,
@@ -55,7 +55,7 @@ impl Producers {
             timestamp,
         };
         for row in stored.producers {
-            all.open.extend(row.transaction_start.map(|first| (first, row.id)));
+            restored.open.extend(row.transaction_start.map(|first| (first, row.id)));
             let producer = Producer {
                 coordinator_epoch: row.coordinator_epoch,
                 timestamp: row.timestamp,
@@ -64,11 +64,11 @@ impl Producers {
                 batches: row.batches.into_iter().map(batch).collect(),
                 ..Producer::new(row.epoch, now)
             };
-            if !all.keys.adopt(row.id, &producer) {
-                all.by_id.get_or_insert(row.id, producer);
+            if !restored.keys.insert_if_key(row.id, &producer) {
+                restored.by_id.get_or_insert(row.id, producer);
             }
         }
-        all.had_markers = all.by_id.remove(&ProducerId::NONE).is_some();
-        all
+        restored.had_markers = restored.by_id.remove(&ProducerId::NONE).is_some();
+        restored
     }
 }

@@ -1,5 +1,5 @@
 //! The producers of one log, by id. Most belong to jobs that have ended, so all are packed as new
-//! ones arrive, and a write unpacks its own again.
+//! ones arrive, and a write unpacks its producer again.
 //!
 //! Invariant: a producer is either active or packed, and callers cannot tell which.
 

@@ -31,7 +31,7 @@ fn apply(producers: &mut Producers, header: &BatchHeader) {
     assert!(producers.apply(header, None, NOW).is_none());
 }
 
-fn end(producers: &mut Producers, id: i64, offset: i64, kind: ControlKind) -> Option<Completed> {
+fn end(producers: &mut Producers, id: i64, offset: i64, kind: ControlKind) -> Option<CompletedTransaction> {
     let mut header = transactional(header(id, 0, -1, 1, offset));
     header.attributes |= 1 << 5;
     let marker = ControlRecord { kind, coordinator_epoch: 3 };
@@ -252,7 +252,7 @@ fn the_table_behaves_as_a_map_whatever_is_packed() {
         let any =
             |field: i64| (16 * step + field).wrapping_mul(0x61c8_8646_80b5_83eb) >> (step % 64);
         let id = ProducerId(step * step % 211);
-        let batch = |at| Seen {
+        let batch = |at| BatchMetadata {
             first_sequence: Sequence(any(at) as i32),
             last_sequence: Sequence(any(at + 1) as i32),
             first_offset: Offset(any(at + 2)),
@@ -267,15 +267,15 @@ fn the_table_behaves_as_a_map_whatever_is_packed() {
             batches: (0..step % 6).map(batch).collect(),
             saw_epoch_begin: any(7) >= 0,
             aborted_upto: Offset(any(12)),
-            heard: TimestampMs(any(13)),
-            opened: TimestampMs(any(14)),
+            last_seen: TimestampMs(any(13)),
+            transaction_opened: TimestampMs(any(14)),
             ended_at: Offset(any(15)),
         };
         assert_eq!(table.get(&id).as_deref(), map.get(&id));
         match step % 5 {
             0 if step % 100 == 0 => {
-                table.retain(|producer| producer.heard.0 < 0);
-                map.retain(|_, producer| producer.heard.0 < 0);
+                table.retain(|producer| producer.last_seen.0 < 0);
+                map.retain(|_, producer| producer.last_seen.0 < 0);
             }
             0 => assert_eq!(table.remove(&id), map.remove(&id)),
             1 => assert_eq!(table.get_mut(&id), map.get_mut(&id)),
@@ -338,13 +338,13 @@ fn only_replayed_keys_of_old_writes_make_way_and_only_in_a_crowded_table() {
     // Whether the leader appended them, their age, the allowance, and what is left.
     let cases =
         [(false, 100, 10, 5), (true, 100, 10, 10), (false, 99, 10, 10), (false, 100, 20, 10)];
-    for (is_own, age_ms, count_max, left) in cases {
+    for (is_leader_append, age_ms, count_max, left) in cases {
         let mut producers = Producers::default();
         let now = TimestampMs(NOW.0 + age_ms);
         for number in 0..10 {
             producers.apply(&header(KEY + number, 0, DIGEST, 1, number), None, now);
-            if is_own {
-                producers.keys.claim_newest();
+            if is_leader_append {
+                producers.keys.mark_newest_as_leader_append();
             }
         }
         producers.keys.expire(now, 100, count_max);
@@ -387,12 +387,12 @@ fn a_keys_age_is_that_of_its_write_in_any_copy_of_the_state() {
 #[test]
 fn a_full_table_has_room_once_the_key_that_it_names_has_expired() {
     let after = |ms| TimestampMs(NOW.0 + ms);
-    for (is_own, count_max, age_ms) in [(true, 10, 20), (true, 7, 17), (false, 7, 20)] {
+    for (is_leader_append, count_max, age_ms) in [(true, 10, 20), (true, 7, 17), (false, 7, 20)] {
         let mut producers = Producers::default();
         for number in 0..10 {
             producers.apply(&header(KEY + number, 0, DIGEST, 1, number), None, after(number));
-            if is_own {
-                producers.keys.claim_newest();
+            if is_leader_append {
+                producers.keys.mark_newest_as_leader_append();
             }
         }
         assert_eq!(i64::from(producers.keys.blocking_age_ms(after(20), count_max)), age_ms);
@@ -408,7 +408,7 @@ fn partitions_share_the_rows_of_the_index() {
     let index = std::sync::Arc::<KeyIndex>::default();
     let mut tables = Vec::from_iter([0, 31, 32, 100_000].map(|partition| {
         let mut producers = Producers::default();
-        producers.keys.list_in(&index, purlin_base::types::PartitionIndex(partition));
+        producers.keys.link_index(&index, purlin_base::types::PartitionIndex(partition));
         apply(&mut producers, &header(KEY, 0, DIGEST, 1, 0));
         producers
     }));
@@ -424,7 +424,7 @@ fn the_index_has_the_keys_of_the_tables_in_use() {
     let mut producers = Producers::default();
     let listed = || [KEY, KEY + 1].map(|id| index.partitions(ProducerId(id)));
     apply(&mut producers, &header(KEY, 0, DIGEST, 1, 0));
-    producers.keys.list_in(&index, purlin_base::types::PartitionIndex(7));
+    producers.keys.link_index(&index, purlin_base::types::PartitionIndex(7));
     let later = TimestampMs(NOW.0 + 100);
     producers.apply(&header(KEY + 1, 0, DIGEST, 1, 1), None, later);
     drop(producers.clone());

@@ -274,7 +274,7 @@ fn a_flush_syncs_its_segment_when_the_write_ahead_log_fails_or_has_no_space() {
         node.fixture.disk.set_capacity(1 << 40);
         assert!((0..10).all(|seed| node.recovered(seed).log_end_offset() == Offset(21)));
         produce(&mut log, 1);
-        assert!(log.member.as_ref().is_some_and(|one| one.unsynced_from().is_some()), "used again");
+        assert!(log.wal_member.as_ref().is_some_and(|one| one.unsynced_from().is_some()), "used again");
     }
 }
 

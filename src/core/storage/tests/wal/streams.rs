@@ -36,7 +36,7 @@ impl Streams {
             std::thread::sleep(Duration::from_millis(10));
             if count(|log| !log.durability().is_flushed() && log.failure().is_none()) == 0 {
                 return count(|log| {
-                    log.member.iter().any(|member| member.unsynced_from().is_some())
+                    log.wal_member.iter().any(|wal_member| wal_member.unsynced_from().is_some())
                 });
             }
         }
