@@ -1,13 +1,13 @@
 //! Rotated files that gzip has compressed.
 //!
 //! An archive usually has the content of a file that is still open, and is then not read. Otherwise
-//! it is unpacked to a temporary file, which is followed like any other. Its key is stored once that
-//! content is committed.
+//! it is unpacked to a temporary file, which is followed like any other. Its key is stored once
+//! that content is committed.
 
-use super::found::{Found, Handle, open_regular};
+use super::found::{DiscoveredFile, Handle, open_regular};
 use super::names::Entry;
 use super::position;
-use super::tail::Stamp;
+use super::tail::FileStamp;
 use crate::limits::connect as limits;
 use flate2::read::MultiGzDecoder;
 use rustix::fs::{Mode, OFlags};
@@ -24,7 +24,7 @@ pub(super) const KEY_PREFIX: &str = "gzip:";
 
 /// Identifies an archive through renames. It has no device number, which can change with a reboot.
 pub(super) fn key(metadata: &Metadata) -> String {
-    let Stamp { size, modified_ns } = Stamp::of(metadata);
+    let FileStamp { size, modified_ns } = FileStamp::of(metadata);
     format!("{KEY_PREFIX}{}:{size}:{modified_ns}", metadata.ino())
 }
 
@@ -66,7 +66,7 @@ impl Archive {
     }
 
     /// Writes the content to a temporary file without a name.
-    pub(super) fn unpack(&self) -> io::Result<Found> {
+    pub(super) fn unpack(&self) -> io::Result<DiscoveredFile> {
         let directory = std::env::temp_dir();
         let name =
             format!("purlin-{}", purlin_base::types::TopicId(purlin_base::env::rng::id_bytes()));
@@ -85,6 +85,6 @@ impl Archive {
         }
         file.set_modified(self.metadata.modified()?)?;
         let handle = Handle { file: Arc::new(file), entry: self.entry.clone(), was_match: false };
-        Ok(Found { archive: Some(self.key()), is_unpacked: true, ..Found::new(handle)? })
+        Ok(DiscoveredFile { archive: Some(self.key()), is_unpacked: true, ..DiscoveredFile::new(handle)? })
     }
 }

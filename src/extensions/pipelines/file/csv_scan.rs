@@ -1,6 +1,6 @@
 //! Reads the CSV files of a source for `connect check`, and says what a run would not send.
 
-use super::rows::HELD;
+use super::rows::AWAITS_WRITER;
 use crate::connector::Context;
 use crate::error::Error;
 use crate::origin::Origin;
@@ -27,7 +27,7 @@ pub(super) struct CsvScan {
     bytes: u64,
     notes: Vec<String>,
     /// Why the rest of a file would not be sent.
-    refusals: Vec<String>,
+    unreadable_causes: Vec<String>,
 }
 
 impl CsvScan {
@@ -38,7 +38,7 @@ impl CsvScan {
             preview: context.preview.clone(),
             bytes: 0,
             notes: Vec::new(),
-            refusals: Vec::new(),
+            unreadable_causes: Vec::new(),
         }
     }
 
@@ -66,7 +66,8 @@ impl CsvScan {
         };
         let read = reader.read_to_end(&mut file, &mut each, &mut |warnings| {
             notes.extend(warnings);
-            // The receiver leaves at a record that would stop a run. The files are still read.
+            // The preview's receiver is dropped at a record that would stop a run. The files are
+            // still read.
             self.preview.take_if(|preview| preview.blocking_send(records.take()).is_err());
             records.borrow_mut().clear();
             true
@@ -75,12 +76,12 @@ impl CsvScan {
         notes.extend(first_bad.map(|first| format!("bad records: {bad}; the first is at {first}")));
         match read.and(last_open.transpose()) {
             Ok(None) => {}
-            Ok(Some(())) if has_writer(file) => notes.push(HELD.to_owned()),
+            Ok(Some(())) if has_writer(file) => notes.push(AWAITS_WRITER.to_owned()),
             Ok(Some(())) => notes.push(
                 "its last row has no line end, and is sent once the file has been unchanged for rotate_wait"
                     .to_owned(),
             ),
-            Err(cause) => self.refusals.push(format!("{} cannot be read to its end: {cause}", path.display())),
+            Err(cause) => self.unreadable_causes.push(format!("{} cannot be read to its end: {cause}", path.display())),
         }
         self.notes.extend(notes.iter().map(|note| format!("{}: {note}", path.display())));
     }
@@ -92,8 +93,8 @@ impl CsvScan {
             lines.extend((others > 0).then(|| format!("and {others} more")));
             lines
         };
-        if !self.refusals.is_empty() {
-            return Err(Error::Fatal(listed(self.refusals).join("\n")));
+        if !self.unreadable_causes.is_empty() {
+            return Err(Error::Fatal(listed(self.unreadable_causes).join("\n")));
         }
         let limit = format!("only the first {BYTES_MAX} bytes of rows were checked");
         Ok(listed(self.notes)

@@ -28,22 +28,22 @@ impl Handle {
 }
 
 /// A [`Handle`] with the file's state at the time of a scan.
-pub(super) struct Found {
+pub(super) struct DiscoveredFile {
     pub(super) handle: Handle,
     pub(super) metadata: Metadata,
     /// The mark after the file's first bytes, by which a later truncation is noticed.
-    pub(super) peeked: Mark,
+    pub(super) head_mark: Mark,
     /// The key of the archive that has the same content.
     pub(super) archive: Option<String>,
     /// Whether it is a temporary file with that archive's content.
     pub(super) is_unpacked: bool,
 }
 
-impl Found {
+impl DiscoveredFile {
     pub(super) fn new(handle: Handle) -> io::Result<Self> {
         let metadata = handle.file.metadata()?;
-        let peeked = Mark::peek(&handle.file)?;
-        Ok(Self { handle, metadata, peeked, archive: None, is_unpacked: false })
+        let head_mark = Mark::peek(&handle.file)?;
+        Ok(Self { handle, metadata, head_mark, archive: None, is_unpacked: false })
     }
 
     /// `None` unless the entry is a regular file by now.

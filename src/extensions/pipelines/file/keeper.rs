@@ -17,11 +17,12 @@ use std::time::{Duration, Instant};
 #[derive(Default)]
 pub(super) struct OpenFiles {
     pub(super) followed: BTreeMap<FileId, Handle>,
-    /// The files that the keeper has opened for the follower's next scan.
+    /// The files that the background task has opened for the follower's next scan.
     pub(super) waiting: BTreeMap<FileId, Handle>,
     /// The open archives by key. Each stays until its key is committed.
     pub(super) archives: BTreeMap<String, Archive>,
-    /// The keys of the archives in the keeper's last listing, which it need not open again.
+    /// The keys of the archives in the background task's last listing, which need not be opened
+    /// again.
     seen_archives: BTreeSet<String>,
     /// When the follower is to scan again.
     pub(super) scan_due: Option<Instant>,
@@ -34,7 +35,7 @@ pub(super) fn next_scan(started: Instant) -> Instant {
 }
 
 /// Opens new files whenever the follower's scan is overdue. It runs until it is dropped.
-pub(super) async fn keep(globs: Arc<[Glob]>, open_files: Arc<Mutex<OpenFiles>>) {
+pub(super) async fn keep_files_open(globs: Arc<[Glob]>, open_files: Arc<Mutex<OpenFiles>>) {
     let grace = Duration::from_millis(limits::POLL_MS);
     loop {
         let started = Instant::now();
@@ -45,7 +46,7 @@ pub(super) async fn keep(globs: Arc<[Glob]>, open_files: Arc<Mutex<OpenFiles>>) 
         }
         let globs = globs.clone();
         let open_files = open_files.clone();
-        // The follower meets the same errors, and reports them.
+        // The error is ignored, because the follower gets the same errors and reports them.
         let _ = super::blocking(move || open_new(&globs, &open_files)).await;
         tokio::time::sleep_until(next_scan(started).into()).await;
     }

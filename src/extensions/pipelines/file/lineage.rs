@@ -1,17 +1,17 @@
 //! Tells a copy that has replaced a file from a new file that only begins with the same lines.
 //!
-//! A copy is made beside its original, and then moved over it. A new file is created after the old one
-//! has gone, and written in place. Their times show which happened, unless all of it fell within one
-//! tick of the file system's clock, or nobody had the original open.
+//! A copy is made beside its original, and then moved over it. A new file is created after the old
+//! one has gone, and written in place. Their times show which happened, unless all of it fell
+//! within one tick of the file system's clock, or nobody had the original open.
 
 use super::position;
 use crate::limits::connect::FINGERPRINT_BYTES;
 use std::fs::Metadata;
 use std::os::unix::fs::MetadataExt as _;
 
-/// What the file system says about a file's past.
+/// A file's timestamps, and whether it was deleted.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Times {
+pub(super) struct FileTimes {
     born_ns: Option<i128>,
     modified_ns: i128,
     /// The ctime. Writing sets it, and so do renaming, deleting, and setting the mode, the owner or
@@ -20,7 +20,7 @@ pub(super) struct Times {
     is_deleted: bool,
 }
 
-impl Times {
+impl FileTimes {
     pub(super) fn of(metadata: &Metadata) -> Self {
         let ns = |seconds, rest| i128::from(seconds) * 1_000_000_000 + i128::from(rest);
         Self {
@@ -35,9 +35,10 @@ impl Times {
         self.changed_ns == self.modified_ns
     }
 
-    /// Whether its time of modification was set, as no write can be older than the file or newer than
-    /// its last change. A later change alone proves nothing, since a new mode or owner is one too.
-    fn has_foreign_time(self) -> bool {
+    /// Whether its time of modification was set, as no write can be older than the file or newer
+    /// than its last change. A later change alone proves nothing, since a new mode or owner is one
+    /// too.
+    fn has_explicit_mtime(self) -> bool {
         let is_older = self.born_ns.is_some_and(|born_ns| self.modified_ns < born_ns);
         // Some file systems round a write's times down, but not the time of birth.
         (is_older && !self.was_written_last()) || self.modified_ns > self.changed_ns
@@ -46,17 +47,17 @@ impl Times {
     /// Whether this file is a copy of the one whose name it has, and whose first `shared_bytes` it
     /// begins with. The original's times are known only while it is open.
     pub(super) fn is_copy(self, original: Option<Self>, shared_bytes: u64) -> bool {
-        let succession = self.born_ns.zip(original.filter(|old| old.is_deleted));
-        if succession.is_some_and(|(born_ns, old)| {
+        let birth_and_deleted_original = self.born_ns.zip(original.filter(|old| old.is_deleted));
+        if birth_and_deleted_original.is_some_and(|(born_ns, old)| {
             born_ns >= old.changed_ns && self.modified_ns > old.changed_ns
         }) {
             return false;
         }
-        if self.has_foreign_time() {
+        if self.has_explicit_mtime() {
             return true;
         }
         // A write to the deleted original would hide when it was deleted.
-        if succession
+        if birth_and_deleted_original
             .is_some_and(|(born_ns, old)| born_ns < old.changed_ns && !old.was_written_last())
         {
             return true;
@@ -70,14 +71,14 @@ impl Times {
 mod tests {
     use super::*;
 
-    fn file(born_ns: i128, modified_ns: i128, changed_ns: i128) -> Times {
-        Times { born_ns: Some(born_ns), modified_ns, changed_ns, is_deleted: false }
+    fn file(born_ns: i128, modified_ns: i128, changed_ns: i128) -> FileTimes {
+        FileTimes { born_ns: Some(born_ns), modified_ns, changed_ns, is_deleted: false }
     }
 
     #[test]
     fn times_decide_and_otherwise_the_length_of_what_is_shared() {
-        let deleted = Some(Times { is_deleted: true, ..file(1, 2, 10) });
-        let written_late = Some(Times { is_deleted: true, ..file(1, 12, 12) });
+        let deleted = Some(FileTimes { is_deleted: true, ..file(1, 2, 10) });
+        let written_late = Some(FileTimes { is_deleted: true, ..file(1, 12, 12) });
         for (story, new, original, expected) in [
             ("rsync -t", file(10, 5, 10), deleted, Some(true)),
             ("rsync -t while nothing ran", file(10, 5, 10), None, Some(true)),
@@ -93,7 +94,7 @@ mod tests {
             ("written while nothing ran", file(10, 11, 11), None, None),
             ("renamed, or given a mode, while nothing ran", file(8, 9, 10), None, None),
             ("the times of writes are rounded", file(11, 10, 10), None, None),
-            ("no time of birth", Times { born_ns: None, ..file(0, 11, 12) }, deleted, None),
+            ("no time of birth", FileTimes { born_ns: None, ..file(0, 11, 12) }, deleted, None),
         ] {
             assert_eq!(new.is_copy(original, 20), expected.unwrap_or(false), "{story}");
             assert_eq!(new.is_copy(original, 20_000), expected.unwrap_or(true), "{story}");

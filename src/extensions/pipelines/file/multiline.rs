@@ -27,7 +27,7 @@ pub(super) struct Multiline {
 }
 
 /// The last record of a file, with its continuation in the files that follow it.
-pub(super) struct Joined {
+pub(super) struct JoinedRecord {
     pub(super) value: Bytes,
     /// For each file: the buffer from [`Tail::fetch`], and how many new bytes the record takes.
     pub(super) parts: Vec<(FileId, Bytes, usize)>,
@@ -72,7 +72,7 @@ impl Multiline {
         &self,
         files: &[(&Tail, bool)],
         bytes_max: usize,
-    ) -> io::Result<Option<Joined>> {
+    ) -> io::Result<Option<JoinedRecord>> {
         let mut value = Vec::new();
         let mut parts = Vec::new();
         for (index, &(tail, is_complete)) in files.iter().enumerate() {
@@ -98,7 +98,7 @@ impl Multiline {
             parts.push((tail.id, buffer.clone(), count));
             let is_quiet = is_complete || tail.written_at.elapsed() >= self.wait;
             if has_ended || (index + 1 == files.len() && is_quiet) {
-                return Ok(value.pop().map(|_| Joined { value: value.into(), parts }));
+                return Ok(value.pop().map(|_| JoinedRecord { value: value.into(), parts }));
             }
         }
         Ok(None)

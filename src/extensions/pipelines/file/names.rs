@@ -95,9 +95,9 @@ impl Listing {
 
     /// Adds the files that were rotated beside the target of `link`.
     fn add_predecessors(&mut self, link: &Path, target: &Path, names: &[String]) {
-        let own = target.file_name().unwrap_or_default().to_string_lossy();
-        let later = &names[names.partition_point(|name| **name <= *own)..];
-        for (name, rest) in later.iter().map_while(|name| Some((name, name.strip_prefix(&*own)?))) {
+        let target_name = target.file_name().unwrap_or_default().to_string_lossy();
+        let later = &names[names.partition_point(|name| **name <= *target_name)..];
+        for (name, rest) in later.iter().map_while(|name| Some((name, name.strip_prefix(&*target_name)?))) {
             let suffix = rest.strip_suffix(".gz").unwrap_or(rest);
             if is_suffix(suffix) {
                 let mut path = link.as_os_str().to_owned();
@@ -113,7 +113,7 @@ impl Listing {
 /// Lists the files to follow.
 pub(super) fn list(globs: &[Glob]) -> Result<Listing, Error> {
     let mut listing = Listing::default();
-    let mut found: BTreeMap<PathBuf, bool> = BTreeMap::new();
+    let mut matched: BTreeMap<PathBuf, bool> = BTreeMap::new();
     let too_many = || {
         let limit = limits::FILES_MAX;
         Error::Fatal(format!(
@@ -143,15 +143,15 @@ pub(super) fn list(globs: &[Glob]) -> Result<Listing, Error> {
             if is_archive {
                 listing.archives.push(Entry { path: plain, target: Some(path), is_match });
             } else {
-                *found.entry(path).or_default() |= is_match;
+                *matched.entry(path).or_default() |= is_match;
             }
-            if found.len() > limits::FILES_MAX {
+            if matched.len() > limits::FILES_MAX {
                 return Err(too_many());
             }
         }
     }
     let mut directories: BTreeMap<PathBuf, Vec<String>> = BTreeMap::new();
-    for (path, is_match) in found {
+    for (path, is_match) in matched {
         let target = resolve(&path);
         if let Some(target) = target.as_deref().filter(|_| is_match) {
             let directory = super::directory_of(target);
@@ -188,14 +188,14 @@ fn sorted_names(directory: &Path) -> io::Result<Vec<String>> {
 }
 
 pub(super) fn is_compressed(path: &Path) -> bool {
-    path.extension().is_some_and(|found| COMPRESSED.iter().any(|known| found == *known))
+    path.extension().is_some_and(|extension| COMPRESSED.iter().any(|known| extension == *known))
 }
 
 /// Whether rotation may have appended `suffix`: a number, date or time after `.`, `-` or `_`.
 fn is_suffix(suffix: &str) -> bool {
     let is_number = |part: &str| {
         part.ends_with(|last: char| last.is_ascii_digit())
-            && part.chars().all(|one| one.is_ascii_digit() || is_separator(one))
+            && part.chars().all(|character| character.is_ascii_digit() || is_separator(character))
     };
     suffix.starts_with(is_separator)
         && suffix.strip_suffix('Z').unwrap_or(suffix).splitn(2, 'T').all(is_number)

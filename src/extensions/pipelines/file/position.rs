@@ -1,7 +1,8 @@
 //! The identity of a file, and how far it has been read.
 //!
-//! Device and inode are not enough: inodes are reused, and a truncated file keeps its own. A position
-//! also has the file's birth time, and checksums of the first and the last bytes that were read.
+//! Device and inode are not enough: inodes are reused, and a truncated file keeps its own. A
+//! position also has the file's birth time, and checksums of the first and the last bytes that were
+//! read.
 
 use super::names::Entry;
 use crate::limits::connect::FINGERPRINT_BYTES;
@@ -74,7 +75,7 @@ impl Mark {
     }
 
     /// Whether `file` still has the content that this mark was taken of.
-    pub(super) fn fits(self, file: &File) -> io::Result<bool> {
+    pub(super) fn is_present_in(self, file: &File) -> io::Result<bool> {
         Ok(Self::at(file, self.offset)? == Some(self))
     }
 
@@ -151,7 +152,7 @@ impl Position {
 
     /// Whether `file` begins with what was read, as far as the checksums tell.
     pub(super) fn is_continued_in(&self, file: &File) -> io::Result<bool> {
-        if !self.mark.fits(file)? {
+        if !self.mark.is_present_in(file)? {
             return Ok(false);
         }
         self.crc.map_or(Ok(true), |crc| Ok(checksum(file, self.mark.offset)? == crc))
@@ -185,8 +186,8 @@ impl Position {
     }
 
     /// False if the file is known to be a later one with the same inode.
-    pub(super) fn is_born_with(&self, metadata: &Metadata) -> bool {
-        self.born_ns.zip(born_ns(metadata)).is_none_or(|(stored, found)| stored == found)
+    pub(super) fn has_birth_time_of(&self, metadata: &Metadata) -> bool {
+        self.born_ns.zip(born_ns(metadata)).is_none_or(|(stored, actual)| stored == actual)
     }
 }
 

@@ -10,12 +10,12 @@ use std::time::Instant;
 const PAUSE_FACTOR: u32 = 10;
 
 /// Compares all that was read of one file with its checksum, after a change.
-pub(super) struct Rewrites {
+pub(super) struct RewriteDetector {
     is_suspected: bool,
     due: Instant,
 }
 
-impl Rewrites {
+impl RewriteDetector {
     pub(super) fn new(is_suspected: bool) -> Self {
         Self { is_suspected, due: Instant::now() }
     }
@@ -24,13 +24,13 @@ impl Rewrites {
         self.is_suspected = true;
     }
 
-    /// Whether a change has not been looked at yet.
+    /// Whether the file has changed since it was last compared with its checksum.
     pub(super) fn is_suspected(&self) -> bool {
         self.is_suspected
     }
 
-    /// Whether the content before the position has changed. A position of release 497593f or earlier
-    /// gets its checksum here.
+    /// Whether the content before the position has changed. A position of release 497593f or
+    /// earlier gets its checksum here.
     pub(super) fn find(&mut self, file: &File, position: &mut Position) -> io::Result<bool> {
         let began = Instant::now();
         let end = position.mark.offset;

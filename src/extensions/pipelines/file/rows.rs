@@ -1,7 +1,8 @@
 //! Records from the rows of a CSV file. Its header is read again after a restart.
 //!
 //! Many exports end without a line end. Such a last row is sent once it is valid, and the file has
-//! stayed unchanged for a while, without a writer. If it goes on after all, it is sent again, whole.
+//! stayed unchanged for a while, without a writer. If the row is continued later, it is sent again
+//! in full.
 
 use super::position::{self, Position};
 use crate::error::Error;
@@ -20,7 +21,7 @@ use std::sync::Arc;
 const START_BYTES: usize = 64 * 1024;
 
 /// Why a valid last row waits although the file has not changed.
-pub(super) const HELD: &str =
+pub(super) const AWAITS_WRITER: &str =
     "its last row has no line end, and a program still has it open for writing";
 
 /// Reads `format`, and the settings of CSV.
@@ -58,14 +59,14 @@ pub(super) fn parse(settings: &mut Settings<'_>) -> Result<Option<Options>, Erro
 
 /// What is known about the end of the bytes that were fetched.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Ending {
-    /// The file goes on.
+pub(super) enum EndState {
+    /// The file continues after these bytes.
     Unknown,
     /// The file ends here, but has changed lately.
-    Fresh,
+    RecentlyChanged,
     /// The file ends here, and has been unchanged for `rotate_wait`.
-    Settled,
-    /// The writer has left the file for good.
+    Stable,
+    /// The file is complete, and will not grow.
     Final,
 }
 
@@ -122,16 +123,16 @@ impl Rows {
         buffer: &Bytes,
         position: &Position,
         options: &Options,
-        ending: Ending,
+        end_state: EndState,
     ) -> Result<(Vec<Record>, usize), String> {
         self.remainder = Remainder::Nothing;
-        let (records, count) = self.read(buffer, position, options, ending == Ending::Final)?;
-        if count > 0 || matches!(ending, Ending::Unknown | Ending::Final) {
+        let (records, count) = self.read(buffer, position, options, end_state == EndState::Final)?;
+        if count > 0 || matches!(end_state, EndState::Unknown | EndState::Final) {
             self.warn(position);
             return Ok((records, count));
         }
         let (records, count) = match self.read(buffer, position, options, true) {
-            Err(cause) if ending == Ending::Fresh => {
+            Err(cause) if end_state == EndState::RecentlyChanged => {
                 self.remainder = Remainder::Broken(cause);
                 return Ok((Vec::new(), 0));
             }
@@ -141,8 +142,8 @@ impl Rows {
             // A header alone is read again with its first row, which tells the delimiter.
             None if position.mark.offset == 0 => self.warn(position),
             Some(Some(cause)) => self.remainder = Remainder::Broken(cause.to_owned()),
-            Some(None) if ending == Ending::Fresh => self.remainder = Remainder::Row,
-            _ if ending == Ending::Fresh => {}
+            Some(None) if end_state == EndState::RecentlyChanged => self.remainder = Remainder::Row,
+            _ if end_state == EndState::RecentlyChanged => {}
             _ => {
                 self.warn(position);
                 return Ok((records, count));
@@ -170,9 +171,9 @@ impl Rows {
         self.reader.take_if(|_| offset == 0);
         let is_continued =
             self.reader.as_ref().is_some_and(|reader| !reader.is_between_lines(before, new));
-        let again = if is_continued { position.open_bytes.min(self.open_row.len()) } else { 0 };
-        let raw = if again > 0 {
-            [&self.open_row[..again], new].concat().into()
+        let resent_bytes = if is_continued { position.open_bytes.min(self.open_row.len()) } else { 0 };
+        let raw = if resent_bytes > 0 {
+            [&self.open_row[..resent_bytes], new].concat().into()
         } else {
             buffer.slice_ref(new)
         };
@@ -186,7 +187,7 @@ impl Rows {
             open = span.is_open.then(|| span.bytes.clone());
             let origin = Origin::File {
                 path: path.clone(),
-                byte: offset + span.bytes.start.saturating_sub(again) as u64,
+                byte: offset + span.bytes.start.saturating_sub(resent_bytes) as u64,
             };
             records.push(match row {
                 Ok(row) => Record::new(row.key, Some(row.json), origin),
@@ -197,9 +198,9 @@ impl Rows {
             });
             true
         })?;
-        if count > again {
+        if count > resent_bytes {
             self.open_row = open.map_or_else(Vec::new, |span| raw[span].to_vec());
         }
-        Ok((records, count.saturating_sub(again)))
+        Ok((records, count.saturating_sub(resent_bytes)))
     }
 }

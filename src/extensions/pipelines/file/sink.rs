@@ -106,7 +106,7 @@ impl SinkConnector for FileSink {
     }
 
     fn external_state(&self, _context: &Context) -> Option<String> {
-        Some(format!("the offsets in {}", self.beside("offsets").display()))
+        Some(format!("the offsets in {}", self.sidecar_path("offsets").display()))
     }
 
     fn delete<'a>(&'a self, context: &'a Context) -> Reply<'a, ()> {
@@ -117,7 +117,7 @@ impl SinkConnector for FileSink {
             let _lock = sink.lock()?;
             // A file that has been changed since is left as it is.
             let _ = sink.truncate(&sink.path, &state);
-            ["offsets", "lock"].into_iter().map(|kind| sink.beside(kind)).try_for_each(|path| {
+            ["offsets", "lock"].into_iter().map(|kind| sink.sidecar_path(kind)).try_for_each(|path| {
                 fs::remove_file(&path).map_err(|error| failure("remove", &path, &error))
             })
         }))
@@ -126,7 +126,7 @@ impl SinkConnector for FileSink {
 
 impl FileSink {
     /// Returns the path of a hidden file beside the output. Patterns such as `*` do not match it.
-    fn beside(&self, kind: &str) -> PathBuf {
+    fn sidecar_path(&self, kind: &str) -> PathBuf {
         let name = self.path.file_name().unwrap_or_default().to_string_lossy();
         self.path.with_file_name(format!(".{name}.purlin-{kind}"))
     }
@@ -143,7 +143,7 @@ impl FileSink {
     /// Takes the output's lock. A second instance keeps retrying, and takes over when the first
     /// ends.
     fn lock(&self) -> Result<File, Error> {
-        let path = self.beside("lock");
+        let path = self.sidecar_path("lock");
         let file = File::create(&path).map_err(|error| failure("create", &path, &error))?;
         match rustix::fs::flock(&file, FlockOperation::NonBlockingLockExclusive) {
             Ok(()) => Ok(file),
@@ -155,7 +155,7 @@ impl FileSink {
     }
 
     fn load(&self, pipeline: &str) -> Result<Option<State>, Error> {
-        let path = self.beside("offsets");
+        let path = self.sidecar_path("offsets");
         let json = match fs::read(&path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             json => json.map_err(|error| failure("read", &path, &error))?,
@@ -175,8 +175,8 @@ impl FileSink {
     }
 
     fn store(&self, state: &State) -> Result<(), Error> {
-        let next = self.beside("next");
-        let path = self.beside("offsets");
+        let next = self.sidecar_path("next");
+        let path = self.sidecar_path("offsets");
         let replace = || {
             let mut file = File::create(&next)?;
             file.write_all(&serde_json::to_vec(state)?)?;
@@ -238,7 +238,7 @@ impl FileSink {
         let metadata = file.metadata()?;
         let is_same = match state.end.offset {
             0 => FileId::of(&metadata).inode == state.inode,
-            _ => state.end.fits(&file)?,
+            _ => state.end.is_present_in(&file)?,
         };
         if is_same && metadata.len() > state.end.offset {
             let bytes = metadata.len() - state.end.offset;
@@ -268,8 +268,8 @@ impl Output {
     fn append(&mut self, lines: &[u8], advances: &[Advance]) -> Result<(), Error> {
         let path = self.sink.path.clone();
         let fail = |error| failure("write", &path, &error);
-        let found = fs::metadata(&path).ok().map(|at| (FileId::of(&at).inode, at.len()));
-        match found {
+        let actual = fs::metadata(&path).ok().map(|at| (FileId::of(&at).inode, at.len()));
+        match actual {
             Some((inode, length))
                 if inode == self.state.inode && length > self.state.end.offset =>
             {
@@ -278,7 +278,7 @@ impl Output {
                     path.display()
                 )));
             }
-            Some(found) if found == (self.state.inode, self.state.end.offset) => {}
+            Some(actual) if actual == (self.state.inode, self.state.end.offset) => {}
             _ => {
                 (self.file, self.state) =
                     self.sink.recover(&self.state.pipeline, Some(self.state.clone()))?

@@ -108,7 +108,7 @@ impl SourceConnector for FileSource {
                 }
             }
             let follower = Follower::open(options, report, committed, open_files)?;
-            let source = Lines { follower: Arc::new(Mutex::new(follower)), idle_until: None };
+            let source = OpenFileSource { follower: Arc::new(Mutex::new(follower)), idle_until: None };
             Ok(Box::new(source) as Box<dyn Source>)
         }))
     }
@@ -119,7 +119,7 @@ impl SourceConnector for FileSource {
 
     fn watch(&self) -> Option<BoxFuture<'static, ()>> {
         purlin_base::env::descriptors::raise_limit();
-        Some(Box::pin(keeper::keep(self.globs.clone(), self.open_files.clone())))
+        Some(Box::pin(keeper::keep_files_open(self.globs.clone(), self.open_files.clone())))
     }
 }
 
@@ -156,12 +156,12 @@ fn is_matching_file(entry: &names::Entry) -> bool {
     entry.is_match && entry.location().is_file()
 }
 
-struct Lines {
+struct OpenFileSource {
     follower: Arc<Mutex<Follower>>,
     idle_until: Option<Instant>,
 }
 
-impl Source for Lines {
+impl Source for OpenFileSource {
     fn read(&mut self) -> Reply<'_, Batch> {
         Box::pin(async move {
             if let Some(due) = self.idle_until.take() {

@@ -1,10 +1,10 @@
 //! One open file, read record by record. Its position moves only to the end of a record.
 
-use super::found::Found;
+use super::found::DiscoveredFile;
 use super::multiline::Multiline;
 use super::position::{self, FileId, Mark, Position};
-use super::rewrites::Rewrites;
-use super::rows::{Ending, Remainder, Rows};
+use super::rewrites::RewriteDetector;
+use super::rows::{EndState, Remainder, Rows};
 use crate::connector::Batch;
 use crate::limits::connect as limits;
 use crate::origin::Origin;
@@ -25,12 +25,12 @@ use std::time::{Duration, Instant};
 
 /// Size and modification time, which show that a file has changed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Stamp {
+pub(super) struct FileStamp {
     pub(super) size: u64,
     pub(super) modified_ns: i128,
 }
 
-impl Stamp {
+impl FileStamp {
     pub(super) fn of(metadata: &Metadata) -> Self {
         let modified_ns =
             i128::from(metadata.mtime()) * 1_000_000_000 + i128::from(metadata.mtime_nsec());
@@ -62,8 +62,8 @@ pub(super) struct Tail {
     pub(super) path: PathBuf,
     pub(super) position: Position,
     /// The first bytes, as seen before the last listing. They reveal a truncation at offset 0.
-    pub(super) peeked: Mark,
-    pub(super) stamp: Stamp,
+    pub(super) head_mark: Mark,
+    pub(super) stamp: FileStamp,
     /// When a change was last noticed.
     pub(super) changed_at: Instant,
     /// When the file was last written. Until it changes, this comes from its modification time.
@@ -72,51 +72,51 @@ pub(super) struct Tail {
     pub(super) is_listed: bool,
     pub(super) is_deleted: bool,
     /// Since when it has been rotated, moved away or deleted.
-    pub(super) retired_at: Option<Instant>,
+    pub(super) rotated_at: Option<Instant>,
     /// Whether it was read up to an unfinished record, and has not changed since.
     pub(super) is_waiting: bool,
     /// Whether its last row waits for a program that has the file open for writing.
-    pub(super) is_held: bool,
+    pub(super) awaits_writer: bool,
     /// Whether its content must be compared with the position again.
-    pub(super) is_suspect: bool,
+    pub(super) needs_verification: bool,
     /// Why the rest of the file is not read. The text continues a sentence that starts with its
     /// path.
-    pub(super) refusal: Option<String>,
+    pub(super) unreadable_cause: Option<String>,
     rows: Rows,
-    rewrites: Rewrites,
-    /// See [`Found::archive`].
+    rewrites: RewriteDetector,
+    /// See [`DiscoveredFile::archive`].
     pub(super) archive: Option<String>,
     pub(super) is_unpacked: bool,
 }
 
 impl Tail {
-    pub(super) fn new(found: Found, position: Position) -> Self {
-        let Found { handle, metadata, peeked, archive, is_unpacked } = found;
+    pub(super) fn new(discovered: DiscoveredFile, position: Position) -> Self {
+        let DiscoveredFile { handle, metadata, head_mark, archive, is_unpacked } = discovered;
         let now = Instant::now();
         let age = metadata.modified().ok().and_then(|modified| modified.elapsed().ok());
         let born_ns = position::born_ns(&metadata);
         let mut position = Position { born_ns, is_closed: false, ..position };
         position.set_name(&handle.entry);
         let is_unchanged = position.crc.is_some()
-            && position.modified_ns.map(i128::from) == Some(Stamp::of(&metadata).modified_ns);
+            && position.modified_ns.map(i128::from) == Some(FileStamp::of(&metadata).modified_ns);
         Self {
             id: FileId::of(&metadata),
             file: handle.file,
             path: handle.entry.path,
             position,
-            peeked,
-            stamp: Stamp::of(&metadata),
+            head_mark,
+            stamp: FileStamp::of(&metadata),
             changed_at: now,
             written_at: age.and_then(|age| now.checked_sub(age)).unwrap_or(now),
             is_listed: true,
             is_deleted: metadata.nlink() == 0,
-            retired_at: None,
+            rotated_at: None,
             is_waiting: false,
-            is_held: false,
-            is_suspect: true,
-            refusal: None,
+            awaits_writer: false,
+            needs_verification: true,
+            unreadable_cause: None,
             rows: Rows::default(),
-            rewrites: Rewrites::new(!is_unchanged),
+            rewrites: RewriteDetector::new(!is_unchanged),
             archive,
             is_unpacked,
         }
@@ -126,7 +126,7 @@ impl Tail {
         self.stamp.size.saturating_sub(self.position.mark.offset)
     }
 
-    /// The change that stores the position.
+    /// Returns the key and the value under which the position is stored.
     pub(super) fn store(&mut self) -> (String, Option<serde_json::Value>) {
         self.position.has_unread = self.unread_bytes() > 0;
         (self.id.key(), Some(self.position.to_json()))
@@ -135,38 +135,39 @@ impl Tail {
     /// Takes note of growth and other changes.
     pub(super) fn refresh(&mut self) -> io::Result<()> {
         let metadata = self.file.metadata()?;
-        let stamp = Stamp::of(&metadata);
+        let stamp = FileStamp::of(&metadata);
         self.is_deleted = metadata.nlink() == 0;
         if stamp != self.stamp {
             let now = Instant::now();
             (self.stamp, self.changed_at, self.written_at) = (stamp, now, now);
-            (self.is_waiting, self.is_held, self.is_suspect) = (false, false, true);
+            (self.is_waiting, self.awaits_writer, self.needs_verification) = (false, false, true);
             self.rewrites.suspect();
         }
         Ok(())
     }
 
-    /// Whether the content that was read or peeked at is still there.
+    /// Whether the file still has the content that was read, or its first bytes if nothing was
+    /// read.
     pub(super) fn is_intact(&self) -> io::Result<bool> {
         let mark = self.position.mark;
-        if mark.offset == 0 { self.peeked } else { mark }.fits(&self.file)
+        if mark.offset == 0 { self.head_mark } else { mark }.is_present_in(&self.file)
     }
 
     /// Looks for a truncation, if the file has changed.
     pub(super) fn is_truncated(&mut self, framing: &Framing) -> io::Result<bool> {
         self.refresh()?;
-        let is_suspect = std::mem::take(&mut self.is_suspect);
-        let is_truncated = (is_suspect && !self.is_intact()?)
+        let needs_verification = std::mem::take(&mut self.needs_verification);
+        let is_truncated = (needs_verification && !self.is_intact()?)
             || (framing.csv.is_some() && self.rewrites.find(&self.file, &mut self.position)?);
-        if is_truncated || (is_suspect && self.peeked.offset == 0) {
-            self.peeked = Mark::peek(&self.file)?;
+        if is_truncated || (needs_verification && self.head_mark.offset == 0) {
+            self.head_mark = Mark::peek(&self.file)?;
         }
         Ok(is_truncated)
     }
 
     /// Whether it was empty before the listing. It may have been copied and truncated since.
-    fn is_unseen(&self) -> bool {
-        self.position.mark.offset == 0 && self.peeked.offset == 0
+    fn was_empty_at_listing(&self) -> bool {
+        self.position.mark.offset == 0 && self.head_mark.offset == 0
     }
 
     /// The checksummed bytes before the position, and up to `count` new ones. `None` if the file
@@ -174,10 +175,11 @@ impl Tail {
     pub(super) fn fetch(&self, count: usize) -> io::Result<Option<Bytes>> {
         let mark = self.position.mark;
         let count = self.unread_bytes().min(count as u64) as usize;
-        // One read covers both, so no truncation fits in between.
+        // One read covers the old and the new bytes, so the file cannot be truncated between the
+        // two.
         let start = mark.offset - mark.window() as u64;
         let buffer = position::read(&self.file, start, mark.window() + count)?;
-        let is_valid = !self.is_unseen() && mark.is_continued_by(&buffer) && self.is_intact()?;
+        let is_valid = !self.was_empty_at_listing() && mark.is_continued_by(&buffer) && self.is_intact()?;
         Ok(is_valid.then(|| buffer.into()))
     }
 
@@ -201,22 +203,22 @@ impl Tail {
     }
 
     /// How much longer the file must stay unchanged, before a last row needs no line end.
-    pub(super) fn settles_in(&self, framing: &Framing) -> Duration {
+    pub(super) fn time_until_stable(&self, framing: &Framing) -> Duration {
         framing.rotate_wait.saturating_sub(self.written_at.elapsed())
     }
 
     /// Whether the file's end is that of a row. A buffered writer can pause anywhere, for any time.
-    fn has_settled(&mut self, framing: &Framing, rest: &[u8]) -> io::Result<bool> {
-        if !self.settles_in(framing).is_zero() {
+    fn is_end_stable(&mut self, framing: &Framing, rest: &[u8]) -> io::Result<bool> {
+        if !self.time_until_stable(framing).is_zero() {
             return Ok(false);
         }
         let is_open_row = !rest.ends_with(b"\n");
-        self.is_held = is_open_row && has_writer(&self.file);
-        if self.is_held {
+        self.awaits_writer = is_open_row && has_writer(&self.file);
+        if self.awaits_writer {
             self.written_at = Instant::now();
         }
         // The writer may have finished the row and left, since `rest` was read.
-        Ok(!self.is_held && (!is_open_row || Stamp::of(&self.file.metadata()?) == self.stamp))
+        Ok(!self.awaits_writer && (!is_open_row || FileStamp::of(&self.file.metadata()?) == self.stamp))
     }
 
     /// Whether a change has not been compared with what was read.
@@ -233,8 +235,8 @@ impl Tail {
     /// Reads the next records. In a complete file, the last line needs no newline. The last record
     /// of several lines is left for [`Multiline::join`].
     pub(super) fn read(&mut self, framing: &Framing, is_complete: bool) -> io::Result<Read> {
-        if self.is_unseen() {
-            self.is_suspect = true;
+        if self.was_empty_at_listing() {
+            self.needs_verification = true;
             return Ok(Read::End);
         }
         if self.position.mark.offset == 0 {
@@ -247,7 +249,7 @@ impl Tail {
         // The second size fits the largest record, and the line that ends it.
         for size in [limits::BATCH_BYTES, 2 * (framing.bytes_max + 1)] {
             let Some(buffer) = self.fetch(size)? else {
-                self.is_suspect = true;
+                self.needs_verification = true;
                 return Ok(Read::Truncated);
             };
             let new = buffer.slice(window..);
@@ -259,17 +261,18 @@ impl Tail {
                 }
                 None => Ok(self.split(&new, framing, is_complete && has_all)),
                 Some(options) => {
-                    let ending = match has_all {
-                        false => Ending::Unknown,
-                        true if self.is_unpacked => Ending::Final,
-                        true if !self.has_settled(framing, &new)? => Ending::Fresh,
-                        true if is_complete => Ending::Final,
-                        true => Ending::Settled,
+                    let end_state = match has_all {
+                        false => EndState::Unknown,
+                        true if self.is_unpacked => EndState::Final,
+                        true if !self.is_end_stable(framing, &new)? => EndState::RecentlyChanged,
+                        true if is_complete => EndState::Final,
+                        true => EndState::Stable,
                     };
                     let resumed = self.rows.resume(&self.file, &before, options)?;
-                    match resumed.and_then(|()| self.rows.split(&buffer, &before, options, ending))
+                    match resumed.and_then(|()| self.rows.split(&buffer, &before, options, end_state))
                     {
-                        // Where such a row ends is unknown.
+                        // The rest of the file cannot be read, because the end of such a row is
+                        // unknown.
                         Ok((_, 0)) if new.len() > 2 * framing.bytes_max && !has_all => {
                             Err("a row exceeds max_record_bytes, or a quote is never closed"
                                 .to_owned())
@@ -279,7 +282,7 @@ impl Tail {
                     .map_err(|cause| format!("is not read after byte {}: {cause}", mark.offset))
                 }
             };
-            self.refusal = split.as_ref().err().cloned();
+            self.unreadable_cause = split.as_ref().err().cloned();
             let Ok((records, count)) = split else { break };
             if count == 0 && has_all {
                 break;

@@ -1,12 +1,12 @@
 //! Decides for each new archive which of its lines are unread.
 
 use super::discover::Scan;
-use super::{Follower, History};
+use super::{Follower, SkippedHistory};
 use crate::file::archive::{self, Archive};
-use crate::file::found::Found;
+use crate::file::found::DiscoveredFile;
 use crate::file::names::{self, Entry};
 use crate::file::position::{Mark, Position};
-use crate::file::tail::Stamp;
+use crate::file::tail::FileStamp;
 use purlin_base::ordered::SortDyn as _;
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -24,7 +24,7 @@ impl Follower {
         let retry = Duration::from_millis(ARCHIVE_RETRY_MS);
         self.broken_archives.retain(|_, (failed_at, _)| failed_at.elapsed() < retry);
         for entry in std::mem::take(&mut scan.archives) {
-            if let Err(cause) = self.hold_archive(&entry) {
+            if let Err(cause) = self.open_archive(&entry) {
                 scan.unreadable.insert(entry.location().to_owned(), cause);
             }
         }
@@ -41,11 +41,11 @@ impl Follower {
             });
             unknown.map(|(key, archive)| (key.clone(), archive.clone())).collect()
         };
-        unknown.sort_dyn_by_key(|(_, archive)| Stamp::of(&archive.metadata).modified_ns);
+        unknown.sort_dyn_by_key(|(_, archive)| FileStamp::of(&archive.metadata).modified_ns);
         let mut resumed = Vec::new();
         for (key, archive) in unknown {
             match self.read_archive(&archive, &mut scan.new) {
-                Ok(found) => resumed.extend(found),
+                Ok(discovered) => resumed.extend(discovered),
                 Err(error) => {
                     scan.unreadable.insert(archive.entry.location().to_owned(), error.to_string());
                     self.broken_archives.insert(key, (Instant::now(), error.to_string()));
@@ -54,19 +54,19 @@ impl Follower {
         }
         // These are followed last, because a temporary file may have the inode of a position that
         // is still needed.
-        for (found, position) in resumed {
-            self.follow(found, position);
+        for (discovered, position) in resumed {
+            self.follow(discovered, position);
         }
     }
 
     /// Opens a listed archive, unless it needs no reading. An error says why it cannot be read.
-    fn hold_archive(&mut self, entry: &Entry) -> Result<(), String> {
+    fn open_archive(&mut self, entry: &Entry) -> Result<(), String> {
         let Ok(metadata) = entry.location().metadata() else { return Ok(()) };
         let key = archive::key(&metadata);
         let is_open = self.open_files.lock().archives.contains_key(&key);
         if let Some(listed_at) = self.archives.get_mut(&key) {
             *listed_at = Instant::now();
-        } else if self.history != History::None {
+        } else if self.history != SkippedHistory::None {
             self.skip_archive(key, entry.location());
         } else if let Some((_, cause)) = self.broken_archives.get(&key) {
             return Err(cause.clone());
@@ -82,44 +82,44 @@ impl Follower {
     fn read_archive(
         &mut self,
         archive: &Archive,
-        new: &mut Vec<Found>,
-    ) -> io::Result<Option<(Found, Position)>> {
+        new: &mut Vec<DiscoveredFile>,
+    ) -> io::Result<Option<(DiscoveredFile, Position)>> {
         let key = archive.key();
         let location = archive.entry.location();
-        if self.attach(&key, new, &|file| archive.resembles(file)) {
+        if self.link_archive(&key, new, &|file| archive.resembles(file)) {
             return Ok(None);
         }
-        if self.history != History::None {
+        if self.history != SkippedHistory::None {
             self.skip_archive(key, location);
             return Ok(None);
         }
-        let found = archive.unpack()?;
-        let end = Mark::at(found.file(), found.metadata.len())?.unwrap_or_default();
+        let discovered = archive.unpack()?;
+        let end = Mark::at(discovered.file(), discovered.metadata.len())?.unwrap_or_default();
         // A writer may have appended to the original after its compression.
-        if end.offset > 0 && self.attach(&key, new, &|file| end.fits(file).unwrap_or(false)) {
+        if end.offset > 0 && self.link_archive(&key, new, &|file| end.is_present_in(file).unwrap_or(false)) {
             return Ok(None);
         }
-        let read = self.absent.iter().map(|(id, (position, _))| (position.mark, *id));
+        let read = self.absent_positions.iter().map(|(id, (position, _))| (position.mark, *id));
         let read = read.filter(|(mark, _)| mark.offset > 0);
         let original = read
-            .filter(|(mark, _)| mark.fits(found.file()).unwrap_or(false))
+            .filter(|(mark, _)| mark.is_present_in(discovered.file()).unwrap_or(false))
             .max_by_key(|(mark, _)| mark.offset);
         // A file that was empty when last seen has no content to be recognised by.
-        let log = names::log_of(found.path());
-        let was_empty = self.absent.iter().find(|(_, (position, _))| {
+        let log = names::log_of(discovered.path());
+        let was_empty = self.absent_positions.iter().find(|(_, (position, _))| {
             position.mark.offset == 0 && names::log_of(Path::new(&position.path)) == log
         });
         if let Some(id) = was_empty.map(|(id, _)| *id).filter(|_| original.is_none()) {
             self.changes.insert(id.key(), None);
-            self.absent.remove(&id);
+            self.absent_positions.remove(&id);
         }
         let position = original.and_then(|(_, id)| {
             self.changes.insert(id.key(), None);
-            self.absent.remove(&id)
+            self.absent_positions.remove(&id)
         });
         match position {
-            Some((position, _)) if position.mark != end => return Ok(Some((found, position))),
-            None if end.offset > 0 => new.push(found),
+            Some((position, _)) if position.mark != end => return Ok(Some((discovered, position))),
+            None if end.offset > 0 => new.push(discovered),
             _ => self.skip_archive(key, location),
         }
         Ok(None)
@@ -127,16 +127,16 @@ impl Follower {
 
     /// Links an archive to the deleted file that it was made from. Returns whether that file is
     /// open.
-    fn attach(
+    fn link_archive(
         &mut self,
         key: &str,
-        new: &mut [Found],
+        new: &mut [DiscoveredFile],
         has_content: &dyn Fn(&File) -> bool,
     ) -> bool {
         let followed = self.tails.values_mut().map(|tail| (&tail.file, &mut tail.archive));
-        let found = new.iter_mut().map(|found| (&found.handle.file, &mut found.archive));
+        let discovered = new.iter_mut().map(|discovered| (&discovered.handle.file, &mut discovered.archive));
         let is_deleted = |file: &File| file.metadata().is_ok_and(|at| at.nlink() == 0);
-        for (file, archive) in followed.chain(found) {
+        for (file, archive) in followed.chain(discovered) {
             if archive.is_none() && is_deleted(file) && has_content(file) {
                 *archive = Some(key.to_owned());
                 return true;

@@ -1,12 +1,12 @@
 //! Truncation, and the copies that `copytruncate` and `renamecopy` make of followed files.
 
-use super::{Follower, History, at_end};
+use super::{Follower, SkippedHistory, position_at_end};
 use crate::error::Error;
 use crate::file::failure;
-use crate::file::found::Found;
+use crate::file::found::DiscoveredFile;
 use crate::file::names::{self, Entry};
 use crate::file::position::{self, FileId, Mark};
-use crate::file::tail::Stamp;
+use crate::file::tail::FileStamp;
 use std::collections::BTreeMap;
 use std::io;
 use std::os::unix::fs::MetadataExt as _;
@@ -15,34 +15,34 @@ use std::time::Instant;
 
 impl Follower {
     /// Reads a truncated file from its start. After `copytruncate`, the copy inherits the position.
-    pub(super) fn restart(&mut self, id: FileId, new: &mut Vec<Found>) -> Result<(), Error> {
+    pub(super) fn restart(&mut self, id: FileId, new: &mut Vec<DiscoveredFile>) -> Result<(), Error> {
         let Some(tail) = self.tails.get_mut(&id) else { return Ok(()) };
         let old = tail.position.clone();
         let path = tail.path.clone();
         (tail.position.mark, tail.position.in_long_line) = (Mark::default(), false);
-        (tail.is_waiting, tail.refusal) = (false, None);
+        (tail.is_waiting, tail.unreadable_cause) = (false, None);
         self.changes.extend([tail.store()]);
         self.round.clear();
         self.report.raise_gauge("file_truncations", "Truncations since the instance started", 1);
         // The truncated file may have been renamed since.
         let log = names::log_of(&path);
-        let is_copy = |found: &Found| may_be_copy(found, &path) || may_be_copy(found, &log);
-        let fits = |found: &Found| is_copy(found) && old.mark.fits(found.file()).unwrap_or(false);
+        let is_copy = |discovered: &DiscoveredFile| may_be_copy(discovered, &path) || may_be_copy(discovered, &log);
+        let fits = |discovered: &DiscoveredFile| is_copy(discovered) && old.mark.is_present_in(discovered.file()).unwrap_or(false);
         // A copy that was made before the last lines were read has nothing new.
-        let is_behind = |found: &Found| {
-            let Stamp { size, modified_ns } = Stamp::of(&found.metadata);
+        let is_behind = |discovered: &DiscoveredFile| {
+            let FileStamp { size, modified_ns } = FileStamp::of(&discovered.metadata);
             // The copy's first bytes identify it only if it is long enough.
             let is_early = old.modified_ns.is_none_or(|read| modified_ns <= i128::from(read));
-            is_copy(found)
+            is_copy(discovered)
                 && size < old.mark.offset
                 && (size >= old.mark.window() as u64 || is_early)
-                && old.mark.may_start_as(found.file())
+                && old.mark.may_start_as(discovered.file())
         };
         if let Some(index) = new.iter().position(fits) {
             self.follow(new.remove(index), old);
         } else if let Some(index) = new.iter().position(is_behind) {
             let copy = new.remove(index);
-            let end = at_end(&copy)?;
+            let end = position_at_end(&copy)?;
             self.follow(copy, end);
         } else {
             let event =
@@ -52,45 +52,45 @@ impl Follower {
         Ok(())
     }
 
-    /// Leaves out the files that are being moved by copying, as `renamecopy` does. Once the original
-    /// is deleted, the copy takes its place.
+    /// Leaves out the files that are being moved by copying, as `renamecopy` does. Once the
+    /// original is deleted, the copy takes its place.
     pub(super) fn without_moved(
         &mut self,
-        new: Vec<Found>,
+        new: Vec<DiscoveredFile>,
         listed: &BTreeMap<FileId, Entry>,
-    ) -> Vec<Found> {
-        let is_rotated = |found: &Found| {
-            !found.is_unpacked
-                && names::original_name(found.path()).is_some()
-                && self.history != History::All
+    ) -> Vec<DiscoveredFile> {
+        let is_rotated = |discovered: &DiscoveredFile| {
+            !discovered.is_unpacked
+                && names::original_name(discovered.path()).is_some()
+                && self.history != SkippedHistory::All
         };
-        let (rotated, mut kept): (Vec<Found>, Vec<Found>) = new.into_iter().partition(is_rotated);
-        for found in rotated {
-            let Ok(Some(end)) = Mark::at(found.file(), found.metadata.len()) else {
-                kept.push(found);
+        let (rotated, mut kept): (Vec<DiscoveredFile>, Vec<DiscoveredFile>) = new.into_iter().partition(is_rotated);
+        for discovered in rotated {
+            let Ok(Some(end)) = Mark::at(discovered.file(), discovered.metadata.len()) else {
+                kept.push(discovered);
                 continue;
             };
             let open = self.tails.values().map(|tail| (tail.id, &*tail.path, &*tail.file));
             let original = open
                 .chain(kept.iter().map(|other| (other.id(), other.path(), other.file())))
-                .filter(|(id, path, _)| !listed.contains_key(id) && may_be_copy(&found, path))
-                .filter(|(.., file)| end.fits(file).unwrap_or(false))
+                .filter(|(id, path, _)| !listed.contains_key(id) && may_be_copy(&discovered, path))
+                .filter(|(.., file)| end.is_present_in(file).unwrap_or(false))
                 .filter_map(|(id, _, file)| Some((id, file.metadata().ok()?)))
                 .find(|(_, original)| original.nlink() > 0 || original.len() == end.offset);
             let is_gone_original = |position: &position::Position| {
                 position.mark.offset > 0
-                    && may_be_copy(&found, Path::new(&position.path))
-                    && position.mark.fits(found.file()).unwrap_or(false)
+                    && may_be_copy(&discovered, Path::new(&position.path))
+                    && position.mark.is_present_in(discovered.file()).unwrap_or(false)
             };
             let (id, position) = match original {
                 Some((_, original)) if original.nlink() > 0 => continue,
                 Some((id, _)) => (Some(id), self.tails.remove(&id).map(|tail| tail.position)),
                 None => {
                     // Earlier copies of the same file fit too, and the last was read furthest.
-                    let gone = self.absent.iter().filter(|(_, (at, _))| is_gone_original(at));
+                    let gone = self.absent_positions.iter().filter(|(_, (at, _))| is_gone_original(at));
                     let gone = gone.max_by_key(|(_, (at, _))| at.mark.offset);
                     let id = gone.map(|(id, _)| *id);
-                    (id, id.and_then(|id| self.absent.remove(&id)).map(|(position, _)| position))
+                    (id, id.and_then(|id| self.absent_positions.remove(&id)).map(|(position, _)| position))
                 }
             };
             kept.retain(|other| Some(other.id()) != id);
@@ -98,64 +98,66 @@ impl Follower {
                 Some((id, position)) => {
                     self.open_files.lock().followed.remove(&id);
                     self.changes.insert(id.key(), None);
-                    self.follow(found, position);
+                    self.follow(discovered, position);
                 }
-                None => kept.push(found),
+                None => kept.push(discovered),
             }
         }
         kept
     }
 
-    /// Leaves out the files that look like the first step of `copytruncate`: they wait for the second.
-    pub(super) fn without_copies(&mut self, new: Vec<Found>) -> Result<Vec<Found>, Error> {
-        self.copies.retain(|id, _| new.iter().any(|found| found.id() == *id));
+    /// Leaves out the files that look like a copy by `copytruncate`, until the original is
+    /// truncated.
+    pub(super) fn without_copies(&mut self, new: Vec<DiscoveredFile>) -> Result<Vec<DiscoveredFile>, Error> {
+        self.copies.retain(|id, _| new.iter().any(|discovered| discovered.id() == *id));
         let mut accepted = Vec::new();
-        for found in new {
-            let failed = |error| failure("read", found.path(), &error);
-            if self.is_copy_of_rotated(&found).map_err(failed)? {
-                let end = at_end(&found)?;
-                self.follow(found, end);
-            } else if !self.is_pending_copy(&found).map_err(failed)? {
-                accepted.push(found);
+        for discovered in new {
+            let failed = |error| failure("read", discovered.path(), &error);
+            if self.is_copy_of_rotated(&discovered).map_err(failed)? {
+                let end = position_at_end(&discovered)?;
+                self.follow(discovered, end);
+            } else if !self.is_pending_copy(&discovered).map_err(failed)? {
+                accepted.push(discovered);
             }
         }
         Ok(accepted)
     }
 
-    /// Whether `found` was copied from a file that has been renamed since, and is read under that
-    /// name. A successor may start with the same lines, but is not older than its predecessor's last.
-    fn is_copy_of_rotated(&self, found: &Found) -> io::Result<bool> {
-        let size = found.metadata.len();
+    /// Whether `discovered` was copied from a file that has been renamed since, and is read under
+    /// that name. A new log file may start with the same lines, but it is not created before the
+    /// last write to the rotated one.
+    fn is_copy_of_rotated(&self, discovered: &DiscoveredFile) -> io::Result<bool> {
+        let size = discovered.metadata.len();
         let mut originals = self.tails.values().filter(|tail| {
             let is_older = |born_ns| {
                 tail.position.born_ns < Some(born_ns)
                     && i128::from(born_ns) < tail.stamp.modified_ns
             };
-            tail.retired_at.is_some()
-                && names::log_of(&tail.path) == names::log_of(found.path())
-                && (self.copies.contains_key(&found.id())
-                    || position::born_ns(&found.metadata).is_some_and(is_older))
+            tail.rotated_at.is_some()
+                && names::log_of(&tail.path) == names::log_of(discovered.path())
+                && (self.copies.contains_key(&discovered.id())
+                    || position::born_ns(&discovered.metadata).is_some_and(is_older))
         });
-        if size == 0 || found.handle.was_match || found.handle.entry.is_match || found.is_unpacked {
+        if size == 0 || discovered.handle.was_match || discovered.handle.entry.is_match || discovered.is_unpacked {
             return Ok(false);
         }
-        let Some(end) = Mark::at(found.file(), size)? else { return Ok(false) };
-        Ok(originals.any(|tail| end.fits(&tail.file).unwrap_or(false)))
+        let Some(end) = Mark::at(discovered.file(), size)? else { return Ok(false) };
+        Ok(originals.any(|tail| end.is_present_in(&tail.file).unwrap_or(false)))
     }
 
-    /// Whether `found` looks like a copy of a live file that is about to be truncated.
-    fn is_pending_copy(&mut self, found: &Found) -> io::Result<bool> {
-        if names::original_name(found.path()).is_none() {
+    /// Whether `discovered` looks like a copy of a live file that is about to be truncated.
+    fn is_pending_copy(&mut self, discovered: &DiscoveredFile) -> io::Result<bool> {
+        if names::original_name(discovered.path()).is_none() {
             return Ok(false);
         }
-        let stamp = Stamp::of(&found.metadata);
-        let end = Mark::at(found.file(), stamp.size)?.unwrap_or_default();
-        let began_ns = position::born_ns(&found.metadata).map_or(i128::MAX, i128::from);
-        let mut is_alike = false;
+        let stamp = FileStamp::of(&discovered.metadata);
+        let end = Mark::at(discovered.file(), stamp.size)?.unwrap_or_default();
+        let began_ns = position::born_ns(&discovered.metadata).map_or(i128::MAX, i128::from);
+        let mut has_same_content = false;
         for live in self.tails.values_mut() {
             // A file that is older than the live one was renamed, not copied.
             if !live.is_listed
-                || !may_be_copy(found, &live.path)
+                || !may_be_copy(discovered, &live.path)
                 || live
                     .position
                     .born_ns
@@ -163,32 +165,33 @@ impl Follower {
             {
                 continue;
             }
-            is_alike |= end.fits(&live.file)?;
+            has_same_content |= end.is_present_in(&live.file)?;
             if !live.is_intact()? {
-                live.is_suspect = true;
+                live.needs_verification = true;
                 return Ok(true);
             }
         }
-        if !is_alike || self.history == History::All {
+        if !has_same_content || self.history == SkippedHistory::All {
             return Ok(false);
         }
-        // Compression comes after the truncation, so no truncation is still to come.
-        if let Some(key) = found.archive.clone() {
-            self.skip_archive(key, found.path());
+        // Rotation compresses a copy after it truncates the original, so no truncation will follow.
+        if let Some(key) = discovered.archive.clone() {
+            self.skip_archive(key, discovered.path());
             return Ok(true);
         }
-        let seen = self.copies.entry(found.id()).or_insert((stamp, Instant::now()));
+        let seen = self.copies.entry(discovered.id()).or_insert((stamp, Instant::now()));
         if seen.0 != stamp {
             *seen = (stamp, Instant::now());
         }
         // A copy that no pattern matches is of interest only after a truncation.
-        Ok(!found.handle.entry.is_match || seen.1.elapsed() < self.options.framing.rotate_wait)
+        Ok(!discovered.handle.entry.is_match || seen.1.elapsed() < self.options.framing.rotate_wait)
     }
 }
 
-/// Whether `found` has a rotated name of `live`: beside it, or in a directory that a pattern names.
-fn may_be_copy(found: &Found, live: &Path) -> bool {
-    let path = found.path();
+/// Whether `discovered` has a rotated name of `live`: beside it, or in a directory that a pattern
+/// names.
+fn may_be_copy(discovered: &DiscoveredFile, live: &Path) -> bool {
+    let path = discovered.path();
     names::is_rotated_name(path, live)
-        && (path.parent() == live.parent() || found.handle.entry.is_match)
+        && (path.parent() == live.parent() || discovered.handle.entry.is_match)
 }

@@ -2,7 +2,7 @@
 
 use super::{Follower, LISTINGS_MAX};
 use crate::error::Error;
-use crate::file::found::{Found, Handle};
+use crate::file::found::{DiscoveredFile, Handle};
 use crate::file::names::{self, Entry};
 use crate::file::position::{FileId, Position};
 use crate::file::{directory_of, failure};
@@ -17,7 +17,7 @@ use std::time::Instant;
 #[derive(Default)]
 pub(super) struct Scan {
     /// The open files that have no position.
-    pub(super) new: Vec<Found>,
+    pub(super) new: Vec<DiscoveredFile>,
     pub(super) listed: BTreeMap<FileId, Entry>,
     pub(super) archives: Vec<Entry>,
     /// The paths that could not be read, each with the cause.
@@ -32,14 +32,14 @@ impl Follower {
             let mut followed = std::mem::take(&mut open.followed);
             open.waiting.append(&mut followed);
         }
-        for found in self.take_waiting()? {
-            match self.recall(&found) {
-                Some(position) => self.follow(found, position),
-                None => self.carried.push(found),
+        for discovered in self.take_waiting()? {
+            match self.take_stored_position(&discovered) {
+                Some(position) => self.follow(discovered, position),
+                None => self.without_position.push(discovered),
             }
         }
         let stored: BTreeMap<u64, Entry> =
-            self.absent.iter().map(|(id, (position, _))| (id.inode, position.entry())).collect();
+            self.absent_positions.iter().map(|(id, (position, _))| (id.inode, position.entry())).collect();
         let directories: BTreeSet<&Path> =
             stored.values().map(|entry| directory_of(entry.location())).collect();
         let files = directories.into_iter().flat_map(fs::read_dir).flatten().flatten();
@@ -53,23 +53,23 @@ impl Follower {
         let unmoved = stored.values().map(|entry| (entry.clone(), true));
         for (entry, is_unmoved) in unmoved.chain(renamed.map(|entry| (entry, false))) {
             // Without a birth time, only the content tells a renamed file from an unrelated one.
-            if let Ok(Some(found)) = Found::open(&entry)
-                && let Some((old, _)) = self.absent.get(&found.id())
-                && (is_unmoved || old.mark.fits(found.file()).unwrap_or(false))
-                && let Some(position) = self.recall(&found)
+            if let Ok(Some(discovered)) = DiscoveredFile::open(&entry)
+                && let Some((old, _)) = self.absent_positions.get(&discovered.id())
+                && (is_unmoved || old.mark.is_present_in(discovered.file()).unwrap_or(false))
+                && let Some(position) = self.take_stored_position(&discovered)
             {
-                self.follow(found, position);
+                self.follow(discovered, position);
             }
         }
         Ok(())
     }
 
     /// Takes the files that were opened earlier, and that no follower reads yet.
-    fn take_waiting(&mut self) -> Result<Vec<Found>, Error> {
+    fn take_waiting(&mut self) -> Result<Vec<DiscoveredFile>, Error> {
         let waiting = std::mem::take(&mut self.open_files.lock().waiting);
         let inspect = |handle: Handle| {
             let path = handle.entry.path.clone();
-            Found::new(handle).map_err(|error| failure("read", &path, &error))
+            DiscoveredFile::new(handle).map_err(|error| failure("read", &path, &error))
         };
         waiting.into_values().map(inspect).collect()
     }
@@ -77,46 +77,46 @@ impl Follower {
     /// Lists the files, follows those that have a position, and returns the others.
     pub(super) fn discover(&mut self) -> Result<Scan, Error> {
         let waiting = self.take_waiting()?.into_iter();
-        let mut new: BTreeMap<FileId, Found> =
-            waiting.chain(self.carried.drain(..)).map(|found| (found.id(), found)).collect();
+        let mut new: BTreeMap<FileId, DiscoveredFile> =
+            waiting.chain(self.without_position.drain(..)).map(|discovered| (discovered.id(), discovered)).collect();
         let mut scan = Scan::default();
         for _ in 0..LISTINGS_MAX {
             let names::Listing { files, archives, unreadable } = names::list(&self.options.globs)?;
             scan = Scan { archives, unreadable, ..Scan::default() };
-            let mut has_news = false;
+            let mut has_changes = false;
             for entry in files {
-                match self.look_at(&entry, &mut scan.listed, &mut new) {
-                    Ok(is_news) => has_news |= is_news,
+                match self.open_listed(&entry, &mut scan.listed, &mut new) {
+                    Ok(has_changed) => has_changes |= has_changed,
                     Err(error) => {
                         scan.unreadable.insert(entry.location().to_owned(), error.to_string());
                     }
                 }
             }
-            if !has_news {
+            if !has_changes {
                 break;
             }
         }
-        for (id, mut found) in new {
+        for (id, mut discovered) in new {
             if self.tails.contains_key(&id) {
                 continue;
             }
             if let Some(entry) = scan.listed.get(&id) {
-                found.handle.entry = entry.clone();
+                discovered.handle.entry = entry.clone();
             }
-            match self.recall(&found) {
-                Some(position) => self.follow(found, position),
-                None => scan.new.push(found),
+            match self.take_stored_position(&discovered) {
+                Some(position) => self.follow(discovered, position),
+                None => scan.new.push(discovered),
             }
         }
         Ok(scan)
     }
 
     /// Opens a listed file unless it is open. Returns whether its directory may be changing.
-    fn look_at(
+    fn open_listed(
         &self,
         entry: &Entry,
         listed: &mut BTreeMap<FileId, Entry>,
-        new: &mut BTreeMap<FileId, Found>,
+        new: &mut BTreeMap<FileId, DiscoveredFile>,
     ) -> io::Result<bool> {
         let id = match fs::metadata(entry.location()) {
             Ok(metadata) if metadata.is_file() => FileId::of(&metadata),
@@ -128,8 +128,8 @@ impl Follower {
             Err(error) => return Err(error),
         };
         let is_new = !self.tails.contains_key(&id) && !new.contains_key(&id);
-        if is_new && let Some(found) = Found::open(entry)? {
-            new.entry(found.id()).or_insert(found);
+        if is_new && let Some(discovered) = DiscoveredFile::open(entry)? {
+            new.entry(discovered.id()).or_insert(discovered);
         }
         // Links give a file several names, but it has one reader.
         if listed.get(&id).is_none_or(|other| entry.is_match && !other.is_match) {
@@ -151,7 +151,7 @@ impl Follower {
                 *is_match
                     && !names::base_of(path).is_some_and(|base| paths.contains(base.as_path()))
             });
-            tail.retired_at = (!is_live).then(|| tail.retired_at.unwrap_or_else(Instant::now));
+            tail.rotated_at = (!is_live).then(|| tail.rotated_at.unwrap_or_else(Instant::now));
             if let Some(entry) = entry
                 && tail.position.set_name(entry)
             {
@@ -165,23 +165,23 @@ impl Follower {
     }
 
     /// Takes the stored position of a file, if it has one.
-    fn recall(&mut self, found: &Found) -> Option<Position> {
-        let id = found.id();
+    fn take_stored_position(&mut self, discovered: &DiscoveredFile) -> Option<Position> {
+        let id = discovered.id();
         // Device numbers can change with a reboot or a new mount.
         let moved = |(old, (stored, _)): (&FileId, &(Position, Instant))| {
             (old.inode == id.inode
                 && stored.mark.offset > 0
-                && stored.mark.fits(found.file()).ok()?)
+                && stored.mark.is_present_in(discovered.file()).ok()?)
             .then_some(*old)
         };
         let old =
-            if self.absent.contains_key(&id) { id } else { self.absent.iter().find_map(moved)? };
-        if !self.absent.get(&old)?.0.is_born_with(&found.metadata) {
+            if self.absent_positions.contains_key(&id) { id } else { self.absent_positions.iter().find_map(moved)? };
+        if !self.absent_positions.get(&old)?.0.has_birth_time_of(&discovered.metadata) {
             return None;
         }
         if old != id {
             self.changes.insert(old.key(), None);
         }
-        self.absent.remove(&old).map(|(position, _)| position)
+        self.absent_positions.remove(&old).map(|(position, _)| position)
     }
 }

@@ -12,13 +12,13 @@ mod discover;
 mod replacements;
 mod unsent;
 
-use super::found::Found;
+use super::found::DiscoveredFile;
 use super::keeper::{self, OpenFiles};
-use super::multiline::Joined;
+use super::multiline::JoinedRecord;
 use super::names::{self, Entry, Glob};
 use super::position::{FileId, Mark, Position};
 use super::rows::Remainder;
-use super::tail::{Framing, Read, Stamp, Tail};
+use super::tail::{Framing, Read, FileStamp, Tail};
 use super::{archive, failure};
 use crate::connector::Batch;
 use crate::error::Error;
@@ -56,9 +56,9 @@ pub(super) struct Options {
     pub(super) framing: Framing,
 }
 
-/// Which rotated files the next scan takes for history, and skips.
+/// Which rotated files the next scan skips, because they predate the pipeline.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum History {
+enum SkippedHistory {
     /// All rotated files, because this is the pipeline's first scan.
     All,
     /// The rotated files that release 1691147 did not list.
@@ -72,24 +72,24 @@ pub(super) struct Follower {
     committed: watch::Receiver<Positions>,
     open_files: Arc<Mutex<OpenFiles>>,
     tails: BTreeMap<FileId, Tail>,
-    /// Positions of files that are not open, and since when.
-    absent: BTreeMap<FileId, (Position, Instant)>,
+    /// The positions of files that are not open, each with the time since which the file is absent.
+    absent_positions: BTreeMap<FileId, (Position, Instant)>,
     /// The keys of the archives that need no reading, and when each was last listed.
     archives: BTreeMap<String, Instant>,
     /// Archives that could not be read: when, and why.
     broken_archives: BTreeMap<String, (Instant, String)>,
     /// Open files without a position, for the next listing. They may be deleted by now.
-    carried: Vec<Found>,
-    /// Apparent copies of followed files, with their last change.
-    copies: BTreeMap<FileId, (Stamp, Instant)>,
+    without_position: Vec<DiscoveredFile>,
+    /// The files that look like copies of followed files, each with its last change.
+    copies: BTreeMap<FileId, (FileStamp, Instant)>,
     /// The paths that the last scan could not read.
     unreadable: BTreeSet<PathBuf>,
     /// Files of the current round, with the size up to which each is read.
     round: VecDeque<(FileId, u64)>,
     /// Positions that a scan has changed.
     changes: PositionChanges,
-    unsent: unsent::Unsent,
-    history: History,
+    unsent: unsent::UnsentFiles,
+    history: SkippedHistory,
     has_scanned: bool,
     scan_due: Instant,
 }
@@ -108,20 +108,20 @@ impl Follower {
             committed,
             open_files,
             tails: BTreeMap::new(),
-            absent: BTreeMap::new(),
+            absent_positions: BTreeMap::new(),
             archives: BTreeMap::new(),
             broken_archives: BTreeMap::new(),
-            carried: Vec::new(),
+            without_position: Vec::new(),
             copies: BTreeMap::new(),
             unreadable: BTreeSet::new(),
             round: VecDeque::new(),
             changes: PositionChanges::new(),
             history: match stored.get(STARTED_KEY) {
-                None => History::All,
-                Some(started) if started.is_boolean() => History::Unlisted,
-                Some(_) => History::None,
+                None => SkippedHistory::All,
+                Some(started) if started.is_boolean() => SkippedHistory::Unlisted,
+                Some(_) => SkippedHistory::None,
             },
-            unsent: unsent::Unsent::default(),
+            unsent: unsent::UnsentFiles::default(),
             has_scanned: false,
             scan_due: Instant::now(),
         };
@@ -130,7 +130,7 @@ impl Follower {
                 let position = serde_json::from_value(json).map_err(|error| {
                     Error::Fatal(format!("the stored position {key} is malformed: {error}"))
                 })?;
-                follower.absent.insert(id, (position, Instant::now()));
+                follower.absent_positions.insert(id, (position, Instant::now()));
             } else if key.starts_with(archive::KEY_PREFIX) {
                 follower.archives.insert(key, Instant::now());
             }
@@ -161,7 +161,7 @@ impl Follower {
                     let rest = unsent::unreadable(&mut self.tails.values(), &self.unreadable);
                     return Ok(Batch { rest, ..Batch::default() });
                 }
-                let rest = self.unsent.review(
+                let rest = self.unsent.report_unsent(
                     &mut self.tails.values(),
                     &self.unreadable,
                     framing,
@@ -175,13 +175,13 @@ impl Follower {
                 continue;
             };
             let is_complete = is_complete(tail, self.options.framing.rotate_wait);
-            let was_refused = tail.refusal.is_some();
+            let was_unreadable = tail.unreadable_cause.is_some();
             let read = tail.read(&self.options.framing, is_complete);
             match read.map_err(|error| failure("read", &tail.path, &error))? {
                 Read::Batch(batch) => return Ok(batch),
-                Read::End if tail.refusal.is_some() => {
-                    if let Some(refusal) = tail.refusal.as_ref().filter(|_| !was_refused) {
-                        purlin_base::warn!("{} {refusal}", tail.path.display());
+                Read::End if tail.unreadable_cause.is_some() => {
+                    if let Some(unreadable_cause) = tail.unreadable_cause.as_ref().filter(|_| !was_unreadable) {
+                        purlin_base::warn!("{} {unreadable_cause}", tail.path.display());
                     }
                     self.round.pop_front();
                     self.count_unreadable();
@@ -213,22 +213,22 @@ impl Follower {
         };
         let tail = &self.tails[&id];
         let mut chain = vec![tail];
-        if tail.retired_at.is_some() {
+        if tail.rotated_at.is_some() {
             let log = names::log_of(&tail.path);
             chain.extend(self.tails.values().filter(|next| {
                 next.position.mark.offset == 0
                     && next.unread_bytes() > 0
                     && names::log_of(&next.path) == log
-                    && order(next) > order(tail)
+                    && read_order(next) > read_order(tail)
             }));
-            chain.sort_by_cached_key(|tail| order(tail));
+            chain.sort_by_cached_key(|tail| read_order(tail));
         }
         let files: Vec<(&Tail, bool)> = chain
             .iter()
             .map(|tail| (*tail, is_complete(tail, self.options.framing.rotate_wait)))
             .collect();
         let joined = rule.join(&files, *bytes_max);
-        let Some(Joined { value, parts }) =
+        let Some(JoinedRecord { value, parts }) =
             joined.map_err(|error| failure("read", &tail.path, &error))?
         else {
             self.round.retain(|(id, _)| chain.iter().all(|tail| tail.id != *id));
@@ -260,15 +260,15 @@ impl Follower {
             if !self.find_truncated(&mut truncated)? {
                 break;
             }
-            self.carried = scan.new;
+            self.without_position = scan.new;
             scan = self.discover()?;
         }
         self.open_archives(&mut scan);
         self.report_unreadable(scan.unreadable);
         let mut new = self.without_moved(scan.new, &scan.listed);
-        new.sort_by_cached_key(|found| {
-            let born_ns = super::position::born_ns(&found.metadata);
-            age(Stamp::of(&found.metadata), born_ns, found.path())
+        new.sort_by_cached_key(|discovered| {
+            let born_ns = super::position::born_ns(&discovered.metadata);
+            age_order(FileStamp::of(&discovered.metadata), born_ns, discovered.path())
         });
         for id in truncated {
             self.restart(id, &mut new)?;
@@ -278,15 +278,15 @@ impl Follower {
             self.report_gone();
         }
         let mut starts = Vec::new();
-        for found in self.without_copies(new)? {
-            let is_history = self.is_history(&found);
-            starts.push((if is_history { at_end(&found)? } else { Position::default() }, found));
+        for discovered in self.without_copies(new)? {
+            let is_history = self.is_history(&discovered);
+            starts.push((if is_history { position_at_end(&discovered)? } else { Position::default() }, discovered));
         }
-        for (position, found) in starts {
-            self.follow(found, position);
+        for (position, discovered) in starts {
+            self.follow(discovered, position);
         }
         self.update_names(&scan.listed);
-        if std::mem::replace(&mut self.history, History::None) != History::None {
+        if std::mem::replace(&mut self.history, SkippedHistory::None) != SkippedHistory::None {
             self.changes.insert(STARTED_KEY.to_owned(), Some(STARTED_VERSION.into()));
         }
         self.close_finished();
@@ -305,51 +305,51 @@ impl Follower {
     /// since the last call. Changed first bytes count too, because they reveal a second truncation,
     /// or that of a file which was empty.
     fn find_truncated(&mut self, truncated: &mut BTreeSet<FileId>) -> Result<bool, Error> {
-        let mut has_news = false;
+        let mut has_changes = false;
         for tail in self.tails.values_mut() {
-            let peeked = tail.peeked;
+            let head_mark = tail.head_mark;
             let crc = tail.position.crc;
             let is_truncated = tail.is_truncated(&self.options.framing);
             if is_truncated.map_err(|error| failure("read", &tail.path, &error))? {
-                has_news |= truncated.insert(tail.id);
+                has_changes |= truncated.insert(tail.id);
             } else if tail.position.crc != crc {
                 self.changes.extend([tail.store()]);
             }
-            has_news |= tail.peeked != peeked;
+            has_changes |= tail.head_mark != head_mark;
         }
-        Ok(has_news)
+        Ok(has_changes)
     }
 
-    fn is_history(&self, found: &Found) -> bool {
-        let Entry { path, target, is_match } = &found.handle.entry;
+    fn is_history(&self, discovered: &DiscoveredFile) -> bool {
+        let Entry { path, target, is_match } = &discovered.handle.entry;
         match self.history {
-            History::All => !found.handle.was_match && !is_match,
+            SkippedHistory::All => !discovered.handle.was_match && !is_match,
             // Release 1691147 read such a file through the link, unless the file is newer than the
             // last one that it read.
-            History::Unlisted if target.is_some() && !is_match => {
+            SkippedHistory::Unlisted if target.is_some() && !is_match => {
                 let link = names::log_of(path).display().to_string();
                 let stored = self.committed.borrow();
                 let of_link = stored.values().filter(|position| position["path"] == *link);
                 let last_ns = of_link.filter_map(|position| position["born_ns"].as_u64()).max();
-                let born_ns = super::position::born_ns(&found.metadata);
+                let born_ns = super::position::born_ns(&discovered.metadata);
                 born_ns.zip(last_ns).is_none_or(|(born_ns, last_ns)| born_ns < last_ns)
             }
-            History::Unlisted => !is_match && !names::was_followed(&self.options.globs, path),
-            History::None => false,
+            SkippedHistory::Unlisted => !is_match && !names::was_followed(&self.options.globs, path),
+            SkippedHistory::None => false,
         }
     }
 
-    fn follow(&mut self, found: Found, position: Position) {
+    fn follow(&mut self, discovered: DiscoveredFile, position: Position) {
         // An archive is unpacked again after an outage, and then finds its position by content.
-        if !found.is_unpacked {
-            self.open_files.lock().followed.insert(found.id(), found.handle.clone());
+        if !discovered.is_unpacked {
+            self.open_files.lock().followed.insert(discovered.id(), discovered.handle.clone());
         }
-        let mut tail = Tail::new(found, position);
+        let mut tail = Tail::new(discovered, position);
         let (key, json) = tail.store();
         if self.committed.borrow().get(&key) != json.as_ref() || self.changes.contains_key(&key) {
             self.changes.insert(key, json);
         }
-        self.absent.remove(&tail.id);
+        self.absent_positions.remove(&tail.id);
         self.tails.insert(tail.id, tail);
     }
 
@@ -359,7 +359,7 @@ impl Follower {
         let is_finished = |tail: &Tail| {
             !tail.is_listed
                 && is_complete(tail, self.options.framing.rotate_wait)
-                && (tail.unread_bytes() == 0 || tail.refusal.is_some())
+                && (tail.unread_bytes() == 0 || tail.unreadable_cause.is_some())
                 && committed.get(&tail.id.key()) == Some(&tail.position.to_json())
         };
         let finished: Vec<FileId> =
@@ -377,11 +377,11 @@ impl Follower {
             } else {
                 tail.position.is_closed = true;
                 self.changes.extend([tail.store()]);
-                self.absent.insert(id, (tail.position, Instant::now()));
+                self.absent_positions.insert(id, (tail.position, Instant::now()));
             }
         }
         let remembered = Duration::from_millis(FILE_REMEMBERED_MS);
-        self.absent.retain(|id, (position, since)| {
+        self.absent_positions.retain(|id, (position, since)| {
             let is_kept = since.elapsed() < remembered || position.is_below(&self.unreadable);
             if !is_kept {
                 self.changes.insert(id.key(), None);
@@ -408,44 +408,45 @@ impl Follower {
         let may_have_ended = |tail: &Tail| {
             framing.multiline.is_some()
                 || is_complete(tail, framing.rotate_wait)
-                || ((tail.is_held || *tail.remainder() == Remainder::Row)
-                    && tail.settles_in(framing).is_zero())
+                || ((tail.awaits_writer || *tail.remainder() == Remainder::Row)
+                    && tail.time_until_stable(framing).is_zero())
         };
         let has_lines = |tail: &&Tail| {
             tail.unread_bytes() > 0
-                && (!tail.is_waiting || (tail.refusal.is_none() && may_have_ended(tail)))
+                && (!tail.is_waiting || (tail.unreadable_cause.is_none() && may_have_ended(tail)))
         };
         let mut due: Vec<&Tail> = self.tails.values().filter(has_lines).collect();
-        due.sort_by_cached_key(|tail| order(tail));
+        due.sort_by_cached_key(|tail| read_order(tail));
         self.round = due.iter().map(|tail| (tail.id, tail.stamp.size)).collect();
         Ok(())
     }
 
     /// Warns once of each path that cannot be read, and again if it recovers and fails again.
-    fn report_unreadable(&mut self, found: BTreeMap<PathBuf, String>) {
-        for (path, cause) in found.iter().filter(|(path, _)| !self.unreadable.contains(*path)) {
+    fn report_unreadable(&mut self, discovered: BTreeMap<PathBuf, String>) {
+        for (path, cause) in discovered.iter().filter(|(path, _)| !self.unreadable.contains(*path)) {
             purlin_base::warn!("cannot read {}: {cause}; the other files go on", path.display());
         }
-        self.unreadable = found.into_keys().collect();
+        self.unreadable = discovered.into_keys().collect();
         self.count_unreadable();
     }
 
     fn count_unreadable(&self) {
         let count = self.unreadable.len()
-            + self.tails.values().filter(|tail| tail.refusal.is_some()).count();
+            + self.tails.values().filter(|tail| tail.unreadable_cause.is_some()).count();
         let help = "Files and directories that the source cannot read";
         self.report.set_gauge("unreadable_files", help, count as u64);
     }
 
     /// Warns once of each file that disappeared while no instance had it open.
     fn report_gone(&mut self) {
-        let paths = self.absent.values().map(|(position, _)| Path::new(&position.path));
+        let paths = self.absent_positions.values().map(|(position, _)| Path::new(&position.path));
         let live = paths.filter(|path| names::base_of(path).is_none());
         let open = self.tails.values().map(|tail| tail.path.as_path());
         let logs: BTreeSet<PathBuf> = live.chain(open).map(names::log_of).collect();
         let mut reported = Vec::new();
-        for (id, (position, _)) in &self.absent {
-            // Rotated files are deleted routinely, and a later file of their log tells of any loss.
+        for (id, (position, _)) in &self.absent_positions {
+            // Rotated files are deleted routinely, and a later file of the same log reveals any
+            // loss.
             let is_routine = !position.has_unread
                 && (position.is_replaced
                     || names::base_of(Path::new(&position.path))
@@ -455,7 +456,7 @@ impl Follower {
                 reported.push(*id);
             }
         }
-        for (id, (position, _)) in self.absent.iter_mut().filter(|(id, _)| reported.contains(id)) {
+        for (id, (position, _)) in self.absent_positions.iter_mut().filter(|(id, _)| reported.contains(id)) {
             position.is_closed = true;
             self.changes.insert(id.key(), Some(position.to_json()));
         }
@@ -476,9 +477,9 @@ impl Follower {
             Some(_) => "its last record waits for the next one, a newline or multiline_wait",
             None => "its last line waits for a newline",
         };
-        let is_held =
-            |tail: &&Tail| tail.is_waiting && tail.refusal.is_none() && tail.unread_bytes() > 0;
-        let held = self.tails.values().filter(is_held).take(UNFINISHED_SHOWN_MAX);
+        let awaits_writer =
+            |tail: &&Tail| tail.is_waiting && tail.unreadable_cause.is_none() && tail.unread_bytes() > 0;
+        let held = self.tails.values().filter(awaits_writer).take(UNFINISHED_SHOWN_MAX);
         let note = |tail: &Tail| {
             format!("{} has {} unread bytes: {what}", tail.path.display(), tail.unread_bytes())
         };
@@ -486,27 +487,28 @@ impl Follower {
     }
 }
 
-/// Whether the writer has left the file for good.
+/// Whether the file is complete: it comes from an archive, or was rotated and has since been
+/// unchanged for `rotate_wait`.
 fn is_complete(tail: &Tail, rotate_wait: Duration) -> bool {
     tail.is_unpacked
-        || tail.retired_at.is_some_and(|since| since.max(tail.changed_at).elapsed() >= rotate_wait)
+        || tail.rotated_at.is_some_and(|since| since.max(tail.changed_at).elapsed() >= rotate_wait)
 }
 
 /// Sorts files for reading. Deleted and compressed ones are the oldest, though an archive's time
 /// may be that of its compression.
-fn order(tail: &Tail) -> impl Ord + use<> {
-    let age = age(tail.stamp, tail.position.born_ns, &tail.path);
-    (tail.retired_at.is_none(), !tail.is_deleted, age)
+fn read_order(tail: &Tail) -> impl Ord + use<> {
+    let age = age_order(tail.stamp, tail.position.born_ns, &tail.path);
+    (tail.rotated_at.is_none(), !tail.is_deleted, age)
 }
 
-/// Sorts the oldest file first, by its last write: a file is born before its copies, but has later
-/// lines. Within a clock tick, a higher rotation number is older.
-fn age(stamp: Stamp, born_ns: Option<u64>, path: &Path) -> impl Ord + use<> {
+/// Sorts the oldest file first, by its last write: a file is created before its copies, but has
+/// later lines. Within a clock tick, a higher rotation number is older.
+fn age_order(stamp: FileStamp, born_ns: Option<u64>, path: &Path) -> impl Ord + use<> {
     (stamp.modified_ns, born_ns, Reverse((path.as_os_str().len(), path.to_owned())))
 }
 
-fn at_end(found: &Found) -> Result<Position, Error> {
-    let mark = Mark::at(found.file(), found.metadata.len());
-    let mark = mark.map_err(|error| failure("read", found.path(), &error))?;
+fn position_at_end(discovered: &DiscoveredFile) -> Result<Position, Error> {
+    let mark = Mark::at(discovered.file(), discovered.metadata.len());
+    let mark = mark.map_err(|error| failure("read", discovered.path(), &error))?;
     Ok(Position { mark: mark.unwrap_or_default(), ..Position::default() })
 }

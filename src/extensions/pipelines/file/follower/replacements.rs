@@ -1,14 +1,14 @@
 //! Files that were replaced by a copy of themselves, as `rsync` and editors do it.
 //!
-//! A new file takes over the position of one that has left its name, if it begins with what was read
-//! of that one, and was not merely created again. The original stays open, because a writer may still
-//! append to it.
+//! A new file takes over the position of one that has left its name, if it begins with what was
+//! read of that one, and was not merely created again. The original stays open, because a writer
+//! may still append to it.
 
 use super::Follower;
 use crate::error::Error;
 use crate::file::failure;
-use crate::file::found::Found;
-use crate::file::lineage::Times;
+use crate::file::found::DiscoveredFile;
+use crate::file::lineage::FileTimes;
 use crate::file::names::{self, Entry};
 use crate::file::position::{self, FileId, Mark, Position};
 use crate::file::tail::Tail;
@@ -25,30 +25,30 @@ impl Follower {
     /// Follows the copies among `new`, which is sorted by age, and returns the other files.
     pub(super) fn without_replacements(
         &mut self,
-        new: Vec<Found>,
+        new: Vec<DiscoveredFile>,
         listed: &Listed,
-    ) -> Result<Vec<Found>, Error> {
+    ) -> Result<Vec<DiscoveredFile>, Error> {
         // A copy may have the inode of another file's original, so all positions are taken first.
-        let inherited: Vec<_> = new.iter().map(|found| self.take_gone(found, listed)).collect();
-        let mut kept: Vec<Found> = Vec::new();
-        for (found, position) in new.into_iter().zip(inherited) {
-            let failed = |error| failure("read", found.path(), &error);
+        let inherited: Vec<_> = new.iter().map(|discovered| self.take_position_of_absent_original(discovered, listed)).collect();
+        let mut kept: Vec<DiscoveredFile> = Vec::new();
+        for (discovered, position) in new.into_iter().zip(inherited) {
+            let failed = |error| failure("read", discovered.path(), &error);
             let position = match position {
-                None => self.take_open(&found, listed).map_err(failed)?,
+                None => self.take_position_of_open_original(&discovered, listed).map_err(failed)?,
                 inherited => inherited,
             };
             if let Some(position) = position {
-                self.follow(found, position);
+                self.follow(discovered, position);
             } else {
                 // Several copies can come and go during an outage, and the last has all lines.
                 kept.retain(|earlier| {
                     listed.contains_key(&earlier.id())
-                        || earlier.handle.entry != found.handle.entry
-                        || !is_start_of(earlier.file(), earlier.metadata.len(), found.file())
-                        || !Times::of(&found.metadata)
+                        || earlier.handle.entry != discovered.handle.entry
+                        || !is_start_of(earlier.file(), earlier.metadata.len(), discovered.file())
+                        || !FileTimes::of(&discovered.metadata)
                             .is_copy(times_of(earlier.file()), earlier.metadata.len())
                 });
-                kept.push(found);
+                kept.push(discovered);
             }
         }
         Ok(kept)
@@ -56,8 +56,8 @@ impl Follower {
 
     /// Takes the position of the original of `copy`, if that vanished while no instance had it
     /// open.
-    fn take_gone(&mut self, copy: &Found, listed: &Listed) -> Option<Position> {
-        let originals = self.absent.iter().filter(|(_, (position, _))| {
+    fn take_position_of_absent_original(&mut self, copy: &DiscoveredFile, listed: &Listed) -> Option<Position> {
+        let originals = self.absent_positions.iter().filter(|(_, (position, _))| {
             position.mark.offset > 0
                 && !position.is_closed
                 && !position.is_below(&self.unreadable)
@@ -67,12 +67,12 @@ impl Follower {
         });
         let (&id, _) = originals.max_by_key(|(_, (position, _))| position.mark.offset)?;
         self.changes.insert(id.key(), None);
-        self.absent.remove(&id).map(|(position, _)| position)
+        self.absent_positions.remove(&id).map(|(position, _)| position)
     }
 
     /// Returns the position of the open original of `copy`. The original then skips the lines that
     /// both files have.
-    fn take_open(&mut self, copy: &Found, listed: &Listed) -> io::Result<Option<Position>> {
+    fn take_position_of_open_original(&mut self, copy: &DiscoveredFile, listed: &Listed) -> io::Result<Option<Position>> {
         let originals = self.open_originals(copy, listed).filter(|tail| {
             // Without a line that was read, only the whole content is evidence.
             let read = tail.position.mark.offset;
@@ -103,10 +103,11 @@ impl Follower {
 
     fn open_originals<'a>(
         &'a self,
-        copy: &'a Found,
+        copy: &'a DiscoveredFile,
         listed: &'a Listed,
     ) -> impl Iterator<Item = &'a Tail> {
-        // A backup such as `app.log~` that was made while no instance ran is open under its new name.
+        // A backup such as `app.log~` that was made while no instance ran is open under its new
+        // name.
         let had_the_name = move |tail: &Tail| {
             let committed = self.committed.borrow();
             let stored = committed.get(&tail.id.key()).filter(|_| !self.has_scanned);
@@ -125,7 +126,7 @@ impl Follower {
 
 /// Whether `copy` has the name of the original, or a rotated name of the same log. A log that is
 /// rotated on another machine arrives as such copies.
-fn may_replace(copy: &Found, original: &Position, listed: &Listed) -> bool {
+fn may_replace(copy: &DiscoveredFile, original: &Position, listed: &Listed) -> bool {
     let entry = &copy.handle.entry;
     let is_rotation_of = |log: &Path| {
         log == names::log_of(Path::new(&original.path))
@@ -137,26 +138,26 @@ fn may_replace(copy: &Found, original: &Position, listed: &Listed) -> bool {
             || names::base_of(&entry.path).is_some_and(|log| is_rotation_of(&log)))
 }
 
-/// Whether `found` is a new log that only begins as its predecessor did. Under a rotated
+/// Whether `discovered` is a new log that only begins as its predecessor did. Under a rotated
 /// name of the original, it can only be a copy.
 fn is_created_again(
-    found: &Found,
+    discovered: &DiscoveredFile,
     original: &Position,
-    times: Option<Times>,
+    times: Option<FileTimes>,
     shared_bytes: u64,
 ) -> bool {
-    let is_rotated = names::base_of(found.path()).is_some()
-        && original.entry().location() != found.handle.entry.location();
-    !is_rotated && !Times::of(&found.metadata).is_copy(times, shared_bytes)
+    let is_rotated = names::base_of(discovered.path()).is_some()
+        && original.entry().location() != discovered.handle.entry.location();
+    !is_rotated && !FileTimes::of(&discovered.metadata).is_copy(times, shared_bytes)
 }
 
-fn times_of(file: &File) -> Option<Times> {
-    file.metadata().ok().as_ref().map(Times::of)
+fn times_of(file: &File) -> Option<FileTimes> {
+    file.metadata().ok().as_ref().map(FileTimes::of)
 }
 
 /// Whether `whole` begins with the first `size` bytes of `part`, by their first and last ones.
 fn is_start_of(part: &File, size: u64, whole: &File) -> bool {
-    matches!(Mark::at(part, size), Ok(Some(end)) if end.fits(whole).unwrap_or(false))
+    matches!(Mark::at(part, size), Ok(Some(end)) if end.is_present_in(whole).unwrap_or(false))
 }
 
 /// Where the lines of `original` after `start` stop being those of `copy`.
@@ -164,16 +165,16 @@ fn shared_end(original: &File, copy: &File, start: u64) -> io::Result<u64> {
     let mut offset = start;
     let mut line_end = start;
     loop {
-        let own = position::read(original, offset, COMPARED_BYTES)?;
-        if own.is_empty() {
+        let from_original = position::read(original, offset, COMPARED_BYTES)?;
+        if from_original.is_empty() {
             return Ok(offset);
         }
-        let other = position::read(copy, offset, own.len())?;
-        let same = own.iter().zip(&other).take_while(|(own, other)| own == other).count();
-        if let Some(newline) = memchr::memrchr(b'\n', &own[..same]) {
+        let other = position::read(copy, offset, from_original.len())?;
+        let same = from_original.iter().zip(&other).take_while(|(from_original, other)| from_original == other).count();
+        if let Some(newline) = memchr::memrchr(b'\n', &from_original[..same]) {
             line_end = offset + newline as u64 + 1;
         }
-        if same < own.len() {
+        if same < from_original.len() {
             return Ok(line_end);
         }
         offset += same as u64;

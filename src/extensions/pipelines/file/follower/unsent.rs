@@ -1,8 +1,8 @@
 //! Reports the files that were not sent to their end: in the status, and to a run with
 //! `--exit-at-end`.
 
-use crate::connector::Rest;
-use crate::file::rows::{HELD, Remainder};
+use crate::connector::HeldBackInput;
+use crate::file::rows::{AWAITS_WRITER, Remainder};
 use crate::file::tail::{Framing, Tail};
 use crate::report::Report;
 use std::collections::BTreeSet;
@@ -19,7 +19,7 @@ const WAIT_MARGIN: Duration = Duration::from_secs(2);
 const NAMED_MAX: usize = 5;
 
 #[derive(Default)]
-pub(super) struct Unsent {
+pub(super) struct UnsentFiles {
     /// Since when a last row has waited. A file that keeps growing must not keep a run from ending.
     waiting_since: Option<Instant>,
     /// Since when the check of a changed file against its checksum has been put off.
@@ -28,26 +28,26 @@ pub(super) struct Unsent {
     reported: Vec<String>,
 }
 
-impl Unsent {
+impl UnsentFiles {
     /// Reports the CSV files with unsent rows. It is called when all readable input has been read.
-    pub(super) fn review(
+    pub(super) fn report_unsent(
         &mut self,
         tails: &mut dyn Iterator<Item = &Tail>,
         unreadable: &BTreeSet<PathBuf>,
         framing: &Framing,
         report: &Report,
-    ) -> Rest {
+    ) -> HeldBackInput {
         // The rest of a file that is still being written may yet come.
         let mut stuck = Vec::new();
-        let mut fresh = Vec::new();
-        let mut is_soon = false;
+        let mut still_changing = Vec::new();
+        let mut expects_more_soon = false;
         stuck.extend(unreadable.iter().map(|path| path.display().to_string()));
         for tail in tails {
             let name =
                 || format!("{} after byte {}", tail.path.display(), tail.position.mark.offset);
-            let settles_in = tail.settles_in(framing);
+            let time_until_stable = tail.time_until_stable(framing);
             if tail.may_be_rewritten() {
-                is_soon |=
+                expects_more_soon |=
                     self.unverified_since.get_or_insert_with(Instant::now).elapsed() < WAIT_MAX;
             }
             let mut withhold = |cause: &str| {
@@ -57,17 +57,17 @@ impl Unsent {
                 stuck.push(name());
             };
             match tail.remainder() {
-                _ if tail.refusal.is_some() => stuck.push(name()),
-                Remainder::Nothing if tail.may_be_rewritten() => fresh.push(name()),
+                _ if tail.unreadable_cause.is_some() => stuck.push(name()),
+                Remainder::Nothing if tail.may_be_rewritten() => still_changing.push(name()),
                 Remainder::Nothing => {}
-                _ if tail.is_held => withhold(HELD),
-                Remainder::Broken(cause) if settles_in.is_zero() => withhold(cause),
-                Remainder::Broken(_) => fresh.push(name()),
+                _ if tail.awaits_writer => withhold(AWAITS_WRITER),
+                Remainder::Broken(cause) if time_until_stable.is_zero() => withhold(cause),
+                Remainder::Broken(_) => still_changing.push(name()),
                 Remainder::Row => {
                     let waited = self.waiting_since.get_or_insert_with(Instant::now).elapsed();
-                    is_soon |=
-                        waited + settles_in <= WAIT_MAX.min(framing.rotate_wait + WAIT_MARGIN);
-                    fresh.push(name());
+                    expects_more_soon |=
+                        waited + time_until_stable <= WAIT_MAX.min(framing.rotate_wait + WAIT_MARGIN);
+                    still_changing.push(name());
                 }
             }
         }
@@ -80,10 +80,10 @@ impl Unsent {
             report.set_last_error(&explain(&stuck));
         }
         self.reported = stuck;
-        match [&self.reported[..], &fresh].concat() {
-            _ if is_soon => Rest::Soon,
-            all if all.is_empty() => Rest::Nothing,
-            all => Rest::Withheld(explain(&all)),
+        match [&self.reported[..], &still_changing].concat() {
+            _ if expects_more_soon => HeldBackInput::Soon,
+            all if all.is_empty() => HeldBackInput::Nothing,
+            all => HeldBackInput::Withheld(explain(&all)),
         }
     }
 }
@@ -92,17 +92,17 @@ impl Unsent {
 pub(super) fn unreadable(
     tails: &mut dyn Iterator<Item = &Tail>,
     paths: &BTreeSet<PathBuf>,
-) -> Rest {
-    let refused = tails.filter(|tail| tail.refusal.is_some()).map(|tail| &tail.path);
+) -> HeldBackInput {
+    let refused = tails.filter(|tail| tail.unreadable_cause.is_some()).map(|tail| &tail.path);
     let names = Vec::from_iter(
         refused
             .map(|path| path.display().to_string())
             .chain(paths.iter().map(|path| path.display().to_string())),
     );
     if names.is_empty() {
-        return Rest::Nothing;
+        return HeldBackInput::Nothing;
     }
-    Rest::Withheld(format!("not read: {}; a warning of this run has the cause", list(&names)))
+    HeldBackInput::Withheld(format!("not read: {}; a warning of this run has the cause", list(&names)))
 }
 
 fn explain(files: &[String]) -> String {
