@@ -51,7 +51,7 @@ impl Column {
     }
 
     /// Whether it may store equal values with different texts, as the `numeric` 1.0 and 1.00.
-    pub(super) fn has_spellings(&self) -> bool {
+    pub(super) fn has_several_spellings(&self) -> bool {
         const CANONICAL: [&str; 10] = [
             "smallint",
             "integer",
@@ -64,7 +64,8 @@ impl Column {
             "timestamp without time zone",
             "timestamp with time zone",
         ];
-        // A declared scale or length gives all values one form, but `1 day` stays apart from `24:00:00`.
+        // A declared scale or length gives all values one form, but `1 day` stays apart from
+        // `24:00:00`.
         self.is_loosely_collated
             || self.format.kind == Kind::Interval
             || (self.modifier.is_none() && !CANONICAL.contains(&self.type_sql.as_str()))
@@ -198,7 +199,7 @@ impl Table {
     }
 
     /// The indexes of the columns outside the key that no `UPDATE` can set to a given value.
-    pub(super) fn fixed_columns(&self) -> impl Iterator<Item = usize> {
+    pub(super) fn identity_columns(&self) -> impl Iterator<Item = usize> {
         (0..self.columns.len())
             .filter(|index| self.columns[*index].is_identity && !self.key.contains(index))
     }

@@ -1,7 +1,7 @@
 //! The address of a database, connections to it, and the meaning of its errors.
 
 use super::tls::Mode;
-use super::transport::{Endpoint, Established, Transport};
+use super::transport::{Endpoint, EstablishedTls, Transport};
 use crate::error::Error;
 use crate::limits::postgres as limits;
 use crate::settings::Settings;
@@ -117,9 +117,9 @@ impl Database {
         let log_in = async {
             let (transport, config) =
                 Transport::open(&self.endpoint, &self.config, &action).await?;
-            config.connect_raw(transport, Established).await.or_cannot(&action)
+            config.connect_raw(transport, EstablishedTls).await.or_cannot(&action)
         };
-        let (client, driver) = in_time(&action, log_in).await?;
+        let (client, driver) = with_connect_timeout(&action, log_in).await?;
         // The client's calls report the driver's failure.
         let driver = Task::spawn("postgres connection", async move { drop(driver.await) });
         let version = client.query_one("SELECT current_setting('server_version_num')::int", &[]);
@@ -142,10 +142,10 @@ impl Database {
                 Transport::open(&self.endpoint, &self.config, action).await?;
             transport.request_replication();
             // The server now waits for a command, so nothing is left in the driver's buffer.
-            drop(config.connect_raw(&mut transport, Established).await.or_cannot(action)?);
+            drop(config.connect_raw(&mut transport, EstablishedTls).await.or_cannot(action)?);
             Ok(transport)
         };
-        in_time(action, log_in).await
+        with_connect_timeout(action, log_in).await
     }
 
     /// A finding for `check`: the server's version, and the protection of the connection.
@@ -168,7 +168,7 @@ impl fmt::Display for Database {
     }
 }
 
-async fn in_time<T>(
+async fn with_connect_timeout<T>(
     action: &str,
     step: impl Future<Output = Result<T, Error>>,
 ) -> Result<T, Error> {
@@ -227,14 +227,15 @@ impl<T> OrCannot<T> for Result<T, tokio_postgres::Error> {
             if let Some(error) = error.as_db_error() {
                 let code = error.code().code();
                 let message = error.message();
-                // Errors are stored in the cluster. One about data, or from a trigger, may quote a row.
+                // Errors are stored in the cluster. One about data, or from a trigger, may quote a
+                // row.
                 let is_about_data = matches!(code.get(..2), Some("22" | "23" | "P0"));
                 if is_about_data || error.where_().is_some() {
                     purlin_base::warn!("the database said: {message:?}");
                     let summary = format!("SQLSTATE {code}; the instance's output has the message");
-                    return refusal(action, code, &summary, None);
+                    return server_error(action, code, &summary, None);
                 }
-                return refusal(action, code, message, error.hint());
+                return server_error(action, code, message, error.hint());
             }
             let Some(cause) = std::error::Error::source(&error) else {
                 return Error::Outage(format!("cannot {action}: {error}"));
@@ -242,23 +243,23 @@ impl<T> OrCannot<T> for Result<T, tokio_postgres::Error> {
             let is_network = cause.downcast_ref::<std::io::Error>().is_some_and(|error| {
                 !error.get_ref().is_some_and(|inner| inner.is::<rustls::Error>())
             });
-            classified(is_network, format!("cannot {action}: {error}: {cause}"))
+            outage_or_fatal(is_network, format!("cannot {action}: {error}: {cause}"))
         })
     }
 }
 
 /// The error for a server's refusal with this SQLSTATE.
-pub(super) fn refusal(action: &str, code: &str, message: &str, hint: Option<&str>) -> Error {
+pub(super) fn server_error(action: &str, code: &str, message: &str, hint: Option<&str>) -> Error {
     let hint = hint.map(|hint| format!("; {hint}")).unwrap_or_default();
-    classified(sqlstate_may_pass(code), format!("cannot {action}: {message}{hint}"))
+    outage_or_fatal(is_transient_sqlstate(code), format!("cannot {action}: {message}{hint}"))
 }
 
-fn classified(may_pass: bool, text: String) -> Error {
-    if may_pass { Error::Outage(text) } else { Error::Fatal(text) }
+fn outage_or_fatal(is_transient: bool, text: String) -> Error {
+    if is_transient { Error::Outage(text) } else { Error::Fatal(text) }
 }
 
 /// Whether an error with this SQLSTATE is temporary, so that a retry may succeed.
-fn sqlstate_may_pass(code: &str) -> bool {
+fn is_transient_sqlstate(code: &str) -> bool {
     // Connection, rollback, resources, operator intervention and system error.
     matches!(code.get(..2), Some("08" | "40" | "53" | "57" | "58"))
         // Read-only after a failover, idle in a transaction, object in use, lock timeout.

@@ -49,7 +49,8 @@ pub(super) struct Transport {
 }
 
 impl Transport {
-    /// Connects. Also returns the `config` with which to log in. An error starts with "cannot `action`".
+    /// Connects. Also returns the `config` with which to log in. An error starts with "cannot
+    /// `action`".
     pub(super) async fn open(
         endpoint: &Endpoint,
         config: &Config,
@@ -94,7 +95,7 @@ impl Transport {
             let certificate = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
             let binding = certificate.and_then(|der| tls::channel_binding(der));
             let binding = binding.unwrap_or_else(ChannelBinding::none);
-            // "Direct" makes the login call `Established` without asking the server again.
+            // "Direct" makes the login call `EstablishedTls` without asking the server again.
             config.ssl_mode(SslMode::Require).ssl_negotiation(SslNegotiation::Direct);
             (Box::new(stream) as Box<dyn Io>, Some(binding))
         } else {
@@ -190,10 +191,10 @@ impl TlsStream for &mut Transport {
     }
 }
 
-/// Stands in for the handshake that [`Transport::open`] has made.
-pub(super) struct Established;
+/// A TLS connector that does nothing, because of the handshake that [`Transport::open`] has made.
+pub(super) struct EstablishedTls;
 
-impl<S: TlsStream + Unpin> TlsConnect<S> for Established {
+impl<S: TlsStream + Unpin> TlsConnect<S> for EstablishedTls {
     type Stream = S;
     type Error = Infallible;
     type Future = Ready<Result<S, Infallible>>;

@@ -1,4 +1,5 @@
-//! Conversions between PostgreSQL's text form of a value and JSON. No number passes through a float.
+//! Conversions between PostgreSQL's text form of a value and JSON. No number passes through a
+//! float.
 
 use crate::events::string;
 use crate::limits::postgres::ARRAY_DIMENSIONS_MAX;
@@ -35,12 +36,13 @@ pub(super) enum Kind {
 
 /// How a record holds the value of a `json` or `jsonb` column.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Documents {
+pub(super) enum JsonColumnForm {
     /// As a string of JSON text, like a change event.
     Quoted,
     /// As any JSON value, like a plain row.
     Inline,
-    /// As in the event that a transform made the row from, unless it is no string of JSON text.
+    /// `Quoted` if the value is a string of JSON text, and otherwise `Inline`. A transform may have
+    /// made such a row from an event.
     Either,
 }
 
@@ -106,13 +108,13 @@ impl Format {
     pub(super) fn text(
         self,
         json: &RawValue,
-        documents: Documents,
+        documents: JsonColumnForm,
     ) -> Result<Option<Cow<'_, str>>, String> {
         let documents = match documents {
-            Documents::Either if self.kind == Kind::Json && self.has_quoted_documents(json) => {
-                Documents::Quoted
+            JsonColumnForm::Either if self.kind == Kind::Json && self.has_quoted_documents(json) => {
+                JsonColumnForm::Quoted
             }
-            Documents::Either => Documents::Inline,
+            JsonColumnForm::Either => JsonColumnForm::Inline,
             documents => documents,
         };
         if !self.is_array {
@@ -219,13 +221,13 @@ impl Kind {
     fn scalar_text(
         self,
         json: &RawValue,
-        documents: Documents,
+        documents: JsonColumnForm,
     ) -> Result<Option<Cow<'_, str>>, String> {
         let raw = json.get();
         if raw == "null" {
             return Ok(None);
         }
-        if !raw.starts_with('"') || (self == Self::Json && documents == Documents::Inline) {
+        if !raw.starts_with('"') || (self == Self::Json && documents == JsonColumnForm::Inline) {
             return Ok(Some(raw.into()));
         }
         let text = string(json).ok_or("the string is not valid Unicode")?;
@@ -243,7 +245,7 @@ impl Kind {
     fn array_text(
         self,
         json: &RawValue,
-        documents: Documents,
+        documents: JsonColumnForm,
         depth: usize,
         out: &mut String,
     ) -> Result<(), String> {
@@ -252,7 +254,7 @@ impl Kind {
         }
         let elements: Vec<&RawValue> =
             serde_json::from_str(json.get()).map_err(|error| error.to_string())?;
-        let nests = !(self == Self::Json && documents == Documents::Inline);
+        let nests = !(self == Self::Json && documents == JsonColumnForm::Inline);
         out.push('{');
         for (index, element) in elements.into_iter().enumerate() {
             if index > 0 {
@@ -271,7 +273,8 @@ impl Kind {
     }
 }
 
-/// The precision and scale in the modifier of a `numeric`. The scale is in the low 11 bits, with a sign.
+/// The precision and scale in the modifier of a `numeric`. The scale is in the low 11 bits, with a
+/// sign.
 pub(super) fn numeric_size(modifier: i32) -> (i32, i32) {
     ((modifier - 4) >> 16, (modifier - 4) << 21 >> 21)
 }
@@ -324,7 +327,7 @@ mod tests {
 
             let array = serde_json::value::to_raw_value(&[Some(text()), None, Some(text())]);
             let array = array.expect("strings serialize");
-            let literal = format.text(&array, Documents::Quoted).expect("valid").expect("not null");
+            let literal = format.text(&array, JsonColumnForm::Quoted).expect("valid").expect("not null");
             assert_eq!(json(format, literal.as_bytes()), array.get());
         }
     }

@@ -1,4 +1,5 @@
-//! Stops where a table still has columns or a key that its source no longer has, and says how to alter it.
+//! Stops where a table still has columns or a key that its source no longer has, and says how to
+//! alter it.
 
 use super::changes::{Cell, Change};
 use crate::columns::Alteration;
@@ -29,7 +30,7 @@ struct Repair {
 }
 
 /// A record whose alteration its table lacks.
-pub(super) struct Misfit<'a> {
+pub(super) struct SchemaMismatch<'a> {
     pub(super) index: usize,
     pub(super) table: &'a Table,
     is_truncation: bool,
@@ -43,7 +44,7 @@ pub(super) async fn check<'a>(
     records: &[Record],
     table_of: impl Fn(usize) -> Option<&'a Table>,
     transforms: bool,
-) -> Result<Option<Misfit<'a>>, Error> {
+) -> Result<Option<SchemaMismatch<'a>>, Error> {
     const QUERY: &str = "
         SELECT attname::text, format_type(atttypid, atttypmod), attgenerated <> '',
             (SELECT conname::text FROM pg_constraint WHERE conrelid = $1 AND contype = 'p')
@@ -57,11 +58,11 @@ pub(super) async fn check<'a>(
             .collect();
         let mut key: Vec<String> = table.key_columns().map(|column| column.name.clone()).collect();
         let mut repair = Repair::default();
-        repair.follow_names(&alteration, row.as_ref(), &mut targets, &mut key);
-        repair.follow_types(&alteration, &targets);
-        repair.follow_key(&alteration, &key, rows.first().and_then(|row| row.get(3)));
+        repair.add_name_changes(&alteration, row.as_ref(), &mut targets, &mut key);
+        repair.add_type_changes(&alteration, &targets);
+        repair.add_key_change(&alteration, &key, rows.first().and_then(|row| row.get(3)));
         if !repair.causes.is_empty() {
-            return Ok(Some(Misfit { index, table, is_truncation: row.is_none(), repair }));
+            return Ok(Some(SchemaMismatch { index, table, is_truncation: row.is_none(), repair }));
         }
     }
     Ok(None)
@@ -70,7 +71,7 @@ pub(super) async fn check<'a>(
 impl Repair {
     /// Adds the clauses for renamed, dropped and new columns. It applies the renames to `targets`
     /// and `key`, and the drops to `targets`.
-    fn follow_names(
+    fn add_name_changes(
         &mut self,
         alteration: &Alteration,
         row: Option<&Object<'_>>,
@@ -80,7 +81,7 @@ impl Repair {
         let written = targets.iter().filter(|target| !target.is_generated);
         let gone = alteration.gone_from(&Vec::from_iter(written.map(|target| &*target.name)));
         for (old, new) in gone {
-            let index = targets.iter().position(|own| own.name == old && !own.is_generated);
+            let index = targets.iter().position(|target| target.name == old && !target.is_generated);
             let Some(index) = index.filter(|_| row.is_none_or(|row| row.get(&old).is_none()))
             else {
                 continue;
@@ -113,7 +114,7 @@ impl Repair {
 
     /// Adds the clauses for columns that still have a former type of the source, which might round
     /// values. A type that the source's column has never had is the user's choice, and stays.
-    fn follow_types(&mut self, alteration: &Alteration, targets: &[Target]) {
+    fn add_type_changes(&mut self, alteration: &Alteration, targets: &[Target]) {
         let is_unbounded = |kind: &str| kind == "text" || kind == "character varying";
         let is_text = |kind: &str| kind == "text" || kind.starts_with("character varying");
         for Target { name, kind, .. } in targets.iter().filter(|target| !target.is_generated) {
@@ -131,7 +132,7 @@ impl Repair {
         }
     }
 
-    fn follow_key(&mut self, alteration: &Alteration, key: &[String], constraint: Option<&str>) {
+    fn add_key_change(&mut self, alteration: &Alteration, key: &[String], constraint: Option<&str>) {
         let Some(new) = alteration.table.as_ref().map(|table| &table.key) else { return };
         // A copy of a table without a key may have one of its own.
         if new.is_empty() || (new.len() == key.len() && new.iter().all(|part| key.contains(part))) {
@@ -147,7 +148,7 @@ impl Repair {
     }
 }
 
-impl Misfit<'_> {
+impl SchemaMismatch<'_> {
     /// Returns the error with the SQL that repairs the table. `truncated` selects the rows that a
     /// truncation is about to delete anyway, if there are any.
     pub(super) fn into_error(self, truncated: Option<&str>) -> Error {
@@ -169,7 +170,7 @@ impl Misfit<'_> {
 }
 
 /// Advice for a value that is too long or too large. The server's message does not name its column.
-pub(super) fn too_narrow(table: &Table, change: &Change<'_>, code: &SqlState) -> Option<String> {
+pub(super) fn narrow_column_advice(table: &Table, change: &Change<'_>, code: &SqlState) -> Option<String> {
     if ![SqlState::STRING_DATA_RIGHT_TRUNCATION, SqlState::NUMERIC_VALUE_OUT_OF_RANGE]
         .contains(code)
     {

@@ -8,7 +8,7 @@ use crate::events::{
 };
 use crate::origin::Origin;
 use crate::postgres::catalog::{Table, list};
-use crate::postgres::values::Documents;
+use crate::postgres::values::JsonColumnForm;
 use crate::record::Record;
 use serde_json::value::RawValue;
 use std::borrow::Cow;
@@ -74,7 +74,7 @@ pub(super) struct Change<'a> {
     pub(super) is_update: bool,
     /// Whether it lacks unchanged values.
     pub(super) is_partial: bool,
-    /// Whether it is bad unless its row exists.
+    /// Whether the record is bad if the row that it changes does not exist.
     pub(super) needs_row: bool,
     /// Whether it removes rows that later events bring back: with a new key, or in a new snapshot.
     pub(super) is_followed_by_rows: bool,
@@ -89,12 +89,13 @@ pub(super) struct Change<'a> {
 }
 
 /// Turns the deletion and the insertion that make up a change of key into an update, where a
-/// deletion would lose values or set off a foreign key. Both must come from one partition, in order.
+/// deletion would lose values or trigger a foreign key's action. Both must come from one partition,
+/// in order.
 pub(super) fn join_key_changes(
     changes: &mut [Change<'_>],
     tables: &[Table],
     records: &[Record],
-    sets_off_keys: impl Fn(&Change<'_>) -> bool,
+    triggers_foreign_keys: impl Fn(&Change<'_>) -> bool,
 ) {
     for index in 0..changes.len() {
         let [old, later @ ..] = &mut changes[index..] else { return };
@@ -108,7 +109,7 @@ pub(super) fn join_key_changes(
                 && records[new.record].origin.partition() == records[old.record].origin.partition()
         };
         if let Some(new) = later.iter().take(2).find(is_second_half)
-            && (new.is_partial || sets_off_keys(old))
+            && (new.is_partial || triggers_foreign_keys(old))
             && !tables[old.table].key_columns().any(|column| column.is_identity)
         {
             old.before = std::mem::replace(&mut old.cells, new.cells.clone());
@@ -123,7 +124,7 @@ pub(super) struct Decoder {
     pub(super) mode: Mode,
     /// Whether deletes, tombstones and truncations are applied.
     pub(super) deletes: bool,
-    /// See [`Producer::Declared`].
+    /// See [`Producer::DeclaredDebezium`].
     pub(super) has_debezium_types: Option<bool>,
     pub(super) dialect: Dialect,
 }
@@ -218,12 +219,12 @@ impl Decoder {
         }
         let is_deletion = action == Action::Delete;
         let (row, documents, stand_ins) = match &event {
-            Some(event) => (Some(&event.row), Documents::Quoted, &event.stand_ins),
+            Some(event) => (Some(&event.row), JsonColumnForm::Quoted, &event.stand_ins),
             None if flattened.is_some() => {
-                (value.as_ref(), Documents::Either, &StandIns::of_flattened(record))
+                (value.as_ref(), JsonColumnForm::Either, &StandIns::of_flattened(record))
             }
-            None if has_header => (value.as_ref(), Documents::Either, &StandIns::of_row(record)),
-            None => (value.as_ref(), Documents::Inline, &StandIns::of_row(record)),
+            None if has_header => (value.as_ref(), JsonColumnForm::Either, &StandIns::of_row(record)),
+            None => (value.as_ref(), JsonColumnForm::Inline, &StandIns::of_row(record)),
         };
         let producer = match &event {
             Some(event) => self.producer(record, event.source_position.is_none()),
@@ -248,7 +249,8 @@ impl Decoder {
         }
         let key_only = is_deletion && keyless_event.is_none();
         fill(table, fields.into_iter(), documents, producer, key_only, &mut change.cells)?;
-        // After a change of key, Purlin's source omits values only if a later event removes the row.
+        // After a change of key, Purlin's source omits values only if a later event removes the
+        // row.
         change.needs_row =
             change.is_partial && (change.is_update || change.source_position.is_none());
         let lacking = |cells: &[Cell<'_>]| {
@@ -302,14 +304,15 @@ impl Decoder {
     fn producer(&self, record: &Record, may_be_debezium: bool) -> Producer {
         match self.has_debezium_types {
             _ if Name::in_header(record).is_some() => Producer::Other,
-            Some(true) => Producer::Declared,
+            Some(true) => Producer::DeclaredDebezium,
             None if may_be_debezium => Producer::Debezium,
             Some(false) | None => Producer::Other,
         }
     }
 
-    /// The row that a tombstone under this record's key would delete, unless that would be bad.
-    pub(super) fn named_row<'a>(&self, table: &Table, record: &'a Record) -> Option<Vec<Cell<'a>>> {
+    /// Returns the key cells of the row that a tombstone with this record's key would delete, or
+    /// `None` if such a tombstone would be a bad record.
+    pub(super) fn row_for_key<'a>(&self, table: &Table, record: &'a Record) -> Option<Vec<Cell<'a>>> {
         let key = record.topic_key()?;
         let mut cells = vec![Cell::Absent; table.columns.len()];
         fill_from_key(table, Some(key), self.producer(record, true), &mut cells).ok()?;
@@ -318,7 +321,7 @@ impl Decoder {
 
     /// If the sink has one table without a source yet, prefers a source table of the same name in
     /// the batch, even if another table's records come first.
-    pub(super) fn prefer_namesake(&self, records: &[Record], sources: &mut [Option<String>]) {
+    pub(super) fn prefer_same_name(&self, records: &[Record], sources: &mut [Option<String>]) {
         if let (Mode::Upsert, [table], [source @ None]) = (self.mode, &self.tables[..], sources) {
             let rows = records.iter().filter(|record| record.value.is_some());
             let names = rows.filter_map(Name::in_header).filter(|name| name.table == table.name);
@@ -328,7 +331,7 @@ impl Decoder {
     }
 
     /// The table that is, or is about to be, the copy of a record's source table.
-    pub(super) fn copy_for(&self, record: &Record, sources: &[Option<String>]) -> Option<&Table> {
+    pub(super) fn target_table_for(&self, record: &Record, sources: &[Option<String>]) -> Option<&Table> {
         let name = Name::in_header(record)?;
         let target = self.route(record, Some(&name), false).ok()?;
         sources[target].as_ref().is_none_or(|source| name.is(source)).then(|| &self.tables[target])
@@ -347,7 +350,7 @@ impl Decoder {
         }
         let named = name.map(|name| self.find(&name.schema, &name.table));
         match (named, &record.origin) {
-            (Some(found), _) if found.is_ok() || is_event => found,
+            (Some(matched), _) if matched.is_ok() || is_event => matched,
             (_, Origin::Topic { topic, .. }) => {
                 let mut parts = topic.rsplit('.');
                 let table = parts.next().unwrap_or_default();
@@ -358,10 +361,10 @@ impl Decoder {
     }
 
     fn find(&self, schema: &str, name: &str) -> Result<usize, String> {
-        let mut namesakes = self.tables.iter().enumerate().filter(|(_, table)| table.name == name);
-        let exact = namesakes.clone().find(|(_, table)| table.schema == schema);
-        let found = exact.or_else(|| namesakes.next().filter(|_| namesakes.next().is_none()));
-        found.map(|(index, _)| index).ok_or_else(|| format!("`tables` does not list table {name}"))
+        let mut same_name = self.tables.iter().enumerate().filter(|(_, table)| table.name == name);
+        let exact = same_name.clone().find(|(_, table)| table.schema == schema);
+        let matched = exact.or_else(|| same_name.next().filter(|_| same_name.next().is_none()));
+        matched.map(|(index, _)| index).ok_or_else(|| format!("`tables` does not list table {name}"))
     }
 }
 
@@ -369,11 +372,11 @@ impl Decoder {
 /// merge, or deleted rows would remain.
 fn check_key(table: &Table, key: Option<&[u8]>) -> Result<(), String> {
     let columns = table.key_columns().map(|column| &*column.name);
-    let Some(found) = key.and_then(|key| Key::parse(key).other_columns(columns)) else {
+    let Some(matched) = key.and_then(|key| Key::parse(key).other_columns(columns)) else {
         return Ok(());
     };
     Err(format!(
-        "the record's key is ({found}), but that of table {} is ({}); give both tables the same key",
+        "the record's key is ({matched}), but that of table {} is ({}); give both tables the same key",
         table.label(),
         list(table.key_columns().map(|column| column.name.clone())),
     ))
@@ -382,7 +385,7 @@ fn check_key(table: &Table, key: Option<&[u8]>) -> Result<(), String> {
 fn fill<'a, 'b>(
     table: &Table,
     fields: impl Iterator<Item = &'b (Cow<'a, str>, &'a RawValue)>,
-    documents: Documents,
+    documents: JsonColumnForm,
     producer: Producer,
     key_only: bool,
     cells: &mut [Cell<'a>],
@@ -428,11 +431,11 @@ fn fill_from_key<'a>(
 ) -> Result<(), String> {
     let Some(key) = key.map(Key::parse) else { return Ok(()) };
     if let Key::Columns(object) = &key {
-        let mut found = vec![Cell::Absent; cells.len()];
-        fill(table, object.0.iter(), Documents::Quoted, producer, true, &mut found)?;
-        for (cell, found) in cells.iter_mut().zip(found) {
-            if cell.text().is_none() && found.text().is_some() {
-                *cell = found;
+        let mut matched = vec![Cell::Absent; cells.len()];
+        fill(table, object.0.iter(), JsonColumnForm::Quoted, producer, true, &mut matched)?;
+        for (cell, matched) in cells.iter_mut().zip(matched) {
+            if cell.text().is_none() && matched.text().is_some() {
+                *cell = matched;
             }
         }
     } else if let [column] = table.key[..] {

@@ -13,7 +13,7 @@ pub(super) fn identity(table: &Table, origin: &Origin) -> Error {
          which PostgreSQL forbids; leave the column out in [transform], or run: ALTER TABLE {} {};",
         table.label(),
         table.sql(),
-        list(table.fixed_columns().map(clause))
+        list(table.identity_columns().map(clause))
     ))
 }
 

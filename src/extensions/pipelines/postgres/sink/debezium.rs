@@ -1,7 +1,7 @@
 //! Debezium's default encodings: times as numbers, and decimals as bytes.
 //!
-//! An event without a schema names neither a unit nor a scale. Those follow from the source column, for
-//! which the target column stands in. A value that suggests another source column is refused.
+//! An event without a schema names neither a unit nor a scale. Those follow from the source column,
+//! for which the target column stands in. A value that suggests another source column is refused.
 
 use crate::events::string;
 use crate::limits::postgres::ARRAY_DIMENSIONS_MAX;
@@ -34,7 +34,7 @@ pub(super) enum Producer {
     /// The record looks like one of Debezium's.
     Debezium,
     /// The user says that it has Debezium's default encodings, for columns like the target's.
-    Declared,
+    DeclaredDebezium,
 }
 
 /// A `numeric` without a declared scale.
@@ -84,7 +84,8 @@ impl Producer {
             self == Self::Debezium && !is_millis && (1..most).contains(&number.unsigned_abs())
         };
         Ok(match column.format.kind {
-            // The server reads a number as seconds. A row that was taken from an event has microseconds.
+            // The server reads a number as seconds. A row that was taken from an event has
+            // microseconds.
             Kind::Interval
                 if self == Self::Other
                     && number != 0
@@ -150,13 +151,13 @@ impl Producer {
         }
         let Some(text) = string(json).filter(|_| self != Self::Other) else { return Ok(None) };
         match (digits(&text), column.modifier.map(|modifier| numeric_size(modifier).1)) {
-            (Some(digits), Some(scale)) if self == Self::Declared => {
+            (Some(digits), Some(scale)) if self == Self::DeclaredDebezium => {
                 Ok(Some(scaled(digits, scale)))
             }
             // Digits alone are base64 too, but the text of a column with a scale has a point.
             (Some(_), scale)
                 if text != "Infinity"
-                    && (self == Self::Declared
+                    && (self == Self::DeclaredDebezium
                         || scale > Some(0)
                         || !text.bytes().all(|byte| byte.is_ascii_digit())) =>
             {

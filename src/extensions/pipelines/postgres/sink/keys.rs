@@ -1,8 +1,9 @@
 //! Compares the records' keys, which are all that tombstones have, with the rows' primary keys.
 //!
-//! Equal keys may be spelled differently, as `01` and `1` are, so the server compares those that differ.
+//! Equal keys may be spelled differently, as `01` and `1` are, so the server compares those that
+//! differ.
 
-use super::blames_data;
+use super::is_data_error;
 use super::changes::{Action, Cell, Change, Decoder};
 use crate::error::Error;
 use crate::postgres::catalog::{Table, list};
@@ -15,7 +16,7 @@ use tokio_postgres::Client;
 const COMPARED_MAX: usize = 100;
 
 /// A change's index, and a row with a key.
-type Keyed<'a> = (usize, &'a [Cell<'a>]);
+type IndexedRow<'a> = (usize, &'a [Cell<'a>]);
 
 /// Sets [`Change::has_other_key`] for the first such row of each table. Gives a deletion and its
 /// rows one spelling, because changes are merged by their keys' text. No transaction
@@ -31,30 +32,31 @@ pub(super) async fn compare<'a>(
             let all = changes.iter().enumerate();
             all.filter(move |(_, change)| change.table == target && change.action == action)
         };
-        let suspect = |(index, change): (usize, &Change<'a>)| {
-            let named = decoder.named_row(table, &records[change.record])?;
+        let with_other_key = |(index, change): (usize, &Change<'a>)| {
+            let key_cells = decoder.row_for_key(table, &records[change.record])?;
             table
                 .key
                 .iter()
-                .any(|column| named[*column] != change.cells[*column])
-                .then_some((index, named))
+                .any(|column| key_cells[*column] != change.cells[*column])
+                .then_some((index, key_cells))
         };
-        let suspects = Vec::from_iter(of(Action::Upsert).filter_map(suspect).take(COMPARED_MAX));
+        let differing = Vec::from_iter(of(Action::Upsert).filter_map(with_other_key).take(COMPARED_MAX));
         let is_mapped = |(_, change): (usize, &Change<'a>)| {
             records[change.record].key_history == KeyHistory::Mapped
         };
-        if suspects.is_empty() && !of(Action::Delete).any(is_mapped) {
+        if differing.is_empty() && !of(Action::Delete).any(is_mapped) {
             continue;
         }
-        let named = Vec::from_iter(suspects.iter().map(|(index, named)| (*index, &named[..])));
-        let own =
-            Vec::from_iter(named.iter().map(|(index, _)| (*index, &changes[*index].cells[..])));
-        let unequal = join(client, table, [&named, &own], "a.place = b.place AND a.key <> b.key");
+        let key_cells = Vec::from_iter(differing.iter().map(|(index, key_cells)| (*index, &key_cells[..])));
+        let row_cells =
+            Vec::from_iter(key_cells.iter().map(|(index, _)| (*index, &changes[*index].cells[..])));
+        let unequal = join(client, table, [&key_cells, &row_cells], "a.place = b.place AND a.key <> b.key");
         let unequal = unequal.await?;
         let [deletions, rows] = [Action::Delete, Action::Upsert].map(|action| {
             Vec::from_iter(of(action).map(|(index, change)| (index, &change.cells[..])))
         });
-        // Without a deletion, the server refuses two spellings in one statement, and they are sent apart.
+        // Without a deletion, no join is needed: the server refuses two spellings of a key in one
+        // statement, and they are then sent separately.
         let all =
             if deletions.is_empty() { deletions } else { [&deletions[..], &rows[..]].concat() };
         let equal = join(client, table, [&all, &rows], "a.key = b.key").await?;
@@ -70,12 +72,13 @@ pub(super) async fn compare<'a>(
     Ok(())
 }
 
-/// Pairs each index of the side `a` with the first of `b` that meets a condition on `key` and `ordinal`.
-/// There are no pairs if a key is no value of its column's type, because its tombstone is then bad anyway.
+/// Pairs each index of the side `a` with the first of `b` that meets a condition on the SQL columns
+/// `key` and `place`, the row's ordinal. There are no pairs if a key is no value of its column's
+/// type, because its tombstone is then bad anyway.
 async fn join(
     client: &Client,
     table: &Table,
-    sides: [&[Keyed<'_>]; 2],
+    sides: [&[IndexedRow<'_>]; 2],
     condition: &str,
 ) -> Result<Vec<(usize, usize)>, Error> {
     if sides.iter().any(|side| side.is_empty()) {
@@ -98,7 +101,7 @@ async fn join(
     );
     let parameters: Vec<_> = parameters.iter().map(|array| array as _).collect();
     match client.query(&query, &parameters).await {
-        Err(error) if error.code().is_some_and(blames_data) => Ok(Vec::new()),
+        Err(error) if error.code().is_some_and(is_data_error) => Ok(Vec::new()),
         pairs => {
             let index = |side: usize, ordinal: i64| sides[side][ordinal as usize - 1].0;
             let pairs = pairs.or_cannot("compare keys")?;

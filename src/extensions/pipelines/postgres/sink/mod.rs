@@ -25,10 +25,10 @@ use crate::settings::Settings;
 use changes::{Action, Change, Decoder, Mode};
 use futures::future::{BoxFuture, join_all, try_join_all};
 use plan::Conflict;
-use rules::{Bypass, Rules};
+use rules::{TriggerBypass, Rules};
 use state::State;
+use purlin_client_core::consumer::AssignedPartition;
 use std::collections::HashMap;
-use std::sync::Arc;
 use tokio_postgres::error::{DbError, SqlState};
 use tokio_postgres::{Client, Statement};
 
@@ -145,7 +145,7 @@ impl SinkConnector for Connector {
                 findings.push(format!("table {} is writable{limit}", table.label()));
             }
             if self.mode == Mode::Upsert {
-                findings.push(Bypass::probe(&connection, self.triggers).await?.describe());
+                findings.push(TriggerBypass::probe(&connection, self.triggers).await?.describe());
                 findings.extend(Rules::load(&connection, tables).await?.warnings(tables));
             }
             findings.push(state::check(&connection).await?);
@@ -177,11 +177,11 @@ impl SinkConnector for Connector {
                     .for_each(|line| purlin_base::warn!("{line}"));
             }
             let state = State::open(&connection, &context.pipeline).await?;
-            state.announce(&connection, &decoder.tables).await?;
+            state.register_writer(&connection, &decoder.tables).await?;
             Ok(Box::new(Writer {
                 decoder,
                 rules,
-                bypass: Bypass::probe(&connection, fires_triggers).await?,
+                bypass: TriggerBypass::probe(&connection, fires_triggers).await?,
                 partition: None,
                 transforms: context.transforms,
                 state,
@@ -210,9 +210,9 @@ struct Writer {
     connection: Connection,
     decoder: Decoder,
     rules: Rules,
-    bypass: Bypass,
+    bypass: TriggerBypass,
     /// The partition of the first replicated change on which foreign keys acted.
-    partition: Option<(Arc<str>, i32)>,
+    partition: Option<AssignedPartition>,
     /// Whether jq replaces the values, which then need not have their source's columns.
     transforms: bool,
     state: State,
@@ -283,18 +283,18 @@ impl Writer {
         let mut rejected = Vec::new();
         let stored = self.state.sources(&self.connection, &self.decoder.tables).await?;
         let mut sources = stored.clone();
-        self.decoder.prefer_namesake(records, &mut sources);
+        self.decoder.prefer_same_name(records, &mut sources);
         if self.settings.mode == Mode::Upsert {
-            let table_of = |index: usize| self.decoder.copy_for(&records[index], &sources);
-            let misfit = alterations::check(&self.connection, records, table_of, self.transforms);
-            if let Some(misfit) = misfit.await? {
+            let table_of = |index: usize| self.decoder.target_table_for(&records[index], &sources);
+            let mismatch = alterations::check(&self.connection, records, table_of, self.transforms);
+            if let Some(mismatch) = mismatch.await? {
                 let truncated = match &self.settings.truncate_where {
                     _ if !self.settings.deletes => None,
                     Some(condition) => Some(condition.as_str()),
-                    None if self.state.is_shared(&self.connection, misfit.table).await? => None,
+                    None if self.state.is_shared(&self.connection, mismatch.table).await? => None,
                     None => Some("true"),
                 };
-                return Err(WriteError::Stopped(misfit.index, misfit.into_error(truncated)));
+                return Err(WriteError::Stopped(mismatch.index, mismatch.into_error(truncated)));
             }
         }
         for (index, record) in records.iter().enumerate() {
@@ -303,7 +303,7 @@ impl Writer {
                 Err(cause) => rejected.push((index, cause)),
             }
         }
-        rejected.extend(self.vet(&mut changes, records).await?);
+        rejected.extend(self.validate(&mut changes, records).await?);
         if !rejected.is_empty() {
             return Err(WriteError::Rejected(rejected));
         }
@@ -343,7 +343,7 @@ impl Writer {
 
     /// Prepares the changes for the triggers and foreign keys that they will meet. Returns the
     /// records that cannot be applied safely.
-    async fn vet(
+    async fn validate(
         &mut self,
         changes: &mut [Change<'_>],
         records: &[Record],
@@ -360,41 +360,43 @@ impl Writer {
                     table.label()
                 )));
             }
-            // Debezium's tombstones have no sign of their origin.
+            // Debezium's tombstones do not name their origin, so they count as replicated after an
+            // event.
             change.is_replicated |= follows_event && records[change.record].value.is_none();
             follows_event = change.is_replicated;
-            // Each spelling has its own partition. Only a deletion lets one replace another.
+            // Equal keys with different text, such as 1.0 and 1.00, hash to different partitions.
+            // One can replace the other only after a deletion.
             let record = &records[change.record];
-            let is_guarded = self.settings.deletes && !self.settings.dialect.accepts_respelled_keys;
-            change.needs_spelling = is_guarded
+            let checks_spelling = self.settings.deletes && !self.settings.dialect.accepts_respelled_keys;
+            change.needs_spelling = checks_spelling
                 && change.is_replicated
-                && record.has_siblings
-                && table.key_columns().any(Column::has_spellings);
-            if is_guarded && (change.is_replicated || change.action == Action::Delete) {
+                && record.has_other_partitions
+                && table.key_columns().any(Column::has_several_spellings);
+            if checks_spelling && (change.is_replicated || change.action == Action::Delete) {
                 let columns = table.key_columns();
                 let fixed =
                     columns.filter_map(|column| Some((&*column.name, column.fixed_scale()?)));
                 change.scales = Scales::of(record, fixed);
             }
         }
-        let is_at_risk = |change: &Change<'_>| change.is_replicated && bypass.is_checked(change);
-        if changes.iter().any(is_at_risk) {
+        let is_replicated_and_checked = |change: &Change<'_>| change.is_replicated && bypass.is_checked(change);
+        if changes.iter().any(is_replicated_and_checked) {
             self.rules = Rules::load(&self.connection, tables).await?;
         }
         let needs_order = self.rules.needs_order();
         changes::join_key_changes(changes, tables, records, |change| {
-            needs_order && is_at_risk(change)
+            needs_order && is_replicated_and_checked(change)
         });
         let mut rejected = Vec::new();
-        for change in changes.iter_mut().filter(|change| is_at_risk(change)) {
+        for change in changes.iter_mut().filter(|change| is_replicated_and_checked(change)) {
             if let Some((topic, index)) = records[change.record].origin.partition() {
                 let first = self.partition.get_or_insert_with(|| (topic.clone(), index));
                 if (&first.0, first.1) != (topic, index) {
-                    self.rules.refuse_disorder(bypass)?;
+                    self.rules.refuse_several_partitions(bypass)?;
                 }
             }
             let table = &tables[change.table];
-            rejected.extend(self.rules.vet(change, table, bypass)?.map(|why| (change.record, why)));
+            rejected.extend(self.rules.validate(change, table, bypass)?.map(|why| (change.record, why)));
         }
         Ok(rejected)
     }
@@ -415,7 +417,7 @@ impl Writer {
             self.connection.batch_execute(begin).await.or_cannot(action)?;
             let failure = match self.apply(part).await {
                 Ok(()) => continue,
-                Err(Failure::Server(error)) if !error.code().is_some_and(blames_data) => {
+                Err(Failure::Server(error)) if !error.code().is_some_and(is_data_error) => {
                     return Ok(Err(error).or_cannot(action)?);
                 }
                 Err(failure) => failure,
@@ -450,15 +452,16 @@ impl Writer {
         Ok(rejected)
     }
 
-    /// Says why a change is bad. Without a `refusal` from the server, the cause is a missing row.
-    fn explain(&self, change: &Change<'_>, refusal: Option<&DbError>) -> String {
+    /// Says why a change is bad. Without a `server_error` from the server, the cause is a missing
+    /// row.
+    fn explain(&self, change: &Change<'_>, server_error: Option<&DbError>) -> String {
         let table = self.decoder.tables[change.table].label();
-        let cause = match refusal {
-            Some(refusal) => {
+        let cause = match server_error {
+            Some(server_error) => {
                 let target = &self.decoder.tables[change.table];
-                match alterations::too_narrow(target, change, refusal.code()) {
-                    Some(advice) => format!("{}; {advice}", refusal.message()),
-                    None => refusal.message().to_owned(),
+                match alterations::narrow_column_advice(target, change, server_error.code()) {
+                    Some(advice) => format!("{}; {advice}", server_error.message()),
+                    None => server_error.message().to_owned(),
                 }
             }
             None if change.is_partial => format!(
@@ -467,10 +470,10 @@ impl Writer {
             ),
             None => format!("table {table} lacks the row that it changes"),
         };
-        let may_be_bypassed = refusal.is_none_or(|refusal| {
-            [SqlState::FOREIGN_KEY_VIOLATION, SqlState::UNIQUE_VIOLATION].contains(refusal.code())
+        let may_be_bypassed = server_error.is_none_or(|server_error| {
+            [SqlState::FOREIGN_KEY_VIOLATION, SqlState::UNIQUE_VIOLATION].contains(server_error.code())
         });
-        match change.is_replicated && self.bypass == Bypass::Denied && may_be_bypassed {
+        match change.is_replicated && self.bypass == TriggerBypass::Denied && may_be_bypassed {
             true => format!("{cause}; {}", rules::GRANT),
             false => cause,
         }
@@ -481,7 +484,7 @@ impl Writer {
         let bypass = self.bypass;
         for run in changes.chunk_by(|a, b| bypass.is_checked(a) == bypass.is_checked(b)) {
             let is_checked = bypass.is_checked(&run[0]);
-            if bypass == Bypass::Possible {
+            if bypass == TriggerBypass::Possible {
                 let role = if is_checked { "DEFAULT" } else { "replica" };
                 let set = format!("SET LOCAL session_replication_role = {role}");
                 self.connection.batch_execute(&set).await?;
@@ -524,6 +527,6 @@ impl Writer {
 
 /// Whether the error depends on the rows: cardinality, data, constraints, size limits, or an
 /// exception from a trigger. A missing privilege, for example, is not a record's fault.
-fn blames_data(code: &SqlState) -> bool {
+fn is_data_error(code: &SqlState) -> bool {
     matches!(code.code().get(..2), Some("21" | "22" | "23" | "54" | "P0"))
 }

@@ -1,7 +1,8 @@
 //! Turns a sequence of changes into a few statements with the same outcome.
 //!
 //! Changes to one key are merged. Then come truncations, deletes and writes, each as one statement
-//! for each table and set of columns. Every parameter is a text array with one element for each row.
+//! for each table and set of columns. Every parameter is a text array with one element for each
+//! row.
 //!
 //! Where foreign keys change rows, that order would give another outcome. Only neighbouring changes
 //! of one kind to one table are then merged.
@@ -19,7 +20,7 @@ use std::collections::HashMap;
 pub(super) struct Step<'a> {
     pub(super) sql: String,
     pub(super) parameters: Vec<Vec<Option<&'a str>>>,
-    verb: Verb,
+    operation: Operation,
 }
 
 /// How a table's rows contradict a change.
@@ -34,13 +35,13 @@ pub(super) enum Conflict {
 }
 
 impl Step<'_> {
-    /// What the number of rows that the statement has affected reveals.
+    /// Returns the conflict that the number of affected rows reveals, if any.
     pub(super) fn conflict(&self, affected: u64) -> Option<Conflict> {
         let given = self.parameters.first().map_or(0, Vec::len) as u64;
-        match self.verb {
-            Verb::Update | Verb::Remove if affected < given => Some(Conflict::MissingRow),
-            Verb::FindIdentity if affected > 0 => Some(Conflict::Identity),
-            Verb::FindSpelling if affected > 0 => Some(Conflict::Spelling),
+        match self.operation {
+            Operation::Update | Operation::Remove if affected < given => Some(Conflict::MissingRow),
+            Operation::FindIdentity if affected > 0 => Some(Conflict::Identity),
+            Operation::FindSpelling if affected > 0 => Some(Conflict::Spelling),
             _ => None,
         }
     }
@@ -48,7 +49,7 @@ impl Step<'_> {
 
 /// What a statement does with its rows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-enum Verb {
+enum Operation {
     Insert,
     Upsert,
     /// Like `Upsert`, for rows that must exist.
@@ -68,8 +69,8 @@ enum Verb {
 struct Effect<'a> {
     table: usize,
     /// Deletes the existing row first.
-    deleted: Option<(Verb, &'a [Cell<'a>])>,
-    written: Option<(Verb, Vec<&'a Cell<'a>>)>,
+    deleted: Option<(Operation, &'a [Cell<'a>])>,
+    written: Option<(Operation, Vec<&'a Cell<'a>>)>,
     /// See [`Change::needs_spelling`].
     needs_spelling: bool,
 }
@@ -120,7 +121,7 @@ fn merged_steps<'a>(tables: &[Table], changes: &'a [Change<'a>], condition: &str
                     match by_row.get_mut(&row(&change.before)).and_then(Vec::pop) {
                         Some(inserted) => effects[inserted].written = None,
                         None => {
-                            let deleted = Some((Verb::Remove, &change.before[..]));
+                            let deleted = Some((Operation::Remove, &change.before[..]));
                             effects.push(Effect { deleted, ..untouched() });
                         }
                     }
@@ -129,7 +130,7 @@ fn merged_steps<'a>(tables: &[Table], changes: &'a [Change<'a>], condition: &str
                     if has_removals {
                         by_row.entry(row(cells)).or_default().push(effects.len());
                     }
-                    let written = Some((Verb::Insert, cells.iter().collect()));
+                    let written = Some((Operation::Insert, cells.iter().collect()));
                     effects.push(Effect { written, ..untouched() });
                 }
             }
@@ -142,15 +143,15 @@ fn merged_steps<'a>(tables: &[Table], changes: &'a [Change<'a>], condition: &str
                 let effect = &mut effects[index];
                 effect.needs_spelling |= change.needs_spelling;
                 if change.action == Action::Delete {
-                    let verb =
-                        if effect.needs_spelling { Verb::DeleteSpelled } else { Verb::Delete };
-                    (effect.deleted, effect.written) = (Some((verb, &cells[..])), None);
+                    let operation =
+                        if effect.needs_spelling { Operation::DeleteSpelled } else { Operation::Delete };
+                    (effect.deleted, effect.written) = (Some((operation, &cells[..])), None);
                 } else if let Some((_, row)) = &mut effect.written {
                     let given = row.iter_mut().zip(cells).filter(|(_, new)| **new != Cell::Absent);
                     given.for_each(|(old, new)| *old = new);
                 } else {
-                    let verb = if change.needs_row { Verb::Update } else { Verb::Upsert };
-                    effect.written = Some((verb, cells.iter().collect()));
+                    let operation = if change.needs_row { Operation::Update } else { Operation::Upsert };
+                    effect.written = Some((operation, cells.iter().collect()));
                 }
             }
         }
@@ -159,42 +160,42 @@ fn merged_steps<'a>(tables: &[Table], changes: &'a [Change<'a>], condition: &str
     truncated.dedup();
     groups.steps.extend(truncate_step(tables, &truncated, condition));
     for effect in &effects {
-        if let Some((verb, row)) = effect.deleted {
-            let columns = match verb {
-                Verb::Remove => {
+        if let Some((operation, row)) = effect.deleted {
+            let columns = match operation {
+                Operation::Remove => {
                     (0..row.len()).filter(|&column| row[column] != Cell::Absent).collect()
                 }
                 _ => tables[effect.table].key.clone(),
             };
-            groups.add(effect.table, verb, columns, |column| row[column].text());
+            groups.add(effect.table, operation, columns, |column| row[column].text());
         }
     }
     // A write may bring such a key back under another spelling, so this comes first.
     for effect in &effects {
-        if let Some((Verb::DeleteSpelled, row)) = effect.deleted {
+        if let Some((Operation::DeleteSpelled, row)) = effect.deleted {
             let key = tables[effect.table].key.clone();
-            groups.add(effect.table, Verb::FindSpelling, key, |column| row[column].text());
+            groups.add(effect.table, Operation::FindSpelling, key, |column| row[column].text());
         }
     }
     // The searches after the writes must not share that statement.
     groups.indexes.clear();
     for effect in &effects {
-        if let Some((verb, row)) = &effect.written {
+        if let Some((operation, row)) = &effect.written {
             let given = (0..row.len()).filter(|&column| *row[column] != Cell::Absent).collect();
-            groups.add(effect.table, *verb, given, |column| row[column].text());
+            groups.add(effect.table, *operation, given, |column| row[column].text());
         }
     }
     effects.iter().for_each(|effect| groups.verify_write(effect));
     groups.steps
 }
 
-/// One statement, at whose end foreign keys are checked. TRUNCATE would need another privilege, and
-/// would hide the rows from older snapshots.
+/// Deletes from all truncated tables in one statement, because foreign keys are checked at its end.
+/// TRUNCATE would need another privilege, and would hide the rows from older snapshots.
 fn truncate_step<'a>(tables: &[Table], truncated: &[usize], condition: &str) -> Option<Step<'a>> {
     let delete =
         |table: &usize| format!("t{table} AS ({})", truncate_sql(&tables[*table], condition));
     let sql = format!("WITH {} SELECT", list(truncated.iter().map(delete)));
-    (!truncated.is_empty()).then_some(Step { sql, parameters: Vec::new(), verb: Verb::Delete })
+    (!truncated.is_empty()).then_some(Step { sql, parameters: Vec::new(), operation: Operation::Delete })
 }
 
 pub(super) fn truncate_sql(table: &Table, condition: &str) -> String {
@@ -210,49 +211,49 @@ fn move_step<'a>(table: &Table, change: &'a Change<'a>) -> Step<'a> {
     let columns = table.key_sql();
     let sql =
         format!("UPDATE {only} SET ({columns}) = ROW{} WHERE ({columns}) = {}", given(1), given(2));
-    // Like an upsert, it needs no row.
-    Step { sql, parameters: vec![key(&change.cells), key(&change.before)], verb: Verb::Upsert }
+    // Like an upsert, the statement succeeds even if the row does not exist.
+    Step { sql, parameters: vec![key(&change.cells), key(&change.before)], operation: Operation::Upsert }
 }
 
 /// Collects rows by statement, in the order of their first row.
 struct Groups<'a, 't> {
     tables: &'t [Table],
-    indexes: HashMap<(usize, Verb, Vec<usize>), usize>,
+    indexes: HashMap<(usize, Operation, Vec<usize>), usize>,
     steps: Vec<Step<'a>>,
 }
 
 impl<'a> Groups<'a, '_> {
     /// Adds the searches for the columns that a write could not set, if its row existed.
     fn verify_write(&mut self, effect: &Effect<'a>) {
-        let Some((Verb::Upsert | Verb::Update, row)) = &effect.written else { return };
+        let Some((Operation::Upsert | Operation::Update, row)) = &effect.written else { return };
         let table = &self.tables[effect.table];
         let value = |column: usize| row[column].text();
         if effect.needs_spelling {
-            self.add(effect.table, Verb::FindSpelling, table.key.clone(), value);
+            self.add(effect.table, Operation::FindSpelling, table.key.clone(), value);
         }
         let mut columns =
-            Vec::from_iter(table.fixed_columns().filter(|&column| *row[column] != Cell::Absent));
+            Vec::from_iter(table.identity_columns().filter(|&column| *row[column] != Cell::Absent));
         if !columns.is_empty() {
             columns.extend(&table.key);
-            self.add(effect.table, Verb::FindIdentity, columns, value);
+            self.add(effect.table, Operation::FindIdentity, columns, value);
         }
     }
 
     fn add(
         &mut self,
         table: usize,
-        verb: Verb,
+        operation: Operation,
         columns: Vec<usize>,
         value: impl Fn(usize) -> Option<&'a str>,
     ) {
-        let group = (table, verb, columns);
+        let group = (table, operation, columns);
         // A statement without parameters handles one row.
         let known = self.indexes.get(&group).copied().filter(|_| !group.2.is_empty());
         let index = known.unwrap_or_else(|| {
             self.steps.push(Step {
-                sql: statement(&self.tables[table], verb, &group.2),
+                sql: statement(&self.tables[table], operation, &group.2),
                 parameters: vec![Vec::new(); group.2.len()],
-                verb,
+                operation,
             });
             self.indexes.insert(group.clone(), self.steps.len() - 1);
             self.steps.len() - 1
@@ -263,7 +264,7 @@ impl<'a> Groups<'a, '_> {
     }
 }
 
-fn statement(table: &Table, verb: Verb, columns: &[usize]) -> String {
+fn statement(table: &Table, operation: Operation, columns: &[usize]) -> String {
     let name = |column: &usize| quote(&table.columns[*column].name);
     let given = list(columns.iter().zip(1..).map(|(&column, parameter)| {
         let value = table.columns[column].cast(&format!("unnest(${parameter}::text[])"));
@@ -287,7 +288,7 @@ fn statement(table: &Table, verb: Verb, columns: &[usize]) -> String {
         .all(|(index, column)| !column.is_required || columns.contains(&index));
     let set = list(updated.iter().map(|column| format!("{} = given.c{column}", name(column))));
     let same_spelling = || {
-        let spelled = table.key.iter().filter(|column| table.columns[**column].has_spellings());
+        let spelled = table.key.iter().filter(|column| table.columns[**column].has_several_spellings());
         let is_same = |column: &usize| {
             format!("target.{}::text COLLATE \"C\" = given.c{column}::text", name(column))
         };
@@ -296,17 +297,18 @@ fn statement(table: &Table, verb: Verb, columns: &[usize]) -> String {
     let delete =
         || format!("DELETE FROM {only} AS target USING (SELECT {given}) given WHERE {matches}");
     let find = || format!("SELECT FROM {only} AS target, (SELECT {given}) given WHERE {matches}");
-    match verb {
-        Verb::Delete => delete(),
-        Verb::DeleteSpelled => format!("{} AND {}", delete(), same_spelling()),
-        Verb::FindSpelling => format!("{} AND NOT ({})", find(), same_spelling()),
-        Verb::FindIdentity => {
-            let differences = (table.fixed_columns().filter(|column| columns.contains(column)))
+    match operation {
+        Operation::Delete => delete(),
+        Operation::DeleteSpelled => format!("{} AND {}", delete(), same_spelling()),
+        Operation::FindSpelling => format!("{} AND NOT ({})", find(), same_spelling()),
+        Operation::FindIdentity => {
+            let differences = (table.identity_columns().filter(|column| columns.contains(column)))
                 .map(|column| format!("target.{} IS DISTINCT FROM given.c{column}", name(&column)));
             format!("{} AND ({})", find(), Vec::from_iter(differences).join(" OR "))
         }
-        // Rows compare as text: not every type has `=`, and equal values may be spelled differently.
-        Verb::Remove => format!(
+        // Rows compare as text: not every type has `=`, and equal values may be spelled
+        // differently.
+        Operation::Remove => format!(
             "WITH wanted AS (SELECT ROW(given.*)::text AS image, count(*) AS copies \
                 FROM (SELECT {given}) given GROUP BY 1), \
              found AS (SELECT target.tableoid AS part, target.ctid AS place, wanted.copies, \
@@ -317,13 +319,13 @@ fn statement(table: &Table, verb: Verb, columns: &[usize]) -> String {
                 AND found.copy <= found.copies",
             list(columns.iter().map(|column| format!("target.{}", name(column))))
         ),
-        Verb::Insert if columns.is_empty() => format!("INSERT INTO {target} DEFAULT VALUES"),
-        Verb::Insert => format!("{insert} SELECT {given}"),
-        Verb::Update if set.is_empty() => find(),
-        Verb::Update => {
+        Operation::Insert if columns.is_empty() => format!("INSERT INTO {target} DEFAULT VALUES"),
+        Operation::Insert => format!("{insert} SELECT {given}"),
+        Operation::Update if set.is_empty() => find(),
+        Operation::Update => {
             format!("UPDATE {only} AS target SET {set} FROM (SELECT {given}) given WHERE {matches}")
         }
-        Verb::Upsert if is_complete => {
+        Operation::Upsert if is_complete => {
             let set =
                 list(updated.iter().map(|column| format!("{0} = excluded.{0}", name(column))));
             let resolution =
@@ -331,7 +333,7 @@ fn statement(table: &Table, verb: Verb, columns: &[usize]) -> String {
             format!("{insert} SELECT {given} ON CONFLICT ({}) DO {resolution}", table.key_sql())
         }
         // ON CONFLICT would reject the omitted NOT NULL column even if the row exists.
-        Verb::Upsert => {
+        Operation::Upsert => {
             let update = if set.is_empty() {
                 String::new()
             } else {

@@ -1,7 +1,7 @@
 //! Stops a sink if row-level security may hide rows from its role.
 //!
-//! An `UPDATE` or `DELETE` of a hidden row succeeds without effect, and no query tells that from a row
-//! that does not exist. So the policies themselves must show that they hide nothing.
+//! An `UPDATE` or `DELETE` of a hidden row succeeds without effect, and no query tells that from a
+//! row that does not exist. So the policies themselves must show that they hide nothing.
 
 use crate::error::Error;
 use crate::postgres::catalog::Table;
@@ -9,7 +9,8 @@ use crate::postgres::database::OrCannot;
 use tokio_postgres::Client;
 use tokio_postgres::types::Type;
 
-/// Fails unless the role can read and update every row of the tables, and with `deletes` also delete it.
+/// Fails unless the role can read and update every row of the tables, and with `deletes` also
+/// delete it.
 pub(super) async fn require_all_rows(
     client: &Client,
     tables: &[Table],

@@ -1,7 +1,7 @@
 //! Tries a sample for `check`. It writes nothing, so it tests types, but no constraint or trigger.
 
 use super::changes::{Cell, Decoder};
-use super::{blames_data, keys, state};
+use super::{is_data_error, keys, state};
 use crate::error::Error;
 use crate::events::Truncations;
 use crate::postgres::catalog::list;
@@ -19,7 +19,7 @@ pub(super) async fn bad_records(
     let mut changes = Vec::new();
     let mut bad = Vec::new();
     let mut sources = vec![None; decoder.tables.len()];
-    decoder.prefer_namesake(sample, &mut sources);
+    decoder.prefer_same_name(sample, &mut sources);
     for (index, record) in sample.iter().enumerate() {
         match decoder.decode(index, record, &mut sources) {
             Ok(change) => changes.extend(change),
@@ -50,8 +50,8 @@ pub(super) async fn bad_records(
         let results = join_all(rows.iter().map(|row| client.execute_raw(&statement, [row]))).await;
         for (change, result) in admitted.iter().zip(results) {
             match result.as_ref().err().and_then(tokio_postgres::Error::as_db_error) {
-                Some(refusal) if blames_data(refusal.code()) => {
-                    bad.push((change.record, refusal.message().to_owned()));
+                Some(server_error) if is_data_error(server_error.code()) => {
+                    bad.push((change.record, server_error.message().to_owned()));
                 }
                 _ => _ = result.or_cannot(action)?,
             }

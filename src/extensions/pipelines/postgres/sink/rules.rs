@@ -17,7 +17,7 @@ pub(super) const GRANT: &str = "to turn triggers and foreign keys off for change
 
 /// Whether the session can turn triggers and foreign keys off.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Bypass {
+pub(super) enum TriggerBypass {
     /// The session can turn them off for the changes that need it.
     Possible,
     /// The role's or the database's settings do it for all changes.
@@ -25,10 +25,10 @@ pub(super) enum Bypass {
     /// The role lacks the privilege.
     Denied,
     /// They stay on, because of `triggers = true` or the mode `insert`.
-    Unwanted,
+    NotRequested,
 }
 
-impl Bypass {
+impl TriggerBypass {
     pub(super) async fn probe(client: &Client, fires_triggers: bool) -> Result<Self, Error> {
         let action = "read the role's privileges";
         let query = "SELECT current_setting('session_replication_role') = 'replica'";
@@ -36,7 +36,7 @@ impl Bypass {
             return Ok(Self::Always);
         }
         if fires_triggers {
-            return Ok(Self::Unwanted);
+            return Ok(Self::NotRequested);
         }
         let set = "SELECT set_config('session_replication_role', 'replica', true)";
         match client.batch_execute(set).await {
@@ -52,7 +52,7 @@ impl Bypass {
         match self {
             Self::Possible => !change.is_replicated,
             Self::Always => false,
-            Self::Denied | Self::Unwanted => true,
+            Self::Denied | Self::NotRequested => true,
         }
     }
 
@@ -63,12 +63,12 @@ impl Bypass {
                 "triggers and foreign keys are off for change events".to_owned()
             }
             Self::Denied => format!("change events are applied in order; {GRANT}"),
-            Self::Unwanted => "triggers and foreign keys act on change events".to_owned(),
+            Self::NotRequested => "triggers and foreign keys act on change events".to_owned(),
         }
     }
 
     fn remedy(self) -> &'static str {
-        if self == Self::Unwanted { "remove `triggers = true`" } else { GRANT }
+        if self == Self::NotRequested { "remove `triggers = true`" } else { GRANT }
     }
 }
 
@@ -145,7 +145,7 @@ impl Rules {
     }
 
     /// Fails if replicated changes may come from several partitions, whose order is lost.
-    pub(super) fn refuse_disorder(&self, bypass: Bypass) -> Result<(), Error> {
+    pub(super) fn refuse_several_partitions(&self, bypass: TriggerBypass) -> Result<(), Error> {
         match self.cascades.iter().find(|cascade| cascade.child.is_some()) {
             Some(Cascade { name, .. }) => Err(Error::Fatal(format!(
                 "foreign key {name} changes rows, so its tables need one topic with one \
@@ -156,17 +156,17 @@ impl Rules {
         }
     }
 
-    /// Vets a replicated change on which triggers and foreign keys will act. Returns why it is bad,
-    /// if it is.
-    pub(super) fn vet(
+    /// Validates a replicated change on which triggers and foreign keys will act. Returns why it is
+    /// bad, if it is.
+    pub(super) fn validate(
         &self,
         change: &mut Change<'_>,
         table: &Table,
-        bypass: Bypass,
+        bypass: TriggerBypass,
     ) -> Result<Option<String>, Error> {
         let remedy = bypass.remedy();
         let mut triggers = self.triggers.iter().filter(|trigger| !trigger.fires_on_replica);
-        if bypass == Bypass::Denied
+        if bypass == TriggerBypass::Denied
             && let Some(Trigger { name, .. }) =
                 triggers.find(|trigger| trigger.table == change.table)
         {

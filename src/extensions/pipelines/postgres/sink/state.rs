@@ -23,15 +23,17 @@ pub(super) struct State {
     read_truncations: Statement,
 }
 
-/// The JSON in the column `basis`. An earlier release, or an operator, may have moved the offset since.
+/// The JSON in the column `basis`. An earlier release, or an operator, may have moved the offset
+/// since.
 #[derive(Serialize, Deserialize)]
-struct Noted {
+struct StoredBasis {
     offset: i64,
     #[serde(flatten)]
     basis: Basis,
 }
 
-/// Whether the table is from a release without the column `basis`. Fails if the role cannot add that.
+/// Whether the table is from a release without the column `basis`. Fails if the role cannot add
+/// that.
 async fn lacks_basis(client: &Client) -> Result<bool, Error> {
     const QUERY: &str = "
         SELECT pg_has_role(relowner, 'USAGE'), relowner::regrole::text FROM pg_class
@@ -160,10 +162,10 @@ impl State {
         let row = client.query_opt(QUERY, &[&self.pipeline, &topic_id, &partition.index]).await;
         Ok(row.or_cannot("read the stored offset")?.map(|row| {
             let offset = Offset(row.get(0));
-            let noted =
+            let stored_basis =
                 row.get::<_, Option<&str>>(1).and_then(|json| serde_json::from_str(json).ok());
             let basis =
-                noted.filter(|noted: &Noted| noted.offset == offset.0).map(|noted| noted.basis);
+                stored_basis.filter(|stored_basis: &StoredBasis| stored_basis.offset == offset.0).map(|stored_basis| stored_basis.basis);
             Bookmark { offset, basis }
         }))
     }
@@ -177,10 +179,10 @@ impl State {
             Some(from) => (&self.update_offset, &from.0),
             None => (&self.insert_offset, &topic),
         };
-        let noted =
-            basis.and_then(|basis| serde_json::to_string(&Noted { offset: to.0, basis }).ok());
+        let stored_basis =
+            basis.and_then(|basis| serde_json::to_string(&StoredBasis { offset: to.0, basis }).ok());
         let all: [&(dyn ToSql + Sync); 6] =
-            [&self.pipeline, &topic_id, &partition.index, &to.0, last, &noted];
+            [&self.pipeline, &topic_id, &partition.index, &to.0, last, &stored_basis];
         let changed = client.execute(statement, &all).await;
         if changed.or_cannot("store the offset")? == 0 {
             return Err(Error::Outage(format!(
@@ -227,7 +229,7 @@ impl State {
     }
 
     /// Tells other pipelines that this one writes to the tables. Plain rows leave no other trace.
-    pub(super) async fn announce(&self, client: &Client, tables: &[Table]) -> Result<(), Error> {
+    pub(super) async fn register_writer(&self, client: &Client, tables: &[Table]) -> Result<(), Error> {
         const INSERT: &str = "
             INSERT INTO purlin_truncations (pipeline, target, generation, commit_lsn, change)
             SELECT $1, target, '/writer', '0/0', 0 FROM unnest($2::text[]) target ORDER BY target
@@ -275,9 +277,9 @@ impl State {
         for row in others.or_cannot(action)? {
             let other: &str = row.get(0);
             let is_behind: bool = row.get(1);
-            let own = self.marks(client, &self.pipeline, tables).await.or_cannot(action)?;
-            let theirs = self.marks(client, other, tables).await.or_cannot(action)?;
-            if !is_behind || theirs[0].has_reached(&own[0], topic) {
+            let own_marks = self.marks(client, &self.pipeline, tables).await.or_cannot(action)?;
+            let other_marks = self.marks(client, other, tables).await.or_cannot(action)?;
+            if !is_behind || other_marks[0].has_reached(&own_marks[0], topic) {
                 return Err(Error::Fatal(format!(
                     "a truncation would also delete the rows that pipeline {other} has written to \
                      table {}; name this pipeline's rows in [sink], as in truncate_where = \
@@ -333,10 +335,11 @@ impl State {
         if !changes.iter().any(needs_marks) {
             return Ok(rejected);
         }
-        // Another instance may be writing the key in another spelling, which its marks tell afterwards.
-        let concerns_others =
+        // Another instance may be writing the key in another spelling, which shows in its marks
+        // only after it commits.
+        let needs_exclusive_lock =
             |change: &Change<'_>| change.action == Action::Truncate || change.scales.is_padded();
-        if changes.iter().any(concerns_others) {
+        if changes.iter().any(needs_exclusive_lock) {
             client.execute(LOCK, &[&self.pipeline]).await?;
         } else {
             client.execute(&self.share_truncations, &[&self.pipeline]).await?;

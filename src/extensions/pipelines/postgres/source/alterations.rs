@@ -7,7 +7,7 @@
 use super::definition::Definition;
 use super::position::Lsn;
 use super::sentinel::Write;
-use super::unverified::{Changes, UnverifiedPartitions};
+use super::unverified::{PartitionChanges, UnverifiedPartitions};
 use crate::columns::{Alteration, Description};
 use crate::error::Error;
 use crate::positions::{PositionChanges, Positions};
@@ -42,7 +42,7 @@ struct Entry {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     has_ignored: bool,
     is_stale: bool,
-    /// The changes to the table's partitions that have not been verified yet.
+    /// The changes to the table's partitions that are not verified yet. The field's name is stored.
     #[serde(default, skip_serializing_if = "UnverifiedPartitions::is_blank")]
     doubts: UnverifiedPartitions,
     /// The name of the later copy that is in progress. An attempt that replaces it keeps the name.
@@ -61,7 +61,7 @@ impl Alterations {
         Ok(Self(Arc::new(entries)))
     }
 
-    /// The changes that store these in place of `stored`.
+    /// Returns the position changes that replace the `stored` entries with these.
     pub(super) fn changes_since(&self, stored: &Self) -> PositionChanges {
         let mut changes = PositionChanges::new();
         if self != stored {
@@ -93,21 +93,22 @@ impl Alterations {
         }
     }
 
-    /// What copies must know of the table. `None` if it was never copied because of an alteration.
+    /// Returns the alterations that sinks must know of, or `None` if no alteration has ever caused
+    /// a new copy.
     pub(super) fn history(&self, label: &str) -> Option<&Alteration> {
         self.0.get(label).filter(|entry| entry.was_altered).map(|entry| &entry.history)
     }
 
     /// Returns the former column names that rows with these `columns` lack, if sinks may not have
     /// learned of them from a copy.
-    pub(super) fn untold_names(
+    pub(super) fn unreported_names(
         &self,
         label: &str,
         columns: &Description,
     ) -> BTreeMap<String, Option<String>> {
         let entry = self.0.get(label).filter(|entry| entry.has_ignored || !entry.was_altered);
         let mut gone = entry.map(|entry| entry.history.gone.clone()).unwrap_or_default();
-        // Changes from before the alteration still have them.
+        // Changes from before the alteration still have the old columns.
         gone.retain(|name, _| columns.column(name).is_none());
         gone
     }
@@ -164,7 +165,7 @@ impl Alterations {
     }
 
     /// Marks every table as stale, and drops the transaction ids, which may be another server's.
-    pub(super) fn start_anew(&mut self) {
+    pub(super) fn start_new_generation(&mut self) {
         for entry in Arc::make_mut(&mut self.0).values_mut().map(Arc::make_mut) {
             entry.is_stale = true;
             entry.doubts = UnverifiedPartitions::default();
@@ -173,7 +174,7 @@ impl Alterations {
 
     /// Returns the table's unverified partitions, or `None` for a stale table, whose new copy makes
     /// them irrelevant.
-    pub(super) fn doubts(&self, label: &str) -> Option<&UnverifiedPartitions> {
+    pub(super) fn unverified(&self, label: &str) -> Option<&UnverifiedPartitions> {
         self.0.get(label).filter(|entry| !entry.is_stale).map(|entry| &entry.doubts)
     }
 
@@ -204,10 +205,10 @@ impl Alterations {
 
     /// Applies what was found about the `examined` partitions. Returns the cause if the table has
     /// become stale.
-    pub(super) fn settle(
+    pub(super) fn mark_verified(
         &mut self,
         label: &str,
-        examined: &Changes,
+        examined: &PartitionChanges,
         fault: Option<String>,
         policy: OnAlter,
     ) -> Result<Option<String>, Error> {
@@ -218,16 +219,16 @@ impl Alterations {
             .flatten();
         if let Some(entry) = self.entry(label).filter(|entry| !entry.is_stale) {
             if fault.is_some() {
-                entry.doubts.overrule();
+                entry.doubts.accept_differences();
             }
-            entry.doubts.settle(examined, &entry.definition.tree);
+            entry.doubts.mark_verified(examined, &entry.definition.tree);
         }
         Ok(cause)
     }
 
-    /// Compares a table with the catalog. Returns the cause if it has become stale. All transactions
-    /// before `horizon` had ended at the last comparison.
-    pub(super) fn review(
+    /// Compares a table with the catalog. Returns the cause if it has become stale. All
+    /// transactions before `horizon` had ended at the last comparison.
+    pub(super) fn compare_with_catalog(
         &mut self,
         label: &str,
         now: &Definition,
@@ -246,8 +247,9 @@ impl Alterations {
         Ok(cause)
     }
 
-    /// Compares a table with its description in the stream. Returns the cause if it has become stale.
-    pub(super) fn review_sent(
+    /// Compares a table with its description in the stream. Returns the cause if it has become
+    /// stale.
+    pub(super) fn compare_with_stream(
         &mut self,
         label: &str,
         sent: &[ColumnInfo],
@@ -255,7 +257,7 @@ impl Alterations {
         policy: OnAlter,
     ) -> Result<Option<String>, Error> {
         let known = self.0.get(label).filter(|entry| !entry.is_stale);
-        match known.and_then(|entry| entry.definition.misfit(sent, has_full_identity)) {
+        match known.and_then(|entry| entry.definition.mismatch(sent, has_full_identity)) {
             Some(cause) => self.apply_policy(label, &cause, policy),
             None => Ok(None),
         }
@@ -263,7 +265,7 @@ impl Alterations {
 
     /// Takes over a table from a release that stored no definitions. `altered` is a column that may
     /// have changed since. Returns the cause if the table is stale.
-    pub(super) fn inherit(
+    pub(super) fn adopt_without_definition(
         &mut self,
         label: &str,
         now: &Definition,

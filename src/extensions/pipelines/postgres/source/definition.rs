@@ -1,9 +1,11 @@
-//! What decides the values of a table's rows besides its changes: its columns, their types and its key.
+//! What decides the values of a table's rows besides its changes: its columns, their types and its
+//! key.
 //!
-//! The WAL has no record of `ALTER TABLE`. Two readings of the catalog tell whether one has made the
-//! published rows wrong. The stream's own descriptions reveal one that was undone between readings.
+//! The WAL has no record of `ALTER TABLE`. Two readings of the catalog tell whether one has made
+//! the published rows wrong. The stream's own descriptions reveal one that was undone between
+//! readings.
 
-use super::tree::Tree;
+use super::tree::PartitionTree;
 use crate::columns::{ColumnType, Description, SourceColumn};
 use crate::error::Error;
 use crate::postgres::catalog::{self, Table};
@@ -32,8 +34,8 @@ pub(super) struct Definition {
     key_constraint: u32,
     /// A hash of the files of the table and its partitions. Any rewrite changes it.
     storage: i32,
-    #[serde(default, skip_serializing_if = "Tree::is_empty")]
-    pub(super) tree: Tree,
+    #[serde(default, skip_serializing_if = "PartitionTree::is_empty")]
+    pub(super) tree: PartitionTree,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -41,8 +43,9 @@ struct Attribute {
     #[serde(flatten)]
     column: SourceColumn,
     type_oid: u32,
-    /// Changes with each `ALTER COLUMN … TYPE`, also to the same type, but not with `VACUUM FULL`. It is
-    /// the OID of the default, or else the transaction that wrote the column's row in the catalog.
+    /// Changes with each `ALTER COLUMN … TYPE`, also to the same type, but not with `VACUUM FULL`.
+    /// It is the OID of the default, or else the transaction that wrote the column's row in the
+    /// catalog.
     version: i64,
     /// Whether older rows have a value that was never in the WAL.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -104,7 +107,8 @@ const QUERY: &str = "
     ORDER BY c.oid, a.attnum";
 
 impl Definition {
-    /// The definitions of those tables that exist, by OID. Each of the `leaves` is its own only partition.
+    /// The definitions of those tables that exist, by OID. Each of the `leaves` is its own only
+    /// partition.
     pub(super) async fn load(
         client: &Client,
         oids: &[u32],
@@ -149,7 +153,7 @@ impl Definition {
         Ok(definitions)
     }
 
-    /// The tables with a column that was altered since the slot last moved on, each with one such
+    /// The tables with a column that was altered since the slot last advanced, each with one such
     /// column. That is all that can be known where an earlier release has stored no definition.
     pub(super) async fn recently_altered(
         client: &Client,
@@ -179,13 +183,14 @@ impl Definition {
         self.key.iter().filter_map(name).collect()
     }
 
-    /// Whether the table stands in its tree as its own only partition.
+    /// Whether the table's tree lists the table itself as its only partition.
     pub(super) fn is_leaf(&self) -> bool {
         self.tree.link(self.table).is_some()
     }
 
-    /// The names that the columns which the stream has `sent` no longer have, each with its successor.
-    /// `now` tells those from the columns that were added later than these changes.
+    /// Returns the stored column names that are missing from the stream's `sent` columns, each with
+    /// its new name if it was renamed. `now` distinguishes them from columns that were added after
+    /// these changes.
     pub(super) fn gone_from(
         &self,
         sent: &[ColumnInfo],
@@ -193,11 +198,11 @@ impl Definition {
     ) -> BTreeMap<String, Option<String>> {
         let is_sent = |name: &str| sent.iter().any(|column| *column.name == *name);
         let mut gone = BTreeMap::new();
-        for SourceColumn { number, name, .. } in self.columns.iter().map(|own| &own.column) {
-            let heir = now.columns.iter().find(|column| column.number == *number);
-            let heir = heir.map(|column| &column.name);
-            if !is_sent(name) && heir != Some(name) {
-                gone.insert(name.clone(), heir.filter(|heir| is_sent(heir)).cloned());
+        for SourceColumn { number, name, .. } in self.columns.iter().map(|stored| &stored.column) {
+            let new_name = now.columns.iter().find(|column| column.number == *number);
+            let new_name = new_name.map(|column| &column.name);
+            if !is_sent(name) && new_name != Some(name) {
+                gone.insert(name.clone(), new_name.filter(|new_name| is_sent(new_name)).cloned());
             }
         }
         gone
@@ -214,11 +219,11 @@ impl Definition {
 
     /// The column that the stream describes in this way.
     pub(super) fn column_like(&self, sent: &ColumnInfo) -> Option<&SourceColumn> {
-        self.columns.iter().find(|own| own.is_like(sent)).map(|own| &own.column)
+        self.columns.iter().find(|stored| stored.is_like(sent)).map(|stored| &stored.column)
     }
 
-    /// Why rows that were published under `old` may now be wrong. A column's name is `is_former` if an
-    /// earlier column has had it, so that copies may have other values there.
+    /// Why rows that were published under `old` may now be wrong. A column's name is `is_former` if
+    /// an earlier column has had it, so that copies may have other values there.
     pub(super) fn alteration_since(
         &self,
         old: &Self,
@@ -263,16 +268,16 @@ impl Definition {
     }
 
     /// How the columns that the stream describes differ from these. It may lack the newest ones.
-    pub(super) fn misfit(&self, sent: &[ColumnInfo], has_full_identity: bool) -> Option<String> {
-        let mut own = self.columns.iter();
+    pub(super) fn mismatch(&self, sent: &[ColumnInfo], has_full_identity: bool) -> Option<String> {
+        let mut stored = self.columns.iter();
         for column in
-            sent.iter().filter(|sent| !self.generated.iter().any(|own| *own == *sent.name))
+            sent.iter().filter(|sent| !self.generated.iter().any(|stored| *stored == *sent.name))
         {
             let name = &column.name;
-            let Some(own) = own.next().filter(|own| own.is_like(column)) else {
+            let Some(stored) = stored.next().filter(|stored| stored.is_like(column)) else {
                 return Some(format!("some changes were made with another column {name}"));
             };
-            if !has_full_identity && column.is_key() != self.key.contains(&own.column.number) {
+            if !has_full_identity && column.is_key() != self.key.contains(&stored.column.number) {
                 return Some(format!("column {name} has joined or left the key for some changes"));
             }
         }
@@ -285,8 +290,8 @@ impl Attribute {
         self.column.name == *sent.name && as_text(self.type_oid) == as_text(sent.type_id)
     }
 
-    /// Whether a value of the old type has the same text in this one, and a copy that still has the old
-    /// type would refuse a new value rather than round it.
+    /// Whether a value of the old type has the same text in this one, and a copy that still has the
+    /// old type would refuse a new value rather than round it.
     fn holds_values_of(&self, old: &Self) -> bool {
         fn scale(attribute: &Attribute) -> Option<&str> {
             let sizes = attribute.column.kind.postgres.strip_prefix("numeric(")?;

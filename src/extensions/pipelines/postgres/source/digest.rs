@@ -9,8 +9,8 @@ use serde::{Deserialize, Serialize};
 pub(super) struct Digest(pub(super) i64);
 
 /// The salt of digests, which are stored where users without access to the rows can read them. It
-/// is the server's system identifier, which takes a login to learn, so those users cannot test a
-/// guess.
+/// is the server's system identifier, which only a user with a database login can read, so those
+/// users cannot test a guess.
 pub(super) struct Salt(String);
 
 impl Salt {

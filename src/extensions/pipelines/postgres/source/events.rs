@@ -34,8 +34,8 @@ pub(super) struct Layout {
     /// The id of the events' schema, if it is registered.
     schema_id: Option<i32>,
     /// Further headers for rows, and for truncations.
-    row_note: Option<Header>,
-    truncation_note: Option<Header>,
+    row_header: Option<Header>,
+    truncation_header: Option<Header>,
     neighbour: Option<Header>,
     repetition: Option<Repetition>,
     copy: Option<Header>,
@@ -81,8 +81,8 @@ impl Layout {
             fields,
             has_key,
             schema_id: None,
-            row_note: None,
-            truncation_note: None,
+            row_header: None,
+            truncation_header: None,
             neighbour: None,
             repetition: None,
             copy: None,
@@ -95,23 +95,23 @@ impl Layout {
 
     /// Marks all events as those of a table that is going to be copied again.
     pub(super) fn supersede(&mut self) {
-        self.row_note = Some(flag(SUPERSEDED_HEADER));
-        self.truncation_note.clone_from(&self.row_note);
+        self.row_header = Some(flag(SUPERSEDED_HEADER));
+        self.truncation_header.clone_from(&self.row_header);
     }
 
     /// Makes superseded rows list the column names that they lack, because sinks that only add rows
     /// get them.
-    pub(super) fn announce_gone(&mut self, gone: BTreeMap<String, Option<String>>) {
+    pub(super) fn set_superseded_gone_columns(&mut self, gone: BTreeMap<String, Option<String>>) {
         if !gone.is_empty() {
-            self.row_note = Some(Alteration::gone_header(SUPERSEDED_HEADER, gone));
+            self.row_header = Some(Alteration::gone_header(SUPERSEDED_HEADER, gone));
         }
     }
 
     /// Makes rows list the column names that they lack after an ignored alteration, unless they
-    /// already have a note.
-    pub(super) fn announce_ignored(&mut self, gone: BTreeMap<String, Option<String>>) {
+    /// already have such a header.
+    pub(super) fn set_ignored_gone_columns(&mut self, gone: BTreeMap<String, Option<String>>) {
         if !gone.is_empty() {
-            self.row_note.get_or_insert_with(|| Alteration::gone_header(GONE_HEADER, gone));
+            self.row_header.get_or_insert_with(|| Alteration::gone_header(GONE_HEADER, gone));
         }
     }
 
@@ -133,14 +133,14 @@ impl Layout {
     /// Makes truncations carry the table's alterations and its present description. With `is_copy`,
     /// the rows carry the alterations too, for sinks whose transform hides the columns of a
     /// truncation.
-    pub(super) fn announce(
+    pub(super) fn set_alteration(
         &mut self,
-        past: &Alteration,
+        history: &Alteration,
         table: Option<Description>,
         is_copy: bool,
     ) {
-        self.row_note = (is_copy && *past != Alteration::default()).then(|| past.to_header(None));
-        self.truncation_note = Some(past.to_header(table));
+        self.row_header = (is_copy && *history != Alteration::default()).then(|| history.to_header(None));
+        self.truncation_header = Some(history.to_header(table));
     }
 
     /// The number of columns.
@@ -209,7 +209,7 @@ fn json(text: &str) -> String {
 
 /// When and where a change happened.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Stamp {
+pub(super) struct ChangeMetadata {
     pub(super) sequence: Sequence,
     /// The LSN of the change itself.
     pub(super) lsn: u64,
@@ -250,13 +250,13 @@ struct Span {
     numbers: Vec<u32>,
     origin: Origin,
     header: Header,
-    note: Option<Header>,
+    alteration_header: Option<Header>,
     neighbour: Option<Header>,
     unchanged: Option<Bytes>,
     is_truncate: bool,
     repetition: Option<Repetition>,
     copy: Option<Header>,
-    is_withdrawn: bool,
+    is_discarded: bool,
 }
 
 impl Events {
@@ -276,7 +276,7 @@ impl Events {
     }
 
     /// Appends an event.
-    pub(super) fn push(&mut self, layout: &Layout, stamp: &Stamp, change: Change<'_>) {
+    pub(super) fn push(&mut self, layout: &Layout, metadata: &ChangeMetadata, change: Change<'_>) {
         let (op, before, after) = match change {
             Change::Read(row) => ('r', None, Some(row)),
             Change::Create(row) => ('c', None, Some(row)),
@@ -311,7 +311,7 @@ impl Events {
         if matches!(change, Change::Delete { is_rekeyed: true, .. }) {
             out.extend_from_slice(br#","rekeyed":true"#);
         }
-        let Stamp { sequence: Sequence { commit, change }, lsn, xid, time_ms } = *stamp;
+        let ChangeMetadata { sequence: Sequence { commit, change }, lsn, xid, time_ms } = *metadata;
         let _ = write!(
             out,
             r#","ts_ms":{time_ms},"sequence":"[\"{}\",\"{change}\"]","lsn":{lsn}"#,
@@ -339,12 +339,12 @@ impl Events {
             numbers: numbers.into_iter().map(|at| (at - value_start) as u32).collect(),
             origin: Origin::Table { table: layout.label.clone(), lsn: commit.0 },
             header: layout.header.clone(),
-            note: if op == 't' { &layout.truncation_note } else { &layout.row_note }.clone(),
+            alteration_header: if op == 't' { &layout.truncation_header } else { &layout.row_header }.clone(),
             neighbour: layout.neighbour.as_ref().filter(|_| op == 't').cloned(),
             is_truncate: op == 't',
             repetition: layout.repetition,
             copy: layout.copy.clone(),
-            is_withdrawn: false,
+            is_discarded: false,
         });
     }
 
@@ -360,7 +360,7 @@ impl Events {
             numbers: Vec::new(),
             origin,
             header,
-            note: last.note.clone(),
+            alteration_header: last.alteration_header.clone(),
             neighbour: None,
             copy: last.copy.clone(),
             unchanged: None,
@@ -369,14 +369,14 @@ impl Events {
     }
 
     /// Leaves these records out of the batch.
-    pub(super) fn withdraw(&mut self, records: Range<usize>) {
-        self.spans[records].iter_mut().for_each(|span| span.is_withdrawn = true);
+    pub(super) fn discard(&mut self, records: Range<usize>) {
+        self.spans[records].iter_mut().for_each(|span| span.is_discarded = true);
     }
 
     /// Marks these records as those of rows that the copy in progress will hold.
     pub(super) fn supersede(&mut self, records: Range<usize>, copy: Option<Lsn>) {
         for span in &mut self.spans[records] {
-            span.note = Some(flag(SUPERSEDED_HEADER));
+            span.alteration_header = Some(flag(SUPERSEDED_HEADER));
             span.copy = copy.map(copy_header);
         }
     }
@@ -399,13 +399,13 @@ impl Events {
             if span.unchanged.is_some() {
                 record.headers.push(Header { key: UNCHANGED_HEADER.into(), value: span.unchanged });
             }
-            record.headers.extend(span.note);
+            record.headers.extend(span.alteration_header);
             record.headers.extend(span.repetition.map(Repetition::to_header));
             record.headers.extend(span.copy);
             record.headers.extend(span.neighbour);
             record.broadcast = span.is_truncate;
             record
         };
-        self.spans.into_iter().filter(|span| !span.is_withdrawn).map(record).collect()
+        self.spans.into_iter().filter(|span| !span.is_discarded).map(record).collect()
     }
 }

@@ -1,7 +1,8 @@
 //! The order in which a table without a key is copied, so that an interrupted copy can resume.
 //!
-//! Rows are sorted by a digest of all their values, which the source can also compute for a row in the
-//! stream. Equal rows stand for each other, so a count tells how many of the last one the topic has.
+//! Rows are sorted by a digest of all their values, which the source can also compute for a row in
+//! the stream. Equal rows are interchangeable, so a count records how many duplicates of the last
+//! row the topic has.
 
 use crate::postgres::catalog::{Table, quote};
 use aws_lc_rs::digest::{Context, SHA256};
@@ -31,14 +32,15 @@ pub(super) fn digest<'a>(row: impl IntoIterator<Item = &'a ColumnData>) -> Strin
     String::from_iter(hash.finish().as_ref().iter().map(|byte| format!("{byte:02x}")))
 }
 
-/// The topic has all rows with a lower digest, and `copies` of the rows with this one.
+/// How far a copy has come. The topic has all rows with a lower digest, and `copies` of the rows
+/// with this one.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Frontier {
+pub(super) struct CopyCursor {
     digest: String,
     copies: u64,
 }
 
-impl Frontier {
+impl CopyCursor {
     /// Reads the `key` of a copy in progress.
     pub(super) fn from_key(key: &[String]) -> Option<Self> {
         let [digest, copies] = key else { return None };
@@ -67,17 +69,17 @@ impl Frontier {
     }
 }
 
-/// Follows a copy's rows, which begin with those at the frontier of the interrupted copy.
-pub(super) struct Tally {
-    resumed: Option<Frontier>,
+/// Counts the duplicates among a copy's rows, to skip those that an interrupted copy has sent.
+pub(super) struct DuplicateCounter {
+    resumed: Option<CopyCursor>,
     last: Vec<ColumnData>,
     /// How often the last row has occurred, and how many of those the topic had before.
     seen: u64,
     published: u64,
 }
 
-impl Tally {
-    pub(super) fn new(resumed: Option<Frontier>) -> Self {
+impl DuplicateCounter {
+    pub(super) fn new(resumed: Option<CopyCursor>) -> Self {
         Self { resumed, last: Vec::new(), seen: 0, published: 0 }
     }
 
@@ -85,16 +87,16 @@ impl Tally {
     pub(super) fn count(&mut self, row: &[ColumnData]) -> bool {
         if self.last != row {
             row.clone_into(&mut self.last);
-            let resumed = self.resumed.take().filter(|frontier| frontier.digest == digest(row));
-            self.published = resumed.map_or(0, |frontier| frontier.copies);
+            let resumed = self.resumed.take().filter(|cursor| cursor.digest == digest(row));
+            self.published = resumed.map_or(0, |cursor| cursor.copies);
             self.seen = 0;
         }
         self.seen += 1;
         self.seen > self.published
     }
 
-    pub(super) fn frontier(&self) -> Frontier {
-        Frontier { digest: digest(&self.last), copies: self.seen }
+    pub(super) fn cursor(&self) -> CopyCursor {
+        CopyCursor { digest: digest(&self.last), copies: self.seen }
     }
 }
 
@@ -113,27 +115,27 @@ mod tests {
         // Each digit in base 6 inserts or deletes one of the three rows.
         for (copied, changes) in (1..=table.len()).flat_map(|n| (0..216).map(move |m| (n, m))) {
             let mut topic = table[..copied].to_vec();
-            let mut tally = Tally::new(None);
-            assert!(topic.iter().all(|value| tally.count(&row(*value))));
-            let mut frontier = tally.frontier();
+            let mut duplicates = DuplicateCounter::new(None);
+            assert!(topic.iter().all(|value| duplicates.count(&row(*value))));
+            let mut cursor = duplicates.cursor();
             let mut now = table.clone();
             for change in [changes % 6, changes / 6 % 6, changes / 36] {
                 let value = change % 3;
                 let position_in = |rows: &[u8]| rows.iter().position(|other| *other == value);
                 if change < 3 {
                     now.push(value);
-                    topic.extend(frontier.insert(&digest(&row(value))).then_some(value));
+                    topic.extend(cursor.insert(&digest(&row(value))).then_some(value));
                 } else if let Some(index) = position_in(&now) {
                     now.remove(index);
-                    if frontier.delete(&digest(&row(value))) {
+                    if cursor.delete(&digest(&row(value))) {
                         topic.remove(position_in(&topic).expect("the topic has the row"));
                     }
                 }
             }
             let mut rest = sorted(now.clone());
-            rest.retain(|value| digest(&row(*value)) >= frontier.digest);
-            let mut tally = Tally::new(Frontier::from_key(&frontier.into_key()));
-            topic.extend(rest.into_iter().filter(|value| tally.count(&row(*value))));
+            rest.retain(|value| digest(&row(*value)) >= cursor.digest);
+            let mut duplicates = DuplicateCounter::new(CopyCursor::from_key(&cursor.into_key()));
+            topic.extend(rest.into_iter().filter(|value| duplicates.count(&row(*value))));
             assert_eq!(sorted(topic), sorted(now), "{copied} {changes}");
         }
     }

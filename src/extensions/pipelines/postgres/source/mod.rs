@@ -1,11 +1,12 @@
 //! The PostgreSQL source: a snapshot of each table, then its changes from a replication slot.
 //!
-//! A snapshot is committed batch by batch, in key order. It does not survive a restart, so the source
-//! then takes a newer one, streams the changes to the rows already published up to that snapshot's
-//! LSN, and copies the remaining rows from it. Each row and each change is thus published once.
-//! A table that is added later takes the same path, and so does one that has to be copied again.
-//! A table without a key is read in the order of its rows' digests.
-//! After `ALTER TABLE`, a table's changes are streamed up to a new snapshot, which then replaces its rows.
+//! A snapshot is committed batch by batch, in key order. It does not survive a restart, so the
+//! source then takes a newer one, streams the changes to the rows already published up to that
+//! snapshot's LSN, and copies the remaining rows from it. Each row and each change is thus
+//! published once. A table that is added later takes the same path, and so does one that has to be
+//! copied again. A table without a key is read in the order of its rows' digests. After
+//! `ALTER TABLE`, a table's changes are streamed up to a new snapshot, which then replaces its
+//! rows.
 
 mod alterations;
 mod definition;
@@ -36,7 +37,7 @@ pub(crate) use position::captured_tables;
 
 use super::catalog::{self, Table, quote};
 use super::database::{Connection, Database, OrCannot, Task};
-use crate::captures::{Captures, Requests};
+use crate::captures::{Captures, RecopyRequests};
 use crate::connector::{Batch, Context, Reply, Source, SourceConnector};
 use crate::error::Error;
 use crate::limits::postgres as limits;
@@ -49,13 +50,13 @@ use digest::Salt;
 use events::{Events, Identity};
 use omissions::Omissions;
 use pg_walstream::ColumnData;
-use position::{Copying, Gap, Known, Lsn, Position};
+use position::{CopyProgress, PublicationGap, PublishedTable, Lsn, Position};
 use probe::Probe;
 use purlin_base::env::clock::{Clock, SystemClock};
 use purlin_base::ordered::SortDyn as _;
-use replication::Feed;
-use scope::Scope;
-use seal::Seal;
+use replication::SlotReader;
+use scope::SourceContext;
+use seal::KeyCipher;
 use server::{Publication, Slot};
 use snapshot::Snapshot;
 use std::collections::HashMap;
@@ -97,17 +98,17 @@ pub(super) struct Connector {
 impl Connector {
     /// Reads a `[source]` table.
     pub(super) fn parse(settings: &mut Settings) -> Result<Self, Error> {
-        let reactions =
+        let policies =
             [("copy", OnAlter::Copy), ("stop", OnAlter::Stop), ("ignore", OnAlter::Ignore)];
-        let fates = [("keep", true), ("delete", false)];
+        let choices = [("keep", true), ("delete", false)];
         Ok(Self {
             slot: object_name(settings, "slot")?,
             publication: object_name(settings, "publication")?,
             snapshot: settings.boolean("snapshot")?.unwrap_or(true),
             tombstones: settings.boolean("tombstones")?.unwrap_or(true),
             heartbeat: settings.duration("heartbeat")?,
-            on_alter: settings.choice("on_alter", &reactions)?,
-            keeps_detached_rows: settings.choice("detached_rows", &fates)?,
+            on_alter: settings.choice("on_alter", &policies)?,
+            keeps_detached_rows: settings.choice("detached_rows", &choices)?,
             omissions: Omissions::parse(settings)?,
             earlier_rows: EarlierRows::parse(settings)?,
             schemas: settings.boolean("schemas")?.unwrap_or(false),
@@ -223,27 +224,28 @@ impl Connector {
         };
         let captures = context.captures.clone().expect("invariant: an open source has them");
         let labels = Vec::from_iter(tables.iter().map(Table::label));
-        let requests = Requests::among(&committed.borrow());
+        let requests = RecopyRequests::among(&committed.borrow());
         let stored_alterations = position.alterations.clone();
         if let Some(lsn) = position.lsn
             && let Err(loss) = Slot::resumable(slot, &name, lsn, &context.pipeline)
         {
             if !requests.is_for_all() {
-                // The user may delete the pipeline instead, and an earlier release has noted nothing.
+                // The user may delete the pipeline instead, and an earlier release has noted
+                // nothing.
                 let published = labels.iter().filter(|label| position.known.contains_key(*label));
                 let published = Vec::from_iter(published.cloned());
                 captures.note(&published, &position.generation).await?;
                 return Err(loss);
             }
             Slot::remove(&connection, &name).await?;
-            position.start_anew(random_name());
+            position.start_new_generation(random_name());
         }
         let is_wanted = |oid: u32| tables.iter().any(|table| table.oid == oid);
         position.copied.retain(|oid| is_wanted(*oid));
         position.copying.take_if(|copying| !is_wanted(copying.table));
-        let seal = Seal::new(&system_identifier, &position.generation);
+        let cipher = KeyCipher::new(&system_identifier, &position.generation);
         if let Some(copying) = &mut position.copying
-            && !copying.restore_key(&seal)
+            && !copying.restore_key(&cipher)
             && let Some(table) = tables.iter().find(|table| table.oid == copying.table)
         {
             position.abandon_copy(&table.label());
@@ -252,10 +254,10 @@ impl Connector {
             position.known.retain(|label, _| tables.iter().any(|table| table.label() == *label));
             position.alterations.retain(|label| position.known.contains_key(label));
         }
-        let mut erased = Vec::new();
+        let mut tables_of_deleted_topics = Vec::new();
         if self.snapshot {
-            let pasts = captures.pasts(&labels, &position.generation).await?;
-            erased = succession::plan(&mut position, &tables, pasts, self.earlier_rows)?;
+            let histories = captures.histories(&labels, &position.generation).await?;
+            tables_of_deleted_topics = succession::plan(&mut position, &tables, histories, self.earlier_rows)?;
         }
         let members =
             Publication::members(&connection, &self.publication(context), &tables).await?;
@@ -270,7 +272,7 @@ impl Connector {
             }
             let is_renamed = known.is_none_or(|known| known.table != table.oid);
             let mut gap = known.filter(|_| !is_renamed).and_then(|known| member.gap_since(known));
-            if gap == Some(Gap::Options) && !self.snapshot && self.on_alter() == OnAlter::Ignore {
+            if gap == Some(PublicationGap::Options) && !self.snapshot && self.on_alter() == OnAlter::Ignore {
                 purlin_base::warn!(
                     "table {label}: the publication's options were set; its copies lack any changes \
                      that those have omitted"
@@ -278,7 +280,7 @@ impl Connector {
                 gap = None;
             }
             if !published.iter().flatten().any(|oid| *oid == table.oid)
-                || (gap == Some(Gap::Absence) && !self.snapshot)
+                || (gap == Some(PublicationGap::Absence) && !self.snapshot)
             {
                 return Err(Error::Fatal(format!(
                     "table {label} was removed from the publication, or the publication omits some \
@@ -286,7 +288,7 @@ impl Connector {
                      its changes, and run with `snapshot = true`"
                 )));
             }
-            if gap == Some(Gap::Options) && !self.snapshot {
+            if gap == Some(PublicationGap::Options) && !self.snapshot {
                 return Err(Error::Fatal(format!(
                     "the publication's options were set, so changes of table {label} may be missing; \
                      to copy it again, run with `snapshot = true`; if the options have published all \
@@ -300,8 +302,8 @@ impl Connector {
                 position.reset(table.oid);
             }
         }
-        let unnamed = match &self.publication {
-            Some(name) => Publication::unnamed(&connection, name, &tables).await?,
+        let implicitly_published = match &self.publication {
+            Some(name) => Publication::implicitly_published(&connection, name, &tables).await?,
             None => Vec::new(),
         };
         let connection = Arc::new(connection);
@@ -310,21 +312,21 @@ impl Connector {
             database: self.database.name().to_owned(),
             generation: position.generation.clone(),
         };
-        let scope = Scope {
+        let source_context = SourceContext {
             connection: connection.clone(),
             identity,
             salt: Salt::new(&system_identifier),
             subjects: Subjects::new(context, tables.len()).filter(|_| self.schemas),
             tables,
-            unnamed,
+            implicitly_published,
             sharing_topic: if context.has_topic_per_table { Vec::new() } else { labels.clone() },
             tombstones: self.tombstones,
             on_alter: self.on_alter(),
             keeps_detached_rows: self.keeps_detached_rows,
-            erased,
+            tables_of_deleted_topics,
             transforms: context.transforms,
         };
-        for cause in scope.review(&mut position).await? {
+        for cause in source_context.compare_with_catalog(&mut position).await? {
             purlin_base::warn!("{cause}");
         }
         for label in labels.iter().filter(|label| requests.is_for(label)) {
@@ -332,9 +334,9 @@ impl Connector {
         }
         // A copy cannot resume with other columns, or in the order of another key.
         if let Some(copying) = &position.copying {
-            let table = scope.table(copying.table);
+            let table = source_context.table(copying.table);
             if position.alterations.is_stale(&table.label())
-                || Copying::columns_of(table) != copying.columns
+                || CopyProgress::columns_of(table) != copying.columns
             {
                 position.abandon_copy(&table.label());
             }
@@ -346,10 +348,10 @@ impl Connector {
             published,
             members,
             verified_at: Instant::now(),
-            scope,
+            source_context,
             committed,
             position,
-            seal,
+            cipher,
             stored_alterations,
             captures,
             requests,
@@ -426,20 +428,21 @@ struct Reader {
     published: Option<Vec<u32>>,
     /// Each table's membership in the publication. `verified_at` is when these were last compared
     /// with the catalog.
-    members: Vec<Known>,
+    members: Vec<PublishedTable>,
     verified_at: Instant,
-    scope: Scope,
+    source_context: SourceContext,
     committed: watch::Receiver<Positions>,
     position: Position,
-    seal: Seal,
+    cipher: KeyCipher,
     /// The alterations as the runner has stored them, or is about to.
     stored_alterations: Alterations,
     captures: Captures,
-    /// The requests that the position has taken up. The next batch removes them.
-    requests: Requests,
+    /// The requests for new copies that were applied to the position. The next batch removes them.
+    requests: RecopyRequests,
     /// The task that waits for another request or a new topic, and says which has come.
     next_request: Option<(Task, oneshot::Receiver<Result<String, Error>>)>,
-    /// Why the attempt ends after the last batch. The next one takes a snapshot of the stale tables.
+    /// Why the attempt ends after the last batch. The next one takes a snapshot of the stale
+    /// tables.
     restart: Option<String>,
     /// The last position that was handed to the runner, and when.
     returned: Option<Position>,
@@ -459,7 +462,7 @@ impl Source for Reader {
     }
 
     fn described_tables(&self) -> Vec<String> {
-        self.scope.tables.iter().map(Table::label).collect()
+        self.source_context.tables.iter().map(Table::label).collect()
     }
 }
 
@@ -485,7 +488,7 @@ impl Reader {
                 && self.position.lsn >= Some(snapshot.lsn())
             {
                 self.stream = None;
-                snapshot.read(&self.scope, &mut self.position, &mut events).await?;
+                snapshot.read(&self.source_context, &mut self.position, &mut events).await?;
                 self.snapshot.take_if(|snapshot| snapshot.is_complete());
                 self.record_started();
                 return Ok(self.batch(events.into_records()));
@@ -499,7 +502,7 @@ impl Reader {
             }
             if self.verified_at.elapsed() >= limits::MONITOR_INTERVAL {
                 self.verify_tables().await?;
-                let causes = self.scope.review(&mut self.position).await?;
+                let causes = self.source_context.compare_with_catalog(&mut self.position).await?;
                 if !causes.is_empty() {
                     self.restart = Some(causes.join("; "));
                     return Ok(self.batch(Vec::new()));
@@ -509,16 +512,16 @@ impl Reader {
                 self.stream = Some(self.start_stream().await?);
             }
             let stream = self.stream.as_mut().expect("invariant: started above");
-            stream.read(&self.scope, &mut self.position, &mut events).await?;
+            stream.read(&self.source_context, &mut self.position, &mut events).await?;
             self.restart = stream.take_alteration();
             if self.restart.is_none() && self.snapshot.is_none() {
                 let step =
-                    self.probe.step(&self.settings.database, &self.scope, &mut self.position);
+                    self.probe.step(&self.settings.database, &self.source_context, &mut self.position);
                 self.restart = Box::pin(step).await?;
             }
             let has_caught_up = stream.is_idle()
                 && self.snapshot.is_none()
-                && probe::unverified_changes(&self.scope, &self.position).next().is_none()
+                && probe::unverified_changes(&self.source_context, &self.position).next().is_none()
                 && self.position.lsn >= Some(self.backlog_end);
             let records = events.into_records();
             // Storing a position without records lets the server remove the WAL of other tables.
@@ -537,7 +540,7 @@ impl Reader {
     fn watch_requests(&mut self) {
         let captures = self.captures.clone();
         let (sender, receiver) = oneshot::channel();
-        let labels = Vec::from_iter(self.scope.tables.iter().map(Table::label));
+        let labels = Vec::from_iter(self.source_context.tables.iter().map(Table::label));
         let work = async move {
             let cause = tokio::select! {
                 result = captures.await_request() => {
@@ -553,7 +556,7 @@ impl Reader {
     }
 
     fn record_started(&mut self) {
-        for (table, member) in std::iter::zip(&self.scope.tables, &self.members) {
+        for (table, member) in std::iter::zip(&self.source_context.tables, &self.members) {
             if self.position.has_started(table.oid) {
                 self.position.known.insert(table.label(), *member);
             }
@@ -563,7 +566,7 @@ impl Reader {
     /// Fails if a table was dropped, renamed or unpublished, which the stream does not report. The
     /// next attempt copies it again, or stops.
     async fn verify_tables(&mut self) -> Result<(), Error> {
-        let Scope { connection, tables, .. } = &self.scope;
+        let SourceContext { connection, tables, .. } = &self.source_context;
         let members = Publication::members(connection, &self.publication, tables).await?;
         self.settings.omissions.check(connection, tables).await?;
         self.verified_at = Instant::now();
@@ -575,7 +578,7 @@ impl Reader {
 
     fn batch(&mut self, records: Vec<Record>) -> Batch {
         if let Some(copying) = &mut self.position.copying {
-            copying.sealed_key.get_or_insert_with(|| self.seal.close(&copying.key));
+            copying.sealed_key.get_or_insert_with(|| self.cipher.encrypt(&copying.key));
         }
         self.returned = Some(self.position.clone());
         self.returned_at = Instant::now();
@@ -589,12 +592,12 @@ impl Reader {
     /// Sets up publication and slot, and takes a snapshot if a table needs one.
     async fn prepare(&mut self) -> Result<(), Error> {
         let position = &mut self.position;
-        let Scope { connection, tables, .. } = &self.scope;
+        let SourceContext { connection, tables, .. } = &self.source_context;
         let database = &self.settings.database;
         let changes = position.changes();
         let is_stored = |stored: &Positions| {
             changes.iter().all(|(key, json)| stored.get(key) == json.as_ref())
-                && Requests::among(stored).is_empty()
+                && RecopyRequests::among(stored).is_empty()
         };
         if self.committed.wait_for(is_stored).await.is_err() {
             return Err(Error::Outage("the position was not committed".to_owned()));
@@ -627,16 +630,16 @@ impl Reader {
         }
         if !self.settings.snapshot {
             // A stale table's copy was asked for, and must be finished once it has begun.
-            let is_owed = |table: &Table| {
+            let needs_copy = |table: &Table| {
                 let label = table.label();
                 position.alterations.is_stale(&label)
                     || position.alterations.history(&label).is_some()
             };
-            let skipped = tables.iter().filter(|table| !is_owed(table));
+            let skipped = tables.iter().filter(|table| !needs_copy(table));
             let mut oids: Vec<u32> = skipped.map(|table| table.oid).collect();
             oids.retain(|oid| !position.copied.contains(oid));
-            for (oid, definition) in self.scope.definitions(&oids).await? {
-                let table = self.scope.table(oid);
+            for (oid, definition) in self.source_context.definitions(&oids).await? {
+                let table = self.source_context.table(oid);
                 let label = table.label();
                 let empty = probe::empty_partitions(connection, table).await;
                 let empty = empty.or_cannot(&format!("read the partitions of table {label}"))?;
@@ -653,7 +656,7 @@ impl Reader {
         pending.sort_dyn_by_key(|table| position.copying(table.oid).is_none());
         if !pending.is_empty() {
             let now_ms = SystemClock.now().0;
-            let snapshot = Snapshot::take(database, &self.scope, &pending, now_ms).await?;
+            let snapshot = Snapshot::take(database, &self.source_context, &pending, now_ms).await?;
             if !tables.iter().any(|table| position.has_started(table.oid)) {
                 position.advance(snapshot.lsn());
             }
@@ -665,11 +668,11 @@ impl Reader {
     async fn start_stream(&mut self) -> Result<Stream, Error> {
         let name = &self.position.slot;
         let lsn = self.position.lsn.expect("invariant: set when the slot was created");
-        let slot = Slot::load_idle(&self.scope.connection, name, true).await?;
-        self.backlog_end = Slot::resumable(slot, name, lsn, &self.scope.identity.pipeline)?.wal_end;
+        let slot = Slot::load_idle(&self.source_context.connection, name, true).await?;
+        self.backlog_end = Slot::resumable(slot, name, lsn, &self.source_context.identity.pipeline)?.wal_end;
         let database = &self.settings.database;
-        let feed = Feed::start(database, name, &self.publication, lsn, self.committed.clone());
-        Ok(Stream::new(feed.await?, self.snapshot.as_ref().map(Snapshot::lsn)))
+        let slot_reader = SlotReader::start(database, name, &self.publication, lsn, self.committed.clone());
+        Ok(Stream::new(slot_reader.await?, self.snapshot.as_ref().map(Snapshot::lsn)))
     }
 }
 

@@ -1,4 +1,5 @@
-//! Stops a source whose tables show rows or columns that PostgreSQL does not publish under their names.
+//! Stops a source whose tables show rows or columns that PostgreSQL does not publish under their
+//! names.
 
 use crate::error::Error;
 use crate::postgres::catalog::Table;
@@ -27,7 +28,8 @@ impl Omissions {
 
     /// Fails if the events of `tables` would omit anything else.
     pub(super) async fn check(self, client: &Client, tables: &[Table]) -> Result<(), Error> {
-        // A child that is listed has its own children checked. A temporary one shows only in its session.
+        // A child that is listed has its own children checked. A temporary one shows only in its
+        // session.
         const QUERY: &str = "
             SELECT given,
                 (SELECT string_agg(quote_ident(attname), ', ' ORDER BY attnum) FROM pg_attribute

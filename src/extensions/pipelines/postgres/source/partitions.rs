@@ -27,9 +27,9 @@ impl Partition {
 
 /// The partitions of one table whose identity is not full, by the columns of that identity.
 #[derive(Default)]
-pub(super) struct Identities(BTreeMap<Vec<Arc<str>>, BTreeSet<u32>>);
+pub(super) struct PartitionIdentities(BTreeMap<Vec<Arc<str>>, BTreeSet<u32>>);
 
-impl Identities {
+impl PartitionIdentities {
     /// Records a partition's identity. Returns whether it is newly known to lack a full one.
     pub(super) fn describe(&mut self, partition: &Partition) -> bool {
         let mut was_known = false;

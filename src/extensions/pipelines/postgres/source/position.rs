@@ -4,7 +4,7 @@
 //! `lsn` and after the changes that `transaction` counts.
 
 use super::alterations::Alterations;
-use super::seal::Seal;
+use super::seal::KeyCipher;
 use crate::error::Error;
 use crate::positions::{PositionChanges, Positions};
 use crate::postgres::catalog::Table;
@@ -56,14 +56,15 @@ pub(super) struct Position {
     pub(super) copied: BTreeSet<u32>,
     /// The table whose snapshot is in progress.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(super) copying: Option<Copying>,
+    pub(super) copying: Option<CopyProgress>,
     /// The tables that the topic has had rows of, by `schema.table`, even if no longer captured.
     #[serde(default)]
-    pub(super) known: BTreeMap<String, Known>,
+    pub(super) known: BTreeMap<String, PublishedTable>,
     /// Only release 0.1.4 reads this. After a rollback, it would ignore alterations without it.
     #[serde(default)]
     checks_columns: bool,
-    /// The oldest transaction that ran at the last reading of the catalog, if a table is partitioned.
+    /// The oldest transaction that ran at the last reading of the catalog, if a table is
+    /// partitioned.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) horizon: Option<u32>,
     /// The tables' definitions. They are stored under their own keys, which [`Self::changes`]
@@ -72,49 +73,50 @@ pub(super) struct Position {
     pub(super) alterations: Alterations,
 }
 
-/// What a table's name stood for when its rows were published.
+/// The OID and the publication entry that a table's name referred to when its rows were published.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Known {
+pub(super) struct PublishedTable {
     /// The table's OID.
     pub(super) table: u32,
     /// The OID of its entry in the publication. Leaving and joining again gives a new one.
     pub(super) membership: u32,
     /// The publication's terms for the table. Releases before 0.2.0 did not store them.
     #[serde(default)]
-    pub(super) terms: Option<Terms>,
+    pub(super) terms: Option<PublicationTerms>,
 }
 
 /// What else decides whether a publication sends a table's changes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Terms {
+pub(super) struct PublicationTerms {
     /// The transaction that last wrote the publication's options or its owner.
     pub(super) options: u32,
     pub(super) owner: u32,
-    /// For a table that is published with its schema, a hash of the schema's entry in the publication,
-    /// and of the transaction that put the table there.
+    /// For a table that is published with its schema, a hash of the schema's entry in the
+    /// publication, and of the transaction that put the table there.
     pub(super) schema: Option<i32>,
 }
 
-impl Known {
+impl PublishedTable {
     /// Why the publication may have omitted changes of the table since `earlier`.
-    pub(super) fn gap_since(self, earlier: Self) -> Option<Gap> {
+    pub(super) fn gap_since(self, earlier: Self) -> Option<PublicationGap> {
         if self.membership != earlier.membership {
-            return Some(Gap::Absence);
+            return Some(PublicationGap::Absence);
         }
         let (now, before) = self.terms.zip(earlier.terms)?;
         if now.schema != before.schema {
-            return Some(Gap::Absence);
+            return Some(PublicationGap::Absence);
         }
-        (now.options != before.options && now.owner == before.owner).then_some(Gap::Options)
+        (now.options != before.options && now.owner == before.owner).then_some(PublicationGap::Options)
     }
 }
 
 /// A reason to doubt that a publication has sent all changes of a table.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Gap {
+pub(super) enum PublicationGap {
     /// The table was out of the publication for a while.
     Absence,
-    /// The publication's options were set. Nothing tells whether they ever had other values.
+    /// The publication's options were set. The catalog does not show whether they ever had other
+    /// values.
     Options,
 }
 
@@ -130,12 +132,13 @@ pub(super) struct Sequence {
 
 /// The progress of a table's snapshot, which is read in key order.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Copying {
+pub(super) struct CopyProgress {
     /// The table's OID.
     pub(super) table: u32,
     /// See [`Self::columns_of`].
     pub(super) columns: Vec<i16>,
-    /// The key of the last row, or the `Frontier` of a table without one. Release 1691147 stored it.
+    /// The key of the last row, or the `CopyCursor` of a table without one. Release 1691147 stored
+    /// it.
     #[serde(default, skip_serializing)]
     pub(super) key: Vec<String>,
     /// The encrypted form of `key`, which is what is stored.
@@ -149,8 +152,9 @@ pub(super) struct Copying {
     pub(super) is_doubtful: bool,
 }
 
-impl Copying {
-    /// Returns the numbers of the key's columns. Without a key, it is 0 and those of all published ones.
+impl CopyProgress {
+    /// Returns the numbers of the key's columns. For a table without a key, it returns 0 followed
+    /// by the numbers of all published columns.
     pub(super) fn columns_of(table: &Table) -> Vec<i16> {
         if table.key.is_empty() {
             let published = table.columns.iter().filter(|column| !column.is_generated);
@@ -164,9 +168,9 @@ impl Copying {
     }
 
     /// Decrypts the stored key. Returns false if there is no key to resume at.
-    pub(super) fn restore_key(&mut self, seal: &Seal) -> bool {
+    pub(super) fn restore_key(&mut self, cipher: &KeyCipher) -> bool {
         if let Some(sealed) = &self.sealed_key {
-            self.key = seal.open(sealed).unwrap_or_default();
+            self.key = cipher.decrypt(sealed).unwrap_or_default();
         }
         !self.key.is_empty()
     }
@@ -236,7 +240,7 @@ impl Position {
     }
 
     /// The progress of this table's snapshot, if it is in progress.
-    pub(super) fn copying(&self, table: u32) -> Option<&Copying> {
+    pub(super) fn copying(&self, table: u32) -> Option<&CopyProgress> {
         self.copying.as_ref().filter(|copying| copying.table == table)
     }
 
@@ -255,12 +259,12 @@ impl Position {
     }
 
     /// Forgets what the former slot has published, so that every table is copied again.
-    pub(super) fn start_anew(&mut self, generation: String) {
+    pub(super) fn start_new_generation(&mut self, generation: String) {
         let former = std::mem::replace(self, Self::new(self.slot.clone(), generation));
         self.known = former.known;
         self.checks_columns = former.checks_columns;
         self.alterations = former.alterations;
-        self.alterations.start_anew();
+        self.alterations.start_new_generation();
     }
 
     /// Whether the topic holds any rows of the table.
@@ -272,7 +276,7 @@ impl Position {
 /// Returns the tables whose rows a source has published. It is `None` for another kind of source.
 pub(crate) fn captured_tables(positions: &Positions) -> Option<Vec<String>> {
     let position = Position::stored(positions).ok()??;
-    let is_captured = |(label, known): &(&String, &Known)| {
+    let is_captured = |(label, known): &(&String, &PublishedTable)| {
         position.has_started(known.table) || position.alterations.is_stale(label)
     };
     Some(position.known.iter().filter(is_captured).map(|(label, _)| label.clone()).collect())

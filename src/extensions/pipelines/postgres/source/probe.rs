@@ -3,9 +3,9 @@
 use super::alterations::OnAlter;
 use super::digest::Digest;
 use super::position::{Lsn, Position};
-use super::provenance::{Link, Relogging, older_than, written_by};
-use super::scope::Scope;
-use super::unverified::{Changes, Rewrite, UnverifiedPartitions};
+use super::provenance::{Attachment, SetLoggedTrace, older_than, written_by};
+use super::scope::SourceContext;
+use super::unverified::{PartitionChanges, Rewrite, UnverifiedPartitions};
 use super::writers::precedes;
 use crate::error::Error;
 use crate::limits::postgres as limits;
@@ -15,13 +15,13 @@ use tokio::time::Instant;
 use tokio_postgres::Client;
 use tokio_postgres::error::SqlState;
 
-const DEPARTURE: &str = "a partition was detached or dropped";
+const DETACHED_CAUSE: &str = "a partition was detached or dropped";
 
 /// Why a table's published rows are wrong.
-enum Fault {
+enum Discrepancy {
     /// A partition with rows has left the table. Old partitions are often removed because a copy
     /// archives their rows.
-    Departure,
+    Detachment,
     Other(String),
 }
 
@@ -30,26 +30,29 @@ pub(super) struct Probe {
     /// The unverified partitions that wait for the stream, by the OID of their table.
     round: Vec<(u32, UnverifiedPartitions)>,
     /// The transactions that had not ended when the round began.
-    pending: Pending,
-    /// Up to here, the WAL has the other transactions. `None` until it is read.
+    pending: RunningTransactions,
+    /// The LSN up to which the WAL holds all transactions that are not pending. `None` until it is
+    /// read.
     end: Option<Lsn>,
-    /// Whether the first look has found faults. A change that the stream had yet to bring may explain them.
-    is_second_look: bool,
-    /// When the next look is due, after a fault or a locked partition.
+    /// Whether the first check has found discrepancies. They are checked again, because a change
+    /// that the stream had not delivered yet may explain them.
+    is_recheck: bool,
+    /// When the next check is due, after a discrepancy or a locked partition.
     retry_at: Option<Instant>,
-    /// Whether the last look has met a lock.
-    is_locked_out: bool,
+    /// Whether the last check timed out on a lock.
+    has_met_lock: bool,
 }
 
 #[derive(Default)]
-struct Pending {
+struct RunningTransactions {
     running: Vec<u32>,
     /// The first transaction id that had not been assigned.
     next: u32,
 }
 
-impl Pending {
-    /// An SQL condition for the rows of other transactions, and for those of savepoints in the running ones.
+impl RunningTransactions {
+    /// An SQL condition for the rows of other transactions, and for those of savepoints in the
+    /// running ones.
     fn others(&self) -> String {
         format!("{} AND NOT {}", older_than(self.next), written_by(&self.running))
     }
@@ -61,10 +64,10 @@ impl Probe {
     pub(super) async fn step(
         &mut self,
         database: &Database,
-        scope: &Scope,
+        source_context: &SourceContext,
         position: &mut Position,
     ) -> Result<Option<String>, Error> {
-        if !self.is_due(scope, position).await.or_cannot("read the end of the WAL")? {
+        if !self.is_due(source_context, position).await.or_cannot("read the end of the WAL")? {
             return Ok(None);
         }
         let connection = database.connect().await?;
@@ -72,56 +75,56 @@ impl Probe {
         let setting = format!("SET lock_timeout = {}", limits::PROBE_LOCK_TIMEOUT.as_millis());
         connection.batch_execute(&setting).await.or_cannot("limit the wait for locks")?;
         self.end = None;
-        let was_locked_out = std::mem::take(&mut self.is_locked_out);
-        for (oid, doubts) in std::mem::take(&mut self.round) {
-            let table = scope.table(oid);
+        let had_met_lock = std::mem::take(&mut self.has_met_lock);
+        for (oid, unverified) in std::mem::take(&mut self.round) {
+            let table = source_context.table(oid);
             let label = table.label();
-            let now = position.alterations.doubts(&label);
-            let Some(now) = now.filter(|now| !now.was_truncated_since(&doubts)) else { continue };
+            let now = position.alterations.unverified(&label);
+            let Some(now) = now.filter(|now| !now.was_truncated_since(&unverified)) else { continue };
             let rows =
-                Rows { client: &connection, scope, table, doubts: now, pending: &self.pending };
-            let fault = match rows.fault(doubts.open()).await {
+                Rows { client: &connection, source_context, table, unverified: now, pending: &self.pending };
+            let discrepancy = match rows.discrepancy(unverified.open()).await {
                 Err(error) if error.code() == Some(&SqlState::LOCK_NOT_AVAILABLE) => {
-                    if !was_locked_out {
+                    if !had_met_lock {
                         purlin_base::info!(table = ?label, "waiting to examine a locked partition");
                     }
-                    self.is_locked_out = true;
+                    self.has_met_lock = true;
                     self.retry_at = Some(Instant::now() + limits::MONITOR_INTERVAL);
                     continue;
                 }
-                fault => fault.or_cannot(&format!("read a partition of table {label}"))?,
+                discrepancy => discrepancy.or_cannot(&format!("read a partition of table {label}"))?,
             };
-            if fault.is_some() && !self.is_second_look {
+            if discrepancy.is_some() && !self.is_recheck {
                 self.retry_at = Some(Instant::now() + limits::ASYNC_COMMIT_DELAY);
-                self.round.push((oid, doubts));
+                self.round.push((oid, unverified));
                 continue;
             }
-            let fault = match fault {
-                Some(Fault::Departure) if scope.keeps_detached_rows.is_none() => {
+            let discrepancy = match discrepancy {
+                Some(Discrepancy::Detachment) if source_context.keeps_detached_rows.is_none() => {
                     return Err(Error::Fatal(format!(
-                        "table {label}: {DEPARTURE}, and its rows are still in the table's copies; set \
+                        "table {label}: {DETACHED_CAUSE}, and its rows are still in the table's copies; set \
                          detached_rows = \"delete\" in [source] to copy the table again without them, \
                          or detached_rows = \"keep\" to leave them there"
                     )));
                 }
-                Some(Fault::Departure) => Some(DEPARTURE.to_owned()),
-                Some(Fault::Other(cause)) => Some(cause),
+                Some(Discrepancy::Detachment) => Some(DETACHED_CAUSE.to_owned()),
+                Some(Discrepancy::Other(cause)) => Some(cause),
                 None => None,
             };
             let cause =
-                position.alterations.settle(&label, doubts.open(), fault, scope.on_alter)?;
+                position.alterations.mark_verified(&label, unverified.open(), discrepancy, source_context.on_alter)?;
             if cause.is_some() {
                 return Ok(cause);
             }
         }
-        self.is_second_look = !self.round.is_empty();
+        self.is_recheck = !self.round.is_empty();
         Ok(None)
     }
 
     /// Begins a round if there is none, and returns whether the stream has caught up with it.
     async fn is_due(
         &mut self,
-        scope: &Scope,
+        source_context: &SourceContext,
         position: &Position,
     ) -> Result<bool, tokio_postgres::Error> {
         const PENDING: &str = "
@@ -132,17 +135,17 @@ impl Probe {
         }
         if self.round.is_empty() {
             self.round.extend(
-                unverified_changes(scope, position)
-                    .map(|(oid, uncertainty)| (oid, uncertainty.clone())),
+                unverified_changes(source_context, position)
+                    .map(|(oid, unverified)| (oid, unverified.clone())),
             );
             if self.round.is_empty() {
                 return Ok(false);
             }
-            let row = scope.connection.query_one(PENDING, &[]).await?;
-            self.pending = Pending { running: row.get(0), next: row.get(1) };
+            let row = source_context.connection.query_one(PENDING, &[]).await?;
+            self.pending = RunningTransactions { running: row.get(0), next: row.get(1) };
         }
         if self.end.is_none() {
-            self.end = Some(scope.wal_end().await?);
+            self.end = Some(source_context.wal_end().await?);
         }
         Ok(position.lsn >= self.end)
     }
@@ -150,16 +153,16 @@ impl Probe {
 
 /// Returns the copied tables that have unverified changes, each with its OID.
 pub(super) fn unverified_changes<'a>(
-    scope: &'a Scope,
+    source_context: &'a SourceContext,
     position: &'a Position,
 ) -> impl Iterator<Item = (u32, &'a UnverifiedPartitions)> {
-    let tables = scope
+    let tables = source_context
         .tables
         .iter()
-        .filter(|table| scope.examines_files(table) && position.copied.contains(&table.oid));
+        .filter(|table| source_context.examines_files(table) && position.copied.contains(&table.oid));
     tables.filter_map(|table| {
-        let doubts = position.alterations.doubts(&table.label())?;
-        doubts.open().is_open().then_some((table.oid, doubts))
+        let unverified = position.alterations.unverified(&table.label())?;
+        unverified.open().is_open().then_some((table.oid, unverified))
     })
 }
 
@@ -176,13 +179,13 @@ pub(super) async fn empty_partitions(
     Ok(client.query_one(QUERY, &[&table.oid]).await?.get(0))
 }
 
-/// The rows of one table, when the stream has brought all transactions but the `pending` ones.
+/// The rows of one table, when the stream has delivered all transactions but the `pending` ones.
 struct Rows<'a> {
     client: &'a Client,
-    scope: &'a Scope,
+    source_context: &'a SourceContext,
     table: &'a Table,
-    doubts: &'a UnverifiedPartitions,
-    pending: &'a Pending,
+    unverified: &'a UnverifiedPartitions,
+    pending: &'a RunningTransactions,
 }
 
 /// A partition as the catalog has it now.
@@ -202,27 +205,28 @@ struct FirstRow {
 
 impl Rows<'_> {
     /// Why the table's published rows are wrong after these changes, if they are.
-    async fn fault(&self, changes: &Changes) -> Result<Option<Fault>, tokio_postgres::Error> {
-        let Scope { keeps_detached_rows, on_alter, .. } = self.scope;
+    async fn discrepancy(&self, changes: &PartitionChanges) -> Result<Option<Discrepancy>, tokio_postgres::Error> {
+        let SourceContext { keeps_detached_rows, on_alter, .. } = self.source_context;
         let is_kept = keeps_detached_rows.unwrap_or(*on_alter == OnAlter::Ignore);
-        let has_departure = self.has_departure(changes).await?;
-        // This comes first, since the copy for any other fault would delete the rows unasked.
-        if has_departure && !is_kept {
-            return Ok(Some(Fault::Departure));
+        let has_detachment = self.has_detachment(changes).await?;
+        // This comes first, since the new copy for any other discrepancy would delete the detached
+        // rows without the user's consent.
+        if has_detachment && !is_kept {
+            return Ok(Some(Discrepancy::Detachment));
         }
-        let fault = self.difference(changes).await?;
-        if has_departure && fault.is_none() {
+        let discrepancy = self.find_difference(changes).await?;
+        if has_detachment && discrepancy.is_none() {
             purlin_base::warn!(
-                "table {}: {DEPARTURE}, and its rows stay in the table's copies until it is copied again",
+                "table {}: {DETACHED_CAUSE}, and its rows stay in the table's copies until it is copied again",
                 self.table.label()
             );
         }
-        Ok(fault.map(Fault::Other))
+        Ok(discrepancy.map(Discrepancy::Other))
     }
 
     /// Whether a partition with published rows has left the table.
-    async fn has_departure(&self, changes: &Changes) -> Result<bool, tokio_postgres::Error> {
-        for &oid in changes.left.iter().filter(|oid| !self.doubts.open().unwritten.contains(oid)) {
+    async fn has_detachment(&self, changes: &PartitionChanges) -> Result<bool, tokio_postgres::Error> {
+        for &oid in changes.left.iter().filter(|oid| !self.unverified.open().unwritten.contains(oid)) {
             if self.partition(oid).await?.is_none() {
                 return Ok(true);
             }
@@ -231,7 +235,7 @@ impl Rows<'_> {
     }
 
     /// Why the published rows of the present partitions are wrong, if they are.
-    async fn difference(&self, changes: &Changes) -> Result<Option<String>, tokio_postgres::Error> {
+    async fn find_difference(&self, changes: &PartitionChanges) -> Result<Option<String>, tokio_postgres::Error> {
         if !changes.returned.is_empty() {
             return Ok(Some("a partition was attached again".to_owned()));
         }
@@ -240,8 +244,8 @@ impl Rows<'_> {
             if partition.is_unlogged {
                 return Ok(Some(format!("partition {} is unlogged", partition.name)));
             }
-            let Some(link) = Link::load(self.client, oid, &changes.joined).await? else { continue };
-            let Some(suspect) = link.suspect_rows(self.table, &self.scope.salt, self.doubts) else {
+            let Some(link) = Attachment::load(self.client, oid, &changes.joined).await? else { continue };
+            let Some(suspect) = link.suspect_rows(self.table, &self.source_context.salt, self.unverified) else {
                 continue;
             };
             let suspect = format!("{suspect} AND {}", self.pending.others());
@@ -252,11 +256,12 @@ impl Rows<'_> {
                 )));
             }
         }
-        self.loss(changes).await
+        self.find_lost_rows(changes).await
     }
 
-    /// The fault of a partition whose file was replaced or truncated. The first rows clear most partitions.
-    async fn loss(&self, changes: &Changes) -> Result<Option<String>, tokio_postgres::Error> {
+    /// Finds a partition that has lost rows because its file was replaced or truncated. Most
+    /// partitions are verified by their first rows alone.
+    async fn find_lost_rows(&self, changes: &PartitionChanges) -> Result<Option<String>, tokio_postgres::Error> {
         if changes.rewritten.is_empty() && changes.witnesses.is_empty() {
             return Ok(None);
         }
@@ -265,26 +270,27 @@ impl Rows<'_> {
             let start = first_rows.partition_point(|row| row.partition < oid);
             first_rows[start..].iter().take_while(move |row| row.partition == oid)
         };
-        let reloggings = Relogging::load(self.client, changes).await?;
+        let set_logged_traces = SetLoggedTrace::load(self.client, changes).await?;
         let empty = empty_partitions(self.client, self.table).await?;
         for &Rewrite { oid, horizon, is_published, is_plain, .. } in &changes.rewritten {
-            // The truncation of an ordinary table is published, so only `ALTER TABLE` can hide changes.
+            // The truncation of an ordinary table is published, so only `ALTER TABLE` can hide
+            // changes.
             if is_plain && !self.table.is_partitioned {
                 continue;
             }
-            let is_unwritten = self.doubts.open().unwritten.contains(&oid);
-            let is_cleared = match (is_unwritten, is_published) {
+            let is_unwritten = self.unverified.open().unwritten.contains(&oid);
+            let is_verified = match (is_unwritten, is_published) {
                 (true, _) => empty.contains(&oid),
                 (false, true) => !rows_of(oid).any(|row| {
-                    reloggings
+                    set_logged_traces
                         .iter()
-                        .any(|relogging| relogging.has_written(oid, row.xid, row.command))
+                        .any(|trace| trace.has_written(oid, row.xid, row.command))
                 }),
                 (false, false) => {
                     rows_of(oid).any(|row| horizon.is_some_and(|xid| precedes(row.xid, xid)))
                 }
             };
-            if is_cleared {
+            if is_verified {
                 continue;
             }
             let Some(partition) = self.partition(oid).await? else { continue };
@@ -302,13 +308,13 @@ impl Rows<'_> {
                 }));
             }
         }
-        for (oid, row) in Vec::from_iter(self.doubts.open().witnesses.since(&changes.witnesses)) {
+        for (oid, row) in Vec::from_iter(self.unverified.open().witnesses.since(&changes.witnesses)) {
             if rows_of(oid).any(|first| Some(first.digest) == row) {
                 continue;
             }
             let Some(partition) = self.partition(oid).await? else { continue };
             let row =
-                row.map_or("false".to_owned(), |row| self.scope.salt.rows_sql(self.table, row));
+                row.map_or("false".to_owned(), |row| self.source_context.salt.rows_sql(self.table, row));
             let sentinel = format!("tableoid = {oid} AND {} AND {row}", self.pending.others());
             if !self.has_row(&partition, &sentinel).await? {
                 let name = partition.name;
@@ -324,7 +330,7 @@ impl Rows<'_> {
     async fn first_rows(&self) -> Result<Vec<FirstRow>, tokio_postgres::Error> {
         let query = format!(
             "SELECT tableoid, xmin::text::oid, cmin::text::oid, {} FROM {} WHERE ctid <= '(0,16)' AND {} ORDER BY 1",
-            self.scope.salt.digest_sql(self.table),
+            self.source_context.salt.digest_sql(self.table),
             self.table.sql(),
             self.pending.others()
         );
@@ -343,8 +349,8 @@ impl Rows<'_> {
             SELECT oid::regclass::text, relkind = 'r' AND relpersistence = 'u',
                 coalesce(pg_get_partition_constraintdef(oid), 'true')
             FROM pg_class WHERE oid = $1 AND $2::oid IN (SELECT pg_partition_ancestors(oid) UNION SELECT oid)";
-        // The role may read only the whole table. The bounds let the server skip the other partitions,
-        // unless they are hashed.
+        // The role may read only the whole table. The bounds let the server skip the other
+        // partitions, unless they are hashed.
         Ok(self.client.query_opt(QUERY, &[&oid, &self.table.oid]).await?.map(|row| Partition {
             name: row.get(0),
             is_unlogged: row.get(1),

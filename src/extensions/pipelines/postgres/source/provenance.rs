@@ -1,12 +1,13 @@
-//! Tells the rows of a partition that the topic has had from those that it has not, by their transaction ids.
+//! Tells the rows of a partition that the topic has had from those that it has not, by their
+//! transaction ids.
 //!
-//! `ATTACH PARTITION` locks the new partition, so any other transaction wrote to it either wholly before,
-//! or afterwards and in the stream. But a row has the id of its savepoint, which the stream does not tell.
-//! A row that neither side can claim is doubtful.
+//! `ATTACH PARTITION` locks the new partition, so any other transaction wrote to it either wholly
+//! before, or afterwards and in the stream. But a row has the id of its savepoint, which the stream
+//! does not report. A row that cannot be assigned to either case is doubtful.
 
 use super::digest::Salt;
-use super::unverified::{Changes, Departure, UnverifiedPartitions};
-use super::writers::{Writers, precedes};
+use super::unverified::{PartitionChanges, Detachment, UnverifiedPartitions};
+use super::writers::{PartitionWriters, precedes};
 use crate::postgres::catalog::{Table, list};
 use std::ops::RangeInclusive;
 use tokio_postgres::{Client, Error};
@@ -24,31 +25,31 @@ impl Provenance {
         client: &Client,
         table: &Table,
         salt: &Salt,
-        doubts: &UnverifiedPartitions,
-        changes: &Changes,
+        unverified: &UnverifiedPartitions,
+        changes: &PartitionChanges,
     ) -> Result<Self, Error> {
         let mut rows = Self::default();
         for &oid in &changes.joined {
-            let Some(link) = Link::load(client, oid, &changes.joined).await? else { continue };
-            rows.unsent.push(link.unsent_rows(doubts));
-            rows.doubtful.extend(link.suspect_rows(table, salt, doubts));
+            let Some(link) = Attachment::load(client, oid, &changes.joined).await? else { continue };
+            rows.unsent.push(link.unsent_rows(unverified));
+            rows.doubtful.extend(link.suspect_rows(table, salt, unverified));
         }
-        for &Departure { oid, horizon } in &changes.returned {
+        for &Detachment { oid, horizon } in &changes.returned {
             let query = "SELECT relid::oid FROM pg_partition_tree($1::oid) WHERE isleaf";
             let is_older = horizon.map_or("false".to_owned(), older_than);
             for leaf in client.query(query, &[&oid]).await? {
                 rows.add(changes, leaf.get(0), &format!("NOT ({is_older})"));
             }
         }
-        let all = Relogging::load(client, changes).await?;
+        let all = SetLoggedTrace::load(client, changes).await?;
         for rewrite in &changes.rewritten {
-            let own = all.iter().filter(|relogging| relogging.partition == rewrite.oid);
-            rows.add(changes, rewrite.oid, &any(own.map(Relogging::rows)));
+            let matching = all.iter().filter(|trace| trace.partition == rewrite.oid);
+            rows.add(changes, rewrite.oid, &any(matching.map(SetLoggedTrace::rows)));
         }
         Ok(rows)
     }
 
-    fn add(&mut self, changes: &Changes, partition: u32, doubtful: &str) {
+    fn add(&mut self, changes: &PartitionChanges, partition: u32, doubtful: &str) {
         match changes.unwritten.contains(&partition) {
             true => self.unsent.push(format!("tableoid = {partition}")),
             false => self.doubtful.push(format!("tableoid = {partition} AND {doubtful}")),
@@ -66,19 +67,20 @@ impl Provenance {
     }
 }
 
-/// The rows of a partition that `SET LOGGED` may have written. It writes them all anew, in the command that
-/// updates the partition's row in `pg_class`. After a `TRUNCATE`, they come in later commands.
-pub(super) struct Relogging {
+/// The rows of a partition that `SET LOGGED` may have written. It writes them all anew, in the
+/// command that updates the partition's row in `pg_class`. After a `TRUNCATE`, they come in later
+/// commands.
+pub(super) struct SetLoggedTrace {
     partition: u32,
     xid: u32,
     commands: RangeInclusive<u32>,
 }
 
-impl Relogging {
+impl SetLoggedTrace {
     /// Loads the traces that `SET LOGGED` may have left in the rewritten partitions.
-    pub(super) async fn load(client: &Client, changes: &Changes) -> Result<Vec<Self>, Error> {
-        // If a later command has updated that row, the link to a new TOAST table still tells. So may the
-        // indexes, which are rebuilt some commands later.
+    pub(super) async fn load(client: &Client, changes: &PartitionChanges) -> Result<Vec<Self>, Error> {
+        // If a later command has updated that row, the link to a new TOAST table still shows the
+        // rewrite. So may the indexes, which are rebuilt some commands later.
         const QUERY: &str = "
             SELECT c.oid, trace.* FROM pg_class c CROSS JOIN LATERAL (
                 SELECT 'table', c.xmin::text::oid, c.cmin::text::oid, c.cmin::text::oid
@@ -102,20 +104,20 @@ impl Relogging {
                 xid: row.get(2),
                 commands: row.get(3)..=row.get(4),
             }));
-            let excused = Self::table_rewrite(&traces, changes);
-            all.extend(traces.into_iter().filter(|trace| Some(trace.xid) != excused));
+            let table_rewrite_xid = Self::table_rewrite(&traces, changes);
+            all.extend(traces.into_iter().filter(|trace| Some(trace.xid) != table_rewrite_xid));
         }
         Ok(all)
     }
 
-    /// The transaction that has rewritten the whole table. It leaves the same `traces`, and replaces all
-    /// older ones, except in partitions that were attached afterwards.
-    fn table_rewrite(traces: &[Self], changes: &Changes) -> Option<u32> {
-        let oldest = |has_arrived: bool| {
-            let own =
-                traces.iter().filter(|trace| changes.has_arrived(trace.partition) == has_arrived);
-            own.map(|trace| trace.xid)
-                .reduce(|one, other| if precedes(one, other) { one } else { other })
+    /// The transaction that has rewritten the whole table. It leaves the same `traces`, and
+    /// replaces all older ones, except in partitions that were attached afterwards.
+    fn table_rewrite(traces: &[Self], changes: &PartitionChanges) -> Option<u32> {
+        let oldest = |was_attached: bool| {
+            let matching =
+                traces.iter().filter(|trace| changes.was_attached(trace.partition) == was_attached);
+            matching.map(|trace| trace.xid)
+                .reduce(|oldest, other| if precedes(oldest, other) { oldest } else { other })
         };
         changes.is_table_rewritten.then(|| oldest(false).or_else(|| oldest(true))).flatten()
     }
@@ -138,7 +140,7 @@ const COMMAND: &str = "cmin::text::int8";
 const IS_UNTOUCHED: &str = "xmax = '0'::xid";
 
 /// How a table became a partition.
-pub(super) struct Link {
+pub(super) struct Attachment {
     /// The tables that hold its rows and are new to the source's table: itself, or its own
     /// partitions.
     leaves: Vec<u32>,
@@ -150,14 +152,15 @@ pub(super) struct Link {
     is_attached: bool,
 }
 
-impl Link {
+impl Attachment {
     /// Loads how table `oid` was attached. Returns `None` if it is not a partition.
     pub(super) async fn load(
         client: &Client,
         oid: u32,
         new: &[u32],
     ) -> Result<Option<Self>, Error> {
-        // The row of a system column stays as it was created. Attaching rewrites those of all others.
+        // The row of a system column stays as it was created. Attaching rewrites those of all
+        // others.
         const QUERY: &str = "
             SELECT ARRAY(SELECT relid::oid FROM pg_partition_tree(h.inhrelid)
                     WHERE isleaf AND relid::oid = ANY($2)),
@@ -176,10 +179,10 @@ impl Link {
     }
 
     /// Returns a condition for the rows that the partition had before it was attached.
-    fn unsent_rows(&self, doubts: &UnverifiedPartitions) -> String {
+    fn unsent_rows(&self, unverified: &UnverifiedPartitions) -> String {
         let Self { xid, command, .. } = self;
-        let is_new = |leaf: &&u32| self.creation.is_some() || !doubts.may_have_forgotten(**leaf);
-        any(self.leaves.iter().filter(is_new).map(|&leaf| match doubts.writers(leaf) {
+        let is_new = |leaf: &&u32| self.creation.is_some() || !unverified.may_have_forgotten(**leaf);
+        any(self.leaves.iter().filter(is_new).map(|&leaf| match unverified.writers(leaf) {
             None => format!("tableoid = {leaf}"),
             Some(writers) => format!(
                 "tableoid = {leaf} AND ({} OR xmin = '{xid}'::xid AND {IS_UNTOUCHED} AND {COMMAND} < {command})",
@@ -194,10 +197,10 @@ impl Link {
         &self,
         table: &Table,
         salt: &Salt,
-        doubts: &UnverifiedPartitions,
+        unverified: &UnverifiedPartitions,
     ) -> Option<String> {
         let rows = self.leaves.iter().map(|&leaf| {
-            let writers = doubts.writers(leaf);
+            let writers = unverified.writers(leaf);
             let mut sent = writers.map(|writers| self.rows_of(writers)).unwrap_or_default();
             // No other transaction could see the table before it was attached.
             if let Some(created) = self.creation {
@@ -212,8 +215,8 @@ impl Link {
         self.is_attached.then(|| any(rows))
     }
 
-    /// Conditions for rows that the stream has brought.
-    fn rows_of(&self, writers: &Writers) -> Vec<String> {
+    /// Returns SQL conditions for the rows that the stream has delivered.
+    fn rows_of(&self, writers: &PartitionWriters) -> Vec<String> {
         let first = writers.first();
         // The first writer may have attached the table in a savepoint, or written to it before it
         // was detached.
@@ -239,7 +242,7 @@ impl Link {
 /// Returns a condition for streamed rows, which holds if the partition was empty before the
 /// stream's first row. The first row of a new file takes its first slot. `VACUUM` can free that
 /// slot, but only after the transactions that overlap the load have ended.
-fn rows_if_it_was_empty(table: &Table, salt: &Salt, writers: &Writers) -> Option<String> {
+fn rows_if_it_was_empty(table: &Table, salt: &Salt, writers: &PartitionWriters) -> Option<String> {
     Some(format!(
         "NOT ({}) AND EXISTS (SELECT FROM {} WHERE tableoid = {} AND ctid = '(0,1)' AND {})",
         older_than(writers.oldest()),
@@ -250,7 +253,7 @@ fn rows_if_it_was_empty(table: &Table, salt: &Salt, writers: &Writers) -> Option
 }
 
 fn any(conditions: impl IntoIterator<Item = String>) -> String {
-    let all = conditions.into_iter().fold(String::new(), |all, one| all + " OR " + &one);
+    let all = conditions.into_iter().fold(String::new(), |all, condition| all + " OR " + &condition);
     format!("(false{all})")
 }
 

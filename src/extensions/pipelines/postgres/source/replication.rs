@@ -71,12 +71,12 @@ pub(super) async fn export_snapshot(database: &Database) -> Result<Export, Error
 
 /// The messages of a slot. A task of its own reads them and sends status messages, so that the
 /// server keeps the connection under back pressure.
-pub(super) struct Feed {
+pub(super) struct SlotReader {
     chunks: mpsc::Receiver<Result<Vec<Bytes>, Error>>,
     _task: Task,
 }
 
-impl Feed {
+impl SlotReader {
     /// Starts with the first transaction that committed at or after `lsn`. The names are valid.
     pub(super) async fn start(
         database: &Database,
@@ -94,7 +94,7 @@ impl Feed {
         connection.run(&command).await?;
         let (sender, chunks) = mpsc::channel(1);
         let task = Task::spawn("postgres replication", async move {
-            if let Err(error) = pump(connection, committed, &sender).await {
+            if let Err(error) = forward_messages(connection, committed, &sender).await {
                 let _ = sender.send(Err(error)).await;
             }
         });
@@ -113,7 +113,7 @@ impl Feed {
     }
 }
 
-async fn pump(
+async fn forward_messages(
     mut connection: WalSender,
     committed: watch::Receiver<Positions>,
     sender: &mpsc::Sender<Result<Vec<Bytes>, Error>>,

@@ -1,4 +1,4 @@
-//! What the snapshot and the stream need of their source, and how both describe a table.
+//! The state that a source's snapshot and stream share, and how both describe a table to sinks.
 
 use super::alterations::OnAlter;
 use super::definition::Definition;
@@ -20,14 +20,15 @@ use tokio_postgres::types::PgLsn;
 /// the catalog shows it.
 const CATALOG_ATTEMPTS: usize = 5;
 
-pub(super) struct Scope {
+pub(super) struct SourceContext {
     pub(super) connection: Arc<Connection>,
     pub(super) identity: Identity,
     pub(super) salt: Salt,
     pub(super) tables: Vec<Table>,
-    /// The ordinary tables that are published with their schema or database. `SET UNLOGGED` takes them
-    /// out of the publication, and only their files show that, so each is examined like a partition.
-    pub(super) unnamed: Vec<u32>,
+    /// The ordinary tables that are published with their schema or database. `SET UNLOGGED` takes
+    /// them out of the publication, and only their files show that, so each is examined like a
+    /// partition.
+    pub(super) implicitly_published: Vec<u32>,
     /// The names of all tables, unless each has its own topic.
     pub(super) sharing_topic: Vec<String>,
     pub(super) tombstones: bool,
@@ -35,14 +36,14 @@ pub(super) struct Scope {
     /// The setting `detached_rows`. It is `None` until the user has chosen.
     pub(super) keeps_detached_rows: Option<bool>,
     /// The tables whose earlier rows were published by a deleted pipeline, in a deleted topic.
-    pub(super) erased: Vec<String>,
+    pub(super) tables_of_deleted_topics: Vec<String>,
     /// `None` unless the source registers schemas.
     pub(super) subjects: Option<Subjects>,
     /// Whether jq replaces the events, which then need not have the table's columns.
     pub(super) transforms: bool,
 }
 
-impl Scope {
+impl SourceContext {
     pub(super) fn table(&self, oid: u32) -> &Table {
         let table = self.tables.iter().find(|table| table.oid == oid);
         table.expect("invariant: the position names only the source's tables")
@@ -50,7 +51,7 @@ impl Scope {
 
     /// Whether the WAL may omit what happens to the table's files.
     pub(super) fn examines_files(&self, table: &Table) -> bool {
-        table.is_partitioned || self.unnamed.contains(&table.oid)
+        table.is_partitioned || self.implicitly_published.contains(&table.oid)
     }
 
     /// The definitions of those tables that exist, by OID.
@@ -58,11 +59,11 @@ impl Scope {
         &self,
         oids: &[u32],
     ) -> Result<BTreeMap<u32, Definition>, Error> {
-        Definition::load(&self.connection, oids, &self.unnamed).await
+        Definition::load(&self.connection, oids, &self.implicitly_published).await
     }
 
     /// Compares the published tables with the catalog. Returns why some have become stale.
-    pub(super) async fn review(&self, position: &mut Position) -> Result<Vec<String>, Error> {
+    pub(super) async fn compare_with_catalog(&self, position: &mut Position) -> Result<Vec<String>, Error> {
         let horizon = self.horizon().await?;
         let mut oids: Vec<u32> = self.tables.iter().map(|table| table.oid).collect();
         oids.retain(|oid| position.has_started(*oid));
@@ -77,9 +78,9 @@ impl Scope {
             let label = self.table(*oid).label();
             causes.extend(if oids.contains(oid) {
                 let column = altered.get(oid).map(String::as_str);
-                position.alterations.inherit(&label, now, column, self.on_alter)?
+                position.alterations.adopt_without_definition(&label, now, column, self.on_alter)?
             } else {
-                position.alterations.review(&label, now, position.horizon, self.on_alter)?
+                position.alterations.compare_with_catalog(&label, now, position.horizon, self.on_alter)?
             });
         }
         position.horizon = horizon;
@@ -102,9 +103,9 @@ impl Scope {
         Ok(row.or_cannot("read the oldest running transaction")?.get(0))
     }
 
-    /// Compares a table with the catalog, and with the columns that the stream has `sent` for its next
-    /// changes. Returns the cause if it has become stale.
-    pub(super) async fn review_sent(
+    /// Compares a table with the catalog, and with the columns that the stream has `sent` for its
+    /// next changes. Returns the cause if it has become stale.
+    pub(super) async fn compare_with_stream(
         &self,
         position: &mut Position,
         oid: u32,
@@ -123,15 +124,16 @@ impl Scope {
             let Some(now) = self.definitions(&[oid]).await?.remove(&oid) else {
                 break;
             };
-            let cause = alterations.review(&label, &now, position.horizon, self.on_alter)?;
-            if cause.is_some() || now.misfit(sent, has_full_identity).is_none() {
+            let cause = alterations.compare_with_catalog(&label, &now, position.horizon, self.on_alter)?;
+            if cause.is_some() || now.mismatch(sent, has_full_identity).is_none() {
                 return Ok(cause);
             }
         }
-        alterations.review_sent(&label, sent, has_full_identity, self.on_alter)
+        alterations.compare_with_stream(&label, sent, has_full_identity, self.on_alter)
     }
 
-    /// Gives the events of the table `label` their schema, and what sinks must know of its alterations.
+    /// Gives the events of the table `label` their schema, and what sinks must know of its
+    /// alterations.
     pub(super) async fn describe(
         &self,
         layout: &mut Layout,
@@ -147,11 +149,11 @@ impl Scope {
             layout.supersede();
             return Ok(());
         }
-        let untold = position.alterations.untold_names(label, &table);
-        if let Some(past) = position.alterations.history(label) {
-            layout.announce(past, (!self.transforms).then_some(table), is_copy);
+        let unreported = position.alterations.unreported_names(label, &table);
+        if let Some(history) = position.alterations.history(label) {
+            layout.set_alteration(history, (!self.transforms).then_some(table), is_copy);
         }
-        layout.announce_ignored(untold);
+        layout.set_ignored_gone_columns(unreported);
         Ok(())
     }
 

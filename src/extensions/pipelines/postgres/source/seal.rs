@@ -1,7 +1,7 @@
 //! Encrypts the key at which a snapshot resumes. It is a row's data, and positions are stored where
 //! users without access to that data can read them.
 //!
-//! The secret is the server's system identifier, which takes a database login to learn.
+//! The secret is the server's system identifier, which only a user with a database login can read.
 
 use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use aws_lc_rs::pbkdf2;
@@ -14,9 +14,9 @@ use std::num::NonZeroU32;
 /// guess must be costly.
 const ITERATIONS: NonZeroU32 = NonZeroU32::new(50_000).expect("invariant: it is not zero");
 
-pub(super) struct Seal(LessSafeKey);
+pub(super) struct KeyCipher(LessSafeKey);
 
-impl Seal {
+impl KeyCipher {
     pub(super) fn new(system_identifier: &str, generation: &str) -> Self {
         let mut key = [0; 32];
         let salt = generation.as_bytes();
@@ -27,7 +27,7 @@ impl Seal {
     }
 
     /// Encrypts `key`. Returns a random nonce and the ciphertext, in base64.
-    pub(super) fn close(&self, key: &[String]) -> String {
+    pub(super) fn encrypt(&self, key: &[String]) -> String {
         let mut data = serde_json::to_vec(key).expect("invariant: strings are JSON");
         let random = rng::id_bytes();
         let nonce: [u8; NONCE_LEN] = std::array::from_fn(|index| random[index]);
@@ -38,7 +38,7 @@ impl Seal {
     }
 
     /// Decrypts a key. Returns `None` if it was sealed for another server.
-    pub(super) fn open(&self, sealed: &str) -> Option<Vec<String>> {
+    pub(super) fn decrypt(&self, sealed: &str) -> Option<Vec<String>> {
         let mut data = BASE64.decode(sealed).ok()?;
         let (nonce, data) = data.split_first_chunk_mut::<NONCE_LEN>()?;
         let nonce = Nonce::assume_unique_for_key(*nonce);

@@ -35,7 +35,7 @@ impl SentinelRows {
     }
 
     /// Makes the row of `write` the partition's sentinel, unless it has one.
-    pub(super) fn appoint(&mut self, partition: u32, write: Write) {
+    pub(super) fn set_if_absent(&mut self, partition: u32, write: Write) {
         if self.0.values().all(|sentinel| sentinel.partition != partition) {
             let sentinel = SentinelRow { partition, xid: write.xid, is_lost: write.new.is_none() };
             self.0.extend(write.new.or(write.old).map(|row| (row, sentinel)));
@@ -55,18 +55,19 @@ impl SentinelRows {
         }
     }
 
-    /// The partitions that `earlier` has too, each with the row that it must have. `None` if that is lost.
+    /// Returns the partitions whose sentinels `earlier` has too, each with the digest of the row
+    /// that it must contain, or `None` if the sentinel is lost.
     pub(super) fn since(&self, earlier: &Self) -> impl Iterator<Item = (u32, Option<Digest>)> {
         let all = self.0.iter().filter(|(_, sentinel)| earlier.has(sentinel));
         all.map(|(row, sentinel)| (sentinel.partition, (!sentinel.is_lost).then_some(*row)))
     }
 
     /// Removes the sentinels that have been examined.
-    pub(super) fn dismiss(&mut self, examined: &Self) {
+    pub(super) fn remove_examined(&mut self, examined: &Self) {
         self.0.retain(|_, sentinel| !examined.has(sentinel));
     }
 
     fn has(&self, sentinel: &SentinelRow) -> bool {
-        self.0.values().any(|own| (own.partition, own.xid) == (sentinel.partition, sentinel.xid))
+        self.0.values().any(|stored| (stored.partition, stored.xid) == (sentinel.partition, sentinel.xid))
     }
 }

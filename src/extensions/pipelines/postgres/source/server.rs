@@ -1,6 +1,6 @@
 //! What the source needs on the server: settings, usable tables, a publication and a slot.
 
-use super::position::{Known, Lsn, Terms};
+use super::position::{PublishedTable, Lsn, PublicationTerms};
 use crate::error::Error;
 use crate::limits::postgres as limits;
 use crate::postgres::catalog::{Table, list, quote};
@@ -113,14 +113,15 @@ impl Publication {
         }
     }
 
-    /// What the name of each table stands for now. An OID is 0 if there is no such object. For a
-    /// table without an entry of its own, the publication's OID stands in.
+    /// Looks up each table's current OID and publication entry. An OID is 0 if there is no such
+    /// object. For a table without an entry of its own, the publication's OID stands in.
     pub(super) async fn members(
         client: &Client,
         name: &str,
         tables: &[Table],
-    ) -> Result<Vec<Known>, Error> {
-        // `pg_publication_namespace` came with version 15; its rows' dependencies also work without it.
+    ) -> Result<Vec<PublishedTable>, Error> {
+        // `pg_publication_namespace` came with version 15; its rows' dependencies also work without
+        // it.
         const QUERY: &str = "
             SELECT coalesce(to_regclass(given.name)::oid, 0::oid), coalesce(r.oid, p.oid, 0::oid),
                 coalesce(p.xmin::text::oid, 0::oid), coalesce(p.pubowner, 0::oid),
@@ -138,17 +139,17 @@ impl Publication {
             ORDER BY place";
         let names: Vec<String> = tables.iter().map(Table::sql).collect();
         let rows = client.query(QUERY, &[&name, &names]).await.or_cannot("read the publication")?;
-        let known = rows.iter().map(|row| Known {
+        let known = rows.iter().map(|row| PublishedTable {
             table: row.get(0),
             membership: row.get(1),
-            terms: Some(Terms { options: row.get(2), owner: row.get(3), schema: row.get(4) }),
+            terms: Some(PublicationTerms { options: row.get(2), owner: row.get(3), schema: row.get(4) }),
         });
         Ok(known.collect())
     }
 
     /// Returns the ordinary tables that the publication includes without naming them. Only those
     /// can become unlogged.
-    pub(super) async fn unnamed(
+    pub(super) async fn implicitly_published(
         client: &Client,
         name: &str,
         tables: &[Table],

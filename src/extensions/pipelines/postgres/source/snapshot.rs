@@ -1,11 +1,11 @@
 //! Reads tables in key order, in one snapshot, so that an interrupted copy can resume at a key.
 
 use super::definition::Definition;
-use super::events::{Change, Events, Field, Layout, Stamp};
-use super::keyless::{self, Frontier, Tally};
-use super::position::{Copying, Lsn, Position, Sequence};
+use super::events::{Change, Events, Field, Layout, ChangeMetadata};
+use super::keyless::{self, CopyCursor, DuplicateCounter};
+use super::position::{CopyProgress, Lsn, Position, Sequence};
 use super::provenance::Provenance;
-use super::scope::Scope;
+use super::scope::SourceContext;
 use super::unverified::UnverifiedPartitions;
 use super::{probe, replication};
 use crate::columns::Repetition;
@@ -23,7 +23,7 @@ use tokio_postgres::CopyOutStream;
 /// An open snapshot, with the tables that are left to read.
 pub(super) struct Snapshot {
     connection: Connection,
-    stamp: Stamp,
+    metadata: ChangeMetadata,
     tables: VecDeque<Table>,
     /// The tables' definitions by OID. The snapshot's locks keep them from changing.
     definitions: BTreeMap<u32, Definition>,
@@ -37,10 +37,10 @@ struct Scan {
     /// The positions of the key's columns in a row.
     key: Vec<usize>,
     /// Counts equal rows, if the table has no key.
-    tally: Option<Tally>,
-    /// See [`Copying::is_repeat`].
+    duplicates: Option<DuplicateCounter>,
+    /// See [`CopyProgress::is_repeat`].
     is_repeat: bool,
-    /// See [`Copying::is_doubtful`].
+    /// See [`CopyProgress::is_doubtful`].
     is_doubtful: bool,
     /// Whether each row ends with a field that says if the topic has had it, or NULL if that is
     /// unknown.
@@ -51,7 +51,7 @@ impl Snapshot {
     /// Takes a snapshot, to read `tables` in this order.
     pub(super) async fn take(
         database: &Database,
-        scope: &Scope,
+        source_context: &SourceContext,
         tables: &[&Table],
         now_ms: i64,
     ) -> Result<Self, Error> {
@@ -62,7 +62,7 @@ impl Snapshot {
             WHERE c.relfilenode <> pg_relation_filenode(c.oid) LIMIT 1";
         let action = "start the snapshot";
         let oids: Vec<u32> = tables.iter().map(|table| table.oid).collect();
-        let definitions = scope.definitions(&oids).await?;
+        let definitions = source_context.definitions(&oids).await?;
         let connection = database.connect().await?;
         let export = replication::export_snapshot(database).await?;
         // Without `row_security`, a policy that would hide rows is an error.
@@ -78,7 +78,7 @@ impl Snapshot {
         // A table that was rewritten between snapshot and lock would look empty.
         let changed = || Error::Outage(format!("cannot {action}: a table was altered meanwhile"));
         if connection.query_opt(REWRITTEN, &[&oids]).await.or_cannot(action)?.is_some()
-            || scope.definitions(&oids).await? != definitions
+            || source_context.definitions(&oids).await? != definitions
         {
             return Err(changed());
         }
@@ -90,7 +90,7 @@ impl Snapshot {
         let sequence = Sequence { commit: lsn, change: 0 };
         Ok(Self {
             connection,
-            stamp: Stamp { sequence, lsn: lsn.0, xid: None, time_ms: now_ms },
+            metadata: ChangeMetadata { sequence, lsn: lsn.0, xid: None, time_ms: now_ms },
             tables: tables.iter().map(|&table| table.clone()).collect(),
             definitions,
             scan: None,
@@ -99,7 +99,7 @@ impl Snapshot {
 
     /// The snapshot holds exactly the transactions that committed before this.
     pub(super) fn lsn(&self) -> Lsn {
-        self.stamp.sequence.commit
+        self.metadata.sequence.commit
     }
 
     /// Whether all tables have been read.
@@ -110,7 +110,7 @@ impl Snapshot {
     /// Reads up to a batch of rows from one table, and moves `position` past them.
     pub(super) async fn read(
         &mut self,
-        scope: &Scope,
+        source_context: &SourceContext,
         position: &mut Position,
         events: &mut Events,
     ) -> Result<(), Error> {
@@ -121,8 +121,8 @@ impl Snapshot {
             Some(scan) => scan,
             idle => {
                 let label = table.label();
-                let unseen = Definition::default();
-                let definition = self.definitions.get(&table.oid).unwrap_or(&unseen);
+                let empty_definition = Definition::default();
+                let definition = self.definitions.get(&table.oid).unwrap_or(&empty_definition);
                 let is_repeat = position.copied.contains(&table.oid)
                     || position.copying(table.oid).is_some_and(|copying| copying.is_repeat);
                 if position.copying(table.oid).is_none() {
@@ -132,28 +132,28 @@ impl Snapshot {
                 }
                 let after = position.copying(table.oid);
                 purlin_base::info!(table = ?label, resumed = after.is_some(), "copying a table");
-                let doubts = position.alterations.doubts(&label).cloned().unwrap_or_default();
+                let unverified = position.alterations.unverified(&label).cloned().unwrap_or_default();
                 let scan =
-                    Scan::start(&self.connection, scope, table, after, &doubts, is_repeat).await;
+                    Scan::start(&self.connection, source_context, table, after, &unverified, is_repeat).await;
                 let scan = idle.insert(scan.or_cannot(&action)?);
                 let replaces_rows = after.is_none() && position.known.contains_key(&label);
                 scan.is_doubtful = match after {
                     Some(after) => after.is_doubtful,
-                    None => replaces_rows && !is_repeat && !scope.erased.contains(&label),
+                    None => replaces_rows && !is_repeat && !source_context.tables_of_deleted_topics.contains(&label),
                 };
                 if replaces_rows {
-                    position.alterations.name_copy(&label, self.stamp.sequence.commit);
+                    position.alterations.name_copy(&label, self.metadata.sequence.commit);
                 }
                 scan.layout.set_copy(position.alterations.copy(&label));
-                let all_copied = self.definitions.len() == scope.tables.len();
-                scan.layout.set_neighbour(scope.neighbour(&label, all_copied));
+                let all_copied = self.definitions.len() == source_context.tables.len();
+                scan.layout.set_neighbour(source_context.neighbour(&label, all_copied));
                 let description = definition.description();
-                scope.describe(&mut scan.layout, &label, description, position, true).await?;
+                source_context.describe(&mut scan.layout, &label, description, position, true).await?;
                 if replaces_rows {
                     scan.layout.set_repetition(Some(Repetition::Certain));
                     // Removes the earlier copy. It sorts after that copy's events, and before ours.
-                    let sequence = Sequence { commit: Lsn(self.stamp.lsn - 1), change: 0 };
-                    events.push(&scan.layout, &Stamp { sequence, ..self.stamp }, Change::Truncate);
+                    let sequence = Sequence { commit: Lsn(self.metadata.lsn - 1), change: 0 };
+                    events.push(&scan.layout, &ChangeMetadata { sequence, ..self.metadata }, Change::Truncate);
                 }
                 let doubt = scan.is_doubtful.then_some(Repetition::Doubtful);
                 scan.layout.set_repetition(is_repeat.then_some(Repetition::Certain).or(doubt));
@@ -184,15 +184,15 @@ impl Snapshot {
             if row.len() != scan.layout.width() {
                 return Err(Error::Fatal(format!("cannot {action}: a row is malformed")));
             }
-            if scan.tally.as_mut().is_none_or(|tally| tally.count(&row)) {
-                events.push(&scan.layout, &self.stamp, Change::Read(&row));
+            if scan.duplicates.as_mut().is_none_or(|duplicates| duplicates.count(&row)) {
+                events.push(&scan.layout, &self.metadata, Change::Read(&row));
             }
         }
-        position.copying = Some(Copying {
+        position.copying = Some(CopyProgress {
             table: table.oid,
-            columns: Copying::columns_of(table),
-            key: match &scan.tally {
-                Some(tally) => tally.frontier().into_key(),
+            columns: CopyProgress::columns_of(table),
+            key: match &scan.duplicates {
+                Some(duplicates) => duplicates.cursor().into_key(),
                 None => super::texts(&row, &scan.key),
             },
             sealed_key: None,
@@ -206,13 +206,13 @@ impl Snapshot {
 impl Scan {
     async fn start(
         connection: &Connection,
-        scope: &Scope,
+        source_context: &SourceContext,
         table: &Table,
-        after: Option<&Copying>,
-        doubts: &UnverifiedPartitions,
+        after: Option<&CopyProgress>,
+        unverified: &UnverifiedPartitions,
         is_repeat: bool,
     ) -> Result<Self, tokio_postgres::Error> {
-        let Scope { identity, salt, .. } = scope;
+        let SourceContext { identity, salt, .. } = source_context;
         let is_keyless = table.key.is_empty();
         let mut order = if is_keyless { keyless::digest_sql(table) } else { table.key_sql() };
         let mut filter = String::new();
@@ -231,25 +231,26 @@ impl Scan {
                     )
                 }
             };
-            // The rows that a partition has brought since the copy began are left to the next one.
-            let brought = Provenance::load(connection, table, salt, doubts, doubts.open())
+            // The rows of partitions that were attached since the copy began are left to the next
+            // copy.
+            let unsent_rows = Provenance::load(connection, table, salt, unverified, unverified.open())
                 .await?
                 .unsent_rows();
-            filter = format!("WHERE ({order}) {is_later} AND NOT {brought}");
+            filter = format!("WHERE ({order}) {is_later} AND NOT {unsent_rows}");
         }
         let columns: Vec<_> = table.columns.iter().filter(|column| !column.is_generated).collect();
         let key: Vec<usize> = table
             .key_columns()
             .filter_map(|part| columns.iter().position(|column| column.number == part.number))
             .collect();
-        let reports_sent = is_repeat && doubts.copying().is_open();
+        let reports_sent = is_repeat && unverified.copying().is_open();
         let mut was_sent = None;
         if reports_sent {
-            let rows = Provenance::load(connection, table, salt, doubts, doubts.copying()).await?;
+            let rows = Provenance::load(connection, table, salt, unverified, unverified.copying()).await?;
             was_sent = Some(format!(
                 "CASE WHEN {} THEN {} WHEN NOT {} THEN true END",
                 rows.unsent_rows(),
-                if doubts.is_second_copy() { "NULL" } else { "false" },
+                if unverified.is_second_copy() { "NULL" } else { "false" },
                 rows.doubtful_rows()
             ));
             if is_keyless {
@@ -271,8 +272,8 @@ impl Scan {
             rows: Box::pin(connection.copy_out(&statement).await?),
             layout: Layout::new(identity, &table.schema, &table.name, fields),
             key,
-            tally: is_keyless
-                .then(|| Tally::new(after.and_then(|after| Frontier::from_key(&after.key)))),
+            duplicates: is_keyless
+                .then(|| DuplicateCounter::new(after.and_then(|after| CopyCursor::from_key(&after.key)))),
             is_repeat,
             is_doubtful: false,
             reports_sent,

@@ -1,17 +1,18 @@
 //! Turns the messages of a replication slot into events.
 //!
 //! Only changes to rows that the topic already holds become events. The snapshot that follows has
-//! the other rows in their newer state. While it only repeats a table, the topic holds all its rows.
+//! the other rows in their newer state. While it only repeats a table, the topic holds all its
+//! rows.
 
 use super::POSTGRES_EPOCH_MS;
 use super::definition::Definition;
 use super::digest::{Digest, Salt};
-use super::events::{Change, Events, Field, Layout, Stamp};
-use super::keyless::{self, Frontier};
-use super::partitions::{Identities, Partition};
-use super::position::{Copying, Lsn, Position, Sequence};
-use super::replication::Feed;
-use super::scope::Scope;
+use super::events::{Change, Events, Field, Layout, ChangeMetadata};
+use super::keyless::{self, CopyCursor};
+use super::partitions::{PartitionIdentities, Partition};
+use super::position::{CopyProgress, Lsn, Position, Sequence};
+use super::replication::SlotReader;
+use super::scope::SourceContext;
 use super::sentinel::Write;
 use crate::columns::{ColumnType, Description, SourceColumn};
 use crate::error::Error;
@@ -28,14 +29,14 @@ use std::ops::Range;
 
 /// A slot that is being read.
 pub(super) struct Stream {
-    feed: Feed,
+    slot_reader: SlotReader,
     messages: std::vec::IntoIter<Bytes>,
     parser: LogicalReplicationParser,
     relations: HashMap<u32, Relation>,
     /// The table that was described since the last change, and the other table described after it.
     described: Option<(u32, Option<Partition>)>,
     /// The last change of the open transaction.
-    transaction: Option<Stamp>,
+    transaction: Option<ChangeMetadata>,
     /// The LSN at which the stream ends, if a snapshot continues from there.
     end: Option<Lsn>,
     /// Why a table has become stale. The stream cannot go on then.
@@ -54,16 +55,16 @@ struct Relation {
     has_full_identity: bool,
     /// Whether it is going to be copied again, since `table` has other columns or values.
     is_stale: bool,
-    partitions: Identities,
+    partitions: PartitionIdentities,
     /// The columns as the stream has described them.
     columns: Vec<ColumnInfo>,
     /// For a partitioned table, the end of the WAL when it was last compared with the catalog.
-    reviewed_to: Option<Lsn>,
+    compared_at_lsn: Option<Lsn>,
 }
 
 /// The batch in progress.
 struct Output<'a> {
-    scope: &'a Scope,
+    source_context: &'a SourceContext,
     position: &'a mut Position,
     events: &'a mut Events,
     /// Records of the partly copied table, with the keys that decide whether they stay.
@@ -75,10 +76,10 @@ struct Output<'a> {
 }
 
 impl Stream {
-    /// Decodes `feed` up to `end`, or for ever.
-    pub(super) fn new(feed: Feed, end: Option<Lsn>) -> Self {
+    /// Decodes `slot_reader` up to `end`, or for ever.
+    pub(super) fn new(slot_reader: SlotReader, end: Option<Lsn>) -> Self {
         Self {
-            feed,
+            slot_reader,
             messages: Vec::new().into_iter(),
             parser: LogicalReplicationParser::with_protocol_version(1),
             relations: HashMap::new(),
@@ -100,18 +101,18 @@ impl Stream {
     }
 
     fn has_input(&self) -> bool {
-        self.messages.len() > 0 || self.feed.is_ready()
+        self.messages.len() > 0 || self.slot_reader.is_ready()
     }
 
     /// Waits for messages, decodes up to a batch of them, and moves `position` past them.
     pub(super) async fn read(
         &mut self,
-        scope: &Scope,
+        source_context: &SourceContext,
         position: &mut Position,
         events: &mut Events,
     ) -> Result<(), Error> {
         let mut output = Output {
-            scope,
+            source_context,
             position,
             events,
             tentative: Vec::new(),
@@ -121,7 +122,7 @@ impl Stream {
         let mut input_bytes = 0;
         loop {
             let Some(message) = self.messages.next() else {
-                self.messages = self.feed.next().await?.into_iter();
+                self.messages = self.slot_reader.next().await?.into_iter();
                 continue;
             };
             input_bytes += message.len();
@@ -129,7 +130,7 @@ impl Stream {
             let is_full = input_bytes.max(output.events.bytes()) >= BATCH_BYTES;
             let has_ended = output.position.lsn == self.end || self.alteration.is_some();
             if is_full || has_ended || !self.has_input() {
-                return output.withdraw_uncopied().await;
+                return output.discard_uncopied().await;
             }
         }
     }
@@ -163,7 +164,7 @@ impl Stream {
         match message {
             Message::Begin { final_lsn, timestamp, xid } => {
                 output.position.advance(self.clamp(final_lsn));
-                self.transaction = Some(Stamp {
+                self.transaction = Some(ChangeMetadata {
                     sequence: Sequence { commit: Lsn(final_lsn), change: 0 },
                     lsn,
                     xid: Some(xid),
@@ -195,40 +196,40 @@ impl Stream {
                 }
             }
             Message::Insert { relation_id, tuple } => {
-                if let Some(stamp) = self.count(lsn, output)?
+                if let Some(metadata) = self.count(lsn, output)?
                     && let Some(relation) = self.relation(relation_id, output)?
                 {
-                    output.push(relation, &stamp, Change::Create(&tuple.columns))?;
+                    output.push(relation, &metadata, Change::Create(&tuple.columns))?;
                 }
             }
             Message::Update { relation_id, old_tuple, mut new_tuple, key_type } => {
-                if let Some(stamp) = self.count(lsn, output)?
+                if let Some(metadata) = self.count(lsn, output)?
                     && let Some(relation) = self.relation(relation_id, output)?
                 {
                     let old = old_tuple.as_ref().map(|tuple| &*tuple.columns);
                     let is_whole = key_type == Some('O');
-                    output.update(relation, &stamp, old, is_whole, &mut new_tuple.columns).await?;
+                    output.update(relation, &metadata, old, is_whole, &mut new_tuple.columns).await?;
                 }
             }
             Message::Delete { relation_id, old_tuple, .. } => {
-                if let Some(stamp) = self.count(lsn, output)?
+                if let Some(metadata) = self.count(lsn, output)?
                     && let Some(relation) = self.relation(relation_id, output)?
                 {
                     let row = &old_tuple.columns;
                     let key_only = relation.is_partial(row)?;
                     output.push(
                         relation,
-                        &stamp,
+                        &metadata,
                         Change::Delete { row, key_only, is_rekeyed: false },
                     )?;
                 }
             }
             Message::Truncate { relation_ids, .. } => {
                 for relation_id in relation_ids {
-                    if let Some(stamp) = self.count(lsn, output)?
+                    if let Some(metadata) = self.count(lsn, output)?
                         && let Some(relation) = self.relation(relation_id, output)?
                     {
-                        output.push(relation, &stamp, Change::Truncate)?;
+                        output.push(relation, &metadata, Change::Truncate)?;
                     }
                 }
             }
@@ -245,32 +246,33 @@ impl Stream {
         columns: Vec<ColumnInfo>,
         output: &mut Output<'_>,
     ) -> Result<(), Error> {
-        let Output { scope, position, .. } = output;
-        // The server describes a table again for each of its partitions, and the catalog lists them all.
+        let Output { source_context, position, .. } = output;
+        // The server describes a table again for each of its partitions, and the catalog lists them
+        // all.
         if let Some(known) = self.relations.get(&oid)
             && (known.has_full_identity, &known.columns) == (is_full, &columns)
-            && position.lsn < known.reviewed_to
+            && position.lsn < known.compared_at_lsn
         {
             self.described = Some((oid, None));
             return Ok(());
         }
-        let mut reviewed_to = None;
-        if scope.table(oid).is_partitioned {
-            reviewed_to = Some(scope.wal_end().await.or_cannot("read the end of the WAL")?);
+        let mut compared_at_lsn = None;
+        if source_context.table(oid).is_partitioned {
+            compared_at_lsn = Some(source_context.wal_end().await.or_cannot("read the end of the WAL")?);
         }
-        self.alteration = scope.review_sent(position, oid, &columns, is_full).await?;
+        self.alteration = source_context.compare_with_stream(position, oid, &columns, is_full).await?;
         if self.alteration.is_some() {
             return Ok(());
         }
         let former = self.relations.remove(&oid);
-        let Some(relation) = Relation::new(scope, position, oid, is_full, columns).await? else {
+        let Some(relation) = Relation::new(source_context, position, oid, is_full, columns).await? else {
             // Only the new copy will have these changes, so no sink may leave it out.
             position.reset(oid);
             return Ok(());
         };
         let partitions = former.map(|former| former.partitions).unwrap_or_default();
         self.described = relation.table.is_partitioned.then_some((oid, None));
-        self.relations.insert(oid, Relation { partitions, reviewed_to, ..relation });
+        self.relations.insert(oid, Relation { partitions, compared_at_lsn, ..relation });
         Ok(())
     }
 
@@ -279,11 +281,11 @@ impl Stream {
     }
 
     /// Counts a change. `None` if it was published before a restart.
-    fn count(&mut self, lsn: u64, output: &mut Output<'_>) -> Result<Option<Stamp>, Error> {
-        let stamp = self.transaction.as_mut().ok_or_else(|| malformed("no transaction is open"))?;
-        stamp.sequence.change += 1;
-        stamp.lsn = lsn;
-        Ok(output.position.count(stamp.sequence).then_some(*stamp))
+    fn count(&mut self, lsn: u64, output: &mut Output<'_>) -> Result<Option<ChangeMetadata>, Error> {
+        let metadata = self.transaction.as_mut().ok_or_else(|| malformed("no transaction is open"))?;
+        metadata.sequence.change += 1;
+        metadata.lsn = lsn;
+        Ok(output.position.count(metadata.sequence).then_some(*metadata))
     }
 
     /// Returns the table's relation, or `None` if its changes are not wanted.
@@ -304,19 +306,19 @@ impl Relation {
     /// Builds the relation from the stream's description. Returns `None` if the changes identify no
     /// row, and a new copy will include their effect.
     async fn new(
-        scope: &Scope,
+        source_context: &SourceContext,
         position: &Position,
         oid: u32,
         has_full_identity: bool,
         columns: Vec<ColumnInfo>,
     ) -> Result<Option<Self>, Error> {
         // Events keep the name that the rows were copied under, even if the table had another.
-        let Table { schema, name, .. } = scope.table(oid);
-        let table = match Table::load(&scope.connection, oid).await? {
+        let Table { schema, name, .. } = source_context.table(oid);
+        let table = match Table::load(&source_context.connection, oid).await? {
             Some(table) => table,
-            None => scope.table(oid).clone(),
+            None => source_context.table(oid).clone(),
         };
-        let label = scope.table(oid).label();
+        let label = source_context.table(oid).label();
         let definition = position.alterations.definition(&label);
         let is_stale = position.alterations.is_stale(&label);
         // A renamed column is found by its position and type.
@@ -356,7 +358,7 @@ impl Relation {
             )));
         }
         let oids: Vec<u32> = columns.iter().map(|column| column.type_id).collect();
-        let types = catalog::types(&scope.connection, &oids).await?;
+        let types = catalog::types(&source_context.connection, &oids).await?;
         let mut fields = Vec::new();
         let mut description = Description::default();
         for (column_index, (column, (format, postgres))) in
@@ -374,11 +376,11 @@ impl Relation {
         // The key's columns are sorted in the order of the index, as in the schema of the copy.
         let order = definition.map(Definition::key_names).unwrap_or_default();
         description.key.sort_dyn_by_key(|name| order.iter().position(|part| part == name));
-        let mut layout = Layout::new(&scope.identity, schema, name, fields);
-        layout.set_neighbour(scope.neighbour(&label, false));
-        scope.describe(&mut layout, &label, description, position, false).await?;
+        let mut layout = Layout::new(&source_context.identity, schema, name, fields);
+        layout.set_neighbour(source_context.neighbour(&label, false));
+        source_context.describe(&mut layout, &label, description, position, false).await?;
         if let Some(definition) = definition.filter(|_| is_stale) {
-            layout.announce_gone(definition.gone_from(&columns, &table));
+            layout.set_superseded_gone_columns(definition.gone_from(&columns, &table));
         }
         Ok(Some(Self {
             layout,
@@ -387,9 +389,9 @@ impl Relation {
             key,
             has_full_identity,
             is_stale,
-            partitions: Identities::default(),
+            partitions: PartitionIdentities::default(),
             columns,
-            reviewed_to: None,
+            compared_at_lsn: None,
         }))
     }
 
@@ -499,7 +501,7 @@ impl Output<'_> {
     fn push(
         &mut self,
         relation: &Relation,
-        stamp: &Stamp,
+        metadata: &ChangeMetadata,
         change: Change<'_>,
     ) -> Result<(), Error> {
         let row = match change {
@@ -510,15 +512,15 @@ impl Output<'_> {
         if row.is_some_and(|row| row.len() != relation.layout.width()) {
             return Err(malformed("a row does not match its table"));
         }
-        if let Some(xid) = stamp.xid.filter(|_| self.scope.examines_files(&relation.table)) {
+        if let Some(xid) = metadata.xid.filter(|_| self.source_context.examines_files(&relation.table)) {
             self.watch(relation, xid, change);
         }
-        if self.position.copying(relation.table.oid).is_some_and(Copying::is_keyless) {
-            return self.push_keyless(relation, stamp, change);
+        if self.position.copying(relation.table.oid).is_some_and(CopyProgress::is_keyless) {
+            return self.push_keyless(relation, metadata, change);
         }
         let first = self.events.count();
-        self.events.push(&relation.layout, stamp, change);
-        if self.scope.tombstones
+        self.events.push(&relation.layout, metadata, change);
+        if self.source_context.tombstones
             && relation.layout.has_key()
             && matches!(change, Change::Delete { .. })
         {
@@ -536,40 +538,40 @@ impl Output<'_> {
     fn push_keyless(
         &mut self,
         relation: &Relation,
-        stamp: &Stamp,
+        metadata: &ChangeMetadata,
         change: Change<'_>,
     ) -> Result<(), Error> {
         let copy = self.position.alterations.copy(&relation.label);
         let copying = self.position.copying.as_mut().expect("invariant: the caller has checked it");
-        let frontier = Frontier::from_key(&copying.key);
-        let mut frontier = frontier.ok_or_else(|| super::key_changed(&relation.table))?;
+        let cursor = CopyCursor::from_key(&copying.key);
+        let mut cursor = cursor.ok_or_else(|| super::key_changed(&relation.table))?;
         let (old, new) = match change {
             Change::Read(row) | Change::Create(row) => (None, Some(row)),
             Change::Update { before, after } => (before, Some(after)),
             Change::Delete { row, .. } => (Some(row), None),
             Change::Truncate => {
-                frontier.truncate();
+                cursor.truncate();
                 (None, None)
             }
         };
-        let copied_old = old.filter(|row| frontier.delete(&relation.keyless_digest(row)));
-        let copied_new = new.filter(|row| frontier.insert(&relation.keyless_digest(row)));
-        copying.key = frontier.into_key();
+        let copied_old = old.filter(|row| cursor.delete(&relation.keyless_digest(row)));
+        let copied_new = new.filter(|row| cursor.insert(&relation.keyless_digest(row)));
+        copying.key = cursor.into_key();
         copying.sealed_key = None;
         let first = self.events.count();
         if copied_old.is_some() == old.is_some() && copied_new.is_some() == new.is_some() {
-            self.events.push(&relation.layout, stamp, change);
+            self.events.push(&relation.layout, metadata, change);
             return Ok(());
         }
         if copying.is_repeat {
-            self.events.push(&relation.layout, stamp, change);
+            self.events.push(&relation.layout, metadata, change);
             self.events.supersede(first..first + 1, copy);
         }
-        // An update can move a row across the frontier, in either direction.
+        // An update can move a row across the copy's cursor, in either direction.
         let deletion =
             copied_old.map(|row| Change::Delete { row, key_only: false, is_rekeyed: false });
         if let Some(half) = deletion.or(copied_new.map(Change::Create)) {
-            self.events.push(&relation.layout, stamp, half);
+            self.events.push(&relation.layout, metadata, half);
             if copying.is_repeat {
                 self.events.repeat(first + 1..first + 2, copy);
             }
@@ -591,7 +593,7 @@ impl Output<'_> {
             return;
         }
         let [old, new] =
-            [old, new].map(|row| row.map(|row| relation.digest(&self.scope.salt, row)));
+            [old, new].map(|row| row.map(|row| relation.digest(&self.source_context.salt, row)));
         alterations.write(label, Write { xid, old, new }, self.partition.take());
         let writer = (relation.table.oid, xid);
         if self.writer.replace(writer) != Some(writer) {
@@ -604,7 +606,7 @@ impl Output<'_> {
     async fn update(
         &mut self,
         relation: &Relation,
-        stamp: &Stamp,
+        metadata: &ChangeMetadata,
         old: Option<&[ColumnData]>,
         is_whole: bool,
         new: &mut [ColumnData],
@@ -613,7 +615,7 @@ impl Output<'_> {
             if !relation.layout.has_key() {
                 return Err(relation.identity_error());
             }
-            return self.push(relation, stamp, Change::Update { before: None, after: new });
+            return self.push(relation, metadata, Change::Update { before: None, after: new });
         };
         if old.len() != relation.layout.width() || new.len() != old.len() {
             return Err(malformed("a row does not match its table"));
@@ -626,23 +628,23 @@ impl Output<'_> {
         let key_only = relation.is_partial(old)?;
         if relation.layout.same_key(old, new) {
             let before = (is_whole && !key_only).then_some(old);
-            return self.push(relation, stamp, Change::Update { before, after: new });
+            return self.push(relation, metadata, Change::Update { before, after: new });
         }
         if !relation.is_stale {
-            relation.read_unchanged(&self.scope.connection, old, new).await?;
+            relation.read_unchanged(&self.source_context.connection, old, new).await?;
         }
-        self.push(relation, stamp, Change::Delete { row: old, key_only, is_rekeyed: true })?;
-        self.push(relation, stamp, Change::Create(new))
+        self.push(relation, metadata, Change::Delete { row: old, key_only, is_rekeyed: true })?;
+        self.push(relation, metadata, Change::Create(new))
     }
 
-    /// Withdraws the records of rows that the snapshot has yet to copy. The server compares the
+    /// Discards the records of rows that the snapshot has yet to copy. The server compares the
     /// keys, since only it knows their order.
-    async fn withdraw_uncopied(self) -> Result<(), Error> {
+    async fn discard_uncopied(self) -> Result<(), Error> {
         let Some(copying) = self.position.copying.as_ref().filter(|_| !self.tentative.is_empty())
         else {
             return Ok(());
         };
-        let table = self.scope.table(copying.table);
+        let table = self.source_context.table(copying.table);
         let copy = self.position.alterations.copy(&table.label());
         let width = copying.key.len();
         let query = format!(
@@ -658,12 +660,12 @@ impl Output<'_> {
             .flat_map(|part| self.tentative.iter().map(move |(_, key)| key[part].as_str()))
             .collect();
         let count = i32::try_from(self.tentative.len()).expect("invariant: a batch is small");
-        let rows = self.scope.connection.query(&query, &[&parts, &copying.key, &count]).await;
+        let rows = self.source_context.connection.query(&query, &[&parts, &copying.key, &count]).await;
         let rows = rows.or_cannot(&format!("compare keys of table {}", table.label()))?;
         for ((records, _), row) in self.tentative.into_iter().zip(rows) {
             match (row.get(0), copying.is_repeat) {
                 (true, true) => self.events.supersede(records, copy),
-                (true, false) => self.events.withdraw(records),
+                (true, false) => self.events.discard(records),
                 (false, _) => {}
             }
         }

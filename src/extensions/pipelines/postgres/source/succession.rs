@@ -1,8 +1,8 @@
 //! Decides what becomes of the rows that sinks have from an earlier capture of a table. The module
 //! does no I/O.
 
-use super::position::{Known, Position};
-use crate::captures::Past;
+use super::position::{PublishedTable, Position};
+use crate::captures::CaptureHistory;
 use crate::error::Error;
 use crate::postgres::catalog::Table;
 use crate::settings::Settings;
@@ -25,34 +25,34 @@ impl EarlierRows {
 pub(super) fn plan(
     position: &mut Position,
     tables: &[Table],
-    pasts: Vec<Past>,
+    histories: Vec<CaptureHistory>,
     choice: Option<EarlierRows>,
 ) -> Result<Vec<String>, Error> {
-    let mut erased = Vec::new();
-    for (table, past) in std::iter::zip(tables, pasts) {
+    let mut tables_of_deleted_topics = Vec::new();
+    for (table, history) in std::iter::zip(tables, histories) {
         let label = table.label();
         if position.known.contains_key(&label) {
-            if past == Past::Elsewhere {
+            if history == CaptureHistory::OtherTopic {
                 position.reset(table.oid);
             }
             continue;
         }
-        let replaces = match (&past, choice) {
-            (Past::CompetingWriter(other), None) => {
+        let replaces = match (&history, choice) {
+            (CaptureHistory::CompetingWriter(other), None) => {
                 return Err(Error::Fatal(format!(
                     "pipeline {other} also captures a table {label} in the same topic; if this \
                      pipeline takes its place, set earlier_rows = \"replace\" in [source], so that \
                      sinks lose its rows; to keep the rows of both, set earlier_rows = \"keep\""
                 )));
             }
-            (Past::Predecessor { .. }, None) | (_, Some(EarlierRows::Replace)) => true,
-            (Past::Own | Past::Elsewhere, None) | (_, Some(EarlierRows::Keep)) => false,
+            (CaptureHistory::Predecessor { .. }, None) | (_, Some(EarlierRows::Replace)) => true,
+            (CaptureHistory::SameSource | CaptureHistory::OtherTopic, None) | (_, Some(EarlierRows::Keep)) => false,
         };
         if replaces {
             // The copy of a known table begins with a truncation.
-            position.known.insert(label.clone(), Known::default());
-            erased.extend((past == Past::Predecessor { is_erased: true }).then_some(label));
+            position.known.insert(label.clone(), PublishedTable::default());
+            tables_of_deleted_topics.extend((history == CaptureHistory::Predecessor { is_topic_deleted: true }).then_some(label));
         }
     }
-    Ok(erased)
+    Ok(tables_of_deleted_topics)
 }

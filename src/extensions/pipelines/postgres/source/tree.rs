@@ -5,8 +5,9 @@ use serde::{Deserialize, Serialize};
 /// One reading of the catalog. Each list is in the order of the partitions' OIDs.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub(super) struct Tree {
-    /// The OID of each partition, and the transaction that made it one. One that is being detached is absent.
+pub(super) struct PartitionTree {
+    /// The OID of each partition, and the transaction that made it one. One that is being detached
+    /// is absent.
     links: Vec<(u32, u32)>,
     /// For each partition that no longer has its first file: its OID, the file, and the transaction
     /// that last wrote its row in `pg_class`.
@@ -17,7 +18,7 @@ pub(super) struct Tree {
     toasts: Vec<(u32, u32)>,
 }
 
-impl Tree {
+impl PartitionTree {
     pub(super) fn is_empty(&self) -> bool {
         self.links.is_empty()
     }
@@ -39,13 +40,14 @@ impl Tree {
         self.links.iter().filter(is_relinked).map(|link| link.0)
     }
 
-    /// The partitions that have got a new file since `old`, each with the transaction in `pg_class`.
+    /// The partitions that have got a new file since `old`, each with the transaction in
+    /// `pg_class`.
     pub(super) fn rewritten(&self, old: &Self) -> impl Iterator<Item = (u32, u32)> {
         self.files.iter().filter(|file| file.1 != old.file(file.0)).map(|file| (file.0, file.2))
     }
 
-    /// Whether `oid` has the TOAST table that it had in `old`. A rewrite by `ALTER TABLE` replaces that,
-    /// unlike `TRUNCATE`, `VACUUM FULL`, `CLUSTER` and a move to another tablespace.
+    /// Whether `oid` has the TOAST table that it had in `old`. A rewrite by `ALTER TABLE` replaces
+    /// that, unlike `TRUNCATE`, `VACUUM FULL`, `CLUSTER` and a move to another tablespace.
     pub(super) fn has_kept_toast(&self, old: &Self, oid: u32) -> bool {
         find(&self.toasts, oid).is_some_and(|toast| find(&old.toasts, oid) == Some(toast))
     }

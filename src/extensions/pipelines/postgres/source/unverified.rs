@@ -6,8 +6,8 @@
 //! the stream or their rows show what happened.
 
 use super::sentinel::{SentinelRows, Write};
-use super::tree::Tree;
-use super::writers::{Writers, precedes};
+use super::tree::PartitionTree;
+use super::writers::{PartitionWriters, precedes};
 use crate::limits::postgres::PARTITION_WRITERS_MAX;
 use serde::{Deserialize, Serialize};
 
@@ -28,14 +28,14 @@ pub(super) struct Rewrite {
     /// Whether it is certain that no `ALTER TABLE` has written its rows anew.
     #[serde(default)]
     pub(super) is_plain: bool,
-    /// All older transactions had ended while it had its old file. A row of theirs proves that the new
-    /// file is a copy.
+    /// All older transactions had ended while it had its old file. A row of theirs proves that the
+    /// new file is a copy.
     pub(super) horizon: Option<u32>,
 }
 
 /// A partition that has left the table.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Departure {
+pub(super) struct Detachment {
     pub(super) oid: u32,
     /// The rows of all older transactions were published.
     pub(super) horizon: Option<u32>,
@@ -44,24 +44,24 @@ pub(super) struct Departure {
 /// What has happened to the partitions since the topic was known to have their rows.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub(super) struct Changes {
+pub(super) struct PartitionChanges {
     /// New partitions, which may have rows from before.
     pub(super) joined: Vec<u32>,
     /// Former partitions that were attached again.
-    pub(super) returned: Vec<Departure>,
+    pub(super) returned: Vec<Detachment>,
     /// The partitions that may have been detached or dropped.
     pub(super) left: Vec<u32>,
     pub(super) rewritten: Vec<Rewrite>,
     /// Whether a change of the columns has rewritten them all.
     pub(super) is_table_rewritten: bool,
     /// The sentinel rows of the partitions that were written by the transaction that made their
-    /// file.
+    /// file. The field's name is stored.
     pub(super) witnesses: SentinelRows,
     /// The partitions of which no row was ever published.
     pub(super) unwritten: Vec<u32>,
 }
 
-impl Changes {
+impl PartitionChanges {
     /// Whether any change still has to be verified.
     pub(super) fn is_open(&self) -> bool {
         !(self.joined.is_empty()
@@ -71,8 +71,8 @@ impl Changes {
             && self.witnesses.is_empty())
     }
 
-    pub(super) fn has_arrived(&self, oid: u32) -> bool {
-        self.joined.contains(&oid) || self.returned.iter().any(|absence| absence.oid == oid)
+    pub(super) fn was_attached(&self, oid: u32) -> bool {
+        self.joined.contains(&oid) || self.returned.iter().any(|detachment| detachment.oid == oid)
     }
 }
 
@@ -81,16 +81,16 @@ impl Changes {
 #[serde(default)]
 pub(super) struct UnverifiedPartitions {
     /// The changes that have yet to be verified.
-    open: Changes,
+    open: PartitionChanges,
     /// The changes that need no verification once the copy in progress ends.
-    copying: Changes,
+    copying: PartitionChanges,
     /// Whether an abandoned copy may have sent some of their rows.
     is_second_copy: bool,
     /// The writers of the joined partitions, and of those that the stream has named before the
     /// catalog did.
-    writers: Vec<Writers>,
+    writers: Vec<PartitionWriters>,
     /// The latest partitions that have left the table.
-    detached: Vec<Departure>,
+    detached: Vec<Detachment>,
     /// The highest OID of the partitions that no longer fit into `detached`.
     forgotten: u32,
     /// The last transaction that truncated the whole table, which is published.
@@ -102,11 +102,11 @@ impl UnverifiedPartitions {
         *self == Self::default()
     }
 
-    pub(super) fn open(&self) -> &Changes {
+    pub(super) fn open(&self) -> &PartitionChanges {
         &self.open
     }
 
-    pub(super) fn copying(&self) -> &Changes {
+    pub(super) fn copying(&self) -> &PartitionChanges {
         &self.copying
     }
 
@@ -114,7 +114,7 @@ impl UnverifiedPartitions {
         self.is_second_copy
     }
 
-    pub(super) fn writers(&self, oid: u32) -> Option<&Writers> {
+    pub(super) fn writers(&self, oid: u32) -> Option<&PartitionWriters> {
         self.writers.iter().find(|writers| writers.partition() == oid)
     }
 
@@ -128,21 +128,22 @@ impl UnverifiedPartitions {
         !self.writers.is_empty() || !self.open.witnesses.is_empty()
     }
 
-    /// Adds what has changed between two readings. All transactions before `horizon` had ended at the first.
-    pub(super) fn note(&mut self, old: &Tree, now: &Tree, horizon: Option<u32>) {
-        self.open.returned.extend(now.relinked(old).map(|oid| Departure { oid, horizon }));
+    /// Adds what has changed between two readings. All transactions before `horizon` had ended at
+    /// the first.
+    pub(super) fn note(&mut self, old: &PartitionTree, now: &PartitionTree, horizon: Option<u32>) {
+        self.open.returned.extend(now.relinked(old).map(|oid| Detachment { oid, horizon }));
         for oid in now.without(old) {
-            self.note_arrival(oid);
+            self.note_attachment(oid);
         }
         for oid in old.without(now) {
             self.open.left.push(oid);
             let is_unexamined = self.open.joined.contains(&oid);
-            self.detached.push(Departure { oid, horizon: horizon.filter(|_| !is_unexamined) });
+            self.detached.push(Detachment { oid, horizon: horizon.filter(|_| !is_unexamined) });
         }
         // These partitions were attached and detached between the two readings.
-        for oid in self.writers.iter().map(Writers::partition) {
+        for oid in self.writers.iter().map(PartitionWriters::partition) {
             if is_unknown(oid, now, &self.detached) {
-                self.detached.push(Departure { oid, horizon: None });
+                self.detached.push(Detachment { oid, horizon: None });
             }
         }
         let excess = self.detached.len().saturating_sub(DETACHED_PARTITIONS_MAX);
@@ -166,15 +167,15 @@ impl UnverifiedPartitions {
                 None => self.open.rewritten.push(new),
             }
         }
-        let Changes { joined, rewritten, unwritten, .. } = &mut self.open;
+        let PartitionChanges { joined, rewritten, unwritten, .. } = &mut self.open;
         rewritten.retain(|rewrite| now.link(rewrite.oid).is_some());
         joined.retain(|oid| now.link(*oid).is_some());
         unwritten.retain(|oid| !is_unknown(*oid, now, &self.detached));
         self.forget_writers(now);
     }
 
-    fn note_arrival(&mut self, oid: u32) {
-        if let Some(index) = self.detached.iter().position(|absence| absence.oid == oid) {
+    fn note_attachment(&mut self, oid: u32) {
+        if let Some(index) = self.detached.iter().position(|detachment| detachment.oid == oid) {
             return self.open.returned.push(self.detached.remove(index));
         }
         self.open.joined.push(oid);
@@ -182,21 +183,21 @@ impl UnverifiedPartitions {
         self.open.unwritten.extend(is_unwritten.then_some(oid));
     }
 
-    fn needs_writers(&self, oid: u32, known: &Tree) -> bool {
+    fn needs_writers(&self, oid: u32, known: &PartitionTree) -> bool {
         self.open.joined.contains(&oid)
             || self.copying.joined.contains(&oid)
             || is_unknown(oid, known, &self.detached)
     }
 
-    fn forget_writers(&mut self, known: &Tree) {
+    fn forget_writers(&mut self, known: &PartitionTree) {
         let mut writers = std::mem::take(&mut self.writers);
         writers.retain(|writer| self.needs_writers(writer.partition(), known));
         self.writers = writers;
     }
 
-    /// Records a change, before which the server may have `described` its partition. `known` is the last
-    /// reading of the catalog.
-    pub(super) fn write(&mut self, write: Write, described: Option<u32>, known: &Tree) {
+    /// Records a change, before which the server may have `described` its partition. `known` is the
+    /// last reading of the catalog.
+    pub(super) fn write(&mut self, write: Write, described: Option<u32>, known: &PartitionTree) {
         self.open.witnesses.follow(write);
         let Some(oid) = described else { return };
         let mut is_first = self.open.unwritten.contains(&oid);
@@ -205,13 +206,13 @@ impl UnverifiedPartitions {
         }
         if self.writers(oid).is_none() && self.needs_writers(oid, known) {
             is_first = true;
-            self.writers.push(Writers::new(oid, write));
+            self.writers.push(PartitionWriters::new(oid, write));
             self.open.left.extend(known.link(oid).is_none().then_some(oid));
         }
         // A savepoint that has created the partition has a later id than its transaction.
         let is_creator = is_first && known.link(oid).is_none_or(|link| !precedes(link, write.xid));
         if is_creator || self.truncated_by == Some(write.xid) {
-            self.open.witnesses.appoint(oid, write);
+            self.open.witnesses.set_if_absent(oid, write);
         }
     }
 
@@ -223,7 +224,8 @@ impl UnverifiedPartitions {
         }
     }
 
-    /// Records that transaction `xid` has emptied the whole table. The catalog may be read before or after.
+    /// Records that transaction `xid` has emptied the whole table. The catalog may be read before
+    /// or after.
     pub(super) fn truncate(&mut self, xid: u32) {
         self.truncated_by = Some(xid);
         self.open
@@ -243,34 +245,35 @@ impl UnverifiedPartitions {
     }
 
     /// Drops the unverified changes that were `examined`.
-    pub(super) fn settle(&mut self, examined: &Changes, known: &Tree) {
+    pub(super) fn mark_verified(&mut self, examined: &PartitionChanges, known: &PartitionTree) {
         self.open.joined.retain(|oid| !examined.joined.contains(oid));
-        self.open.returned.retain(|absence| !examined.returned.contains(absence));
+        self.open.returned.retain(|detachment| !examined.returned.contains(detachment));
         self.open.left.retain(|oid| !examined.left.contains(oid));
         self.open.rewritten.retain(|rewrite| !examined.rewritten.contains(rewrite));
-        self.open.witnesses.dismiss(&examined.witnesses);
+        self.open.witnesses.remove_examined(&examined.witnesses);
         self.forget_writers(known);
     }
 
-    /// Records that the user has made the copies equal to the table, with rows that were never published.
-    pub(super) fn overrule(&mut self) {
+    /// Records that the user has made the copies equal to the table, with rows that were never
+    /// published.
+    pub(super) fn accept_differences(&mut self) {
         self.open.unwritten.clear();
     }
 
     /// Records a change of the columns, which rewrites all partitions or none.
-    pub(super) fn change_columns(&mut self, now: &Tree) {
+    pub(super) fn change_columns(&mut self, now: &PartitionTree) {
         let open = &mut self.open;
         let is_rewritten =
             |oid| open.rewritten.iter().any(|rewrite| rewrite.oid == oid && !rewrite.is_plain);
         open.is_table_rewritten =
-            now.leaves().all(|oid| open.has_arrived(oid) || is_rewritten(oid));
+            now.leaves().all(|oid| open.was_attached(oid) || is_rewritten(oid));
     }
 
     /// Records the start of a copy, which will resolve all open changes. The copy has no rows of
     /// the `empty` partitions.
     pub(super) fn begin_copy(&mut self, empty: Vec<u32>) {
         let open =
-            std::mem::replace(&mut self.open, Changes { unwritten: empty, ..Changes::default() });
+            std::mem::replace(&mut self.open, PartitionChanges { unwritten: empty, ..PartitionChanges::default() });
         self.is_second_copy = self.copying.is_open();
         self.copying.joined.extend(open.joined);
         self.copying.returned.extend(open.returned);
@@ -280,14 +283,14 @@ impl UnverifiedPartitions {
         self.copying.unwritten.extend(open.unwritten);
     }
 
-    pub(super) fn end_copy(&mut self, known: &Tree) {
-        (self.copying, self.is_second_copy) = (Changes::default(), false);
+    pub(super) fn end_copy(&mut self, known: &PartitionTree) {
+        (self.copying, self.is_second_copy) = (PartitionChanges::default(), false);
         self.forget_writers(known);
     }
 }
 
-fn is_unknown(oid: u32, known: &Tree, detached: &[Departure]) -> bool {
-    known.link(oid).is_none() && detached.iter().all(|absence| absence.oid != oid)
+fn is_unknown(oid: u32, known: &PartitionTree, detached: &[Detachment]) -> bool {
+    known.link(oid).is_none() && detached.iter().all(|detachment| detachment.oid != oid)
 }
 
 #[cfg(test)]
@@ -295,13 +298,14 @@ mod tests {
     use super::*;
     use serde_json::json;
 
-    fn tree(files: &[(u32, u32, u32)]) -> Tree {
+    fn tree(files: &[(u32, u32, u32)]) -> PartitionTree {
         serde_json::from_value(json!({"links": [[1, 7], [2, 7]], "files": files})).expect("valid")
     }
 
     #[test]
     fn only_a_truncation_of_the_whole_table_explains_a_new_file() {
-        // Transaction 20 truncates the whole table, and then an older or a newer one partition 2 alone.
+        // Transaction 20 truncates the whole table, and then an older or a newer one partition 2
+        // alone.
         for (xid, is_stream_first) in [(19, false), (19, true), (21, false), (21, true)] {
             let old = tree(&[]);
             let now = tree(&[(1, 11, 20), (2, 13, xid)]);
@@ -321,7 +325,7 @@ mod tests {
             // A later change is examined anew.
             let examined = doubts.open.clone();
             doubts.note(&now, &tree(&[(1, 11, 20), (2, 14, 30)]), Some(22));
-            doubts.settle(&examined, &now);
+            doubts.mark_verified(&examined, &now);
             assert_eq!(doubts.open.rewritten, [Rewrite { xid: 30, ..single }]);
         }
     }

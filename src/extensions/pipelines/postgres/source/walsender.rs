@@ -3,7 +3,7 @@
 use super::position::Lsn;
 use crate::error::Error;
 use crate::limits::postgres as limits;
-use crate::postgres::database::{Database, SESSION_SETTINGS, refusal};
+use crate::postgres::database::{Database, SESSION_SETTINGS, server_error};
 use crate::postgres::transport::Transport;
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -66,7 +66,8 @@ impl WalSender {
         }
     }
 
-    /// Confirms the WAL up to `lsn`, and asks for a keepalive, which tells how far the server has read.
+    /// Confirms the WAL up to `lsn`, and asks for a keepalive, which tells how far the server has
+    /// read.
     pub(super) async fn confirm(&mut self, Lsn(lsn): Lsn) -> Result<(), Error> {
         let now_ms = purlin_base::env::clock::Clock::now(&purlin_base::env::clock::SystemClock).0;
         let mut body = vec![b'r'];
@@ -101,7 +102,7 @@ impl WalSender {
                 };
                 let code = field(b'C').unwrap_or_default();
                 let text = field(b'M').unwrap_or_default();
-                Err(refusal(&self.action, &code, &text, field(b'H').as_deref()))
+                Err(server_error(&self.action, &code, &text, field(b'H').as_deref()))
             }
             message => Ok(message),
         }

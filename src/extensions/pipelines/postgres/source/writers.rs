@@ -1,29 +1,31 @@
 //! Tracks the published transactions that may have written to a new partition. The module does no
 //! I/O.
 //!
-//! A change does not name its partition, so any change of the table counts, from the partition's first on.
+//! A change does not name its partition, so any change of the table counts, from the partition's
+//! first on.
 
 use super::digest::Digest;
 use super::sentinel::Write;
 use crate::limits::postgres::PARTITION_WRITERS_MAX;
 use serde::{Deserialize, Serialize};
 
-/// Whether transaction `one` got its id before `other`. Ids wrap around.
-pub(super) fn precedes(one: u32, other: u32) -> bool {
-    one.wrapping_sub(other).cast_signed() < 0
+/// Whether transaction `xid` got its id before `other`. Ids wrap around.
+pub(super) fn precedes(xid: u32, other: u32) -> bool {
+    xid.wrapping_sub(other).cast_signed() < 0
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Writers {
+pub(super) struct PartitionWriters {
     partition: u32,
     first: u32,
-    /// The oldest transactions that have changed the table and committed after the first, oldest first.
+    /// The oldest transactions that have changed the table and committed after the first, oldest
+    /// first.
     later: Vec<u32>,
     /// The row of the first change, if that was an insert.
     first_row: Option<Digest>,
 }
 
-impl Writers {
+impl PartitionWriters {
     pub(super) fn new(partition: u32, write: Write) -> Self {
         let first_row = write.new.filter(|_| write.old.is_none());
         Self { partition, first: write.xid, later: Vec::new(), first_row }
@@ -51,7 +53,8 @@ impl Writers {
         self.later.first().copied().filter(|xid| precedes(*xid, self.first)).unwrap_or(self.first)
     }
 
-    /// A transaction that began after the first had ended, because no server runs so many at once.
+    /// Returns a transaction that must have begun after the first writer had ended, because no
+    /// server runs `PARTITION_WRITERS_MAX` of them at once.
     pub(super) fn successor(&self) -> Option<u32> {
         self.later.get(PARTITION_WRITERS_MAX - 1).copied()
     }
@@ -72,7 +75,7 @@ mod tests {
 
     #[test]
     fn the_oldest_writers_are_kept_across_a_wraparound() {
-        let mut writers = Writers::new(1, Write { xid: 5, old: None, new: None });
+        let mut writers = PartitionWriters::new(1, Write { xid: 5, old: None, new: None });
         assert_eq!((writers.oldest(), writers.successor()), (5, None));
         for xid in (5..2_000).chain([u32::MAX, 7]) {
             writers.commit(xid, PARTITION_WRITERS_MAX);
