@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// The longest wait before a read notices a shutdown, or a change in the pipeline's group.
-const SLICE: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 pub(super) struct ReadAhead(Consumer);
 
@@ -32,13 +32,13 @@ impl ReadAhead {
             ..ConsumerOptions::default()
         };
         let mut consumer = Consumer::new(cluster.clone(), options);
-        let filled = || (0..).zip(ranges).filter(|(_, range)| !range.is_empty());
-        let partitions: Vec<i32> = filled().map(|(partition, _)| partition).collect();
+        let non_empty = || (0..).zip(ranges).filter(|(_, range)| !range.is_empty());
+        let partitions: Vec<i32> = non_empty().map(|(partition, _)| partition).collect();
         if !partitions.is_empty() {
             consumer.assign(topic, &partitions, StartAt::Earliest).await?;
         }
         let name = Arc::from(topic);
-        for (partition, range) in filled() {
+        for (partition, range) in non_empty() {
             consumer.seek(&name, partition, range.start);
             consumer.stop_at(topic, partition, range.end);
         }
@@ -75,9 +75,9 @@ impl ReadAhead {
                 if attempt.runner.options.shutdown.has_begun() {
                     return Ok(None);
                 }
-                reader.stay()?;
+                reader.keep_membership()?;
             }
-            if let Ok(batch) = tokio::time::timeout(SLICE, self.0.next()).await {
+            if let Ok(batch) = tokio::time::timeout(POLL_INTERVAL, self.0.next()).await {
                 let Some(batch) = batch? else { return Ok(None) };
                 let mut records = VecDeque::new();
                 reader::append(&mut records, batch)?;

@@ -1,4 +1,5 @@
-//! What the readers and writers of one attempt share. An outage ends the attempt, and drops all of it.
+//! What the readers and writers of one attempt share. An outage ends the attempt, and drops all of
+//! it.
 
 use super::reader;
 use super::runner::Runner;

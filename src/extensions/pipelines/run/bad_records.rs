@@ -1,4 +1,5 @@
-//! What every route does about bad records: it warns of a run of them, and lets none grow too long.
+//! Handles consecutive bad records on every route: warns about such a run, and stops before it
+//! exceeds `max_consecutive`.
 
 use super::attempt::stop_at;
 use super::runner::Runner;
@@ -11,7 +12,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// The time between two warnings of runs.
-const WARNING_GAP: Duration = Duration::from_secs(10);
+const WARNING_INTERVAL: Duration = Duration::from_secs(10);
 
 impl Runner {
     /// Stops before the first record of `output` that may not become a dead letter, and returns
@@ -46,22 +47,22 @@ impl Runner {
             let lengths = records.into_iter().map(|record| (runs.add(record), record));
             lengths.max_by_key(|(length, _)| *length)
         });
-        let Some((length, last)) = longest.filter(|(length, _)| *length >= limits::BAD_RUN_WARNED)
+        let Some((length, last)) = longest.filter(|(length, _)| *length >= limits::BAD_RUN_WARNING_LENGTH)
         else {
             return;
         };
         let source = source_of(&last.origin);
         let origin = &last.origin;
-        let news =
+        let summary =
             format!("{length} records of {source} in a row became dead letters, up to {origin}");
-        report.set_last_error(&format!("{news}; their header purlin.error has the cause"));
+        report.set_last_error(&format!("{summary}; their header purlin.error has the cause"));
         if Instant::now() >= self.run_warning_due.get() {
-            self.run_warning_due.set(Instant::now() + WARNING_GAP);
+            self.run_warning_due.set(Instant::now() + WARNING_INTERVAL);
             let advice = match self.pipeline.bad_run_max {
                 Some(_) => "",
                 None => "; to limit such runs, set max_consecutive in [dead_letter]",
             };
-            purlin_base::warn!("{news}: {}{advice}", cause_of(last));
+            purlin_base::warn!("{summary}: {}{advice}", cause_of(last));
         }
     }
 }

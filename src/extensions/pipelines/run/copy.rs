@@ -24,13 +24,13 @@ pub(super) async fn run(
     // block the reader.
     let mut writer = Writer::open(&attempt, attempt.client_id()).await?;
     let mut reader = Reader::open(&attempt, source, Mode::Transactional).await?;
-    let result = pump(&mut attempt, &mut reader, &mut targets, &mut writer, copy).await;
+    let result = run_loop(&mut attempt, &mut reader, &mut targets, &mut writer, copy).await;
     writer.close().await;
     reader.close(&result).await;
     result
 }
 
-async fn pump(
+async fn run_loop(
     attempt: &mut Attempt<'_>,
     reader: &mut Reader,
     targets: &mut Targets<'_>,
@@ -66,7 +66,7 @@ async fn pump(
         if let Some(error) = stop {
             return Err(error);
         }
-        if runner.options.shutdown.has_begun() || reader.tend().await? {
+        if runner.options.shutdown.has_begun() || reader.do_periodic_work().await? {
             return Ok(());
         }
     }

@@ -10,29 +10,30 @@ use crate::connector::{Advance, Sink, WriteError};
 use crate::error::Error;
 use crate::origin::Origin;
 use crate::record::Record;
-use purlin_base::types::TopicId;
+use purlin_base::types::{PartitionId, PartitionIndex};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The offset and result number of each dead letter that the sink's commits have not passed.
 ///
-/// A highest offset would not do: a record may be good in one attempt, and bad in the next.
+/// Remembering only the highest offset is not enough: a record may be good in one attempt, and bad
+/// in the next.
 #[derive(Default)]
-pub(super) struct Sent {
-    letters: BTreeMap<(TopicId, i32), BTreeSet<(i64, u32)>>,
+pub(super) struct SentDeadLetters {
+    letters: BTreeMap<PartitionId, BTreeSet<(i64, u32)>>,
     /// Whether the last attempt to open the writer failed.
     cannot_open: bool,
 }
 
 pub(super) struct DeadLetters<'a> {
     writer: Writer,
-    sent: &'a mut Sent,
+    sent: &'a mut SentDeadLetters,
 }
 
 impl<'a> DeadLetters<'a> {
     /// Opens the writer of dead letters. Returns `None` if the pipeline has no dead-letter topic.
     pub(super) async fn open(
         attempt: &Attempt<'_>,
-        sent: &'a mut Sent,
+        sent: &'a mut SentDeadLetters,
     ) -> Result<Option<Self>, Error> {
         if attempt.runner.pipeline.dead_letter.is_none() {
             return Ok(None);
@@ -44,7 +45,7 @@ impl<'a> DeadLetters<'a> {
 
     /// Fails if [`Self::open`] is likely to. A producer fences a working instance of the same name,
     /// so one is tried only after a failure.
-    pub(super) async fn probe(attempt: &Attempt<'_>, sent: &Sent) -> Result<(), Error> {
+    pub(super) async fn probe(attempt: &Attempt<'_>, sent: &SentDeadLetters) -> Result<(), Error> {
         if sent.cannot_open {
             Writer::open(attempt, attempt.client_id()).await?.close().await;
             return Ok(());
@@ -52,7 +53,7 @@ impl<'a> DeadLetters<'a> {
         open_dead_letters(attempt).await.map(drop)
     }
 
-    /// Commits those of the bad records that no earlier attempt has.
+    /// Sends and commits the bad records that no earlier attempt has committed.
     pub(super) async fn send(
         &mut self,
         records: Vec<Record>,
@@ -61,10 +62,10 @@ impl<'a> DeadLetters<'a> {
         let mut new = Vec::new();
         for record in records {
             if let Origin::Topic { topic, partition, offset } = &record.origin
-                // Without ids, a recreated topic would pass for its predecessor.
+                // Without ids, a recreated topic would be mistaken for its predecessor.
                 && let Some(id) = Some(reader.topic_id(topic)).filter(|id| !id.is_zero())
             {
-                let partition_id = (id, *partition);
+                let partition_id = PartitionId::new(id, PartitionIndex(*partition));
                 let letter = (*offset, record.result);
                 if self.sent.letters.get(&partition_id).is_some_and(|sent| sent.contains(&letter)) {
                     continue;
@@ -84,7 +85,7 @@ impl<'a> DeadLetters<'a> {
     pub(super) fn committed(&mut self, offsets: &Offsets, reader: &Reader) {
         let mut before = std::mem::take(&mut self.sent.letters);
         for ((topic, partition), offset) in offsets {
-            let partition_id = (reader.topic_id(topic), *partition);
+            let partition_id = PartitionId::new(reader.topic_id(topic), PartitionIndex(*partition));
             if let Some(sent) = before.get_mut(&partition_id) {
                 self.sent.letters.insert(partition_id, sent.split_off(&(offset.0, 0)));
             }

@@ -1,7 +1,8 @@
-//! Keeps a sink from ending up with a part of a captured table, after retention has deleted the rest.
+//! Keeps a sink from ending up with a part of a captured table, after retention has deleted the
+//! rest.
 //!
-//! A topic holds all rows of a table if it still has its first record, or a truncation of the table in
-//! each partition that has lost records. Every later copy of a table begins with a truncation.
+//! A topic holds all rows of a table if it still has its first record, or a truncation of the table
+//! in each partition that has lost records. Every later copy of a table begins with a truncation.
 
 use super::ahead::ReadAhead;
 use super::reader::{self, LogStarts};
@@ -14,7 +15,7 @@ use crate::names::is_name_char;
 use crate::origin::Origin;
 use crate::pipeline::{Pipeline, Route};
 use crate::record::Record;
-use crate::reload::{self, Beginning, Reload};
+use crate::reload::{self, CopyStart, Reload};
 use crate::store::{self, View};
 use purlin_base::types::Offset;
 use purlin_client_core::Cluster;
@@ -30,7 +31,7 @@ const NAMED_TABLES_MAX: usize = 10;
 struct TruncationScan {
     /// By table and partition, the truncation's offset and the name of its copy.
     tables: BTreeMap<String, BTreeMap<i32, (Offset, Option<String>)>>,
-    /// By table, another one that its last truncation shows to be in the topic.
+    /// For each table, the other table of the topic that its last truncation names.
     neighbours: BTreeMap<String, Option<String>>,
 }
 
@@ -43,7 +44,7 @@ impl TruncationScan {
             self.tables.insert(table.to_owned(), BTreeMap::new());
         }
         let copy = copy_of(record);
-        // Nothing tells where a copy without a name ends, so its rows would count as repeated.
+        // The end of a copy without a name is unknown, so its rows would count as repeated.
         let is_usable = copy.is_some() || Repetition::of(&record.headers).is_none();
         if let Origin::Topic { partition, offset, .. } = record.origin
             && let Some(truncations) = self.tables.get_mut(table)
@@ -67,7 +68,7 @@ impl TruncationScan {
     }
 
     /// Returns the table's last truncation, if each partition that has lost records still has that.
-    fn beginning(&self, table: &str, starts: &LogStarts) -> Option<Beginning> {
+    fn copy_start(&self, table: &str, starts: &LogStarts) -> Option<CopyStart> {
         let truncations = self.tables.get(table)?;
         let (_, copy) = truncations.values().next()?;
         let is_whole = starts.iter().all(|(partition, start)| match truncations.get(partition) {
@@ -76,13 +77,13 @@ impl TruncationScan {
         });
         let mut offsets = BTreeMap::new();
         offsets.extend(truncations.iter().map(|(partition, (offset, _))| (*partition, *offset)));
-        is_whole.then(|| Beginning { copy: copy.clone(), offsets })
+        is_whole.then(|| CopyStart { copy: copy.clone(), offsets })
     }
 }
 
-/// Finds where a new pipeline begins in a topic whose partitions begin at `starts`. Returns `None` if
-/// the topic holds no captured tables, and fails if it no longer has all their rows. If nothing tells
-/// what it has held, the result has no tables.
+/// Finds where a new pipeline begins in a topic whose partitions begin at `starts`. Returns `None`
+/// if the topic holds no captured tables, and fails if it no longer has all their rows. If its
+/// former content is unknown, the result has no tables.
 pub(super) async fn find_reload(
     cluster: &Arc<Cluster>,
     pipeline: &Pipeline,
@@ -109,10 +110,11 @@ pub(super) async fn find_reload(
             "all records of topic {topic} were deleted, so the table would lack their rows; if they \
              came from a PostgreSQL source, {}, and then run this pipeline again; to take only new \
              records, set deleted_records = \"skip\" in [source]",
-            request(&[])
+            recopy_advice(&[])
         )));
     }
-    // The events of a table that is no longer captured must not stop the sink, as no copy would follow.
+    // The events of a table that is no longer captured must not stop the sink, as no copy would
+    // follow.
     let wanted = match captures.is_empty() {
         true => scan.all_tables(),
         false => Vec::from_iter(captures.iter().map(|capture| capture.table.clone())),
@@ -120,8 +122,8 @@ pub(super) async fn find_reload(
     let mut tables = BTreeMap::new();
     let mut missing = Vec::new();
     for table in wanted {
-        match scan.beginning(&table, starts) {
-            Some(beginning) => drop(tables.insert(table, beginning)),
+        match scan.copy_start(&table, starts) {
+            Some(copy_start) => drop(tables.insert(table, copy_start)),
             None => missing.push(table),
         }
     }
@@ -131,7 +133,7 @@ pub(super) async fn find_reload(
             "topic {topic} no longer has the first records of table {table}, so the sink would lack \
              rows; to get a new copy, {}, and then run this pipeline again; to take only the records \
              that remain, set deleted_records = \"skip\" in [source]",
-            request(&captures)
+            recopy_advice(&captures)
         )));
     }
     let topic_id = cluster.require_topic(topic).await?.id.to_string();
@@ -191,7 +193,7 @@ pub(super) async fn remedy(cluster: &Arc<Cluster>, topic: &str) -> Result<Option
     Ok(Some(format!(
         "to get a new copy, {}; then run `purlin connect delete FILE` for this pipeline, empty its \
          output if it only adds rows, and run it again",
-        request(&captures)
+        recopy_advice(&captures)
     )))
 }
 
@@ -205,12 +207,12 @@ async fn open(cluster: &Arc<Cluster>, topic: &str, starts: &LogStarts) -> Result
 }
 
 /// Says how to have these tables copied again. They are in the order of their pipelines.
-fn request(captures: &[Capture]) -> String {
-    let command = |own: &[Capture]| {
-        let mut command = format!("purlin connect recopy {}", own[0].pipeline);
+fn recopy_advice(captures: &[Capture]) -> String {
+    let command = |of_pipeline: &[Capture]| {
+        let mut command = format!("purlin connect recopy {}", of_pipeline[0].pipeline);
         let is_plain = |capture: &Capture| capture.table.chars().all(is_name_char);
-        if own.len() <= NAMED_TABLES_MAX && own.iter().all(is_plain) {
-            command.extend(own.iter().map(|capture| format!(" --table {}", capture.table)));
+        if of_pipeline.len() <= NAMED_TABLES_MAX && of_pipeline.iter().all(is_plain) {
+            command.extend(of_pipeline.iter().map(|capture| format!(" --table {}", capture.table)));
         }
         format!("`{command}`")
     };

@@ -7,20 +7,21 @@
 mod keyed;
 
 use super::attempt::{Attempt, stop_at};
-use super::dead_letters::{DeadLetters, Sent, write_good};
-use super::forks::{self, Proof, SinkPosition};
-use super::lineage::{Forebear, Lineage};
+use super::dead_letters::{DeadLetters, SentDeadLetters, write_good};
+use super::forks::{self, OffsetEvidence, SinkPosition};
+use super::lineage::{AncestorPartition, Lineage};
 use super::order::KeyOrder;
 use super::reader::{self, Mode, Offsets, Reader};
 use super::start;
 use super::status::CompetingWriters;
-use super::superseded::Superseded;
+use super::superseded::SupersededFilter;
 use crate::connector::{Advance, Basis, Context, Partition, Sink, SinkConnector, WriteError};
 use crate::error::Error;
 use crate::limits::connect as limits;
 use crate::pipeline::TopicSource;
 use crate::record::Record;
-use crate::report::{Report, Work};
+use crate::report::{Report, CommitStats};
+use purlin_client_core::admin::TopicPartition;
 use purlin_base::env::clock::{Clock as _, SystemClock};
 use purlin_base::types::{LeaderEpoch, Offset};
 use purlin_client_core::Cluster;
@@ -29,10 +30,10 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// How soon a round notices a shutdown.
-const SLICE: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// How soon a round notices the end of the source, with `--exit-at-end`.
-const END_SLICE: Duration = Duration::from_millis(10);
+const END_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The longest round of a sink that takes several writes for one commit.
 const ROUND_MAX: Duration = Duration::from_secs(1);
@@ -45,8 +46,8 @@ const IDLE_UPKEEP_MAX: Duration = Duration::from_secs(300);
 /// A sink that has had nothing to commit for so long counts as recovered.
 const RECOVERED_AFTER: Duration = Duration::from_secs(10);
 
-/// The longest `commit_interval` until the first commit after a takeover. Instances that are restarted
-/// whenever they are fenced would otherwise never commit.
+/// The longest `commit_interval` until the first commit after a takeover. Instances that are
+/// restarted whenever they are fenced would otherwise never commit.
 const TAKEOVER_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How long a starting instance waits after another was fenced, so that the successor of that one
@@ -60,7 +61,7 @@ pub(super) async fn run(
     attempt: Attempt<'_>,
     source: &TopicSource,
     connector: &dyn SinkConnector,
-    sent: &mut Sent,
+    sent: &mut SentDeadLetters,
     competing_writers: CompetingWriters,
 ) -> Result<(), Error> {
     if let Some(fenced_ms) = competing_writers.fenced_ms {
@@ -77,7 +78,7 @@ pub(super) async fn run(
         Reader::open(&attempt, source, Mode::Alone).await?;
         Box::pin(DeadLetters::probe(&attempt, sent)).await?;
     }
-    let mut sink = connector.open(&context).await.map_err(|error| report.blame_sink(error))?;
+    let mut sink = connector.open(&context).await.map_err(|error| report.mark_sink_failing(error))?;
     let dead_letters = DeadLetters::open(&attempt, sent).await?;
     let mode = if connector.is_shared() { Mode::Shared } else { Mode::Alone };
     let reader = Reader::open(&attempt, source, mode).await?;
@@ -99,7 +100,7 @@ pub(super) async fn run(
         sink,
         lineage,
         dead_letters,
-        superseded: Superseded::new(connector.applies_deletions()),
+        superseded: SupersededFilter::new(connector.applies_deletions()),
         order: connector.is_keyed().then(|| KeyOrder::new(source.moved_keys)),
         needs_tombstones: connector.applies_deletions(),
         starts: BTreeMap::new(),
@@ -110,7 +111,7 @@ pub(super) async fn run(
         upkeep_due: Instant::now() + if is_taking_over { IDLE_UPKEEP_MIN } else { Duration::ZERO },
         idle_since: Instant::now(),
     };
-    let result = export.pump().await;
+    let result = export.run_loop().await;
     // Commit even after a failure of the source, which may not have these records next time.
     let result = export.commit().await.and(result);
     if let Some(dead_letters) = export.dead_letters {
@@ -120,7 +121,7 @@ pub(super) async fn run(
     result
 }
 
-/// A partition that this instance reads.
+/// A partition that this instance reads, with the sink's progress in it.
 struct Claim {
     partition: Partition,
     /// The offset in the sink.
@@ -129,9 +130,9 @@ struct Claim {
     committed: Offset,
     /// The offset of the next record to write.
     next: Offset,
-    proof: Proof,
+    evidence: OffsetEvidence,
     /// See [`Basis::partitions`].
-    first_partitions: i32,
+    initial_partition_count: i32,
     /// See [`Basis::tombstones_from`].
     tombstones_from: Offset,
     /// The leader epoch in which `next` was checked against the log.
@@ -139,7 +140,7 @@ struct Claim {
     /// Whether the next commit stores its position, even without records.
     is_dirty: bool,
     /// The same partition in the topics from which this one was restored.
-    forebears: Vec<Forebear>,
+    ancestor_partitions: Vec<AncestorPartition>,
 }
 
 impl Claim {
@@ -150,10 +151,10 @@ impl Claim {
     }
 
     fn basis(&self) -> Option<Basis> {
-        let Proof::Epoch(epoch) = self.proof else { return None };
+        let OffsetEvidence::Epoch(epoch) = self.evidence else { return None };
         Some(Basis {
             leader_epoch: epoch.0,
-            partitions: self.first_partitions,
+            partitions: self.initial_partition_count,
             tombstones_from: self.tombstones_from.0,
         })
     }
@@ -162,7 +163,7 @@ impl Claim {
 /// The writes since the last commit.
 struct Pending {
     advances: Vec<Advance>,
-    work: Work,
+    work: CommitStats,
 }
 
 struct Export<'a> {
@@ -173,13 +174,13 @@ struct Export<'a> {
     sink: Box<dyn Sink>,
     lineage: Lineage,
     dead_letters: Option<DeadLetters<'a>>,
-    superseded: Superseded,
+    superseded: SupersededFilter,
     /// Keeps the records of each key in order. Only a keyed sink has it.
     order: Option<KeyOrder>,
     needs_tombstones: bool,
     /// The results of [`start::offsets`] by topic, loaded when they are first needed.
     starts: BTreeMap<String, Option<Vec<Offset>>>,
-    claims: BTreeMap<(String, i32), Claim>,
+    claims: BTreeMap<TopicPartition, Claim>,
     /// The group's epoch when the claims were made.
     epoch: Option<i32>,
     pending: Option<Pending>,
@@ -191,7 +192,7 @@ struct Export<'a> {
 }
 
 impl Export<'_> {
-    async fn pump(&mut self) -> Result<(), Error> {
+    async fn run_loop(&mut self) -> Result<(), Error> {
         let runner = self.attempt.runner;
         let mut input = VecDeque::new();
         let opened = Instant::now();
@@ -211,22 +212,23 @@ impl Export<'_> {
                 }
                 due = due.max(Instant::now() + interval / 2);
             }
-            Box::pin(self.steer()).await?;
+            Box::pin(self.set_read_limits()).await?;
             let gathered = self.gather(&mut input, due).await;
-            let follows_claims = self.follows_claims(&self.reader.positions(), &input);
+            let matches_claims = self.matches_claims(&self.reader.positions(), &input);
             match gathered {
-                // The group's offset may be out of range. Any other cause shows again after the claim.
-                Err(Error::Fatal(_)) if !follows_claims => {}
+                // The group's offset may be out of range. Any other error recurs once the reader is
+                // at the sink's offsets.
+                Err(Error::Fatal(_)) if !matches_claims => {}
                 result => result.map_err(|error| self.outage_if_leader_is_new(error))?,
             }
-            if !follows_claims {
+            if !matches_claims {
                 input.clear();
                 self.commit().await?;
                 self.claim().await?;
                 continue;
             }
-            let is_checked = self.check(&mut input).await?;
-            Box::pin(self.screen(&mut input)).await?;
+            let is_checked = self.validate_claims(&mut input).await?;
+            Box::pin(self.retain_writable(&mut input)).await?;
             let result = self.deliver(&mut input, &self.reader.positions()).await;
             if result.is_ok() && (Instant::now() >= due || self.reader.is_at_end()) {
                 self.commit().await?;
@@ -239,11 +241,12 @@ impl Export<'_> {
                 }
             }
             result?;
-            // A topic without records is at its end at once, but only a claim tells if some were missed.
+            // A topic without records is at its end at once, but missed records are detected only
+            // once its partitions are claimed.
             let has_claimed = !self.claims.is_empty()
                 || (self.reader.epoch().is_some()
                     && opened.elapsed() >= Duration::from_millis(limits::GROUP_SETTLE_MS));
-            if self.reader.tend().await? && is_checked && has_claimed {
+            if self.reader.do_periodic_work().await? && is_checked && has_claimed {
                 self.commit().await?;
                 self.upkeep(None).await?;
                 break;
@@ -256,7 +259,7 @@ impl Export<'_> {
     async fn gather(&mut self, input: &mut VecDeque<Record>, due: Instant) -> Result<(), Error> {
         let end = if self.sink.wants_commit() { due } else { due.min(Instant::now() + ROUND_MAX) };
         let mut free = limits::WRITE_BYTES;
-        let slice = if self.attempt.runner.options.exit_at_end { END_SLICE } else { SLICE };
+        let slice = if self.attempt.runner.options.exit_at_end { END_POLL_INTERVAL } else { POLL_INTERVAL };
         while free > 0 {
             let slice_end = end.min(Instant::now() + slice);
             let known = input.len();
@@ -284,7 +287,7 @@ impl Export<'_> {
             let has_more = tokio::select! {
                 biased;
                 () = shutdown.wait() => return Ok(false),
-                result = self.sink.upkeep(deadline.is_none()) => result.map_err(|error| self.report.blame_sink(error))?,
+                result = self.sink.upkeep(deadline.is_none()) => result.map_err(|error| self.report.mark_sink_failing(error))?,
             };
             self.report.update(|status| status.upkeep_us += began.elapsed().as_micros() as u64);
             if !has_more {
@@ -299,8 +302,8 @@ impl Export<'_> {
 
     /// Whether the reader's partitions and positions agree with the claims. They do not after a
     /// rebalance, because a gained partition starts at the group's offset, not the sink's.
-    fn follows_claims(&self, positions: &Offsets, input: &VecDeque<Record>) -> bool {
-        let is_new = |(topic_partition, offset): (&(String, i32), &Offset)| {
+    fn matches_claims(&self, positions: &Offsets, input: &VecDeque<Record>) -> bool {
+        let is_new = |(topic_partition, offset): (&TopicPartition, &Offset)| {
             self.claims.get(topic_partition).is_some_and(|claim| claim.next <= *offset)
         };
         self.reader.epoch() == self.epoch
@@ -314,53 +317,53 @@ impl Export<'_> {
         self.claims.clear();
         self.order.iter_mut().for_each(KeyOrder::reset);
         self.epoch = self.reader.epoch();
-        let mut untouched = Vec::new();
+        let mut unread_partitions = Vec::new();
         for topic_partition in self.reader.positions().into_keys() {
             let partition = self.reader.partition(&topic_partition);
             let bookmark = self.sink.bookmark(&partition).await?;
             let stored = bookmark.map(|bookmark| bookmark.offset);
-            let (next, forebears) =
+            let (next, ancestor_partitions) =
                 self.lineage.resume(&mut *self.sink, self.source, &partition, stored).await?;
-            let first_partitions = match bookmark.and_then(|bookmark| bookmark.basis) {
+            let initial_partition_count = match bookmark.and_then(|bookmark| bookmark.basis) {
                 Some(basis) => basis.partitions,
-                None => self.first_partitions(&partition).await?,
+                None => self.initial_partition_count(&partition).await?,
             };
-            if partition.index < first_partitions && next.is_none_or(|next| next == Offset::ZERO) {
-                untouched.push(topic_partition.clone());
+            if partition.index < initial_partition_count && next.is_none_or(|next| next == Offset::ZERO) {
+                unread_partitions.push(topic_partition.clone());
             }
             let next = match next {
                 Some(offset) => offset,
                 // A partition that was added later starts at 0, so that deleted records are
                 // noticed.
-                None if partition.index >= first_partitions => Offset::ZERO,
+                None if partition.index >= initial_partition_count => Offset::ZERO,
                 None => self.first_offset(&partition).await?,
             };
             let basis = bookmark.and_then(|bookmark| bookmark.basis);
             self.reader.seek(&topic_partition, next);
-            let proof = match bookmark
+            let evidence = match bookmark
                 .filter(|bookmark| bookmark.offset == next)
                 .map(|bookmark| bookmark.basis)
             {
-                Some(Some(basis)) => Proof::Epoch(LeaderEpoch(basis.leader_epoch)),
-                Some(None) => Proof::Missing,
-                None => Proof::Needless,
+                Some(Some(basis)) => OffsetEvidence::Epoch(LeaderEpoch(basis.leader_epoch)),
+                Some(None) => OffsetEvidence::Missing,
+                None => OffsetEvidence::NotNeeded,
             };
             let claim = Claim {
                 partition,
                 stored,
                 committed: next,
                 next,
-                proof,
-                first_partitions,
+                evidence,
+                initial_partition_count,
                 tombstones_from: Offset(basis.map_or(0, |basis| basis.tombstones_from)),
                 checked: None,
                 is_dirty: false,
-                forebears,
+                ancestor_partitions,
             };
             self.claims.insert(topic_partition, claim);
         }
-        Box::pin(self.waive_tombstones(&untouched)).await?;
-        self.check(&mut VecDeque::new()).await?;
+        Box::pin(self.set_needed_tombstones(&unread_partitions)).await?;
+        self.validate_claims(&mut VecDeque::new()).await?;
         // Without a membership there are no positions, so none was corrected.
         if self.epoch.is_some() && self.reader.epoch() == self.epoch {
             self.reader.done();
@@ -389,7 +392,7 @@ impl Export<'_> {
 
     /// Returns the topic's partition count when the sink first stored a basis. It is in the basis
     /// of partition 0, and without one it is the current count.
-    async fn first_partitions(&mut self, of: &Partition) -> Result<i32, Error> {
+    async fn initial_partition_count(&mut self, of: &Partition) -> Result<i32, Error> {
         let first = self.sink.bookmark(&Partition { index: 0, ..of.clone() }).await?;
         let stored = first.and_then(|bookmark| bookmark.basis).map(|basis| basis.partitions);
         Ok(stored.unwrap_or_else(|| self.reader.partition_count(&of.topic)))
@@ -397,11 +400,11 @@ impl Export<'_> {
 
     /// Checks the claims whose leaders have changed, and drops their records from `input`. Returns
     /// false if some must be checked again.
-    async fn check(&mut self, input: &mut VecDeque<Record>) -> Result<bool, Error> {
+    async fn validate_claims(&mut self, input: &mut VecDeque<Record>) -> Result<bool, Error> {
         let mut due = BTreeMap::<String, BTreeMap<i32, SinkPosition>>::new();
         for ((topic, index), claim) in &self.claims {
             if !claim.is_checked(self.attempt.cluster) {
-                let position = SinkPosition { offset: claim.next, proof: claim.proof };
+                let position = SinkPosition { offset: claim.next, evidence: claim.evidence };
                 due.entry(topic.clone()).or_default().insert(*index, position);
             }
         }
@@ -412,9 +415,9 @@ impl Export<'_> {
                 !topic_partition
                     .is_some_and(|(name, index)| **name == *topic && claimed.contains_key(&index))
             });
-            let found = forks::locate(&self.attempt, self.source, &topic, &claimed).await?;
-            is_complete &= found.len() == claimed.len();
-            if found.iter().any(|(index, (position, _))| position.offset != claimed[index].offset) {
+            let validated = forks::validate_positions(&self.attempt, self.source, &topic, &claimed).await?;
+            is_complete &= validated.len() == claimed.len();
+            if validated.iter().any(|(index, (position, _))| position.offset != claimed[index].offset) {
                 self.commit().await?;
                 self.order.iter_mut().for_each(KeyOrder::reset);
             }
@@ -423,10 +426,10 @@ impl Export<'_> {
                 let topic_partition = (topic.clone(), index);
                 let claim =
                     self.claims.get_mut(&topic_partition).expect("invariant: it was listed above");
-                if let Some(&(position, epoch)) = found.get(&index) {
+                if let Some(&(position, epoch)) = validated.get(&index) {
                     claim.is_dirty |= position.supersedes(old);
-                    (claim.next, claim.proof, claim.checked) =
-                        (position.offset, position.proof, Some(epoch));
+                    (claim.next, claim.evidence, claim.checked) =
+                        (position.offset, position.evidence, Some(epoch));
                     claim.committed = claim.committed.min(claim.next);
                 }
                 if positions.get(&topic_partition) != Some(&claim.next) {
@@ -438,10 +441,10 @@ impl Export<'_> {
     }
 
     /// Turns a fatal error into an outage if a partition has a new leader, which refuses an offset
-    /// past its log's end before [`Self::check`] can move that to the fork.
+    /// past its log's end before [`Self::validate_claims`] can move that to the fork.
     fn outage_if_leader_is_new(&self, error: Error) -> Error {
         let cluster = self.attempt.cluster;
-        let is_new = |((topic, index), claim): &(&(String, i32), &Claim)| {
+        let is_new = |((topic, index), claim): &(&TopicPartition, &Claim)| {
             !claim.is_checked(cluster) && cluster.leader(topic, *index).is_some()
         };
         match (&error, self.claims.iter().find(is_new)) {
@@ -481,7 +484,7 @@ impl Export<'_> {
         positions: &Offsets,
         input_before: usize,
     ) -> Result<(), Error> {
-        let mut work = self.pending.as_ref().map_or_else(Work::default, |pending| pending.work);
+        let mut work = self.pending.as_ref().map_or_else(CommitStats::default, |pending| pending.work);
         let mut stop = None;
         let advances = loop {
             self.superseded.remove_from(&mut output);
@@ -498,12 +501,12 @@ impl Export<'_> {
                 Err(error)
                     if self
                         .superseded
-                        .excuses(&self.attempt, &mut self.reader, &output, &error)
+                        .covers_rejected(&self.attempt, &mut self.reader, &output, &error)
                         .await? => {}
                 Err(WriteError::Failed(error)) => {
                     // The sink may hold a part of this write, so it must not commit.
                     self.pending = None;
-                    return Err(self.report.blame_sink(error));
+                    return Err(self.report.mark_sink_failing(error));
                 }
                 Err(WriteError::Stopped(index, error)) => {
                     stop_at(index, &mut output, input);
@@ -520,7 +523,7 @@ impl Export<'_> {
         // Only now is it known that no run of bad records is too long.
         if self.dead_letters.is_some() {
             self.attempt.runner.count_runs(&output);
-            let bad: Vec<Record> = output.extract_if(.., |one| one.fault.is_some()).collect();
+            let bad: Vec<Record> = output.extract_if(.., |record| record.fault.is_some()).collect();
             work.counts.dead_letters += self.send_dead_letters(bad, input).await?;
         }
         for Advance { partition, to, .. } in &advances {
@@ -539,14 +542,15 @@ impl Export<'_> {
         stop.map_or(Ok(()), Err)
     }
 
-    /// Sends `bad`, and those bad records of `unwritten` that the sink has passed. Returns their number.
+    /// Sends `bad`, and those bad records of `unwritten` that the sink has passed. Returns their
+    /// number.
     async fn send_dead_letters(
         &mut self,
         mut bad: Vec<Record>,
         unwritten: &VecDeque<Record>,
     ) -> Result<u64, Error> {
         let Some(dead_letters) = &mut self.dead_letters else { return Ok(0) };
-        let is_passed = |one: &&Record| one.fault.is_some() && self.sink.has_passed(one);
+        let is_passed = |record: &&Record| record.fault.is_some() && self.sink.has_passed(record);
         bad.extend(unwritten.iter().filter(is_passed).cloned());
         let count = bad.len() as u64;
         // The sink holds this write, so it must not commit without the dead letters.
@@ -558,7 +562,7 @@ impl Export<'_> {
     async fn commit(&mut self) -> Result<(), Error> {
         let Some(Pending { advances, work }) = self.pending.take() else { return Ok(()) };
         let began = Instant::now();
-        self.sink.commit(&advances).await.map_err(|error| self.report.blame_sink(error))?;
+        self.sink.commit(&advances).await.map_err(|error| self.report.mark_sink_failing(error))?;
         self.report.update(|status| {
             status.commit_us += began.elapsed().as_micros() as u64;
             status.sink_failing = false;
@@ -566,7 +570,7 @@ impl Export<'_> {
         for Advance { partition, to, .. } in &advances {
             if let Some(claim) = self.claim_of(partition) {
                 (claim.stored, claim.committed, claim.is_dirty) = (Some(*to), *to, false);
-                claim.forebears.iter_mut().for_each(|forebear| forebear.advanced(*to));
+                claim.ancestor_partitions.iter_mut().for_each(|ancestor_partition| ancestor_partition.advanced(*to));
             }
         }
         let offsets: Offsets = self
@@ -602,7 +606,7 @@ impl Export<'_> {
                     to,
                     basis: claim.basis(),
                 });
-                advances.extend(claim.forebears.iter().filter_map(|forebear| forebear.advance(to)));
+                advances.extend(claim.ancestor_partitions.iter().filter_map(|ancestor_partition| ancestor_partition.advance(to)));
             }
         }
         advances

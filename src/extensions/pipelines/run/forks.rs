@@ -23,29 +23,29 @@ use purlin_client_core::{Admin, Cluster, requests};
 use std::collections::BTreeMap;
 
 /// The end of a source's epoch, while its mirror is still copying.
-const OPEN: Offset = Offset(i64::MAX);
+const NO_LIMIT: Offset = Offset(i64::MAX);
 
 /// Where a sink is in a partition, and how that is known.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct SinkPosition {
     pub(super) offset: Offset,
-    pub(super) proof: Proof,
+    pub(super) evidence: OffsetEvidence,
 }
 
 /// The evidence that a sink's offset belongs to the current history of the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Proof {
+pub(super) enum OffsetEvidence {
     /// The sink has read nothing under this topic id.
-    Needless,
+    NotNeeded,
     /// An earlier release has stored the offset without a leader epoch.
     Missing,
     /// The log had all records that the sink has read at the end of this leader epoch.
     Epoch(LeaderEpoch),
 }
 
-/// What a partition's leader has said.
+/// The state of a partition's log, as its leader reports it.
 #[derive(Debug, Clone, Copy)]
-struct Log {
+struct LogState {
     epoch: LeaderEpoch,
     start: Offset,
     /// `None` if the leader is read-only, or too few replicas have confirmed its high watermark.
@@ -68,18 +68,18 @@ enum ResumeAction {
 impl SinkPosition {
     /// Returns the epoch whose end the leader is asked for. An end below the offset reveals a fork.
     fn epoch_to_validate(self, current: LeaderEpoch) -> Option<LeaderEpoch> {
-        match self.proof {
-            Proof::Epoch(epoch) if reader::needs_validation(epoch, current) => Some(epoch),
-            Proof::Missing if current.0 >= EPOCH_GAP => Some(LeaderEpoch(current.0 - EPOCH_JUMP)),
+        match self.evidence {
+            OffsetEvidence::Epoch(epoch) if reader::needs_validation(epoch, current) => Some(epoch),
+            OffsetEvidence::Missing if current.0 >= EPOCH_GAP => Some(LeaderEpoch(current.0 - EPOCH_JUMP)),
             _ => None,
         }
     }
 
-    fn resume_action(self, log: Log, skips_deleted: bool) -> ResumeAction {
+    fn resume_action(self, log: LogState, skips_deleted: bool) -> ResumeAction {
         let is_past_end = log.end.is_some_and(|end| self.offset > end);
         match log.fork {
-            Some(OPEN) if is_past_end => ResumeAction::Wait,
-            Some(fork) if fork < self.offset && self.proof == Proof::Missing && !is_past_end => {
+            Some(NO_LIMIT) if is_past_end => ResumeAction::Wait,
+            Some(fork) if fork < self.offset && self.evidence == OffsetEvidence::Missing && !is_past_end => {
                 ResumeAction::Unverified(fork)
             }
             Some(fork) if fork < self.offset => ResumeAction::Rewind(fork),
@@ -93,8 +93,8 @@ impl SinkPosition {
     /// Returns the epoch to store with the offset. Metadata may lag, and an epoch before that of
     /// the last record would later show a false fork.
     fn next_epoch(self, current: LeaderEpoch) -> LeaderEpoch {
-        match self.proof {
-            Proof::Epoch(epoch) if !reader::is_epoch_jump(current, epoch) => epoch.max(current),
+        match self.evidence {
+            OffsetEvidence::Epoch(epoch) if !reader::is_epoch_jump(current, epoch) => epoch.max(current),
             _ => current,
         }
     }
@@ -102,9 +102,9 @@ impl SinkPosition {
     /// Whether the change from `old` is worth a commit without records. Only a stored start shows
     /// later that records were deleted unread, and a mirror remembers only its last cut-over.
     pub(super) fn supersedes(self, old: Self) -> bool {
-        match (self.proof, old.proof) {
+        match (self.evidence, old.evidence) {
             _ if self.offset != old.offset => true,
-            (Proof::Epoch(new), Proof::Epoch(old)) => new.0.abs_diff(old.0) > EPOCH_JUMP as u32,
+            (OffsetEvidence::Epoch(new), OffsetEvidence::Epoch(old)) => new.0.abs_diff(old.0) > EPOCH_JUMP as u32,
             _ => true,
         }
     }
@@ -133,15 +133,16 @@ pub(super) fn current_epoch(cluster: &Cluster, partition: &Partition) -> Option<
     Some(cluster.topic(&partition.topic)?.partition(partition.index)?.leader_epoch)
 }
 
-/// Where to go on in partitions of `topic`, and the epoch for which that holds. Leaves out those
-/// whose leaders are changing.
-pub(super) async fn locate(
+/// Checks the sink's positions in `topic` against the logs. Returns where to continue in each
+/// partition, and the leader epoch for which that holds. Leaves out those whose leaders are
+/// changing.
+pub(super) async fn validate_positions(
     attempt: &Attempt<'_>,
     source: &TopicSource,
     topic: &str,
     positions: &BTreeMap<i32, SinkPosition>,
 ) -> Result<BTreeMap<i32, (SinkPosition, LeaderEpoch)>, Error> {
-    let mut found = BTreeMap::new();
+    let mut results = BTreeMap::new();
     let mut published = None;
     for (index, log) in describe_logs(attempt.cluster, topic, positions).await? {
         let position = positions[&index];
@@ -162,8 +163,8 @@ pub(super) async fn locate(
                     published = Some(Admin::new(attempt.cluster.clone()).committed(&group).await?);
                 }
                 // A mirror copies the group's offsets only up to the fork.
-                let here = published.as_ref().and_then(|all| all.get(&(topic.to_owned(), index)));
-                if here.is_none_or(|here| here.offset <= fork) {
+                let group_offset = published.as_ref().and_then(|all| all.get(&(topic.to_owned(), index)));
+                if group_offset.is_none_or(|group_offset| group_offset.offset <= fork) {
                     let reason = format!(
                         "{topic}-{index} was cut over at offset {fork}, and the sink's offset has no \
                          leader epoch; if it is from the other cluster, the records from {fork} up \
@@ -183,22 +184,22 @@ pub(super) async fn locate(
                     partition: index,
                     asked: offset,
                     earliest: log.start,
-                    latest: log.end.unwrap_or(OPEN),
+                    latest: log.end.unwrap_or(NO_LIMIT),
                 };
                 return Err(explain(attempt.cluster, error).await);
             }
         }
         let epoch = position.next_epoch(log.epoch);
-        if matches!(position.proof, Proof::Epoch(old) if old > epoch) {
+        if matches!(position.evidence, OffsetEvidence::Epoch(old) if old > epoch) {
             let reason = format!(
                 "the sink's offset for {topic}-{index} is from a mirror of this cluster; if that has \
                  failed over, records before offset {offset} may be skipped"
             );
             accept_unproven(source, &reason, "use the mirror until it has failed back")?;
         }
-        found.insert(index, (SinkPosition { offset, proof: Proof::Epoch(epoch) }, log.epoch));
+        results.insert(index, (SinkPosition { offset, evidence: OffsetEvidence::Epoch(epoch) }, log.epoch));
     }
-    Ok(found)
+    Ok(results)
 }
 
 /// Describes the logs of the partitions in `positions`. It asks each leader once, so that one which
@@ -207,37 +208,37 @@ async fn describe_logs(
     cluster: &Cluster,
     topic: &str,
     positions: &BTreeMap<i32, SinkPosition>,
-) -> Result<BTreeMap<i32, Log>, Error> {
+) -> Result<BTreeMap<i32, LogState>, Error> {
     let lookup =
         Lookup { cluster, topic, isolation: Isolation::ReadUncommitted, accepts_read_only: true };
-    let led = lookup.by_leader(positions.keys().copied());
-    let requests = led.iter().map(|(node, led)| best_effort(query(lookup, *node, led, positions)));
+    let led_partitions = lookup.by_leader(positions.keys().copied());
+    let requests = led_partitions.iter().map(|(node, led_partitions)| best_effort(query(lookup, *node, led_partitions, positions)));
     let mut logs = BTreeMap::new();
-    for found in join_all(requests).await.into_iter().flatten() {
-        logs.extend(unless_transient(found)?.into_iter().flatten());
+    for results in join_all(requests).await.into_iter().flatten() {
+        logs.extend(unless_transient(results)?.into_iter().flatten());
     }
-    if logs.len() < led.values().map(Vec::len).sum() {
+    if logs.len() < led_partitions.values().map(Vec::len).sum() {
         best_effort(cluster.refresh(Some(&[topic]))).await;
     }
     Ok(logs)
 }
 
 /// Asks one leader for the start, the end and the fork of its partitions, and leaves out those with
-/// a transient error. The leader refuses any other epoch than the one in `led`.
+/// a transient error. The leader refuses any other epoch than the one in `led_partitions`.
 async fn query(
     lookup: Lookup<'_>,
     node: NodeId,
-    led: &[(i32, LeaderEpoch)],
+    led_partitions: &[(i32, LeaderEpoch)],
     positions: &BTreeMap<i32, SinkPosition>,
-) -> Result<Vec<(i32, Log)>, purlin_client_core::Error> {
-    let rows = led.iter().filter_map(|&(index, epoch)| {
+) -> Result<Vec<(i32, LogState)>, purlin_client_core::Error> {
+    let rows = led_partitions.iter().filter_map(|&(index, epoch)| {
         Some(reader::epoch_row(index, epoch, positions[&index].epoch_to_validate(epoch)?))
     });
     let forks = epoch_ends(lookup.cluster, node, lookup.topic, rows.collect()).await?;
-    let mut starts = BTreeMap::of(lookup.at_leader(node, led, OffsetQuery::Earliest).await?);
-    let mut ends = BTreeMap::of(lookup.at_leader(node, led, OffsetQuery::Latest).await?);
+    let mut starts = BTreeMap::of(lookup.at_leader(node, led_partitions, OffsetQuery::Earliest).await?);
+    let mut ends = BTreeMap::of(lookup.at_leader(node, led_partitions, OffsetQuery::Latest).await?);
     let mut logs = Vec::new();
-    for &(index, epoch) in led {
+    for &(index, epoch) in led_partitions {
         let (Some(start), Some(end)) = (starts.remove(&index), ends.remove(&index)) else {
             continue;
         };
@@ -248,7 +249,7 @@ async fn query(
         let fork = forks.get(&index).copied();
         if fork.is_some() || positions[&index].epoch_to_validate(epoch).is_none() {
             let fork = fork.and_then(EpochEnd::offset);
-            logs.push((index, Log { epoch, start, end, fork }));
+            logs.push((index, LogState { epoch, start, end, fork }));
         }
     }
     Ok(logs)
@@ -291,8 +292,8 @@ mod tests {
     use super::*;
 
     fn at(offset: i64, epoch: Option<i32>) -> SinkPosition {
-        let proof = epoch.map_or(Proof::Missing, |epoch| Proof::Epoch(LeaderEpoch(epoch)));
-        SinkPosition { offset: Offset(offset), proof }
+        let evidence = epoch.map_or(OffsetEvidence::Missing, |epoch| OffsetEvidence::Epoch(LeaderEpoch(epoch)));
+        SinkPosition { offset: Offset(offset), evidence }
     }
 
     #[test]
@@ -303,8 +304,8 @@ mod tests {
             (at(15, Some(0)), Some(10), 12, rewind()),
             (at(15, Some(0)), Some(10), 20, rewind()),
             (at(10, Some(0)), Some(10), 20, ResumeAction::Continue),
-            (at(15, Some(0)), Some(OPEN.0), 12, ResumeAction::Wait),
-            (at(15, Some(0)), Some(OPEN.0), 15, ResumeAction::Continue),
+            (at(15, Some(0)), Some(NO_LIMIT.0), 12, ResumeAction::Wait),
+            (at(15, Some(0)), Some(NO_LIMIT.0), 15, ResumeAction::Continue),
             (at(15, Some(0)), None, 12, ResumeAction::OutOfRange),
             (at(15, None), Some(10), 12, rewind()),
             (at(15, None), Some(10), 20, reason),
@@ -314,7 +315,7 @@ mod tests {
         ] {
             let end = Some(Offset(end));
             let fork = fork.map(Offset);
-            let log = Log { epoch: LeaderEpoch(EPOCH_GAP), start: Offset(5), end, fork };
+            let log = LogState { epoch: LeaderEpoch(EPOCH_GAP), start: Offset(5), end, fork };
             assert_eq!(position.resume_action(log, false), expected, "{position:?} {log:?}");
         }
     }

@@ -10,7 +10,7 @@ use purlin_client_core::Cluster;
 /// A topic's recorded additions of partitions. There are none on Kafka, or without the right to
 /// read the topic's configs.
 #[derive(Debug, Default)]
-pub(super) struct Growths {
+pub(super) struct PartitionAdditions {
     ends: FormerEnds,
     /// When partitions were last added. Older releases recorded this time, but not the ends.
     last_at: Option<TimestampMs>,
@@ -18,7 +18,7 @@ pub(super) struct Growths {
 
 /// The records between two additions of partitions.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Era {
+pub(super) struct LayoutPeriod {
     /// The partitions that producers knew in it.
     pub(super) count: usize,
     /// Where it begins in each partition.
@@ -27,13 +27,14 @@ pub(super) struct Era {
     pub(super) ends: Option<Vec<Offset>>,
     /// Whether a recorded addition explains that a key is in two of its partitions.
     pub(super) follows_addition: bool,
-    /// Whether it stands for all that is unread, because the sink has not kept to the recorded ends.
+    /// Whether the period covers all unread records, because the sink has already read past a
+    /// recorded end.
     pub(super) is_mixed: bool,
 }
 
-/// A partition, as a sink finds it.
+/// A partition's start and end, with the sink's position in it.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Extent {
+pub(super) struct PartitionOffsets {
     pub(super) start: Offset,
     /// The sink's position, at least `start`.
     pub(super) position: Offset,
@@ -41,7 +42,7 @@ pub(super) struct Extent {
     pub(super) end: Option<Offset>,
 }
 
-impl Growths {
+impl PartitionAdditions {
     pub(super) async fn load(cluster: &Cluster, topic: &str, count: usize) -> Result<Self, Error> {
         let configs = topics::configs(cluster, topic, &[ENDS_CONFIG, GROWTH_CONFIG]).await?;
         let configs = configs.unwrap_or_default();
@@ -68,13 +69,14 @@ impl Growths {
         self.ends.additions()
     }
 
-    /// The oldest era with unread records. A copy of a topic may end below the recorded ends.
-    pub(super) fn era(&self, partitions: &[Extent]) -> Era {
+    /// Returns the oldest period with unread records. A copy of a topic may end below the recorded
+    /// ends.
+    pub(super) fn period(&self, partitions: &[PartitionOffsets]) -> LayoutPeriod {
         let count = partitions.len();
         let of_all = |ends: &[Offset]| {
             Vec::from_iter((0..count).map(|index| ends.get(index).copied().unwrap_or_default()))
         };
-        let mut era = Era {
+        let mut period = LayoutPeriod {
             count,
             starts: of_all(&[]),
             ends: None,
@@ -84,17 +86,17 @@ impl Growths {
         for recorded in self.additions() {
             let ends = of_all(recorded);
             let all = || partitions.iter().zip(&ends);
-            let reachable = all().map(|(extent, end)| extent.end.map_or(*end, |at| at.min(*end)));
+            let reachable = all().map(|(bounds, end)| bounds.end.map_or(*end, |at| at.min(*end)));
             let reachable: Vec<Offset> = reachable.collect();
-            if partitions.iter().zip(&reachable).all(|(extent, end)| extent.position >= *end) {
-                (era.starts, era.follows_addition) = (reachable, true);
-            } else if all().any(|(extent, end)| extent.position > extent.start.max(*end)) {
-                return Era { follows_addition: true, is_mixed: true, ..era };
+            if partitions.iter().zip(&reachable).all(|(bounds, end)| bounds.position >= *end) {
+                (period.starts, period.follows_addition) = (reachable, true);
+            } else if all().any(|(bounds, end)| bounds.position > bounds.start.max(*end)) {
+                return LayoutPeriod { follows_addition: true, is_mixed: true, ..period };
             } else {
-                return Era { count: recorded.len(), ends: Some(reachable), ..era };
+                return LayoutPeriod { count: recorded.len(), ends: Some(reachable), ..period };
             }
         }
-        era
+        period
     }
 }
 
@@ -103,31 +105,31 @@ mod tests {
     use super::*;
 
     /// The count, the ends and whether it is mixed, from each partition's start, position and end.
-    fn era(partitions: [(i64, i64, i64); 3]) -> (usize, Option<Vec<i64>>, bool) {
-        let extents = partitions.map(|(start, position, end)| Extent {
+    fn period(partitions: [(i64, i64, i64); 3]) -> (usize, Option<Vec<i64>>, bool) {
+        let all_bounds = partitions.map(|(start, position, end)| PartitionOffsets {
             start: Offset(start),
             position: Offset(position),
             end: Some(Offset(end)),
         });
-        let era = Growths::of("5;8,4", 3).era(&extents);
-        (era.count, era.ends.map(|ends| ends.iter().map(|end| end.0).collect()), era.is_mixed)
+        let period = PartitionAdditions::of("5;8,4", 3).period(&all_bounds);
+        (period.count, period.ends.map(|ends| ends.iter().map(|end| end.0).collect()), period.is_mixed)
     }
 
     #[test]
     fn eras_are_read_in_turn() {
-        assert_eq!(era([(0, 0, 9); 3]), (1, Some(vec![5, 0, 0]), false));
-        assert_eq!(era([(0, 8, 9), (0, 3, 9), (0, 0, 9)]), (2, Some(vec![8, 4, 0]), false));
-        assert_eq!(era([(0, 8, 9), (0, 4, 9), (0, 0, 9)]), (3, None, false));
+        assert_eq!(period([(0, 0, 9); 3]), (1, Some(vec![5, 0, 0]), false));
+        assert_eq!(period([(0, 8, 9), (0, 3, 9), (0, 0, 9)]), (2, Some(vec![8, 4, 0]), false));
+        assert_eq!(period([(0, 8, 9), (0, 4, 9), (0, 0, 9)]), (3, None, false));
     }
 
     #[test]
     fn neither_retention_nor_a_short_copy_makes_a_sink_wait() {
-        assert_eq!(era([(9, 9, 9), (0, 0, 9), (2, 2, 9)]), (2, Some(vec![8, 4, 0]), false));
-        assert_eq!(era([(0, 6, 6), (0, 4, 9), (0, 0, 9)]), (3, None, false));
+        assert_eq!(period([(9, 9, 9), (0, 0, 9), (2, 2, 9)]), (2, Some(vec![8, 4, 0]), false));
+        assert_eq!(period([(0, 6, 6), (0, 4, 9), (0, 0, 9)]), (3, None, false));
     }
 
     #[test]
     fn a_sink_that_has_passed_an_end_early_reads_the_rest_as_one() {
-        assert_eq!(era([(0, 9, 9), (0, 1, 9), (0, 0, 9)]), (3, None, true));
+        assert_eq!(period([(0, 9, 9), (0, 1, 9), (0, 0, 9)]), (3, None, true));
     }
 }

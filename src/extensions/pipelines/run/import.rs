@@ -6,7 +6,7 @@ use super::runner::Runner;
 use super::task::Task;
 use super::writer::{Identity, Targets, Writer};
 use crate::captures::Captures;
-use crate::connector::{Batch, Context, Rest, Source, SourceConnector};
+use crate::connector::{Batch, Context, HeldBackInput, Source, SourceConnector};
 use crate::error::Error;
 use crate::jq::Program;
 use crate::limits::connect::CLIENT_RETRY_MS;
@@ -118,7 +118,7 @@ async fn run_as_owner(
     let token = ownership.token.as_str();
     let changes = PositionChanges::new();
     let mut import = Import { attempt, targets, writer, committed, changes, token };
-    import.pump(batches).await
+    import.run_loop(batches).await
 }
 
 /// Fails if several tables share a compacted topic, which would keep only one of the rows that have
@@ -160,7 +160,7 @@ struct Import<'a> {
 }
 
 impl Import<'_> {
-    async fn pump(
+    async fn run_loop(
         &mut self,
         mut batches: mpsc::Receiver<Result<Batch, Error>>,
     ) -> Result<(), Error> {
@@ -199,9 +199,9 @@ impl Import<'_> {
             }
             match rest {
                 _ if !is_empty || !runner.options.exit_at_end => {}
-                Rest::Soon => {}
-                Rest::Nothing => return self.commit(has_work).await,
-                Rest::Withheld(text) => {
+                HeldBackInput::Soon => {}
+                HeldBackInput::Nothing => return self.commit(has_work).await,
+                HeldBackInput::Withheld(text) => {
                     return self.commit(has_work).await.and(Err(Error::Fatal(text)));
                 }
             }

@@ -18,14 +18,14 @@ pub(super) struct Lineage(BTreeMap<String, Vec<Ancestor>>);
 
 /// An ancestor's partition. Its offset keeps moving up to `end`, in case the same backup is
 /// restored again.
-pub(super) struct Forebear {
+pub(super) struct AncestorPartition {
     partition: Partition,
     stored: Option<Offset>,
     end: Offset,
 }
 
-impl Forebear {
-    /// The update that goes with reading the descendant up to `to`.
+impl AncestorPartition {
+    /// Returns the ancestor's offset update for when the restored topic is read up to `to`.
     pub(super) fn advance(&self, to: Offset) -> Option<Advance> {
         let to = to.min(self.end);
         let partition = self.partition.clone();
@@ -87,11 +87,11 @@ impl Lineage {
         sink: &mut dyn Sink,
         source: &TopicSource,
         partition: &Partition,
-        own: Option<Offset>,
-    ) -> Result<(Option<Offset>, Vec<Forebear>), Error> {
+        own_offset: Option<Offset>,
+    ) -> Result<(Option<Offset>, Vec<AncestorPartition>), Error> {
         let Partition { topic, index, .. } = partition;
-        let mut next = own;
-        let mut forebears = Vec::new();
+        let mut next = own_offset;
+        let mut ancestor_partitions = Vec::new();
         let mut end = Offset(i64::MAX);
         for ancestor in self.0.get(&**topic).into_iter().flatten() {
             let partition = Partition { topic_id: ancestor.id, ..partition.clone() };
@@ -119,8 +119,8 @@ impl Lineage {
                 break;
             }
             next = next.max(stored.map(|stored| stored.min(end)));
-            forebears.push(Forebear { partition, stored, end });
+            ancestor_partitions.push(AncestorPartition { partition, stored, end });
         }
-        Ok((next, forebears))
+        Ok((next, ancestor_partitions))
     }
 }

@@ -65,7 +65,7 @@ impl Runner {
         };
         let result = tokio::select! {
             result = self.retry(&mut reporter) => result,
-            result = self.abandon() => result,
+            result = self.enforce_shutdown_timeout() => result,
         };
         let report = &self.context.report;
         match &result {
@@ -82,7 +82,7 @@ impl Runner {
     }
 
     /// Ends an instance that does not finish by itself after a shutdown.
-    async fn abandon(&self) -> Result<(), Error> {
+    async fn enforce_shutdown_timeout(&self) -> Result<(), Error> {
         self.options.shutdown.clone().wait().await;
         let give_up = tokio::time::Instant::now() + Duration::from_millis(limits::SHUTDOWN_MS);
         while self.context.report.status().state == State::Running || self.is_posting.get() {
@@ -99,7 +99,7 @@ impl Runner {
     async fn retry(&self, reporter: &mut Option<Reporter>) -> Result<(), Error> {
         let report = &self.context.report;
         let mut ownership = import::Ownership::new();
-        let mut sent = dead_letters::Sent::default();
+        let mut sent = dead_letters::SentDeadLetters::default();
         let mut backoff = Backoff::between(limits::BACKOFF_MS_MIN, limits::BACKOFF_MS_MAX);
         let mut commits = 0;
         loop {
@@ -125,7 +125,7 @@ impl Runner {
         &self,
         reporter: &mut Option<Reporter>,
         ownership: &mut import::Ownership,
-        sent: &mut dead_letters::Sent,
+        sent: &mut dead_letters::SentDeadLetters,
     ) -> Result<(), Error> {
         let cluster = match self.cluster.get_or_try_init(&self.options.connect).await {
             // A run that is meant to end does not wait for a cluster that was never there.

@@ -1,13 +1,14 @@
 //! Keeps the group's offsets in the state topic too, on a cluster that would let them expire.
 //!
-//! Apache Kafka forgets the offsets of a group that has been empty for a week. A pipeline to a topic
-//! or a webhook has no other position, so it would deliver everything again.
+//! Apache Kafka forgets the offsets of a group that has been empty for a week. A pipeline to a
+//! topic or a webhook has no other position, so it would deliver everything again.
 
 use super::attempt::Attempt;
 use super::reader::{Offsets, Reader};
 use crate::error::Error;
 use crate::pipeline::TopicSource;
 use crate::store::{self, Entry, OFFSET_PREFIX, View};
+use purlin_client_core::admin::TopicPartition;
 use purlin_base::types::Offset;
 use purlin_base::types::version::Feature;
 use purlin_client_core::{Admin, ProducerRecord};
@@ -36,7 +37,7 @@ impl OffsetCopy {
         Ok(is_needed.then(|| Self { pipeline, copied: Offsets::new() }))
     }
 
-    /// The records that bring the copy up to `offsets`.
+    /// Returns the state topic's records that update the copy to `offsets`.
     pub(super) fn update(&mut self, reader: &Reader, offsets: Offsets) -> Vec<ProducerRecord> {
         let mut records = Vec::new();
         for (topic_partition, offset) in offsets {
@@ -80,6 +81,6 @@ impl OffsetCopy {
     }
 }
 
-fn key((topic, index): &(String, i32)) -> String {
+fn key((topic, index): &TopicPartition) -> String {
     format!("{OFFSET_PREFIX}{topic}/{index}")
 }

@@ -9,7 +9,7 @@
 
 use super::attempt::Attempt;
 use super::bad_records::too_many;
-use super::dead_letters::{DeadLetters, Sent};
+use super::dead_letters::{DeadLetters, SentDeadLetters};
 use super::offset_copy::OffsetCopy;
 use super::reader::{self, Mode, Reader};
 use super::start;
@@ -19,11 +19,12 @@ use crate::limits::connect as limits;
 use crate::origin::Origin;
 use crate::pipeline::TopicSource;
 use crate::record::Record;
-use crate::report::{State, Stuck, StuckRecord, Work};
+use crate::report::{State, Stuck, StuckRecord, CommitStats};
 use crate::store;
-use crate::webhook::{Endpoint, PostOutcome, Schedule, TopicPartition, Webhook, Window};
+use crate::webhook::{Endpoint, PostOutcome, Schedule, Webhook, Window};
 use futures::future::BoxFuture;
 use futures::stream::{FuturesUnordered, StreamExt as _};
+use purlin_client_core::consumer::AssignedPartition;
 use purlin_base::env::spawn;
 use purlin_base::types::Offset;
 use purlin_client_core::Producer;
@@ -36,7 +37,7 @@ use tokio::time::Instant;
 const DRAIN: Duration = Duration::from_millis(limits::SHUTDOWN_MS / 2);
 
 /// The time between two warnings of failed requests.
-const WARNING_GAP: Duration = Duration::from_secs(10);
+const WARNING_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The most stuck records, and the most full partitions, that the status names.
 const STUCK_NAMED_MAX: usize = 10;
@@ -45,7 +46,7 @@ pub(super) async fn run(
     attempt: Attempt<'_>,
     source: &TopicSource,
     webhook: &Webhook,
-    sent: &mut Sent,
+    sent: &mut SentDeadLetters,
 ) -> Result<(), Error> {
     let runner = attempt.runner;
     let copy = OffsetCopy::open(&attempt).await?;
@@ -58,31 +59,31 @@ pub(super) async fn run(
     let dead_letters = DeadLetters::open(&attempt, sent).await?;
     let reader = Reader::open(&attempt, source, Mode::Shared).await?;
     let partitions = source.topics.iter().map(|topic| reader.partition_count(topic) as usize).sum();
-    let mut poster = Poster {
+    let mut sender = WebhookSender {
         endpoint,
         dead_letters,
         reader,
         copy,
         partitions,
-        held: Held::new(webhook, partitions),
+        uncommitted: UncommittedRecords::new(webhook, partitions),
         began: Instant::now(),
         warning_due: Instant::now(),
         attempt,
         webhook,
     };
     runner.is_posting.set(true);
-    let result = poster.pump().await;
-    let result = result.and(poster.drain().await);
-    if let Some(dead_letters) = poster.dead_letters {
+    let result = sender.run_loop().await;
+    let result = result.and(sender.drain().await);
+    if let Some(dead_letters) = sender.dead_letters {
         dead_letters.close().await;
     }
-    poster.reader.close(&result).await;
+    sender.reader.close(&result).await;
     runner.is_posting.set(false);
     result
 }
 
 /// The records that were read, and are not committed.
-struct Held {
+struct UncommittedRecords {
     /// One batch, which has yet to pass the steps.
     input: VecDeque<Record>,
     window: Window,
@@ -90,12 +91,12 @@ struct Held {
     requests: FuturesUnordered<BoxFuture<'static, (u64, PostOutcome)>>,
     schedule: Schedule,
     /// The partitions that are not read, because the window takes no more of them.
-    suspended: BTreeSet<TopicPartition>,
+    suspended: BTreeSet<AssignedPartition>,
     /// The bad records that wait because of `max_consecutive`.
     paused: BTreeSet<u64>,
 }
 
-impl Held {
+impl UncommittedRecords {
     fn new(webhook: &Webhook, partitions: usize) -> Self {
         Self {
             input: VecDeque::new(),
@@ -118,7 +119,7 @@ impl Held {
     /// the offsets of their batch that the window has yet to learn of.
     fn push(
         &mut self,
-        topic_partition: &TopicPartition,
+        topic_partition: &AssignedPartition,
         output: Vec<Record>,
         uncounted: &mut &[Offset],
     ) -> Option<Offset> {
@@ -126,7 +127,7 @@ impl Held {
             // The results of one record stay together.
             if record.result == 0 {
                 let offset = offset_of(&record);
-                if !self.window.takes(topic_partition) {
+                if !self.window.accepts(topic_partition) {
                     return Some(offset);
                 }
                 self.window.skip(topic_partition, uncounted.partition_point(|at| *at < offset));
@@ -167,7 +168,7 @@ fn offset_of(record: &Record) -> Offset {
     Offset(offset)
 }
 
-struct Poster<'a> {
+struct WebhookSender<'a> {
     attempt: Attempt<'a>,
     webhook: &'a Webhook,
     endpoint: Arc<Endpoint>,
@@ -177,14 +178,14 @@ struct Poster<'a> {
     dead_letters: Option<DeadLetters<'a>>,
     /// The number of partitions in all source topics.
     partitions: usize,
-    held: Held,
+    uncommitted: UncommittedRecords,
     /// The schedule's times count from here.
     began: Instant,
     warning_due: Instant,
 }
 
-impl Poster<'_> {
-    async fn pump(&mut self) -> Result<(), Error> {
+impl WebhookSender<'_> {
+    async fn run_loop(&mut self) -> Result<(), Error> {
         let runner = self.attempt.runner;
         let mut shutdown = runner.options.shutdown.clone();
         let mut due = Instant::now();
@@ -194,28 +195,28 @@ impl Poster<'_> {
             self.forget_if_lost();
             self.admit().await?;
             self.start().await?;
-            let may_read = !is_at_end && self.held.wants_records(self.webhook.concurrency);
-            let is_stalled = self.held.window.is_finished()
-                && (!may_read || !self.held.suspended.is_empty() || self.reader.is_at_end());
+            let may_read = !is_at_end && self.uncommitted.wants_records(self.webhook.concurrency);
+            let is_stalled = self.uncommitted.window.is_finished()
+                && (!may_read || !self.uncommitted.suspended.is_empty() || self.reader.is_at_end());
             let is_revoking = if is_stalled || Instant::now() >= due {
                 self.commit().await?;
-                is_at_end = self.reader.tend().await?;
-                if is_at_end && self.held.window.is_empty() && self.held.input.is_empty() {
+                is_at_end = self.reader.do_periodic_work().await?;
+                if is_at_end && self.uncommitted.window.is_empty() && self.uncommitted.input.is_empty() {
                     return Ok(());
                 }
                 due = Instant::now() + runner.pipeline.commit_interval;
                 self.reader.idle()?
             } else {
                 let wake =
-                    self.held.schedule.next_wake().map_or(due, |at| due.min(self.began + at));
+                    self.uncommitted.schedule.next_wake().map_or(due, |at| due.min(self.began + at));
                 tokio::select! {
                     biased;
                     () = shutdown.wait() => false,
-                    Some((number, outcome)) = self.held.requests.next() => {
-                        self.settle(number, outcome).await?;
+                    Some((number, outcome)) = self.uncommitted.requests.next() => {
+                        self.handle_outcome(number, outcome).await?;
                         false
                     }
-                    read = self.reader.read_batch(&mut self.held.input), if may_read => read?,
+                    read = self.reader.read_batch(&mut self.uncommitted.input), if may_read => read?,
                     () = tokio::time::sleep_until(wake) => false,
                 }
             };
@@ -227,36 +228,36 @@ impl Poster<'_> {
         Ok(())
     }
 
-    /// Moves the input to the window. What that does not take is read again later.
+    /// Moves the input to the window. Records that the window refuses are read again later.
     async fn admit(&mut self) -> Result<(), Error> {
-        let first = self.held.input.front().and_then(|record| record.origin.partition());
+        let first = self.uncommitted.input.front().and_then(|record| record.origin.partition());
         let Some(topic_partition) = first.map(|(topic, index)| (topic.clone(), index)) else {
             return Ok(());
         };
-        let offsets: Vec<Offset> = self.held.input.iter().map(offset_of).collect();
+        let offsets: Vec<Offset> = self.uncommitted.input.iter().map(offset_of).collect();
         let mut uncounted = &offsets[..];
         let mut rest = None;
         let mut result = Ok(());
         // The steps keep state about the input, so they get all of it, even after a refusal.
-        while let Some(next) = self.held.input.front().map(offset_of) {
-            match self.attempt.steps.process(&mut self.held.input).await {
+        while let Some(next) = self.uncommitted.input.front().map(offset_of) {
+            match self.attempt.steps.process(&mut self.uncommitted.input).await {
                 Ok(_) if rest.is_some() => {}
                 Ok(mut output) => {
                     output.retain(|record| record.value.is_some() || record.fault.is_some());
-                    rest = self.held.push(&topic_partition, output, &mut uncounted);
+                    rest = self.uncommitted.push(&topic_partition, output, &mut uncounted);
                 }
                 // A step that fails has dropped records, which the last commit must not pass.
                 Err(error) => {
-                    self.held.input.clear();
+                    self.uncommitted.input.clear();
                     (rest, result) = (rest.or(Some(next)), Err(error));
                 }
             }
         }
         let skipped = uncounted.partition_point(|at| rest.is_none_or(|rest| *at < rest));
-        self.held.window.skip(&topic_partition, skipped);
+        self.uncommitted.window.skip(&topic_partition, skipped);
         if let Some(offset) = rest {
             self.reader.suspend(&topic_partition, offset);
-            self.held.suspended.insert(topic_partition);
+            self.uncommitted.suspended.insert(topic_partition);
         }
         result
     }
@@ -269,9 +270,9 @@ impl Poster<'_> {
             let now = self.began.elapsed();
             while stop.is_ok()
                 && (bad.is_empty() || self.dead_letters.is_some())
-                && let Some(number) = self.held.schedule.start(&mut self.held.window, now)
+                && let Some(number) = self.uncommitted.schedule.start(&mut self.uncommitted.window, now)
             {
-                if self.held.window.record(number).fault.is_none() {
+                if self.uncommitted.window.record(number).fault.is_none() {
                     self.request(number);
                     continue;
                 }
@@ -289,7 +290,7 @@ impl Poster<'_> {
 
     /// Sends a record in a task of its own, so that a slow commit does not time the request out.
     fn request(&mut self, number: u64) {
-        let Record { origin, result, value, .. } = self.held.window.record(number);
+        let Record { origin, result, value, .. } = self.uncommitted.window.record(number);
         let Origin::Topic { topic, partition, offset } = origin else {
             unreachable!("a webhook's source is a topic")
         };
@@ -301,7 +302,7 @@ impl Poster<'_> {
         let value = value.clone().unwrap_or_default();
         let request = spawn::spawn("webhook", async move { endpoint.post(&id, value).await });
         let task = Task(request.abort_handle());
-        self.held.requests.push(Box::pin(async move {
+        self.uncommitted.requests.push(Box::pin(async move {
             let _task = task;
             let aborted =
                 || PostOutcome::Outage("a request was aborted".to_owned(), Duration::ZERO);
@@ -309,9 +310,9 @@ impl Poster<'_> {
         }));
     }
 
-    async fn settle(&mut self, number: u64, outcome: PostOutcome) -> Result<(), Error> {
+    async fn handle_outcome(&mut self, number: u64, outcome: PostOutcome) -> Result<(), Error> {
         let runner = self.attempt.runner;
-        let Held { schedule, window, .. } = &mut self.held;
+        let UncommittedRecords { schedule, window, .. } = &mut self.uncommitted;
         let now = self.began.elapsed();
         let is_throttled = matches!(outcome, PostOutcome::Throttled(..));
         let (cause, fault, is_in_flight) = match outcome {
@@ -327,23 +328,23 @@ impl Poster<'_> {
             }
             PostOutcome::Bad { cause, quote } => (cause.clone(), cause + &quote, true),
             PostOutcome::Outage(cause, wait) | PostOutcome::Throttled(cause, wait) => {
-                let made = schedule.failed(number, shorten(&cause), wait, is_throttled, now);
-                let Some(attempts) = self.webhook.attempts.filter(|attempts| made >= *attempts)
+                let attempts_used = schedule.failed(number, shorten(&cause), wait, is_throttled, now);
+                let Some(attempts) = self.webhook.attempts.filter(|attempts| attempts_used >= *attempts)
                 else {
                     self.report_failure(number, &cause);
                     return Ok(());
                 };
                 runner.context.report.set_last_error(&cause);
-                let fault = format!("attempt {made} of {attempts} failed: {cause}");
+                let fault = format!("attempt {attempts_used} of {attempts} failed: {cause}");
                 (cause, fault, false)
             }
         };
-        self.held.window.record(number).fault = Some(fault.into());
+        self.uncommitted.window.record(number).fault = Some(fault.into());
         if self.may_reject(number, &cause, is_in_flight)? {
             return self.reject(&[number]).await;
         }
-        // Its retry asks the receiver again.
-        self.held.window.record(number).fault = None;
+        // The fault is cleared, so that the retry sends the record to the receiver again.
+        self.uncommitted.window.record(number).fault = None;
         Ok(())
     }
 
@@ -351,7 +352,7 @@ impl Poster<'_> {
     /// `cause` quotes no record. One that is not in flight has its retry planned already.
     fn may_reject(&mut self, number: u64, cause: &str, is_in_flight: bool) -> Result<bool, Error> {
         let runner = self.attempt.runner;
-        let Held { schedule, window, paused, .. } = &mut self.held;
+        let UncommittedRecords { schedule, window, paused, .. } = &mut self.uncommitted;
         let record = &*window.record(number);
         let Some(max) = runner.exceeded_limit(record) else {
             schedule.remove(number);
@@ -382,17 +383,17 @@ impl Poster<'_> {
 
     /// Reports a record that will be retried.
     fn report_failure(&mut self, number: u64, cause: &str) {
-        let cause = format!("{}: {cause}", self.held.window.record(number).origin);
+        let cause = format!("{}: {cause}", self.uncommitted.window.record(number).origin);
         self.attempt.runner.context.report.failed(State::Retrying, &cause);
         if Instant::now() >= self.warning_due {
-            purlin_base::warn!("{cause}; records to retry: {}", self.held.schedule.failing().len());
-            self.warning_due = Instant::now() + WARNING_GAP;
+            purlin_base::warn!("{cause}; records to retry: {}", self.uncommitted.schedule.failing().len());
+            self.warning_due = Instant::now() + WARNING_INTERVAL;
         }
     }
 
     /// Finishes bad records as dead letters, or else fails at the first.
     async fn reject(&mut self, numbers: &[u64]) -> Result<(), Error> {
-        let window = &mut self.held.window;
+        let window = &mut self.uncommitted.window;
         let Some(dead_letters) = &mut self.dead_letters else {
             return Err(window.record(numbers[0]).to_error());
         };
@@ -408,13 +409,13 @@ impl Poster<'_> {
         let deadline = Instant::now() + DRAIN;
         let mut result = Ok(());
         self.forget_if_lost();
-        self.held.window.close();
+        self.uncommitted.window.close();
         while Instant::now() < deadline {
             // After a bad record, those before it have yet to start.
             while let Err(error) = self.start().await {
                 result = result.and(Err(error));
             }
-            let Held { schedule, window, requests, .. } = &mut self.held;
+            let UncommittedRecords { schedule, window, requests, .. } = &mut self.uncommitted;
             let wake = schedule.next_wake().map(|at| self.began + at).filter(|at| *at < deadline);
             let may_retry = wake.is_some() || !requests.is_empty();
             if !(schedule.has_first_requests() || (may_retry && window.has_overtaken())) {
@@ -422,7 +423,7 @@ impl Poster<'_> {
             }
             tokio::select! {
                 Some((number, outcome)) = requests.next() => {
-                    result = result.and(self.settle(number, outcome).await);
+                    result = result.and(self.handle_outcome(number, outcome).await);
                 }
                 () = tokio::time::sleep_until(wake.unwrap_or(deadline)) => {}
             }
@@ -441,8 +442,8 @@ impl Poster<'_> {
     }
 
     fn forget(&mut self) {
-        let Held { suspended, .. } =
-            std::mem::replace(&mut self.held, Held::new(self.webhook, self.partitions));
+        let UncommittedRecords { suspended, .. } =
+            std::mem::replace(&mut self.uncommitted, UncommittedRecords::new(self.webhook, self.partitions));
         suspended.iter().for_each(|topic_partition| self.reader.resume(topic_partition));
         self.attempt.runner.context.report.update(|status| status.stuck = Some(Stuck::default()));
         self.reader.rewind();
@@ -450,20 +451,20 @@ impl Poster<'_> {
 
     async fn commit(&mut self) -> Result<(), Error> {
         let report = &self.attempt.runner.context.report;
-        let mut work = Work::default();
-        let mut unfinished = self.held.window.retire(|record| {
+        let mut work = CommitStats::default();
+        let mut unfinished = self.uncommitted.window.remove_finished(|record| {
             work.counts.read += u64::from(record.result == 0);
             match record.fault {
                 Some(_) => work.counts.dead_letters += 1,
                 None => work.add_written(record),
             }
         });
-        work.counts.read += self.held.window.take_skipped();
-        for ((topic, partition), offset) in reader::first_offsets(&self.held.input) {
+        work.counts.read += self.uncommitted.window.take_skipped();
+        for ((topic, partition), offset) in reader::first_offsets(&self.uncommitted.input) {
             unfinished.entry((topic.into(), partition)).or_insert(offset);
         }
         self.reader.done_except(&unfinished);
-        if work != Work::default() {
+        if work != CommitStats::default() {
             self.reader.commit().await?;
             report.exported(work);
             let mut offsets = self.reader.positions();
@@ -478,15 +479,15 @@ impl Poster<'_> {
             }
         }
         report.commit_runs();
-        let Held { suspended, window, .. } = &mut self.held;
+        let UncommittedRecords { suspended, window, .. } = &mut self.uncommitted;
         suspended.retain(|topic_partition| {
-            let is_wanted = window.wants(topic_partition);
+            let is_wanted = window.should_resume(topic_partition);
             if is_wanted {
                 self.reader.resume(topic_partition);
             }
             !is_wanted
         });
-        let stuck = self.held.stuck();
+        let stuck = self.uncommitted.stuck();
         let is_failing = stuck.records > 0;
         report.update(|status| (status.sink_failing, status.stuck) = (is_failing, Some(stuck)));
         if !is_failing && self.reader.epoch().is_some() {

@@ -10,6 +10,8 @@ use crate::origin::Origin;
 use crate::pipeline::TopicSource;
 use crate::record::Record;
 use crate::store;
+use purlin_client_core::admin::TopicPartition;
+use purlin_client_core::consumer::AssignedPartition;
 use purlin_base::types::{Offset, TopicId};
 use purlin_client_core::consumer::{Batch, Isolation, Lookup, OffsetQuery, list_offsets};
 use purlin_client_core::group::Next;
@@ -26,7 +28,7 @@ use tokio::time::Instant;
 const END_FETCH_WAIT_MS: u64 = 10;
 
 /// An offset for each topic and partition.
-pub(super) type Offsets = BTreeMap<(String, i32), Offset>;
+pub(super) type Offsets = BTreeMap<TopicPartition, Offset>;
 
 /// The log start offset of each partition of one topic.
 pub(super) type LogStarts = BTreeMap<i32, Offset>;
@@ -83,9 +85,9 @@ impl Reader {
             let info = attempt.require_topic(name).await?;
             topics.insert(name.clone(), (info.id, info.partitions.len()));
             if exit_at_end {
-                let found = attempt.log_starts(name).await?;
-                ends.extend(ends_after(&cluster, name, &found).await?);
-                starts.extend(found.into_iter().map(|(index, at)| ((name.clone(), index), at)));
+                let log_starts = attempt.log_starts(name).await?;
+                ends.extend(ends_after(&cluster, name, &log_starts).await?);
+                starts.extend(log_starts.into_iter().map(|(index, at)| ((name.clone(), index), at)));
             }
         }
         let mut consumer = ConsumerOptions {
@@ -147,12 +149,12 @@ impl Reader {
         let mut is_revoking = false;
         while bytes < bytes_max && !is_revoking {
             let Ok(next) = tokio::time::timeout_at(deadline, self.next()).await else { break };
-            match explained(&self.cluster, next).await? {
+            match with_remedy(&self.cluster, next).await? {
                 Next::Records(batch) => {
                     let known = into.len();
                     let count = self.partition_count(&batch.place().0);
                     bytes += append(into, batch)?;
-                    into.range_mut(known..).for_each(|record| record.has_siblings = count > 1);
+                    into.range_mut(known..).for_each(|record| record.has_other_partitions = count > 1);
                 }
                 Next::Revoking => is_revoking = true,
                 Next::End => break,
@@ -226,7 +228,7 @@ impl Reader {
         self.topics.get(topic).map_or(0, |(_, count)| *count as i32)
     }
 
-    pub(super) fn partition(&self, (topic, index): &(String, i32)) -> Partition {
+    pub(super) fn partition(&self, (topic, index): &TopicPartition) -> Partition {
         Partition {
             topic: Arc::from(topic.as_str()),
             topic_id: self.topic_id(topic),
@@ -234,7 +236,7 @@ impl Reader {
         }
     }
 
-    pub(super) fn seek(&mut self, (topic, partition): &(String, i32), offset: Offset) {
+    pub(super) fn seek(&mut self, (topic, partition): &TopicPartition, offset: Offset) {
         let topic = Arc::from(topic.as_str());
         match &mut self.input {
             Input::Group(consumer) => consumer.seek(&topic, *partition, offset),
@@ -242,10 +244,11 @@ impl Reader {
         }
     }
 
-    /// Reads a partition only up to `stop`. The reader is at `position` there, which is not above it.
+    /// Reads a partition only up to `stop`. The reader is at `position` there, which is not above
+    /// it.
     pub(super) fn stop_at(
         &mut self,
-        topic_partition: &(String, i32),
+        topic_partition: &TopicPartition,
         position: Offset,
         stop: Offset,
     ) {
@@ -283,7 +286,7 @@ impl Reader {
     }
 
     /// Keeps a group's member in its group while it reads nothing.
-    pub(super) fn stay(&mut self) -> Result<(), Error> {
+    pub(super) fn keep_membership(&mut self) -> Result<(), Error> {
         if let Input::Group(consumer) = &mut self.input {
             consumer.idle()?;
         }
@@ -314,7 +317,7 @@ impl Reader {
     }
 
     /// A sink has committed up to `offsets`, although more may have been gathered. A group's member
-    /// tells that only with [`Self::done`].
+    /// reports its offsets only through [`Self::done`].
     pub(super) fn committed(&mut self, offsets: Offsets) {
         if matches!(self.input, Input::Alone(_)) {
             self.unpublished = Some(offsets);
@@ -324,7 +327,7 @@ impl Reader {
     /// Whether a run to the end has gathered all of this instance's partitions.
     pub(super) fn is_at_end(&self) -> bool {
         self.ends.as_ref().is_some_and(|ends| {
-            let end = |topic_partition: (String, i32)| {
+            let end = |topic_partition: TopicPartition| {
                 ends.get(&topic_partition).or(self.starts.get(&topic_partition)).copied()
             };
             self.positions()
@@ -334,7 +337,7 @@ impl Reader {
     }
 
     /// Periodic work between commits. Returns whether the end was reached.
-    pub(super) async fn tend(&mut self) -> Result<bool, Error> {
+    pub(super) async fn do_periodic_work(&mut self) -> Result<bool, Error> {
         if Instant::now() >= self.refresh_due {
             self.publish().await;
             let names: Vec<&str> = self.topics.keys().map(String::as_str).collect();
@@ -396,7 +399,7 @@ impl Reader {
     /// As [`Self::gather`] for one batch, but without [`Self::check_topics`]. May be dropped.
     pub(super) async fn read_batch(&mut self, into: &mut VecDeque<Record>) -> Result<bool, Error> {
         let next = self.next().await;
-        match explained(&self.cluster, next).await? {
+        match with_remedy(&self.cluster, next).await? {
             // The position is past all of a batch that cannot be read.
             Next::Records(batch) => {
                 append(into, batch).map(|_| false).inspect_err(|_| self.rewind())
@@ -412,13 +415,13 @@ impl Reader {
     }
 
     /// Moves back to `offset` in a partition, and reads no more of it until [`Self::resume`].
-    pub(super) fn suspend(&mut self, (topic, partition): &(Arc<str>, i32), offset: Offset) {
+    pub(super) fn suspend(&mut self, (topic, partition): &AssignedPartition, offset: Offset) {
         self.member().seek(topic, *partition, offset);
         self.member().stop_at(topic, *partition, offset);
     }
 
     /// Reads on in a partition that was suspended, if this member still has it.
-    pub(super) fn resume(&mut self, (topic, partition): &(Arc<str>, i32)) {
+    pub(super) fn resume(&mut self, (topic, partition): &AssignedPartition) {
         self.member().stop_at(topic, *partition, Offset(i64::MAX));
         // A fetch may have ended meanwhile, whose records were dropped.
         if let Some(offset) = self.positions().get(&(topic.to_string(), *partition)) {
@@ -432,7 +435,7 @@ impl Reader {
     }
 
     /// As [`Self::done`], but in some partitions only below the given offsets.
-    pub(super) fn done_except(&mut self, unfinished: &BTreeMap<(Arc<str>, i32), Offset>) {
+    pub(super) fn done_except(&mut self, unfinished: &BTreeMap<AssignedPartition, Offset>) {
         self.member().done_except(unfinished);
     }
 
@@ -490,8 +493,8 @@ pub(super) async fn find_ends(
     ends_after(cluster, topic, &starts).await
 }
 
-/// The high watermarks of the partitions that are not empty. A transaction that has just committed may
-/// not have its markers yet.
+/// The high watermarks of the partitions that are not empty. A transaction that has just committed
+/// may not have its markers yet.
 pub(super) async fn ends_after(
     cluster: &Cluster,
     topic: &str,
@@ -500,8 +503,8 @@ pub(super) async fn ends_after(
     let all = Vec::from_iter(starts.keys().copied());
     let ends = list_offsets(cluster, topic, &all, OffsetQuery::Latest, Isolation::ReadUncommitted);
     let ends = ends.await?.into_iter();
-    let filled = ends.filter(|(partition, end)| starts.get(partition) != Some(end));
-    Ok(filled.map(|(partition, end)| ((topic.to_owned(), partition), end)).collect())
+    let non_empty = ends.filter(|(partition, end)| starts.get(partition) != Some(end));
+    Ok(non_empty.map(|(partition, end)| ((topic.to_owned(), partition), end)).collect())
 }
 
 /// Appends a batch's records to `into`, and returns the memory that they take.
@@ -522,7 +525,7 @@ pub(super) fn append(into: &mut VecDeque<Record>, batch: Batch) -> Result<usize,
     Ok(bytes)
 }
 
-async fn explained<T>(
+async fn with_remedy<T>(
     cluster: &Arc<Cluster>,
     result: Result<T, purlin_client_core::Error>,
 ) -> Result<T, Error> {

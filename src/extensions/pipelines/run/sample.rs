@@ -53,7 +53,7 @@ async fn read(
     source: &TopicSource,
     topic: &str,
 ) -> Result<VecDeque<Record>, Error> {
-    let shares = source.topics.len();
+    let topic_count = source.topics.len();
     let mut records = VecDeque::new();
     let mut bytes = 0;
     let ends = match cluster.require_topic(topic).await {
@@ -63,11 +63,11 @@ async fn read(
     let options =
         ConsumerOptions { fetch_bytes_max: limits::FETCH_BYTES, ..ConsumerOptions::default() };
     let mut consumer = Consumer::new(cluster.clone(), options);
-    let filled: Vec<i32> = ends.keys().map(|(_, partition)| *partition).collect();
-    if !filled.is_empty() {
-        consumer.assign(topic, &filled, StartAt::Earliest).await?;
+    let non_empty: Vec<i32> = ends.keys().map(|(_, partition)| *partition).collect();
+    if !non_empty.is_empty() {
+        consumer.assign(topic, &non_empty, StartAt::Earliest).await?;
     }
-    let count = RECORDS_MAX.div_ceil(shares);
+    let count = RECORDS_MAX.div_ceil(topic_count);
     let starts = starts_near(cluster, pipeline, source, topic, count).await;
     for (partition, start) in starts.unwrap_or_default() {
         consumer.seek(&topic.into(), partition, start);
@@ -77,7 +77,7 @@ async fn read(
     }
     // An open transaction may hide the end.
     while records.len() < count
-        && bytes < limits::WRITE_BYTES / shares
+        && bytes < limits::WRITE_BYTES / topic_count
         && let Some(batch) = best_effort(consumer.next()).await.transpose()?.flatten()
     {
         bytes += reader::append(&mut records, batch)?;
@@ -99,7 +99,7 @@ async fn starts_near(
     let admin = Admin::new(cluster.clone());
     let committed = best_effort(admin.committed(&store::client_name(pipeline))).await?.ok()?;
     let bounds = admin.offsets(topic).await.ok()?;
-    let back = count.div_ceil(2 * bounds.len().max(1)) as i64;
+    let rewind_by = count.div_ceil(2 * bounds.len().max(1)) as i64;
     let position = |partition: &i32| committed.get(&(topic.to_owned(), *partition));
     let mut starts: BTreeMap<i32, Offset> =
         bounds.keys().filter_map(|index| Some((*index, position(index)?.offset))).collect();
@@ -112,21 +112,21 @@ async fn starts_near(
         }
     }
     for (partition, (start, end)) in bounds {
-        starts.entry(partition).and_modify(|at| *at = Offset((*at).min(end).0 - back).max(start));
+        starts.entry(partition).and_modify(|at| *at = Offset((*at).min(end).0 - rewind_by).max(start));
     }
     Some(starts)
 }
 
 impl Sample {
     /// Moves the good records to `good`, and describes the others.
-    pub(crate) fn sort_out(&mut self, good: &mut Vec<Record>) -> Result<Vec<String>, Error> {
+    pub(crate) fn move_good_to(&mut self, good: &mut Vec<Record>) -> Result<Vec<String>, Error> {
         let all = self.records.len();
         good.extend(self.records.extract_if(.., |record| record.fault.is_none()));
         let Some(first) = self.records.first() else { return Ok(Vec::new()) };
-        let is_hopeless =
+        let has_no_good_row =
             rows(&self.records) >= self.rows_read && (self.rows_read > 0 || good.is_empty());
         let cause = first.fault.as_deref().unwrap_or_default();
-        Ok(vec![summarize_bad(all, self.records.len(), first, cause, is_hopeless)?])
+        Ok(vec![summarize_bad(all, self.records.len(), first, cause, has_no_good_row)?])
     }
 
     /// The records that the pipeline has not passed yet.

@@ -1,7 +1,7 @@
 //! Where a new pipeline begins in its topics: `start` in `[source]`.
 //!
-//! The offsets are found once, and stored in the state topic before anything is read. A restart before
-//! the first commit would otherwise find a later end, and skip records.
+//! The offsets are found once, and stored in the state topic before anything is read. A restart
+//! before the first commit would otherwise find a later end, and skip records.
 
 use super::attempt::Attempt;
 use super::expired;
@@ -98,8 +98,9 @@ async fn save(
     store::write(attempt.cluster, vec![record]).await
 }
 
-/// Commits the start of each new partition to the pipeline's group, for sinks that read from its offsets.
-/// A group that has lost its offsets gets those of `copy`. It must precede joining the group.
+/// Commits the start of each new partition to the pipeline's group, for sinks that read from its
+/// offsets. A group that has lost its offsets gets those of `copy`. It must precede joining the
+/// group.
 pub(super) async fn seed_group(
     attempt: &Attempt<'_>,
     source: &TopicSource,

@@ -45,7 +45,8 @@ impl Reporter {
         Self { task: Task::start("connect-status", shared.clone().keep_reporting()), shared }
     }
 
-    /// Returns no competing writers if the statuses cannot be read now.
+    /// Returns the other writers that the stored statuses show, or none if the statuses cannot be
+    /// read now.
     pub(super) async fn competing_writers(&self) -> CompetingWriters {
         let competing_writers =
             self.shared.competing_writers.get_or_try_init(|| self.shared.inherit());
@@ -84,7 +85,7 @@ impl Shared {
             if let Some(lags) = lags {
                 report.update(|status| status.lag = Some(total_lag(&lags)));
             }
-            // The end of the start is reported at once.
+            // The status is stored at once when the instance leaves the state `Starting`.
             let next = Instant::now() + Duration::from_millis(limits::STATUS_MS);
             while status.state == State::Starting && Instant::now() < next {
                 if report.status().state != State::Starting {
@@ -120,9 +121,9 @@ impl Shared {
         let statuses = store::load(&self.cluster, pipeline, View::Statuses).await?.statuses;
         // The runs of bad records are inherited, or else each restart could make as many dead
         // letters again.
-        let alike =
+        let same_route =
             statuses.values().filter(|old| old.source == own.source && old.sink == own.sink);
-        if let Some(last) = alike.max_by_key(|old| (old.instance == own.instance, old.updated_ms))
+        if let Some(last) = same_route.max_by_key(|old| (old.instance == own.instance, old.updated_ms))
             && own.commits == 0
         {
             report.update(|status| status.bad_runs.clone_from(&last.bad_runs));

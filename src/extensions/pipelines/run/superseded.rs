@@ -1,8 +1,9 @@
 //! Leaves out the events that a new copy of their table replaces.
 //!
-//! After `ALTER TABLE`, a topic has events with both the old and the new columns, and a copy can fit
-//! only one kind. The source then truncates the table in every partition, and sends it again. So a
-//! record that a sink refuses does not matter if such a truncation follows it in its partition.
+//! After `ALTER TABLE`, a topic has events with both the old and the new columns, and a copy can
+//! fit only one kind. The source then truncates the table in every partition, and sends it again.
+//! So a record that a sink refuses does not matter if such a truncation follows it in its
+//! partition.
 
 use super::ahead::ReadAhead;
 use super::attempt::Attempt;
@@ -16,6 +17,7 @@ use crate::origin::Origin;
 use crate::pipeline::Pipeline;
 use crate::record::Record;
 use crate::steps::Steps;
+use purlin_client_core::consumer::AssignedPartition;
 use purlin_base::types::Offset;
 use purlin_client_core::Cluster;
 use purlin_client_core::consumer::{Isolation, OffsetQuery, list_offsets};
@@ -24,10 +26,10 @@ use std::ops::Range;
 use std::sync::Arc;
 
 /// What a sink knows of the copies that lie ahead of it.
-pub(super) struct Superseded {
+pub(super) struct SupersededFilter {
     /// Whether records are skipped at all. It is false for a sink that keeps every event.
     is_enabled: bool,
-    partitions: BTreeMap<(Arc<str>, i32), Lookahead>,
+    partitions: BTreeMap<AssignedPartition, Lookahead>,
 }
 
 #[derive(Default)]
@@ -38,13 +40,13 @@ struct Lookahead {
     tables: BTreeMap<Vec<u8>, i64>,
 }
 
-impl Superseded {
+impl SupersededFilter {
     pub(super) fn new(is_enabled: bool) -> Self {
         Self { is_enabled, partitions: BTreeMap::new() }
     }
 
-    /// Removes the records that are known to be superseded. A marked tombstone stays unless the sink
-    /// refuses it, because a transform may drop the truncation.
+    /// Removes the records that are known to be superseded. A marked tombstone stays unless the
+    /// sink refuses it, because a transform may drop the truncation.
     pub(super) fn remove_from(&self, records: &mut Vec<Record>) {
         if self.is_enabled {
             records.retain(|record| {
@@ -54,7 +56,7 @@ impl Superseded {
     }
 
     /// Whether a record that `error` names is superseded, so that the write is to be repeated.
-    pub(super) async fn excuses(
+    pub(super) async fn covers_rejected(
         &mut self,
         attempt: &Attempt<'_>,
         reader: &mut Reader,
@@ -107,13 +109,14 @@ impl Superseded {
     }
 }
 
-/// Removes the records that a run would skip if its sink refused them. Returns whether there were any.
+/// Removes the records that a run would skip if its sink refused them. Returns whether there were
+/// any.
 pub(crate) async fn remove_from_sample(
     cluster: &Arc<Cluster>,
     pipeline: &Pipeline,
     sample: &mut Vec<Record>,
 ) -> Result<bool, Error> {
-    let mut superseded = Superseded::new(true);
+    let mut superseded = SupersededFilter::new(true);
     let count = sample.len();
     for record in sample.iter().filter(|record| table_of(record).is_some()) {
         let Origin::Topic { topic, partition, offset } = &record.origin else { continue };
@@ -132,7 +135,8 @@ impl Lookahead {
         *end = before.max(*end);
     }
 
-    /// Reads the partition from `start` to its end. A truncation counts only if the sink would get it.
+    /// Reads the partition from `start` to its end. A truncation counts only if the sink would get
+    /// it.
     async fn search(
         &mut self,
         cluster: &Arc<Cluster>,

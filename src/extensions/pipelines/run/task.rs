@@ -1,4 +1,4 @@
-//! Work beside a pipeline that must neither delay nor outlive it.
+//! Background work that must neither delay a pipeline nor outlive it.
 
 use crate::limits::connect as limits;
 use purlin_base::env::spawn;

@@ -1,14 +1,16 @@
 //! Stops a keyed sink before it passes a deletion that compaction has removed.
 //!
-//! A removed tombstone leaves a gap in the offsets, so the leader is asked only after a round with a
-//! gap. Tombstones whose records were gone when the sink began do not matter: it never got those rows.
-//! That fails once partitions were added, since a tombstone deletes only within its own partition.
+//! A removed tombstone leaves a gap in the offsets, so the leader is asked only after a round with
+//! a gap. Tombstones whose records were gone when the sink began do not matter: it never got those
+//! rows. That fails once partitions were added, since a tombstone deletes only within its own
+//! partition.
 
-use super::growths::Growths;
+use super::growths::PartitionAdditions;
 use super::reader::Offsets;
 use crate::error::Error;
 use crate::limits::connect as limits;
 use crate::record::Record;
+use purlin_client_core::admin::TopicPartition;
 use purlin_admin_api::tags::{HORIZON_TAG, TOMBSTONES_TAG};
 use purlin_base::protocol::ErrorCode;
 use purlin_base::types::bounds::Tombstones;
@@ -27,7 +29,7 @@ pub(super) fn with_gaps(
     input: &VecDeque<Record>,
     before: &Offsets,
     after: &Offsets,
-) -> Vec<(String, i32)> {
+) -> Vec<TopicPartition> {
     let mut counts = BTreeMap::<(&str, i32), i64>::new();
     let (front, back) = input.as_slices();
     let is_alike = |a: &Record, b: &Record| a.origin.partition() == b.origin.partition();
@@ -36,7 +38,7 @@ pub(super) fn with_gaps(
             *counts.entry((topic, index)).or_default() += run.len() as i64;
         }
     }
-    let has_gap = |(topic_partition, from): &(&(String, i32), &Offset)| {
+    let has_gap = |(topic_partition, from): &(&TopicPartition, &Offset)| {
         let count = counts.get(&(&topic_partition.0, topic_partition.1)).copied().unwrap_or(0);
         after.get(*topic_partition).is_some_and(|to| from.plus(count) < *to)
     };
@@ -46,8 +48,8 @@ pub(super) fn with_gaps(
 /// What the leaders report about these partitions. Kafka, and Purlin before 0.1.4, report nothing.
 pub(super) async fn query(
     cluster: &Cluster,
-    topic_partitions: &[(String, i32)],
-) -> Result<BTreeMap<(String, i32), Tombstones>, Error> {
+    topic_partitions: &[TopicPartition],
+) -> Result<BTreeMap<TopicPartition, Tombstones>, Error> {
     let attempt = || async {
         let result = query_once(cluster, topic_partitions).await;
         if result.is_err() {
@@ -64,8 +66,8 @@ pub(super) async fn query(
 
 async fn query_once(
     cluster: &Cluster,
-    topic_partitions: &[(String, i32)],
-) -> Result<BTreeMap<(String, i32), Tombstones>, purlin_client_core::Error> {
+    topic_partitions: &[TopicPartition],
+) -> Result<BTreeMap<TopicPartition, Tombstones>, purlin_client_core::Error> {
     let what = "asking for removed tombstones";
     let mut by_leader = BTreeMap::<NodeId, Vec<Led<'_>>>::new();
     for (topic, index) in topic_partitions {
@@ -74,42 +76,42 @@ async fn query_once(
         let (node, epoch) = cluster.leader(topic, *index).ok_or_else(leaderless)?;
         by_leader.entry(node).or_default().push((topic, *index, epoch));
     }
-    let mut found = BTreeMap::new();
-    for (node, led) in by_leader {
-        let mut request = requests::list_offsets(&led, EARLIEST, limits::BEST_EFFORT_MS as i32);
+    let mut reports = BTreeMap::new();
+    for (node, led_partitions) in by_leader {
+        let mut request = requests::list_offsets(&led_partitions, EARLIEST, limits::BEST_EFFORT_MS as i32);
         request.unknown_tagged_fields.push(HORIZON_TAG, bytes::Bytes::new());
         for topic in cluster.broker(node).await?.call(&request).await?.topics {
             for row in topic.partitions {
                 requests::check(row.error_code, what)?;
                 let reported = row.unknown_tagged_fields.get(TOMBSTONES_TAG);
                 if let Some(reported) = reported.and_then(|bytes| Tombstones::decode(bytes)) {
-                    found.insert((topic.name.to_string(), row.partition_index.0), reported);
+                    reports.insert((topic.name.to_string(), row.partition_index.0), reported);
                 }
             }
         }
     }
-    Ok(found)
+    Ok(reports)
 }
 
 /// The offset below which a sink that begins at `starts` in all partitions needs no tombstone of
 /// the partition `index`.
-pub(super) fn needless_below(
+pub(super) fn unneeded_below(
     reported: Tombstones,
-    growths: &Growths,
+    partition_additions: &PartitionAdditions,
     starts: &[Offset],
     index: usize,
 ) -> Offset {
     let reads_before =
         |ends: &&Vec<Offset>| ends.iter().zip(starts).any(|(end, start)| start < end);
-    match growths.additions().iter().find(reads_before) {
+    match partition_additions.additions().iter().find(reads_before) {
         Some(ends) => reported.applied_below.min(ends.get(index).copied().unwrap_or_default()),
-        None if growths.has_grown() && growths.additions().is_empty() => Offset::ZERO,
+        None if partition_additions.has_grown() && partition_additions.additions().is_empty() => Offset::ZERO,
         None => reported.applied_below,
     }
 }
 
 /// Describes the loss of the tombstones from `from` up to `to`.
-pub(super) fn describe((topic, index): &(String, i32), from: Offset, to: Offset) -> String {
+pub(super) fn describe((topic, index): &TopicPartition, from: Offset, to: Offset) -> String {
     format!(
         "compaction has removed tombstones of {topic}-{index} between offsets {from} and {to}, which \
          this pipeline has not read, so deleted rows may stay in the table"
@@ -117,7 +119,7 @@ pub(super) fn describe((topic, index): &(String, i32), from: Offset, to: Offset)
 }
 
 /// The error for that loss. A topic that has grown keeps records of the deleted keys.
-pub(super) fn stop(loss: &str, has_grown: bool, has_start: bool) -> Error {
+pub(super) fn loss_error(loss: &str, has_grown: bool, has_start: bool) -> Error {
     let new_topic = match has_grown {
         true => {
             "write the source's rows to a new topic (this one has grown, and still holds deleted rows), name that in [source], "
@@ -140,8 +142,8 @@ mod tests {
     fn a_new_sink_needs_the_tombstones_that_follow_an_addition() {
         let reported = Tombstones { removed_below: Offset(20), applied_below: Offset(30) };
         let needless = |ends, starts: [i64; 3]| {
-            let growths = Growths::of(ends, 3);
-            [0, 1, 2].map(|index| needless_below(reported, &growths, &starts.map(Offset), index).0)
+            let partition_additions = PartitionAdditions::of(ends, 3);
+            [0, 1, 2].map(|index| unneeded_below(reported, &partition_additions, &starts.map(Offset), index).0)
         };
         assert_eq!(needless("", [0; 3]), [30; 3]);
         assert_eq!(needless("5;8,40", [0; 3]), [5, 0, 0]);

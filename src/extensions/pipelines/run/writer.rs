@@ -12,7 +12,7 @@ use crate::origin::Origin;
 use crate::pipeline::TopicSink;
 use crate::record::Record;
 use crate::report::Counts;
-use crate::retention::{Keeper, Sources};
+use crate::retention::{TopicRetention, Sources};
 use crate::topics::{self, Topic};
 use bytes::Bytes;
 use purlin_base::env::clock::{Clock as _, SystemClock};
@@ -31,8 +31,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// How long a writer goes by the partition counts that it knows.
-const RECOUNT_GAP: Duration = Duration::from_secs(30);
+/// How long a writer uses its cached partition counts.
+const PARTITION_REFRESH_INTERVAL: Duration = Duration::from_secs(30);
 
 /// A producer as its coordinator knows it.
 pub(crate) type Identity = (ProducerId, ProducerEpoch);
@@ -95,8 +95,9 @@ async fn load_sources(attempt: &Attempt<'_>) -> Result<Sources, Error> {
     Sources::load(attempt.cluster, pipeline).await
 }
 
-/// The partitions for an event about all keys. It must precede the later events in each of them.
-fn reach(attempt: &Attempt<'_>, record: &Record, count: usize) -> Option<Range<i32>> {
+/// Returns the partitions that get an event about all keys, such as a truncation, or `None` for any
+/// other record. The event must precede the later events in each of them.
+fn broadcast_partitions(attempt: &Attempt<'_>, record: &Record, count: usize) -> Option<Range<i32>> {
     let all = 0..count as i32;
     let transform = attempt.runner.pipeline.transform.as_ref();
     // A transform may have made a row of it, under the same key.
@@ -177,7 +178,7 @@ impl Writer {
                 let topic = targets.topic_of(&record).expect("invariant: the record was admitted");
                 let name = topic.name.clone();
                 let count = topic.partitions;
-                if let Some(partitions) = reach(attempt, &record, count) {
+                if let Some(partitions) = broadcast_partitions(attempt, &record, count) {
                     for partition in partitions {
                         self.send(outgoing(name.clone(), partition, record.clone())).await?;
                     }
@@ -289,7 +290,7 @@ pub(super) struct Targets<'a> {
     sources: Sources,
     /// The sink's topic, if it may delete a record earlier than its source, and the sink does not
     /// accept that.
-    guarded: Option<Keeper>,
+    short_retention_topic: Option<TopicRetention>,
     /// The sink's only topic, unless its name depends on the table.
     fixed: Option<Topic>,
     by_table: HashMap<String, Topic>,
@@ -303,15 +304,15 @@ impl<'a> Targets<'a> {
             true => None,
             false => Some(topics::open(attempt.cluster, &sources.sink_topic(sink)).await?),
         };
-        let guarded = match fixed.clone().filter(|_| !sink.takes_expired) {
-            Some(topic) => Some(Keeper::load(attempt.cluster, topic).await?),
+        let short_retention_topic = match fixed.clone().filter(|_| !sink.accepts_expired) {
+            Some(topic) => Some(TopicRetention::load(attempt.cluster, topic).await?),
             None => None,
         };
-        let guarded = guarded.filter(|target| sources.outlast(target));
+        let short_retention_topic = short_retention_topic.filter(|target| sources.retain_longer_than(target));
         Ok(Self {
             sink,
             sources,
-            guarded,
+            short_retention_topic,
             fixed,
             by_table: HashMap::new(),
             counted_at: Instant::now(),
@@ -320,7 +321,7 @@ impl<'a> Targets<'a> {
 
     /// See [`Sources::first_expired`]. Only the records of a topic have timestamps.
     fn first_expired(&self, records: &[Record]) -> Option<(usize, Error)> {
-        self.sources.first_expired(self.guarded.as_ref()?, records, SystemClock.now().0)
+        self.sources.first_expired(self.short_retention_topic.as_ref()?, records, SystemClock.now().0)
     }
 
     /// Opens a table's topic before its first record.
@@ -335,8 +336,9 @@ impl<'a> Targets<'a> {
         Ok(())
     }
 
-    /// Takes up added partitions. Keyed sinks expect that of a producer soon after the addition.
-    async fn recount(&mut self, cluster: &Cluster) {
+    /// Starts to use added partitions. Keyed sinks expect that of a producer soon after the
+    /// addition.
+    async fn refresh_partition_counts(&mut self, cluster: &Cluster) {
         let names = self.fixed.iter().chain(self.by_table.values()).map(|topic| &*topic.name);
         best_effort(cluster.refresh(Some(&Vec::from_iter(names)))).await;
         for topic in self.fixed.iter_mut().chain(self.by_table.values_mut()) {
@@ -352,8 +354,8 @@ impl<'a> Targets<'a> {
 
     /// Opens the records' topics, and sets the fault of those that a broker would reject.
     async fn admit(&mut self, cluster: &Arc<Cluster>, records: &mut [Record]) -> Result<(), Error> {
-        if self.counted_at.elapsed() >= RECOUNT_GAP {
-            Box::pin(self.recount(cluster)).await;
+        if self.counted_at.elapsed() >= PARTITION_REFRESH_INTERVAL {
+            Box::pin(self.refresh_partition_counts(cluster)).await;
         }
         // Only the records of a topic have such headers, and those go to one topic.
         if let Some(topic) = &self.fixed {

@@ -11,7 +11,8 @@ use reqwest::{Client, Method};
 use serde_json::value::RawValue;
 use std::time::Duration;
 
-/// A response's body is read so that its connection can be used again, but only within these limits.
+/// A response's body is read so that its connection can be used again, but only within these
+/// limits.
 const BODY_BYTES_MAX: usize = 64 * 1024;
 const BODY_WAIT: Duration = Duration::from_secs(1);
 
@@ -69,7 +70,7 @@ impl Endpoint {
                 CONTENT_TYPE,
                 if is_json { "application/json" } else { "application/octet-stream" },
             )
-            // An empty body would get none, which some servers refuse.
+            // An empty body would otherwise get no `Content-Length`, which some servers refuse.
             .header(CONTENT_LENGTH, value.len())
             .header("webhook-id", id)
             .header("webhook-timestamp", timestamp)

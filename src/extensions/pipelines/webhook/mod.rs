@@ -11,7 +11,7 @@ mod window;
 
 pub(super) use endpoint::{Endpoint, PostOutcome};
 pub(super) use schedule::Schedule;
-pub(super) use window::{TopicPartition, Window};
+pub(super) use window::Window;
 
 use super::error::Error;
 use super::http_client::Headers;
@@ -83,7 +83,7 @@ impl Webhook {
     }
 }
 
-/// Parses the URL more strictly than a browser, which would mend a typing error into some other
+/// Parses the URL more strictly than a browser, which would turn a typing error into some other
 /// address.
 fn parse_url(text: &str) -> Result<Url, &'static str> {
     if text

@@ -1,15 +1,16 @@
 //! Decides which request to make next. Times are inputs, counted from any fixed moment.
 //!
 //! A response does not tell a failing record from a failing receiver, so both back off. A failed
-//! record waits without a slot. The slot pauses too, but each success ends one pause. So a receiver
-//! that accepts other records keeps its slots, and one that is down gets few requests.
+//! record waits without a slot. The slot pauses too, but each success ends one pause. A slot is one
+//! of the `concurrency` requests that may be in flight. So a receiver that accepts other records
+//! keeps its slots, and one that is down gets few requests.
 //!
 //! Invariants:
 //! - Requests and pauses together take at most `concurrency` slots.
-//! - Retries and their pauses take at most half of the slots, or half the time of a single slot that
-//!   untried records wait for.
-//! - While nothing succeeds, a pause is at least as long as its record's wait. So using up a record's
-//!   `attempts` costs a slot the sum of those waits, however large the backlog is.
+//! - Retries and their pauses take at most half of the slots, or half the time of a single slot
+//!   that untried records wait for.
+//! - While nothing succeeds, a pause is at least as long as its record's wait. So using up a
+//!   record's `attempts` costs a slot the sum of those waits, however large the backlog is.
 
 use super::Window;
 use crate::limits::connect as limits;
@@ -27,7 +28,7 @@ enum Kind {
 }
 
 /// A record whose requests have all failed.
-pub(crate) struct Failing {
+pub(crate) struct FailingRecord {
     pub(crate) failures: u64,
     /// The failures that count against `attempts`.
     counted: u64,
@@ -46,7 +47,7 @@ pub(crate) struct Schedule {
     retries_in_flight: usize,
     /// The kind of request that caused each pause, and its end.
     pauses: Vec<(Kind, Duration)>,
-    failing: BTreeMap<u64, Failing>,
+    failing: BTreeMap<u64, FailingRecord>,
     /// Records in back-off, by its end.
     waiting: BTreeSet<(Duration, u64)>,
     /// Records whose back-off is over, in two orders.
@@ -54,9 +55,9 @@ pub(crate) struct Schedule {
     due_by_failures: BTreeSet<(u64, u64)>,
     last_success: Option<Duration>,
     /// Failed requests since the last success.
-    streak: u64,
+    consecutive_failures: u64,
     /// How many of those failures were a record's first.
-    first_streak: u64,
+    consecutive_first_failures: u64,
     /// Until then, a single slot prefers untried records.
     retries_yield_until: Duration,
     retries_begun: u64,
@@ -95,7 +96,7 @@ impl Schedule {
     /// Takes the oldest record. If those keep failing, it also samples the rest of the window, to
     /// find good records behind a long run of failing ones.
     fn start_untried(&mut self, window: &mut Window) -> Option<u64> {
-        if self.first_streak < self.concurrency as u64 {
+        if self.consecutive_first_failures < self.concurrency as u64 {
             return window.start();
         }
         let number = window.start_at(match self.samples_begun % 3 {
@@ -130,7 +131,7 @@ impl Schedule {
     pub(crate) fn succeeded(&mut self, number: u64, now: Duration) {
         self.remove(number);
         self.last_success = Some(now);
-        (self.streak, self.first_streak) = (0, 0);
+        (self.consecutive_failures, self.consecutive_first_failures) = (0, 0);
         // Ending all pauses would flood a receiver that accepts only a trickle.
         if let Some(index) = (0..self.pauses.len()).max_by_key(|index| self.pauses[*index]) {
             self.pauses.swap_remove(index);
@@ -147,25 +148,25 @@ impl Schedule {
         now: Duration,
     ) -> u64 {
         let began = self.in_flight[&number];
-        let is_excused =
+        let is_uncounted =
             is_throttled && self.last_success.is_some_and(|at| now < at + THROTTLE_GRACE);
         let before = self.failing.get(&number);
         let failures = before.map_or(0, |failing| failing.failures) + 1;
-        let counted = before.map_or(0, |failing| failing.counted) + u64::from(!is_excused);
+        let counted = before.map_or(0, |failing| failing.counted) + u64::from(!is_uncounted);
         self.remove(number);
         let due = now + backoff(failures).max(retry_after);
-        self.failing.insert(number, Failing { failures, counted, cause, due });
+        self.failing.insert(number, FailingRecord { failures, counted, cause, due });
         self.waiting.insert((due, number));
 
-        self.streak += 1;
-        self.first_streak += u64::from(failures == 1);
+        self.consecutive_failures += 1;
+        self.consecutive_first_failures += u64::from(failures == 1);
         // On a quiet topic, failed retries add up without saying anything about new records.
-        let (kind, streak) = match failures {
-            1 => (Kind::First, self.first_streak),
-            _ => (Kind::Retry, self.streak),
+        let (kind, consecutive_failures) = match failures {
+            1 => (Kind::First, self.consecutive_first_failures),
+            _ => (Kind::Retry, self.consecutive_failures),
         };
-        let rounds = streak.div_ceil(self.concurrency as u64);
-        let end = now + backoff(rounds.max(failures.min(streak))).max(retry_after);
+        let rounds = consecutive_failures.div_ceil(self.concurrency as u64);
+        let end = now + backoff(rounds.max(failures.min(consecutive_failures))).max(retry_after);
         self.pauses.push((kind, end));
         if self.concurrency == 1 && kind == Kind::Retry {
             self.retries_yield_until = end + end.saturating_sub(began);
@@ -194,7 +195,7 @@ impl Schedule {
     }
 
     /// The records that are being retried, oldest first.
-    pub(crate) fn failing(&self) -> &BTreeMap<u64, Failing> {
+    pub(crate) fn failing(&self) -> &BTreeMap<u64, FailingRecord> {
         &self.failing
     }
 }

@@ -10,24 +10,21 @@
 use crate::origin::Origin;
 use crate::record::Record;
 use bytes::Bytes;
+use purlin_client_core::consumer::AssignedPartition;
 use purlin_base::types::Offset;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::sync::Arc;
 
 /// While all records together take less memory than this, any partition may add more.
-const OPEN_BYTES: usize = 32 * 1024 * 1024;
+const UNRESTRICTED_BYTES: usize = 32 * 1024 * 1024;
 
-/// Above `OPEN_BYTES`, a partition may hold a quarter of what is left of this budget.
-const SHARED_BYTES: usize = 2 * OPEN_BYTES;
+/// Above `UNRESTRICTED_BYTES`, a partition may hold a quarter of what is left of this budget.
+const SHARED_BYTES: usize = 2 * UNRESTRICTED_BYTES;
 
 /// Each partition may hold its equal part of this budget, even if `SHARED_BYTES` is used up.
-const RESERVED_BYTES: usize = OPEN_BYTES;
+const RESERVED_BYTES: usize = UNRESTRICTED_BYTES;
 
 /// At this memory, no partition adds more.
-const BYTES_MAX: usize = 4 * OPEN_BYTES;
-
-/// A topic and a partition.
-pub(crate) type TopicPartition = (Arc<str>, i32);
+const BYTES_MAX: usize = 4 * UNRESTRICTED_BYTES;
 
 /// The records of a partition.
 #[derive(Default)]
@@ -41,7 +38,7 @@ struct Pending {
 #[derive(Default)]
 pub(crate) struct Window {
     records: BTreeMap<u64, Record>,
-    partitions: BTreeMap<TopicPartition, Pending>,
+    partitions: BTreeMap<AssignedPartition, Pending>,
     /// Each partition's part of [`RESERVED_BYTES`].
     reserved_bytes: usize,
     /// The unfinished records of each key. The first is ready, or has started.
@@ -78,23 +75,23 @@ impl Window {
 
     /// Whether it has a backlog that keeps `slots` requests busy, so that reading can wait.
     pub(crate) fn has_backlog(&self, slots: usize) -> bool {
-        self.bytes >= OPEN_BYTES && self.ready.len() >= slots
+        self.bytes >= UNRESTRICTED_BYTES && self.ready.len() >= slots
     }
 
     /// Whether the partition may add a record.
-    pub(crate) fn takes(&self, topic_partition: &TopicPartition) -> bool {
+    pub(crate) fn accepts(&self, topic_partition: &AssignedPartition) -> bool {
         !self.is_full()
-            && (self.bytes < OPEN_BYTES
+            && (self.bytes < UNRESTRICTED_BYTES
                 || self.bytes_of(topic_partition) < self.partition_bytes_max())
     }
 
     /// Whether a partition that was refused has so much capacity again that a fetch is worth it.
-    pub(crate) fn wants(&self, topic_partition: &TopicPartition) -> bool {
-        self.bytes <= OPEN_BYTES / 2
+    pub(crate) fn should_resume(&self, topic_partition: &AssignedPartition) -> bool {
+        self.bytes <= UNRESTRICTED_BYTES / 2
             || self.bytes_of(topic_partition) <= self.partition_bytes_max() / 2
     }
 
-    fn bytes_of(&self, topic_partition: &TopicPartition) -> usize {
+    fn bytes_of(&self, topic_partition: &AssignedPartition) -> usize {
         self.partitions.get(topic_partition).map_or(0, |pending| pending.bytes)
     }
 
@@ -121,7 +118,7 @@ impl Window {
 
     /// Adds a record of a topic.
     pub(crate) fn push(&mut self, mut record: Record) {
-        detach(&mut record);
+        copy_bytes(&mut record);
         let Origin::Topic { topic, partition, offset } = &record.origin else {
             unreachable!("a webhook's source is a topic")
         };
@@ -140,7 +137,7 @@ impl Window {
     }
 
     /// Counts records that are not sent: tombstones, and those for which jq had no result.
-    pub(crate) fn skip(&mut self, topic_partition: &TopicPartition, count: usize) {
+    pub(crate) fn skip(&mut self, topic_partition: &AssignedPartition, count: usize) {
         match self.partitions.get(topic_partition).and_then(|pending| pending.queue.back()) {
             _ if count == 0 => {}
             Some((last, _)) => *self.skipped_after.entry(*last).or_default() += count as u64,
@@ -187,7 +184,8 @@ impl Window {
         }
     }
 
-    /// Starts only the records that others have overtaken, so that a commit can pass all that was sent.
+    /// Stops starting records, except those that precede a started one in their partition, so that
+    /// a commit can cover all that was sent.
     pub(crate) fn close(&mut self) {
         for Pending { queue, .. } in self.partitions.values() {
             let last = queue.iter().rposition(|(number, _)| self.started.contains(number));
@@ -198,12 +196,12 @@ impl Window {
         self.ready.retain(|number| !self.withheld.contains(number));
     }
 
-    /// Removes the records that a commit may pass, and shows each to `leave`. Returns the offset of
-    /// the first that remains in each partition.
-    pub(crate) fn retire(
+    /// Removes the records that a commit may pass, and passes each to `on_remove`. Returns the
+    /// offset of the first that remains in each partition.
+    pub(crate) fn remove_finished(
         &mut self,
-        mut leave: impl FnMut(&Record),
-    ) -> BTreeMap<TopicPartition, Offset> {
+        mut on_remove: impl FnMut(&Record),
+    ) -> BTreeMap<AssignedPartition, Offset> {
         let mut unfinished = BTreeMap::new();
         for (topic_partition, Pending { queue, bytes }) in &mut self.partitions {
             while let Some(number) =
@@ -215,7 +213,7 @@ impl Window {
                 let record = self.records.remove(&number).expect("invariant: it leaves once");
                 self.bytes -= record.memory();
                 *bytes -= record.memory();
-                leave(&record);
+                on_remove(&record);
             }
             unfinished.extend(queue.front().map(|(_, offset)| (topic_partition.clone(), *offset)));
         }
@@ -225,7 +223,7 @@ impl Window {
 }
 
 /// Copies the record's bytes. One that a filter has picked would keep its whole fetch in memory.
-fn detach(record: &mut Record) {
+fn copy_bytes(record: &mut Record) {
     let headers = record
         .headers
         .iter_mut()
@@ -238,6 +236,7 @@ fn detach(record: &mut Record) {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::sync::Arc;
     use purlin_base::env::rng::Seeded;
 
     fn record(key: u8, offset: u64, bytes: usize) -> Record {
@@ -270,7 +269,7 @@ mod tests {
             for (number, key) in unfinished.iter().rev() {
                 expected.insert((Arc::from("t"), i32::from(key % 2)), Offset(*number as i64));
             }
-            assert_eq!(window.retire(|_| ()), expected);
+            assert_eq!(window.remove_finished(|_| ()), expected);
         }
     }
 
@@ -287,7 +286,7 @@ mod tests {
         assert_eq!(window.start(), Some(3));
         window.finish(3);
         assert_eq!(window.start(), None);
-        assert!(window.retire(|_| ()).into_values().eq([Offset(1), Offset(5)]));
+        assert!(window.remove_finished(|_| ()).into_values().eq([Offset(1), Offset(5)]));
     }
 
     #[test]
@@ -296,20 +295,20 @@ mod tests {
         let topic_partition = |partition| (Arc::from("t"), partition);
         for partition in 0..100 {
             assert!(
-                window.takes(&topic_partition(partition))
-                    && window.wants(&topic_partition(partition))
+                window.accepts(&topic_partition(partition))
+                    && window.should_resume(&topic_partition(partition))
             );
             let before = window.bytes;
-            while window.takes(&topic_partition(partition)) {
+            while window.accepts(&topic_partition(partition)) {
                 let origin = Origin::Topic { topic: "t".into(), partition, offset: 0 };
                 window.push(Record::new(None, Some(vec![0; 50_000].into()), origin));
             }
             assert!(window.bytes - before >= RESERVED_BYTES / 100);
-            assert!(!window.wants(&topic_partition(0)) && !window.is_full());
+            assert!(!window.should_resume(&topic_partition(0)) && !window.is_full());
         }
         while let Some(number) = window.start() {
             window.finish(number);
         }
-        assert!(window.retire(|_| ()).is_empty() && window.wants(&topic_partition(0)));
+        assert!(window.remove_finished(|_| ()).is_empty() && window.should_resume(&topic_partition(0)));
     }
 }

@@ -1,6 +1,7 @@
-//! The steps of a round that only a keyed sink needs: the order of its keys, and all their deletions.
+//! The steps of a round that only a keyed sink needs: the order of its keys, and all their
+//! deletions.
 
-use super::super::growths::Growths;
+use super::super::growths::PartitionAdditions;
 use super::super::reader::Offsets;
 use super::super::tombstones;
 use super::Export;
@@ -8,21 +9,22 @@ use crate::connector::Partition;
 use crate::error::Error;
 use crate::record::Record;
 use crate::run::task::best_effort;
+use purlin_client_core::admin::TopicPartition;
 use purlin_base::types::Offset;
 use std::collections::VecDeque;
 
 impl Export<'_> {
     /// Sets how far the next round may read.
-    pub(super) async fn steer(&mut self) -> Result<(), Error> {
-        let positions = self.written();
+    pub(super) async fn set_read_limits(&mut self) -> Result<(), Error> {
+        let positions = self.written_offsets();
         let Some(order) = &mut self.order else { return Ok(()) };
-        order.steer(&mut self.attempt, &mut self.reader, &mut *self.sink, &positions).await
+        order.set_read_limits(&mut self.attempt, &mut self.reader, &mut *self.sink, &positions).await
     }
 
     /// Leaves in `input` only those records of a round that may be written now.
-    pub(super) async fn screen(&mut self, input: &mut VecDeque<Record>) -> Result<(), Error> {
+    pub(super) async fn retain_writable(&mut self, input: &mut VecDeque<Record>) -> Result<(), Error> {
         let Some(order) = &mut self.order else { return Ok(()) };
-        for topic in order.screen(input) {
+        for topic in order.topics_to_reread(input) {
             input.retain(|record| record.origin.name() != topic);
             for (topic_partition, claim) in
                 self.claims.iter().filter(|((name, _), _)| *name == topic)
@@ -37,39 +39,39 @@ impl Export<'_> {
         Ok(())
     }
 
-    /// Notes which tombstones the sink does not need in partitions of which it has read nothing. Where
-    /// a leader cannot tell now, it needs all.
-    pub(super) async fn waive_tombstones(
+    /// Sets the offset from which the sink needs tombstones, in partitions of which it has read
+    /// nothing. If a leader cannot report that offset now, the sink needs all tombstones.
+    pub(super) async fn set_needed_tombstones(
         &mut self,
-        topic_partitions: &[(String, i32)],
+        topic_partitions: &[TopicPartition],
     ) -> Result<(), Error> {
         if !self.needs_tombstones {
             return Ok(());
         }
         let cluster = self.attempt.cluster;
         for topic_partitions in topic_partitions.chunk_by(|a, b| a.0 == b.0) {
-            let led = topic_partitions
+            let led_partitions = topic_partitions
                 .iter()
                 .filter(|(topic, index)| cluster.leader(topic, *index).is_some());
             let reported =
-                best_effort(tombstones::query(cluster, &Vec::from_iter(led.cloned()))).await;
+                best_effort(tombstones::query(cluster, &Vec::from_iter(led_partitions.cloned()))).await;
             let mut reported = reported.transpose()?.unwrap_or_default();
             reported.retain(|_, reported| reported.applied_below > Offset::ZERO);
             if reported.is_empty() {
                 continue;
             }
-            let growths = self.growths(&topic_partitions[0].0).await?;
-            let starts = match growths.has_grown() {
+            let partition_additions = self.partition_additions(&topic_partitions[0].0).await?;
+            let starts = match partition_additions.has_grown() {
                 true => self.first_offsets(&topic_partitions[0]).await?,
                 false => Vec::new(),
             };
             for (topic_partition, reported) in reported {
                 let Some(claim) = self.claims.get_mut(&topic_partition) else { continue };
                 // A sink that has begun may have the partition's keys from other partitions.
-                if claim.stored.is_none() || !growths.has_grown() {
-                    claim.tombstones_from = tombstones::needless_below(
+                if claim.stored.is_none() || !partition_additions.has_grown() {
+                    claim.tombstones_from = tombstones::unneeded_below(
                         reported,
-                        &growths,
+                        &partition_additions,
                         &starts,
                         topic_partition.1 as usize,
                     );
@@ -80,7 +82,7 @@ impl Export<'_> {
     }
 
     async fn check_tombstones(&mut self, input: &VecDeque<Record>) -> Result<(), Error> {
-        let gaps = tombstones::with_gaps(input, &self.written(), &self.reader.positions());
+        let gaps = tombstones::with_gaps(input, &self.written_offsets(), &self.reader.positions());
         for (topic_partition, reported) in tombstones::query(self.attempt.cluster, &gaps).await? {
             let Some(claim) = self.claims.get_mut(&topic_partition) else { continue };
             let from = claim.next.max(claim.tombstones_from);
@@ -89,8 +91,8 @@ impl Export<'_> {
             }
             let loss = tombstones::describe(&topic_partition, from, reported.removed_below);
             if !self.source.skips_deleted {
-                let has_grown = self.growths(&topic_partition.0).await?.has_grown();
-                return Err(tombstones::stop(&loss, has_grown, self.source.start.is_some()));
+                let has_grown = self.partition_additions(&topic_partition.0).await?.has_grown();
+                return Err(tombstones::loss_error(&loss, has_grown, self.source.start.is_some()));
             }
             purlin_base::warn!("{loss}");
             claim.tombstones_from = reported.removed_below;
@@ -99,7 +101,7 @@ impl Export<'_> {
     }
 
     /// The offsets after what the sink was given.
-    fn written(&self) -> Offsets {
+    fn written_offsets(&self) -> Offsets {
         let mut offsets = Offsets::new();
         offsets.extend(
             self.claims
@@ -109,20 +111,20 @@ impl Export<'_> {
         offsets
     }
 
-    async fn growths(&self, topic: &str) -> Result<Growths, Error> {
+    async fn partition_additions(&self, topic: &str) -> Result<PartitionAdditions, Error> {
         let count = self.reader.partition_count(topic) as usize;
-        Growths::load(self.attempt.cluster, topic, count).await
+        PartitionAdditions::load(self.attempt.cluster, topic, count).await
     }
 
-    /// Where the pipeline begins in each partition of this one's topic.
+    /// Returns where the pipeline begins in each partition of the topic of `topic_partition`.
     async fn first_offsets(
         &mut self,
-        topic_partition: &(String, i32),
+        topic_partition: &TopicPartition,
     ) -> Result<Vec<Offset>, Error> {
-        let one = self.reader.partition(topic_partition);
+        let partition = self.reader.partition(topic_partition);
         let mut offsets = Vec::new();
         for index in 0..self.reader.partition_count(&topic_partition.0) {
-            offsets.push(self.first_offset(&Partition { index, ..one.clone() }).await?);
+            offsets.push(self.first_offset(&Partition { index, ..partition.clone() }).await?);
         }
         Ok(offsets)
     }

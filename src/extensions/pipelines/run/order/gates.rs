@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 const STEPS_MAX: usize = 1 << 16;
 
 /// The offset that stands for no limit.
-pub(super) const OPEN: Offset = Offset(i64::MAX);
+pub(super) const NO_LIMIT: Offset = Offset(i64::MAX);
 
 /// The waits of each partition for each other one. A *step* maps an offset in the first to the
 /// position that the other must reach before it. Both rise from step to step, since a step that an
@@ -42,7 +42,7 @@ impl Gates {
             let mut ahead = steps.range(positions[partition]..);
             ahead.find(|(_, needed)| **needed > positions[*other]).map(|(offset, _)| *offset)
         });
-        closed.min().unwrap_or(OPEN)
+        closed.min().unwrap_or(NO_LIMIT)
     }
 
     /// A record that would wait for ever, because records wait for each other.
@@ -54,7 +54,7 @@ impl Gates {
                 positions[partition] = self.limit(partition, &positions);
             }
             if positions == before {
-                return positions.into_iter().enumerate().find(|(_, offset)| *offset != OPEN);
+                return positions.into_iter().enumerate().find(|(_, offset)| *offset != NO_LIMIT);
             }
         }
     }
@@ -71,7 +71,7 @@ mod tests {
             gates.add(1, Offset(offset), 0, Offset(position));
         }
         let limits = [4, 5, 8].map(|other| gates.limit(1, &[Offset(other), Offset::ZERO]));
-        assert_eq!(limits, [Offset(4), Offset(9), OPEN]);
+        assert_eq!(limits, [Offset(4), Offset(9), NO_LIMIT]);
         gates.add(0, Offset(6), 1, Offset(9));
         assert_eq!(gates.deadlock(&[Offset::ZERO; 2]), None);
         gates.add(0, Offset(7), 1, Offset(10));

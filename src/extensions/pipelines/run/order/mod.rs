@@ -7,10 +7,13 @@
 //! ```
 //!
 //! The topic is read in *windows*, by limits on the sink's reader:
-//! - No window crosses the ends that the cluster has recorded for an addition of partitions (`growths`).
-//! - While keys are found outside their homes, and for a while after an addition, each window is
-//!   scanned first (`scan`). Records of moved keys then wait for earlier ones (`moves`, `gates`).
-//! - Otherwise the window has no end, and the first displaced record closes it before it is applied.
+//! - No window crosses the ends that the cluster has recorded for an addition of partitions
+//!   (`partition_additions`).
+//! - While keys are found outside the partitions that they hash to, and for a while after an
+//!   addition, each window is scanned first (`scan`). Records of moved keys then wait for earlier
+//!   ones (`moves`, `gates`).
+//! - Otherwise the window has no end, and the first displaced record closes it before it is
+//!   applied.
 //!
 //! Nothing is stored. Everything follows from the log and the sink's offsets, so restarts change
 //! nothing, and instances that share a topic wait for each other's stored offsets.
@@ -48,19 +51,19 @@ impl KeyOrder {
 
     /// Sets how far the reader may go from this instance's `positions`, up to which the sink has
     /// been written. The reader must be there too.
-    pub(super) async fn steer(
+    pub(super) async fn set_read_limits(
         &mut self,
         attempt: &mut Attempt<'_>,
         reader: &mut Reader,
         sink: &mut dyn Sink,
         positions: &Offsets,
     ) -> Result<(), Error> {
-        let mut next_look = Vec::new();
+        let mut next_poll = Vec::new();
         for topic in reader.topic_ids().keys() {
             let count = reader.partition_count(topic) as usize;
-            let own = positions.range((topic.clone(), 0)..=(topic.clone(), i32::MAX));
-            let own = Vec::from_iter(own.map(|((_, index), offset)| (*index as usize, *offset)));
-            if count < 2 || own.is_empty() {
+            let own_positions = positions.range((topic.clone(), 0)..=(topic.clone(), i32::MAX));
+            let own_positions = Vec::from_iter(own_positions.map(|((_, index), offset)| (*index as usize, *offset)));
+            if count < 2 || own_positions.is_empty() {
                 continue;
             }
             if !self.topics.contains_key(topic) {
@@ -68,20 +71,20 @@ impl KeyOrder {
                 self.topics.insert(topic.clone(), order);
             }
             let order = self.topics.get_mut(topic).expect("invariant: it was inserted above");
-            order.advance(&mut Scanner { attempt, reader, topic }, sink, &own).await?;
-            for (index, position) in own {
+            order.advance(&mut Scanner { attempt, reader, topic }, sink, &own_positions).await?;
+            for (index, position) in own_positions {
                 reader.stop_at(&(topic.clone(), index as i32), position, order.limit(index));
             }
-            next_look.push(order.next_look());
+            next_poll.push(order.next_poll());
         }
-        if let Some(next_look) = next_look.into_iter().min().filter(|_| reader.is_stopped()) {
-            tokio::time::sleep_until(next_look).await;
+        if let Some(next_poll) = next_poll.into_iter().min().filter(|_| reader.is_stopped()) {
+            tokio::time::sleep_until(next_poll).await;
         }
         Ok(())
     }
 
     /// The topics whose records in `input` must be read again, because they need a scan first.
-    pub(super) fn screen(&mut self, input: &VecDeque<Record>) -> Vec<String> {
+    pub(super) fn topics_to_reread(&mut self, input: &VecDeque<Record>) -> Vec<String> {
         let mut closed = Vec::new();
         for (topic, order) in &mut self.topics {
             if order.closes_at(input.iter().filter(|record| record.origin.name() == topic)) {

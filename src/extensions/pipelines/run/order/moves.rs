@@ -3,8 +3,9 @@
 //! The first rule that applies decides which of two records is the earlier one:
 //! 1. Their sequences, if both are events of one stream.
 //! 2. The recorded ends, if one is below an end that the other is beyond.
-//! 3. Their timestamps, and then the partition count that placed them. That takes a reason to believe
-//!    in one writer's clock: a recorded addition of partitions, or a change event.
+//! 3. Their timestamps, and then the partition count that placed them. This rule applies only if
+//!    the timestamps are likely to come from one writer's clock, as shown by a recorded addition of
+//!    partitions, or a change event.
 
 use super::gates::Gates;
 use crate::events::Sequence;
@@ -33,7 +34,7 @@ impl Identity {
 
 /// The facts about one record by which it is ordered.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Sighting {
+pub(super) struct RecordOrderInfo {
     pub(super) partition: usize,
     pub(super) offset: Offset,
     pub(super) timestamp_ms: Option<i64>,
@@ -41,7 +42,7 @@ pub(super) struct Sighting {
     pub(super) deletes: bool,
 }
 
-impl Sighting {
+impl RecordOrderInfo {
     /// Whether this record follows `other`, by their sequences or else their timestamps.
     pub(super) fn follows(self, other: Self) -> bool {
         let by_sequence = self.sequence.zip(other.sequence).and_then(|(a, b)| a.order(b));
@@ -53,8 +54,8 @@ impl Sighting {
 #[derive(Debug, Clone, Copy)]
 struct Run {
     /// The first of these records that the sink has yet to apply.
-    unread: Option<Sighting>,
-    last: Sighting,
+    unread: Option<RecordOrderInfo>,
+    last: RecordOrderInfo,
 }
 
 /// The runs of each key.
@@ -66,25 +67,25 @@ pub(super) struct Runs {
 
 impl Runs {
     /// Adds a record to its key's run. The records of one partition must come in order.
-    pub(super) fn add(&mut self, key: Identity, mut sighting: Sighting, is_applied: bool) {
+    pub(super) fn add(&mut self, key: Identity, mut order_info: RecordOrderInfo, is_applied: bool) {
         let key_bytes = key.bytes();
         let runs = self.by_key.entry(key).or_insert_with(|| {
             self.bytes += key_bytes;
             Vec::with_capacity(1)
         });
-        match runs.iter_mut().find(|run| run.last.partition == sighting.partition) {
+        match runs.iter_mut().find(|run| run.last.partition == order_info.partition) {
             Some(run) => {
                 // A tombstone has the position of its delete event.
-                if sighting.deletes && run.last.deletes {
-                    sighting.sequence = sighting.sequence.or(run.last.sequence);
+                if order_info.deletes && run.last.deletes {
+                    order_info.sequence = order_info.sequence.or(run.last.sequence);
                 }
-                run.unread = run.unread.or((!is_applied).then_some(sighting));
-                run.last = sighting;
+                run.unread = run.unread.or((!is_applied).then_some(order_info));
+                run.last = order_info;
             }
             None => {
                 self.bytes += size_of::<Run>();
                 runs.reserve_exact(1);
-                runs.push(Run { unread: (!is_applied).then_some(sighting), last: sighting });
+                runs.push(Run { unread: (!is_applied).then_some(order_info), last: order_info });
             }
         }
     }
@@ -111,14 +112,14 @@ impl Rules<'_> {
     fn layout(&self, key: &Identity, partition: usize) -> Option<usize> {
         let fits = |added: &usize| {
             let count = self.additions.get(*added).map_or(self.count, Vec::len);
-            let home = self.partitioner.by_key(key.key.as_deref(), count);
-            home.is_some_and(|home| home.0 as usize == partition)
+            let hashed_partition = self.partitioner.by_key(key.key.as_deref(), count);
+            hashed_partition.is_some_and(|hashed_partition| hashed_partition.0 as usize == partition)
         };
         (0..=self.additions.len()).rfind(fits)
     }
 
     /// How many of the recorded ends a record is beyond.
-    fn era(&self, record: Sighting) -> usize {
+    fn period(&self, record: RecordOrderInfo) -> usize {
         let is_beyond = |ends: &&Vec<Offset>| {
             ends.get(record.partition).is_none_or(|end| record.offset >= *end)
         };
@@ -130,15 +131,16 @@ impl Rules<'_> {
     fn order(
         &self,
         key: &Identity,
-        [a, b]: [Sighting; 2],
+        [a, b]: [RecordOrderInfo; 2],
         are_both_unapplied: bool,
     ) -> Option<Ordering> {
         let decided = |order: Ordering| Some(order).filter(|order| order.is_ne());
         let by_sequence = a.sequence.zip(b.sequence).and_then(|(a, b)| a.order(b));
         let layouts = self.layout(key, a.partition).zip(self.layout(key, b.partition));
         let by_layout = layouts.and_then(|(a, b)| decided(a.cmp(&b)));
-        // After a mirror's failover, new records may lie below an end. Their layout tells.
-        let by_ends = decided(self.era(a).cmp(&self.era(b)))
+        // After a mirror's failover, new records may lie below an end. The partition count that
+        // placed them reveals that.
+        let by_ends = decided(self.period(a).cmp(&self.period(b)))
             .filter(|order| by_layout != Some(order.reverse()));
         let by_time = a.timestamp_ms.zip(b.timestamp_ms).and_then(|(a, b)| decided(a.cmp(&b)));
         let trusts_time =
@@ -150,16 +152,16 @@ impl Rules<'_> {
 
 /// How to read so that each key's records keep their order.
 #[derive(Debug, Default)]
-pub(super) struct Moves {
+pub(super) struct MovedKeyOrder {
     pub(super) gates: Gates,
     /// For a partition and a key: up to this offset, its records precede one that the sink has.
     obsolete: HashMap<(usize, Identity), Offset>,
     obsolete_bytes: usize,
     /// Two records of one key that cannot be applied in a known order.
-    pub(super) conflict: Option<[Sighting; 2]>,
+    pub(super) conflict: Option<[RecordOrderInfo; 2]>,
 }
 
-impl Moves {
+impl MovedKeyOrder {
     pub(super) fn extend(&mut self, runs: Runs, rules: Rules<'_>) {
         for (key, runs) in runs.by_key {
             for (index, first) in runs.iter().enumerate() {
@@ -199,7 +201,8 @@ impl Moves {
         match (earlier.unread, later.unread) {
             (None, _) => {}
             (Some(_), Some(first)) => {
-                // If the runs overlap, as after a connector has repeated events, the last record decides.
+                // If the runs overlap, as after a connector has repeated events, the last record
+                // decides.
                 let follows = rules.order(key, [earlier.last, first], true) == Some(Ordering::Less);
                 let waiting = if follows { first } else { later.last };
                 self.gates.add(waiting.partition, waiting.offset, partition, last.next());
@@ -216,9 +219,9 @@ impl Moves {
 
     /// Records a conflict. It keeps the one with the lowest positions, so that each run reports the
     /// same.
-    fn note_conflict(&mut self, mut records: [Sighting; 2]) {
+    fn note_conflict(&mut self, mut records: [RecordOrderInfo; 2]) {
         records.sort_dyn_by_key(|record| record.partition);
-        let positions_of = |records: &[Sighting; 2]| records.map(|one| (one.partition, one.offset));
+        let positions_of = |records: &[RecordOrderInfo; 2]| records.map(|record| (record.partition, record.offset));
         if self.conflict.is_none_or(|known| positions_of(&records) < positions_of(&known)) {
             self.conflict = Some(records);
         }
@@ -227,7 +230,7 @@ impl Moves {
 
 #[cfg(test)]
 mod tests {
-    use super::super::gates::OPEN;
+    use super::super::gates::NO_LIMIT;
     use super::*;
 
     /// The Java client puts this key into partition 0 of 1, and into partition 1 of 2.
@@ -242,18 +245,18 @@ mod tests {
             let words: Vec<&str> = text.split(' ').collect();
             let number = |index: usize| words[index].parse::<i64>().ok();
             let has = |flag| words.get(4).is_some_and(|flags| flags.contains(flag));
-            let sighting = Sighting {
+            let order_info = RecordOrderInfo {
                 partition: number(0).expect(text) as usize,
                 offset: Offset(number(1).expect(text)),
                 timestamp_ms: number(2),
-                sequence: number(3).map(|lsn| Sequence::Own(0, lsn as u64, 0)),
+                sequence: number(3).map(|lsn| Sequence::Purlin(0, lsn as u64, 0)),
                 deletes: has('d'),
             };
-            runs.add(key(), sighting, has('a'));
+            runs.add(key(), order_info, has('a'));
         }
         let additions = Vec::from_iter(ends.iter().map(|end| vec![Offset(*end)]));
         let partitioner = Partitioner::Murmur2;
-        let mut moves = Moves::default();
+        let mut moves = MovedKeyOrder::default();
         moves.extend(
             runs,
             Rules { partitioner, additions: &additions, count: 2, trusts_time: false },
@@ -261,7 +264,7 @@ mod tests {
         let mut found = Vec::from_iter(moves.conflict.map(|_| "conflict".to_owned()));
         for partition in 0..2 {
             let limit = moves.gates.limit(partition, &[Offset::ZERO; 2]);
-            found.extend((limit != OPEN).then(|| format!("{partition} waits at {limit}")));
+            found.extend((limit != NO_LIMIT).then(|| format!("{partition} waits at {limit}")));
             let is_obsolete = moves.is_obsolete(partition, key(), Offset::ZERO);
             found.extend(is_obsolete.then(|| format!("{partition} is obsolete")));
         }

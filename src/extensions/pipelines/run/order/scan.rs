@@ -1,15 +1,15 @@
 //! Reads ahead of the sink, to find the keys that are in several partitions.
 //!
-//! Such a key has a record outside its *home*, the partition that a hash of the key gives. So a
+//! Such a key has a *displaced* record, which is outside the partition that the key hashes to. So a
 //! scan only hashes keys, and just the keys that it has found displaced are compared.
 //!
-//! A truncation concerns every key. It is in each partition that its writer knew, so only the rows of
-//! partitions that were added later could overtake it.
+//! A truncation concerns every key. It is in each partition that its writer knew, so only the rows
+//! of partitions that were added later could overtake it.
 
 use super::super::ahead::ReadAhead;
 use super::super::reader::Reader;
 use super::gates::Gates;
-use super::moves::{Identity, Moves, Rules, Runs, Sighting};
+use super::moves::{Identity, MovedKeyOrder, Rules, Runs, RecordOrderInfo};
 use crate::error::Error;
 use crate::events::{self, Action, is_raw_truncation_copy, table_of};
 use crate::origin::Origin;
@@ -51,25 +51,25 @@ fn hash(record: &Record) -> Option<usize> {
     record.key.as_deref().or_else(|| table_of(record)).map(|bytes| murmur2(bytes) as usize)
 }
 
-/// Whether a record is outside its home among `count` partitions.
+/// Whether a record is outside the partition, among `count`, that its key hashes to.
 pub(super) fn is_displaced(record: &Record, partitioner: Partitioner, count: usize) -> bool {
-    let home = partitioner.by_key(record.key.as_deref(), count);
-    home.is_some_and(|home| home.0 as usize != partition_and_offset(record).0)
+    let hashed_partition = partitioner.by_key(record.key.as_deref(), count);
+    hashed_partition.is_some_and(|hashed_partition| hashed_partition.0 as usize != partition_and_offset(record).0)
         && !is_raw_truncation_copy(record)
 }
 
-fn sighting(record: &Record) -> (Action, Sighting) {
+fn order_info(record: &Record) -> (Action, RecordOrderInfo) {
     let (partition, offset) = partition_and_offset(record);
     let (action, sequence) = events::sequence_of(record);
     let timestamp_ms = record.timestamp_ms;
     let deletes = action == Action::Delete;
-    (action, Sighting { partition, offset, timestamp_ms, sequence, deletes })
+    (action, RecordOrderInfo { partition, offset, timestamp_ms, sequence, deletes })
 }
 
 /// A table's truncations in a scan.
-struct Truncated {
+struct TableTruncations {
     /// The last truncation in the first partition that has any.
-    last: Sighting,
+    last: RecordOrderInfo,
     partitions: BTreeSet<usize>,
 }
 
@@ -85,7 +85,7 @@ pub(super) struct KeyHashScan {
     /// The earliest timestamp of the records that made a key suspect.
     pub(super) since_ms: Option<i64>,
     /// The truncations that were found, by source table.
-    truncated: BTreeMap<Box<[u8]>, Truncated>,
+    truncated: BTreeMap<Box<[u8]>, TableTruncations>,
 }
 
 impl KeyHashScan {
@@ -102,12 +102,12 @@ impl KeyHashScan {
 
     /// Whether records in these ranges could overtake a truncation.
     pub(super) fn has_partial_truncation(&self, ranges: &[Range<Offset>]) -> bool {
-        let mut filled = ranges.iter().enumerate().filter(|(_, range)| !range.is_empty());
-        filled.any(|(partition, _)| !self.truncations_outside(partition).is_empty())
+        let mut non_empty = ranges.iter().enumerate().filter(|(_, range)| !range.is_empty());
+        non_empty.any(|(partition, _)| !self.truncations_outside(partition).is_empty())
     }
 
     /// By table, the last truncation, unless this partition has one too.
-    fn truncations_outside(&self, partition: usize) -> BTreeMap<&[u8], Sighting> {
+    fn truncations_outside(&self, partition: usize) -> BTreeMap<&[u8], RecordOrderInfo> {
         let all = self
             .truncated
             .iter()
@@ -115,9 +115,9 @@ impl KeyHashScan {
         all.map(|(table, truncated)| (&**table, truncated.last)).collect()
     }
 
-    fn add_truncation(&mut self, table: &[u8], copy: Sighting) {
+    fn add_truncation(&mut self, table: &[u8], copy: RecordOrderInfo) {
         if self.truncated.len() < TRUNCATED_MAX || self.truncated.contains_key(table) {
-            let first = || Truncated { last: copy, partitions: BTreeSet::new() };
+            let first = || TableTruncations { last: copy, partitions: BTreeSet::new() };
             let truncated = self.truncated.entry(table.into()).or_insert_with(first);
             truncated.partitions.insert(copy.partition);
             if copy.partition <= truncated.last.partition {
@@ -128,7 +128,7 @@ impl KeyHashScan {
 
     fn add(&mut self, record: &Record, current: Partitioner, count: usize) {
         if let Some(table) = table_of(record).filter(|_| is_raw_truncation_copy(record)) {
-            self.add_truncation(table, sighting(record).1);
+            self.add_truncation(table, order_info(record).1);
         }
         let mut is_suspect = record.key.is_none() && table_of(record).is_some();
         self.has_keyless |= is_suspect;
@@ -184,9 +184,9 @@ impl Scanner<'_, '_> {
         positions: &[Offset],
         key_scan: &KeyHashScan,
         rules: Rules<'_>,
-    ) -> Result<Option<Moves>, Error> {
+    ) -> Result<Option<MovedKeyOrder>, Error> {
         // A pass takes the keys whose hashes leave this remainder by this modulus.
-        let mut moves = Moves::default();
+        let mut moves = MovedKeyOrder::default();
         let mut passes = vec![(0, 1)];
         'passes: while let Some((remainder, modulus)) = passes.pop() {
             let is_wanted = |hash: usize| hash % modulus == remainder && key_scan.suspects(hash);
@@ -228,7 +228,7 @@ impl Scanner<'_, '_> {
                 for record in &batch {
                     if let Some(table) = table_of(record)
                         && let Some(&truncation) = awaited.get(table)
-                        && sighting(record).1.follows(truncation)
+                        && order_info(record).1.follows(truncation)
                     {
                         let passed = truncation.offset.next();
                         gates.add(
@@ -262,9 +262,9 @@ impl Scanner<'_, '_> {
             for record in self.attempt.steps.process(&mut batch).await? {
                 let (partition, offset) = partition_and_offset(&record);
                 let Some(key) = keys.remove(&offset) else { continue };
-                let (action, sighting) = sighting(&record);
+                let (action, order_info) = order_info(&record);
                 if record.fault.is_none() && action != Action::Truncate {
-                    runs.add(key, sighting, offset < positions[partition]);
+                    runs.add(key, order_info, offset < positions[partition]);
                 }
             }
         }

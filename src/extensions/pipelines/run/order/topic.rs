@@ -1,9 +1,9 @@
 //! Divides one topic into windows of offsets, within which each key's records can be put in order.
 
 use super::super::forks::unless_transient;
-use super::super::growths::{Era, Extent, Growths};
-use super::gates::OPEN;
-use super::moves::{Moves, Rules};
+use super::super::growths::{LayoutPeriod, PartitionOffsets, PartitionAdditions};
+use super::gates::NO_LIMIT;
+use super::moves::{MovedKeyOrder, Rules};
 use super::scan::{self, KeyHashScan, Scanner};
 use crate::connector::Sink;
 use crate::error::Error;
@@ -22,33 +22,33 @@ use tokio::time::Instant;
 
 /// How long windows are scanned after an addition of partitions, or a displaced record. It is twice
 /// the time after which Kafka's producers refresh their metadata.
-const VIGILANCE: Duration = Duration::from_secs(600);
+const SCAN_PERIOD: Duration = Duration::from_secs(600);
 
 /// How many offsets at the front of each partition are hashed before a window opens without a scan.
 const PROBE_OFFSETS: i64 = 1_000;
 
-/// The shortest time between two looks at the logs, or at the offsets of other instances.
-const LOOK_GAP: Duration = Duration::from_millis(100);
+/// The shortest time between two queries of the logs, or of the offsets of other instances.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The shortest wait at a gate before the window is given up. The awaited record may lie beyond it.
 const GATE_WAIT: Duration = Duration::from_secs(5);
 
 /// The time between two warnings that the sink waits.
-const WARNING_GAP: Duration = Duration::from_secs(30);
+const WARNING_INTERVAL: Duration = Duration::from_secs(30);
 
 /// What the reader may read now.
 struct Window {
     ends: Vec<Offset>,
-    /// The partition count of its era.
+    /// The partition count when its records were produced.
     count: usize,
     /// The moved keys that the window's scan has found. It is `None` if there was no scan.
-    moves: Option<Moves>,
+    moves: Option<MovedKeyOrder>,
     gate_wait: Duration,
 }
 
 /// A window whose scan waits for open transactions.
-struct Draft {
-    era: Era,
+struct PendingWindow {
+    period: LayoutPeriod,
     ends: Vec<Offset>,
     /// Where the scan ends. These offsets are read after `ends`, so that they include whatever was
     /// written before a record of the window.
@@ -57,19 +57,19 @@ struct Draft {
 
 pub(super) struct TopicOrder {
     policy: MovedKeys,
-    growths: Growths,
+    partition_additions: PartitionAdditions,
     partitioner: Partitioner,
     /// The position in each partition, including those of other instances. It is `None` where an
     /// instance has yet to store its offset.
     positions: Vec<Option<Offset>>,
     window: Option<Window>,
-    draft: Option<Draft>,
+    pending_window: Option<PendingWindow>,
     /// Whether the next window is scanned in any case.
     must_scan: bool,
-    vigilant_until: Instant,
+    scan_until: Instant,
     /// What was applied below these offsets is known to precede all that is unread.
-    settled: Option<Vec<Offset>>,
-    next_look: Instant,
+    ordered_below: Option<Vec<Offset>>,
+    next_poll: Instant,
     /// When a position last moved.
     moved_at: Instant,
     warning_due: Instant,
@@ -82,29 +82,29 @@ impl TopicOrder {
         count: usize,
         policy: MovedKeys,
     ) -> Result<Self, Error> {
-        let growths = Growths::load(cluster, topic, count).await?;
-        let age = growths.last_at().map_or(VIGILANCE, |at| {
+        let partition_additions = PartitionAdditions::load(cluster, topic, count).await?;
+        let age = partition_additions.last_at().map_or(SCAN_PERIOD, |at| {
             Duration::from_millis(SystemClock.now().0.saturating_sub(at.0).max(0).unsigned_abs())
         });
         let now = Instant::now();
         Ok(Self {
             policy,
-            growths,
+            partition_additions,
             partitioner: Partitioner::default(),
             positions: vec![None; count],
             window: None,
-            draft: None,
+            pending_window: None,
             must_scan: false,
-            vigilant_until: now + VIGILANCE.saturating_sub(age),
-            settled: None,
-            next_look: now,
+            scan_until: now + SCAN_PERIOD.saturating_sub(age),
+            ordered_below: None,
+            next_poll: now,
             moved_at: now,
             warning_due: now,
         })
     }
 
-    pub(super) fn next_look(&self) -> Instant {
-        self.next_look
+    pub(super) fn next_poll(&self) -> Instant {
+        self.next_poll
     }
 
     /// The first offset of a partition that must not be read yet.
@@ -112,7 +112,7 @@ impl TopicOrder {
         let position = self.positions[index].unwrap_or_default();
         let Some(window) = &self.window else { return position };
         let gate = window.moves.as_ref().map(|moves| moves.gates.limit(index, &self.known()));
-        window.ends[index].min(gate.unwrap_or(OPEN)).max(position)
+        window.ends[index].min(gate.unwrap_or(NO_LIMIT)).max(position)
     }
 
     /// Closes a window that was not scanned, if one of `records` is displaced.
@@ -129,7 +129,7 @@ impl TopicOrder {
     }
 
     pub(super) fn has_obsolete(&self) -> bool {
-        self.moves().is_some_and(Moves::has_obsolete)
+        self.moves().is_some_and(MovedKeyOrder::has_obsolete)
     }
 
     pub(super) fn is_obsolete(&self, record: &Record) -> bool {
@@ -137,32 +137,33 @@ impl TopicOrder {
         self.moves().is_some_and(|moves| moves.is_obsolete(index, scan::identity(record), offset))
     }
 
-    /// Takes up the positions in this instance's partitions, and opens the next window if it is time.
+    /// Records the positions in this instance's partitions, and opens the next window if it is
+    /// time.
     pub(super) async fn advance(
         &mut self,
         scanner: &mut Scanner<'_, '_>,
         sink: &mut dyn Sink,
-        own: &[(usize, Offset)],
+        own_positions: &[(usize, Offset)],
     ) -> Result<(), Error> {
-        own.iter().for_each(|(index, offset)| self.set_position(*index, Some(*offset)));
-        let is_held = |order: &Self, (index, at): &(usize, Offset)| order.limit(*index) <= *at;
-        if Instant::now() < self.next_look || !own.iter().any(|one| is_held(self, one)) {
+        own_positions.iter().for_each(|(index, offset)| self.set_position(*index, Some(*offset)));
+        let is_blocked = |order: &Self, (index, at): &(usize, Offset)| order.limit(*index) <= *at;
+        if Instant::now() < self.next_poll || !own_positions.iter().any(|own_position| is_blocked(self, own_position)) {
             return Ok(());
         }
-        self.next_look = Instant::now() + LOOK_GAP;
+        self.next_poll = Instant::now() + POLL_INTERVAL;
         for index in 0..self.positions.len() {
-            if own.binary_search_by_key(&index, |(index, _)| *index).is_err() {
+            if own_positions.binary_search_by_key(&index, |(index, _)| *index).is_err() {
                 let partition = scanner.reader.partition(&(scanner.topic.to_owned(), index as i32));
                 self.set_position(index, sink.bookmark(&partition).await?.map(|at| at.offset));
             }
         }
-        let is_spent = self.window.as_ref().is_none_or(|window| {
-            own.iter().all(|(index, at)| *at >= window.ends[*index])
+        let is_exhausted = self.window.as_ref().is_none_or(|window| {
+            own_positions.iter().all(|(index, at)| *at >= window.ends[*index])
                 || self.moved_at.elapsed() >= window.gate_wait
         });
-        if is_spent && own.iter().all(|one| is_held(self, one)) {
+        if is_exhausted && own_positions.iter().all(|own_position| is_blocked(self, own_position)) {
             let began = Instant::now();
-            self.window = self.next_window(scanner, own).await?;
+            self.window = self.next_window(scanner, own_positions).await?;
             if let Some(window) = &mut self.window {
                 (window.gate_wait, self.moved_at) =
                     (GATE_WAIT + 4 * began.elapsed(), Instant::now());
@@ -181,7 +182,7 @@ impl TopicOrder {
         self.positions.iter().map(|position| position.unwrap_or_default()).collect()
     }
 
-    fn moves(&self) -> Option<&Moves> {
+    fn moves(&self) -> Option<&MovedKeyOrder> {
         self.window.as_ref()?.moves.as_ref()
     }
 
@@ -189,59 +190,59 @@ impl TopicOrder {
     async fn next_window(
         &mut self,
         scanner: &mut Scanner<'_, '_>,
-        own: &[(usize, Offset)],
+        own_positions: &[(usize, Offset)],
     ) -> Result<Option<Window>, Error> {
-        let extents = self.extents(scanner).await?;
-        let from: Vec<Offset> = extents.iter().map(|extent| extent.position).collect();
-        if self.draft.is_none() {
-            let era = self.growths.era(&extents);
-            let is_vigilant = era.ends.is_none() && Instant::now() < self.vigilant_until;
-            let must_scan = self.must_scan || era.is_mixed || is_vigilant;
+        let all_bounds = self.all_bounds(scanner).await?;
+        let from: Vec<Offset> = all_bounds.iter().map(|bounds| bounds.position).collect();
+        if self.pending_window.is_none() {
+            let period = self.partition_additions.period(&all_bounds);
+            let is_in_scan_period = period.ends.is_none() && Instant::now() < self.scan_until;
+            let must_scan = self.must_scan || period.is_mixed || is_in_scan_period;
             if self.policy == MovedKeys::Ignore
-                || (!must_scan && self.probe(scanner, &era, &from).await?)
+                || (!must_scan && self.probe(scanner, &period, &from).await?)
             {
-                self.settled = None;
-                let ends = era.ends.unwrap_or_else(|| vec![OPEN; from.len()]);
+                self.ordered_below = None;
+                let ends = period.ends.unwrap_or_else(|| vec![NO_LIMIT; from.len()]);
                 return Ok(Some(Window {
                     ends,
-                    count: era.count,
+                    count: period.count,
                     moves: None,
                     gate_wait: GATE_WAIT,
                 }));
             }
             self.must_scan |= !must_scan;
-            self.draft = self.draft(scanner, era, &extents, own).await?;
+            self.pending_window = self.pending_window(scanner, period, &all_bounds, own_positions).await?;
         }
-        let Some(mut draft) = self.draft.take() else { return Ok(None) };
-        let stable = self.look(scanner, OffsetQuery::Latest, Isolation::ReadCommitted).await?;
-        for (index, extent) in extents.iter().enumerate() {
+        let Some(mut pending_window) = self.pending_window.take() else { return Ok(None) };
+        let stable = self.query_offsets(scanner, OffsetQuery::Latest, Isolation::ReadCommitted).await?;
+        for (index, bounds) in all_bounds.iter().enumerate() {
             // The log has lost records, or an open transaction hides some.
-            if extent.end.is_some_and(|end| end < draft.ends[index]) {
+            if bounds.end.is_some_and(|end| end < pending_window.ends[index]) {
                 return Ok(None);
             }
-            draft.scan_ends[index] = draft.scan_ends[index].max(from[index]);
-            if stable[index].unwrap_or_default().max(from[index]) < draft.scan_ends[index] {
+            pending_window.scan_ends[index] = pending_window.scan_ends[index].max(from[index]);
+            if stable[index].unwrap_or_default().max(from[index]) < pending_window.scan_ends[index] {
                 self.warn_of_wait(scanner.topic, index, "has an open transaction, or no leader");
-                self.draft = Some(draft);
+                self.pending_window = Some(pending_window);
                 return Ok(None);
             }
         }
-        self.scan(scanner, draft, &from, own.len() == from.len()).await
+        self.scan(scanner, pending_window, &from, own_positions.len() == from.len()).await
     }
 
-    async fn extents(&self, scanner: &Scanner<'_, '_>) -> Result<Vec<Extent>, Error> {
-        let starts = self.look(scanner, OffsetQuery::Earliest, Isolation::ReadUncommitted).await?;
-        let ends = self.look(scanner, OffsetQuery::Latest, Isolation::ReadUncommitted).await?;
-        let extent = |((start, end), position): ((Option<Offset>, _), Offset)| {
+    async fn all_bounds(&self, scanner: &Scanner<'_, '_>) -> Result<Vec<PartitionOffsets>, Error> {
+        let starts = self.query_offsets(scanner, OffsetQuery::Earliest, Isolation::ReadUncommitted).await?;
+        let ends = self.query_offsets(scanner, OffsetQuery::Latest, Isolation::ReadUncommitted).await?;
+        let bounds = |((start, end), position): ((Option<Offset>, _), Offset)| {
             let start = start.unwrap_or_default();
-            Extent { start, position: position.max(start), end }
+            PartitionOffsets { start, position: position.max(start), end }
         };
-        Ok(starts.into_iter().zip(ends).zip(self.known()).map(extent).collect())
+        Ok(starts.into_iter().zip(ends).zip(self.known()).map(bounds).collect())
     }
 
     /// Lists an offset of each partition. It asks each leader once, so that one which cannot
     /// respond holds up no other partition.
-    async fn look(
+    async fn query_offsets(
         &self,
         scanner: &Scanner<'_, '_>,
         query: OffsetQuery,
@@ -251,9 +252,9 @@ impl TopicOrder {
         let topic = scanner.topic;
         let lookup = Lookup { cluster, topic, isolation, accepts_read_only: true };
         let mut offsets = vec![None; self.positions.len()];
-        let led = lookup.by_leader(0..offsets.len() as i32);
+        let led_partitions = lookup.by_leader(0..offsets.len() as i32);
         let requests =
-            led.iter().map(|(node, led)| best_effort(lookup.at_leader(*node, led, query)));
+            led_partitions.iter().map(|(node, led_partitions)| best_effort(lookup.at_leader(*node, led_partitions, query)));
         for response in join_all(requests).await.into_iter().flatten() {
             for (index, offset) in unless_transient(response)?.unwrap_or_default() {
                 if let Some(slot) = offsets.get_mut(index as usize) {
@@ -269,63 +270,63 @@ impl TopicOrder {
     async fn probe(
         &mut self,
         scanner: &mut Scanner<'_, '_>,
-        era: &Era,
+        period: &LayoutPeriod,
         from: &[Offset],
     ) -> Result<bool, Error> {
-        let stable = self.look(scanner, OffsetQuery::Latest, Isolation::ReadCommitted).await?;
+        let stable = self.query_offsets(scanner, OffsetQuery::Latest, Isolation::ReadCommitted).await?;
         let range = |(index, start): (usize, &Offset)| {
-            let end = era.ends.as_ref().map_or(OPEN, |ends| ends[index]);
+            let end = period.ends.as_ref().map_or(NO_LIMIT, |ends| ends[index]);
             *start..end.min(start.plus(PROBE_OFFSETS)).min(stable[index].unwrap_or_default())
         };
         let ranges: Vec<Range<Offset>> = from.iter().enumerate().map(range).collect();
-        let Some(key_scan) = scanner.key_scan(&ranges, self.partitioner, era.count).await? else {
+        let Some(key_scan) = scanner.key_scan(&ranges, self.partitioner, period.count).await? else {
             return Ok(false);
         };
         let (partitioner, fits) = key_scan.best(self.partitioner);
         self.partitioner = partitioner;
-        let may_have_moved = key_scan.has_keyless && self.growths.has_grown();
+        let may_have_moved = key_scan.has_keyless && self.partition_additions.has_grown();
         Ok(fits && !may_have_moved && !key_scan.has_partial_truncation(&ranges))
     }
 
     /// Fixes the ends of the next window. Returns `None` if this instance has nothing to read, or
     /// if a partition cannot be scanned now.
-    async fn draft(
+    async fn pending_window(
         &mut self,
         scanner: &mut Scanner<'_, '_>,
-        era: Era,
-        extents: &[Extent],
-        own: &[(usize, Offset)],
-    ) -> Result<Option<Draft>, Error> {
-        let end = |index: usize| era.ends.as_ref().map(|ends| ends[index]).or(extents[index].end);
-        if own.iter().all(|(index, at)| end(*index).is_some_and(|end| *at >= end)) {
+        period: LayoutPeriod,
+        all_bounds: &[PartitionOffsets],
+        own_positions: &[(usize, Offset)],
+    ) -> Result<Option<PendingWindow>, Error> {
+        let end = |index: usize| period.ends.as_ref().map(|ends| ends[index]).or(all_bounds[index].end);
+        if own_positions.iter().all(|(index, at)| end(*index).is_some_and(|end| *at >= end)) {
             return Ok(None);
         }
-        let later = self.look(scanner, OffsetQuery::Latest, Isolation::ReadUncommitted).await?;
+        let later = self.query_offsets(scanner, OffsetQuery::Latest, Isolation::ReadUncommitted).await?;
         // The window's records may have been placed by a count that this attempt does not know.
         best_effort(scanner.attempt.cluster.refresh(Some(&[scanner.topic]))).await;
         scanner.reader.check_topics()?;
         let mut ends = Vec::new();
         let mut scan_ends = Vec::new();
         for (index, later) in later.into_iter().enumerate() {
-            let scan_end = if era.ends.is_some() { end(index) } else { later };
+            let scan_end = if period.ends.is_some() { end(index) } else { later };
             let Some((end, scan_end)) = end(index).zip(scan_end) else {
                 self.warn_of_wait(scanner.topic, index, "has no leader that can tell its end");
                 return Ok(None);
             };
-            if self.positions[index].is_none() && extents[index].start < scan_end {
+            if self.positions[index].is_none() && all_bounds[index].start < scan_end {
                 self.warn_of_wait(scanner.topic, index, "has yet to be taken up by an instance");
                 return Ok(None);
             }
             ends.push(end);
             scan_ends.push(scan_end);
         }
-        Ok(Some(Draft { era, ends, scan_ends }))
+        Ok(Some(PendingWindow { period, ends, scan_ends }))
     }
 
     async fn scan(
         &mut self,
         scanner: &mut Scanner<'_, '_>,
-        Draft { era, ends, scan_ends }: Draft,
+        PendingWindow { period, ends, scan_ends }: PendingWindow,
         from: &[Offset],
         is_alone: bool,
     ) -> Result<Option<Window>, Error> {
@@ -333,22 +334,22 @@ impl TopicOrder {
             Vec::from_iter(starts.iter().zip(&scan_ends).map(|(start, end)| *start..*end))
         };
         let Some(key_scan) =
-            scanner.key_scan(&up_to_ends(from), self.partitioner, era.count).await?
+            scanner.key_scan(&up_to_ends(from), self.partitioner, period.count).await?
         else {
             return Ok(None);
         };
-        let mut moves = Moves::default();
+        let mut moves = MovedKeyOrder::default();
         if key_scan.has_suspects() {
-            let settled = self.settled.as_deref().unwrap_or(&era.starts);
-            let starts = look_back(scanner, &key_scan, settled, from).await?;
+            let ordered_below = self.ordered_below.as_deref().unwrap_or(&period.starts);
+            let starts = look_back(scanner, &key_scan, ordered_below, from).await?;
             let rules = Rules {
                 partitioner: self.partitioner,
-                additions: if era.follows_addition { self.growths.additions() } else { &[] },
+                additions: if period.follows_addition { self.partition_additions.additions() } else { &[] },
                 count: from.len(),
                 trusts_time: self.policy == MovedKeys::Continue,
             };
             match scanner.compare(&up_to_ends(&starts), from, &key_scan, rules).await? {
-                Some(found) => moves = found,
+                Some(compared) => moves = compared,
                 None => return Ok(None),
             }
         }
@@ -359,20 +360,20 @@ impl TopicOrder {
         {
             return Ok(None);
         }
-        self.settle(scanner.topic, &mut moves, from)?;
+        self.check_conflicts(scanner.topic, &mut moves, from)?;
         let (partitioner, fits) = key_scan.best(self.partitioner);
-        if !fits && era.ends.is_none() {
-            self.vigilant_until = Instant::now() + VIGILANCE;
+        if !fits && period.ends.is_none() {
+            self.scan_until = Instant::now() + SCAN_PERIOD;
         }
         (self.partitioner, self.must_scan) = (partitioner, false);
         // Another instance may apply records that no scan of this one has seen.
-        let settled = if is_alone { ends.clone() } else { from.to_vec() };
-        self.settled = (!moves.has_obsolete()).then_some(settled);
-        Ok(Some(Window { ends, count: era.count, moves: Some(moves), gate_wait: GATE_WAIT }))
+        let ordered_below = if is_alone { ends.clone() } else { from.to_vec() };
+        self.ordered_below = (!moves.has_obsolete()).then_some(ordered_below);
+        Ok(Some(Window { ends, count: period.count, moves: Some(moves), gate_wait: GATE_WAIT }))
     }
 
     /// Fails if the moves leave the order of a key open, unless the pipeline accepts that.
-    fn settle(&mut self, topic: &str, moves: &mut Moves, from: &[Offset]) -> Result<(), Error> {
+    fn check_conflicts(&mut self, topic: &str, moves: &mut MovedKeyOrder, from: &[Offset]) -> Result<(), Error> {
         let cause = if let Some((index, offset)) = moves.gates.deadlock(from) {
             moves.gates = Default::default();
             format!(
@@ -401,7 +402,7 @@ impl TopicOrder {
     }
 
     fn warn_of_wait(&mut self, topic: &str, index: usize, cause: &str) {
-        if self.moved_at.elapsed() >= WARNING_GAP && self.may_warn() {
+        if self.moved_at.elapsed() >= WARNING_INTERVAL && self.may_warn() {
             purlin_base::warn!("waiting to put moved keys in order: {topic}-{index} {cause}");
         }
     }
@@ -409,31 +410,32 @@ impl TopicOrder {
     fn may_warn(&mut self) -> bool {
         let is_due = Instant::now() >= self.warning_due;
         if is_due {
-            self.warning_due = Instant::now() + WARNING_GAP;
+            self.warning_due = Instant::now() + WARNING_INTERVAL;
         }
         is_due
     }
 }
 
-/// Where applied records begin that may be later than the scan's displaced ones.
+/// Returns the offset in each partition from which already applied records may be later than the
+/// displaced records of the scan.
 async fn look_back(
     scanner: &Scanner<'_, '_>,
     key_scan: &KeyHashScan,
-    settled: &[Offset],
+    ordered_below: &[Offset],
     from: &[Offset],
 ) -> Result<Vec<Offset>, Error> {
     let mut starts = from.to_vec();
-    let open = (0..from.len()).filter(|index| settled[*index] < from[*index]);
+    let open = (0..from.len()).filter(|index| ordered_below[*index] < from[*index]);
     let open: Vec<i32> = open.map(|index| index as i32).collect();
     let Some(since_ms) = key_scan.since_ms else { return Ok(starts) };
     let query = OffsetQuery::At(TimestampMs(since_ms));
     let isolation = Isolation::ReadCommitted;
-    let found =
+    let compared =
         list_offsets(scanner.attempt.cluster, scanner.topic, &open, query, isolation).await?;
     for index in open {
-        if let Some(offset) = found.get(&index).filter(|offset| **offset >= Offset::ZERO) {
+        if let Some(offset) = compared.get(&index).filter(|offset| **offset >= Offset::ZERO) {
             let index = index as usize;
-            starts[index] = (*offset).clamp(settled[index], from[index]);
+            starts[index] = (*offset).clamp(ordered_below[index], from[index]);
         }
     }
     Ok(starts)
