@@ -20,7 +20,7 @@ struct BadRun {
 }
 
 impl BadRun {
-    fn with(self, bad: &Record) -> Self {
+    fn extended_by(self, bad: &Record) -> Self {
         let Self { records, refused } = self;
         match bad.fault_stage {
             FaultStage::Output => Self { records: records + 1, refused: refused + 1 },
@@ -53,14 +53,14 @@ impl BadRuns {
             return 0;
         }
         let run = self.0.entry(source.to_owned()).or_default();
-        *run = run.with(record);
+        *run = run.extended_by(record);
         run.records
     }
 
     /// Whether this record, as a bad one, would make its run longer than `max`.
     pub(super) fn would_exceed(&self, record: &Record, max: u64) -> bool {
         let run = self.0.get(source_of(&record.origin)).copied().unwrap_or_default();
-        run.with(record).records > max
+        run.extended_by(record).records > max
     }
 
     /// Finds the first run that `records` would make longer than `max`. Returns the index of its

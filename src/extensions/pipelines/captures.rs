@@ -1,8 +1,8 @@
 //! Which pipelines have captured which tables in which topics, and the requests for new copies.
 //!
-//! A topic cannot tell that itself once its records have expired. The notes outlast
-//! `purlin connect delete`, because a sink keeps the rows of a deleted capture, and its successor must
-//! replace them.
+//! A topic no longer shows this once its records have expired, so notes record it. They outlast
+//! `purlin connect delete`, because a sink keeps the rows of a deleted capture, and its successor
+//! must replace them.
 
 use super::error::Error;
 use super::names::{TABLE_PLACEHOLDER, topic_part};
@@ -48,13 +48,14 @@ struct Note {
 
 /// Whose events a table's topic has received before a source starts.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Past {
-    /// It has had this source's events of the table, or none.
-    Own,
+pub(super) enum CaptureHistory {
+    /// The topic has had only this source's events of the table, or no events at all.
+    SameSource,
     /// This source's events went to another topic, or to one that was deleted.
-    Elsewhere,
-    /// It has had the events of a pipeline that was deleted. `is_erased` if the topic was deleted too.
-    Predecessor { is_erased: bool },
+    OtherTopic,
+    /// The topic has had the events of a deleted pipeline. `is_topic_deleted` if the topic was
+    /// deleted too.
+    Predecessor { is_topic_deleted: bool },
     /// This other pipeline writes the same table to it.
     CompetingWriter(String),
 }
@@ -81,67 +82,67 @@ impl Captures {
         }
     }
 
-    /// Returns the past of each of the `tables`, for the source with this `generation`.
-    pub(super) async fn pasts(
+    /// Returns the history of each of the `tables`, for the source with this `generation`.
+    pub(super) async fn histories(
         &self,
         tables: &[String],
         generation: &str,
-    ) -> Result<Vec<Past>, Error> {
+    ) -> Result<Vec<CaptureHistory>, Error> {
         let notes = load(&self.cluster).await?;
-        let mut pasts = Vec::new();
+        let mut histories = Vec::new();
         for table in tables {
-            pasts.push(self.past(&notes, &self.capture(table), generation).await?);
+            histories.push(self.history(&notes, &self.capture(table), generation).await?);
         }
-        Ok(pasts)
+        Ok(histories)
     }
 
-    async fn past(
+    async fn history(
         &self,
         notes: &BTreeMap<Capture, Note>,
-        own: &Capture,
+        target: &Capture,
         generation: &str,
-    ) -> Result<Past, Error> {
-        let mut past = Past::Own;
-        let of_table = Vec::from_iter(notes.iter().filter(|(other, _)| other.table == own.table));
+    ) -> Result<CaptureHistory, Error> {
+        let mut history = CaptureHistory::SameSource;
+        let of_table = Vec::from_iter(notes.iter().filter(|(other, _)| other.table == target.table));
         for &(capture, note) in &of_table {
-            if capture.pipeline == own.pipeline && note.generation == generation && note.is_current
+            if capture.pipeline == target.pipeline && note.generation == generation && note.is_current
             {
-                let is_intact = capture == own && !self.is_erased(&own.topic, note).await?;
-                return Ok(if is_intact { Past::Own } else { Past::Elsewhere });
+                let is_intact = capture == target && !self.is_topic_deleted(&target.topic, note).await?;
+                return Ok(if is_intact { CaptureHistory::SameSource } else { CaptureHistory::OtherTopic });
             }
         }
-        for (capture, note) in of_table.into_iter().filter(|(other, _)| other.topic == own.topic) {
-            if capture != own && note.is_current && exists(&self.cluster, &capture.pipeline).await?
+        for (capture, note) in of_table.into_iter().filter(|(other, _)| other.topic == target.topic) {
+            if capture != target && note.is_current && exists(&self.cluster, &capture.pipeline).await?
             {
-                return Ok(Past::CompetingWriter(capture.pipeline.clone()));
+                return Ok(CaptureHistory::CompetingWriter(capture.pipeline.clone()));
             }
-            if past != (Past::Predecessor { is_erased: false }) {
-                past = Past::Predecessor { is_erased: self.is_erased(&own.topic, note).await? };
+            if history != (CaptureHistory::Predecessor { is_topic_deleted: false }) {
+                history = CaptureHistory::Predecessor { is_topic_deleted: self.is_topic_deleted(&target.topic, note).await? };
             }
         }
-        Ok(past)
+        Ok(history)
     }
 
     /// Whether the noted topic was deleted. A restored one has a new id too, but has its records.
-    async fn is_erased(&self, topic: &str, note: &Note) -> Result<bool, Error> {
+    async fn is_topic_deleted(&self, topic: &str, note: &Note) -> Result<bool, Error> {
         let info = match self.cluster.require_topic(topic).await {
             Err(purlin_client_core::Error::UnknownTopic { .. }) => {
                 return Ok(note.topic_id.is_some());
             }
             info => info?,
         };
-        let Some(noted) = note.topic_id.as_ref().filter(|id| **id != info.id.to_string()) else {
+        let Some(noted_id) = note.topic_id.as_ref().filter(|id| **id != info.id.to_string()) else {
             return Ok(false);
         };
         // Records are no evidence of a restore, because a running source writes to the new topic.
         if let Some(ancestors) = topics::ancestors(&self.cluster, topic).await?
-            && !ancestors.iter().any(|ancestor| ancestor.id.to_string() == *noted)
+            && !ancestors.iter().any(|ancestor| ancestor.id.to_string() == *noted_id)
         {
             return Ok(true);
         }
-        let all = Vec::from_iter(0..info.partitions.len() as i32);
+        let indexes = Vec::from_iter(0..info.partitions.len() as i32);
         let isolation = Isolation::ReadUncommitted;
-        let ends = list_offsets(&self.cluster, topic, &all, OffsetQuery::Latest, isolation).await?;
+        let ends = list_offsets(&self.cluster, topic, &indexes, OffsetQuery::Latest, isolation).await?;
         Ok(ends.values().all(|end| *end == Offset::ZERO))
     }
 
@@ -173,19 +174,19 @@ impl Captures {
 
     /// Waits until the topic of one of the `tables` has another id, and returns its name.
     pub(super) async fn await_new_topic(&self, tables: &[String]) -> String {
-        let mut known = BTreeMap::new();
+        let mut topic_ids = BTreeMap::new();
         for table in tables {
             let topic = self.capture(table).topic;
             if let Some(info) = self.cluster.topic(&topic) {
-                known.insert(topic, info.id);
+                topic_ids.insert(topic, info.id);
             }
         }
-        let names: Vec<&str> = known.keys().map(String::as_str).collect();
+        let names: Vec<&str> = topic_ids.keys().map(String::as_str).collect();
         loop {
             tokio::time::sleep(TOPIC_CHECK_INTERVAL).await;
             // The error is ignored, because the writer reports an outage.
             let _ = self.cluster.refresh(Some(names.as_slice())).await;
-            for (topic, id) in &known {
+            for (topic, id) in &topic_ids {
                 if self.cluster.topic(topic).is_some_and(|info| info.id != *id) {
                     return topic.clone();
                 }
@@ -214,7 +215,7 @@ async fn exists(cluster: &Arc<Cluster>, pipeline: &str) -> Result<bool, Error> {
 
 /// Returns the tables that existing pipelines capture in `topic`.
 pub(super) async fn in_topic(cluster: &Arc<Cluster>, topic: &str) -> Result<Vec<Capture>, Error> {
-    let mut found = Vec::new();
+    let mut current = Vec::new();
     let mut existing = BTreeMap::new();
     for (capture, note) in load(cluster).await? {
         if capture.topic != topic || !note.is_current {
@@ -224,16 +225,16 @@ pub(super) async fn in_topic(cluster: &Arc<Cluster>, topic: &str) -> Result<Vec<
             existing.insert(capture.pipeline.clone(), exists(cluster, &capture.pipeline).await?);
         }
         if existing[&capture.pipeline] {
-            found.push(capture);
+            current.push(capture);
         }
     }
-    Ok(found)
+    Ok(current)
 }
 
 /// The requests for new copies among a source's positions.
-pub(super) struct Requests(BTreeSet<String>);
+pub(super) struct RecopyRequests(BTreeSet<String>);
 
-impl Requests {
+impl RecopyRequests {
     pub(super) fn among(positions: &Positions) -> Self {
         let mut tables = BTreeSet::new();
         let keys = positions.keys().filter_map(|key| key.strip_prefix(REQUEST_PREFIX));

@@ -57,10 +57,11 @@ pub struct Context {
     pub decodes: bool,
     /// Whether jq replaces the values, which then have no schema.
     pub transforms: bool,
-    /// The pipeline's schema registry, when a sink is checked, or either end is opened. If the cluster has none,
-    /// its requests fail.
+    /// The pipeline's schema registry, when a sink is checked, or either end is opened. If the
+    /// cluster has none, its requests fail.
     pub registry: Option<Registry>,
-    /// During the check of a sink with a [`Dialect`]: the first records, as [`Sink::write`] would get them.
+    /// During the check of a sink with a [`Dialect`]: the first records, as [`Sink::write`] would
+    /// get them.
     pub sample: Vec<Record>,
 }
 
@@ -90,7 +91,8 @@ pub(crate) trait SourceConnector: Send + Sync {
         false
     }
 
-    /// Work that lasts as long as the instance, also while no source is open.
+    /// Returns a background task that runs for as long as the instance, even while no source is
+    /// open.
     fn watch(&self) -> Option<BoxFuture<'static, ()>> {
         None
     }
@@ -108,9 +110,9 @@ pub(crate) trait SourceConnector: Send + Sync {
 
 /// An open source. It is read in its own task, ahead of the commits.
 pub(crate) trait Source: Send {
-    /// Waits for the next batch, of about `limits::connect::BATCH_BYTES` at most. Returns an empty one
-    /// whenever it has caught up, and may wait for data in the call after that. The future is dropped
-    /// only together with the source.
+    /// Waits for the next batch, of about `limits::connect::BATCH_BYTES` at most. Returns an empty
+    /// one whenever it has caught up, and may wait for data in the call after that. The future is
+    /// dropped only together with the source.
     fn read(&mut self) -> Reply<'_, Batch>;
 
     /// The tables whose topics are created at the start, because a sink may wait for all of them.
@@ -124,19 +126,19 @@ pub(crate) trait Source: Send {
 pub(crate) struct Batch {
     /// The records, in order.
     pub(crate) records: Vec<Record>,
-    /// May be set without records.
+    /// The positions after the records. A batch without records may change positions too.
     pub(crate) positions: PositionChanges,
-    /// The positions at which a record of this batch is read next. With it, a pipeline that stops at
-    /// a bad record first commits the records before it.
+    /// The positions at which a record of this batch is read next. With it, a pipeline that stops
+    /// at a bad record first commits the records before it.
     pub(crate) positions_before: Option<PositionsBefore>,
     /// What the source still holds back. It applies only to an empty batch.
-    pub(crate) rest: Rest,
+    pub(crate) rest: HeldBackInput,
 }
 
 /// The input that a source still holds back although it has caught up. It decides how the pipeline
 /// ends if it is to stop at the end of its input.
 #[derive(Default)]
-pub(crate) enum Rest {
+pub(crate) enum HeldBackInput {
     #[default]
     Nothing,
     /// The source will send more within a bounded time.
@@ -187,7 +189,7 @@ pub trait SinkConnector: Send + Sync {
         CommitInterval::SHORT
     }
 
-    /// Whether it gives values types, and so uses [`Context::registry`].
+    /// Whether the sink stores values in typed columns, and so uses [`Context::registry`].
     fn is_typed(&self) -> bool {
         false
     }
@@ -204,7 +206,8 @@ pub trait SinkConnector: Send + Sync {
         self.is_keyed()
     }
 
-    /// Whether it lacks the setting `key`, and so relies on the records' schemas for it.
+    /// Whether the sink has no setting `key`, and so takes the key columns from the records'
+    /// schemas.
     fn needs_described_key(&self) -> bool {
         false
     }
@@ -227,7 +230,8 @@ pub trait SinkConnector: Send + Sync {
     /// Removes the stored offsets, and keeps the data. Succeeds if there are none.
     fn delete<'a>(&'a self, context: &'a Context) -> Reply<'a, ()>;
 
-    /// Writes again the files of earlier releases that some readers refuse. It may fence a running instance.
+    /// Writes again the files of earlier releases that some readers refuse. It may fence a running
+    /// instance.
     fn rewrite<'a>(&'a self, _context: &'a Context, _request: Rewrite<'a>) -> Reply<'a, Rewritten> {
         Box::pin(async { Err(Rewrite::unsupported()) })
     }
@@ -293,13 +297,14 @@ pub trait Sink: Send {
         advances: &'a [Advance],
     ) -> BoxFuture<'a, Result<(), WriteError>>;
 
-    /// Whether its next commit passes this record, although the write was cut short before it.
+    /// Whether the sink's next commit moves its offset past this record, although the write stopped
+    /// before the record.
     fn has_passed(&self, _record: &Record) -> bool {
         false
     }
 
-    /// Whether to commit now, without waiting for `commit_interval`. A sink that always says so
-    /// gets one write for each commit.
+    /// Whether to commit now, without waiting for `commit_interval`. A sink that always returns
+    /// true gets one write for each commit.
     fn wants_commit(&self) -> bool;
 
     /// Stores the written records and the new offsets atomically and durably. `advances` is never
@@ -307,8 +312,8 @@ pub trait Sink: Send {
     fn commit<'a>(&'a mut self, advances: &'a [Advance]) -> Reply<'a, ()>;
 
     /// Does a bounded amount of maintenance, and returns whether more remains. It is called only
-    /// while all that was written is committed: after commits, ever less often while idle, and
-    /// with `is_last` until nothing remains before a run to the end ends.
+    /// while all that was written is committed: after commits, ever less often while idle, and with
+    /// `is_last` until nothing remains, before a run with `--exit-at-end` exits.
     fn upkeep(&mut self, _is_last: bool) -> Reply<'_, bool> {
         Box::pin(async { Ok(false) })
     }
@@ -334,7 +339,8 @@ pub struct Bookmark {
     pub basis: Option<Basis>,
 }
 
-/// What the runner knew of the log when it stored an offset. It must never outlast that offset.
+/// What the runner knew of the log when it stored an offset. It is valid only for that offset, so a
+/// sink must replace or remove the two together.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Basis {
     /// At the end of this leader epoch, the log had all records that the sink has read.
@@ -342,7 +348,8 @@ pub struct Basis {
     /// The topic's partition count when the sink first stored a basis. The sink must read
     /// partitions that were added later from offset 0.
     pub partitions: i32,
-    /// The sink needs no tombstone below this offset: it has never read the records that they delete.
+    /// The sink needs no tombstone below this offset: it has never read the records that they
+    /// delete.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub tombstones_from: i64,
 }
@@ -370,8 +377,9 @@ pub enum WriteError {
     /// These records are bad, by index and cause; there may be more. This write added nothing,
     /// and the runner writes again without them.
     Rejected(Vec<(usize, String)>),
-    /// The pipeline cannot pass the record at this index, although that is not bad. This write added
-    /// nothing. The runner writes and commits the records before it, and ends with the error.
+    /// The pipeline must stop before the record at this index, although the record is not bad. This
+    /// write added nothing. The runner writes and commits the records before it, and ends with the
+    /// error.
     Stopped(usize, Error),
     /// No record is at fault.
     Failed(Error),

@@ -51,7 +51,7 @@ pub(super) fn without_values(stored: String) -> String {
 
 impl From<purlin_client_core::Error> for Error {
     fn from(error: purlin_client_core::Error) -> Self {
-        let may_pass = error.is_retriable()
+        let is_transient = error.is_retriable()
             || matches!(
                 error,
                 purlin_client_core::Error::DeliveryTimeout { .. }
@@ -70,7 +70,7 @@ impl From<purlin_client_core::Error> for Error {
                         | ErrorCode::UnknownServerError
                 )
             );
-        if may_pass { Self::Outage(error.to_string()) } else { Self::Fatal(error.to_string()) }
+        if is_transient { Self::Outage(error.to_string()) } else { Self::Fatal(error.to_string()) }
     }
 }
 
@@ -112,7 +112,7 @@ fn is_permanent(error: &purlin_client_core::Error) -> bool {
     )
 }
 
-/// The start of a cause, which may quote a large record.
+/// Truncates an error's cause, which may quote a large record.
 pub(super) fn shorten(cause: &str) -> String {
     match cause.char_indices().nth(CAUSE_CHARS_MAX) {
         Some((end, _)) => format!("{}…", &cause[..end]),

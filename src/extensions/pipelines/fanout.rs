@@ -1,6 +1,7 @@
 //! One pipeline into many tables: each source topic has a sink of its own.
 //!
-//! Each table stores the offsets of its topic with its rows, so the tables need not commit together.
+//! Each table stores the offsets of its topic with its rows, so the tables need not commit
+//! together.
 
 use super::connector::{
     Advance, Bookmark, CommitInterval, Context, Parse, Partition, Reply, Rewrite, Rewritten, Sink,
@@ -25,17 +26,18 @@ const FANOUT_COMMITS_MAX: usize = 4;
 /// Bytes of records for all tables of a pipeline that force a commit.
 const FANOUT_PENDING_BYTES_MAX: usize = 128 << 20;
 
-/// Stands for a topic's whole name, where [`TABLE_PLACEHOLDER`] stands for its last part.
+/// The placeholder for a topic's whole name, whereas [`TABLE_PLACEHOLDER`] stands for its last
+/// part.
 const TOPIC_PLACEHOLDER: &str = "{topic}";
 
 /// The settings that may have a placeholder. The first that is set names the table.
 const TARGET_KEYS: [&str; 3] = ["url", "table", "location"];
 
 /// The sinks' settings, by topic. There is at least one.
-pub(super) struct Fanout(BTreeMap<String, Branch>);
+pub(super) struct Fanout(BTreeMap<String, TopicConnector>);
 
 /// The parsed sink of one topic.
-struct Branch {
+struct TopicConnector {
     connector: Box<dyn SinkConnector>,
     /// The gauges of this sink. The pipeline reports their sums over all sinks.
     report: Arc<Report>,
@@ -60,7 +62,7 @@ impl Fanout {
                 format!("names more than {} tables; split the pipeline", limits::TOPICS_MAX);
             return Err(settings.invalid(key, cause));
         }
-        let mut branches = BTreeMap::new();
+        let mut connectors = BTreeMap::new();
         let mut names = BTreeMap::new();
         for topic in topics {
             // In a shared location, a catalog's upkeep takes the files of other tables for orphans.
@@ -78,21 +80,21 @@ impl Fanout {
                     return Err(settings.invalid(key, cause));
                 }
             }
-            let mut own = settings.rewritten(&TARGET_KEYS, |text| expand(text, topic));
-            own.string("type")?;
-            let connector = parse(&mut own)?;
-            own.finish()?;
-            branches.insert(topic.clone(), Branch { connector, report: Arc::default() });
+            let mut for_topic = settings.rewritten(&TARGET_KEYS, |text| expand(text, topic));
+            for_topic.string("type")?;
+            let connector = parse(&mut for_topic)?;
+            for_topic.finish()?;
+            connectors.insert(topic.clone(), TopicConnector { connector, report: Arc::default() });
         }
-        Ok(Some(Self(branches)))
+        Ok(Some(Self(connectors)))
     }
 
-    /// All branches have the same settings, apart from their names.
+    /// Returns the first connector. All have the same settings, apart from their table names.
     fn first(&self) -> &dyn SinkConnector {
         &*self.0.values().next().expect("invariant: a source has a topic").connector
     }
 
-    fn and_others(&self, first: String) -> String {
+    fn with_count_of_others(&self, first: String) -> String {
         match self.0.len() {
             1 => first,
             count => format!("{first} and {} more", count - 1),
@@ -111,9 +113,9 @@ fn topic_of(record: &Record) -> &str {
     record.origin.name()
 }
 
-impl Branch {
-    fn context(&self, topic: &str, whole: &Context) -> Context {
-        let mut context = whole.clone();
+impl TopicConnector {
+    fn context(&self, topic: &str, pipeline_context: &Context) -> Context {
+        let mut context = pipeline_context.clone();
         context.topics = vec![topic.to_owned()];
         context.report = self.report.clone();
         context.sample.retain(|record| topic_of(record) == topic);
@@ -122,7 +124,7 @@ impl Branch {
 }
 
 /// Says which topic an error is about.
-fn about(topic: &str, error: Error) -> Error {
+fn with_topic(topic: &str, error: Error) -> Error {
     match error {
         Error::Fatal(cause) => Error::Fatal(format!("topic {topic}: {cause}")),
         Error::Outage(cause) => Error::Outage(format!("topic {topic}: {cause}")),
@@ -132,7 +134,7 @@ fn about(topic: &str, error: Error) -> Error {
 
 impl SinkConnector for Fanout {
     fn summary(&self) -> String {
-        self.and_others(self.first().summary())
+        self.with_count_of_others(self.first().summary())
     }
 
     fn is_shared(&self) -> bool {
@@ -166,9 +168,9 @@ impl SinkConnector for Fanout {
     fn check<'a>(&'a self, context: &'a Context) -> Reply<'a, Vec<String>> {
         Box::pin(async move {
             let mut lines = Vec::new();
-            for (topic, branch) in &self.0 {
-                let found = branch.connector.check(&branch.context(topic, context)).await;
-                lines.extend(found.map_err(|error| about(topic, error))?);
+            for (topic, topic_connector) in &self.0 {
+                let findings = topic_connector.connector.check(&topic_connector.context(topic, context)).await;
+                lines.extend(findings.map_err(|error| with_topic(topic, error))?);
             }
             Ok(lines)
         })
@@ -176,28 +178,28 @@ impl SinkConnector for Fanout {
 
     fn open<'a>(&'a self, context: &'a Context) -> Reply<'a, Box<dyn Sink>> {
         Box::pin(async move {
-            let mut outlets = Vec::new();
-            for branches in Vec::from_iter(&self.0).chunks(FANOUT_REQUESTS_MAX) {
+            let mut open_sinks = Vec::new();
+            for connectors in Vec::from_iter(&self.0).chunks(FANOUT_REQUESTS_MAX) {
                 let opening =
-                    branches.iter().map(|(topic, branch)| Outlet::open(topic, branch, context));
-                outlets.extend(try_join_all(Vec::from_iter(opening)).await?);
+                    connectors.iter().map(|(topic, topic_connector)| OpenSink::open(topic, topic_connector, context));
+                open_sinks.extend(try_join_all(Vec::from_iter(opening)).await?);
             }
             let report = context.report.clone();
-            let sinks = Outlets { outlets, report, bytes: 0, upkeep: Upkeep::default() };
+            let sinks = FanoutSink { open_sinks, report, bytes: 0, upkeep: Upkeep::default() };
             sinks.report();
             Ok(Box::new(sinks) as _)
         })
     }
 
     fn external_state(&self, context: &Context) -> Option<String> {
-        self.first().external_state(context).map(|state| self.and_others(state))
+        self.first().external_state(context).map(|state| self.with_count_of_others(state))
     }
 
     fn delete<'a>(&'a self, context: &'a Context) -> Reply<'a, ()> {
         Box::pin(async move {
-            for (topic, branch) in &self.0 {
-                let deleted = branch.connector.delete(&branch.context(topic, context)).await;
-                deleted.map_err(|error| about(topic, error))?;
+            for (topic, topic_connector) in &self.0 {
+                let deleted = topic_connector.connector.delete(&topic_connector.context(topic, context)).await;
+                deleted.map_err(|error| with_topic(topic, error))?;
             }
             Ok(())
         })
@@ -206,12 +208,12 @@ impl SinkConnector for Fanout {
     fn rewrite<'a>(&'a self, context: &'a Context, request: Rewrite<'a>) -> Reply<'a, Rewritten> {
         Box::pin(async move {
             let mut total = Rewritten::default();
-            for (topic, branch) in &self.0 {
-                let context = branch.context(topic, context);
+            for (topic, topic_connector) in &self.0 {
+                let context = topic_connector.context(topic, context);
                 let progress = move |done: &Rewritten| (request.progress)(&total.plus(done));
-                let own = Rewrite { is_dry_run: request.is_dry_run, progress: &progress };
-                let done = branch.connector.rewrite(&context, own).await;
-                total = total.plus(&done.map_err(|error| about(topic, error))?);
+                let for_topic = Rewrite { is_dry_run: request.is_dry_run, progress: &progress };
+                let done = topic_connector.connector.rewrite(&context, for_topic).await;
+                total = total.plus(&done.map_err(|error| with_topic(topic, error))?);
             }
             Ok(total)
         })
@@ -219,24 +221,24 @@ impl SinkConnector for Fanout {
 }
 
 /// The open sink of one topic.
-struct Outlet {
+struct OpenSink {
     topic: String,
     sink: Box<dyn Sink>,
     report: Arc<Report>,
     /// The offsets after the records that it has accepted since its last commit.
     advances: Vec<Advance>,
-    /// Whether it has accepted its part of a write that another sink refused. It cannot give those
-    /// records back, so it skips the runner's repetition, and commits its own offsets.
+    /// Whether it has accepted its part of a write that another sink refused. It cannot undo that
+    /// write, so it ignores the runner's retry, and commits its own offsets.
     is_ahead: bool,
 }
 
-impl Outlet {
-    async fn open(topic: &str, branch: &Branch, context: &Context) -> Result<Self, Error> {
-        let sink = branch.connector.open(&branch.context(topic, context)).await;
+impl OpenSink {
+    async fn open(topic: &str, topic_connector: &TopicConnector, context: &Context) -> Result<Self, Error> {
+        let sink = topic_connector.connector.open(&topic_connector.context(topic, context)).await;
         Ok(Self {
             topic: topic.to_owned(),
-            sink: sink.map_err(|error| about(topic, error))?,
-            report: branch.report.clone(),
+            sink: sink.map_err(|error| with_topic(topic, error))?,
+            report: topic_connector.report.clone(),
             advances: Vec::new(),
             is_ahead: false,
         })
@@ -252,8 +254,8 @@ impl Outlet {
         if self.is_ahead || (indexes.is_empty() && advances == self.advances) {
             return Ok(());
         }
-        let own: Vec<Record> = indexes.iter().map(|index| records[*index].clone()).collect();
-        match self.sink.write(&own, &advances).await {
+        let for_topic: Vec<Record> = indexes.iter().map(|index| records[*index].clone()).collect();
+        match self.sink.write(&for_topic, &advances).await {
             Ok(()) => {
                 self.advances = advances;
                 self.is_ahead = true;
@@ -263,23 +265,23 @@ impl Outlet {
                 bad.into_iter().map(|(index, cause)| (indexes[index], cause)).collect(),
             )),
             Err(WriteError::Stopped(index, error)) => Err(match indexes.get(index) {
-                Some(index) => WriteError::Stopped(*index, about(&self.topic, error)),
-                None => about(&self.topic, error).into(),
+                Some(index) => WriteError::Stopped(*index, with_topic(&self.topic, error)),
+                None => with_topic(&self.topic, error).into(),
             }),
-            Err(WriteError::Failed(error)) => Err(about(&self.topic, error).into()),
+            Err(WriteError::Failed(error)) => Err(with_topic(&self.topic, error).into()),
         }
     }
 
     async fn commit(&mut self) -> Result<(), Error> {
         let advances = std::mem::take(&mut self.advances);
-        self.sink.commit(&advances).await.map_err(|error| about(&self.topic, error))
+        self.sink.commit(&advances).await.map_err(|error| with_topic(&self.topic, error))
     }
 }
 
 /// The open sinks of all topics, which the runner uses as one sink.
-struct Outlets {
+struct FanoutSink {
     /// Sorted by topic.
-    outlets: Vec<Outlet>,
+    open_sinks: Vec<OpenSink>,
     report: Arc<Report>,
     /// The bytes written to all sinks since the last commit. Each sink bounds only its own memory.
     bytes: usize,
@@ -294,31 +296,31 @@ struct Upkeep {
     is_last: bool,
 }
 
-impl Outlets {
-    fn outlet_index(&self, topic: &str) -> usize {
-        let outlet_index = self.outlets.binary_search_by(|outlet| outlet.topic.as_str().cmp(topic));
-        outlet_index.expect("invariant: each source topic has a sink")
+impl FanoutSink {
+    fn sink_index(&self, topic: &str) -> usize {
+        let sink_index = self.open_sinks.binary_search_by(|open_sink| open_sink.topic.as_str().cmp(topic));
+        sink_index.expect("invariant: each source topic has a sink")
     }
 
     fn report(&self) {
-        self.report.sum_up(self.outlets.iter().map(|outlet| &*outlet.report));
+        self.report.aggregate(self.open_sinks.iter().map(|open_sink| &*open_sink.report));
     }
 }
 
-impl Sink for Outlets {
+impl Sink for FanoutSink {
     fn topics(&mut self) -> Reply<'_, StoredTopics> {
         Box::pin(async move {
             let mut topics = StoredTopics::new();
-            for outlet in &mut self.outlets {
-                topics.extend(outlet.sink.topics().await?);
+            for open_sink in &mut self.open_sinks {
+                topics.extend(open_sink.sink.topics().await?);
             }
             Ok(topics)
         })
     }
 
     fn bookmark<'a>(&'a mut self, partition: &'a Partition) -> Reply<'a, Option<Bookmark>> {
-        let outlet_index = self.outlet_index(&partition.topic);
-        self.outlets[outlet_index].sink.bookmark(partition)
+        let sink_index = self.sink_index(&partition.topic);
+        self.open_sinks[sink_index].sink.bookmark(partition)
     }
 
     fn write<'a>(
@@ -327,17 +329,17 @@ impl Sink for Outlets {
         advances: &'a [Advance],
     ) -> BoxFuture<'a, Result<(), WriteError>> {
         Box::pin(async move {
-            let mut shares = vec![(Vec::new(), Vec::new()); self.outlets.len()];
+            let mut per_sink = vec![(Vec::new(), Vec::new()); self.open_sinks.len()];
             for (index, record) in records.iter().enumerate() {
-                shares[self.outlet_index(topic_of(record))].0.push(index);
+                per_sink[self.sink_index(topic_of(record))].0.push(index);
             }
             for advance in advances {
-                shares[self.outlet_index(&advance.partition.topic)].1.push(advance.clone());
+                per_sink[self.sink_index(&advance.partition.topic)].1.push(advance.clone());
             }
-            for (outlet, (indexes, advances)) in std::iter::zip(&mut self.outlets, shares) {
-                outlet.write(records, &indexes, advances).await?;
+            for (open_sink, (indexes, advances)) in std::iter::zip(&mut self.open_sinks, per_sink) {
+                open_sink.write(records, &indexes, advances).await?;
             }
-            self.outlets.iter_mut().for_each(|outlet| outlet.is_ahead = false);
+            self.open_sinks.iter_mut().for_each(|open_sink| open_sink.is_ahead = false);
             self.bytes += records.iter().map(Record::bytes).sum::<usize>();
             Ok(())
         })
@@ -345,7 +347,7 @@ impl Sink for Outlets {
 
     fn has_passed(&self, record: &Record) -> bool {
         let Origin::Topic { topic, partition, offset } = &record.origin else { return false };
-        let mut advances = self.outlets[self.outlet_index(topic)].advances.iter();
+        let mut advances = self.open_sinks[self.sink_index(topic)].advances.iter();
         // A partition's own advance precedes those of its ancestors.
         advances
             .find(|advance| advance.partition.index == *partition)
@@ -354,15 +356,15 @@ impl Sink for Outlets {
 
     fn wants_commit(&self) -> bool {
         self.bytes >= FANOUT_PENDING_BYTES_MAX
-            || self.outlets.iter().any(|outlet| outlet.sink.wants_commit())
+            || self.open_sinks.iter().any(|open_sink| open_sink.sink.wants_commit())
     }
 
     fn commit<'a>(&'a mut self, _advances: &'a [Advance]) -> Reply<'a, ()> {
         Box::pin(async move {
-            let mut written = Vec::from_iter(&mut self.outlets);
-            written.retain(|outlet| !outlet.advances.is_empty());
-            for outlets in written.chunks_mut(FANOUT_COMMITS_MAX) {
-                try_join_all(Vec::from_iter(outlets.iter_mut().map(|outlet| outlet.commit())))
+            let mut written = Vec::from_iter(&mut self.open_sinks);
+            written.retain(|open_sink| !open_sink.advances.is_empty());
+            for open_sinks in written.chunks_mut(FANOUT_COMMITS_MAX) {
+                try_join_all(Vec::from_iter(open_sinks.iter_mut().map(|open_sink| open_sink.commit())))
                     .await?;
             }
             self.bytes = 0;
@@ -374,12 +376,12 @@ impl Sink for Outlets {
     fn upkeep(&mut self, is_last: bool) -> Reply<'_, bool> {
         Box::pin(async move {
             if self.upkeep.waiting.is_empty() || self.upkeep.is_last != is_last {
-                self.upkeep = Upkeep { waiting: (0..self.outlets.len()).collect(), is_last };
+                self.upkeep = Upkeep { waiting: (0..self.open_sinks.len()).collect(), is_last };
             }
-            if let Some(outlet_index) = self.upkeep.waiting.pop_front() {
-                let Outlet { sink, topic, .. } = &mut self.outlets[outlet_index];
-                if sink.upkeep(is_last).await.map_err(|error| about(topic, error))? {
-                    self.upkeep.waiting.push_back(outlet_index);
+            if let Some(sink_index) = self.upkeep.waiting.pop_front() {
+                let OpenSink { sink, topic, .. } = &mut self.open_sinks[sink_index];
+                if sink.upkeep(is_last).await.map_err(|error| with_topic(topic, error))? {
+                    self.upkeep.waiting.push_back(sink_index);
                 }
             }
             self.report();

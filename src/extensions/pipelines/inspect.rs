@@ -96,7 +96,8 @@ pub async fn describe(cluster: &Arc<Cluster>, name: &str) -> Result<Option<Descr
 
 async fn summarize(cluster: &Arc<Cluster>, name: String, stored: Stored) -> Description {
     let mut statuses: Vec<Status> = stored.statuses.into_values().collect();
-    // A fenced instance may report after its successor, which speaks for the pipeline.
+    // A fenced instance may report later than its successor, but the successor's status is the
+    // pipeline's.
     statuses.sort_dyn_by_key(|status| (status.is_fenced(), std::cmp::Reverse(status.updated_ms)));
     let stale_ms = SystemClock.now().0 - limits::STATUS_STALE_MS;
     for status in &mut statuses {

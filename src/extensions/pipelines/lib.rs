@@ -1,9 +1,9 @@
 //! Runs the pipelines that move records between topics and other systems.
 //!
-//! `pipeline` parses a pipeline file, and `run` executes it. `connector` is the interface of a source
-//! or sink, which `file` and `postgres` implement; `webhook` posts records over HTTP. A pipeline is
-//! a client. Apart from the cluster's own schema registry, it uses only standard Kafka APIs, so any
-//! compatible cluster works.
+//! `pipeline` parses a pipeline file, and `run` executes it. `connector` is the interface of a
+//! source or sink, which `file` and `postgres` implement; `webhook` posts records over HTTP. A
+//! pipeline is a client. Apart from the cluster's own schema registry, it uses only standard Kafka
+//! APIs, so any compatible cluster works.
 
 mod bad_runs;
 mod captures;

@@ -6,7 +6,7 @@ use super::names::TABLE_PLACEHOLDER;
 use super::pipeline::{Pipeline, Route, TopicSink, TopicSource};
 use super::record::Record;
 use super::report::Status;
-use super::retention::{Keeper, Sources};
+use super::retention::{TopicRetention, Sources};
 use super::run::{self, sample, writer};
 use super::steps::Steps;
 use super::store::{self, Entry, STATE_TOPIC, View};
@@ -75,10 +75,10 @@ pub async fn check(cluster: &Arc<Cluster>, pipeline: &Pipeline) -> Vec<Finding> 
         let read = async move {
             source.check(&Context { preview: Some(sender), ..run::context(pipeline) }).await
         };
-        let (read, rehearsed) =
-            tokio::join!(read, rehearse(steps.as_mut().ok(), records, context.has_dead_letters));
+        let (read, dry_run_result) =
+            tokio::join!(read, dry_run(steps.as_mut().ok(), records, context.has_dead_letters));
         add("source", read);
-        add("source", rehearsed);
+        add("source", dry_run_result);
     }
     for topic in pipeline.route.topics() {
         let found = cluster.require_topic(topic).await.map_err(Error::from);
@@ -95,7 +95,7 @@ pub async fn check(cluster: &Arc<Cluster>, pipeline: &Pipeline) -> Vec<Finding> 
                 Some(steps.as_ref().map_or_else(|_| Registry::through(cluster), Steps::registry));
             if let (Some(_), Ok(steps)) = (sink.dialect(), &mut steps) {
                 match sample::take(cluster, &pipeline.name, source, steps).await {
-                    Ok(mut sample) => add("source", sample.sort_out(&mut context.sample)),
+                    Ok(mut sample) => add("source", sample.move_good_to(&mut context.sample)),
                     Err(error) => add("source", Err(error)),
                 }
             }
@@ -136,17 +136,17 @@ pub async fn check(cluster: &Arc<Cluster>, pipeline: &Pipeline) -> Vec<Finding> 
 
 /// Runs the source's preview through the steps, and fails at the first record that would stop a
 /// run. With dead letters, it counts the bad records, and fails only if all are bad.
-async fn rehearse(
+async fn dry_run(
     steps: Option<&mut Steps<'_>>,
     mut records: mpsc::Receiver<Vec<Record>>,
     has_dead_letters: bool,
 ) -> Result<Vec<String>, Error> {
     let Some(steps) = steps else { return Ok(Vec::new()) };
-    let mut all = 0;
-    let mut count = 0;
+    let mut total = 0;
+    let mut bad_count = 0;
     let mut first = None;
     while let Some(mut input) = records.recv().await.map(VecDeque::from) {
-        all += input.len();
+        total += input.len();
         while !input.is_empty() {
             for bad in
                 steps.process(&mut input).await?.iter().filter(|record| record.fault.is_some())
@@ -154,15 +154,15 @@ async fn rehearse(
                 if !has_dead_letters {
                     return Err(bad.to_error());
                 }
-                count += 1;
+                bad_count += 1;
                 first.get_or_insert_with(|| (bad.origin.clone(), bad.fault.clone()));
             }
         }
     }
     let Some((origin, cause)) = first else { return Ok(Vec::new()) };
     let cause = shorten(&cause.unwrap_or_default());
-    let line = format!("rows that become dead letters: {count}; the first is {origin}: {cause}");
-    if count == all { Err(Error::Fatal(format!("no row is good; {line}"))) } else { Ok(vec![line]) }
+    let line = format!("rows that become dead letters: {bad_count}; the first is {origin}: {cause}");
+    if bad_count == total { Err(Error::Fatal(format!("no row is good; {line}"))) } else { Ok(vec![line]) }
 }
 
 /// Fails if the next records are so old that the sink's topic would delete them at once.
@@ -175,9 +175,9 @@ async fn check_ages(
     steps: &mut Steps<'_>,
 ) -> Result<(), Error> {
     let target = topics::find(cluster, &sink.topic).await.ok().flatten();
-    let Some(target) = target.filter(|_| !sink.takes_expired) else { return Ok(()) };
-    let target = Keeper::load(cluster, target).await?;
-    if !sources.outlast(&target) {
+    let Some(target) = target.filter(|_| !sink.accepts_expired) else { return Ok(()) };
+    let target = TopicRetention::load(cluster, target).await?;
+    if !sources.retain_longer_than(&target) {
         return Ok(());
     }
     let sample = sample::take(cluster, pipeline, source, steps).await?;
@@ -214,7 +214,8 @@ fn require_stopped(name: &str, statuses: &[Status]) -> Result<(), Error> {
     )))
 }
 
-/// Writes again the sink's files that some readers refuse. `force` skips the test for live instances.
+/// Writes again the sink's files that some readers refuse. `force` skips the test for live
+/// instances.
 pub async fn rewrite(
     cluster: &Arc<Cluster>,
     pipeline: &Pipeline,

@@ -95,8 +95,8 @@ pub(super) struct TopicSink {
     pub(super) topic: String,
     /// The partition count, if the topic has to be created.
     pub(super) partitions: Option<i32>,
-    /// Whether it gets records that its retention will delete at once.
-    pub(super) takes_expired: bool,
+    /// Whether to write records that the topic's retention will delete at once.
+    pub(super) accepts_expired: bool,
 }
 
 /// One end of a pipeline: its source or its sink.
@@ -106,19 +106,20 @@ enum End<T, C: ?Sized> {
     Other(Box<C>),
 }
 
-/// Parses an end that the runner serves itself.
-type ParseOwn<T, C> = fn(&mut Settings<'_>) -> Result<End<T, C>, Error>;
+/// Parses a source or sink that is built into the runner.
+type ParseBuiltIn<T, C> = fn(&mut Settings<'_>) -> Result<End<T, C>, Error>;
 
-const OWN_SOURCES: &[(&str, ParseOwn<TopicSource, dyn SourceConnector>)] =
+const BUILT_IN_SOURCES: &[(&str, ParseBuiltIn<TopicSource, dyn SourceConnector>)] =
     &[("topic", |settings| parse_topic_source(settings).map(End::Topic))];
 
-const OWN_SINKS: &[(&str, ParseOwn<TopicSink, dyn SinkConnector>)] = &[
+const BUILT_IN_SINKS: &[(&str, ParseBuiltIn<TopicSink, dyn SinkConnector>)] = &[
     ("topic", |settings| parse_topic_sink(settings).map(End::Topic)),
     ("http", |settings| Ok(End::Webhook(Box::new(Webhook::parse(settings)?)))),
 ];
 
 impl Pipeline {
-    /// Reads a pipeline file, with the secrets that it refers to. `sinks` are those of other crates.
+    /// Reads a pipeline file, with the secrets that it refers to. `sinks` are those of other
+    /// crates.
     pub fn load(path: &Path, sinks: Sinks) -> Result<Self, Error> {
         let file = path.display().to_string();
         let text = settings::read_text(path).map_err(|error| {
@@ -258,7 +259,7 @@ fn parse_route(
     sink: &mut Settings<'_>,
     sinks: Sinks,
 ) -> Result<Route, Error> {
-    let from = parse_end(source, registry::SOURCES, OWN_SOURCES)?;
+    let from = parse_end(source, registry::SOURCES, BUILT_IN_SOURCES)?;
     let table_sink = sinks.iter().find(|(name, _)| sink.peek("type") == Some(name));
     let fanout = match (&from, table_sink) {
         (End::Topic(from), Some((_, parse))) => Fanout::parse(sink, &from.topics, *parse)?,
@@ -266,7 +267,7 @@ fn parse_route(
     };
     let to = match fanout {
         Some(fanout) => End::Other(Box::new(fanout) as _),
-        None => parse_end(sink, &[registry::SINKS, sinks].concat(), OWN_SINKS)?,
+        None => parse_end(sink, &[registry::SINKS, sinks].concat(), BUILT_IN_SINKS)?,
     };
     if let End::Topic(to) = &to
         && to.topic.contains(TABLE_PLACEHOLDER)
@@ -292,13 +293,13 @@ fn parse_route(
 fn parse_end<T, C: ?Sized>(
     settings: &mut Settings<'_>,
     connectors: &[(&'static str, Parse<C>)],
-    own: &[(&'static str, ParseOwn<T, C>)],
+    built_in: &[(&'static str, ParseBuiltIn<T, C>)],
 ) -> Result<End<T, C>, Error> {
-    let names = own.iter().map(|(name, _)| *name).chain(connectors.iter().map(|(name, _)| *name));
+    let names = built_in.iter().map(|(name, _)| *name).chain(connectors.iter().map(|(name, _)| *name));
     let types: Vec<(&str, usize)> = names.zip(0..).collect();
     let end = match settings.choice("type", &types)? {
-        Some(index) if index < own.len() => own[index].1(settings)?,
-        Some(index) => End::Other(connectors[index - own.len()].1(settings)?),
+        Some(index) if index < built_in.len() => built_in[index].1(settings)?,
+        Some(index) => End::Other(connectors[index - built_in.len()].1(settings)?),
         None => return Err(settings.missing("type", "type = \"topic\"")),
     };
     settings.finish()?;
@@ -368,11 +369,11 @@ fn parse_topic_sink(settings: &mut Settings<'_>) -> Result<TopicSink, Error> {
     let topic = topic.ok_or_else(|| settings.missing("topic", "topic = \"logs\""))?;
     check_topic(settings, "topic", &topic.replace(TABLE_PLACEHOLDER, "t"))?;
     let partitions = settings.integer("partitions", 1..=i32::MAX as u64)?;
-    let takes_expired = settings.choice("expired_records", &[("stop", false), ("write", true)])?;
+    let accepts_expired = settings.choice("expired_records", &[("stop", false), ("write", true)])?;
     Ok(TopicSink {
         topic,
         partitions: partitions.map(|count| count as i32),
-        takes_expired: takes_expired.unwrap_or(false),
+        accepts_expired: accepts_expired.unwrap_or(false),
     })
 }
 

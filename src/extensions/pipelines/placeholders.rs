@@ -50,8 +50,8 @@ pub(super) fn resolve(text: &str, kind: Kind) -> Result<String, String> {
     Ok(value)
 }
 
-/// The `${…}`, `$(NAME)` or `$NAME` with which `text` starts. Passwords and patterns contain `$` too,
-/// so the last two need a name in capitals.
+/// The `${…}`, `$(NAME)` or `$NAME` with which `text` starts. Passwords and patterns contain `$`
+/// too, so the last two need a name in capitals.
 fn placeholder(text: &str, may_be_bare: bool) -> Option<&str> {
     let is_name = |name: &str| {
         name.len() > 1

@@ -17,8 +17,8 @@ pub struct Recopy {
     pub tables: Vec<String>,
 }
 
-/// Asks a PostgreSQL source to send all rows of `tables` again, or of all its tables if that is empty.
-/// Returns `None` if the pipeline has no stored position.
+/// Asks a PostgreSQL source to send all rows of `tables` again, or of all its tables if that is
+/// empty. Returns `None` if the pipeline has no stored position.
 pub async fn recopy(
     cluster: &Arc<Cluster>,
     name: &str,

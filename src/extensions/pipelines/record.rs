@@ -37,7 +37,7 @@ pub struct Record {
     /// Whether it goes to every partition of the topic, as an event about all keys must.
     pub broadcast: bool,
     /// Whether its topic has other partitions, whose records may overtake it.
-    pub has_siblings: bool,
+    pub has_other_partitions: bool,
 }
 
 /// How a record's key relates to the one in its topic, which a later tombstone will have.
@@ -89,7 +89,7 @@ impl Record {
             fault: None,
             fault_stage: FaultStage::Output,
             broadcast: false,
-            has_siblings: false,
+            has_other_partitions: false,
         }
     }
 

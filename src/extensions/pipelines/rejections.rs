@@ -10,9 +10,9 @@ pub fn check_rejections(
     bad: &[(usize, String)],
 ) -> Result<Option<String>, Error> {
     let Some((first, cause)) = bad.iter().min_by_key(|(index, _)| *index) else { return Ok(None) };
-    let is_hopeless = rows(bad.iter().map(|(index, _)| &sample[*index])) >= rows(sample)
+    let has_no_good_row = rows(bad.iter().map(|(index, _)| &sample[*index])) >= rows(sample)
         && (rows(sample) > 0 || bad.len() == sample.len());
-    summarize_bad(sample.len(), bad.len(), &sample[*first], cause, is_hopeless).map(Some)
+    summarize_bad(sample.len(), bad.len(), &sample[*first], cause, has_no_good_row).map(Some)
 }
 
 /// Counts the records with a value. Tombstones pass nearly every step, so they do not show that a
@@ -22,14 +22,14 @@ pub(super) fn rows<'a>(records: impl IntoIterator<Item = &'a Record>) -> usize {
 }
 
 pub(super) fn summarize_bad(
-    all: usize,
+    total: usize,
     bad: usize,
     first: &Record,
     cause: &str,
-    is_hopeless: bool,
+    has_no_good_row: bool,
 ) -> Result<String, Error> {
     let origin = &first.origin;
     let cause = shorten(cause);
-    let line = format!("bad records among the first {all}: {bad}; the first is {origin}: {cause}");
-    if is_hopeless { Err(Error::Fatal(format!("no row is good; {line}"))) } else { Ok(line) }
+    let line = format!("bad records among the first {total}: {bad}; the first is {origin}: {cause}");
+    if has_no_good_row { Err(Error::Fatal(format!("no row is good; {line}"))) } else { Ok(line) }
 }

@@ -1,7 +1,7 @@
 //! Fills a new sink from a later copy of a captured table, because the first one has expired.
 //!
-//! For such a sink the later copy is the first. It gets nothing from before the copy's truncation, and
-//! the copy's rows repeat nothing.
+//! For such a sink the later copy is the first. It gets nothing from before the copy's truncation,
+//! and the copy's rows repeat nothing.
 
 use super::columns::{Repetition, SUPERSEDED_HEADER, copy_of};
 use super::error::Error;
@@ -24,12 +24,12 @@ pub(super) struct Reload {
     pub(super) topic_id: String,
     /// By `schema.table`. It is empty if the topic had no records left. The sink then stops at the
     /// first event of a captured table.
-    pub(super) tables: BTreeMap<String, Beginning>,
+    pub(super) tables: BTreeMap<String, CopyStart>,
 }
 
 /// A truncation, after which the topic has all rows of a table.
 #[derive(Clone, Serialize, Deserialize)]
-pub(super) struct Beginning {
+pub(super) struct CopyStart {
     /// The name of the copy that follows. It is `None` after a `TRUNCATE`.
     pub(super) copy: Option<String>,
     /// The truncation's offset in each partition that has it.
@@ -46,7 +46,7 @@ impl Reload {
     /// partitions, which begin at `starts`, still have all of those.
     pub(super) fn offsets(&self, starts: &BTreeMap<i32, Offset>) -> Option<Vec<Offset>> {
         let first = |(partition, start): (&i32, &Offset)| {
-            let of_table = |table: &Beginning| table.offsets.get(partition).copied();
+            let of_table = |table: &CopyStart| table.offsets.get(partition).copied();
             let needed =
                 self.tables.values().map(|table| of_table(table).unwrap_or_default()).min();
             needed.filter(|offset| offset >= start)
@@ -56,7 +56,7 @@ impl Reload {
 }
 
 /// The step that applies a pipeline's [`Reload`]s to its input.
-pub(super) struct Reloads {
+pub(super) struct ReloadFilter {
     cluster: Arc<Cluster>,
     pipeline: String,
     skips_repeats: bool,
@@ -66,7 +66,7 @@ pub(super) struct Reloads {
     loaded: Option<BTreeMap<String, Reload>>,
 }
 
-impl Reloads {
+impl ReloadFilter {
     /// Returns `None` unless the pipeline reads topics.
     pub(super) fn of(pipeline: &Pipeline, cluster: &Arc<Cluster>) -> Option<Self> {
         pipeline.route.topic_source().map(|source| Self {
@@ -93,11 +93,11 @@ impl Reloads {
             return Ok(());
         };
         if !self.accepts_loss {
-            input.iter().try_for_each(|record| require_beginning(reloads, record))?;
+            input.iter().try_for_each(|record| require_copy_start(reloads, record))?;
         }
         let mut restart = None;
         input.retain_mut(|record| match role(reloads, record) {
-            Role::Needless => false,
+            Role::Obsolete => false,
             Role::Row => {
                 Repetition::remove_from(&mut record.headers);
                 true
@@ -119,7 +119,7 @@ impl Reloads {
 }
 
 /// Fails at an event of a captured table, if its topic was empty when the pipeline began.
-fn require_beginning(reloads: &BTreeMap<String, Reload>, record: &Record) -> Result<(), Error> {
+fn require_copy_start(reloads: &BTreeMap<String, Reload>, record: &Record) -> Result<(), Error> {
     let topic = record.origin.name();
     let was_empty = reloads.get(topic).is_some_and(|reload| reload.tables.is_empty());
     let Some(table) = table_of(record).filter(|_| was_empty) else { return Ok(()) };
@@ -136,7 +136,7 @@ fn require_beginning(reloads: &BTreeMap<String, Reload>, record: &Record) -> Res
 /// What a record is to a sink that begins at a later copy.
 enum Role {
     /// The copy already includes the record's effect.
-    Needless,
+    Obsolete,
     /// It is a row of the copy.
     Row,
     /// It is the truncation of another attempt at the copy, which could not resume.
@@ -147,15 +147,15 @@ enum Role {
 fn role(reloads: &BTreeMap<String, Reload>, record: &Record) -> Role {
     let Origin::Topic { topic, partition, offset } = &record.origin else { return Role::Other };
     let table = table_of(record).and_then(|table| str::from_utf8(table).ok());
-    let beginning = table.and_then(|table| reloads.get(&**topic)?.tables.get(table));
-    let Some(Beginning { copy, offsets }) = beginning else { return Role::Other };
+    let copy_start = table.and_then(|table| reloads.get(&**topic)?.tables.get(table));
+    let Some(CopyStart { copy, offsets }) = copy_start else { return Role::Other };
     let truncation = offsets.get(partition).map_or(-1, |truncation| truncation.0);
     if *offset < truncation {
-        Role::Needless
+        Role::Obsolete
     } else if *offset == truncation || copy.is_none() || copy_of(record) != copy.as_deref() {
         Role::Other
     } else if record.headers.iter().any(|header| header.key == SUPERSEDED_HEADER) {
-        Role::Needless
+        Role::Obsolete
     } else if is_raw_truncation_copy(record) && Repetition::of(&record.headers).is_some() {
         Role::Restart
     } else {

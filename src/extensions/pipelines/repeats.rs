@@ -29,7 +29,7 @@ impl Backlog {
 }
 
 /// The step that removes repeated rows from a pipeline's output.
-pub(super) struct Repeats {
+pub(super) struct RepeatFilter {
     cluster: Arc<Cluster>,
     pipeline: String,
     /// Whether the pipeline file sets `repeated_rows`.
@@ -40,7 +40,7 @@ pub(super) struct Repeats {
     checked: Vec<(Arc<str>, Vec<Offset>)>,
 }
 
-impl Repeats {
+impl RepeatFilter {
     /// Returns `None` if the pipeline's sink is to get repeated rows.
     pub(super) fn of(pipeline: &Pipeline, cluster: &Arc<Cluster>) -> Option<Self> {
         let source = pipeline.route.topic_source().filter(|_| pipeline.route.skips_repeats())?;
@@ -103,16 +103,17 @@ impl Repeats {
         Ok(())
     }
 
-    /// Fails if compaction may have removed the events that are repeated. Returns the ends of the backlog.
+    /// Fails if compaction may have removed the events that are repeated. Returns the ends of the
+    /// backlog.
     async fn check(&self, topic: &str) -> Result<Vec<Offset>, Error> {
         if self.is_requested {
             return Ok(Vec::new());
         }
         let reason = match topics::find(&self.cluster, topic).await? {
-            Some(found) if found.is_compacted => {
+            Some(info) if info.is_compacted => {
                 format!("in the compacted topic {topic} they replace earlier events")
             }
-            Some(found) if found.expires.is_none() => format!(
+            Some(info) if info.expires.is_none() => format!(
                 "they replace earlier events if topic {topic} is compacted, which needs DescribeConfigs to tell"
             ),
             _ => return self.backlog(topic).await,

@@ -3,7 +3,7 @@
 use super::bad_runs::BadRuns;
 use super::error::{Error, shorten};
 use super::record::Record;
-use crate::limits::connect::BAD_RUN_WARNED;
+use crate::limits::connect::BAD_RUN_WARNING_LENGTH;
 use purlin_base::env::clock::{Clock as _, SystemClock};
 use purlin_base::env::sync::Mutex;
 use serde::{Deserialize, Serialize};
@@ -64,12 +64,12 @@ pub struct Counts {
 
 /// What a commit to a sink adds to the status.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(super) struct Work {
+pub(super) struct CommitStats {
     pub(super) counts: Counts,
     newest_ms: Option<i64>,
 }
 
-impl Work {
+impl CommitStats {
     pub(super) fn add_written(&mut self, record: &Record) {
         self.counts.written += 1;
         self.counts.written_bytes += record.bytes() as u64;
@@ -165,7 +165,7 @@ impl Status {
 
     /// The source and the length of a run of bad records that deserves a warning.
     pub fn long_bad_run(&self) -> Option<(&str, u64)> {
-        self.bad_runs.longest().filter(|(_, length)| *length >= BAD_RUN_WARNED)
+        self.bad_runs.longest().filter(|(_, length)| *length >= BAD_RUN_WARNING_LENGTH)
     }
 
     /// The unit of `lag`.
@@ -205,7 +205,7 @@ impl Report {
     }
 
     /// Sets each gauge to its sum over `parts`, and takes over their new warnings.
-    pub(super) fn sum_up<'a>(&self, parts: impl Iterator<Item = &'a Self>) {
+    pub(super) fn aggregate<'a>(&self, parts: impl Iterator<Item = &'a Self>) {
         let mut sums = BTreeMap::<String, u64>::new();
         for part in parts {
             self.help.lock().extend(part.help.lock().iter());
@@ -274,7 +274,7 @@ impl Report {
     }
 
     /// Counts a commit to a sink other than a topic.
-    pub(super) fn exported(&self, work: Work) {
+    pub(super) fn exported(&self, work: CommitStats) {
         self.committed(work.counts);
         self.update(|status| {
             status.newest_record_ms = work.newest_ms.or(status.newest_record_ms);
@@ -283,7 +283,7 @@ impl Report {
     }
 
     /// Notes that `error` came from the sink.
-    pub(super) fn blame_sink(&self, error: Error) -> Error {
+    pub(super) fn mark_sink_failing(&self, error: Error) -> Error {
         self.update(|status| status.sink_failing = true);
         error
     }

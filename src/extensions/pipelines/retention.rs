@@ -22,19 +22,20 @@ const DEAD_LETTERS_MS_MIN: i64 = 7 * 86_400_000;
 /// The topics that a pipeline reads.
 #[derive(Default)]
 pub(super) struct Sources {
-    topics: Vec<Keeper>,
+    topics: Vec<TopicRetention>,
     /// Whether the records keep their keys and values.
     is_plain_copy: bool,
 }
 
 /// A topic, with all that decides when a record in it expires.
-pub(super) struct Keeper {
+pub(super) struct TopicRetention {
     topic: Topic,
-    /// The pauses by which a restored topic keeps its records longer.
+    /// The periods that do not count towards a record's age, so that a restored topic keeps its
+    /// records longer.
     pauses: Pauses,
 }
 
-impl Keeper {
+impl TopicRetention {
     pub(super) async fn load(cluster: &Cluster, topic: Topic) -> Result<Self, Error> {
         let configs = topics::configs(cluster, &topic.name, &[PAUSES_CONFIG]).await?;
         Ok(Self { topic, pauses: Pauses::of(&configs.unwrap_or_default()) })
@@ -45,8 +46,9 @@ impl Keeper {
         self.topic.retention.as_ref().map_or(UNLIMITED, |retention| retention.ms.value)
     }
 
-    /// The age up to which it keeps the record with this partition, offset and timestamp.
-    fn keeps_ms(&self, partition: i32, offset: Offset, timestamp_ms: i64) -> i64 {
+    /// Returns the age up to which the topic keeps the record with this partition, offset and
+    /// timestamp.
+    fn retention_ms_of(&self, partition: i32, offset: Offset, timestamp_ms: i64) -> i64 {
         let pauses = self.pauses.partition(PartitionIndex(partition));
         let aged_from = pauses.aged_from(offset, TimestampMs(timestamp_ms));
         self.retention_ms().saturating_add(aged_from.0 - timestamp_ms)
@@ -62,7 +64,7 @@ impl Sources {
         let mut sources = Self { topics: Vec::new(), is_plain_copy };
         for name in pipeline.route.topics() {
             let Some(topic) = topics::find(cluster, name).await? else { continue };
-            sources.topics.push(Keeper::load(cluster, topic).await?);
+            sources.topics.push(TopicRetention::load(cluster, topic).await?);
         }
         Ok(sources)
     }
@@ -81,7 +83,7 @@ impl Sources {
         topic.configs.extend(self.pauses().map(|pauses| (PAUSES_CONFIG.to_owned(), pauses)));
         if self.retentions().count() < self.topics.len() {
             // A source that cannot be examined may keep more than the others.
-            topic.configs.extend(self.extension());
+            topic.configs.extend(self.extended_retention());
             return topic;
         }
         topic.configs.extend(self.longest().and_then(|limit| limit.config("retention.ms")));
@@ -89,7 +91,7 @@ impl Sources {
         topic.configs.extend(bytes.and_then(|limit| limit.config("retention.bytes")));
         // A transform or a second source can give different records the same key.
         if self.is_plain_copy && self.topics.len() == 1 {
-            topic.configs.extend(self.retentions().flat_map(|one| one.compaction.clone()));
+            topic.configs.extend(self.retentions().flat_map(|retention| retention.compaction.clone()));
         }
         topic
     }
@@ -106,7 +108,7 @@ impl Sources {
     /// together, and each holds at least as much as any source partition.
     fn bytes_for(&self, partitions: i32) -> Option<Limit> {
         let largest = self.retentions().map(|retention| retention.bytes).max()?;
-        let sizes = self.topics.iter().filter_map(|Keeper { topic, .. }| {
+        let sizes = self.topics.iter().filter_map(|TopicRetention { topic, .. }| {
             Some(topic.retention.as_ref()?.bytes.value.saturating_mul(topic.partitions as i64))
         });
         let value = match sizes.fold(0, i64::saturating_add) {
@@ -118,30 +120,30 @@ impl Sources {
 
     /// The dead-letter topic as it is created.
     pub(super) fn dead_letter_topic(&self, name: &str) -> NewTopic {
-        NewTopic { configs: Vec::from_iter(self.extension()), ..topics::plain(name, None) }
+        NewTopic { configs: Vec::from_iter(self.extended_retention()), ..topics::plain(name, None) }
     }
 
     /// The longest `retention.ms`, unless that would shorten Kafka's default.
-    fn extension(&self) -> Option<(String, String)> {
+    fn extended_retention(&self) -> Option<(String, String)> {
         self.longest().filter(|limit| limit.value > DEAD_LETTERS_MS_MIN)?.config("retention.ms")
     }
 
     /// Whether `target` may delete a record earlier than its source does.
-    pub(super) fn outlast(&self, target: &Keeper) -> bool {
+    pub(super) fn retain_longer_than(&self, target: &TopicRetention) -> bool {
         let target_ms = target.retention_ms();
-        let outlasts =
-            |source: &Keeper| source.retention_ms() > target_ms || source.pauses.count() > 0;
-        target_ms != UNLIMITED && !target.topic.sets_timestamps && self.topics.iter().any(outlasts)
+        let retains_longer =
+            |source: &TopicRetention| source.retention_ms() > target_ms || source.pauses.count() > 0;
+        target_ms != UNLIMITED && !target.topic.sets_timestamps && self.topics.iter().any(retains_longer)
     }
 
     /// The first of `records` that has expired in `target` but not in its source, with the error.
     pub(super) fn first_expired(
         &self,
-        target: &Keeper,
+        target: &TopicRetention,
         records: &[Record],
         now_ms: i64,
     ) -> Option<(usize, Error)> {
-        if !self.outlast(target) {
+        if !self.retain_longer_than(target) {
             return None;
         }
         let target_ms = target.retention_ms();
@@ -150,13 +152,13 @@ impl Sources {
             let age_ms = now_ms.saturating_sub(timestamp_ms);
             // Only the pauses for all offsets cover a record that is yet to be written.
             if age_ms <= target_ms
-                || age_ms <= target.keeps_ms(0, Offset(i64::MAX - 1), timestamp_ms)
+                || age_ms <= target.retention_ms_of(0, Offset(i64::MAX - 1), timestamp_ms)
             {
                 return None;
             }
             let Origin::Topic { topic, partition, offset } = &record.origin else { return None };
             let source = self.topics.iter().find(|source| source.topic.name == *topic)?;
-            let source_ms = source.keeps_ms(*partition, Offset(*offset), timestamp_ms);
+            let source_ms = source.retention_ms_of(*partition, Offset(*offset), timestamp_ms);
             (age_ms <= source_ms).then_some((index, source_ms))
         })?;
         let enough_ms = if source_ms == UNLIMITED { -1 } else { source_ms };

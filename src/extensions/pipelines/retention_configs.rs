@@ -23,14 +23,15 @@ pub(super) struct Retention {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Limit {
     pub(super) value: i64,
-    /// Whether it is the topic's own. Otherwise a new topic gets it from the cluster anyway.
-    pub(super) is_own: bool,
+    /// Whether the topic sets this limit itself. Otherwise a new topic gets it from the cluster
+    /// anyway.
+    pub(super) is_topic_override: bool,
 }
 
 impl Limit {
     pub(super) fn config(self, key: &str) -> Option<(String, String)> {
         let value = if self.value == UNLIMITED { -1 } else { self.value };
-        self.is_own.then(|| (key.to_owned(), value.to_string()))
+        self.is_topic_override.then(|| (key.to_owned(), value.to_string()))
     }
 }
 
@@ -41,12 +42,12 @@ impl Retention {
         let policy = entry("cleanup.policy")?.value.as_deref()?;
         let limit = |key: &str| {
             if !policy.contains("delete") {
-                return Some(Limit { value: UNLIMITED, is_own: true });
+                return Some(Limit { value: UNLIMITED, is_topic_override: true });
             }
             let entry = entry(key)?;
             let value: i64 = entry.value.as_deref()?.parse().ok()?;
             let value = if value < 0 { UNLIMITED } else { value };
-            Some(Limit { value, is_own: entry.source == "topic" })
+            Some(Limit { value, is_topic_override: entry.source == "topic" })
         };
         let compaction = COMPACTION_CONFIGS
             .into_iter()

@@ -19,7 +19,7 @@ use std::sync::{Arc, Once};
 #[derive(Default)]
 pub(super) struct Schemas {
     /// An external registry. `None` selects the cluster's own registry.
-    outside: Option<Outside>,
+    external: Option<Outside>,
     decoded: Vec<Part>,
     /// Whether a key or value that names no schema passes unchanged.
     passes_plain: bool,
@@ -93,7 +93,7 @@ impl Schemas {
             schemas.encoded = parse_targets(settings, schemas.encoded_formats)?;
         }
         if let Some(mut settings) = registry {
-            schemas.outside = Some(parse_outside(&mut settings)?);
+            schemas.external = Some(parse_external_registry(&mut settings)?);
             if !schemas.decodes() && !schemas.encodes() && !has_typed_sink && !registers {
                 return Err(settings.invalid("url", "has no effect without [decode] or [encode]"));
             }
@@ -148,8 +148,8 @@ impl Schemas {
 
     /// Fails if `[decode]` or `[encode]` needs the cluster's registry, and there is none.
     pub(super) async fn registry(&self, cluster: &Arc<Cluster>) -> Result<Registry, Error> {
-        Ok(match &self.outside {
-            Some(outside) => Registry::outside(outside)?,
+        Ok(match &self.external {
+            Some(external) => Registry::outside(external)?,
             None if !self.uses_registry() => Registry::through(cluster),
             None => Registry::of_cluster(cluster).await?,
         })
@@ -191,18 +191,18 @@ impl Schemas {
         if !self.uses_registry() {
             return Ok(Vec::new());
         }
-        if let (Some(outside), []) = (&self.outside, &self.encoded[..]) {
+        if let (Some(external), []) = (&self.external, &self.encoded[..]) {
             // Decoding alone makes no request before the first record. No schema has this id.
-            if let Err(error) = Registry::outside(outside)?.source(SchemaId::Id(0)).await
+            if let Err(error) = Registry::outside(external)?.source(SchemaId::Id(0)).await
                 && !matches!(error.code().map(|code| code / 100), Some(403 | 404))
             {
                 return Err(error.into());
             }
         }
-        let found = self.encoded.iter().map(|Target { subject, version, .. }| {
+        let findings = self.encoded.iter().map(|Target { subject, version, .. }| {
             format!("subject {subject:?} has a schema at version {version}")
         });
-        Ok(["the schema registry responds".to_owned()].into_iter().chain(found).collect())
+        Ok(["the schema registry responds".to_owned()].into_iter().chain(findings).collect())
     }
 }
 
@@ -241,9 +241,9 @@ fn parse_targets(mut settings: Settings<'_>, formats: NumberFormats) -> Result<V
     }
 }
 
-fn parse_outside(settings: &mut Settings<'_>) -> Result<Outside, Error> {
+fn parse_external_registry(settings: &mut Settings<'_>) -> Result<Outside, Error> {
     let url = settings.secret("url")?;
-    let mut outside = Outside {
+    let mut external = Outside {
         urls: String::new(),
         user_info: settings.secret("user_info")?,
         token: settings.secret("token")?,
@@ -253,10 +253,10 @@ fn parse_outside(settings: &mut Settings<'_>) -> Result<Outside, Error> {
     };
     settings.finish()?;
     let url = url.ok_or_else(|| settings.missing("url", "url = \"http://registry:8081\""))?;
-    outside.urls = url.expose().to_owned();
-    Registry::outside(&outside)
+    external.urls = url.expose().to_owned();
+    Registry::outside(&external)
         .map_err(|error| settings.invalid("url", format!("cannot be used: {error}")))?;
-    Ok(outside)
+    Ok(external)
 }
 
 impl From<schemas::Error> for Error {

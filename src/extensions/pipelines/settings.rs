@@ -95,7 +95,8 @@ impl<'a> Settings<'a> {
         self.table.iter().find(|(name, _)| **name.get_ref() == *key)?.1.get_ref().as_str()
     }
 
-    /// An unread copy, in which the strings at `keys` have gone through `rewrite`.
+    /// Returns a copy with no key marked as known, in which the strings at `keys` have gone through
+    /// `rewrite`.
     pub(super) fn rewritten(&self, keys: &[&str], rewrite: impl Fn(&str) -> String) -> Self {
         let mut table = self.table.clone();
         for (name, value) in table.iter_mut() {
@@ -227,8 +228,8 @@ impl<'a> Settings<'a> {
         Ok(())
     }
 
-    /// A string, `{ env = "NAME" }` or `{ file = "PATH" }`. The string may contain `${env:NAME}` and
-    /// `${file:PATH}`. A file's final newline is dropped.
+    /// A string, `{ env = "NAME" }` or `{ file = "PATH" }`. The string may contain `${env:NAME}`
+    /// and `${file:PATH}`. A file's final newline is dropped.
     pub fn secret(&mut self, key: &'static str) -> Result<Option<Secret>, Error> {
         Ok(self.live_secret(key)?.map(|secret| secret.last.lock().clone()))
     }
@@ -277,7 +278,7 @@ impl<'a> Settings<'a> {
 
     /// The error for an absent key that is required.
     pub fn missing(&self, key: &str, example: &str) -> Error {
-        match self.unknown().find(|found| is_alike(found, key)) {
+        match self.unknown().find(|found| is_similar(found, key)) {
             Some(found) => self.invalid(found, format!("is unknown; did you mean `{key}`?")),
             None => {
                 let subject = if self.section.is_empty() { "the file" } else { &self.section };
@@ -304,7 +305,7 @@ impl<'a> Settings<'a> {
     /// Rejects any key that nobody has asked for.
     pub fn finish(&self) -> Result<(), Error> {
         let Some(key) = self.unknown().next() else { return Ok(()) };
-        Err(match self.known.iter().find(|known| is_alike(key, known)) {
+        Err(match self.known.iter().find(|known| is_similar(key, known)) {
             Some(known) => self.invalid(key, format!("is unknown; did you mean `{known}`?")),
             None => self.invalid(key, format!("is unknown; use {}", self.known.join(", "))),
         })
@@ -418,7 +419,7 @@ fn line_at(text: &str, at: usize) -> usize {
     text.as_bytes()[..at.min(text.len())].split(|byte| *byte == b'\n').count()
 }
 
-fn is_alike(found: &str, known: &str) -> bool {
+fn is_similar(found: &str, known: &str) -> bool {
     let found = found.to_lowercase().replace(['-', '.'], "_");
     strsim::osa_distance(&found, known) <= if known.len() > 4 { 2 } else { 1 }
 }

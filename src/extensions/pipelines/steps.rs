@@ -5,8 +5,8 @@ use super::events::DialectStep;
 use super::jq::Transform;
 use super::pipeline::{Pipeline, Route};
 use super::record::Record;
-use super::reload::Reloads;
-use super::repeats::Repeats;
+use super::reload::ReloadFilter;
+use super::repeats::RepeatFilter;
 use super::schemas::Codec;
 use crate::limits::connect as limits;
 use purlin_client_core::Cluster;
@@ -23,8 +23,8 @@ pub(super) struct Steps<'a> {
     /// Records at the front of the input that are decoded, but not yet transformed.
     decoded: usize,
     dialect: Option<DialectStep>,
-    repeats: Option<Repeats>,
-    reloads: Option<Reloads>,
+    repeats: Option<RepeatFilter>,
+    reloads: Option<ReloadFilter>,
 }
 
 impl<'a> Steps<'a> {
@@ -41,19 +41,19 @@ impl<'a> Steps<'a> {
             Route::Export(_, sink) => sink.dialect().map(DialectStep::new),
             _ => None,
         };
-        let repeats = Repeats::of(pipeline, cluster);
-        let reloads = Reloads::of(pipeline, cluster);
+        let repeats = RepeatFilter::of(pipeline, cluster);
+        let reloads = ReloadFilter::of(pipeline, cluster);
         Ok(Self { bytes_max, transform, registry, codec, decoded: 0, dialect, repeats, reloads })
     }
 
-    /// See [`Reloads::forget`].
+    /// See [`ReloadFilter::forget`].
     pub(super) fn forget_reloads(&mut self) {
-        self.reloads.iter_mut().for_each(Reloads::forget);
+        self.reloads.iter_mut().for_each(ReloadFilter::forget);
     }
 
-    /// See [`Repeats::needs_backlog`].
+    /// See [`RepeatFilter::needs_backlog`].
     pub(super) fn needs_backlog(&self) -> bool {
-        self.repeats.as_ref().is_some_and(Repeats::needs_backlog)
+        self.repeats.as_ref().is_some_and(RepeatFilter::needs_backlog)
     }
 
     /// The registry, with the schemas that decoding has cached.

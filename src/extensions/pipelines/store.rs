@@ -225,8 +225,8 @@ pub(super) async fn load(
     pipeline: &str,
     view: View,
 ) -> Result<Stored, Error> {
-    let mut found = read(cluster, &[partition_of(pipeline)], Some(pipeline), view).await?;
-    Ok(found.remove(pipeline).unwrap_or_default())
+    let mut by_pipeline = read(cluster, &[partition_of(pipeline)], Some(pipeline), view).await?;
+    Ok(by_pipeline.remove(pipeline).unwrap_or_default())
 }
 
 /// The statuses of all pipelines.
@@ -256,7 +256,8 @@ async fn read(
     };
     let mut consumer = Consumer::new(cluster.clone(), options);
     match consumer.assign(STATE_TOPIC, partitions, StartAt::Earliest).await {
-        // A source has just prepared the topic, and must not mistake a stale broker for a first run.
+        // A source has just prepared the topic, and must not mistake a stale broker for a first
+        // run.
         Err(error @ purlin_client_core::Error::UnknownTopic { .. }) if view == View::Complete => {
             return Err(Error::Outage(error.to_string()));
         }
@@ -270,7 +271,7 @@ async fn read(
     for (partition, end) in ends {
         consumer.stop_at(STATE_TOPIC, partition, end);
     }
-    let mut found: BTreeMap<String, Stored> = BTreeMap::new();
+    let mut by_pipeline: BTreeMap<String, Stored> = BTreeMap::new();
     let wait = Duration::from_millis(LOAD_MS_MAX);
     let blocked = |_| {
         Error::Outage(format!("an open transaction blocks {STATE_TOPIC}; see `purlin txn list`"))
@@ -286,7 +287,7 @@ async fn read(
             {
                 continue;
             }
-            let stored = found.entry(pipeline.to_owned()).or_default();
+            let stored = by_pipeline.entry(pipeline.to_owned()).or_default();
             stored.apply(kind, name, record.value.as_deref()).map_err(|error| {
                 Error::Fatal(format!(
                     "{STATE_TOPIC}-{} at offset {} holds a malformed {kind}: {error}",
@@ -295,6 +296,6 @@ async fn read(
             })?;
         }
     }
-    found.retain(|_, stored| !stored.is_empty());
-    Ok(found)
+    by_pipeline.retain(|_, stored| !stored.is_empty());
+    Ok(by_pipeline)
 }

@@ -58,8 +58,8 @@ pub(super) async fn find(cluster: &Arc<Cluster>, name: &str) -> Result<Option<To
 
 /// The topic, created if it does not exist.
 pub(super) async fn open(cluster: &Arc<Cluster>, topic: &NewTopic) -> Result<Topic, Error> {
-    if let Some(found) = find(cluster, &topic.name).await? {
-        return Ok(found);
+    if let Some(existing) = find(cluster, &topic.name).await? {
+        return Ok(existing);
     }
     let created = Admin::new(cluster.clone()).create_topic(topic, false).await;
     none_if(ErrorCode::TopicAlreadyExists, created)?;

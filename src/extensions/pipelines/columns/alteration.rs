@@ -1,4 +1,4 @@
-//! How a source table has changed, so that a copy which still has the old columns can tell.
+//! How a source table has changed, so that a sink notices if its table still has the old columns.
 
 use super::{
     ALTERATION_HEADER, ColumnType, Description, GONE_HEADER, SUPERSEDED_HEADER, SourceColumn,
@@ -16,19 +16,23 @@ const FORMER_COLUMNS_MAX: usize = 64;
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Alteration {
-    /// The names that no column has any more, each with the column's new name unless it was dropped.
+    /// The names that no column has any more, each with the column's new name unless it was
+    /// dropped.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub gone: BTreeMap<String, Option<String>>,
     /// The changes of type, by the columns' present names.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub retyped: BTreeMap<String, Retyping>,
-    /// The types that the names in `gone` have had. Only the source needs them, until a name returns.
+    /// The types that the names in `gone` have had. Only the source needs them, until a name
+    /// returns.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     former_types: BTreeMap<String, Vec<ColumnType>>,
-    /// Whether names may be gone that the source has never stored, since an earlier release ran it.
+    /// Whether `gone` may lack names, because an earlier release ran the source and did not store
+    /// them.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub incomplete: bool,
-    /// The table as it is now. Only a truncation has it, and only if no transform has changed the rows.
+    /// The table as it is now. Only a truncation has it, and only if no transform has changed the
+    /// rows.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub table: Option<Description>,
 }
@@ -44,7 +48,7 @@ impl Alteration {
     /// The records at which a sink must compare its columns, by index: each truncation that has an
     /// alteration, and the first of a run of rows that share one. A row comes with its members.
     pub fn among(records: &[Record]) -> Vec<(usize, Self, Option<Object<'_>>)> {
-        let mut found = Vec::new();
+        let mut alterations = Vec::new();
         let mut last = None;
         for (index, record) in records.iter().enumerate() {
             let Some(json) = header(record) else { continue };
@@ -60,9 +64,9 @@ impl Alteration {
                 Err(_) => continue,
             };
             last = row.is_some().then_some((table, json));
-            found.push((index, alteration, row));
+            alterations.push((index, alteration, row));
         }
-        found
+        alterations
     }
 
     /// Whether a record carries an alteration in its headers.
@@ -72,9 +76,9 @@ impl Alteration {
 
     /// The JSON of the alteration that a record tells of, also if it is no part of a copy.
     pub(crate) fn reported_by(record: &Record) -> Option<&[u8]> {
-        let is_informative =
+        let has_alteration =
             |header: &&Header| header.key == SUPERSEDED_HEADER || header.key == GONE_HEADER;
-        header(record).or_else(|| record.headers.iter().find(is_informative)?.value.as_deref())
+        header(record).or_else(|| record.headers.iter().find(has_alteration)?.value.as_deref())
     }
 
     /// The header `key` of an event that lacks the columns in `gone`.
@@ -89,8 +93,8 @@ impl Alteration {
         Header { key: ALTERATION_HEADER.into(), value: Some(json.into()) }
     }
 
-    /// [`Self::gone`], for a copy with the columns `names`. Where that list is incomplete, a copy that
-    /// both lacks a column and has one too many is taken to have missed a rename.
+    /// [`Self::gone`], for a copy with the columns `names`. Where that list is incomplete, a copy
+    /// that both lacks a column and has one too many is taken to have missed a rename.
     pub fn gone_from(&self, names: &[&str]) -> BTreeMap<String, Option<String>> {
         let mut gone = self.gone.clone();
         if let Some(table) = self.table.as_ref().filter(|_| self.incomplete)
@@ -115,37 +119,38 @@ impl Alteration {
         for target in self.gone.values_mut() {
             *target = target.as_deref().and_then(successor).map(|column| column.name.clone());
         }
-        // A copy may keep a column under its old name, or rename it. Each type comes with both names.
+        // A copy may keep a column under its old name, or rename it. So each type is listed with
+        // the old and the new name.
         let mut types = Vec::new();
         for (name, kinds) in std::mem::take(&mut self.former_types) {
-            let heir = self.gone.get(&name).cloned().flatten();
-            types.extend(kinds.into_iter().map(|kind| (name.clone(), heir.clone(), kind)));
+            let new_name = self.gone.get(&name).cloned().flatten();
+            types.extend(kinds.into_iter().map(|kind| (name.clone(), new_name.clone(), kind)));
         }
         let mut earlier = std::mem::take(&mut self.retyped);
         for SourceColumn { name, kind, .. } in &old.columns {
-            let heir = successor(name).map(|next| next.name.clone());
+            let new_name = successor(name).map(|next| next.name.clone());
             let older = earlier.remove(name).into_iter().flat_map(|retyping| retyping.from);
             types
-                .extend(older.chain([kind.clone()]).map(|kind| (name.clone(), heir.clone(), kind)));
-            self.gone.insert(name.clone(), heir);
+                .extend(older.chain([kind.clone()]).map(|kind| (name.clone(), new_name.clone(), kind)));
+            self.gone.insert(name.clone(), new_name);
         }
         self.gone.retain(|name, _| new.column(name).is_none());
-        for (name, heir, kind) in types {
-            let present = [Some(&name), heir.as_ref()].into_iter().flatten();
-            for now in present.filter_map(|name| new.column(name)).filter(|now| now.kind != kind) {
-                let retyping = (self.retyped.entry(now.name.clone()))
-                    .or_insert_with(|| Retyping { from: Vec::new(), to: now.kind.clone() });
-                remember(&mut retyping.from, &kind);
+        for (name, new_name, kind) in types {
+            let present = [Some(&name), new_name.as_ref()].into_iter().flatten();
+            for current in present.filter_map(|name| new.column(name)).filter(|current| current.kind != kind) {
+                let retyping = (self.retyped.entry(current.name.clone()))
+                    .or_insert_with(|| Retyping { from: Vec::new(), to: current.kind.clone() });
+                push_type(&mut retyping.from, &kind);
             }
             if self.gone.contains_key(&name) {
-                remember(self.former_types.entry(name).or_default(), &kind);
+                push_type(self.former_types.entry(name).or_default(), &kind);
             }
         }
     }
 }
 
 /// Adds a type to a list that has the oldest first.
-fn remember(kinds: &mut Vec<ColumnType>, kind: &ColumnType) {
+fn push_type(kinds: &mut Vec<ColumnType>, kind: &ColumnType) {
     if !kinds.contains(kind) {
         kinds.push(kind.clone());
         kinds.drain(..kinds.len().saturating_sub(FORMER_COLUMNS_MAX));

@@ -3,7 +3,8 @@
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
-/// The keyword of a registered schema that holds the description. JSON Schema has too few types for it.
+/// The keyword of a registered schema that holds the description. JSON Schema has too few types for
+/// it.
 const KEYWORD: &str = "purlin.table";
 
 /// A table of the source.

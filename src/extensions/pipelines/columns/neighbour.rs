@@ -1,8 +1,8 @@
 //! The header by which a truncation names another table in its topic. A sink can thus learn of
 //! tables whose records have all expired.
 //!
-//! Each table names the next one by name, and the last names the first. So any truncation leads to all
-//! tables, while its size does not depend on their number.
+//! Each table names the next one by name, and the last names the first. So any truncation leads to
+//! all tables, while its size does not depend on their number.
 
 use crate::record::Record;
 use purlin_base::protocol::records::Header;

@@ -20,7 +20,7 @@ pub(crate) fn copy_of(record: &Record) -> Option<&str> {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Repetition {
     Certain,
-    /// The topic may have missed the row, as while the server did not publish it.
+    /// The topic may have missed the row, for example while the server did not publish it.
     Doubtful,
 }
 

@@ -1,7 +1,7 @@
 //! The forms in which Kafka Connect writes rows and events, and the settings that turn them on.
 //!
-//! Ordinary rows can have the same members, so a sink neither follows such a form nor ignores it
-//! unasked. It stops at the first such record, until its settings say what the record means.
+//! Ordinary rows can have the same members, so a sink does not guess whether a record has such a
+//! form. It stops at the first such record, until its settings say what the record means.
 
 use super::Object;
 use super::stand_in::{REMEDY, StandInSearch};
@@ -30,13 +30,14 @@ enum UnchangedValues {
     Write,
 }
 
-/// The settings of a sink. One that is `None` has not been chosen.
+/// A sink's settings for Kafka Connect's formats. `None` means that the user has not set one.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Dialect {
     connect_json: Option<bool>,
     flattened_deletes: Option<bool>,
     unchanged_values: UnchangedValues,
-    /// Whether the user accepts that the spellings of one key may overtake each other.
+    /// Whether the user accepts that equal keys with different text, such as 1.0 and 1.00, may be
+    /// applied out of order.
     pub accepts_respelled_keys: bool,
 }
 
@@ -75,7 +76,8 @@ impl Dialect {
         })
     }
 
-    /// Whether a plain row stands for its deletion. `None` if it is no flattened event.
+    /// Whether a plain row stands for its deletion. Returns `None` if the row is not a flattened
+    /// event.
     pub fn is_deleted(self, row: &Object<'_>) -> Result<Option<bool>, String> {
         if self.flattened_deletes != Some(true) {
             return Ok(None);

@@ -61,7 +61,7 @@ impl LogPosition {
         let by_time = self.time_ms.cmp(&truncation.time_ms);
         let by_number = match (self.number, truncation.number) {
             (0, _) | (_, 0) => by_time,
-            (own, other) => own.cmp(&other),
+            (change_number, other) => change_number.cmp(&other),
         };
         if by_number.is_lt() && by_time.is_le() {
             Side::Before

@@ -40,8 +40,8 @@ pub(super) fn table_of(record: &Record) -> Option<&[u8]> {
     record.headers.iter().find(|header| header.key == TABLE_HEADER)?.value.as_deref()
 }
 
-/// The header of an event that contains the stand-in for an unchanged value. It lists the columns in
-/// which that is not the real value, as JSON, and outlasts a transform.
+/// The header of an event that contains the stand-in for an unchanged value. It lists the columns
+/// in which that is not the real value, as JSON, and outlasts a transform.
 pub(super) const UNCHANGED_HEADER: &str = "purlin.unchanged";
 
 /// Debezium's stand-in for a large value that an update left unchanged, and the WAL omits.
@@ -152,10 +152,10 @@ impl<'a> Key<'a> {
     /// Returns the key's columns as a list, if they differ from `columns`. With such a key,
     /// distinct rows would merge, or deleted rows would remain.
     pub fn other_columns<'b>(&self, columns: impl Iterator<Item = &'b str>) -> Option<String> {
-        let Self::Columns(own) = self else { return None };
-        let found: Option<usize> = columns.map(|name| own.get(name).map(|_| 1)).sum();
-        (found != Some(own.0.len()))
-            .then(|| own.0.iter().map(|(name, _)| &**name).collect::<Vec<_>>().join(", "))
+        let Self::Columns(members) = self else { return None };
+        let matching: Option<usize> = columns.map(|name| members.get(name).map(|_| 1)).sum();
+        (matching != Some(members.0.len()))
+            .then(|| members.0.iter().map(|(name, _)| &**name).collect::<Vec<_>>().join(", "))
     }
 }
 

@@ -1,9 +1,10 @@
 //! Refuses a deletion that a row with another spelling of the same key may have overtaken. The
 //! module does no I/O.
 //!
-//! The `numeric` keys 1.0 and 1.00 are equal, but have different partitions. A column with a fixed scale
-//! stores both alike, so its row does not tell whose it is. The sink therefore notes the scales of the
-//! keys that it writes. No key has two spellings while all have one scale, or none ends with a zero.
+//! The `numeric` keys 1.0 and 1.00 are equal, but have different partitions. A column with a fixed
+//! scale stores both alike, so a stored row does not show which spelling wrote it. The sink
+//! therefore notes the scales of the keys that it writes. No key has two spellings while all have
+//! one scale, or none ends with a zero.
 
 use super::{Key, Truncations};
 use crate::record::Record;
@@ -18,20 +19,20 @@ pub struct Scales(Vec<Number>);
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Number {
     column: String,
-    /// Begins the keys of the column's marks. Each partition has one, with a bit for each scale of its
-    /// padded numbers, and another for each scale of the others.
+    /// The prefix of the keys of the column's marks. Each partition has one mark, which holds two
+    /// bit sets: the scales of numbers with trailing zeros, and the scales of numbers without.
     marks: String,
     /// The digits after the point.
     scale: usize,
     /// The digits after the point, without trailing zeros.
-    least_scale: usize,
+    min_scale: usize,
 }
 
 impl Scales {
     /// `columns` has the name and the scale of each key column that normalises numbers.
     pub fn of<'a>(record: &Record, columns: impl Iterator<Item = (&'a str, i32)>) -> Self {
         let mut columns = columns.peekable();
-        let may_be_overtaken = record.has_siblings && columns.peek().is_some();
+        let may_be_overtaken = record.has_other_partitions && columns.peek().is_some();
         let Some(key) = record.topic_key().filter(|_| may_be_overtaken) else {
             return Self::default();
         };
@@ -45,13 +46,14 @@ impl Scales {
             };
             let (whole, fraction) = text.split_once('.').unwrap_or((&*text, ""));
             let mut digits = whole.trim_start_matches('-').bytes().chain(fraction.bytes());
-            // The user changes the column's scale together with the source's, which voids the marks.
+            // The user changes the column's scale together with the source's, which voids the
+            // marks.
             let column = crc32c::crc32c(name.as_bytes());
             digits.all(|byte| byte.is_ascii_digit()).then(|| Number {
                 column: name.to_owned(),
                 marks: format!("{}/{column}.{stored_scale}", prefix(record)),
                 scale: fraction.len().min(SCALE_MAX),
-                least_scale: fraction.trim_end_matches('0').len().min(SCALE_MAX),
+                min_scale: fraction.trim_end_matches('0').len().min(SCALE_MAX),
             })
         });
         Self(numbers.collect())
@@ -63,19 +65,19 @@ impl Scales {
 
     /// Whether a number ends with a zero after its point. Of two spellings, at least one does.
     pub(crate) fn is_padded(&self) -> bool {
-        self.0.iter().any(|number| number.least_scale < number.scale)
+        self.0.iter().any(|number| number.min_scale < number.scale)
     }
 
     /// Notes that the record's row is written.
     pub fn note_row(&self, marks: &mut Truncations, row: &Record) {
         let Some((_, partition)) = row.origin.partition() else { return };
         for number in &self.0 {
-            let (padded, bare) =
+            let (padded, unpadded) =
                 marks.0.entry(format!("{}/{partition}", number.marks)).or_default();
-            if number.least_scale < number.scale {
+            if number.min_scale < number.scale {
                 *padded |= 1 << number.scale;
             } else {
-                *bare |= 1 << number.scale;
+                *unpadded |= 1 << number.scale;
             }
         }
     }
@@ -83,9 +85,9 @@ impl Scales {
     /// Fails if the row that the record deletes may have been written under another spelling.
     pub fn admit_deletion(&self, marks: &Truncations) -> Result<(), String> {
         let is_ambiguous = |number: &&Number| {
-            marks.latest(&number.marks).any(|(_, (padded, bare))| {
-                let longer = padded & (u64::MAX << (number.least_scale + 1));
-                let shortest = bare.cast_unsigned() & (1 << number.least_scale);
+            marks.partition_marks(&number.marks).any(|(_, (padded, unpadded))| {
+                let longer = padded & (u64::MAX << (number.min_scale + 1));
+                let shortest = unpadded.cast_unsigned() & (1 << number.min_scale);
                 (longer | shortest) & !(1 << number.scale) != 0
             })
         };
@@ -121,7 +123,7 @@ mod tests {
     fn record(partition: i32, id: &str) -> Record {
         let origin = Origin::Topic { topic: "t".into(), partition, offset: 0 };
         let key = format!(r#"{{"id":"{id}"}}"#);
-        Record { has_siblings: true, ..Record::new(Some(key.into()), None, origin) }
+        Record { has_other_partitions: true, ..Record::new(Some(key.into()), None, origin) }
     }
 
     fn scales(record: &Record) -> Scales {
@@ -159,7 +161,7 @@ mod tests {
     fn one_partition_a_new_scale_and_a_truncation_leave_no_doubt() {
         let mut marks = marks_after(&["1.0", "1.00"]);
         let deletion = record(0, "1.0");
-        let alone = Record { has_siblings: false, ..deletion.clone() };
+        let alone = Record { has_other_partitions: false, ..deletion.clone() };
         assert_eq!(scales(&alone).admit_deletion(&marks), Ok(()));
         assert_eq!(Scales::of(&deletion, [("id", 3)].into_iter()).admit_deletion(&marks), Ok(()));
         Scales::note_truncation(&mut marks, &deletion);

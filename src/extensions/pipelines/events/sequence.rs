@@ -20,7 +20,7 @@ pub(crate) fn sequence_of(record: &Record) -> (Action, Option<Sequence>) {
 pub(crate) enum Sequence {
     /// A position of Purlin's source: a checksum of the generation, the commit's LSN, and the count
     /// within the transaction.
-    Own(u32, u64, i64),
+    Purlin(u32, u64, i64),
     /// Debezium's LSN, and the database's time.
     Lsn(u64, i64),
     /// The connector's time, and the database's.
@@ -31,7 +31,7 @@ impl Sequence {
     /// `None` if the sequences do not tell which event is the earlier one.
     pub(crate) fn order(self, other: Self) -> Option<Ordering> {
         let order = match (self, other) {
-            (Self::Own(stream, lsn, count), Self::Own(other_stream, other_lsn, other_count)) => {
+            (Self::Purlin(stream, lsn, count), Self::Purlin(other_stream, other_lsn, other_count)) => {
                 (stream == other_stream).then(|| (lsn, count).cmp(&(other_lsn, other_count)))
             }
             // LSNs start again in another database, and a clock can be set back.
@@ -47,15 +47,15 @@ impl Sequence {
 
 #[cfg(test)]
 mod tests {
-    use super::Sequence::{Clock, Lsn, Own};
+    use super::Sequence::{Clock, Lsn, Purlin};
     use super::*;
 
     #[test]
     fn only_places_in_one_stream_compare() {
         for (first, second, is_ordered) in [
-            (Own(1, 5, 9), Own(1, 6, 1), true),
-            (Own(1, 5, 1), Own(2, 6, 1), false),
-            (Own(1, 5, 1), Own(1, 5, 1), false),
+            (Purlin(1, 5, 9), Purlin(1, 6, 1), true),
+            (Purlin(1, 5, 1), Purlin(2, 6, 1), false),
+            (Purlin(1, 5, 1), Purlin(1, 5, 1), false),
             (Lsn(5, 7), Lsn(6, 7), true),
             (Lsn(5, 8), Lsn(6, 7), false),
             (Clock(5, 7), Clock(6, 8), true),

@@ -40,7 +40,7 @@ impl StandInSearch {
 
 /// What a record says about its stand-ins.
 pub enum StandIns<'a> {
-    /// These columns of the event had one.
+    /// These columns of the event had a stand-in.
     Listed(Vec<Text<'a>>),
     /// An event of Debezium, which has no list.
     Unlisted,
@@ -64,7 +64,8 @@ impl<'a> StandIns<'a> {
         }
     }
 
-    /// Whether a field stands for the column's present value. An error if its meaning is in doubt.
+    /// Whether a field stands for the column's present value. Fails if the field's meaning is
+    /// ambiguous.
     pub fn omits(&self, name: &str, json: &RawValue) -> Result<bool, String> {
         let json = json.get();
         let is_stand_in =

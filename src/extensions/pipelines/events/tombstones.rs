@@ -29,7 +29,8 @@ impl Tombstones {
         }
     }
 
-    /// Notes a deletion that names its row in its value. The tombstone after it has nothing to add.
+    /// Notes a deletion that names its row in its value. The tombstone that follows it is
+    /// redundant.
     pub fn note_deletion(self, marks: &mut Truncations, deletion: &Record) {
         if let Some((topic, partition)) = deletion.origin.partition()
             && self.evidence(marks, topic).is_some()
@@ -64,7 +65,7 @@ impl Tombstones {
         if marks.0.is_empty() {
             return None;
         }
-        let mut all = marks.latest(&format!("{topic}/keys"));
+        let mut all = marks.partition_marks(&format!("{topic}/keys"));
         let (key, (_, offset)) = all.find(|(_, (columns, _))| *columns == self.columns)?;
         Some(format!("{topic}-{} at offset {offset}", key.rsplit('/').next()?))
     }

@@ -1,16 +1,19 @@
-//! Orders a table's events around its truncations, although partitions are read at different speeds.
+//! Orders a table's events around its truncations, although partitions are read at different
+//! speeds.
 //!
-//! Purlin's source writes a truncation to every partition. Its first copy is applied, before any later
-//! event can have been. The other copies and all earlier events are dropped. Within a generation,
-//! sequences tell what is earlier. Otherwise it is what precedes the copy in its partition. A partition
-//! that was added later never gets a copy, so such an event must not be newer than the truncation either.
-//! The same goes for tombstones: after a change of the key's type, an old one names a new row elsewhere.
+//! Purlin's source writes a truncation to every partition. Its first copy is applied, before any
+//! later event can have been. The other copies and all earlier events are dropped. Within a
+//! generation, sequences tell what is earlier. Otherwise it is what precedes the copy in its
+//! partition. A partition that was added later never gets a copy, so such an event must not be
+//! newer than the truncation either. The same applies to tombstones: after a change of the key's
+//! type, an old tombstone could delete a new row that came through another partition.
 //!
-//! Debezium writes a truncation to one partition. Earlier events are dropped by their LSN and time, or
-//! by the connector's clock if they have no LSN. If a later one has been applied already, the truncation
-//! would delete its row, and is refused. So is a record whose order cannot be told.
+//! Debezium writes a truncation to one partition. Earlier events are dropped by their LSN and time,
+//! or by the connector's clock if they have no LSN. If a later one has been applied already, the
+//! truncation would delete its row, and is refused. So is a record whose order cannot be told.
 //!
-//! The events that Debezium repeats after a crash have new times, so their [`LogPosition`] decides first.
+//! The events that Debezium repeats after a crash have new times, so their [`LogPosition`] decides
+//! first.
 
 use super::log_position::{LogPosition, Side};
 use super::{Action, Event, Name, Object, Sequence, SourcePosition, table_of};
@@ -32,10 +35,12 @@ type Mark = (u64, i64);
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Order<'a> {
     /// The position of an event of Purlin's source.
-    Own(SourcePosition<'a>),
-    /// `source.lsn` and `source.ts_ms`. A truncation locks its table, so LSNs order changes around it.
+    Purlin(SourcePosition<'a>),
+    /// `source.lsn` and `source.ts_ms`. A truncation locks its table, so LSNs order changes around
+    /// it.
     Lsn(Mark),
-    /// The connector's time in microseconds, and `source.ts_ms`. One task handles a table's changes in order.
+    /// The connector's time in microseconds, and `source.ts_ms`. One task handles a table's changes
+    /// in order.
     Clock(Mark),
 }
 
@@ -45,7 +50,7 @@ impl<'a> Order<'a> {
         event
             .source_position
             .clone()
-            .map(Self::Own)
+            .map(Self::Purlin)
             .or_else(lsn)
             .or_else(|| clock(event).map(Self::Clock))
     }
@@ -59,13 +64,13 @@ impl<'a> Order<'a> {
         Some(match parts.next().filter(|name| !name.contains('\0'))? {
             "" => Self::Lsn(sequence),
             "@" => Self::Clock(sequence),
-            generation => Self::Own(SourcePosition { generation: generation.into(), sequence }),
+            generation => Self::Purlin(SourcePosition { generation: generation.into(), sequence }),
         })
     }
 
     fn to_header(&self) -> Header {
         let (kind, (first, second)) = match self {
-            Self::Own(source_position) => (&*source_position.generation, source_position.sequence),
+            Self::Purlin(source_position) => (&*source_position.generation, source_position.sequence),
             Self::Lsn(mark) => ("", *mark),
             Self::Clock(mark) => ("@", *mark),
         };
@@ -100,8 +105,8 @@ pub struct Arrival<'a> {
 impl<'a> Arrival<'a> {
     /// `event` is the record's value, unless that is a plain row or a tombstone.
     pub fn new(record: &'a Record, event: Option<&Event<'a>>) -> Self {
-        let own = event.and_then(|event| event.source_position.clone()).map(Order::Own);
-        let order = own.or_else(|| Order::in_header(record)).or_else(|| Order::in_event(event?));
+        let purlin_order = event.and_then(|event| event.source_position.clone()).map(Order::Purlin);
+        let order = purlin_order.or_else(|| Order::in_header(record)).or_else(|| Order::in_event(event?));
         let truncation = event.filter(|event| event.action == Action::Truncate);
         let clock = match order {
             Some(Order::Clock(mark)) => Some(mark),
@@ -122,25 +127,25 @@ impl<'a> Arrival<'a> {
     pub fn needs_order(&self) -> bool {
         let is_captured = || Name::in_header(self.record).is_some();
         if self.record.value.is_none() {
-            return self.record.has_siblings && is_captured();
+            return self.record.has_other_partitions && is_captured();
         }
-        self.own().is_some()
-            || (self.record.has_siblings
+        self.purlin_position().is_some()
+            || (self.record.has_other_partitions
                 && (self.order.is_some() || self.is_truncation || is_captured()))
     }
 
     pub(super) fn sequence(&self) -> Option<Sequence> {
         Some(match self.order.as_ref()? {
-            Order::Own(SourcePosition { generation, sequence: (lsn, count) }) => {
-                Sequence::Own(crc32c::crc32c(generation.as_bytes()), *lsn, *count)
+            Order::Purlin(SourcePosition { generation, sequence: (lsn, count) }) => {
+                Sequence::Purlin(crc32c::crc32c(generation.as_bytes()), *lsn, *count)
             }
             Order::Lsn((lsn, time)) => Sequence::Lsn(*lsn, *time),
             Order::Clock((clock, time)) => Sequence::Clock(*clock, *time),
         })
     }
 
-    fn own(&self) -> Option<&SourcePosition<'a>> {
-        if let Some(Order::Own(source_position)) = &self.order {
+    fn purlin_position(&self) -> Option<&SourcePosition<'a>> {
+        if let Some(Order::Purlin(source_position)) = &self.order {
             Some(source_position)
         } else {
             None
@@ -151,7 +156,7 @@ impl<'a> Arrival<'a> {
         if let Some(Order::Lsn(mark)) = self.order { Some(mark) } else { None }
     }
 
-    /// Its partition and offset.
+    /// Returns the record's partition and offset.
     fn origin(&self) -> Mark {
         match self.record.origin {
             Origin::Topic { partition, offset, .. } => (partition.unsigned_abs().into(), offset),
@@ -162,9 +167,9 @@ impl<'a> Arrival<'a> {
     /// Whether this is an event of Debezium that comes after `truncation`.
     fn follows(&self, truncation: &Self) -> bool {
         match self.lsn().zip(truncation.lsn()) {
-            Some((own, other)) => own != other && is_up_to(other, own),
+            Some((mark, other)) => mark != other && is_up_to(other, mark),
             None if self.record.origin.partition() == truncation.record.origin.partition() => false,
-            None => self.clock.zip(truncation.clock).is_some_and(|(own, other)| own.0 > other.0),
+            None => self.clock.zip(truncation.clock).is_some_and(|(mark, other)| mark.0 > other.0),
         }
     }
 }
@@ -196,7 +201,8 @@ pub(crate) fn is_truncation_copy(record: &Record) -> bool {
     event.is_some_and(|event| event.action == Action::Truncate)
 }
 
-/// Like [`is_truncation_copy`], for a record that the source may have encoded. Its key tells then.
+/// Like [`is_truncation_copy`], for a record that the source may have encoded. An encoded
+/// truncation is recognised by its key.
 pub(crate) fn is_raw_truncation_copy(record: &Record) -> bool {
     let is_encoded =
         record.value.as_deref().is_some_and(|value| !unframed(value).starts_with(b"{\""));
@@ -205,7 +211,7 @@ pub(crate) fn is_raw_truncation_copy(record: &Record) -> bool {
     }
     let table = table_of(record).and_then(|table| str::from_utf8(table).ok());
     table.zip(record.key.as_deref()).is_some_and(|(table, key)| {
-        // It may be encoded too, as a string.
+        // The key may be encoded too, as a string.
         memchr::memmem::find(key, b"truncate").is_some()
             && key.ends_with(truncation_key(table).as_bytes())
     })
@@ -243,15 +249,15 @@ pub(crate) fn is_transformed(record: &Record) -> bool {
 }
 
 /// Moves each of Debezium's truncations before the later events of its table in one write. `key`
-/// gives an item's table and arrival.
+/// gives an item's table and record.
 pub fn advance_truncations<'a, T>(items: &mut [T], key: impl Fn(&T) -> (usize, &Arrival<'a>)) {
     for index in 0..items.len() {
         let (table, arrival) = key(&items[index]);
-        if !arrival.is_truncation || !arrival.record.has_siblings {
+        if !arrival.is_truncation || !arrival.record.has_other_partitions {
             continue;
         }
         let is_later = |(other, event): (usize, &Arrival<'a>)| {
-            other == table && event.record.has_siblings && event.follows(arrival)
+            other == table && event.record.has_other_partitions && event.follows(arrival)
         };
         if let Some(first) = items[..index].iter().position(|item| is_later(key(item))) {
             items[first..=index].rotate_right(1);
@@ -259,7 +265,8 @@ pub fn advance_truncations<'a, T>(items: &mut [T], key: impl Fn(&T) -> (usize, &
     }
 }
 
-/// What a sink stores about one table. docs/contributing/FORMAT.md lists the keys.
+/// The marks by which a sink orders the events of one table around truncations.
+/// docs/contributing/FORMAT.md lists the keys.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Truncations(pub BTreeMap<String, Mark>);
 
@@ -273,7 +280,7 @@ impl Truncations {
         };
         match arrival.order {
             Some(Order::Lsn(_) | Order::Clock(_)) => {
-                return self.admit_foreign(topic, index, arrival);
+                return self.admit_debezium(topic, index, arrival);
             }
             None if is_truncation => {
                 return Err(format!(
@@ -283,15 +290,15 @@ impl Truncations {
             }
             _ => {}
         }
-        let own = arrival.own();
+        let position = arrival.purlin_position();
         let time = (0, record.timestamp_ms.unwrap_or(0));
-        let before = own.and_then(|source_position| self.get(&source_position.generation));
+        let before = position.and_then(|source_position| self.get(&source_position.generation));
         let is_obsolete =
-            own.is_some_and(|source_position| Some(source_position.sequence) <= before);
+            position.is_some_and(|source_position| Some(source_position.sequence) <= before);
         let key = |kind: &str| format!("{topic}/{kind}/{index}");
         let last = self.get(&format!("{topic}/last"));
         if let Some(last) =
-            last.filter(|last| record.has_siblings && !is_obsolete && before != Some(*last))
+            last.filter(|last| record.has_other_partitions && !is_obsolete && before != Some(*last))
             && self.get(&key("copy")) != Some(last)
         {
             if Some(time) <= self.get(&format!("{topic}/time")) {
@@ -299,7 +306,7 @@ impl Truncations {
             }
             self.0.extend(record.value.is_some().then(|| (key("newer"), last)));
         }
-        match own.filter(|_| is_truncation) {
+        match position.filter(|_| is_truncation) {
             Some(source_position) if self.get(&key("newer")) == Some(source_position.sequence) => {
                 return Err(format!(
                     "rows from before this truncation were applied after it, because their \
@@ -320,7 +327,7 @@ impl Truncations {
     }
 
     /// Does the work of `admit` for an event of Debezium.
-    fn admit_foreign(
+    fn admit_debezium(
         &mut self,
         topic: &str,
         index: i32,
@@ -338,27 +345,27 @@ impl Truncations {
         if is_obsolete {
             return Ok(false);
         }
-        let own_key = |key: &str| format!("{key}/{index}");
+        let partition_key = |key: &str| format!("{key}/{index}");
         if !self.admit_by_position(topic, index, arrival) {
             return Ok(false);
         }
         if !arrival.is_truncation {
             if let Some(mark) = lsn {
-                let latest = self.0.entry(own_key(&lsn_key)).or_insert(mark);
+                let latest = self.0.entry(partition_key(&lsn_key)).or_insert(mark);
                 *latest = std::cmp::max_by_key(*latest, mark, |(lsn, time_ms)| (*time_ms, *lsn));
             } else if let Some(mark) = clock {
-                let latest = self.0.entry(own_key(&clock_key)).or_insert(mark);
+                let latest = self.0.entry(partition_key(&clock_key)).or_insert(mark);
                 *latest = (latest.0.max(mark.0), latest.1.max(mark.1));
             }
             return Ok(true);
         }
-        if self.latest(&lsn_key).any(|(_, latest)| lsn.is_none_or(|mark| is_up_to(mark, *latest))) {
+        if self.partition_marks(&lsn_key).any(|(_, latest)| lsn.is_none_or(|mark| is_up_to(mark, *latest))) {
             return Err(would_delete("later rows"));
         }
         // After a crash, Debezium repeats a truncation with a new time, and then the later events.
         let is_repeat = |mark: Mark| self.get(&clock_key).is_some_and(|last| last.1 == mark.1);
         // What its own partition has delivered is earlier, whatever the clocks say.
-        for (_, latest) in self.latest(&clock_key).filter(|(key, _)| **key != own_key(&clock_key)) {
+        for (_, latest) in self.partition_marks(&clock_key).filter(|(key, _)| **key != partition_key(&clock_key)) {
             match clock {
                 Some(mark) if latest.0 > mark.0 => return Err(would_delete("later rows")),
                 Some(mark) if is_surely_before(*latest, mark) => {}
@@ -370,7 +377,7 @@ impl Truncations {
         if let Some(mark) = clock {
             self.0.extend([(clock_key, mark), (format!("{topic}/origin"), arrival.origin())]);
         }
-        if let Some(position) = arrival.position.filter(|own| Some(*own) != self.position(topic)) {
+        if let Some(position) = arrival.position.filter(|position| Some(*position) != self.position(topic)) {
             self.0.insert(format!("{topic}/position"), (position.number, position.time_ms));
             self.0.extend(clock.map(|mark| (format!("{topic}/first"), mark)));
         }
@@ -383,17 +390,18 @@ impl Truncations {
         Some(LogPosition { number, time_ms })
     }
 
-    /// Whether it follows the last truncation, even if it was sent before a repetition of that.
+    /// Whether the event follows the last truncation, even if Debezium sent that truncation again
+    /// after the event.
     fn is_surely_later(&self, topic: &str, arrival: &Arrival<'_>) -> bool {
-        let Some((own, last)) = arrival.position.zip(self.position(topic)) else { return false };
+        let Some((position, last)) = arrival.position.zip(self.position(topic)) else { return false };
         let sent = |mark: Option<Mark>| mark.map(|(handled_us, _)| handled_us);
-        own.side_of(last) == Side::After
-            && (own.number.min(last.number) > 0
+        position.side_of(last) == Side::After
+            && (position.number.min(last.number) > 0
                 || sent(arrival.clock) > sent(self.get(&format!("{topic}/first"))))
     }
 
-    /// Drops the repeated events before the last truncation. Its own repetition is then needless,
-    /// unless a row was applied that may be such an event.
+    /// Drops the repeated events before the last truncation. A repeat of the truncation is dropped
+    /// too, unless a row was applied that may precede it.
     fn admit_by_position(&mut self, topic: &str, index: i32, arrival: &Arrival<'_>) -> bool {
         let Some((position, last)) = arrival.position.zip(self.position(topic)) else {
             return true;
@@ -408,7 +416,7 @@ impl Truncations {
             }
             Side::Unclear => {
                 let is_repeat = position == last && last.time_ms > 0;
-                if is_repeat && self.latest(&unclear_key).all(|(_, other)| *other != mark) {
+                if is_repeat && self.partition_marks(&unclear_key).all(|(_, other)| *other != mark) {
                     self.0.extend(arrival.clock.map(|clock| (format!("{topic}/clock"), clock)));
                     self.0.insert(format!("{topic}/origin"), arrival.origin());
                     return false;
@@ -446,7 +454,7 @@ impl Truncations {
     }
 
     /// The marks that are stored as `key/N`.
-    pub(super) fn latest<'a>(
+    pub(super) fn partition_marks<'a>(
         &'a self,
         key: &str,
     ) -> impl Iterator<Item = (&'a String, &'a Mark)> + use<'a> {
@@ -463,9 +471,10 @@ mod tests {
     use super::*;
     use crate::events::TABLE_HEADER;
 
-    /// From `PARTITION OP GENERATION LSN TIME`. Generation `-` is Debezium, `@` has the connector's time
-    /// in place of an LSN, `+` has both as Protobuf does, and `?` neither. The op `f` is a flattened insert, `x` a tombstone, and `r` an insert
-    /// that release 0.1.2 has flattened. A number after `@` is a position in the binlog.
+    /// From `PARTITION OP GENERATION LSN TIME`. Generation `-` is Debezium, `@` has the connector's
+    /// time in place of an LSN, `+` has both as Protobuf does, and `?` neither. The op `f` is a
+    /// flattened insert, `x` a tombstone, and `r` an insert that release 0.1.2 has flattened. A
+    /// number after `@` is a position in the binlog.
     fn record(text: &str) -> Record {
         let [partition, op, generation, lsn, time] = text.split(' ').collect::<Vec<_>>()[..] else {
             panic!("{text}")
@@ -486,7 +495,7 @@ mod tests {
         let partition = partition.parse().expect(text);
         let origin = Origin::Topic { topic: "t".into(), partition, offset: 0 };
         let mut record = Record::new(None, Some(value.into()), origin);
-        (record.timestamp_ms, record.has_siblings) = (time.parse().ok(), true);
+        (record.timestamp_ms, record.has_other_partitions) = (time.parse().ok(), true);
         match op {
             "f" => keep_source_position(&mut record),
             "r" | "x" => {
@@ -561,12 +570,12 @@ mod tests {
     #[test]
     fn debeziums_truncation_overtakes_later_events_unless_it_has_the_only_partition() {
         let cases = [(true, [4, 5, 6]), (false, [4, 6, 5])];
-        for ((has_siblings, expected), kind) in
+        for ((has_other_partitions, expected), kind) in
             cases.into_iter().flat_map(|case| [(case, "-"), (case, "@")])
         {
             let records = ["1 c - 4 4", "1 c - 6 6", "0 t - 5 5"];
             let records =
-                records.map(|text| Record { has_siblings, ..record(&text.replace('-', kind)) });
+                records.map(|text| Record { has_other_partitions, ..record(&text.replace('-', kind)) });
             let mut arrivals = records.each_ref().map(arrival);
             let mut state = Truncations::default();
             advance_truncations(&mut arrivals, |arrival| (0, arrival));
@@ -592,7 +601,7 @@ mod tests {
 
     #[test]
     fn a_truncation_needs_no_order_in_the_only_partition() {
-        let record = Record { has_siblings: false, ..record("0 t ? 0 0") };
+        let record = Record { has_other_partitions: false, ..record("0 t ? 0 0") };
         assert_eq!(Truncations::default().admit(&arrival(&record)), Ok(true));
     }
 }

@@ -20,7 +20,7 @@ const SECOND_NANOS: i128 = 1_000_000_000;
 const DAY_NANOS: i128 = 86_400 * SECOND_NANOS;
 /// The most schemas that are cached. Each table has one for its keys, and one for its values.
 const SCHEMAS_MAX: usize = 64;
-const REMEMBERED_BYTES_MAX: usize = 256 << 10;
+const CACHED_SCHEMA_BYTES_MAX: usize = 256 << 10;
 /// The size of a decimal is limited, because formatting takes quadratic time. This limit and the
 /// next allow every `numeric` that declares a precision.
 const DECIMAL_BYTES_MAX: usize = 1024;
@@ -44,14 +44,15 @@ enum Encoding {
 #[derive(Default)]
 pub(super) struct Unwrapper {
     /// The cached encodings by the schema's text, newest first.
-    known: VecDeque<(Box<str>, Option<Encoding>)>,
+    cache: VecDeque<(Box<str>, Option<Encoding>)>,
 }
 
 pub(super) fn is_wrapped(json: &[u8]) -> bool {
     split(json).is_some()
 }
 
-/// The schema and the payload. Other values are turned down without being parsed.
+/// Splits a wrapper into its schema and its payload. A value that does not start like a wrapper is
+/// rejected without being parsed.
 fn split(json: &[u8]) -> Option<(&RawValue, &RawValue)> {
     let members = json.trim_ascii_start().strip_prefix(b"{")?.trim_ascii_start();
     if !members.starts_with(b"\"schema\"") && !members.starts_with(b"\"payload\"") {
@@ -88,14 +89,14 @@ impl Unwrapper {
     }
 
     fn decode(&mut self, schema: &str, payload: &RawValue) -> Option<String> {
-        if let Some((_, encoding)) = self.known.iter().find(|(text, _)| **text == *schema) {
+        if let Some((_, encoding)) = self.cache.iter().find(|(text, _)| **text == *schema) {
             return encoding.as_ref()?.decode(payload);
         }
         let encoding = serde_json::from_str(schema).ok().and_then(|schema| Encoding::of(&schema));
         let decoded = encoding.as_ref().and_then(|encoding| encoding.decode(payload));
-        if schema.len() <= REMEMBERED_BYTES_MAX {
-            self.known.truncate(SCHEMAS_MAX - 1);
-            self.known.push_front((schema.into(), encoding));
+        if schema.len() <= CACHED_SCHEMA_BYTES_MAX {
+            self.cache.truncate(SCHEMAS_MAX - 1);
+            self.cache.push_front((schema.into(), encoding));
         }
         decoded
     }

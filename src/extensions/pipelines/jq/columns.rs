@@ -1,7 +1,8 @@
 //! Stops a transform that names a column which its source table no longer has.
 //!
-//! jq reads a missing member as null, and no sink can tell that from a real null. Events from before and
-//! after a rename may alternate across partitions, so a filter that names both columns is accepted.
+//! jq reads a missing member as null, and no sink can tell that from a real null. Events from
+//! before and after a rename may alternate across partitions, so a filter that names both columns
+//! is accepted.
 
 use crate::columns::Alteration;
 use crate::error::Error;
@@ -18,7 +19,7 @@ pub(super) struct NamedColumns {
 }
 
 impl NamedColumns {
-    /// Fails if one of the records tells of a named column that is gone.
+    /// Fails if a record's header reports that a column which the filters name is gone.
     pub(super) fn check<'a>(&self, records: impl Iterator<Item = &'a Record>) -> Result<(), Error> {
         let mut last = None;
         for record in records {
@@ -28,20 +29,20 @@ impl NamedColumns {
                 continue;
             }
             let Ok(Alteration { gone, .. }) = serde_json::from_slice(json) else { continue };
-            let is_missed = |(old, new): &(String, Option<String>)| {
+            let is_still_read = |(old, new): &(String, Option<String>)| {
                 self.named.contains(old)
                     && !self.may_be_absent.contains(old)
                     && new.as_ref().is_none_or(|new| !self.named.contains(new))
             };
-            if let Some((old, new)) = gone.into_iter().find(is_missed) {
-                return Err(stop(record, &old, new.as_deref()));
+            if let Some((old, new)) = gone.into_iter().find(is_still_read) {
+                return Err(missing_column_error(record, &old, new.as_deref()));
             }
         }
         Ok(())
     }
 }
 
-fn stop(record: &Record, old: &str, new: Option<&str>) -> Error {
+fn missing_column_error(record: &Record, old: &str, new: Option<&str>) -> Error {
     let table = String::from_utf8_lossy(table_of(record).unwrap_or_default());
     let (change, remedy) = match new {
         Some(new) => (

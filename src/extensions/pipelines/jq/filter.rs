@@ -55,8 +55,8 @@ impl Filters {
         })
     }
 
-    /// Passes key and value of each result to `emit`, and returns their number. After an error,
-    /// the results so far are void. Sets `warning`, unless an earlier record has.
+    /// Passes key and value of each result to `emit`, and returns their number. After an error, the
+    /// results so far are void. Sets `warning`, unless it is set already.
     pub(super) fn run(
         &self,
         input: &Input,

@@ -28,7 +28,8 @@ pub(super) struct Program {
     value: Option<String>,
     /// Turns each result into its key.
     key: Option<String>,
-    /// Turns a tombstone's key into another, or into none to drop it. Without it, tombstones pass unchanged.
+    /// Turns a tombstone's key into another, or into none to drop it. Without it, tombstones pass
+    /// unchanged.
     tombstone_key: Option<String>,
     /// Whether the input is read as text, as with `jq -R`.
     is_text_input: bool,
@@ -95,7 +96,7 @@ pub(super) struct Transform {
     record_bytes_max: usize,
     process: Option<Process>,
     /// How many records are still to be sent one by one, to find the one that ended the process.
-    suspects: usize,
+    records_to_isolate: usize,
     /// The stage of the next record that fails.
     next_fault: FaultStage,
 }
@@ -106,7 +107,7 @@ impl Transform {
             program,
             record_bytes_max,
             process: None,
-            suspects: 0,
+            records_to_isolate: 0,
             next_fault: FaultStage::Filter,
         }
     }
@@ -130,29 +131,29 @@ impl Transform {
             Some(process) => process,
             None => self.start()?,
         };
-        let is_alone = self.suspects > 0;
+        let is_isolating = self.records_to_isolate > 0;
         let (request, sent) =
-            encode(input, if is_alone { 1 } else { limits::BATCH_RECORDS_MAX }, &self.program);
+            encode(input, if is_isolating { 1 } else { limits::BATCH_RECORDS_MAX }, &self.program);
         self.program.columns.check(input.range(..sent))?;
         let response = match process.exchange(&request).await {
             Ok((process, response)) => {
                 self.process = Some(process);
                 response
             }
-            Err(Ended::ByFilter(cause)) if is_alone => {
-                self.suspects = 0;
+            Err(Ended::ByFilter(cause)) if is_isolating => {
+                self.records_to_isolate = 0;
                 let bad = input.pop_front().map(|bad| Record { fault: Some(cause.into()), ..bad });
                 return Ok(Vec::from_iter(bad));
             }
-            Err(Ended::Otherwise(cause)) if is_alone => {
+            Err(Ended::Otherwise(cause)) if is_isolating => {
                 return Err(Error::Outage(format!("the jq process ended: {cause}")));
             }
             Err(_) => {
-                self.suspects = sent;
+                self.records_to_isolate = sent;
                 return Ok(Vec::new());
             }
         };
-        self.suspects = self.suspects.saturating_sub(1);
+        self.records_to_isolate = self.records_to_isolate.saturating_sub(1);
         decode(frame::Fields::new(response), input, &self.program, &mut self.next_fault)
             .ok_or_else(|| Error::Fatal("the jq process sent a malformed response".to_owned()))
     }

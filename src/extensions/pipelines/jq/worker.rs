@@ -1,7 +1,7 @@
 //! The jq process: runs a program on the records from stdin, within limits of time and memory.
 //!
-//! A request has value, key, source name and declared numbers of several records. Its response covers one or more of
-//! them, in order.
+//! A request has value, key, source name and declared numbers of several records. Its response
+//! covers one or more of them, in order.
 
 use super::Program;
 use super::filter::{Filters, Input};

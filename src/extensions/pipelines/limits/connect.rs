@@ -58,7 +58,7 @@ pub(crate) const STATUS_STALE_MS: i64 = 20_000;
 pub(crate) const CAUSE_CHARS_MAX: usize = 1_000;
 
 /// The number of consecutive bad records at which the log and `describe` warn.
-pub(crate) const BAD_RUN_WARNED: u64 = 10;
+pub(crate) const BAD_RUN_WARNING_LENGTH: u64 = 10;
 
 /// With `--exit-at-end`: how long a group must be stable before other members' offsets count.
 pub(crate) const GROUP_SETTLE_MS: u64 = 3_000;

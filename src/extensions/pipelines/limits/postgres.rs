@@ -30,7 +30,8 @@ pub(crate) const LOCK_TIMEOUT: Duration = Duration::from_secs(30);
 /// the number that write to one table at once.
 pub(crate) const PARTITION_WRITERS_MAX: usize = 1_024;
 
-/// Time within which the server flushes an asynchronous commit: three times its default `wal_writer_delay`.
+/// Time within which the server flushes an asynchronous commit: three times its default
+/// `wal_writer_delay`.
 pub(crate) const ASYNC_COMMIT_DELAY: Duration = Duration::from_millis(600);
 
 /// How long the probe of a possibly truncated partition waits for a lock. It tries again later.
