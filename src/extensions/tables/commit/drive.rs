@@ -1,6 +1,6 @@
 //! Retries a commit until the stored position shows whether it has taken effect.
 
-use super::rules::{Position, Proposal, Step, Stop};
+use super::rules::{Position, Proposal, Step, StopReason};
 use purlin_pipelines::{Error, Reply};
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use std::time::Duration;
 /// favour those writers.
 const RACES_MAX: u32 = 50;
 
-/// Failures of one commit before the pipeline reports an outage.
+/// How many times one commit may fail before the pipeline reports an outage.
 const FAILURES_MAX: u32 = 3;
 
 /// How many refusals of a commit count as temporary. Some catalogs also throttle with a refusal.
@@ -17,7 +17,7 @@ const REFUSALS_MAX: u32 = 2;
 const BACKOFF: Duration = Duration::from_millis(100);
 
 /// A destination that stores a position, together with the change that is being committed.
-pub(crate) trait Ledger: Send {
+pub(crate) trait CommitTarget: Send {
     /// The position in the base that was last read or written.
     fn stored(&self) -> &Position;
 
@@ -35,39 +35,45 @@ pub(crate) trait Ledger: Send {
     }
 }
 
+/// The result of one attempt to commit.
 pub(crate) enum Attempt {
     Committed,
-    /// There is a newer base, which may include this commit.
+    /// Another version was committed since the base was read. It may include this commit.
     Raced,
     /// The change does not apply to this base. Nothing was sent.
     Inapplicable,
-    /// The destination calls the commit invalid, for this cause.
+    /// The destination rejected the commit as invalid, for the given reason.
     Refused(String),
-    /// The destination has not applied it, for a cause that may pass, such as a missing right.
+    /// The destination did not apply the commit, for a reason that may be temporary, such as a
+    /// missing permission.
     Denied(String),
 }
 
+/// The final result of a commit, after all its attempts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Outcome {
     Done,
-    /// Another writer has changed the files that the commit relies on. It can no longer take effect.
+    /// Another writer has changed the files that the commit relies on. It can no longer take
+    /// effect.
     Conflict,
 }
 
-pub(crate) async fn drive(ledger: &mut dyn Ledger, proposal: &Proposal) -> Result<Outcome, Error> {
+/// Attempts the commit, and retries it until its outcome is known or a retry limit is reached.
+pub(crate) async fn drive(target: &mut dyn CommitTarget, proposal: &Proposal) -> Result<Outcome, Error> {
     let mut races = 0;
     let mut failures = 0;
     let mut refusals = 0;
-    // After any denial, giving up is an outage: too few refusals remain to prove the commit
-    // invalid.
+    // If any attempt was denied, giving up is reported as an outage, because the remaining refusals
+    // are too few to prove that the commit is invalid.
     let mut refusal: Option<String> = None;
     let mut error: fn(String) -> Error = invalid;
-    while let Step::Write(to) = proposal.step(ledger.stored()).map_err(stopped)? {
-        // This follows a reload, since a gateway's own retry can be refused after its first try has committed.
+    while let Step::Write(to) = proposal.step(target.stored()).map_err(stop_error)? {
+        // The check comes after a reload, because a gateway's own retry can be refused although its
+        // first try has committed.
         if let Some(cause) = refusal.take().filter(|_| refusals > REFUSALS_MAX) {
-            return Err(error(give_up(ledger, &cause, failures > 0).await));
+            return Err(error(give_up(target, &cause, failures > 0).await));
         }
-        match ledger.attempt(to).await {
+        match target.attempt(to).await {
             Ok(Attempt::Committed) => break,
             Ok(Attempt::Inapplicable) => return Ok(Outcome::Conflict),
             Ok(Attempt::Raced) if races < RACES_MAX => races += 1,
@@ -89,7 +95,7 @@ pub(crate) async fn drive(ledger: &mut dyn Ledger, proposal: &Proposal) -> Resul
             tokio::time::sleep(BACKOFF * refusals).await;
             refusals += 1;
         }
-        ledger.reload().await?;
+        target.reload().await?;
     }
     Ok(Outcome::Done)
 }
@@ -100,12 +106,12 @@ fn invalid(cause: String) -> Error {
 
 /// Deletes the commit's files, and returns the error message. The files stay if an attempt is in
 /// doubt, because it may still arrive.
-async fn give_up(ledger: &mut dyn Ledger, cause: &str, is_in_doubt: bool) -> String {
+async fn give_up(target: &mut dyn CommitTarget, cause: &str, is_in_doubt: bool) -> String {
     let files = if is_in_doubt {
         "its files stay for the upkeep of the next run, because an earlier attempt is in doubt"
             .to_owned()
     } else {
-        match ledger.discard().await {
+        match target.discard().await {
             Ok(()) => "its files were deleted".to_owned(),
             Err(error) => format!("its files stay for the upkeep of the next run ({error})"),
         }
@@ -114,11 +120,11 @@ async fn give_up(ledger: &mut dyn Ledger, cause: &str, is_in_doubt: bool) -> Str
 }
 
 /// Converts the reason why a writer must stop into the pipeline's error.
-pub(crate) fn stopped(stop: Stop) -> Error {
+pub(crate) fn stop_error(stop: StopReason) -> Error {
     match stop {
-        Stop::Fenced => Error::Fenced,
-        Stop::Moved => Error::Outage("the stored position has moved; continuing from there".into()),
-        Stop::Erased => Error::Fatal(
+        StopReason::Fenced => Error::Fenced,
+        StopReason::Moved => Error::Outage("the stored position has moved; continuing from there".into()),
+        StopReason::Erased => Error::Fatal(
             "the pipeline's position was removed from the table's properties; put it back, or run \
              the pipeline again to add the whole topic once more"
                 .into(),

@@ -1,28 +1,28 @@
 //! Where the `parquet` sink keeps its journal and its staged files.
 //!
-//! Polars takes every file below a folder for data, unless it is empty. So a new journal is beside the
-//! folder, in `_FOLDER.purlin/PIPELINE`, which other readers of the parent skip for its underscore.
-//! Release 0.1.3 kept it in `FOLDER/_purlin/PIPELINE`, where it also goes if the other location
-//! cannot be used.
+//! Polars takes every file below a folder for data, unless it is empty. So a new journal is beside
+//! the folder, in `_FOLDER.purlin/PIPELINE`, which other readers of the parent skip for its
+//! underscore. Release 0.1.3 kept it in `FOLDER/_purlin/PIPELINE`, where it also goes if the other
+//! location cannot be used.
 //!
 //! The instance that creates `v1.json` inside the folder decides the location. If that file is
 //! empty, it is a *marker*, and the journal is beside the folder. The marker is created after that
 //! journal, and is deleted with the folder. Release 0.1.3 refuses a marker, instead of writing
 //! every row again.
 
-use super::Instance;
+use super::WriterInstance;
 use crate::store::{Store, is_bucket};
 use bytes::Bytes;
 use purlin_pipelines::Error;
 
 /// The possible locations of one pipeline's journal.
-pub(super) struct Homes {
+pub(super) struct JournalLocations {
     pub(super) inside: String,
     /// The location beside the folder. It is `None` if the folder is a whole bucket.
     pub(super) beside: Option<String>,
 }
 
-impl Homes {
+impl JournalLocations {
     pub(super) fn new(url: &str, pipeline: &str) -> Self {
         let parent_and_name = url.rsplit_once('/').filter(|_| !is_bucket(url));
         Self {
@@ -36,16 +36,16 @@ impl Homes {
         format!("{}/v1.json", self.inside)
     }
 
-    /// Tests that a file can be staged in `home`, and published from there. That can fail if the
-    /// writer has rights only inside the folder, or if the folder is a mount point.
+    /// Tests that a file can be staged in `location`, and published from there. That can fail if
+    /// the writer has rights only inside the folder, or if the folder is a mount point.
     pub(super) async fn probe(
         &self,
-        home: &str,
+        location: &str,
         store: &Store,
-        instance: &Instance,
+        instance: &WriterInstance,
     ) -> Result<(), Error> {
         let name = format!("probe-{:016x}", instance.new_id());
-        let urls = [format!("{home}/{name}"), format!("{}/{name}-copy", self.inside)];
+        let urls = [format!("{location}/{name}"), format!("{}/{name}-copy", self.inside)];
         store.put(&urls[0], Bytes::new()).await?;
         let copied = store.copy(&urls[0], &urls[1]).await;
         let removed = store.remove(&urls).await;

@@ -1,6 +1,7 @@
 //! What a running pipeline remembers when it reopens its sink after an outage.
 //!
-//! Without that memory, it would take the destination back from a successor, or recreate a dropped one.
+//! Without that memory, it would take the destination back from a successor, or recreate a dropped
+//! one.
 
 use super::{Position, Proposal};
 use purlin_base::env::clock::{Clock, SystemClock};
@@ -9,58 +10,58 @@ use purlin_base::env::sync::Mutex;
 use purlin_pipelines::Error;
 use std::sync::Arc;
 
-/// Clocks that differ by less count as equal.
+/// Clocks that differ by at most this much are treated as equal.
 pub(crate) const CLOCK_TOLERANCE_MS: i64 = 600_000;
 
 /// One process's identity as a writer, with its sources of time and ids. Clones share it.
 #[derive(Clone)]
-pub(crate) struct Instance {
+pub(crate) struct WriterInstance {
     owner: u64,
     clock: Arc<dyn Clock>,
-    memory: Arc<Mutex<Memory>>,
+    state: Arc<Mutex<InstanceState>>,
 }
 
-struct Memory {
+struct InstanceState {
     ids: Seeded,
     /// The id of the destination, once one was found.
     destination: Option<String>,
     /// The epoch that this instance has claimed last.
     epoch: Option<u64>,
     /// How far the local clock is known to be ahead of the destination's.
-    lead_ms: i64,
+    skew_ms: i64,
 }
 
-impl Default for Instance {
+impl Default for WriterInstance {
     fn default() -> Self {
         let random = u128::from_le_bytes(rng::id_bytes());
         Self::new((random >> 64) as u64 ^ random as u64, Arc::new(SystemClock))
     }
 }
 
-impl Instance {
+impl WriterInstance {
     pub(crate) fn new(seed: u64, clock: Arc<dyn Clock>) -> Self {
         let mut ids = Seeded::new(seed);
         let owner = ids.next_u64();
         Self {
             owner,
             clock,
-            memory: Arc::new(Mutex::new(Memory {
+            state: Arc::new(Mutex::new(InstanceState {
                 ids,
                 destination: None,
                 epoch: None,
-                lead_ms: 0,
+                skew_ms: 0,
             })),
         }
     }
 
-    /// Another writer, with the same clock.
+    /// Creates a writer with a new identity and the same clock.
     pub(super) fn sibling(&self) -> Self {
         Self::new(self.new_id().unsigned_abs(), Arc::clone(&self.clock))
     }
 
     /// The clock's time, or the destination's if the clock is far ahead of it.
     pub(crate) fn now_ms(&self) -> i64 {
-        self.clock_ms() - self.memory.lock().lead_ms
+        self.clock_ms() - self.state.lock().skew_ms
     }
 
     /// The local clock's time, without the correction of `now_ms`.
@@ -68,25 +69,25 @@ impl Instance {
         self.clock.now().0
     }
 
-    pub(crate) fn has_lead(&self) -> bool {
-        self.memory.lock().lead_ms > 0
+    pub(crate) fn is_clock_ahead(&self) -> bool {
+        self.state.lock().skew_ms > 0
     }
 
-    /// Records that the local clock is `lead_ms` ahead of the clock of `other`. Uncorrected, a
+    /// Records that the local clock is `skew_ms` ahead of the clock of `other`. Uncorrected, a
     /// clock that is far ahead would make the whole history expire.
-    pub(crate) fn note_lead(&self, lead_ms: i64, other: &str) {
-        let lead_ms = if lead_ms > CLOCK_TOLERANCE_MS { lead_ms } else { 0 };
-        if std::mem::replace(&mut self.memory.lock().lead_ms, lead_ms) == 0 && lead_ms > 0 {
+    pub(crate) fn record_clock_skew(&self, skew_ms: i64, other: &str) {
+        let skew_ms = if skew_ms > CLOCK_TOLERANCE_MS { skew_ms } else { 0 };
+        if std::mem::replace(&mut self.state.lock().skew_ms, skew_ms) == 0 && skew_ms > 0 {
             purlin_base::warn!(
                 "this machine's clock is {} ahead of the {other}'s, so snapshots get the {other}'s time; correct the clock",
-                span(lead_ms)
+                format_skew(skew_ms)
             );
         }
     }
 
     /// A random, positive number.
     pub(crate) fn new_id(&self) -> i64 {
-        (self.memory.lock().ids.next_u64() >> 1).max(1).cast_signed()
+        (self.state.lock().ids.next_u64() >> 1).max(1).cast_signed()
     }
 
     /// A random UUID, of version 4.
@@ -95,32 +96,34 @@ impl Instance {
         format!("{}-{}-4{}-a{}-{}", &hex[..8], &hex[8..12], &hex[13..16], &hex[17..20], &hex[20..])
     }
 
-    /// Notes the id that was `found` at `location`. Fails if another one was there before.
-    pub(crate) fn recognise(&self, location: &str, found: Option<&str>) -> Result<(), Error> {
-        let known = &mut self.memory.lock().destination;
-        if known.is_some() && known.as_deref() != found {
-            return Err(dropped(location));
+    /// Remembers the id of the destination at `location`. Fails if this instance has seen another
+    /// id there before.
+    pub(crate) fn check_destination_id(&self, location: &str, stored_id: Option<&str>) -> Result<(), Error> {
+        let known = &mut self.state.lock().destination;
+        if known.is_some() && known.as_deref() != stored_id {
+            return Err(dropped_error(location));
         }
-        *known = found.map(str::to_owned);
+        *known = stored_id.map(str::to_owned);
         Ok(())
     }
 
     pub(crate) fn has_found_destination(&self) -> bool {
-        self.memory.lock().destination.is_some()
+        self.state.lock().destination.is_some()
     }
 
     /// Whether the stored epoch is the one that this instance has claimed last.
-    pub(crate) fn holds(&self, stored: &Position) -> bool {
-        stored.is_owned_by(self.owner) && self.memory.lock().epoch == Some(stored.epoch())
+    pub(crate) fn owns_epoch(&self, stored: &Position) -> bool {
+        stored.is_owned_by(self.owner) && self.state.lock().epoch == Some(stored.epoch())
     }
 
+    /// Proposes to take the next epoch, which fences earlier instances.
     pub(crate) fn claim(&self, stored: &Position) -> Proposal {
-        let seen = self.memory.lock().epoch.unwrap_or(stored.epoch());
-        Proposal::Claim { owner: self.owner, commit: self.new_id(), seen }
+        let seen_epoch = self.state.lock().epoch.unwrap_or(stored.epoch());
+        Proposal::Claim { owner: self.owner, commit: self.new_id(), seen_epoch }
     }
 
-    pub(crate) fn claimed(&self, position: &Position) {
-        self.memory.lock().epoch = Some(position.epoch());
+    pub(crate) fn record_claim(&self, position: &Position) {
+        self.state.lock().epoch = Some(position.epoch());
     }
 
     /// The first position of a new epoch that keeps nothing of `stored`.
@@ -135,7 +138,7 @@ impl Instance {
 }
 
 /// Formats a difference between two clocks for a message.
-pub(crate) fn span(ms: i64) -> String {
+pub(crate) fn format_skew(ms: i64) -> String {
     match ms / 60_000 {
         minutes @ ..120 => format!("{minutes} minutes"),
         minutes @ ..2880 => format!("{} hours", (minutes + 30) / 60),
@@ -143,7 +146,7 @@ pub(crate) fn span(ms: i64) -> String {
     }
 }
 
-pub(super) fn dropped(location: &str) -> Error {
+pub(super) fn dropped_error(location: &str) -> Error {
     Error::Fatal(format!(
         "{location} was dropped or replaced while the pipeline ran; run the pipeline again to fill it \
          from the start of the topic"

@@ -1,11 +1,11 @@
-//! The `parquet` sink's commit log: numbered files that each hold a position. The module `home`
+//! The `parquet` sink's commit log: numbered files that each hold a position. `JournalLocations`
 //! says where they are.
 
-use super::home::Homes;
-use super::instance::dropped;
+use super::home::JournalLocations;
+use super::instance::dropped_error;
 use super::{
-    Attempt, Instance, Ledger, Names, Position, Proposal, Stamps, VERSIONS_KEPT, Versions, drive,
-    stopped,
+    Attempt, WriterInstance, CommitTarget, FileNames, Position, Proposal, CommitStamps, VERSIONS_KEPT, Versions, drive,
+    stop_error,
 };
 use crate::store::Store;
 use bytes::Bytes;
@@ -17,19 +17,19 @@ pub(crate) struct Journal {
     store: Store,
     /// The URL of the marker, if the journal is beside the folder.
     marker: Option<String>,
-    instance: Instance,
-    /// Tells this journal from an earlier one in the same location.
+    instance: WriterInstance,
+    /// A random id that distinguishes this journal from an earlier one in the same location.
     id: String,
     position: Position,
-    names: Names,
+    names: FileNames,
 }
 
-/// Attempts to create a journal while other instances do the same.
-const FOUNDINGS_MAX: usize = 5;
+/// How often an instance tries to create a journal while other instances do the same.
+const CREATE_ATTEMPTS_MAX: usize = 5;
 
 impl Journal {
     /// Creates a journal in `directory`, without reading anything.
-    fn at(store: &Store, directory: &str, pipeline: &str, instance: &Instance) -> Self {
+    fn at(store: &Store, directory: &str, pipeline: &str, instance: &WriterInstance) -> Self {
         Self {
             versions: Versions::new(store, directory.to_owned(), ".json"),
             store: store.clone(),
@@ -37,7 +37,7 @@ impl Journal {
             instance: instance.clone(),
             id: instance.new_uuid(),
             position: Position::default(),
-            names: Names::new(pipeline, "", 0, instance),
+            names: FileNames::new(pipeline, "", 0, instance),
         }
     }
 
@@ -47,15 +47,15 @@ impl Journal {
         store: &Store,
         url: &str,
         pipeline: &str,
-        instance: &Instance,
+        instance: &WriterInstance,
     ) -> Result<Self, Error> {
-        let homes = Homes::new(url, pipeline);
-        let mut journal = Self::at(store, &homes.inside, pipeline, instance);
+        let locations = JournalLocations::new(url, pipeline);
+        let mut journal = Self::at(store, &locations.inside, pipeline, instance);
         let mut content = journal.versions.load().await?;
-        if let Some(beside) = homes.beside.as_ref().filter(|_| journal.is_marker(content.as_ref()))
+        if let Some(beside) = locations.beside.as_ref().filter(|_| journal.is_marker(content.as_ref()))
         {
             journal = Self {
-                marker: Some(homes.marker()),
+                marker: Some(locations.marker()),
                 ..Self::at(store, beside, pipeline, instance)
             };
             content = journal.versions.load().await?;
@@ -63,11 +63,11 @@ impl Journal {
                 return Err(Error::Fatal(format!(
                     "{beside} is missing, which has the offsets of the files in {url}; if the folder was \
                      moved, move that too, or delete {} to write the whole topic again",
-                    homes.inside
+                    locations.inside
                 )));
             }
         }
-        journal.accept(content)?;
+        journal.apply_content(content)?;
         Ok(journal)
     }
 
@@ -75,9 +75,9 @@ impl Journal {
         self.marker.is_none() && self.versions.number() == 1 && content.is_some_and(Bytes::is_empty)
     }
 
-    fn accept(&mut self, content: Option<Bytes>) -> Result<(), Error> {
+    fn apply_content(&mut self, content: Option<Bytes>) -> Result<(), Error> {
         let Some(content) = content else {
-            return self.instance.recognise(self.directory(), None);
+            return self.instance.check_destination_id(self.directory(), None);
         };
         let json: Value = serde_json::from_slice(&content).unwrap_or_default();
         let (Some(id), Some(position)) =
@@ -87,37 +87,38 @@ impl Journal {
             return Err(Error::Fatal(format!("{url} is corrupt, or needs a newer Purlin")));
         };
         (self.id, self.position) = (id.to_owned(), position);
-        self.instance.recognise(self.directory(), Some(id))
+        self.instance.check_destination_id(self.directory(), Some(id))
     }
 
-    /// As [`Self::load`], but first creates a missing journal beside the folder, if that is possible.
-    async fn load_or_found(
+    /// As [`Self::load`], but first creates a missing journal beside the folder, if that is
+    /// possible.
+    async fn load_or_create(
         store: &Store,
         url: &str,
         pipeline: &str,
-        instance: &Instance,
+        instance: &WriterInstance,
     ) -> Result<Self, Error> {
-        let homes = Homes::new(url, pipeline);
-        for _ in 0..FOUNDINGS_MAX {
+        let locations = JournalLocations::new(url, pipeline);
+        for _ in 0..CREATE_ATTEMPTS_MAX {
             let journal = Self::load(store, url, pipeline, instance).await?;
             journal.versions.probe(instance).await?;
-            let Some(beside) = homes.beside.as_ref().filter(|_| journal.position.epoch() == 0)
+            let Some(beside) = locations.beside.as_ref().filter(|_| journal.position.epoch() == 0)
             else {
                 return Ok(journal);
             };
-            if homes.probe(beside, store, instance).await.is_err() {
-                // The location is at fault, and not an outage, if the folder works between two
-                // failures.
-                homes.probe(&homes.inside, store, instance).await?;
-                if let Err(error) = homes.probe(beside, store, instance).await {
+            if locations.probe(beside, store, instance).await.is_err() {
+                // If a probe inside the folder succeeds between two failed probes beside it, the
+                // location beside the folder is unusable, and the store has no outage.
+                locations.probe(&locations.inside, store, instance).await?;
+                if let Err(error) = locations.probe(beside, store, instance).await {
                     purlin_base::warn!(
                         "the offsets go into {}, so give Polars {url}/**/*.parquet instead of the folder: {error}",
-                        homes.inside
+                        locations.inside
                     );
                     return Ok(journal);
                 }
             }
-            Self::at(store, beside, pipeline, &instance.sibling()).found(url, pipeline).await?;
+            Self::at(store, beside, pipeline, &instance.sibling()).initialize(url, pipeline).await?;
         }
         Err(Error::Outage(format!("other instances are starting to write to {url}")))
     }
@@ -127,23 +128,23 @@ impl Journal {
     ///
     /// The base is read before the marker is checked, so the restart fails if another instance has
     /// claimed the journal since.
-    async fn found(mut self, url: &str, pipeline: &str) -> Result<(), Error> {
-        let homes = Homes::new(url, pipeline);
-        let marker = homes.marker();
+    async fn initialize(mut self, url: &str, pipeline: &str) -> Result<(), Error> {
+        let locations = JournalLocations::new(url, pipeline);
+        let marker = locations.marker();
         self.reload().await?;
         if self.store.exists(&marker).await? {
             return Ok(());
         }
         // Clean-ups and copies can drop the empty marker. That must not cause every row to be
         // written again.
-        let names = Names::new(pipeline, &self.id, 0, &self.instance);
-        let is_own = |file: &str| names.label(file).is_some();
-        if !self.position.topics().is_empty() && !self.store.list(url, &is_own).await?.is_empty() {
-            let stamp = Stamps::new(&self.store, &homes.inside, &self.id);
+        let names = FileNames::new(pipeline, &self.id, 0, &self.instance);
+        let is_pipeline_file = |file: &str| names.label(file).is_some();
+        if !self.position.topics().is_empty() && !self.store.list(url, &is_pipeline_file).await?.is_empty() {
+            let stamp = CommitStamps::new(&self.store, &locations.inside, &self.id);
             return Err(Error::Fatal(format!(
                 "{marker} is missing, but {url} has files of this pipeline; to continue after them, create \
                  it and {} as empty files, or delete {} to write the whole topic again",
-                stamp.url(Stamps::count(&self.position)),
+                stamp.url(CommitStamps::count(&self.position)),
                 self.directory()
             )));
         }
@@ -157,7 +158,7 @@ impl Journal {
     /// Fails if the folder was deleted, which leaves a journal beside it.
     async fn require_folder(&self) -> Result<(), Error> {
         match &self.marker {
-            Some(marker) if !self.store.exists(marker).await? => Err(dropped(marker)),
+            Some(marker) if !self.store.exists(marker).await? => Err(dropped_error(marker)),
             _ => Ok(()),
         }
     }
@@ -168,7 +169,7 @@ impl Journal {
         url: &str,
         pipeline: &str,
     ) -> Result<Option<Position>, Error> {
-        let journal = Self::load(store, url, pipeline, &Instance::default()).await?;
+        let journal = Self::load(store, url, pipeline, &WriterInstance::default()).await?;
         Ok(Some(journal.position).filter(|position| position.epoch() > 0))
     }
 
@@ -177,23 +178,24 @@ impl Journal {
         store: &Store,
         url: &str,
         pipeline: &str,
-        instance: &Instance,
+        instance: &WriterInstance,
     ) -> Result<Self, Error> {
-        let mut journal = Self::load_or_found(store, url, pipeline, instance).await?;
+        let mut journal = Self::load_or_create(store, url, pipeline, instance).await?;
         let claim = instance.claim(&journal.position);
         drive(&mut journal, &claim).await?;
-        instance.recognise(journal.directory(), Some(&journal.id))?;
-        instance.claimed(&journal.position);
-        journal.names = Names::new(pipeline, &journal.id, journal.position.epoch(), instance);
+        instance.check_destination_id(journal.directory(), Some(&journal.id))?;
+        instance.record_claim(&journal.position);
+        journal.names = FileNames::new(pipeline, &journal.id, journal.position.epoch(), instance);
         store
             .remove_unfinished(journal.directory(), &|name| journal.versions.is_superseded(name))
             .await?;
         Ok(journal)
     }
 
-    /// Drops the offsets, and fences running instances. The state stays, since it names committed files.
+    /// Drops the offsets, and fences running instances. The state stays, since it names committed
+    /// files.
     pub(crate) async fn forget(store: &Store, url: &str, pipeline: &str) -> Result<(), Error> {
-        let instance = Instance::default();
+        let instance = WriterInstance::default();
         let mut journal = Self::load(store, url, pipeline, &instance).await?;
         drive(&mut journal, &instance.forget(true)).await.map(drop)
     }
@@ -202,15 +204,15 @@ impl Journal {
         &self.position
     }
 
-    pub(crate) fn names(&self) -> &Names {
+    pub(crate) fn names(&self) -> &FileNames {
         &self.names
     }
 
     /// The folder's stamps, or `None` if the journal is inside the folder, and so is restored
     /// together with it.
-    pub(crate) fn stamps(&self) -> Option<Stamps> {
+    pub(crate) fn stamps(&self) -> Option<CommitStamps> {
         let (inside, _) = self.marker.as_ref()?.rsplit_once('/')?;
-        Some(Stamps::new(&self.store, inside, &self.id))
+        Some(CommitStamps::new(&self.store, inside, &self.id))
     }
 
     pub(crate) fn directory(&self) -> &str {
@@ -221,23 +223,23 @@ impl Journal {
         self.require_folder().await?;
         let proposal =
             Proposal::advance(&self.position, self.instance.new_id(), advances, Some(state));
-        drive(self, &proposal.map_err(stopped)?).await?;
+        drive(self, &proposal.map_err(stop_error)?).await?;
         if let Err(error) = self.versions.prune(0, VERSIONS_KEPT).await {
             purlin_base::warn!("old commits stay for now: {error}");
         }
         Ok(())
     }
 
-    /// Fails if another instance has taken over.
+    /// Reloads the journal, and fails if another instance has taken over.
     pub(crate) async fn refresh(&mut self) -> Result<(), Error> {
         self.require_folder().await?;
-        let held = self.position.clone();
+        let expected_position = self.position.clone();
         self.reload().await?;
-        held.check(&self.position).map_err(stopped)
+        expected_position.check(&self.position).map_err(stop_error)
     }
 }
 
-impl Ledger for Journal {
+impl CommitTarget for Journal {
     fn stored(&self) -> &Position {
         &self.position
     }
@@ -248,7 +250,7 @@ impl Ledger for Journal {
             if self.is_marker(content.as_ref()) {
                 return Err(Error::Outage("another instance has started first".to_owned()));
             }
-            self.accept(content)
+            self.apply_content(content)
         })
     }
 

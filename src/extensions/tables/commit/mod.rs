@@ -7,7 +7,8 @@
 //! 5. A failure deletes nothing, unless the destination has refused every attempt of the commit.
 //!
 //! The *base* is the version of the destination that a commit builds on. `rules` decides each step,
-//! and `drive` carries it out on a `Ledger`: an Iceberg table, or the `parquet` sink's journal.
+//! and `drive` carries it out on a `CommitTarget`: an Iceberg table, or the `parquet` sink's
+//! journal.
 
 mod drive;
 mod home;
@@ -18,15 +19,15 @@ mod rules;
 mod stamps;
 mod versions;
 
-pub(crate) use drive::{Attempt, Ledger, Outcome, drive, stopped};
-pub(crate) use instance::{CLOCK_TOLERANCE_MS, Instance, span};
+pub(crate) use drive::{Attempt, CommitTarget, Outcome, drive, stop_error};
+pub(crate) use instance::{CLOCK_TOLERANCE_MS, WriterInstance, format_skew};
 pub(crate) use journal::Journal;
-pub(crate) use names::Names;
+pub(crate) use names::FileNames;
 pub(crate) use rules::{Position, Proposal};
-pub(crate) use stamps::Stamps;
+pub(crate) use stamps::CommitStamps;
 pub(crate) use versions::{VERSIONS_KEPT, Versions};
 
-/// Bugs that the simulation must find. Only unit tests can plant one.
+/// Deliberate bugs that the simulation must detect. Only unit tests can enable one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Bug {
     RetryWithoutLooking,

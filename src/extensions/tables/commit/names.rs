@@ -3,7 +3,7 @@
 //! Some stores take manifests only under the usual names, `UUID-mN.avro` and `snap-ID-N-UUID.avro`.
 //! There, the UUID starts with the scope, and N is the epoch.
 
-use super::{Bug, Instance};
+use super::{Bug, WriterInstance};
 use crate::store::file_name;
 use aws_lc_rs::digest::{SHA256, digest};
 
@@ -12,17 +12,17 @@ const NAME_CHARS_MAX: usize = 64;
 
 /// The names of one pipeline's files in one destination.
 #[derive(Clone)]
-pub(crate) struct Names {
+pub(crate) struct FileNames {
     prefix: String,
     uuid_prefix: String,
     epoch: u64,
-    instance: Instance,
+    instance: WriterInstance,
 }
 
-impl Names {
+impl FileNames {
     /// The scope is a hash of the pipeline's name and the destination's id. It includes the id
     /// because two tables can share a directory.
-    pub(crate) fn new(pipeline: &str, destination: &str, epoch: u64, instance: &Instance) -> Self {
+    pub(crate) fn new(pipeline: &str, destination: &str, epoch: u64, instance: &WriterInstance) -> Self {
         let hash = digest(&SHA256, format!("{destination}/{pipeline}").as_bytes());
         let scope = hash.as_ref()[..6].iter().fold(0, |scope, byte| scope << 8 | u64::from(*byte));
         // Readers of a directory skip names that start with a dot or an underscore.
@@ -37,7 +37,7 @@ impl Names {
         }
     }
 
-    /// A new name. `label` has only letters and digits.
+    /// Returns a new, unique file name. `label` must have only letters and digits.
     pub(crate) fn file(&self, label: &str, suffix: &str) -> String {
         assert!(self.epoch > 0, "invariant: a writer claims an epoch before it uploads");
         let id = self.instance.new_id();
@@ -89,7 +89,7 @@ mod tests {
     #[test]
     fn only_an_earlier_epoch_of_this_pipeline_and_table_counts() {
         let names =
-            |pipeline, table, epoch| Names::new(pipeline, table, epoch, &Instance::default());
+            |pipeline, table, epoch| FileNames::new(pipeline, table, epoch, &WriterInstance::default());
         let own = names("a-1", "t", 9);
         assert_eq!(own.label(&own.file("x", "parquet")), Some("x"));
         for name in [own.file("", "parquet"), own.manifest(), own.manifest_list(1)] {

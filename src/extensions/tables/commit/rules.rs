@@ -1,4 +1,4 @@
-//! A pipeline's position, and what a writer may do given the stored one. Pure.
+//! A pipeline's position, and the rules for changing the stored one. This module does no I/O.
 
 use super::Bug;
 use purlin_base::ordered::CollectTree as _;
@@ -16,7 +16,8 @@ const FORMAT: u64 = 1;
 pub(crate) struct Position {
     epoch: u64,
     owner: u64,
-    /// Random, so that a commit is recognised even if it moves no offset.
+    /// The id of the last commit. It is random, so that a commit is recognised even if it moves no
+    /// offset.
     commit: i64,
     topics: BTreeMap<TopicId, Topic>,
     state: Value,
@@ -31,7 +32,7 @@ struct Topic {
 
 /// Why a writer cannot go on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Stop {
+pub(crate) enum StopReason {
     /// Another instance has taken over.
     Fenced,
     /// The position is not where this writer left it, and must be read again.
@@ -78,23 +79,23 @@ impl Position {
     }
 
     /// Whether the writer that committed this position may continue, now that `stored` was read.
-    pub(crate) fn check(&self, stored: &Self) -> Result<(), Stop> {
+    pub(crate) fn check(&self, stored: &Self) -> Result<(), StopReason> {
         if (stored.commit, &stored.topics) == (self.commit, &self.topics)
             || (Bug::IgnoreEpoch.is_planted() && stored.topics == self.topics)
         {
             Ok(())
         } else if stored.epoch == 0 {
-            Err(Stop::Erased)
+            Err(StopReason::Erased)
         } else if stored.epoch >= self.epoch && stored.owner != self.owner {
-            Err(Stop::Fenced)
+            Err(StopReason::Fenced)
         } else {
-            Err(Stop::Moved)
+            Err(StopReason::Moved)
         }
     }
 
     /// Fails if `later`, of a newer epoch, has other offsets.
-    pub(crate) fn check_progress(&self, later: &Self) -> Result<(), Stop> {
-        if later.topics == self.topics { Ok(()) } else { Err(Stop::Moved) }
+    pub(crate) fn check_progress(&self, later: &Self) -> Result<(), StopReason> {
+        if later.topics == self.topics { Ok(()) } else { Err(StopReason::Moved) }
     }
 
     pub(crate) fn to_json(&self) -> Value {
@@ -119,7 +120,7 @@ impl Position {
         })
     }
 
-    /// `None` if `json` is malformed, or of a later format.
+    /// Parses a stored position. Returns `None` if `json` is malformed, or has a newer format.
     pub(crate) fn from_json(json: &Value) -> Option<Self> {
         let mut topics = BTreeMap::new();
         for (id, topic) in json["topics"].as_object().filter(|_| json["format"] == FORMAT)? {
@@ -146,11 +147,11 @@ impl Position {
 /// A proposed change of the position. It stays the same through all attempts to commit it.
 #[derive(Debug)]
 pub(crate) enum Proposal {
-    /// Takes the next epoch, unless another instance gets beyond the epoch `seen` first.
+    /// Takes the next epoch, unless another instance gets beyond the epoch `seen_epoch` first.
     Claim {
         owner: u64,
         commit: i64,
-        seen: u64,
+        seen_epoch: u64,
     },
     /// Takes the next epoch, drops the offsets, and drops the state unless it is still needed.
     Forget {
@@ -167,7 +168,7 @@ pub(crate) enum Proposal {
 /// What a writer does next.
 #[derive(Debug, PartialEq)]
 pub(super) enum Step {
-    /// Swap this position in, on condition of the base that held the stored one.
+    /// The writer stores this position, on condition that the base has not changed.
     Write(Position),
     Done,
 }
@@ -178,12 +179,12 @@ impl Proposal {
         commit: i64,
         advances: &[Advance],
         state: Option<Value>,
-    ) -> Result<Self, Stop> {
+    ) -> Result<Self, StopReason> {
         assert!(from.epoch > 0, "invariant: a writer claims an epoch before it commits");
         let mut to = Position { commit, ..from.clone() };
         for Advance { partition, from: expected, to: next, basis } in advances {
             if from.offset(partition) != *expected {
-                return Err(Stop::Moved);
+                return Err(StopReason::Moved);
             }
             let topic = to.topics.entry(partition.topic_id).or_default();
             topic.name = partition.topic.to_string();
@@ -197,17 +198,17 @@ impl Proposal {
 
     /// Decides from the stored position what to do, before the first attempt and after each
     /// failure.
-    pub(super) fn step(&self, stored: &Position) -> Result<Step, Stop> {
+    pub(super) fn step(&self, stored: &Position) -> Result<Step, StopReason> {
         let next_epoch =
             |owner, commit| Position { epoch: stored.epoch + 1, owner, commit, ..stored.clone() };
         match *self {
             Self::Claim { commit, .. } | Self::Forget { commit, .. } if stored.commit == commit => {
                 Ok(Step::Done)
             }
-            Self::Claim { owner, seen, .. } if stored.epoch > seen && stored.owner != owner => {
-                Err(Stop::Fenced)
+            Self::Claim { owner, seen_epoch, .. } if stored.epoch > seen_epoch && stored.owner != owner => {
+                Err(StopReason::Fenced)
             }
-            Self::Claim { seen, .. } if stored.epoch == 0 && seen > 0 => Err(Stop::Erased),
+            Self::Claim { seen_epoch, .. } if stored.epoch == 0 && seen_epoch > 0 => Err(StopReason::Erased),
             Self::Claim { owner, commit, .. } => Ok(Step::Write(next_epoch(owner, commit))),
             Self::Forget { .. } if stored.epoch == 0 => Ok(Step::Done),
             Self::Forget { owner, commit, keeps_state } => {
@@ -251,22 +252,22 @@ mod tests {
         let basis = Some(Basis { leader_epoch: 3, partitions: 4, tombstones_from: 0 });
         let advances = [Advance { partition: partition.clone(), from: None, to: Offset(5), basis }];
         let first =
-            written(&Proposal::Claim { owner: 1, commit: 1, seen: 0 }, &Position::default());
+            written(&Proposal::Claim { owner: 1, commit: 1, seen_epoch: 0 }, &Position::default());
         let append = Proposal::advance(&first, 2, &advances, Some(json!(7))).expect("at the start");
         let second = written(&append, &first);
-        assert_eq!(Proposal::advance(&second, 3, &advances, None).err(), Some(Stop::Moved));
-        assert_eq!(append.step(&Position::default()), Err(Stop::Erased));
-        assert_eq!(second.check(&first), Err(Stop::Moved));
+        assert_eq!(Proposal::advance(&second, 3, &advances, None).err(), Some(StopReason::Moved));
+        assert_eq!(append.step(&Position::default()), Err(StopReason::Erased));
+        assert_eq!(second.check(&first), Err(StopReason::Moved));
 
-        let taken = written(&Proposal::Claim { owner: 2, commit: 4, seen: 1 }, &second);
+        let taken = written(&Proposal::Claim { owner: 2, commit: 4, seen_epoch: 1 }, &second);
         assert_eq!((taken.epoch, taken.offset(&partition)), (2, Some(Offset(5))));
-        assert_eq!(append.step(&taken), Err(Stop::Fenced));
+        assert_eq!(append.step(&taken), Err(StopReason::Fenced));
         assert_eq!(
-            Proposal::Claim { owner: 1, commit: 5, seen: 1 }.step(&taken),
-            Err(Stop::Fenced)
+            Proposal::Claim { owner: 1, commit: 5, seen_epoch: 1 }.step(&taken),
+            Err(StopReason::Fenced)
         );
         // A claim whose response was lost does not fence its own instance.
-        assert_eq!(written(&Proposal::Claim { owner: 2, commit: 6, seen: 1 }, &taken).epoch, 3);
+        assert_eq!(written(&Proposal::Claim { owner: 2, commit: 6, seen_epoch: 1 }, &taken).epoch, 3);
 
         let gone = written(&Proposal::Forget { owner: 3, commit: 7, keeps_state: false }, &taken);
         assert_eq!((gone.epoch, gone.offset(&partition), gone.state), (3, None, Value::Null));

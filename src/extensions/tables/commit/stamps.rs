@@ -1,7 +1,8 @@
 //! Tells whether a folder and the journal beside it are from the same time.
 //!
-//! Either can be restored alone, which would skip rows or repeat them. So the journal counts the commits
-//! that have files, and the folder has an empty file, its *stamp*, with that count in its name.
+//! Either can be restored alone, which would skip rows or repeat them. So the journal counts the
+//! commits that have files, and the folder has an empty file, its *stamp*, with that count in its
+//! name.
 //!
 //! Invariant: a commit's stamp is created before any of its files is unstaged.
 
@@ -11,7 +12,7 @@ use bytes::Bytes;
 use purlin_base::ordered::SortDyn as _;
 use purlin_pipelines::Error;
 
-pub(crate) struct Stamps {
+pub(crate) struct CommitStamps {
     store: Store,
     /// The directory of the stamps, which is inside the folder.
     directory: String,
@@ -20,7 +21,7 @@ pub(crate) struct Stamps {
     prefix: String,
 }
 
-impl Stamps {
+impl CommitStamps {
     pub(super) fn new(store: &Store, directory: &str, journal_id: &str) -> Self {
         let prefix = format!("commit-{journal_id}-");
         Self { store: store.clone(), directory: directory.to_owned(), prefix }

@@ -1,18 +1,18 @@
 //! Numbered commits in a directory: the writer that creates `vN` has committed on top of `vN-1`.
 //!
-//! Old versions are deleted, so a paused writer can create one of them again. The highest version is
-//! never deleted. So a version counts, for its writer and for a reader, only if a later listing shows
-//! no higher one.
+//! Old versions are deleted, so a paused writer can create one of them again. The highest version
+//! is never deleted. So a version counts, for its writer and for a reader, only if a later listing
+//! shows no higher one.
 
-use super::instance::dropped;
-use super::{Bug, Instance};
+use super::instance::dropped_error;
+use super::{Bug, WriterInstance};
 use crate::store::Store;
 use bytes::Bytes;
 use purlin_base::ordered::SortDyn as _;
 use purlin_bucket::Version;
 use purlin_pipelines::Error;
 
-/// Versions that stay, unless a table's properties give another number.
+/// How many versions are kept, unless a table's properties give another number.
 pub(crate) const VERSIONS_KEPT: u64 = 100;
 
 /// How often a reader lists the versions before it gives up, if a writer keeps adding more.
@@ -32,7 +32,7 @@ pub(crate) struct Versions {
     /// The numbers in the last listing, in ascending order.
     listed: Vec<u64>,
     /// The names in the last listing that have the suffix, but are not versions.
-    others: Vec<String>,
+    other_files: Vec<String>,
 }
 
 /// The version that was last read or written.
@@ -50,7 +50,7 @@ impl Versions {
             suffix,
             base: None,
             listed: Vec::new(),
-            others: Vec::new(),
+            other_files: Vec::new(),
         }
     }
 
@@ -68,8 +68,8 @@ impl Versions {
     }
 
     /// The files in the last listing that have the suffix, but are not versions.
-    pub(crate) fn others(&self) -> &[String] {
-        &self.others
+    pub(crate) fn other_files(&self) -> &[String] {
+        &self.other_files
     }
 
     fn parse(&self, name: &str) -> Option<u64> {
@@ -82,7 +82,7 @@ impl Versions {
         self.listed = names.iter().filter_map(|name| self.parse(name)).collect();
         self.listed.sort_dyn();
         names.retain(|name| name.ends_with(self.suffix) && self.parse(name).is_none());
-        self.others = names;
+        self.other_files = names;
         Ok(self.listed.last().copied().unwrap_or(0))
     }
 
@@ -93,10 +93,10 @@ impl Versions {
             return Ok(self.base.as_ref().map(|base| base.content.clone()));
         }
         for _ in 0..LISTINGS_MAX {
-            let found = if number == 0 { None } else { self.store.find(&self.url(number)).await? };
+            let fetched = if number == 0 { None } else { self.store.find(&self.url(number)).await? };
             let highest = self.highest().await?;
-            if highest == number && (number == 0 || found.is_some()) {
-                self.base = found.map(|(content, tag)| Base { number, content, tag });
+            if highest == number && (number == 0 || fetched.is_some()) {
+                self.base = fetched.map(|(content, tag)| Base { number, content, tag });
                 return Ok(self.base.as_ref().map(|base| base.content.clone()));
             }
             number = highest;
@@ -113,7 +113,8 @@ impl Versions {
             || self.store.find(&url).await?.is_some_and(|(content, _)| content == base.content))
     }
 
-    /// Commits on top of the base. After `false`, only the newest version tells whether that worked.
+    /// Commits on top of the base. After `false`, only the newest version tells whether that
+    /// worked.
     pub(crate) async fn append(&mut self, content: Bytes) -> Result<bool, Error> {
         if !self.has_base().await? {
             return Ok(false);
@@ -133,17 +134,17 @@ impl Versions {
                 return Ok(true);
             }
         }
-        Err(dropped(&self.directory))
+        Err(dropped_error(&self.directory))
     }
 
     /// The lowest number among the versions that pass `test`, which all later ones must pass too.
-    pub(crate) async fn first_with(&self, test: fn(&[u8]) -> bool) -> Result<u64, Error> {
+    pub(crate) async fn first_matching(&self, test: fn(&[u8]) -> bool) -> Result<u64, Error> {
         let mut low = 0;
         let mut high = self.listed.len();
         while low < high {
             let middle = low.midpoint(high);
-            let found = self.store.find(&self.url(self.listed[middle])).await?;
-            if found.is_some_and(|(content, _)| test(&content)) {
+            let fetched = self.store.find(&self.url(self.listed[middle])).await?;
+            if fetched.is_some_and(|(content, _)| test(&content)) {
                 high = middle;
             } else {
                 low = middle + 1;
@@ -169,9 +170,9 @@ impl Versions {
         name == PROBE || self.parse(name).is_some_and(|number| number <= self.number())
     }
 
-    /// Refuses a store that lets two writers create one file. Returns how far the instance's clock is
-    /// ahead of the store's, if that could be measured.
-    pub(crate) async fn probe(&self, instance: &Instance) -> Result<Option<i64>, Error> {
+    /// Refuses a store that lets two writers create one file. Returns how far the instance's clock
+    /// is ahead of the store's, if that could be measured.
+    pub(crate) async fn probe(&self, instance: &WriterInstance) -> Result<Option<i64>, Error> {
         let url = format!("{}/{PROBE}", self.directory);
         let mut is_safe = false;
         // The time is taken before the request, so that a delay cannot look like a clock that is

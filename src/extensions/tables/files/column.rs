@@ -53,7 +53,7 @@ impl Cells {
         repetition: u8,
         value: &[u8],
     ) -> Range<usize> {
-        self.push_head(index, Levels { definition: leaf.defined, repetition });
+        self.push_head(index, Levels { definition: leaf.max_definition, repetition });
         append(&mut self.0, leaf.storage, value);
         self.0.len() - value.len()..self.0.len()
     }
@@ -88,7 +88,7 @@ impl Cells {
             let column = &mut columns[usize::from(u16::from_le_bytes([*low, *high]))];
             column.definitions.push((*definition).into());
             column.repetitions.push((*repetition).into());
-            if column.defined == i16::from(*definition) {
+            if column.max_definition == i16::from(*definition) {
                 let length = column.storage.take(&mut rest).len();
                 append_prefix(&mut column.values, after, length);
             }
@@ -101,8 +101,8 @@ fn append(buffer: &mut Vec<u8>, storage: Storage, value: &[u8]) {
     // A copy of a constant size compiles without a call to `memcpy`.
     match storage {
         Storage::Boolean => buffer.push(value[0]),
-        Storage::Int32 | Storage::Float => buffer.extend_from_slice(&sized::<4>(value)),
-        Storage::Int64 | Storage::Double => buffer.extend_from_slice(&sized::<8>(value)),
+        Storage::Int32 | Storage::Float => buffer.extend_from_slice(&to_array::<4>(value)),
+        Storage::Int64 | Storage::Double => buffer.extend_from_slice(&to_array::<8>(value)),
         Storage::Fixed(_) => buffer.extend_from_slice(value),
         Storage::Variable => {
             buffer.extend_from_slice(&(value.len() as u32).to_le_bytes());
@@ -124,15 +124,16 @@ fn append_prefix(buffer: &mut Vec<u8>, bytes: &[u8], length: usize) {
     }
 }
 
-/// The cells of one leaf.
+/// The cells of one leaf column.
 pub(super) struct Column {
     storage: Storage,
-    defined: i16,
+    max_definition: i16,
     definitions: Vec<i16>,
     repetitions: Vec<i16>,
     values: Vec<u8>,
 }
 
+/// One value or null of a leaf column, with its Parquet definition and repetition levels.
 #[derive(Clone, Copy)]
 pub(super) struct Cell<'a> {
     pub(super) definition: i16,
@@ -141,10 +142,10 @@ pub(super) struct Cell<'a> {
 }
 
 impl Column {
-    pub(super) fn new(storage: Storage, defined: i16) -> Self {
+    pub(super) fn new(storage: Storage, max_definition: i16) -> Self {
         Self {
             storage,
-            defined,
+            max_definition,
             definitions: Vec::new(),
             repetitions: Vec::new(),
             values: Vec::new(),
@@ -162,7 +163,7 @@ impl Column {
     pub(super) fn cells(&self) -> impl Iterator<Item = Cell<'_>> {
         let mut rest = &self.values[..];
         self.definitions.iter().zip(&self.repetitions).map(move |(&definition, &repetition)| {
-            let value = (definition == self.defined)
+            let value = (definition == self.max_definition)
                 .then(|| &self.storage.take(&mut rest)[self.storage.prefix()..]);
             Cell { definition, repetition, value }
         })
@@ -193,7 +194,7 @@ impl Column {
     }
 
     pub(super) fn write(self, writer: &mut ColumnWriter<'_>) -> Result<(), Error> {
-        let Self { storage, defined, definitions, repetitions, values } = self;
+        let Self { storage, max_definition, definitions, repetitions, values } = self;
         let values = Bytes::from(values);
         let mut rest = &values[..];
         let mut start = 0;
@@ -201,13 +202,13 @@ impl Column {
             // A batch must end with a row.
             let mut end = definitions.len().min(start + BATCH);
             end += repetitions[end..].iter().take_while(|level| **level != 0).count();
-            let count = definitions[start..end].iter().filter(|level| **level == defined).count();
-            let taken = (0..count).map(|_| &storage.take(&mut rest)[storage.prefix()..]);
+            let count = definitions[start..end].iter().filter(|level| **level == max_definition).count();
+            let batch_values = (0..count).map(|_| &storage.take(&mut rest)[storage.prefix()..]);
             let shared = |value| ByteArray::from(values.slice_ref(value));
             macro_rules! write_as {
                 ($writer:ident, $convert:expr) => {
                     $writer.write_batch(
-                        &taken.map($convert).collect::<Vec<_>>(),
+                        &batch_values.map($convert).collect::<Vec<_>>(),
                         Some(&definitions[start..end]),
                         Some(&repetitions[start..end]),
                     )?
@@ -216,16 +217,16 @@ impl Column {
             match writer {
                 ColumnWriter::BoolColumnWriter(to) => write_as!(to, |bytes| bytes[0] != 0),
                 ColumnWriter::Int32ColumnWriter(to) => {
-                    write_as!(to, |bytes| i32::from_le_bytes(sized(bytes)))
+                    write_as!(to, |bytes| i32::from_le_bytes(to_array(bytes)))
                 }
                 ColumnWriter::Int64ColumnWriter(to) => {
-                    write_as!(to, |bytes| i64::from_le_bytes(sized(bytes)))
+                    write_as!(to, |bytes| i64::from_le_bytes(to_array(bytes)))
                 }
                 ColumnWriter::FloatColumnWriter(to) => {
-                    write_as!(to, |bytes| f32::from_le_bytes(sized(bytes)))
+                    write_as!(to, |bytes| f32::from_le_bytes(to_array(bytes)))
                 }
                 ColumnWriter::DoubleColumnWriter(to) => {
-                    write_as!(to, |bytes| f64::from_le_bytes(sized(bytes)))
+                    write_as!(to, |bytes| f64::from_le_bytes(to_array(bytes)))
                 }
                 ColumnWriter::ByteArrayColumnWriter(to) => write_as!(to, shared),
                 ColumnWriter::FixedLenByteArrayColumnWriter(to) => {
@@ -255,9 +256,9 @@ impl Column {
             Physical::FIXED_LEN_BYTE_ARRAY => Storage::Fixed(descriptor.type_length() as usize),
         };
         let mut column = Self::new(storage, descriptor.max_def_level());
-        let alone =
+        let standalone_chunk =
             chunk.clone().into_builder().set_dictionary_page_offset(None).set_data_page_offset(0);
-        let pages = SerializedPageReader::new(Arc::new(bytes), &alone.build()?, rows, None)?;
+        let pages = SerializedPageReader::new(Arc::new(bytes), &standalone_chunk.build()?, rows, None)?;
         match get_column_reader(Arc::clone(&descriptor), Box::new(pages)) {
             ColumnReader::BoolColumnReader(reader) => column.fill(reader),
             ColumnReader::Int32ColumnReader(reader) => column.fill(reader),
@@ -313,8 +314,8 @@ impl Column {
         let mut values = Vec::new();
         for value in self.cells().filter_map(|cell| cell.value) {
             let number = match self.storage {
-                Storage::Int32 => i32::from_le_bytes(sized(value)).into(),
-                _ => i64::from_le_bytes(sized(value)),
+                Storage::Int32 => i32::from_le_bytes(to_array(value)).into(),
+                _ => i64::from_le_bytes(to_array(value)),
             };
             values.extend_from_slice(&convert(number).to_le_bytes());
         }
@@ -322,6 +323,6 @@ impl Column {
     }
 }
 
-fn sized<const N: usize>(value: &[u8]) -> [u8; N] {
+fn to_array<const N: usize>(value: &[u8]) -> [u8; N] {
     value.try_into().expect("invariant: a value has the size of its storage")
 }

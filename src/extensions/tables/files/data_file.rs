@@ -22,7 +22,7 @@ pub(crate) enum Content {
     EqualityDeletes = 2,
 }
 
-/// The figures by which readers plan a scan.
+/// The statistics of a file, which readers use to plan a scan.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Metrics {
     pub(crate) rows: u64,
@@ -34,7 +34,7 @@ pub(crate) struct Metrics {
     pub(crate) split_offsets: Vec<u64>,
 }
 
-/// The figures of one primitive column.
+/// The statistics of one primitive column.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct ColumnMetrics {
     pub(crate) field_id: i32,

@@ -8,8 +8,8 @@ use super::Error;
 use parquet::file::statistics::{Statistics, ValueStatistics};
 
 /// The members of Thrift's union `ColumnOrder`: a field's header, and the ends of two structs.
-const TYPE_DEFINED: [u8; 3] = [0x1c, 0, 0];
-const TOTAL: [u8; 3] = [0x2c, 0, 0];
+const TYPE_DEFINED_ORDER: [u8; 3] = [0x1c, 0, 0];
+const TOTAL_ORDER: [u8; 3] = [0x2c, 0, 0];
 
 /// The end of the footer's struct, the footer's length, and `PAR1`.
 const TRAILER_BYTES: usize = 1 + 4 + 4;
@@ -19,12 +19,12 @@ const TRAILER_BYTES: usize = 1 + 4 + 4;
 pub(super) fn declare_type_defined(tail: &mut [u8], leaves: usize) -> Result<(), Error> {
     let unexpected = || Error("a footer has an unexpected form; this is a bug in Purlin".into());
     let end = tail.len().checked_sub(TRAILER_BYTES).ok_or_else(unexpected)?;
-    let start = end.checked_sub(leaves * TOTAL.len()).ok_or_else(unexpected)?;
+    let start = end.checked_sub(leaves * TOTAL_ORDER.len()).ok_or_else(unexpected)?;
     for order in tail[start..end].as_chunks_mut().0 {
-        if *order != TOTAL && *order != TYPE_DEFINED {
+        if *order != TOTAL_ORDER && *order != TYPE_DEFINED_ORDER {
             return Err(unexpected());
         }
-        *order = TYPE_DEFINED;
+        *order = TYPE_DEFINED_ORDER;
     }
     Ok(())
 }
@@ -32,14 +32,15 @@ pub(super) fn declare_type_defined(tail: &mut [u8], leaves: usize) -> Result<(),
 /// The statistics of a chunk under the type-defined order, or `None` if it has no floats.
 pub(super) fn type_defined(statistics: &Statistics) -> Option<Statistics> {
     match statistics {
-        Statistics::Float(values) => Some(Statistics::Float(bounded(values, -0.0, 0.0))),
-        Statistics::Double(values) => Some(Statistics::Double(bounded(values, -0.0, 0.0))),
+        Statistics::Float(values) => Some(Statistics::Float(with_safe_bounds(values, -0.0, 0.0))),
+        Statistics::Double(values) => Some(Statistics::Double(with_safe_bounds(values, -0.0, 0.0))),
         _ => None,
     }
 }
 
-/// Readers disagree on where a NaN sorts, so a chunk with one has no bounds. A bound of zero covers both zeros.
-fn bounded<T: Copy + PartialEq>(
+/// Readers disagree on where a NaN sorts, so a chunk with one has no bounds. A bound of zero covers
+/// both zeros.
+fn with_safe_bounds<T: Copy + PartialEq>(
     values: &ValueStatistics<T>,
     negative_zero: T,
     positive_zero: T,

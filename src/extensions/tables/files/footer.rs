@@ -113,7 +113,7 @@ impl Footer {
     /// Estimates the memory that a row group takes once it is decoded into cells.
     pub(crate) fn decoded_bytes(&self, group: usize) -> usize {
         let sizes = self.0.row_group(group).columns().iter().map(|chunk| {
-            let (each, further) = match chunk.column_type() {
+            let (bytes_per_value, variable_bytes) = match chunk.column_type() {
                 Physical::BYTE_ARRAY => (
                     4,
                     chunk.unencoded_byte_array_data_bytes().unwrap_or(chunk.uncompressed_size()),
@@ -121,7 +121,7 @@ impl Footer {
                 Physical::FIXED_LEN_BYTE_ARRAY => (chunk.column_descr().type_length().into(), 0),
                 _ => (8, 0),
             };
-            chunk.num_values().saturating_mul(4 + each).saturating_add(further) as usize
+            chunk.num_values().saturating_mul(4 + bytes_per_value).saturating_add(variable_bytes) as usize
         });
         sizes.fold(0, usize::saturating_add)
     }

@@ -1,7 +1,7 @@
 //! The hash of a row's key, which is the same for a new row and for one in any engine's file.
 
 use super::{Error, Footer, Storage};
-use crate::types::{Field, Incompatible, Reserved, Scalar, Schema, Type};
+use crate::types::{Field, IncompatibleSchema, ReservedColumn, Scalar, Schema, Type};
 use aws_lc_rs::digest::{SHA256, digest};
 use bytes::Bytes;
 use std::ops::Range;
@@ -11,11 +11,11 @@ use std::ops::Range;
 pub(crate) struct Key(Vec<Field>);
 
 impl Key {
-    pub(crate) fn new(schema: &Schema, names: &[String]) -> Result<Self, Incompatible> {
+    pub(crate) fn new(schema: &Schema, names: &[String]) -> Result<Self, IncompatibleSchema> {
         let column = |name: &String| {
             let cause = match schema.fields.iter().find(|field| field.has_name(name)) {
                 None => "does not exist; declare it in `columns`, or correct `key`".to_owned(),
-                Some(_) if Reserved::named(name).is_some() => {
+                Some(_) if ReservedColumn::named(name).is_some() => {
                     "is not part of the value; correct `key`".to_owned()
                 }
                 // A float cannot be a key, because its value changes when its column is widened.
@@ -26,7 +26,7 @@ impl Key {
                 }
                 Some(field) => return Ok(field.known_as(name)),
             };
-            Err(Incompatible(format!("the key column {name:?} {cause}")))
+            Err(IncompatibleSchema(format!("the key column {name:?} {cause}")))
         };
         names.iter().map(column).collect::<Result<_, _>>().map(Self)
     }
@@ -78,8 +78,8 @@ impl Footer {
         key.0.iter().filter_map(|column| self.column_ranges(group, column).pop()).collect()
     }
 
-    /// The hash of each row in a row group. A column that the file lacks has its value in `constants`,
-    /// by field id, or else is null.
+    /// The hash of each row in a row group. A column that the file lacks has its value in
+    /// `constants`, by field id, or else is null.
     pub(crate) fn key_hashes(
         &self,
         group: usize,

@@ -2,7 +2,7 @@
 
 use super::{Codec, metrics};
 use crate::types::{
-    Field, Incompatible, Reserved, Scalar, Schema, Type, decimal_bytes, decimal_from_bytes,
+    Field, IncompatibleSchema, ReservedColumn, Scalar, Schema, Type, decimal_bytes, decimal_from_bytes,
 };
 use parquet::basic::{LogicalType, Repetition, TimeUnit, Type as Physical};
 use parquet::errors::ParquetError;
@@ -10,13 +10,14 @@ use parquet::file::properties::{EnabledStatistics, WriterProperties};
 use parquet::schema::types::{SchemaDescriptor, Type as Node, TypePtr};
 use std::sync::Arc;
 
-/// A cell names its column in two bytes.
+/// The most leaf columns of a table. A cell stores its column's index in two bytes.
 const LEAVES_MAX: usize = u16::MAX as usize;
 
-/// Metrics for more columns would make manifests large. Java has the same default.
-const MEASURED_LEAVES_MAX: usize = 100;
+/// How many leaf columns get metrics. More would make manifests large. Java has the same default.
+const METRICS_LEAVES_MAX: usize = 100;
 
-/// A column with more distinct values is left to zstd, which is faster than a large dictionary.
+/// The largest dictionary of a column. A column with more distinct values relies on zstd, which is
+/// faster than a large dictionary.
 const DICTIONARY_BYTES_MAX: usize = 64 << 10;
 
 /// A schema, with its primitive columns in depth-first order. All its files share it.
@@ -36,7 +37,7 @@ pub(crate) struct Leaf {
     pub(crate) kind: Type,
     pub(crate) storage: Storage,
     /// The definition level of a cell that has a value.
-    pub(super) defined: u8,
+    pub(super) max_definition: u8,
     /// Whether it is within a list or a map.
     pub(crate) is_repeated: bool,
     pub(super) has_metrics: bool,
@@ -56,18 +57,18 @@ pub(crate) enum Storage {
 }
 
 impl Layout {
-    pub(crate) fn new(schema: &Schema) -> Result<Arc<Self>, Incompatible> {
+    pub(crate) fn new(schema: &Schema) -> Result<Arc<Self>, IncompatibleSchema> {
         let mut leaves = Vec::new();
         let root = nodes(&schema.fields, 0, false, &mut leaves)
             .and_then(|fields| Node::group_type_builder("table").with_fields(fields).build())
-            .map_err(|error| Incompatible(format!("the table cannot be written: {error}")))?;
+            .map_err(|error| IncompatibleSchema(format!("the table cannot be written: {error}")))?;
         if leaves.len() > LEAVES_MAX {
-            return Err(Incompatible(format!("the table has more than {LEAVES_MAX} columns")));
+            return Err(IncompatibleSchema(format!("the table has more than {LEAVES_MAX} columns")));
         }
-        let reserved = schema.fields.iter().filter(|field| Reserved::named(&field.name).is_some());
+        let reserved = schema.fields.iter().filter(|field| ReservedColumn::named(&field.name).is_some());
         let reserved: Vec<i32> = reserved.map(|field| field.id).collect();
         for (index, leaf) in leaves.iter_mut().filter(|leaf| !leaf.is_repeated).enumerate() {
-            leaf.has_metrics = index < MEASURED_LEAVES_MAX || reserved.contains(&leaf.id);
+            leaf.has_metrics = index < METRICS_LEAVES_MAX || reserved.contains(&leaf.id);
         }
         let descriptor = SchemaDescriptor::new(Arc::new(root));
         let schema_json = schema.to_json().to_string();
@@ -121,17 +122,17 @@ fn nodes(
     is_repeated: bool,
     leaves: &mut Vec<Leaf>,
 ) -> Result<Vec<TypePtr>, ParquetError> {
-    let mut built = Vec::new();
+    let mut parquet_nodes = Vec::new();
     for field @ Field { id, name, required, kind, .. } in fields {
-        let defined = parent_level + u8::from(!required);
+        let max_definition = parent_level + u8::from(!required);
         let repetition = if *required { Repetition::REQUIRED } else { Repetition::OPTIONAL };
         let group = Node::group_type_builder(name).with_repetition(repetition).with_id(Some(*id));
-        built.push(Arc::new(match kind {
+        parquet_nodes.push(Arc::new(match kind {
             Type::Struct(inner) if inner.is_empty() => {
                 return Err(ParquetError::General(format!("column {name:?} is an empty struct")));
             }
             Type::Struct(inner) => {
-                group.with_fields(nodes(inner, defined, is_repeated, leaves)?).build()?
+                group.with_fields(nodes(inner, max_definition, is_repeated, leaves)?).build()?
             }
             Type::List(_) | Type::Map(_) => {
                 let (logical, name) = match kind {
@@ -140,7 +141,7 @@ fn nodes(
                 };
                 let entry = Node::group_type_builder(name)
                     .with_repetition(Repetition::REPEATED)
-                    .with_fields(nodes(kind.children(), defined + 1, true, leaves)?)
+                    .with_fields(nodes(kind.children(), max_definition + 1, true, leaves)?)
                     .build()?;
                 group.with_logical_type(Some(logical)).with_fields(vec![Arc::new(entry)]).build()?
             }
@@ -148,12 +149,12 @@ fn nodes(
                 let id = *id;
                 let storage = Storage::of(kind);
                 let kind = kind.clone();
-                leaves.push(Leaf { id, kind, storage, defined, is_repeated, has_metrics: false });
+                leaves.push(Leaf { id, kind, storage, max_definition, is_repeated, has_metrics: false });
                 primitive(field, repetition)?
             }
         }));
     }
-    Ok(built)
+    Ok(parquet_nodes)
 }
 
 fn primitive(field: &Field, repetition: Repetition) -> Result<Node, ParquetError> {
@@ -202,7 +203,7 @@ impl Storage {
         }
     }
 
-    /// The bytes in a buffer before a value.
+    /// The size of the length prefix that precedes a value in a buffer.
     pub(super) fn prefix(self) -> usize {
         if self == Self::Variable { 4 } else { 0 }
     }
@@ -235,7 +236,7 @@ impl Storage {
         }
     }
 
-    /// `None` if the bytes are no value of `kind`.
+    /// Decodes a stored value. Returns `None` if the bytes are not a value of `kind`.
     pub(crate) fn scalar(self, kind: &Type, value: &[u8]) -> Option<Scalar> {
         match kind {
             Type::Decimal { .. } => self.integer(kind, value).map(Scalar::Decimal),

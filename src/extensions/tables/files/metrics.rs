@@ -11,7 +11,7 @@ use parquet::file::statistics::Statistics;
 use std::collections::BTreeMap;
 
 /// The exact statistics of the chunks for which the footer has looser ones, by row group and leaf.
-pub(super) type Withheld = BTreeMap<(usize, usize), Statistics>;
+pub(super) type ExactStatistics = BTreeMap<(usize, usize), Statistics>;
 
 /// The most characters or bytes that a bound has, as in Iceberg's default `truncate(16)`.
 const BOUND_LENGTH_MAX: usize = 16;
@@ -29,7 +29,7 @@ pub(super) fn has_safe_bounds(kind: &Type) -> bool {
 pub(super) fn of(
     layout: &Layout,
     groups: &[RowGroupMetaData],
-    withheld: &Withheld,
+    exact_statistics: &ExactStatistics,
     bytes: u64,
 ) -> Metrics {
     let measured = layout.leaves().iter().enumerate().filter(|(_, leaf)| leaf.has_metrics);
@@ -37,7 +37,7 @@ pub(super) fn of(
         rows: groups.iter().map(|group| group.num_rows().unsigned_abs()).sum(),
         bytes,
         columns: measured
-            .filter_map(|(index, leaf)| of_column(groups, withheld, index, leaf))
+            .filter_map(|(index, leaf)| of_column(groups, exact_statistics, index, leaf))
             .collect(),
         split_offsets: groups.iter().map(|group| chunk_range(group.column(0)).start).collect(),
     }
@@ -45,7 +45,7 @@ pub(super) fn of(
 
 fn of_column(
     groups: &[RowGroupMetaData],
-    withheld: &Withheld,
+    exact_statistics: &ExactStatistics,
     index: usize,
     leaf: &Leaf,
 ) -> Option<ColumnMetrics> {
@@ -57,7 +57,7 @@ fn of_column(
     };
     let mut extremes = Vec::new();
     for (number, chunk) in groups.iter().map(|group| group.column(index)).enumerate() {
-        let statistics = withheld.get(&(number, index)).or(chunk.statistics())?;
+        let statistics = exact_statistics.get(&(number, index)).or(chunk.statistics())?;
         let values = chunk.num_values().unsigned_abs();
         let nulls = statistics.null_count_opt()?;
         let nans = if is_float && values > nulls { statistics.nan_count_opt()? } else { 0 };

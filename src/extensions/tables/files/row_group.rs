@@ -95,7 +95,7 @@ impl RowGroup {
         if self.columns.is_empty() {
             let leaves = self.layout.leaves().iter();
             self.columns =
-                leaves.map(|leaf| Column::new(leaf.storage, leaf.defined.into())).collect();
+                leaves.map(|leaf| Column::new(leaf.storage, leaf.max_definition.into())).collect();
         }
         self.earlier_bytes = self.bytes();
         for block in self.blocks.drain(..).chain([take(&mut self.last_block)]) {

@@ -9,7 +9,7 @@ use parquet::schema::types::Type as Node;
 
 /// The cells of one value in one leaf, of which there is at least one.
 #[derive(Clone, Copy)]
-struct Run<'a> {
+struct LeafCells<'a> {
     storage: Storage,
     cells: &'a [Cell<'a>],
 }
@@ -33,7 +33,7 @@ impl Footer {
         }
         let cells: Vec<Vec<Cell<'_>>> = leaves.iter().map(|leaf| leaf.cells().collect()).collect();
         let runs =
-            leaves.iter().zip(&cells).map(|(leaf, cells)| Run { storage: leaf.storage(), cells });
+            leaves.iter().zip(&cells).map(|(leaf, cells)| LeafCells { storage: leaf.storage(), cells });
         let all = split(&runs.collect::<Vec<_>>(), 0);
         let node = self.descriptor().get_column_root(first);
         let values = rows
@@ -45,30 +45,31 @@ impl Footer {
     }
 }
 
-/// The items of a list at `depth`, or the rows for 0.
-fn split<'a>(runs: &[Run<'a>], depth: i16) -> Vec<Vec<Run<'a>>> {
-    let mut items: Vec<Vec<Run<'a>>> = Vec::new();
+/// Splits the cells into the items of a list at `depth`, or into rows if `depth` is 0.
+fn split<'a>(runs: &[LeafCells<'a>], depth: i16) -> Vec<Vec<LeafCells<'a>>> {
+    let mut items: Vec<Vec<LeafCells<'a>>> = Vec::new();
     for run in runs {
         for (index, cells) in run.cells.chunk_by(|_, next| next.repetition > depth).enumerate() {
             items.resize_with(items.len().max(index + 1), Vec::new);
-            items[index].push(Run { cells, ..*run });
+            items[index].push(LeafCells { cells, ..*run });
         }
     }
     items
 }
 
-/// `runs` has one item for each leaf of `node`. The levels are those of its parent.
+/// Renders one value as JSON. `runs` has one item for each leaf of `node`, and the levels are those
+/// of the node's parent.
 fn json_of(
     mapping: &NameMapping,
     node: &Node,
     kind: &Type,
-    runs: &[Run<'_>],
-    defined: i16,
+    runs: &[LeafCells<'_>],
+    definition_level: i16,
     depth: i16,
 ) -> Option<String> {
-    let defined = defined + i16::from(node.is_optional());
+    let definition_level = definition_level + i16::from(node.is_optional());
     let first = runs.first()?.cells.first()?;
-    if first.definition < defined {
+    if first.definition < definition_level {
         return Some("null".to_owned());
     }
     if kind.is_primitive() {
@@ -78,7 +79,7 @@ fn json_of(
             && (*kind == Type::Boolean || text.parse::<i64>().is_ok());
         return Some(match kind {
             _ if !is_bare => string(&text),
-            // Its year is outside 1 to 9999.
+            // A date or time prints as a bare number if its year is outside 1 to 9999.
             Type::Date => format!("\"{text} d\""),
             Type::Time | Type::Timestamp | Type::Timestamptz => format!("\"{text} us\""),
             _ => text,
@@ -88,11 +89,11 @@ fn json_of(
     if let Type::Struct(fields) = kind {
         for (child, runs) in children(node, runs)? {
             if let Some(field) = fields.iter().find(|field| mapping.stores(child, field)) {
-                let value = json_of(mapping, child, &field.kind, runs, defined, depth)?;
+                let value = json_of(mapping, child, &field.kind, runs, definition_level, depth)?;
                 parts.push(format!("{}:{value}", string(&field.name)));
             }
         }
-    } else if first.definition > defined {
+    } else if first.definition > definition_level {
         let (entry, _) = children(node, runs)?.pop()?;
         if entry.get_basic_info().repetition() != Repetition::REPEATED {
             return None;
@@ -100,7 +101,7 @@ fn json_of(
         for item in split(runs, depth + 1) {
             let mut texts = Vec::new();
             for ((child, runs), field) in children(entry, &item)?.into_iter().zip(kind.children()) {
-                let text = json_of(mapping, child, &field.kind, runs, defined + 1, depth + 1)?;
+                let text = json_of(mapping, child, &field.kind, runs, definition_level + 1, depth + 1)?;
                 texts.push(if field.name == "key" && !text.starts_with('"') {
                     string(&text)
                 } else {
@@ -115,7 +116,7 @@ fn json_of(
 }
 
 /// The fields of a group, each with the runs of its own leaves.
-fn children<'a>(node: &'a Node, mut runs: &'a [Run<'a>]) -> Option<Vec<(&'a Node, &'a [Run<'a>])>> {
+fn children<'a>(node: &'a Node, mut runs: &'a [LeafCells<'a>]) -> Option<Vec<(&'a Node, &'a [LeafCells<'a>])>> {
     fn leaves(node: &Node) -> usize {
         if node.is_group() { node.get_fields().iter().map(|child| leaves(child)).sum() } else { 1 }
     }

@@ -1,6 +1,6 @@
 //! Writes a file from rows, or from the row groups of other files.
 
-use super::metrics::{self, Withheld};
+use super::metrics::{self, ExactStatistics};
 use super::{
     Codec, EncodedGroup, Error, Footer, Layout, Metrics, RowGroup, SCHEMA_KEY, float_order,
 };
@@ -30,7 +30,7 @@ pub(crate) struct FileWriter {
     /// The output, which is created with the first row group.
     file: Option<Box<SerializedFileWriter<Vec<u8>>>>,
     rows: u64,
-    withheld: Withheld,
+    exact_statistics: ExactStatistics,
 }
 
 impl FileWriter {
@@ -41,7 +41,7 @@ impl FileWriter {
             group: RowGroup::new(layout, codec),
             file: None,
             rows: 0,
-            withheld: Withheld::new(),
+            exact_statistics: ExactStatistics::new(),
         }
     }
 
@@ -139,7 +139,7 @@ impl FileWriter {
             let Some(exact) = closed.metadata.statistics() else { continue };
             let Some(stored) = float_order::type_defined(exact) else { continue };
             if stored != *exact {
-                self.withheld.insert((number, leaf), exact.clone());
+                self.exact_statistics.insert((number, leaf), exact.clone());
             }
             closed.metadata =
                 closed.metadata.clone().into_builder().set_statistics(stored).build()?;
@@ -165,7 +165,7 @@ impl FileWriter {
         let footer = file.finish()?;
         float_order::declare_type_defined(file.inner_mut(), leaves)?;
         let metrics =
-            metrics::of(&self.layout, footer.row_groups(), &self.withheld, self.written_bytes());
+            metrics::of(&self.layout, footer.row_groups(), &self.exact_statistics, self.written_bytes());
         assert_eq!(metrics.rows, self.rows, "positions must be those in the file");
         Ok((self.drain(), metrics))
     }

@@ -8,13 +8,14 @@ use std::io::{Read as _, Write as _};
 
 const MAGIC: &[u8] = b"Obj\x01";
 
-/// Ends each block. Nobody splits a manifest at this marker, so it need not be random.
+/// The sync marker that ends each block. No reader splits a manifest at it, so it need not be
+/// random.
 const MARKER: &[u8; 16] = b"\xf5purlin\x9c\x1b\xe0\x47\xd2\x8a\x36\xb9\x6d";
 
 /// A block is ended at this size.
 const BLOCK_BYTES: usize = 256 << 10;
 
-/// Largest block that is read. Some engines write a manifest as a single one.
+/// The largest block that is read. Some engines write a whole manifest as one block.
 const BLOCK_BYTES_MAX: usize = 256 << 20;
 
 /// A value, without its logical type.
@@ -44,8 +45,8 @@ impl Datum {
     /// Removes a record's field.
     pub(super) fn take(&mut self, id: i32) -> Self {
         let Self::Record(fields) = self else { return Self::Null };
-        let found = fields.iter_mut().find(|(field, _)| *field == id);
-        found.map_or(Self::Null, |(_, value)| std::mem::replace(value, Self::Null))
+        let candidate = fields.iter_mut().find(|(field, _)| *field == id);
+        candidate.map_or(Self::Null, |(_, value)| std::mem::replace(value, Self::Null))
     }
 
     pub(super) fn set(&mut self, id: i32, value: Self) {
@@ -92,7 +93,8 @@ impl Encoding {
         Self::of(&serde_json::from_slice(schema).ok()?, &mut BTreeMap::new())
     }
 
-    /// `sizes` has the `fixed` types so far. Iceberg refers to no other type by name.
+    /// Parses one type. `sizes` collects the `fixed` types by name, since Iceberg refers to no
+    /// other type by name.
     fn of<'a>(schema: &'a Value, sizes: &mut BTreeMap<&'a str, usize>) -> Option<Self> {
         if let Some(members) = schema.as_array() {
             return members
@@ -161,7 +163,8 @@ impl Encoding {
         self.decode(input).filter(|_| input.at > start)
     }
 
-    /// `None` if the value does not fit. A union must be null and one other type, in that order.
+    /// Encodes `datum`, or returns `None` if it does not fit. A union must be null and one other
+    /// type, in that order.
     pub(super) fn encode(&self, datum: &Datum, out: &mut Vec<u8>) -> Option<()> {
         match (self, datum) {
             (Self::Union(_), Datum::Null) => put_integer(0, out),
@@ -252,7 +255,8 @@ impl Input {
         self.take(length)
     }
 
-    /// The items in the next block of a list or map. A negative count is followed by a size.
+    /// Reads the number of items in the next block of a list or map. A negative count is followed
+    /// by a size.
     fn count(&mut self) -> Option<u64> {
         let count = self.integer()?;
         if count < 0 {
@@ -285,7 +289,7 @@ pub(super) fn read(file: Bytes, visit: &mut dyn FnMut(Datum) -> Option<()>) -> O
         for _ in 0..count {
             visit(encoding.decode_item(&mut block)?)?;
         }
-        input.take(marker.len()).filter(|found| *found == marker && block.is_empty())?;
+        input.take(marker.len()).filter(|candidate| *candidate == marker && block.is_empty())?;
     }
     Some(())
 }
@@ -312,7 +316,7 @@ fn decompress(codec: &[u8], block: Bytes) -> Option<Bytes> {
     Some(plain.into())
 }
 
-/// A file that is being written, with the one codec that every reader has.
+/// An Avro file that is being written. It uses deflate, which every reader supports.
 pub(super) struct Container {
     file: Vec<u8>,
     block: Vec<u8>,
@@ -434,8 +438,8 @@ mod tests {
         for _ in 0..500 {
             let mut container = Container::new(SCHEMA, &[]);
             container.push(&corrupt(encoded.clone()));
-            let found = records(corrupt(container.finish().into()).into());
-            assert!(found.is_none_or(|all| all.len() == 1), "PURLIN_TEST_SEED={seed}");
+            let candidate = records(corrupt(container.finish().into()).into());
+            assert!(candidate.is_none_or(|all| all.len() == 1), "PURLIN_TEST_SEED={seed}");
         }
     }
 }

@@ -8,10 +8,10 @@ use serde_json::{Value, json};
 /// Whether the metadata files that have left the table's log are deleted.
 pub(super) const PRUNE_PROPERTY: &str = "write.metadata.delete-after-commit.enabled";
 
-/// What a catalog says to a commit.
+/// A catalog's response to a commit.
 pub(super) enum CommitOutcome {
     Accepted(Metadata),
-    /// There is a newer base.
+    /// Another writer has committed since the base was read.
     Raced,
     /// The catalog rejects the request as invalid, for this cause.
     Refused(String),

@@ -1,6 +1,7 @@
-//! A change of a table's files, and whether it still applies after another writer's commit. Pure.
+//! A change of a table's files, and whether it still applies after another writer's commit. This
+//! module does no I/O.
 
-use super::contents::Contents;
+use super::contents::SnapshotContents;
 use crate::commit::Bug;
 use crate::files::{Content, DataFile};
 use crate::types::Schema;
@@ -39,7 +40,7 @@ impl Change {
     }
 
     /// Whether a change that was made for the files `planned` is right for the files `now`.
-    pub(super) fn applies(&self, planned: &Contents, now: &Contents) -> bool {
+    pub(super) fn applies(&self, planned: &SnapshotContents, now: &SnapshotContents) -> bool {
         let is_exclusive =
             self.exclusive || self.added.iter().any(|file| file.content != Content::Data);
         let changed = if planned.list == now.list { Vec::new() } else { planned.difference(now) };
@@ -51,7 +52,8 @@ impl Change {
             return true;
         }
         let removed: Vec<_> = now.files().filter(|file| paths.remove(&*file.path)).collect();
-        // A rollback can also take deletes away, or bring back a file that removed deletes apply to.
+        // A rollback can also take deletes away, or bring back a file that removed deletes apply
+        // to.
         let is_affected = removed.iter().any(|file| {
             changed.iter().any(|other| other.may_apply_to(file) || file.may_apply_to(other))
         });

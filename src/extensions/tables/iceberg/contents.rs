@@ -1,6 +1,6 @@
 //! The manifests and live files of one snapshot.
 
-use super::manifest::{self, Format, Group, Listed, LiveFile, Manifest};
+use super::manifest::{self, Format, ManifestGroup, ManifestListEntry, LiveFile, Manifest};
 use super::metadata::Metadata;
 use crate::store::Store;
 use bytes::Bytes;
@@ -24,7 +24,7 @@ const MERGED_MIN: usize = 10;
 const MANIFEST_BYTES: i64 = 2 << 20;
 
 #[derive(Clone, Default)]
-pub(super) struct Contents {
+pub(super) struct SnapshotContents {
     /// The URL of the manifest list. Empty without a snapshot.
     pub(super) list: String,
     pub(super) manifests: Vec<Arc<Manifest>>,
@@ -37,7 +37,7 @@ pub(super) struct Formats(BTreeMap<(i64, i32), Arc<Format>>);
 impl Formats {
     pub(super) fn get(&mut self, metadata: &Metadata, spec_id: i32) -> Result<Arc<Format>, Error> {
         Ok(Arc::clone(match self.0.entry((metadata.number("current-schema-id"), spec_id)) {
-            Entry::Occupied(known) => known.into_mut(),
+            Entry::Occupied(cached) => cached.into_mut(),
             Entry::Vacant(new) => new.insert(Arc::new(
                 Format::of(metadata, spec_id).map_err(|error| unwritable(&error))?,
             )),
@@ -61,32 +61,32 @@ pub(super) async fn fetch(store: &Store, urls: Vec<&str>) -> Result<Vec<Bytes>, 
     futures::future::try_join_all(reads).await
 }
 
-impl Contents {
+impl SnapshotContents {
     /// Loads the contents of the current snapshot. Only the manifests that `self` lacks are read.
     pub(super) async fn load(&self, store: &Store, metadata: &Metadata) -> Result<Self, Error> {
         let Some(list) = metadata.current().map(|snapshot| snapshot.manifest_list.clone()) else {
             return Ok(Self::default());
         };
-        let known: BTreeMap<&str, _> =
-            self.manifests.iter().map(|manifest| (manifest.listed.url(), manifest)).collect_tree();
+        let cached: BTreeMap<&str, _> =
+            self.manifests.iter().map(|manifest| (manifest.list_entry.url(), manifest)).collect_tree();
         let mut manifests = Vec::new();
         let mut unknown = Vec::new();
         let mut formats = Formats::default();
-        for listed in manifest::read_list(store.get(&list).await?).ok_or_else(|| corrupt(&list))? {
-            match known.get(listed.url()) {
-                Some(manifest) if manifest.listed.sequence() == listed.sequence() => {
+        for list_entry in manifest::read_list(store.get(&list).await?).ok_or_else(|| corrupt(&list))? {
+            match cached.get(list_entry.url()) {
+                Some(manifest) if manifest.list_entry.sequence() == list_entry.sequence() => {
                     manifests.push(Arc::clone(manifest))
                 }
-                _ => unknown.push(listed),
+                _ => unknown.push(list_entry),
             }
         }
         for batch in unknown.chunks(READS_MAX) {
-            let files = fetch(store, batch.iter().map(Listed::url).collect()).await?;
-            for (listed, file) in batch.iter().zip(files) {
-                let format = formats.get(metadata, listed.group().spec_id)?;
+            let files = fetch(store, batch.iter().map(ManifestListEntry::url).collect()).await?;
+            for (list_entry, file) in batch.iter().zip(files) {
+                let format = formats.get(metadata, list_entry.group().spec_id)?;
                 manifests.push(Arc::new(
-                    Manifest::read(listed.clone(), file, &format)
-                        .ok_or_else(|| corrupt(listed.url()))?,
+                    Manifest::read(list_entry.clone(), file, &format)
+                        .ok_or_else(|| corrupt(list_entry.url()))?,
                 ));
             }
         }
@@ -100,26 +100,26 @@ impl Contents {
     /// The files that only one of the two has.
     pub(super) fn difference<'a>(&'a self, other: &'a Self) -> Vec<&'a LiveFile> {
         let mut files = Vec::new();
-        for (one, other) in [(self, other), (other, self)] {
+        for (side, other) in [(self, other), (other, self)] {
             let paths: BTreeSet<&str> = other.files().map(|file| &*file.path).collect_tree();
             files.extend(
-                one.files().filter(|file| !paths.contains(&*file.path)).map(|file| &**file),
+                side.files().filter(|file| !paths.contains(&*file.path)).map(|file| &**file),
             );
         }
         files
     }
 
-    /// Sets of small manifests that should each become one.
+    /// Returns the sets of small manifests that should each be merged into one.
     pub(super) fn merges(&self, metadata: &Metadata) -> Vec<Vec<Arc<Manifest>>> {
-        let given = metadata.property("commit.manifest.min-count-to-merge");
-        let count_max = given.and_then(|text| text.parse().ok()).unwrap_or(MANIFESTS_MAX);
+        let configured = metadata.property("commit.manifest.min-count-to-merge");
+        let count_max = configured.and_then(|text| text.parse().ok()).unwrap_or(MANIFESTS_MAX);
         if self.manifests.len() <= count_max
             || metadata.flag("commit.manifest-merge.enabled") == Some(false)
         {
             return Vec::new();
         }
         let small =
-            self.manifests.iter().filter(|manifest| manifest.listed.bytes() < MANIFEST_BYTES / 2);
+            self.manifests.iter().filter(|manifest| manifest.list_entry.bytes() < MANIFEST_BYTES / 2);
         let mut bins = bins(small.cloned().collect());
         bins.retain(|bin| bin.len() > 1);
         if bins.iter().map(Vec::len).sum::<usize>() < MERGED_MIN.min(count_max) {
@@ -129,13 +129,13 @@ impl Contents {
     }
 }
 
-/// Divides manifests into sets that each fit into one.
+/// Packs manifests into sets whose entries fit into a single manifest.
 pub(super) fn bins(mut manifests: Vec<Arc<Manifest>>) -> Vec<Vec<Arc<Manifest>>> {
-    manifests.sort_dyn_by_key(|manifest| manifest.listed.group());
-    let mut bins: Vec<(Group, i64, Vec<_>)> = Vec::new();
+    manifests.sort_dyn_by_key(|manifest| manifest.list_entry.group());
+    let mut bins: Vec<(ManifestGroup, i64, Vec<_>)> = Vec::new();
     for manifest in manifests {
-        let group = manifest.listed.group();
-        let bytes = manifest.listed.bytes().clamp(0, MANIFEST_BYTES);
+        let group = manifest.list_entry.group();
+        let bytes = manifest.list_entry.bytes().clamp(0, MANIFEST_BYTES);
         match bins.last_mut() {
             Some((last, filled, bin)) if *last == group && *filled + bytes <= MANIFEST_BYTES => {
                 *filled += bytes;

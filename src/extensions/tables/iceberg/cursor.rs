@@ -1,6 +1,8 @@
-//! Reads JSON in one pass, and skips the objects whose text the caller knows. Pure.
+//! Reads JSON in one pass, and skips the objects whose text the caller knows. This module does no
+//! I/O.
 //!
-//! A catalog returns a table's whole history for each commit. Comparing it costs far less than parsing it.
+//! A catalog returns a table's whole history for each commit. Comparing it costs far less than
+//! parsing it.
 
 use serde::de::{DeserializeOwned, IgnoredAny};
 

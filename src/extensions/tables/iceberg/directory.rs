@@ -6,7 +6,7 @@
 use super::catalog::{Catalog, CommitOutcome, NewTable, PRUNE_PROPERTY};
 use super::metadata::{Metadata, Update};
 use super::view::POSITION_PREFIX;
-use crate::commit::{Instance, VERSIONS_KEPT, Versions};
+use crate::commit::{WriterInstance, VERSIONS_KEPT, Versions};
 use crate::store::{Store, is_below};
 use purlin_pipelines::{Error, Reply};
 
@@ -21,12 +21,12 @@ pub(super) struct Directory {
     store: Store,
     url: String,
     versions: Versions,
-    instance: Instance,
+    instance: WriterInstance,
     /// Whether the base is this writer's commit, which the hint cannot name yet.
     has_committed: bool,
     has_removed_unfinished: bool,
     /// The first version that a pipeline wrote, once it was looked for.
-    first_own: Option<u64>,
+    first_pipeline_version: Option<u64>,
 }
 
 /// How many metadata versions stay, including the current one.
@@ -39,7 +39,7 @@ fn versions_kept(metadata: &Metadata) -> u64 {
 
 /// Whether a catalog named the file, as in `00012-UUID.metadata.json`. A temporary file's bare UUID
 /// has its first dash after 8 digits.
-fn is_of_catalog(name: &str) -> bool {
+fn is_named_by_catalog(name: &str) -> bool {
     name.split_once('-')
         .is_some_and(|(number, _)| (5..8).contains(&number.len()) && number.parse::<u32>().is_ok())
 }
@@ -49,7 +49,7 @@ fn has_position(version: &[u8]) -> bool {
 }
 
 impl Directory {
-    pub(super) fn new(store: &Store, url: &str, instance: &Instance) -> Self {
+    pub(super) fn new(store: &Store, url: &str, instance: &WriterInstance) -> Self {
         Self {
             store: store.clone(),
             url: url.to_owned(),
@@ -57,11 +57,11 @@ impl Directory {
             instance: instance.clone(),
             has_committed: false,
             has_removed_unfinished: false,
-            first_own: None,
+            first_pipeline_version: None,
         }
     }
 
-    fn refusal(&self, cause: &str) -> Error {
+    fn fatal_error(&self, cause: &str) -> Error {
         Error::Fatal(format!("table {} {cause}", self.url))
     }
 }
@@ -70,25 +70,26 @@ impl Catalog for Directory {
     fn load<'a>(&'a mut self, known: Option<&'a Metadata>) -> Reply<'a, Option<Metadata>> {
         Box::pin(async move {
             let Some(content) = self.versions.load().await? else {
-                if !self.versions.others().is_empty() {
-                    return Err(self.refusal("has the metadata files of a catalog, or compressed ones; set `catalog` and `table` instead of `url`"));
+                if !self.versions.other_files().is_empty() {
+                    return Err(self.fatal_error("has the metadata files of a catalog, or compressed ones; set `catalog` and `table` instead of `url`"));
                 }
                 return Ok(None);
             };
-            // Two histories would share files, and the upkeep of each would delete those of the other.
-            if let Some(name) = self.versions.others().iter().find(|name| is_of_catalog(name)) {
-                return Err(self.refusal(&format!(
+            // Two histories would share files, and the upkeep of each would delete those of the
+            // other.
+            if let Some(name) = self.versions.other_files().iter().find(|name| is_named_by_catalog(name)) {
+                return Err(self.fatal_error(&format!(
                     "was changed by a catalog, which wrote metadata/{}; set `catalog` and `table` instead of `url`, or remove such files if no catalog has the table any more",
                     name.escape_debug()
                 )));
             }
             let metadata =
                 Metadata::parse(std::str::from_utf8(&content).unwrap_or_default(), known);
-            let metadata = metadata.map_err(|cause| self.refusal(&cause))?;
+            let metadata = metadata.map_err(|cause| self.fatal_error(&cause))?;
             // The upkeep of a copy would delete files of the original.
             let location = metadata.string("location");
             if !is_below(&format!("{location}/metadata"), &self.url) {
-                return Err(self.refusal(&format!(
+                return Err(self.fatal_error(&format!(
                     "was copied or moved from {}, where its files are still expected; use that `url`, or an empty directory",
                     location.escape_debug()
                 )));
@@ -114,7 +115,7 @@ impl Catalog for Directory {
     ) -> Reply<'a, CommitOutcome> {
         Box::pin(async {
             // A clock that has been corrected would otherwise date every snapshot too early.
-            if self.instance.has_lead() {
+            if self.instance.is_clock_ahead() {
                 self.probe().await?;
             }
             let mut next = base.clone();
@@ -136,8 +137,8 @@ impl Catalog for Directory {
 
     fn probe(&self) -> Reply<'_, ()> {
         Box::pin(async {
-            if let Some(lead_ms) = self.versions.probe(&self.instance).await? {
-                self.instance.note_lead(lead_ms, "store");
+            if let Some(skew_ms) = self.versions.probe(&self.instance).await? {
+                self.instance.record_clock_skew(skew_ms, "store");
             }
             Ok(())
         })
@@ -170,17 +171,18 @@ impl Catalog for Directory {
     fn prune<'a>(&'a mut self, current: &'a Metadata) -> Reply<'a, ()> {
         Box::pin(async {
             if !self.has_removed_unfinished {
-                let is_dead = |name: &str| name == HINT || self.versions.is_superseded(name);
-                self.store.remove_unfinished(self.versions.directory(), &is_dead).await?;
+                let is_obsolete = |name: &str| name == HINT || self.versions.is_superseded(name);
+                self.store.remove_unfinished(self.versions.directory(), &is_obsolete).await?;
                 self.has_removed_unfinished = true;
             }
-            let first = match (current.flag(PRUNE_PROPERTY), self.first_own) {
+            let first = match (current.flag(PRUNE_PROPERTY), self.first_pipeline_version) {
                 (Some(false), _) => return Ok(()),
                 (Some(true), _) => 0,
-                // Another engine has created the table, and nobody has asked to delete its versions.
+                // Another engine has created the table, and nobody has asked to delete its
+                // versions.
                 (None, Some(first)) => first,
                 (None, None) => {
-                    *self.first_own.insert(self.versions.first_with(has_position).await?)
+                    *self.first_pipeline_version.insert(self.versions.first_matching(has_position).await?)
                 }
             };
             self.versions.prune(first, versions_kept(current)).await

@@ -1,14 +1,14 @@
-//! Whose history a table has, and whether upkeep may expire it.
+//! Finds out which snapshots pipelines have written, and which ones upkeep may expire.
 //!
-//! The snapshots of other engines stay unless the user has handed them over, by the setting
-//! `expire_history` or by giving the table a limit for its history. Until then, every snapshot after
-//! one of theirs stays too, because time travel cannot cross a gap.
+//! The snapshots of other engines stay unless the user allows their expiry, by the setting
+//! `expire_history` or by giving the table a limit for its history. Until then, every later
+//! snapshot stays too, because time travel cannot cross a gap.
 
 use super::metadata::{Metadata, Snapshot, Update};
 use super::references::References;
 use super::retention::{self, AGE_PROPERTY, COUNT_PROPERTY, DAY_MS};
-use super::view::{POSITION_PREFIX, View};
-use crate::commit::Names;
+use super::view::{POSITION_PREFIX, TableView};
+use crate::commit::FileNames;
 use crate::store::is_below;
 use purlin_base::ordered::SortDyn as _;
 use purlin_pipelines::Error;
@@ -18,16 +18,16 @@ use purlin_pipelines::Error;
 const USUAL_PAUSE_MS_MAX: i64 = 7 * DAY_MS;
 
 /// What upkeep may delete from one version of a table.
-pub(super) struct Custody {
+pub(super) struct HistoryOwnership {
     /// The file names of every pipeline that has written to the table.
-    pipelines: Vec<Names>,
+    pipelines: Vec<FileNames>,
     /// Whether the user lets upkeep expire the snapshots of other engines.
-    is_handed_over: bool,
+    may_expire_foreign: bool,
 }
 
-impl Custody {
+impl HistoryOwnership {
     /// `setting` is the value of `expire_history`.
-    pub(super) fn of(view: &View, setting: Option<bool>) -> Self {
+    pub(super) fn of(view: &TableView, setting: Option<bool>) -> Self {
         let metadata = view.metadata();
         let table = metadata.string("table-uuid");
         let names = metadata.properties().filter_map(|(key, _)| key.strip_prefix(POSITION_PREFIX));
@@ -35,21 +35,21 @@ impl Custody {
             [AGE_PROPERTY, COUNT_PROPERTY].iter().any(|key| metadata.property(key).is_some());
         Self {
             pipelines: names
-                .map(|name| Names::new(name, &table, 0, &view.access.instance))
+                .map(|name| FileNames::new(name, &table, 0, &view.access.instance))
                 .collect(),
-            is_handed_over: setting.unwrap_or(has_limit),
+            may_expire_foreign: setting.unwrap_or(has_limit),
         }
     }
 
     /// Whether a pipeline wrote the file.
-    pub(super) fn is_ours(&self, url: &str) -> bool {
+    pub(super) fn is_written_by_pipeline(&self, url: &str) -> bool {
         self.pipelines.iter().any(|names| names.label(url).is_some())
     }
 
     /// Whether a file may be deleted once expiry has removed the last snapshot that led to it.
     /// Imported files, which are elsewhere, have other users.
     pub(super) fn may_delete(&self, url: &str, location: &str) -> bool {
-        is_below(url, location) && (self.is_handed_over || self.is_ours(url))
+        is_below(url, location) && (self.may_expire_foreign || self.is_written_by_pipeline(url))
     }
 
     /// The snapshots that other engines have written.
@@ -58,20 +58,20 @@ impl Custody {
         metadata: &'a Metadata,
     ) -> impl Iterator<Item = &'a Snapshot> {
         let snapshots = metadata.snapshots().iter().map(|snapshot| &**snapshot);
-        snapshots.filter(|snapshot| !self.is_ours(&snapshot.manifest_list))
+        snapshots.filter(|snapshot| !self.is_written_by_pipeline(&snapshot.manifest_list))
     }
 
     /// The time from which the ages of snapshots are measured. A long pause between snapshots may
     /// be a clock that has jumped ahead, so it is subtracted until the snapshot after it has
     /// reached the age limit.
-    pub(super) fn time_of_expiry(&self, metadata: &Metadata, now_ms: i64) -> i64 {
+    pub(super) fn expiry_reference_ms(&self, metadata: &Metadata, now_ms: i64) -> i64 {
         let recent_from = now_ms.saturating_sub(retention::age_ms(metadata));
         let mut snapshots = metadata.snapshots().to_vec();
         snapshots.sort_dyn_by_key(|snapshot| snapshot.sequence);
         let pause_ms = snapshots.windows(2).rev().find_map(|pair| {
             let pause_ms = pair[1].timestamp_ms.saturating_sub(pair[0].timestamp_ms);
             let is_recent = (recent_from..=now_ms).contains(&pair[1].timestamp_ms);
-            (is_recent && pause_ms > USUAL_PAUSE_MS_MAX && self.is_ours(&pair[0].manifest_list))
+            (is_recent && pause_ms > USUAL_PAUSE_MS_MAX && self.is_written_by_pipeline(&pair[0].manifest_list))
                 .then_some(pause_ms)
         });
         now_ms.saturating_sub(pause_ms.unwrap_or(0))
@@ -79,7 +79,7 @@ impl Custody {
 
     /// The sequence number from which on every snapshot stays.
     pub(super) fn kept_from(&self, metadata: &Metadata) -> Option<i64> {
-        if self.is_handed_over {
+        if self.may_expire_foreign {
             return None;
         }
         self.foreign(metadata).map(|snapshot| snapshot.sequence).min()
@@ -87,10 +87,10 @@ impl Custody {
 }
 
 /// What `check` says about the snapshots of other engines, if there are any.
-pub(super) async fn outlook(view: &View, setting: Option<bool>) -> Option<String> {
-    let custody = Custody::of(view, setting);
+pub(super) async fn describe_foreign_snapshots(view: &TableView, setting: Option<bool>) -> Option<String> {
+    let ownership = HistoryOwnership::of(view, setting);
     let before = view.metadata();
-    let foreign = custody.foreign(before).count();
+    let foreign = ownership.foreign(before).count();
     if foreign == 0 || before.flag("gc.enabled") == Some(false) {
         return None;
     }
@@ -103,14 +103,14 @@ pub(super) async fn outlook(view: &View, setting: Option<bool>) -> Option<String
         }
         after.apply(&updates, now_ms);
     }
-    let expired = foreign - custody.foreign(&after).count();
+    let expired = foreign - ownership.foreign(&after).count();
     // A run works without the files of old snapshots, so `check` does too.
-    let files = match if expired > 0 { dead_files(view, &after).await } else { Ok(0) } {
+    let files = match if expired > 0 { count_unreferenced_files(view, &after).await } else { Ok(0) } {
         Ok(count) => format!("{count} data files"),
         Err(error) => format!("data files that cannot be counted ({error})"),
     };
     let loss = format!("expire {expired} of them now, and delete {files}");
-    Some(if custody.is_handed_over {
+    Some(if ownership.may_expire_foreign {
         format!(
             "snapshots of other engines: {foreign}; upkeep will {loss}; to keep them, set `expire_history = false`"
         )
@@ -121,11 +121,11 @@ pub(super) async fn outlook(view: &View, setting: Option<bool>) -> Option<String
     })
 }
 
-/// The number of data files that go if the table keeps only the snapshots of `after`.
-async fn dead_files(view: &View, after: &Metadata) -> Result<usize, Error> {
+/// Counts the data files that would be deleted if the table kept only the snapshots of `after`.
+async fn count_unreferenced_files(view: &TableView, after: &Metadata) -> Result<usize, Error> {
     let mut references = References::default();
     let location = view.location();
-    while !references.follow(&view.access.store, view.metadata()).await? {}
-    let dead = references.release(after).into_iter().flat_map(|(_, files)| files);
-    Ok(dead.filter(|url| is_below(url, &location) && !url.ends_with(".avro")).count())
+    while !references.read_new_snapshots(&view.access.store, view.metadata()).await? {}
+    let unreferenced = references.release(after).into_iter().flat_map(|(_, files)| files);
+    Ok(unreferenced.filter(|url| is_below(url, &location) && !url.ends_with(".avro")).count())
 }

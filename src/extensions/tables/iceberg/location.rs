@@ -3,10 +3,10 @@
 use super::Table;
 use super::catalog::{Catalog, NewTable};
 use super::directory::Directory;
-use super::properties::{self, Host, with_defaults};
+use super::properties::{self, CatalogKind, with_defaults};
 use super::rest::{Login, Rest, RestSettings};
-use super::view::Access;
-use crate::commit::{CLOCK_TOLERANCE_MS, Instance, span};
+use super::view::TableAccess;
+use crate::commit::{CLOCK_TOLERANCE_MS, WriterInstance, format_skew};
 use crate::store::{Store, is_below, parse_url};
 use crate::types::{PartitionSpec, Schema};
 use purlin_pipelines::{Error, Reply, Settings};
@@ -14,23 +14,24 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
-/// Where a table is. Clones share one `Instance`, and so count as one writer. It prints without
-/// secrets.
+/// Where a table is. Clones share one `WriterInstance`, and so count as one writer. It prints
+/// without secrets.
 #[derive(Clone)]
 pub(crate) struct Location {
     kind: LocationKind,
     instance_credentials: bool,
-    instance: Instance,
+    instance: WriterInstance,
 }
 
 /// What a pipeline file says about a table's properties and upkeep.
 #[derive(Clone)]
-pub(crate) struct Policy {
+pub(crate) struct TablePolicy {
     /// The properties that a new table gets.
     pub(crate) properties: BTreeMap<String, String>,
     /// Whether the sink does the table's upkeep.
     pub(crate) maintains: bool,
-    /// Whether the snapshots of other engines expire. By default, they do if the table limits its history.
+    /// Whether the snapshots of other engines expire. By default, they do if the table limits its
+    /// history.
     pub(crate) expires_history: Option<bool>,
 }
 
@@ -67,52 +68,52 @@ impl Location {
             }
         };
         let instance_credentials = settings.boolean("instance_credentials")?.unwrap_or(false);
-        Ok(Self { kind, instance_credentials, instance: Instance::default() })
+        Ok(Self { kind, instance_credentials, instance: WriterInstance::default() })
     }
 
     pub(crate) fn has_catalog(&self) -> bool {
         matches!(self.kind, LocationKind::Catalog(_))
     }
 
-    fn host(&self, policy: &Policy) -> Host {
+    fn catalog_kind(&self, policy: &TablePolicy) -> CatalogKind {
         match &self.kind {
-            LocationKind::Directory(_) => Host::Directory,
-            LocationKind::Catalog(rest) if rest.is_s3_tables() => Host::S3Tables,
-            LocationKind::Catalog(_) => Host::Catalog { is_maintained_by_sink: policy.maintains },
+            LocationKind::Directory(_) => CatalogKind::Directory,
+            LocationKind::Catalog(rest) if rest.is_s3_tables() => CatalogKind::S3Tables,
+            LocationKind::Catalog(_) => CatalogKind::Catalog { is_maintained_by_sink: policy.maintains },
         }
     }
 
     /// Claims the table, and warns of settings and table properties that have no effect.
-    pub(crate) async fn claim(&self, table: &mut Table, policy: &Policy) -> Result<(), Error> {
+    pub(crate) async fn claim(&self, table: &mut Table, policy: &TablePolicy) -> Result<(), Error> {
         table.set_expires_history(policy.expires_history);
         table.claim().await?;
-        if self.host(policy) == Host::S3Tables {
+        if self.catalog_kind(policy) == CatalogKind::S3Tables {
             table.remove_default_history().await?;
         }
-        for line in self.unmet(table, policy) {
+        for line in self.describe_ineffective(table, policy) {
             purlin_base::warn!("{line}");
         }
         Ok(())
     }
 
     /// What `check` says about a table that exists.
-    pub(crate) async fn review(&self, table: &Table, policy: &Policy) -> Vec<String> {
-        let mut lines = self.unmet(table, policy);
+    pub(crate) async fn check_report(&self, table: &Table, policy: &TablePolicy) -> Vec<String> {
+        let mut lines = self.describe_ineffective(table, policy);
         let dropped = table.schema().dropped_paths();
         if !dropped.is_empty() {
             lines.push(format!("another engine has dropped the columns {dropped:?}, which the sink does not add again"));
         }
         if policy.maintains {
-            lines.extend(table.outlook(policy.expires_history).await);
+            lines.extend(table.describe_foreign_snapshots(policy.expires_history).await);
         }
         lines
     }
 
     /// Describes the settings and properties that have no effect, and a last commit that is dated
     /// in the future.
-    fn unmet(&self, table: &Table, policy: &Policy) -> Vec<String> {
+    fn describe_ineffective(&self, table: &Table, policy: &TablePolicy) -> Vec<String> {
         let metadata = table.metadata();
-        let mut lines = properties::unmet(metadata, &policy.properties, self.host(policy));
+        let mut lines = properties::describe_ineffective(metadata, &policy.properties, self.catalog_kind(policy));
         let location = metadata.string("location");
         if let LocationKind::Catalog(rest) = &self.kind
             && rest
@@ -126,12 +127,12 @@ impl Location {
             ));
         }
         let now_ms = self.instance.now_ms();
-        let lead_ms = metadata.next_time_ms(now_ms).saturating_sub(now_ms);
-        if lead_ms > CLOCK_TOLERANCE_MS {
+        let skew_ms = metadata.next_time_ms(now_ms).saturating_sub(now_ms);
+        if skew_ms > CLOCK_TOLERANCE_MS {
             lines.push(format!(
                 "the table's last commit is dated {} ahead of this machine's clock, and new snapshots cannot be dated \
                  earlier; they expire by this clock, but travel to them by id and not by time; check the clocks of all writers",
-                span(lead_ms)
+                format_skew(skew_ms)
             ));
         }
         lines
@@ -157,14 +158,14 @@ impl Location {
             let instance = self.instance.clone();
             let name = format!("table {self}");
             Table::open(
-                Access { catalog, store, instance, name, pipeline: pipeline.to_owned() },
+                TableAccess { catalog, store, instance, name, pipeline: pipeline.to_owned() },
                 new,
             )
             .await
         })
     }
 
-    /// `None` if there is no such table. Changes nothing.
+    /// Loads the table without changing it. Returns `None` if it does not exist.
     pub(crate) async fn load(&self, pipeline: &str) -> Result<Option<Table>, Error> {
         self.open(pipeline, None).await
     }
@@ -175,12 +176,12 @@ impl Location {
         pipeline: &str,
         schema: &Schema,
         spec: &PartitionSpec,
-        policy: &Policy,
+        policy: &TablePolicy,
     ) -> Result<Table, Error> {
         let new = NewTable {
             schema: schema.clone(),
             spec: spec.clone(),
-            properties: with_defaults(&policy.properties, self.host(policy)),
+            properties: with_defaults(&policy.properties, self.catalog_kind(policy)),
         };
         let table = self.open(pipeline, Some(&new)).await?;
         table.ok_or_else(|| Error::Outage(format!("table {self} was created, but cannot be found")))

@@ -1,4 +1,4 @@
-//! A table's metadata, and the updates that Purlin makes to it. Pure.
+//! A table's metadata, and the updates that Purlin makes to it. This module does no I/O.
 //!
 //! Members and snapshots are kept as the JSON text that was read. So unknown fields survive, and a
 //! commit only copies the history.
@@ -13,7 +13,8 @@ use std::sync::Arc;
 
 pub(super) const MAIN: &str = "main";
 
-/// In a snapshot's summary: the writer's time, if the table's history forced a much later timestamp.
+/// The key in a snapshot's summary that holds the writer's time, if the table's history forced a
+/// much later timestamp.
 pub(super) const CLOCK_KEY: &str = "purlin.clock-ms";
 
 const CORRUPT: &str = "has corrupt metadata";
@@ -72,7 +73,7 @@ pub(super) struct Metadata {
     /// The top-level JSON members as text, except for those in the fields below.
     members: BTreeMap<String, Arc<str>>,
     properties: Value,
-    /// Includes `main`, if there is a current snapshot.
+    /// The branches and tags. They include `main` if there is a current snapshot.
     refs: Value,
     snapshots: Vec<Arc<Snapshot>>,
 }
@@ -97,13 +98,13 @@ fn raw_items(text: &str) -> Option<Vec<&str>> {
 }
 
 /// A JSON object that may be a table's metadata.
-pub(super) struct Unchecked<'a> {
+pub(super) struct UncheckedMetadata<'a> {
     members: BTreeMap<String, &'a str>,
     /// `None` stands for a snapshot that lacks a required field.
     snapshots: Vec<Option<Arc<Snapshot>>>,
 }
 
-impl<'a> Unchecked<'a> {
+impl<'a> UncheckedMetadata<'a> {
     /// Reads the object. Snapshots that have the same text and order as in `known` are not parsed
     /// again.
     pub(super) fn read(cursor: &mut Cursor<'a>, known: Option<&Metadata>) -> Option<Self> {
@@ -138,13 +139,13 @@ impl Metadata {
     pub(super) fn parse(text: &str, known: Option<&Self>) -> Result<Self, String> {
         let mut cursor = Cursor::new(text);
         Self::check(
-            Unchecked::read(&mut cursor, known).filter(|_| cursor.is_at_end()).ok_or(CORRUPT)?,
+            UncheckedMetadata::read(&mut cursor, known).filter(|_| cursor.is_at_end()).ok_or(CORRUPT)?,
         )
     }
 
     /// Validates the metadata. An error continues a sentence that starts with the table.
     pub(super) fn check(
-        Unchecked { mut members, snapshots }: Unchecked<'_>,
+        UncheckedMetadata { mut members, snapshots }: UncheckedMetadata<'_>,
     ) -> Result<Self, String> {
         let version = members.get("format-version").and_then(|text| parsed(text).as_u64());
         if let Some(version) = Some(version.ok_or(CORRUPT)?).filter(|version| *version != 2) {
@@ -170,12 +171,12 @@ impl Metadata {
         }
         // If the current snapshot were missing, the table would look empty, and a commit would drop
         // its files.
-        let is_whole = (metadata.refs[MAIN].is_null() || metadata.current().is_some())
+        let is_complete = (metadata.refs[MAIN].is_null() || metadata.current().is_some())
             && ["table-uuid", "location"].iter().all(|key| metadata.get(key).is_string());
-        if is_whole { Ok(metadata) } else { Err(CORRUPT.to_owned()) }
+        if is_complete { Ok(metadata) } else { Err(CORRUPT.to_owned()) }
     }
 
-    /// A member, or null.
+    /// Returns a top-level member of the metadata, or null if it is absent.
     pub(super) fn get(&self, key: &str) -> Value {
         self.members.get(key).map_or(Value::Null, |text| parsed(text))
     }
@@ -197,7 +198,7 @@ impl Metadata {
         all.filter_map(|(key, value)| Some((key.as_str(), value.as_str()?)))
     }
 
-    /// As in Iceberg for Java, any value but `true` means false.
+    /// Reads a boolean property. As in Iceberg for Java, any value but `true` means false.
     pub(super) fn flag(&self, key: &str) -> Option<bool> {
         self.property(key).map(|value| value.eq_ignore_ascii_case("true"))
     }
@@ -221,12 +222,12 @@ impl Metadata {
 
     /// Whether `main` is known to have been moved to a history without the snapshot `id`.
     pub(super) fn is_rolled_back(&self, id: i64) -> bool {
-        let Some(lost) = self.snapshot(id) else { return false };
+        let Some(queried) = self.snapshot(id) else { return false };
         let ancestors =
             std::iter::successors(self.current(), |snapshot| self.snapshot(snapshot.parent?));
         let fork = ancestors
             .take(self.snapshots.len())
-            .find(|snapshot| snapshot.sequence <= lost.sequence || snapshot.parent.is_none());
+            .find(|snapshot| snapshot.sequence <= queried.sequence || snapshot.parent.is_none());
         fork.map_or(self.current().is_none(), |fork| fork.id != id)
     }
 
@@ -267,7 +268,8 @@ impl Metadata {
         main
     }
 
-    /// The time of the next commit. Readers refuse a history that goes back, and time travel needs distinct times.
+    /// The time of the next commit. Readers refuse a history that goes back, and time travel needs
+    /// distinct times.
     pub(super) fn next_time_ms(&self, now_ms: i64) -> i64 {
         let last_ms = self.current().map_or(0, |snapshot| snapshot.timestamp_ms.saturating_add(1));
         now_ms.max(last_ms).max(self.updated_ms())
@@ -294,7 +296,7 @@ impl Metadata {
         self.set("metadata-log", &log);
     }
 
-    /// Does what a catalog does with `updates`.
+    /// Applies `updates` to this metadata, as a catalog would.
     pub(super) fn apply(&mut self, updates: &[Update], now_ms: i64) {
         let mut time_ms = self.next_time_ms(now_ms);
         for update in updates {
@@ -330,18 +332,18 @@ impl Metadata {
     }
 
     fn remove_snapshots(&mut self, ids: &BTreeSet<i64>) {
-        let is_gone =
+        let is_removed =
             |item: &&str| parsed(item)["snapshot-id"].as_i64().is_some_and(|id| ids.contains(&id));
         self.snapshots.retain(|snapshot| !ids.contains(&snapshot.id));
         // A gap in the log would make time travel return a snapshot that was not current then.
         let log = self.list("snapshot-log");
         let log =
-            format!("[{}]", log[log.iter().rposition(is_gone).map_or(0, |at| at + 1)..].join(","));
+            format!("[{}]", log[log.iter().rposition(is_removed).map_or(0, |at| at + 1)..].join(","));
         self.set("snapshot-log", &log);
         for key in ["statistics", "partition-statistics"] {
             let mut files = self.list(key);
-            if files.iter().any(is_gone) {
-                files.retain(|file| !is_gone(file));
+            if files.iter().any(is_removed) {
+                files.retain(|file| !is_removed(file));
                 let files = format!("[{}]", files.join(","));
                 self.set(key, &files);
             }

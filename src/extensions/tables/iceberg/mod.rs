@@ -1,8 +1,8 @@
 //! Iceberg tables of format version 2, in a directory or in a REST catalog.
 //!
-//! `location` opens a `table`, whose `view` follows the `catalog`. A `transaction` commits a `change`
-//! by the rules of `commit`. It always adds a snapshot, because a REST catalog can assert the branch
-//! `main`, but not the property that holds the position.
+//! `location` opens a `table`, whose `view` follows the `catalog`. A `transaction` commits a
+//! `change` by the rules of `commit`. It always adds a snapshot, because a REST catalog can assert
+//! the branch `main`, but not the property that holds the position.
 
 mod avro;
 mod catalog;
@@ -30,8 +30,8 @@ mod view;
 
 pub(crate) use crate::commit::Outcome;
 pub(crate) use change::Change;
-pub(crate) use location::{Location, Policy};
+pub(crate) use location::{Location, TablePolicy};
 pub(crate) use manifest::LiveFile;
-pub(crate) use neighbours::Neighbour;
+pub(crate) use neighbours::OtherPipeline;
 pub(crate) use retention::{COUNT_AUTO, COUNT_PROPERTY};
 pub(crate) use table::Table;

@@ -1,29 +1,30 @@
 //! The other pipelines that write to a table.
 
-use super::view::{POSITION_PREFIX, View};
-use crate::commit::{Names, Position};
+use super::view::{POSITION_PREFIX, TableView};
+use crate::commit::{FileNames, Position};
 
-pub(crate) struct Neighbour {
+/// Another pipeline that has a position in the same table.
+pub(crate) struct OtherPipeline {
     pub(crate) pipeline: String,
     /// The pipeline's position, which has no topics before its first commit, and after `connect
     /// delete`.
     pub(crate) position: Position,
-    /// False for a position that a later release has stored.
+    /// Whether the position could be parsed. It cannot if a newer release has stored it.
     is_readable: bool,
-    names: Names,
+    names: FileNames,
 }
 
-impl Neighbour {
-    /// Whether its offsets are stored, so that it may come back to its rows.
+impl OtherPipeline {
+    /// Whether the pipeline has stored offsets, and so may still update its rows.
     pub(crate) fn is_active(&self) -> bool {
         !self.is_readable || !self.position.topics().is_empty()
     }
 
     /// Whether the pipeline may read a topic outside `topics`. This is false for a pipeline of the
     /// same topics under a former name.
-    pub(super) fn reads_beyond(&self, topics: &[String]) -> bool {
-        let mut own = self.position.topics().into_values().flatten();
-        !self.is_readable || own.any(|topic| !topics.contains(&topic))
+    pub(super) fn may_read_other_topics(&self, topics: &[String]) -> bool {
+        let mut stored_topics = self.position.topics().into_values().flatten();
+        !self.is_readable || stored_topics.any(|topic| !topics.contains(&topic))
     }
 
     pub(crate) fn has_written(&self, url: &str) -> bool {
@@ -31,19 +32,19 @@ impl Neighbour {
     }
 }
 
-pub(super) fn of(view: &View) -> Vec<Neighbour> {
+pub(super) fn of(view: &TableView) -> Vec<OtherPipeline> {
     let metadata = view.metadata();
     let access = &view.access;
-    let neighbour = |(key, value): (&str, &str)| {
+    let other_pipeline = |(key, value): (&str, &str)| {
         let pipeline = key.strip_prefix(POSITION_PREFIX).filter(|name| *name != access.pipeline)?;
         let json = serde_json::from_str(value).unwrap_or_default();
         let position = Position::from_json(&json);
-        Some(Neighbour {
+        Some(OtherPipeline {
             pipeline: pipeline.to_owned(),
             is_readable: position.is_some(),
             position: position.unwrap_or_default(),
-            names: Names::new(pipeline, &metadata.string("table-uuid"), 0, &access.instance),
+            names: FileNames::new(pipeline, &metadata.string("table-uuid"), 0, &access.instance),
         })
     };
-    metadata.properties().filter_map(neighbour).collect()
+    metadata.properties().filter_map(other_pipeline).collect()
 }

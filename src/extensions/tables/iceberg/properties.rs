@@ -1,4 +1,4 @@
-//! The properties of a new table, and what the sink makes of those that a table has. Pure.
+//! Chooses the properties of a new table, and interprets those of an existing one. It does no I/O.
 
 use super::catalog::PRUNE_PROPERTY;
 use super::metadata::Metadata;
@@ -10,11 +10,11 @@ use std::collections::BTreeMap;
 const CODEC_PROPERTY: &str = "write.parquet.compression-codec";
 const LEVEL_PROPERTY: &str = "write.parquet.compression-level";
 
-/// With one of these, S3 Tables expires none of a table's snapshots.
-const BLOCK_S3_TABLES: [&str; 2] = [AGE_PROPERTY, "history.expire.min-snapshots-to-keep"];
+/// S3 Tables expires no snapshots of a table that has one of these properties.
+const S3_TABLES_BLOCKING_PROPERTIES: [&str; 2] = [AGE_PROPERTY, "history.expire.min-snapshots-to-keep"];
 
-/// The starts of the properties that ask for files other than those that the sink writes.
-const IGNORED: [&str; 5] = [
+/// The prefixes of the write properties that the sink does not obey.
+const IGNORED_PROPERTY_PREFIXES: [&str; 5] = [
     "write.parquet.",
     "write.delete.parquet.",
     "write.metadata.metrics.",
@@ -22,29 +22,29 @@ const IGNORED: [&str; 5] = [
     "write.delete.target-file-size-bytes",
 ];
 
-/// Who keeps a table.
+/// The kind of catalog that holds a table's metadata.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Host {
+pub(super) enum CatalogKind {
     Directory,
     Catalog { is_maintained_by_sink: bool },
     S3Tables,
 }
 
 /// The properties of a new table.
-pub(super) fn with_defaults(given: &BTreeMap<String, String>, host: Host) -> Value {
+pub(super) fn with_defaults(configured: &BTreeMap<String, String>, catalog_kind: CatalogKind) -> Value {
     let mut all = json!({ PRUNE_PROPERTY: "true" });
     // A catalog has its own default, and Unity refuses some properties of Parquet.
-    if host == Host::Directory {
+    if catalog_kind == CatalogKind::Directory {
         all[CODEC_PROPERTY] = "zstd".into();
     }
     let has_own_history =
-        matches!(host, Host::Directory | Host::Catalog { is_maintained_by_sink: true });
+        matches!(catalog_kind, CatalogKind::Directory | CatalogKind::Catalog { is_maintained_by_sink: true });
     // An age that the user has chosen is not cut short.
-    if has_own_history && !given.contains_key(AGE_PROPERTY) {
+    if has_own_history && !configured.contains_key(AGE_PROPERTY) {
         all[AGE_PROPERTY] = DAY_MS.to_string().into();
         all[COUNT_PROPERTY] = COUNT_AUTO.into();
     }
-    for (key, value) in given {
+    for (key, value) in configured {
         all[key] = value.as_str().into();
     }
     all
@@ -56,25 +56,26 @@ pub(super) fn has_default_history(metadata: &Metadata) -> bool {
         && metadata.property(COUNT_PROPERTY) == Some(COUNT_AUTO)
 }
 
-/// The codec that properties ask for. An error has the property, and continues a sentence that starts with it.
+/// The codec that properties ask for. An error has the property, and continues a sentence that
+/// starts with it.
 pub(super) fn codec<'a>(
     property: &dyn Fn(&str) -> Option<&'a str>,
 ) -> Result<Codec, (&'static str, &'static str)> {
     let named = property(CODEC_PROPERTY).map_or(Ok(Codec::default()), Codec::named);
     let codec = named.map_err(|rule| (CODEC_PROPERTY, rule))?;
-    let leveled = property(LEVEL_PROPERTY).map_or(Ok(codec), |level| codec.at_level(level));
-    leveled.map_err(|rule| (LEVEL_PROPERTY, rule))
+    let with_level = property(LEVEL_PROPERTY).map_or(Ok(codec), |level| codec.at_level(level));
+    with_level.map_err(|rule| (LEVEL_PROPERTY, rule))
 }
 
-/// Describes the properties that have no effect, among those in the setting `properties` (`given`)
-/// and the table's own.
-pub(super) fn unmet(
+/// Describes the properties that have no effect, among those in the setting `properties`
+/// (`configured`) and the table's own.
+pub(super) fn describe_ineffective(
     metadata: &Metadata,
-    given: &BTreeMap<String, String>,
-    host: Host,
+    configured: &BTreeMap<String, String>,
+    catalog_kind: CatalogKind,
 ) -> Vec<String> {
     let mut lines = Vec::new();
-    let differing = given.iter().filter(|(key, value)| metadata.property(key) != Some(value));
+    let differing = configured.iter().filter(|(key, value)| metadata.property(key) != Some(value));
     let differing = Vec::from_iter(differing.map(|(key, _)| key));
     if !differing.is_empty() {
         lines.push(format!(
@@ -89,8 +90,8 @@ pub(super) fn unmet(
     if !ignored.is_empty() {
         lines.push(format!("the sink's files do not follow the table's properties {ignored:?}"));
     }
-    let blocking = BLOCK_S3_TABLES.into_iter().find(|key| metadata.property(key).is_some());
-    match blocking.filter(|_| host == Host::S3Tables) {
+    let blocking = S3_TABLES_BLOCKING_PROPERTIES.into_iter().find(|key| metadata.property(key).is_some());
+    match blocking.filter(|_| catalog_kind == CatalogKind::S3Tables) {
         Some(key) if has_default_history(metadata) => lines.push(format!(
             "S3 Tables expires no snapshots while the table has the property {key}, which a run removes"
         )),
@@ -109,6 +110,6 @@ fn is_ignored(key: &str, value: &str) -> bool {
             !value.eq_ignore_ascii_case("parquet")
         }
         "write.object-storage.enabled" => value.eq_ignore_ascii_case("true"),
-        _ => IGNORED.iter().any(|start| key.starts_with(start)),
+        _ => IGNORED_PROPERTY_PREFIXES.iter().any(|start| key.starts_with(start)),
     }
 }

@@ -1,10 +1,11 @@
-//! Which files the table's snapshots lead to. A file is dead once the last of those snapshots is gone.
+//! Tracks which files the table's snapshots reference. A file is dead, and can be deleted, once no
+//! snapshot references it.
 //!
-//! Each list and manifest is read once, and references are counted. So an expiry costs as much as it
-//! removes, whatever tags, branches and other writers have made of the history.
+//! Each list and manifest is read once, and references are counted. So an expiry costs as much as
+//! it removes, whatever tags, branches and other writers have made of the history.
 
 use super::contents::{READS_MAX, corrupt, fetch};
-use super::manifest::{self, Listed};
+use super::manifest::{self, ManifestListEntry};
 use super::metadata::Metadata;
 use crate::store::{Store, file_name};
 use ahash::{AHashMap, AHashSet};
@@ -12,7 +13,7 @@ use purlin_pipelines::Error;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// Manifest lists that one step reads.
+/// The most manifest lists that one call of `read_new_snapshots` reads.
 const STEP_LISTS: usize = 128;
 
 /// A file, manifest or manifest list. Its `Arc` counts the references: `nodes` holds one, and each
@@ -27,7 +28,8 @@ pub(super) struct References {
     /// The manifest lists, by URL.
     roots: BTreeMap<String, Arc<Node>>,
     nodes: AHashMap<Arc<str>, Arc<Node>>,
-    /// The number of nodes with each file name. Engines spell a URL in several ways, so the name decides what is dead.
+    /// The number of nodes with each file name. Engines spell a URL in several ways, so the name
+    /// decides what is dead.
     names: AHashMap<Box<str>, usize>,
 }
 
@@ -40,7 +42,7 @@ impl References {
     }
 
     /// Reads a bounded number of new snapshots. Returns whether all snapshots are now known.
-    pub(super) async fn follow(
+    pub(super) async fn read_new_snapshots(
         &mut self,
         store: &Store,
         metadata: &Metadata,
@@ -63,9 +65,9 @@ impl References {
         Ok(unknown.len() <= STEP_LISTS)
     }
 
-    async fn read_manifests(&mut self, store: &Store, lists: &[Vec<Listed>]) -> Result<(), Error> {
+    async fn read_manifests(&mut self, store: &Store, lists: &[Vec<ManifestListEntry>]) -> Result<(), Error> {
         let mut seen = AHashSet::new();
-        let unknown: Vec<&Listed> = lists
+        let unknown: Vec<&ManifestListEntry> = lists
             .iter()
             .flatten()
             .filter(|manifest| {
@@ -74,10 +76,10 @@ impl References {
             .collect();
         for batch in unknown.chunks(READS_MAX) {
             let urls = batch.iter().map(|manifest| manifest.url()).collect();
-            for (listed, file) in batch.iter().zip(fetch(store, urls).await?) {
-                let paths = listed.live_paths(file).ok_or_else(|| corrupt(listed.url()))?;
+            for (list_entry, file) in batch.iter().zip(fetch(store, urls).await?) {
+                let paths = list_entry.live_paths(file).ok_or_else(|| corrupt(list_entry.url()))?;
                 let children = paths.iter().map(|path| self.node(path, Vec::new())).collect();
-                self.node(listed.url(), children);
+                self.node(list_entry.url(), children);
             }
         }
         Ok(())
@@ -87,22 +89,23 @@ impl References {
         self.names.contains_key(file_name(url))
     }
 
-    /// Forgets the snapshots that `metadata` no longer has. Returns each one's list, with the files that died with it.
+    /// Forgets the snapshots that `metadata` no longer has. Returns the manifest list of each, with
+    /// the files that have lost their last reference.
     pub(super) fn release(&mut self, metadata: &Metadata) -> Vec<(String, Vec<String>)> {
         let kept: AHashSet<&str> =
             metadata.snapshots().iter().map(|snapshot| snapshot.manifest_list.as_str()).collect();
-        let gone: Vec<String> =
+        let removed_lists: Vec<String> =
             self.roots.keys().filter(|url| !kept.contains(url.as_str())).cloned().collect();
         assert_eq!(
             self.roots.len(),
-            kept.len() + gone.len(),
+            kept.len() + removed_lists.len(),
             "invariant: every snapshot was followed"
         );
         let release = |list: String| {
             let mut pending = Vec::from_iter(self.roots.remove(&list));
-            let mut dead = Vec::new();
+            let mut unreferenced = Vec::new();
             while let Some(node) = pending.pop() {
-                // Held only here and in `nodes`.
+                // No parent references the node: only this variable and `nodes` hold it.
                 if Arc::strong_count(&node) == 2 {
                     self.nodes.remove(&node.url);
                     pending.extend(node.children.iter().cloned());
@@ -111,13 +114,13 @@ impl References {
                         Some(count) if *count > 1 => *count -= 1,
                         _ => {
                             self.names.remove(name);
-                            dead.push(node.url.to_string());
+                            unreferenced.push(node.url.to_string());
                         }
                     }
                 }
             }
-            (list, dead)
+            (list, unreferenced)
         };
-        gone.into_iter().map(release).collect()
+        removed_lists.into_iter().map(release).collect()
     }
 }

@@ -1,4 +1,5 @@
-//! Which snapshots, tags and branches have expired, by the retention policy of Iceberg's specification. Pure.
+//! Which snapshots, tags and branches have expired, by the retention policy of Iceberg's
+//! specification. This module does no I/O.
 
 use super::metadata::{MAIN, Metadata, Snapshot, Update};
 use crate::commit::{Bug, CLOCK_TOLERANCE_MS};
@@ -7,15 +8,16 @@ use std::collections::{BTreeMap, BTreeSet};
 
 pub(super) const AGE_PROPERTY: &str = "history.expire.max-snapshot-age-ms";
 
-/// Purlin's addition: snapshots of `main` beyond this number expire, however young they are.
+/// A property that only Purlin knows: snapshots of `main` beyond this number expire, whatever their
+/// age.
 pub(crate) const COUNT_PROPERTY: &str = "history.expire.purlin-max-snapshots";
 
 /// The value of `COUNT_PROPERTY` that means `AUTO_SNAPSHOTS_MAX`, or no limit if the table keeps
 /// more than a day of history.
 pub(crate) const COUNT_AUTO: &str = "auto";
 
-/// The number is limited because every commit rewrites the list of snapshots. At one commit a
-/// minute, it covers 33 hours, or less if there are merges.
+/// The most snapshots that are kept with `COUNT_AUTO`, because every commit rewrites the list of
+/// snapshots. At one commit a minute, they cover 33 hours, or less if there are merges.
 const AUTO_SNAPSHOTS_MAX: i64 = 2_000;
 
 pub(super) const DAY_MS: i64 = 86_400_000;
@@ -28,8 +30,9 @@ pub(super) const EXPIRED_MAX: usize = 500;
 
 /// The times of the snapshots whose timestamps lie in the future, by id.
 ///
-/// Timestamps never go back, so one writer with a clock that is ahead moves all later ones too. Such a
-/// snapshot is at least as old as its writer's own clock says, and as the snapshots after it.
+/// Timestamps never go back, so one writer with a clock that is ahead moves all later ones too.
+/// Such a snapshot is at least as old as its writer's own clock says, and as the snapshots after
+/// it.
 fn corrected_times(metadata: &Metadata, now_ms: i64) -> BTreeMap<i64, i64> {
     let is_ahead = |time_ms: i64| time_ms.saturating_sub(now_ms) > CLOCK_TOLERANCE_MS;
     let mut ahead = Vec::from_iter(
@@ -69,32 +72,33 @@ pub(super) fn expire(metadata: &Metadata, now_ms: i64, kept_from: Option<i64>) -
         metadata.snapshots().iter().map(|snapshot| (snapshot.id, &**snapshot)).collect_tree();
     let table_age_ms = self::age_ms(metadata);
     // For each snapshot that a tag or branch leads to, this says whether any of them keeps it.
-    let mut reached = BTreeMap::new();
+    let mut is_kept_by_id = BTreeMap::new();
     let mut updates = Vec::new();
     for (name, reference) in metadata.refs() {
         let Some(&head) = reference["snapshot-id"].as_i64().and_then(|id| by_id.get(&id)) else {
             continue;
         };
-        let own = |key: &str, default| reference[key].as_i64().unwrap_or(default);
+        let ref_setting = |key: &str, default| reference[key].as_i64().unwrap_or(default);
         if name != MAIN
             && kept_from.is_none()
             && age_ms(head)
-                > own("max-ref-age-ms", limit("history.expire.max-ref-age-ms", i64::MAX))
+                > ref_setting("max-ref-age-ms", limit("history.expire.max-ref-age-ms", i64::MAX))
         {
             updates.push(Update::RemoveRef(name.clone()));
         } else if reference["type"] == "tag" {
-            *reached.entry(head.id).or_insert(false) |= !Bug::ExpireTagged.is_planted();
+            *is_kept_by_id.entry(head.id).or_insert(false) |= !Bug::ExpireTagged.is_planted();
         } else {
             let count_min =
-                own("min-snapshots-to-keep", limit("history.expire.min-snapshots-to-keep", 1))
+                ref_setting("min-snapshots-to-keep", limit("history.expire.min-snapshots-to-keep", 1))
                     .max(1);
-            let age_ms_max = own("max-snapshot-age-ms", table_age_ms);
+            let age_ms_max = ref_setting("max-snapshot-age-ms", table_age_ms);
             let count_max = match metadata.property(COUNT_PROPERTY).filter(|_| name == MAIN) {
                 Some(COUNT_AUTO) if age_ms_max <= DAY_MS => AUTO_SNAPSHOTS_MAX,
                 Some(COUNT_AUTO) | None => i64::MAX,
                 Some(_) => limit(COUNT_PROPERTY, i64::MAX),
             };
-            // On a quiet table, an old snapshot was current a moment ago, and queries still read it.
+            // On a quiet table, an old snapshot was current a moment ago, and queries still read
+            // it.
             let mut was_current = false;
             let ancestors =
                 std::iter::successors(Some(head), |snapshot| by_id.get(&snapshot.parent?).copied());
@@ -102,13 +106,13 @@ pub(super) fn expire(metadata: &Metadata, now_ms: i64, kept_from: Option<i64>) -
                 let is_recent = was_current || age_ms(snapshot) <= age_ms_max;
                 let is_kept = count <= count_min || (count <= count_max && is_recent);
                 was_current = age_ms(snapshot) < age_ms_max;
-                *reached.entry(snapshot.id).or_insert(false) |= is_kept;
+                *is_kept_by_id.entry(snapshot.id).or_insert(false) |= is_kept;
             }
         }
     }
     let is_kept = |snapshot: &Snapshot| {
         kept_from.is_some_and(|first| snapshot.sequence >= first)
-            || reached
+            || is_kept_by_id
                 .get(&snapshot.id)
                 .copied()
                 .unwrap_or_else(|| age_ms(snapshot) <= table_age_ms)

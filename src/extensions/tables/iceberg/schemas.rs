@@ -1,4 +1,5 @@
-//! A table's list of schemas: what it says about the current one, and how a commit changes it. Pure.
+//! A table's list of schemas: what it says about the current one, and how a commit changes it. This
+//! module does no I/O.
 
 use super::metadata::{Metadata, Update, items};
 use crate::types::Schema;
@@ -7,7 +8,7 @@ use std::collections::BTreeSet;
 
 /// The ids of the columns that pipelines have dropped to follow their sources, as a JSON array.
 /// Unlike those that other engines have dropped, such a column may return.
-const OWN_DROPS_PROPERTY: &str = "purlin.dropped-column-ids";
+const DROPPED_IDS_PROPERTY: &str = "purlin.dropped-column-ids";
 
 /// The table's schemas, oldest first.
 fn history(metadata: &Metadata) -> Vec<Schema> {
@@ -18,25 +19,26 @@ fn history(metadata: &Metadata) -> Vec<Schema> {
     all
 }
 
-fn own_drops(metadata: &Metadata) -> BTreeSet<i32> {
-    serde_json::from_str(metadata.property(OWN_DROPS_PROPERTY).unwrap_or("[]")).unwrap_or_default()
+fn pipeline_dropped_ids(metadata: &Metadata) -> BTreeSet<i32> {
+    serde_json::from_str(metadata.property(DROPPED_IDS_PROPERTY).unwrap_or("[]")).unwrap_or_default()
 }
 
 /// The current schema, with the names that were renamed or dropped.
 pub(super) fn current(metadata: &Metadata) -> Result<Schema, String> {
     let json = metadata.find("schemas", "schema-id", metadata.number("current-schema-id"));
     let history = history(metadata).into_iter();
-    Ok(Schema::from_json(&json)?.with_former_names(history, &own_drops(metadata)))
+    Ok(Schema::from_json(&json)?.with_former_names(history, &pipeline_dropped_ids(metadata)))
 }
 
 /// The updates that make `next` the current schema.
 pub(super) fn change_to(metadata: &Metadata, next: &Schema) -> Vec<Update> {
     let history = history(metadata);
     let mut json = next.to_json();
-    // Java's catalogs ignore a schema that they have, and then refuse to make "the added one" current.
-    let same =
+    // Java's catalogs ignore a schema that they have, and then refuse to make "the added one"
+    // current.
+    let identical =
         history.iter().find(|old| Schema { id: next.id, ..(*old).clone() }.to_json() == json);
-    let mut updates = vec![match same {
+    let mut updates = vec![match identical {
         Some(old) => Update::CurrentSchema(old.id),
         None => {
             let schemas = metadata.get("schemas");
@@ -53,9 +55,9 @@ pub(super) fn change_to(metadata: &Metadata, next: &Schema) -> Vec<Update> {
     let ids = before.iter().flat_map(|schema| &schema.fields).map(|field| field.id);
     let mut dropped = BTreeSet::of(ids.filter(|id| next.field(*id).is_none()));
     if !dropped.is_empty() {
-        dropped.append(&mut own_drops(metadata));
+        dropped.append(&mut pipeline_dropped_ids(metadata));
         let list = serde_json::json!(dropped).to_string();
-        updates.push(Update::Property(OWN_DROPS_PROPERTY.to_owned(), list));
+        updates.push(Update::Property(DROPPED_IDS_PROPERTY.to_owned(), list));
     }
     updates
 }
@@ -64,13 +66,13 @@ pub(super) fn change_to(metadata: &Metadata, next: &Schema) -> Vec<Update> {
 mod tests {
     use super::*;
     use crate::iceberg::catalog::NewTable;
-    use crate::types::{Field, PartitionSpec, Type, Wanted};
+    use crate::types::{Field, PartitionSpec, Type, WantedColumns};
 
     #[test]
     fn a_column_that_a_pipeline_has_dropped_may_return() {
         let wanted = |names: &[&str]| {
             let fields = Vec::from_iter(names.iter().map(|name| Field::new(name, Type::Long)));
-            Wanted::new(&fields, None).expect("valid")
+            WantedColumns::new(&fields, None).expect("valid")
         };
         let first = Schema::for_new_table(&wanted(&["a"]));
         let spec = PartitionSpec::default();

@@ -1,12 +1,13 @@
-//! The summary of a snapshot. Engines plan by its totals, and follow changes by its operation. Pure.
+//! The summary of a snapshot. Engines plan by its totals, and follow changes by its operation. This
+//! module does no I/O.
 
 use super::LiveFile;
 use crate::files::Content;
 use serde_json::{Value, json};
 use std::sync::Arc;
 
-/// The name of each figure, and the word for a decrease of it.
-const FIGURES: [(&str, &str); 6] = [
+/// The name of each metric in a summary, and the prefix of the key that reports its decrease.
+const SUMMARY_METRICS: [(&str, &str); 6] = [
     ("data-files", "deleted"),
     ("records", "deleted"),
     ("delete-files", "removed"),
@@ -15,11 +16,11 @@ const FIGURES: [(&str, &str); 6] = [
     ("files-size", "removed"),
 ];
 
-/// The figures of some files, in the order of `FIGURES`.
+/// The metrics of a set of files, in the order of `SUMMARY_METRICS`.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
-pub(super) struct Totals([u64; 6]);
+pub(super) struct FileTotals([u64; 6]);
 
-impl Totals {
+impl FileTotals {
     pub(super) fn of(files: &mut dyn Iterator<Item = &Arc<LiveFile>>) -> Self {
         let each = files.map(|file| match file.content {
             Content::Data => Self([1, file.rows, 0, 0, 0, file.bytes]),
@@ -34,11 +35,11 @@ impl Totals {
     }
 }
 
-pub(super) fn summary(is_rewrite: bool, added: Totals, removed: Totals, total: Totals) -> Value {
-    let Totals([data_files, _, delete_files, ..]) = added;
+pub(super) fn summary(is_rewrite: bool, added: FileTotals, removed: FileTotals, total: FileTotals) -> Value {
+    let FileTotals([data_files, _, delete_files, ..]) = added;
     let operation = if is_rewrite {
         "replace"
-    } else if delete_files == 0 && removed == Totals::default() {
+    } else if delete_files == 0 && removed == FileTotals::default() {
         "append"
     } else if data_files == 0 {
         "delete"
@@ -46,8 +47,8 @@ pub(super) fn summary(is_rewrite: bool, added: Totals, removed: Totals, total: T
         "overwrite"
     };
     let mut summary = json!({ "operation": operation });
-    for (at, (name, decrease)) in FIGURES.into_iter().enumerate() {
-        for (word, Totals(figures)) in [("added", added), (decrease, removed), ("total", total)] {
+    for (at, (name, decrease)) in SUMMARY_METRICS.into_iter().enumerate() {
+        for (word, FileTotals(figures)) in [("added", added), (decrease, removed), ("total", total)] {
             if figures[at] > 0 || word == "total" {
                 summary[format!("{word}-{name}")] = figures[at].to_string().into();
             }

@@ -2,15 +2,15 @@
 
 use super::catalog::NewTable;
 use super::contents::{Formats, unwritable};
-use super::history::{self, Custody};
+use super::history::{self, HistoryOwnership};
 use super::metadata::{Metadata, Update};
-use super::neighbours::{self, Neighbour};
+use super::neighbours::{self, OtherPipeline};
 use super::retention::{AGE_PROPERTY, COUNT_PROPERTY};
 use super::transaction::{SchemaVersion, Transaction};
 use super::upkeep::Upkeep;
-use super::view::{Access, View};
+use super::view::{TableAccess, TableView};
 use super::{Change, LiveFile, properties, schemas};
-use crate::commit::{Names, Outcome, Position, Proposal, drive, stopped};
+use crate::commit::{FileNames, Outcome, Position, Proposal, drive, stop_error};
 use crate::files::{Codec, NameMapping};
 use crate::store::Store;
 use crate::types::{PartitionSpec, Schema};
@@ -18,20 +18,21 @@ use purlin_pipelines::{Error, Reply};
 use std::sync::Arc;
 
 pub(crate) struct Table {
-    view: View,
+    view: TableView,
     /// The position that this writer has committed last or, before its claim, the one that it has
     /// read.
     position: Position,
     is_claimed: bool,
     /// Whether a failure may have left uncommitted files of this epoch.
     may_have_orphans: bool,
-    names: Names,
+    names: FileNames,
     columns: Columns,
     formats: Formats,
     upkeep: Upkeep,
 }
 
-/// What the sink writes its files with. Another writer's change takes effect when the sink adopts it.
+/// What the sink writes its files with. Another writer's change takes effect when the sink adopts
+/// it.
 struct Columns {
     version: SchemaVersion,
     schema: Schema,
@@ -55,9 +56,9 @@ impl Columns {
 }
 
 impl Table {
-    /// A missing table is created if `new` describes it.
+    /// Opens the table. If it is missing and `new` describes it, it is created first.
     pub(super) async fn open(
-        mut access: Access,
+        mut access: TableAccess,
         new: Option<&NewTable>,
     ) -> Result<Option<Self>, Error> {
         let mut metadata = access.load(None).await?;
@@ -66,7 +67,7 @@ impl Table {
             metadata = access.load(None).await?;
         }
         let Some(metadata) = metadata else { return Ok(None) };
-        let view = View::new(access, metadata)?;
+        let view = TableView::new(access, metadata)?;
         Ok(Some(Self {
             position: view.position().clone(),
             is_claimed: false,
@@ -89,10 +90,10 @@ impl Table {
 
     /// Whether another pipeline has offsets in this table for a topic that is not among `topics`.
     pub(crate) fn has_other_sources(&self, topics: &[String]) -> bool {
-        self.neighbours().iter().any(|other| other.reads_beyond(topics))
+        self.other_pipelines().iter().any(|other| other.may_read_other_topics(topics))
     }
 
-    /// New fields take ids above this one.
+    /// The highest field id that the table has assigned. New fields take ids above it.
     pub(crate) fn last_column_id(&self) -> i32 {
         self.columns.version.last_column_id as i32
     }
@@ -119,23 +120,24 @@ impl Table {
     }
 
     /// What `check` says about the snapshots of other engines, if there are any.
-    pub(super) async fn outlook(&self, setting: Option<bool>) -> Option<String> {
-        history::outlook(&self.view, setting).await
+    pub(super) async fn describe_foreign_snapshots(&self, setting: Option<bool>) -> Option<String> {
+        history::describe_foreign_snapshots(&self.view, setting).await
     }
 
     /// The live files that some pipeline wrote. It reads the table again, and changes nothing.
     pub(crate) async fn files_of_pipelines(&mut self) -> Result<Vec<Arc<LiveFile>>, Error> {
         self.view.reload().await?;
-        let custody = Custody::of(&self.view, None);
-        Ok(self.files().filter(|file| custody.is_ours(&file.path)).cloned().collect())
+        let ownership = HistoryOwnership::of(&self.view, None);
+        Ok(self.files().filter(|file| ownership.is_written_by_pipeline(&file.path)).cloned().collect())
     }
 
-    /// Removes the limits that release 0.1.3 gave to every new table. After a failure, the next start tries again.
+    /// Removes the limits that release 0.1.3 gave to every new table. After a failure, the next
+    /// start tries again.
     pub(super) async fn remove_default_history(&mut self) -> Result<(), Error> {
         if !properties::has_default_history(self.metadata()) {
             return Ok(());
         }
-        match self.view.amend(&[AGE_PROPERTY, COUNT_PROPERTY].map(Update::RemoveProperty)).await {
+        match self.view.commit_metadata(&[AGE_PROPERTY, COUNT_PROPERTY].map(Update::RemoveProperty)).await {
             Ok(true) => purlin_base::warn!(
                 "removed the property {AGE_PROPERTY}, so that the catalog expires snapshots"
             ),
@@ -145,11 +147,11 @@ impl Table {
         self.refresh().await
     }
 
-    pub(crate) fn names(&self) -> &Names {
+    pub(crate) fn names(&self) -> &FileNames {
         &self.names
     }
 
-    pub(crate) fn neighbours(&self) -> Vec<Neighbour> {
+    pub(crate) fn other_pipelines(&self) -> Vec<OtherPipeline> {
         neighbours::of(&self.view)
     }
 
@@ -166,7 +168,8 @@ impl Table {
         PartitionSpec::from_json(&json).ok()
     }
 
-    /// The URL of a new Parquet file. Readers find its partition in the manifest, and not in its path.
+    /// The URL of a new Parquet file. Readers find its partition in the manifest, and not in its
+    /// path.
     pub(crate) fn new_file(&self, label: &str) -> String {
         format!("{}/{}", self.view.data_directory(), self.names.file(label, "parquet"))
     }
@@ -187,28 +190,30 @@ impl Table {
         Ok(has_changed)
     }
 
-    /// Commits the next epoch, which fences other instances. They may have moved the position until then.
+    /// Commits the next epoch, which fences other instances. They may have moved the position until
+    /// then.
     ///
     /// After an outage, the instance keeps its epoch: a snapshot for each retry would displace the
-    /// history. If a commit from before the outage arrives late, the next one finds the position moved.
+    /// history. If a commit from before the outage arrives late, the next one finds the position
+    /// moved.
     pub(super) async fn claim(&mut self) -> Result<(), Error> {
         self.view.access.catalog.probe().await?;
         self.view.reload().await?;
-        if !self.view.access.instance.holds(self.view.position()) {
+        if !self.view.access.instance.owns_epoch(self.view.position()) {
             return self.take_next_epoch().await;
         }
         (self.position, self.may_have_orphans) = (self.view.position().clone(), true);
         self.begin_epoch().await
     }
 
-    /// Ends an epoch in which a failure may have left files, so that upkeep can delete them. No file
-    /// may be waiting for its commit.
+    /// Ends an epoch in which a failure may have left files, so that upkeep can delete them. No
+    /// file may be waiting for its commit.
     pub(crate) async fn abandon_orphans(&mut self) -> Result<(), Error> {
         if std::mem::take(&mut self.may_have_orphans) {
-            let held = self.position.clone();
+            let expected_position = self.position.clone();
             self.take_next_epoch().await?;
             // The sink has not seen what a late commit has added.
-            held.check_progress(&self.position).map_err(stopped)?;
+            expected_position.check_progress(&self.position).map_err(stop_error)?;
             self.upkeep.sweep_again();
         }
         Ok(())
@@ -216,8 +221,8 @@ impl Table {
 
     async fn take_next_epoch(&mut self) -> Result<(), Error> {
         let claim = self.view.access.instance.claim(&self.position);
-        self.settle(&claim, &Change::default()).await?;
-        self.view.access.instance.claimed(&self.position);
+        self.commit_with_retries(&claim, &Change::default()).await?;
+        self.view.access.instance.record_claim(&self.position);
         self.begin_epoch().await
     }
 
@@ -229,14 +234,14 @@ impl Table {
     pub(super) async fn forget(mut self) -> Result<(), Error> {
         self.view.reload().await?;
         let forget = self.view.access.instance.forget(false);
-        self.settle(&forget, &Change::default()).await?;
+        self.commit_with_retries(&forget, &Change::default()).await?;
         self.view.access.catalog.publish().await
     }
 
     /// Reads other writers' commits. Fails if another instance has taken over.
     pub(crate) async fn refresh(&mut self) -> Result<(), Error> {
         self.view.reload().await?;
-        self.position.check(self.view.position()).map_err(stopped)?;
+        self.position.check(self.view.position()).map_err(stop_error)?;
         self.view.access.catalog.publish().await
     }
 
@@ -247,12 +252,13 @@ impl Table {
         let id = self.view.access.instance.new_id();
         let proposal =
             Proposal::advance(&self.position, id, &change.advances, change.state.clone());
-        let outcome = self.settle(&proposal.map_err(stopped)?, change).await?;
+        let outcome = self.commit_with_retries(&proposal.map_err(stop_error)?, change).await?;
         self.view.access.catalog.publish().await?;
         Ok(outcome)
     }
 
-    /// Commits a change that keeps the rows. After the inner error, the writer can go on without it.
+    /// Commits a change that keeps the rows. The inner error means that only this change failed,
+    /// and the writer can continue.
     pub(crate) async fn try_rewrite(
         &mut self,
         change: &Change,
@@ -266,16 +272,16 @@ impl Table {
     }
 
     /// Retries a commit until its outcome is known, and takes over the new position and schema.
-    fn settle<'a>(&'a mut self, proposal: &'a Proposal, change: &'a Change) -> Reply<'a, Outcome> {
+    fn commit_with_retries<'a>(&'a mut self, proposal: &'a Proposal, change: &'a Change) -> Reply<'a, Outcome> {
         Box::pin(async {
             let mut transaction =
                 Transaction::new(&mut self.view, &mut self.formats, change, self.columns.version);
             let outcome = drive(&mut transaction, proposal).await?;
-            if let (Outcome::Done, Some(written)) = (outcome, transaction.end(outcome).await) {
-                self.position = written.position;
+            if let (Outcome::Done, Some(attempted)) = (outcome, transaction.end(outcome).await) {
+                self.position = attempted.position;
                 if let Some(schema) = &change.schema {
-                    self.columns.schema = Schema { id: written.schema.id as i32, ..schema.clone() };
-                    (self.columns.version, self.formats) = (written.schema, Formats::default());
+                    self.columns.schema = Schema { id: attempted.schema.id as i32, ..schema.clone() };
+                    (self.columns.version, self.formats) = (attempted.schema, Formats::default());
                 }
             }
             Ok(outcome)
@@ -292,7 +298,8 @@ impl Table {
         self.upkeep.prune(&mut self.view).await;
     }
 
-    /// Does a bounded part of what is due, or of everything if `is_last`. Returns whether more is left.
+    /// Runs one bounded step of upkeep. With `is_last`, it does not wait for the next round to be
+    /// due. Returns whether more work is left.
     pub(crate) async fn upkeep(&mut self, is_last: bool) -> Result<bool, Error> {
         if self.upkeep.may_merge() && !self.view.contents().merges(self.view.metadata()).is_empty()
         {

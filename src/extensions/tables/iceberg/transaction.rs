@@ -1,12 +1,12 @@
 //! The attempts to commit one change: each writes a snapshot on the newest base.
 
-use super::contents::{Contents, Formats, READS_MAX, bins, corrupt, fetch};
-use super::manifest::{self, Group, Manifest, Writer};
+use super::contents::{SnapshotContents, Formats, READS_MAX, bins, corrupt, fetch};
+use super::manifest::{self, ManifestGroup, Manifest, Writer};
 use super::metadata::{CLOCK_KEY, Metadata, Snapshot, Update};
-use super::summary::{Totals, summary};
-use super::view::View;
+use super::summary::{FileTotals, summary};
+use super::view::TableView;
 use super::{Change, schemas};
-use crate::commit::{Attempt, CLOCK_TOLERANCE_MS, Ledger, Names, Outcome, Position};
+use crate::commit::{Attempt, CLOCK_TOLERANCE_MS, CommitTarget, FileNames, Outcome, Position};
 use crate::files::{Content, DataFile};
 use crate::types::Schema;
 use purlin_pipelines::{Error, Reply};
@@ -35,32 +35,32 @@ impl SchemaVersion {
 }
 
 /// What the last attempt has tried to store.
-pub(super) struct Written {
+pub(super) struct AttemptedCommit {
     pub(super) position: Position,
     pub(super) schema: SchemaVersion,
 }
 
 pub(super) struct Transaction<'a> {
-    view: &'a mut View,
+    view: &'a mut TableView,
     formats: &'a mut Formats,
     change: &'a Change,
     /// The files and the schema that the change was made for.
-    planned: Contents,
+    planned: SnapshotContents,
     schema: SchemaVersion,
     /// The manifests of the new files, once they are stored.
     added: Vec<Arc<Manifest>>,
-    written: Option<Written>,
+    last_attempt: Option<AttemptedCommit>,
     /// The manifests and lists of all attempts.
     stored: Vec<String>,
     /// For each attempt, the stored files that its snapshot leads to.
     attempts: Vec<Vec<String>>,
     /// The sequence number of the last snapshot that was refused.
-    refused: Option<i64>,
+    refused_sequence: Option<i64>,
 }
 
 impl<'a> Transaction<'a> {
     pub(super) fn new(
-        view: &'a mut View,
+        view: &'a mut TableView,
         formats: &'a mut Formats,
         change: &'a Change,
         schema: SchemaVersion,
@@ -72,19 +72,20 @@ impl<'a> Transaction<'a> {
             change,
             schema,
             added: Vec::new(),
-            written: None,
+            last_attempt: None,
             stored: Vec::new(),
             attempts: Vec::new(),
-            refused: None,
+            refused_sequence: None,
         }
     }
 
-    /// Deletes the files of the attempts that have lost. Upkeep would find them only in a later epoch.
-    pub(super) async fn end(mut self, outcome: Outcome) -> Option<Written> {
-        let id = self.written.as_ref().map(|written| written.position.commit());
+    /// Deletes the files of the attempts that have lost. Upkeep would find them only in a later
+    /// epoch.
+    pub(super) async fn end(mut self, outcome: Outcome) -> Option<AttemptedCommit> {
+        let id = self.last_attempt.as_ref().map(|last_attempt| last_attempt.position.commit());
         let needed = match id.and_then(|id| self.view.metadata().snapshot(id)) {
-            Some(won) => {
-                self.attempts.into_iter().find(|attempt| attempt.contains(&won.manifest_list))
+            Some(committed_snapshot) => {
+                self.attempts.into_iter().find(|attempt| attempt.contains(&committed_snapshot.manifest_list))
             }
             None if outcome == Outcome::Conflict => {
                 self.stored.extend(self.change.derived().map(|file| file.path.clone()));
@@ -98,7 +99,7 @@ impl<'a> Transaction<'a> {
                 purlin_base::debug!("the files of failed attempts stay for now: {error}");
             }
         }
-        self.written
+        self.last_attempt
     }
 
     fn evolve(&self, schema: &Schema) -> Result<Vec<Update>, Error> {
@@ -114,7 +115,7 @@ impl<'a> Transaction<'a> {
     }
 }
 
-impl Ledger for Transaction<'_> {
+impl CommitTarget for Transaction<'_> {
     fn stored(&self) -> &Position {
         self.view.position()
     }
@@ -140,26 +141,27 @@ impl Ledger for Transaction<'_> {
                 metadata.to_mut().apply(&updates, 0);
             }
             let first_file = self.stored.len();
-            let mut draft = Draft {
+            let mut builder = SnapshotBuilder {
                 view,
                 metadata: &metadata,
                 formats: self.formats,
                 stored: &mut self.stored,
-                // A claim's files carry the epoch before it, so that the winner can delete those of failed claims.
+                // A claim's files carry the epoch before it, so that the winner can delete those of
+                // failed claims.
                 names: view.names(view.position().epoch()),
                 id: to.commit(),
                 sequence: metadata.number("last-sequence-number") + 1,
             };
             self.added = if self.added.is_empty() {
-                draft.add(&self.change.added).await?
+                builder.add(&self.change.added).await?
             } else {
                 self.added
                     .iter()
-                    .map(|manifest| Arc::new(manifest.at_sequence(draft.sequence)))
+                    .map(|manifest| Arc::new(manifest.at_sequence(builder.sequence)))
                     .collect()
             };
-            let (snapshot, contents) = draft.finish(self.change, &self.added).await?;
-            let shared = self.added.iter().map(|manifest| manifest.listed.url().to_owned());
+            let (snapshot, contents) = builder.finish(self.change, &self.added).await?;
+            let shared = self.added.iter().map(|manifest| manifest.list_entry.url().to_owned());
             self.attempts.push(self.stored[first_file..].iter().cloned().chain(shared).collect());
             let sequence = snapshot.sequence;
             updates.extend([
@@ -167,12 +169,13 @@ impl Ledger for Transaction<'_> {
                 Update::Property(access.property(), to.to_json().to_string()),
             ]);
             let result = Some((to.commit(), contents));
-            self.written = Some(Written { position: to, schema: SchemaVersion::of(&metadata) });
+            self.last_attempt = Some(AttemptedCommit { position: to, schema: SchemaVersion::of(&metadata) });
             let attempt = self.view.commit(&updates, result).await?;
-            // A commit to another branch takes the sequence number, which Java's catalogs call invalid.
-            let was_overtaken = matches!(attempt, Attempt::Refused(_))
-                && self.refused.replace(sequence).is_some_and(|earlier| earlier != sequence);
-            Ok(if was_overtaken { Attempt::Raced } else { attempt })
+            // A commit to another branch takes the sequence number, which Java's catalogs call
+            // invalid.
+            let lost_sequence_number = matches!(attempt, Attempt::Refused(_))
+                && self.refused_sequence.replace(sequence).is_some_and(|earlier| earlier != sequence);
+            Ok(if lost_sequence_number { Attempt::Raced } else { attempt })
         })
     }
 
@@ -183,25 +186,25 @@ impl Ledger for Transaction<'_> {
 }
 
 /// A snapshot whose files are being written.
-struct Draft<'a> {
-    view: &'a View,
+struct SnapshotBuilder<'a> {
+    view: &'a TableView,
     /// The base, with the new schema.
     metadata: &'a Metadata,
     formats: &'a mut Formats,
     stored: &'a mut Vec<String>,
-    names: Names,
+    names: FileNames,
     id: i64,
     sequence: i64,
 }
 
-impl Draft<'_> {
+impl SnapshotBuilder<'_> {
     fn new_url(&mut self, name: &str) -> String {
         let url = format!("{}/{name}", self.view.manifest_directory());
         self.stored.push(url.clone());
         url
     }
 
-    fn writer(&mut self, group: Group) -> Result<Writer, Error> {
+    fn writer(&mut self, group: ManifestGroup) -> Result<Writer, Error> {
         Ok(Writer::new(
             self.formats.get(self.metadata, group.spec_id)?,
             group.holds_deletes,
@@ -222,7 +225,7 @@ impl Draft<'_> {
         let mut manifests = Vec::new();
         for file in files {
             let group =
-                Group { spec_id: file.spec_id, holds_deletes: file.content != Content::Data };
+                ManifestGroup { spec_id: file.spec_id, holds_deletes: file.content != Content::Data };
             groups.entry(group).or_default().push(file);
         }
         for (group, files) in groups {
@@ -245,13 +248,13 @@ impl Draft<'_> {
         bin: &[Arc<Manifest>],
         removed: &BTreeSet<&str>,
     ) -> Result<Arc<Manifest>, Error> {
-        let mut writer = self.writer(bin[0].listed.group())?;
+        let mut writer = self.writer(bin[0].list_entry.group())?;
         for batch in bin.chunks(READS_MAX) {
-            let urls = batch.iter().map(|manifest| manifest.listed.url()).collect();
+            let urls = batch.iter().map(|manifest| manifest.list_entry.url()).collect();
             for (manifest, file) in batch.iter().zip(fetch(&self.view.access.store, urls).await?) {
                 writer
-                    .carry(&manifest.listed, file, removed)
-                    .ok_or_else(|| corrupt(manifest.listed.url()))?;
+                    .copy_live_entries(&manifest.list_entry, file, removed)
+                    .ok_or_else(|| corrupt(manifest.list_entry.url()))?;
             }
         }
         self.store(writer).await
@@ -261,27 +264,27 @@ impl Draft<'_> {
         mut self,
         change: &Change,
         added: &[Arc<Manifest>],
-    ) -> Result<(Arc<Snapshot>, Contents), Error> {
+    ) -> Result<(Arc<Snapshot>, SnapshotContents), Error> {
         let base = self.view.contents();
         let paths = change.removed();
-        let is_hit = |manifest: &&Arc<Manifest>| {
+        let has_removed_file = |manifest: &&Arc<Manifest>| {
             manifest.files.iter().any(|file| paths.contains(&*file.path))
         };
         let bins = match (paths.is_empty(), change.is_rewrite) {
             (true, true) => base.merges(self.metadata),
             (true, false) => Vec::new(),
-            (false, _) => bins(base.manifests.iter().filter(is_hit).cloned().collect()),
+            (false, _) => bins(base.manifests.iter().filter(has_removed_file).cloned().collect()),
         };
         let mut manifests = added.to_vec();
         for bin in &bins {
             manifests.push(self.rewrite(bin, &paths).await?);
         }
         let rewritten = bins.concat();
-        let stays = |manifest: &&Arc<Manifest>| {
+        let is_kept = |manifest: &&Arc<Manifest>| {
             !manifest.files.is_empty()
                 && !rewritten.iter().any(|other| Arc::ptr_eq(manifest, other))
         };
-        manifests.extend(base.manifests.iter().filter(stays).cloned());
+        manifests.extend(base.manifests.iter().filter(is_kept).cloned());
 
         let list = self.new_url(&self.names.manifest_list(self.id));
         let parent = self.metadata.current().map(|snapshot| snapshot.id);
@@ -292,9 +295,9 @@ impl Draft<'_> {
             .await?;
 
         let sum = |all: &[Arc<Manifest>]| {
-            all.iter().map(|manifest| manifest.totals).fold(Totals::default(), Totals::plus)
+            all.iter().map(|manifest| manifest.totals).fold(FileTotals::default(), FileTotals::plus)
         };
-        let removed = Totals::of(
+        let removed = FileTotals::of(
             &mut rewritten
                 .iter()
                 .flat_map(|manifest| &manifest.files)
@@ -318,6 +321,6 @@ impl Draft<'_> {
         }
         let snapshot =
             Snapshot::parse(&json.to_string()).expect("invariant: it has the required fields");
-        Ok((snapshot, Contents { list, manifests }))
+        Ok((snapshot, SnapshotContents { list, manifests }))
     }
 }

@@ -4,12 +4,12 @@
 //! - An earlier epoch of this pipeline wrote it, and after this epoch's claim no snapshot leads to it.
 
 use super::catalog::PRUNE_PROPERTY;
-use super::history::Custody;
+use super::history::HistoryOwnership;
 use super::metadata::Update;
 use super::references::References;
 use super::retention::{self, EXPIRED_MAX};
-use super::view::View;
-use crate::commit::{Names, Position, stopped};
+use super::view::TableView;
+use crate::commit::{FileNames, Position, stop_error};
 use purlin_pipelines::Error;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -19,14 +19,16 @@ use tokio::time::Instant;
 const ROUND_SNAPSHOTS: i64 = 50;
 const ROUND_INTERVAL: Duration = Duration::from_secs(30);
 
-/// Between two warnings, and between two attempts to list the whole table or to merge its manifests.
+/// The least time between two warnings, and between two attempts to list the whole table or to
+/// merge its manifests.
 const RETRY_INTERVAL: Duration = Duration::from_secs(600);
 
+/// The state of a table's maintenance, which expires snapshots and deletes unreferenced files.
 #[derive(Default)]
 pub(super) struct Upkeep {
     /// The setting `expire_history`.
     expires_history: Option<bool>,
-    has_reported_kept: bool,
+    has_warned_of_history: bool,
     references: References,
     /// The lists of the snapshots that this writer has tried to expire since it last deleted files.
     expired: BTreeSet<String>,
@@ -49,9 +51,9 @@ impl Upkeep {
     /// the writer cannot go on.
     pub(super) async fn step(
         &mut self,
-        view: &mut View,
-        held: &Position,
-        names: &Names,
+        view: &mut TableView,
+        expected_position: &Position,
+        names: &FileNames,
         is_last: bool,
     ) -> Result<bool, Error> {
         let sequence = view.metadata().number("last-sequence-number");
@@ -60,10 +62,10 @@ impl Upkeep {
         };
         let mut has_more = false;
         if is_last || self.last_round.is_none_or(is_due) {
-            has_more = Box::pin(self.round(view, held, names)).await?;
+            has_more = Box::pin(self.round(view, expected_position, names)).await?;
             self.last_round = (!has_more).then(|| (Instant::now(), sequence));
         }
-        self.tolerate(view.prune().await);
+        self.warn_on_error(view.prune().await);
         Ok(has_more)
     }
 
@@ -82,7 +84,7 @@ impl Upkeep {
     }
 
     /// Deletes only old metadata files.
-    pub(super) async fn prune(&mut self, view: &mut View) {
+    pub(super) async fn prune(&mut self, view: &mut TableView) {
         if let Err(error) = view.prune().await {
             self.warn(format!(
                 "old metadata files stay for now: {error}; to keep them, set the table's property {PRUNE_PROPERTY} to false"
@@ -92,52 +94,52 @@ impl Upkeep {
 
     async fn round(
         &mut self,
-        view: &mut View,
-        held: &Position,
-        names: &Names,
+        view: &mut TableView,
+        expected_position: &Position,
+        names: &FileNames,
     ) -> Result<bool, Error> {
-        let may_delete = |view: &View| view.metadata().flag("gc.enabled") != Some(false);
+        let may_delete = |view: &TableView| view.metadata().flag("gc.enabled") != Some(false);
         // A snapshot that cannot be read must still expire, so an error waits until after that.
         if may_delete(view)
-            && self.references.follow(&view.access.store, view.metadata()).await == Ok(false)
+            && self.references.read_new_snapshots(&view.access.store, view.metadata()).await == Ok(false)
         {
             return Ok(true);
         }
         view.reload().await?;
-        held.check(view.position()).map_err(stopped)?;
+        expected_position.check(view.position()).map_err(stop_error)?;
         let before = view.metadata().snapshots().len();
         if may_delete(view) {
             self.expire(view).await?;
         }
         view.access.catalog.publish().await?;
-        held.check(view.position()).map_err(stopped)?;
+        expected_position.check(view.position()).map_err(stop_error)?;
         if !may_delete(view) {
             return Ok(false);
         }
         let deleted = self.delete(view, names).await;
-        Ok(self.tolerate(deleted) == Some(false)
+        Ok(self.warn_on_error(deleted) == Some(false)
             || view.metadata().snapshots().len() + EXPIRED_MAX <= before)
     }
 
     /// Commits the expiry of snapshots, without adding a snapshot or changing the position. After a
     /// failure, the next round tries again.
-    async fn expire(&mut self, view: &mut View) -> Result<(), Error> {
-        let custody = Custody::of(view, self.expires_history);
-        let kept_from = custody.kept_from(view.metadata());
+    async fn expire(&mut self, view: &mut TableView) -> Result<(), Error> {
+        let ownership = HistoryOwnership::of(view, self.expires_history);
+        let kept_from = ownership.kept_from(view.metadata());
         let now_ms = view.access.instance.now_ms();
         let updates = retention::expire(
             view.metadata(),
-            custody.time_of_expiry(view.metadata(), now_ms),
+            ownership.expiry_reference_ms(view.metadata(), now_ms),
             kept_from,
         );
         let Some(Update::RemoveSnapshots(ids)) = updates.last() else {
             if kept_from.is_some() {
-                self.report_kept(view, now_ms);
+                self.warn_of_unbounded_history(view, now_ms);
             }
             return Ok(());
         };
         let foreign =
-            custody.foreign(view.metadata()).filter(|snapshot| ids.contains(&snapshot.id)).count();
+            ownership.foreign(view.metadata()).filter(|snapshot| ids.contains(&snapshot.id)).count();
         let lists = view
             .metadata()
             .snapshots()
@@ -145,7 +147,7 @@ impl Upkeep {
             .filter(|snapshot| ids.contains(&snapshot.id))
             .map(|snapshot| &snapshot.manifest_list);
         self.expired.extend(lists.filter(|url| self.references.has(url)).cloned());
-        if self.tolerate(view.amend(&updates).await) != Some(true) {
+        if self.warn_on_error(view.commit_metadata(&updates).await) != Some(true) {
             view.reload().await?;
         } else if foreign > 0 {
             purlin_base::warn!(
@@ -156,10 +158,10 @@ impl Upkeep {
         Ok(())
     }
 
-    /// Says once that the history grows without a limit.
-    fn report_kept(&mut self, view: &View, now_ms: i64) {
-        if !self.has_reported_kept && !retention::expire(view.metadata(), now_ms, None).is_empty() {
-            self.has_reported_kept = true;
+    /// Warns once that the table's history grows without a limit.
+    fn warn_of_unbounded_history(&mut self, view: &TableView, now_ms: i64) {
+        if !self.has_warned_of_history && !retention::expire(view.metadata(), now_ms, None).is_empty() {
+            self.has_warned_of_history = true;
             purlin_base::warn!(
                 "{} keeps all snapshots since the first of another engine, so its commits get slower; expire them \
                  with that engine, or set `expire_history = true`, for which `purlin connect check` says what would go",
@@ -169,25 +171,25 @@ impl Upkeep {
     }
 
     /// Deletes the dead files. Returns `false` if more snapshots must be read first.
-    async fn delete(&mut self, view: &View, names: &Names) -> Result<bool, Error> {
+    async fn delete(&mut self, view: &TableView, names: &FileNames) -> Result<bool, Error> {
         let store = &view.access.store;
-        if !self.references.follow(store, view.metadata()).await? {
+        if !self.references.read_new_snapshots(store, view.metadata()).await? {
             return Ok(false);
         }
         let location = view.location();
         let expired = std::mem::take(&mut self.expired);
-        let mut dead = Vec::new();
-        let custody = Custody::of(view, self.expires_history);
+        let mut unreferenced = Vec::new();
+        let ownership = HistoryOwnership::of(view, self.expires_history);
         for (list, mut files) in self.references.release(view.metadata()) {
             // An engine that expires a snapshot may mean to keep its files.
             files.retain(|url| {
                 names.label(url).is_some()
-                    || (expired.contains(&list) && custody.may_delete(url, &location))
+                    || (expired.contains(&list) && ownership.may_delete(url, &location))
             });
-            dead.append(&mut files);
+            unreferenced.append(&mut files);
         }
         // The next epoch deletes those of the pipeline's files that a failure leaves here.
-        store.remove(&dead).await?;
+        store.remove(&unreferenced).await?;
         let is_due = self.last_sweep.is_none_or(|time| time.elapsed() >= RETRY_INTERVAL);
         if is_due && !self.has_swept {
             self.last_sweep = Some(Instant::now());
@@ -209,7 +211,7 @@ impl Upkeep {
 
     /// Turns an error into a warning, so that rows keep flowing while upkeep fails, for example
     /// without the right to delete.
-    fn tolerate<T>(&mut self, result: Result<T, Error>) -> Option<T> {
+    fn warn_on_error<T>(&mut self, result: Result<T, Error>) -> Option<T> {
         if let Err(error) = &result {
             self.warn(format!(
                 "old snapshots or files stay for now: {error}; if others maintain the table, set `maintain = false`"

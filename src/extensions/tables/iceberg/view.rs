@@ -1,9 +1,9 @@
 //! A writer's view of a table: the metadata that it last read or wrote, and what follows from that.
 
 use super::catalog::{Catalog, CommitOutcome};
-use super::contents::Contents;
+use super::contents::SnapshotContents;
 use super::metadata::{Metadata, Update};
-use crate::commit::{Attempt, Instance, Names, Position};
+use crate::commit::{Attempt, WriterInstance, FileNames, Position};
 use crate::store::Store;
 use purlin_pipelines::{Error, Reply};
 
@@ -12,23 +12,23 @@ use purlin_pipelines::{Error, Reply};
 pub(super) const POSITION_PREFIX: &str = "purlin.pipeline.";
 
 /// The catalog and the store through which a pipeline reaches a table, which may not exist.
-pub(super) struct Access {
+pub(super) struct TableAccess {
     pub(super) catalog: Box<dyn Catalog>,
     pub(super) store: Store,
-    pub(super) instance: Instance,
+    pub(super) instance: WriterInstance,
     /// The table's name in messages, as in `table shop.orders`.
     pub(super) name: String,
     pub(super) pipeline: String,
 }
 
-impl Access {
+impl TableAccess {
     /// Fails if the table is not the one that this instance has seen before.
     pub(super) async fn load(
         &mut self,
         known: Option<&Metadata>,
     ) -> Result<Option<Metadata>, Error> {
         let metadata = self.catalog.load(known).await?;
-        self.instance.recognise(
+        self.instance.check_destination_id(
             &self.name,
             metadata.as_ref().map(|metadata| metadata.string("table-uuid")).as_deref(),
         )?;
@@ -51,27 +51,27 @@ impl Access {
     }
 }
 
-pub(super) struct View {
-    pub(super) access: Access,
+pub(super) struct TableView {
+    pub(super) access: TableAccess,
     metadata: Metadata,
     position: Position,
-    contents: Contents,
+    contents: SnapshotContents,
     /// The id and the result of the last attempt, which may yet turn out to have committed.
-    attempted: Option<(i64, Contents)>,
+    attempted: Option<(i64, SnapshotContents)>,
     /// Whether the fields above may lag what the catalog has returned. Nothing is committed then.
     is_stale: bool,
     /// The commit whose rollback was reported last.
     rolled_back: i64,
 }
 
-impl View {
+impl TableView {
     /// Creates a view, which has no contents until it is reloaded.
-    pub(super) fn new(access: Access, metadata: Metadata) -> Result<Self, Error> {
+    pub(super) fn new(access: TableAccess, metadata: Metadata) -> Result<Self, Error> {
         Ok(Self {
             position: access.position(&metadata)?,
             access,
             metadata,
-            contents: Contents::default(),
+            contents: SnapshotContents::default(),
             attempted: None,
             is_stale: true,
             rolled_back: 0,
@@ -86,7 +86,7 @@ impl View {
         &self.position
     }
 
-    pub(super) fn contents(&self) -> &Contents {
+    pub(super) fn contents(&self) -> &SnapshotContents {
         &self.contents
     }
 
@@ -94,8 +94,8 @@ impl View {
         self.metadata.string("location").trim_end_matches('/').to_owned()
     }
 
-    pub(super) fn names(&self, epoch: u64) -> Names {
-        Names::new(
+    pub(super) fn names(&self, epoch: u64) -> FileNames {
+        FileNames::new(
             &self.access.pipeline,
             &self.metadata.string("table-uuid"),
             epoch,
@@ -139,11 +139,12 @@ impl View {
         })
     }
 
-    /// `result` has the id and the contents of the snapshot among `updates`.
+    /// Makes one attempt to commit `updates`. If they add a snapshot, `result` has its id and
+    /// contents.
     pub(super) async fn commit(
         &mut self,
         updates: &[Update],
-        result: Option<(i64, Contents)>,
+        result: Option<(i64, SnapshotContents)>,
     ) -> Result<Attempt, Error> {
         if std::mem::replace(&mut self.is_stale, true) {
             return Ok(Attempt::Raced);
@@ -159,8 +160,9 @@ impl View {
         }
     }
 
-    /// Makes one attempt at a commit without a snapshot. Unless that returns `true`, the view must be reloaded.
-    pub(super) async fn amend(&mut self, updates: &[Update]) -> Result<bool, Error> {
+    /// Makes one attempt at a commit without a snapshot. Unless that returns `true`, the view must
+    /// be reloaded.
+    pub(super) async fn commit_metadata(&mut self, updates: &[Update]) -> Result<bool, Error> {
         match self.commit(updates, None).await? {
             Attempt::Refused(cause) => Err(Error::Fatal(cause)),
             Attempt::Denied(cause) => Err(Error::Outage(cause)),

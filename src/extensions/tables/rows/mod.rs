@@ -15,7 +15,7 @@ pub(crate) use batch::{Batch, Run};
 pub(crate) use proposal::propose_columns;
 
 use crate::files::{Cells, Key, KeyHasher, Layout};
-use crate::types::{Incompatible, Partition, PartitionField, PartitionSpec, Transform, Wanted};
+use crate::types::{IncompatibleSchema, Partition, PartitionField, PartitionSpec, Transform, WantedColumns};
 use plan::Plan;
 use purlin_base::protocol::records::Header;
 use shredder::{Scratch, Shredder};
@@ -76,14 +76,15 @@ pub(crate) struct Converter {
 }
 
 impl Converter {
-    /// The layout's schema must have been evolved to hold `wanted`, and `key` be of that schema.
+    /// Creates a converter. The layout's schema must already hold `wanted`, and `key` must belong
+    /// to that schema.
     pub(crate) fn new(
         layout: &Arc<Layout>,
-        wanted: &Wanted,
+        wanted: &WantedColumns,
         spec: &PartitionSpec,
         key: Option<&Key>,
-    ) -> Result<Self, Incompatible> {
-        let schema = layout.schema().dropping_only(wanted);
+    ) -> Result<Self, IncompatibleSchema> {
+        let schema = layout.schema().with_dropped_limited_to(wanted);
         let plan = Plan::new(&schema, wanted.shape())?;
         let mut partition = Vec::new();
         for field in &spec.fields {
@@ -96,7 +97,7 @@ impl Converter {
                 .position(&column.name, 0)
                 .filter(|_| column.names().any(|name| wanted.may_fill(name)));
             positions.push(position.ok_or_else(|| {
-                Incompatible(format!("the record's schema lacks the key column {:?}", column.name))
+                IncompatibleSchema(format!("the record's schema lacks the key column {:?}", column.name))
             })?);
         }
         Ok(Self {
@@ -105,13 +106,13 @@ impl Converter {
             partition,
             key: positions,
             tokens: Tokens::default(),
-            scratch: Scratch::leaving_out(&schema.dropped_paths()),
+            scratch: Scratch::with_dropped_warning(&schema.dropped_paths()),
             hasher: KeyHasher::default(),
             row: Row::default(),
         })
     }
 
-    /// An equal converter for another thread.
+    /// Creates a copy of this converter for another thread.
     pub(crate) fn fork(&self) -> Self {
         Self {
             layout: Arc::clone(&self.layout),
@@ -142,8 +143,8 @@ impl Converter {
                 let stored = &self.row.cells.bytes()[self.scratch.byte_range(index)?];
                 leaves[index].storage.scalar(&leaves[index].kind, stored)
             });
-            let beyond = || format!("the value for the partition {:?} is out of range", field.name);
-            let result = source.map(|source| field.transform.apply(source).ok_or_else(beyond));
+            let out_of_range = || format!("the value for the partition {:?} is out of range", field.name);
+            let result = source.map(|source| field.transform.apply(source).ok_or_else(out_of_range));
             self.row.partition.push(result.transpose()?);
         }
         if !self.key.is_empty() {
@@ -195,14 +196,14 @@ impl Converter {
     }
 }
 
-fn source_of(field: &PartitionField, layout: &Layout) -> Result<Option<usize>, Incompatible> {
+fn source_of(field: &PartitionField, layout: &Layout) -> Result<Option<usize>, IncompatibleSchema> {
     let PartitionField { name, transform, source_id, .. } = field;
     if *transform == Transform::Void {
         return Ok(None);
     }
     // Java cannot load a table with such a column.
     if layout.schema().named(name).is_some_and(|column| column.id != *source_id) {
-        return Err(Incompatible(format!(
+        return Err(IncompatibleSchema(format!(
             "column {name:?} has the name of a partition field; rename it with a transform"
         )));
     }
@@ -210,7 +211,7 @@ fn source_of(field: &PartitionField, layout: &Layout) -> Result<Option<usize>, I
         leaf.id == *source_id && !leaf.is_repeated && transform.result_type(&leaf.kind).is_some()
     });
     leaf.map(Some).ok_or_else(|| {
-        Incompatible(format!(
+        IncompatibleSchema(format!(
             "the partition field {name:?} has no column that {transform} applies to"
         ))
     })

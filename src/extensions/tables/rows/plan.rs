@@ -1,9 +1,10 @@
-//! A table's columns together with one record schema, prepared so that a row needs no look-ups.
+//! Matches a table's columns with one record schema in advance, so that converting a row needs no
+//! look-ups.
 //!
 //! A schema under which every record would be rejected is refused here.
 
-use super::primitive::Reading;
-use crate::types::{Field, Incompatible, Reserved, Schema, Type, VALUE_COLUMN, path_of};
+use super::primitive::ParseMode;
+use crate::types::{Field, IncompatibleSchema, ReservedColumn, Schema, Type, VALUE_COLUMN, path_of};
 use ahash::HashMap;
 use purlin_schema::Shape;
 use std::ops::Range;
@@ -11,7 +12,7 @@ use std::ops::Range;
 pub(super) struct Plan {
     /// The columns that the value fills.
     pub(super) members: Members,
-    pub(super) reserved: Vec<(Reserved, Node)>,
+    pub(super) reserved: Vec<(ReservedColumn, Node)>,
     pub(super) root: Root,
     pub(super) label: Option<String>,
     /// Whether another engine has dropped `_rest`, so that members without a column are left out.
@@ -27,9 +28,10 @@ pub(super) enum Root {
     Value,
     /// There is no schema, and `value` is the only column. It takes any value that is not an
     /// object.
-    Either,
+    ValueOrObject,
 }
 
+/// One field of the table, with the way in which JSON is converted for it.
 pub(super) struct Node {
     pub(super) name: String,
     pub(super) required: bool,
@@ -37,11 +39,11 @@ pub(super) struct Node {
     pub(super) leaves: Range<usize>,
     /// The label, if the field's shape is [`Shape::Labelled`].
     pub(super) label: Option<String>,
-    pub(super) form: Form,
+    pub(super) node_kind: NodeKind,
 }
 
-pub(super) enum Form {
-    Primitive(Reading),
+pub(super) enum NodeKind {
+    Primitive(ParseMode),
     Struct(Members),
     List(Box<Node>),
     Map(Box<[Node; 2]>),
@@ -56,11 +58,12 @@ pub(super) struct Members {
 }
 
 impl Members {
-    /// Members usually come in the columns' order, so `likely` is tried first.
+    /// Finds a member's position. Members usually come in the columns' order, so
+    /// `expected_position` is tried first.
     #[inline]
-    pub(super) fn position(&self, name: &str, likely: usize) -> Option<usize> {
-        match self.nodes.get(likely) {
-            Some(node) if node.name == name => Some(likely),
+    pub(super) fn position(&self, name: &str, expected_position: usize) -> Option<usize> {
+        match self.nodes.get(expected_position) {
+            Some(node) if node.name == name => Some(expected_position),
             _ => self.positions.get(name).copied(),
         }
     }
@@ -76,7 +79,7 @@ impl Members {
 }
 
 impl Plan {
-    pub(super) fn new(schema: &Schema, shape: Option<&Shape>) -> Result<Self, Incompatible> {
+    pub(super) fn new(schema: &Schema, shape: Option<&Shape>) -> Result<Self, IncompatibleSchema> {
         let wrapped =
             shape.filter(|shape| !matches!(shape.bare(), Shape::Record { .. })).map(|shape| {
                 Shape::Record {
@@ -89,15 +92,15 @@ impl Plan {
         let mut reserved = Vec::new();
         let mut leaf = 0;
         members.dropped.clone_from(&schema.dropped);
-        let drops_rest = schema.dropped.iter().any(|name| name == Reserved::Rest.name());
+        let drops_rest = schema.dropped.iter().any(|name| name == ReservedColumn::Rest.name());
         for field in &schema.fields {
-            match Reserved::named(&field.name) {
+            match ReservedColumn::named(&field.name) {
                 None => members.push(field, member(field, record, "", &mut leaf)?),
-                Some(column) if takes(&field.kind, &column.field().kind) => {
+                Some(column) if is_acceptable_type(&field.kind, &column.field().kind) => {
                     reserved.push((column, node(field, None, "", &mut leaf)?));
                 }
                 Some(column) => {
-                    return Err(Incompatible(format!(
+                    return Err(IncompatibleSchema(format!(
                         "column {:?} is {} in the table, but the sink writes {} there; rename or drop it",
                         field.name,
                         field.kind,
@@ -108,29 +111,29 @@ impl Plan {
         }
         let root = match (members.nodes.len(), members.position(VALUE_COLUMN, 0)) {
             _ if wrapped.is_some() => Root::Value,
-            (1, Some(_)) if shape.is_none() => Root::Either,
+            (1, Some(_)) if shape.is_none() => Root::ValueOrObject,
             _ => Root::Object,
         };
         Ok(Self { members, reserved, root, label: label_of(record), drops_rest })
     }
 }
 
-/// Whether an existing table's type will do for a reserved column.
-fn takes(stored: &Type, usual: &Type) -> bool {
-    match (stored, usual) {
+/// Whether an existing table's type is acceptable for a reserved column.
+fn is_acceptable_type(stored: &Type, standard: &Type) -> bool {
+    match (stored, standard) {
         (Type::Long, Type::Int)
         | (Type::Timestamp, Type::Timestamptz)
         | (Type::String, Type::Binary) => true,
         (Type::List(_), Type::List(_)) | (Type::Struct(_), Type::Struct(_)) => {
             let stored = stored.children();
-            let usual = usual.children();
-            stored.len() == usual.len()
+            let standard = standard.children();
+            stored.len() == standard.len()
                 && stored
                     .iter()
-                    .zip(usual)
-                    .all(|(a, b)| a.name == b.name && takes(&a.kind, &b.kind))
+                    .zip(standard)
+                    .all(|(a, b)| a.name == b.name && is_acceptable_type(&a.kind, &b.kind))
         }
-        _ => stored == usual,
+        _ => stored == standard,
     }
 }
 
@@ -143,11 +146,11 @@ fn member(
     record: Option<&Shape>,
     parent: &str,
     leaf: &mut usize,
-) -> Result<Node, Incompatible> {
+) -> Result<Node, IncompatibleSchema> {
     let shape = record.and_then(|record| field.names().find_map(|name| record.field(name)));
     let is_closed = matches!(record.map(Shape::bare), Some(Shape::Record { is_open: false, .. }));
     if field.required && is_closed && shape.is_none() {
-        return Err(Incompatible(format!(
+        return Err(IncompatibleSchema(format!(
             "column {:?} is required in the table, but the record's schema lacks it; make the column optional",
             path_of(parent, &field.name)
         )));
@@ -160,12 +163,12 @@ fn node(
     shape: Option<&Shape>,
     parent: &str,
     leaf: &mut usize,
-) -> Result<Node, Incompatible> {
+) -> Result<Node, IncompatibleSchema> {
     let path = path_of(parent, &field.name);
     let first = *leaf;
     let bare = shape.map(Shape::bare);
     if bare.is_some_and(|shape| !may_convert(shape, &field.kind)) {
-        return Err(Incompatible(format!(
+        return Err(IncompatibleSchema(format!(
             "column {path:?} is {}, which no value of that field in the record's schema converts to; \
              correct `columns`, or convert the field with a transform",
             field.kind
@@ -176,30 +179,30 @@ fn node(
     } else {
         None
     };
-    let form = match &field.kind {
+    let node_kind = match &field.kind {
         Type::Struct(fields) => {
             let mut members = Members { dropped: field.dropped().to_vec(), ..Members::default() };
             for field in fields {
                 members.push(field, member(field, bare, &path, leaf)?);
             }
-            Form::Struct(members)
+            NodeKind::Struct(members)
         }
-        Type::List(element) => Form::List(Box::new(node(element, inner, &path, leaf)?)),
+        Type::List(element) => NodeKind::List(Box::new(node(element, inner, &path, leaf)?)),
         Type::Map(entry) => {
             let mut key = node(&entry[0], None, &path, leaf)?;
-            if let Form::Primitive(reading) = &mut key.form {
-                *reading = Reading::Key;
+            if let NodeKind::Primitive(parse_mode) = &mut key.node_kind {
+                *parse_mode = ParseMode::Key;
             }
-            Form::Map(Box::new([key, node(&entry[1], inner, &path, leaf)?]))
+            NodeKind::Map(Box::new([key, node(&entry[1], inner, &path, leaf)?]))
         }
         kind => {
             *leaf += 1;
-            Form::Primitive(Reading::new(kind, bare))
+            NodeKind::Primitive(ParseMode::new(kind, bare))
         }
     };
     let name = field.name.clone();
     let required = field.required;
-    Ok(Node { name, required, leaves: first..*leaf, label: label_of(shape), form })
+    Ok(Node { name, required, leaves: first..*leaf, label: label_of(shape), node_kind })
 }
 
 /// Whether some values of a shape fit a type, which `columns` may have declared.

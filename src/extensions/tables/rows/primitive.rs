@@ -11,7 +11,7 @@ const DAY_MICROS: i128 = 86_400_000_000;
 
 /// What a record's schema adds to a column's type about how to read a value.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Reading {
+pub(super) enum ParseMode {
     Plain,
     /// A string column takes any value: a string's content, and otherwise JSON.
     Text,
@@ -26,7 +26,7 @@ pub(super) enum Reading {
     Key,
 }
 
-impl Reading {
+impl ParseMode {
     pub(super) fn new(kind: &Type, shape: Option<&Shape>) -> Self {
         match (kind, shape) {
             (_, None | Some(Shape::String)) => Self::Plain,
@@ -59,7 +59,7 @@ fn is_verbatim(kind: &Type) -> bool {
 /// Sets `is_truncated` if nanoseconds are lost.
 pub(super) fn convert<'a>(
     leaf: &Leaf,
-    reading: Reading,
+    parse_mode: ParseMode,
     value: Value<'a>,
     buffer: &'a mut Vec<u8>,
     is_truncated: &mut bool,
@@ -69,17 +69,17 @@ pub(super) fn convert<'a>(
     let text = if is_string && !is_verbatim(&leaf.kind) { text.trim() } else { text };
     buffer.clear();
     match &leaf.kind {
-        Type::String if reading == Reading::Json => return Ok(value.json().as_bytes()),
-        Type::String if is_string || reading == Reading::Text => return Ok(text.as_bytes()),
+        Type::String if parse_mode == ParseMode::Json => return Ok(value.json().as_bytes()),
+        Type::String if is_string || parse_mode == ParseMode::Text => return Ok(text.as_bytes()),
         Type::String => return Err("a string".to_owned()),
         Type::Boolean => {
-            let truth = if is_string { parse_boolean(text) } else { text.parse().ok() };
-            buffer.push(truth.ok_or("a boolean")?.into());
+            let boolean = if is_string { parse_boolean(text) } else { text.parse().ok() };
+            buffer.push(boolean.ok_or("a boolean")?.into());
         }
-        Type::Int => store(integer(text), leaf.storage, buffer).ok_or("an int of 32 bits")?,
-        Type::Long => store(integer(text), leaf.storage, buffer).ok_or("a long")?,
+        Type::Int => store_integer(integer(text), leaf.storage, buffer).ok_or("an int of 32 bits")?,
+        Type::Long => store_integer(integer(text), leaf.storage, buffer).ok_or("a long")?,
         Type::Float => buffer.extend_from_slice(&parse_float::<f32>(text)?.to_le_bytes()),
-        Type::Double if reading == Reading::Float => {
+        Type::Double if parse_mode == ParseMode::Float => {
             buffer.extend_from_slice(&f64::from(parse_float::<f32>(text)?).to_le_bytes());
         }
         Type::Double => buffer.extend_from_slice(&parse_float::<f64>(text)?.to_le_bytes()),
@@ -87,7 +87,7 @@ pub(super) fn convert<'a>(
             let limit = 10u128.pow((*precision).into());
             let unscaled =
                 parse_unscaled(text, *scale).filter(|unscaled| unscaled.unsigned_abs() < limit);
-            store(unscaled, leaf.storage, buffer).ok_or_else(|| {
+            store_integer(unscaled, leaf.storage, buffer).ok_or_else(|| {
                 let whole = precision - scale;
                 format!("a decimal with at most {whole} digits before the point and {scale} after")
             })?;
@@ -109,8 +109,8 @@ pub(super) fn convert<'a>(
         }
         kind => {
             let temporal = kind.temporal().expect("invariant: the other primitive types are times");
-            store(time(temporal, reading, value, is_truncated), leaf.storage, buffer)
-                .ok_or_else(|| expected_time(temporal, reading, text))?;
+            store_integer(time(temporal, parse_mode, value, is_truncated), leaf.storage, buffer)
+                .ok_or_else(|| expected_time(temporal, parse_mode, text))?;
         }
     }
     Ok(buffer)
@@ -124,15 +124,15 @@ fn integer(text: &str) -> Option<i128> {
 /// Converts a date to days, and a time or timestamp to microseconds.
 fn time(
     temporal: Temporal,
-    reading: Reading,
+    parse_mode: ParseMode,
     value: Value<'_>,
     is_truncated: &mut bool,
 ) -> Option<i128> {
     let text = value.text().trim();
     let unit = temporal.unit_nanos();
-    let nanos = match (value.kind(), reading) {
+    let nanos = match (value.kind(), parse_mode) {
         (Kind::String, _) => with_unit(text).or_else(|| iso_8601(temporal, text))?,
-        (_, Reading::Unit(nanos)) => integer(text)?.checked_mul(nanos.into())?,
+        (_, ParseMode::Unit(nanos)) => integer(text)?.checked_mul(nanos.into())?,
         _ => return None,
     };
     let stored = nanos.div_euclid(unit);
@@ -169,9 +169,9 @@ fn iso_8601(temporal: Temporal, text: &str) -> Option<i128> {
 
 /// What was expected instead of `text`, with advice for a number that has no unit.
 #[cold]
-fn expected_time(temporal: Temporal, reading: Reading, text: &str) -> String {
+fn expected_time(temporal: Temporal, parse_mode: ParseMode, text: &str) -> String {
     let example = temporal.example();
-    if matches!(reading, Reading::Unit(_)) || !text.parse().is_ok_and(f64::is_finite) {
+    if matches!(parse_mode, ParseMode::Unit(_)) || !text.parse().is_ok_and(f64::is_finite) {
         return example.to_owned();
     }
     let unit = if matches!(temporal, Temporal::Date) { "d" } else { "ms" };
@@ -184,7 +184,7 @@ fn expected_time(temporal: Temporal, reading: Reading, text: &str) -> String {
 /// Appends `number` in its stored form. Returns `None` if there is no number, or if it is too
 /// large.
 #[inline]
-pub(super) fn store(number: Option<i128>, storage: Storage, buffer: &mut Vec<u8>) -> Option<()> {
+pub(super) fn store_integer(number: Option<i128>, storage: Storage, buffer: &mut Vec<u8>) -> Option<()> {
     match storage {
         Storage::Int32 => buffer.extend_from_slice(&i32::try_from(number?).ok()?.to_le_bytes()),
         Storage::Fixed(size) => buffer.extend_from_slice(&number?.to_be_bytes()[16 - size..]),

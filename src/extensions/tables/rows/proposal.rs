@@ -1,8 +1,8 @@
 //! Proposes `columns` from a sample of JSON. A person decides: the sinks never guess a type.
 
-use super::spelling::Spelling;
+use super::spelling::StringProfile;
 use super::tokens::{Kind, Tokens, Value};
-use crate::types::{Field, Reserved, Type, quoted};
+use crate::types::{Field, ReservedColumn, Type, quoted};
 use purlin_schema::{Temporal, parse_float};
 
 const MEMBERS_MAX: usize = 1000;
@@ -10,15 +10,15 @@ const DEPTH_MAX: usize = 8;
 
 /// What the sample contains at one position of its JSON values.
 #[derive(Default)]
-enum Seen {
+enum SampledType {
     #[default]
     Nothing,
     /// The types that all values fit, best first. There are none for a mixture.
-    Primitive(Vec<Type>, Spelling),
+    Primitive(Vec<Type>, StringProfile),
     /// Only empty cells, which fit every type.
     Blank,
-    List(Box<Seen>),
-    Object(Vec<(String, Seen)>),
+    List(Box<SampledType>),
+    Object(Vec<(String, SampledType)>),
 }
 
 /// A line of TOML with which every object of the sample converts. It omits members that are always
@@ -28,15 +28,15 @@ enum Seen {
 /// still be a number or a boolean.
 pub(crate) fn propose_columns(sample: &[&[u8]], is_text: bool) -> Option<String> {
     let mut tokens = Tokens::default();
-    let mut seen = Seen::Nothing;
+    let mut sampled = SampledType::Nothing;
     for json in sample {
         if let Some(value) = tokens.parse(json).ok().filter(|value| value.kind() == Kind::Object) {
-            seen.add(value, 0, is_text);
+            sampled.add(value, 0, is_text);
         }
     }
     let mut columns = Vec::new();
-    for Field { name, kind, .. } in seen.kind(is_text)?.children() {
-        if Reserved::named(&name.to_lowercase()).is_none() {
+    for Field { name, kind, .. } in sampled.kind(is_text)?.children() {
+        if ReservedColumn::named(&name.to_lowercase()).is_none() {
             let is_bare =
                 name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"_-".contains(&byte));
             let key = if is_bare { name.clone() } else { quoted(name) };
@@ -46,7 +46,7 @@ pub(crate) fn propose_columns(sample: &[&[u8]], is_text: bool) -> Option<String>
     (!columns.is_empty()).then(|| format!("columns = {{ {} }}", columns.join(", ")))
 }
 
-impl Seen {
+impl SampledType {
     fn add(&mut self, value: Value<'_>, depth: usize, is_text: bool) {
         if is_text && value.kind() == Kind::String && value.text().trim().is_empty() {
             if matches!(self, Self::Nothing) {
@@ -59,13 +59,13 @@ impl Seen {
                 Kind::Null => return,
                 Kind::Array if depth < DEPTH_MAX => Self::List(Box::default()),
                 Kind::Object if depth < DEPTH_MAX => Self::Object(Vec::new()),
-                _ => Self::Primitive(candidates(value), Spelling::default()),
+                _ => Self::Primitive(candidates(value), StringProfile::default()),
             };
         }
         match (&mut *self, value.kind()) {
             (_, Kind::Null) => {}
-            (Self::Primitive(types, spelling), _) => {
-                spelling.add(value.text());
+            (Self::Primitive(types, profile), _) => {
+                profile.add(value.text());
                 let fitting = candidates(value);
                 types.retain(|kind| fitting.contains(kind));
             }
@@ -84,7 +84,7 @@ impl Seen {
                     }
                 }
             }
-            _ => *self = Self::Primitive(Vec::new(), Spelling::default()),
+            _ => *self = Self::Primitive(Vec::new(), StringProfile::default()),
         }
     }
 
@@ -92,19 +92,19 @@ impl Seen {
         match self {
             Self::Nothing => None,
             Self::Blank => Some(Type::String),
-            Self::Primitive(types, spelling) => match types.first()? {
-                Type::String => Some(spelling.kind(is_text).unwrap_or(Type::String)),
+            Self::Primitive(types, profile) => match types.first()? {
+                Type::String => Some(profile.kind(is_text).unwrap_or(Type::String)),
                 kind => Some(kind.clone()),
             },
             Self::List(items) => items.kind(is_text).map(Type::list),
             Self::Object(members) => {
                 let mut fields = Vec::new();
-                let mut taken = vec![String::new()];
-                for (name, seen) in members {
-                    if let Some(kind) = seen.kind(is_text)
-                        && !taken.contains(&name.to_lowercase())
+                let mut used_names = vec![String::new()];
+                for (name, sampled) in members {
+                    if let Some(kind) = sampled.kind(is_text)
+                        && !used_names.contains(&name.to_lowercase())
                     {
-                        taken.push(name.to_lowercase());
+                        used_names.push(name.to_lowercase());
                         fields.push(Field::new(name, kind));
                     }
                 }
@@ -117,7 +117,7 @@ impl Seen {
 fn candidates(value: Value<'_>) -> Vec<Type> {
     let text = value.text();
     // The parsers also take compact forms, which ids resemble.
-    let is =
+    let parses_as =
         |temporal: Temporal| text.get(4..5) == Some("-") && temporal.parse_nanos(text).is_some();
     let all = match value.kind() {
         Kind::Boolean => vec![(Type::Boolean, true)],
@@ -130,9 +130,9 @@ fn candidates(value: Value<'_>) -> Vec<Type> {
             (Type::Double, parse_float::<f64>(text).is_ok()),
         ],
         Kind::String => vec![
-            (Type::Date, text.len() == 10 && is(Temporal::Date)),
-            (Type::Timestamptz, is(Temporal::Timestamp(6))),
-            (Type::Timestamp, is(Temporal::LocalTimestamp(6))),
+            (Type::Date, text.len() == 10 && parses_as(Temporal::Date)),
+            (Type::Timestamptz, parses_as(Temporal::Timestamp(6))),
+            (Type::Timestamp, parses_as(Temporal::LocalTimestamp(6))),
             (Type::String, true),
         ],
         _ => Vec::new(),

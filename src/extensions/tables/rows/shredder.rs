@@ -1,18 +1,18 @@
 //! Splits a record into cells, and gives nested values their levels.
 
 use super::Envelope;
-use super::plan::{Form, Members, Node, Plan, Root};
-use super::primitive::{Reading, convert, is_empty_cell, store};
+use super::plan::{NodeKind, Members, Node, Plan, Root};
+use super::primitive::{ParseMode, convert, is_empty_cell, store_integer};
 use super::tokens::{Kind, Value};
 use crate::files::{Cells, Leaf, Levels};
-use crate::types::{Reserved, Type, VALUE_COLUMN, path_of};
+use crate::types::{ReservedColumn, Type, VALUE_COLUMN, path_of};
 use purlin_schema::shortened;
 use std::collections::BTreeMap;
 use std::ops::Range;
 
 /// The size that any row may have, in addition to `ROW_BYTES_PER_JSON_BYTE` for each byte of its
 /// JSON. A limit is needed because a list of empty objects becomes a null for every field of each.
-const ROW_BYTES_FREE: usize = 16 << 20;
+const ROW_BYTES_BASE: usize = 16 << 20;
 const ROW_BYTES_PER_JSON_BYTE: usize = 8;
 
 const PATH_CHARS_MAX: usize = 200;
@@ -38,7 +38,7 @@ pub(super) struct Scratch {
 
 impl Scratch {
     /// Starts with a warning if values of these fields will be left out.
-    pub(super) fn leaving_out(dropped: &[String]) -> Self {
+    pub(super) fn with_dropped_warning(dropped: &[String]) -> Self {
         let warning = format!(
             "the values of {dropped:?} are left out, because another engine has dropped those columns; \
              to keep them, add the columns again with that engine"
@@ -63,7 +63,7 @@ impl Scratch {
     }
 }
 
-/// The way from the whole value to a part of it.
+/// The path from the root of a JSON value to one of its parts, for error messages.
 #[derive(Clone, Copy)]
 enum Path<'a> {
     Root,
@@ -81,13 +81,13 @@ impl Path<'_> {
     }
 
     #[cold]
-    fn fault(&self, cause: &str) -> String {
+    fn error_message(&self, cause: &str) -> String {
         format!("column \"{}\": {cause}", shortened(&self.text(), PATH_CHARS_MAX))
     }
 
     #[cold]
-    fn mismatch(&self, expected: &str, found: Value<'_>) -> String {
-        self.fault(&format!("expected {expected}, found {}", found.describe()))
+    fn mismatch(&self, expected: &str, actual: Value<'_>) -> String {
+        self.error_message(&format!("expected {expected}, found {}", actual.describe()))
     }
 }
 
@@ -114,14 +114,14 @@ impl<'a> Shredder<'a> {
         scratch.byte_ranges.resize(leaves.len(), None);
         scratch.pending.clear();
         scratch.rest.clear();
-        Self { plan, leaves, cells, scratch, depth: 0, bytes_max: ROW_BYTES_FREE }
+        Self { plan, leaves, cells, scratch, depth: 0, bytes_max: ROW_BYTES_BASE }
     }
 
     pub(super) fn row(&mut self, value: Value<'_>, envelope: &Envelope<'_>) -> Result<(), String> {
         let plan = self.plan;
         self.bytes_max += value.json().len() * ROW_BYTES_PER_JSON_BYTE;
         match (plan.root, value.kind()) {
-            (Root::Object | Root::Either, Kind::Object) => {
+            (Root::Object | Root::ValueOrObject, Kind::Object) => {
                 let value = plan.label.as_ref().map_or(value, |label| unlabelled(value, label));
                 self.object(&plan.members, value, Levels::default(), &Path::Root)?;
             }
@@ -161,14 +161,14 @@ impl<'a> Shredder<'a> {
             }
             _ => return self.null(node, levels, path),
         };
-        match node.form {
-            Form::Primitive(_) if is_empty_cell(&self.leaves[node.leaves.start].kind, value) => {
+        match node.node_kind {
+            NodeKind::Primitive(_) if is_empty_cell(&self.leaves[node.leaves.start].kind, value) => {
                 self.null(node, levels, path)
             }
-            Form::Primitive(reading) => {
-                self.primitive(node.leaves.start, reading, value, levels, path)
+            NodeKind::Primitive(parse_mode) => {
+                self.primitive(node.leaves.start, parse_mode, value, levels, path)
             }
-            _ => self.nested(node, value, within(node, levels), path),
+            _ => self.nested(node, value, levels_inside(node, levels), path),
         }
     }
 
@@ -179,24 +179,24 @@ impl<'a> Shredder<'a> {
         levels: Levels,
         path: &Path<'_>,
     ) -> Result<(), String> {
-        match (&node.form, value.kind()) {
-            (Form::Struct(members), Kind::Object) => self.object(members, value, levels, path),
-            (Form::List(_), Kind::Array) | (Form::Map(_), Kind::Object)
+        match (&node.node_kind, value.kind()) {
+            (NodeKind::Struct(members), Kind::Object) => self.object(members, value, levels, path),
+            (NodeKind::List(_), Kind::Array) | (NodeKind::Map(_), Kind::Object)
                 if value.items().next().is_none() =>
             {
                 self.cells.push_absent(node.leaves.clone(), levels);
                 Ok(())
             }
-            (Form::List(element), Kind::Array) => self.list(element, value, levels, path),
-            (Form::Map(entry), Kind::Object) => self.map(entry, value, levels, path),
-            (Form::List(_), _) => Err(path.mismatch("an array", value)),
+            (NodeKind::List(element), Kind::Array) => self.list(element, value, levels, path),
+            (NodeKind::Map(entry), Kind::Object) => self.map(entry, value, levels, path),
+            (NodeKind::List(_), _) => Err(path.mismatch("an array", value)),
             _ => Err(path.mismatch("an object", value)),
         }
     }
 
     fn null(&mut self, node: &Node, levels: Levels, path: &Path<'_>) -> Result<(), String> {
         if node.required {
-            return Err(path.fault("the table requires a value, but it is null or missing"));
+            return Err(path.error_message("the table requires a value, but it is null or missing"));
         }
         self.cells.push_absent(node.leaves.clone(), levels);
         Ok(())
@@ -205,7 +205,7 @@ impl<'a> Shredder<'a> {
     fn primitive(
         &mut self,
         index: usize,
-        reading: Reading,
+        parse_mode: ParseMode,
         value: Value<'_>,
         levels: Levels,
         path: &Path<'_>,
@@ -213,14 +213,14 @@ impl<'a> Shredder<'a> {
         let leaf = &self.leaves[index];
         let scratch = &mut *self.scratch;
         let mut is_truncated = false;
-        let stored = convert(leaf, reading, value, &mut scratch.value, &mut is_truncated)
+        let stored = convert(leaf, parse_mode, value, &mut scratch.value, &mut is_truncated)
             .map_err(|expected| path.mismatch(&expected, value))?;
         scratch.byte_ranges[index] = Some(self.cells.push(index, leaf, levels.repetition, stored));
         if is_truncated {
             scratch
                 .warnings
                 .entry(index)
-                .or_insert_with(|| Some(path.fault(NANOSECONDS_TRUNCATED)));
+                .or_insert_with(|| Some(path.error_message(NANOSECONDS_TRUNCATED)));
         }
         Ok(())
     }
@@ -235,21 +235,21 @@ impl<'a> Shredder<'a> {
         path: &Path<'_>,
     ) -> Result<(), String> {
         let base = self.scratch.pending.len();
-        let mut likely = 0;
+        let mut expected_position = 0;
         self.scratch.pending.resize(base + members.nodes.len(), 0);
         for (key, value) in object.members() {
-            match members.position(key.text(), likely) {
+            match members.position(key.text(), expected_position) {
                 Some(position) => {
                     let slot = &mut self.scratch.pending[base + position];
-                    let wins = |other: Value<'_>| {
+                    let takes_precedence = |other: Value<'_>| {
                         other.kind() == Kind::Null
                             || (value.kind() != Kind::Null
                                 && members.nodes[position].name == key.text())
                     };
-                    if *slot == 0 || !members.has_former_names() || wins(object.at(*slot)) {
+                    if *slot == 0 || !members.has_former_names() || takes_precedence(object.at(*slot)) {
                         *slot = value.index();
                     }
-                    likely = position + 1;
+                    expected_position = position + 1;
                 }
                 None if self.plan.drops_rest
                     || members.dropped.iter().any(|name| name == key.text()) => {}
@@ -272,8 +272,8 @@ impl<'a> Shredder<'a> {
         parent: &Path<'_>,
     ) -> Result<(), String> {
         let path = Path::Member(parent, key.text());
-        if !self.plan.reserved.iter().any(|(column, _)| *column == Reserved::Rest) {
-            return Err(path.fault("neither the schema nor the table has it"));
+        if !self.plan.reserved.iter().any(|(column, _)| *column == ReservedColumn::Rest) {
+            return Err(path.error_message("neither the schema nor the table has it"));
         }
         let rest = &mut self.scratch.rest;
         rest.push(if rest.is_empty() { b'{' } else { b',' });
@@ -298,7 +298,7 @@ impl<'a> Shredder<'a> {
             self.value(
                 element,
                 Some(item),
-                of_item(levels, index, self.depth),
+                item_levels(levels, index, self.depth),
                 &Path::Item(path, index),
             )?;
             self.check_size(path)?;
@@ -318,7 +318,7 @@ impl<'a> Shredder<'a> {
         self.depth += 1;
         for (index, entry) in entries.clone().enumerate() {
             let key = object.at(self.scratch.pending[entry]);
-            let levels = of_item(levels, index, self.depth);
+            let levels = item_levels(levels, index, self.depth);
             let path = Path::Member(path, key.text());
             self.value(keys, Some(key), levels, &path)?;
             self.value(values, Some(object.at(key.index() + 1)), levels, &path)?;
@@ -342,7 +342,7 @@ impl<'a> Shredder<'a> {
         key_bytes.clear();
         for (key, _) in object.members() {
             let stored =
-                convert(&self.leaves[node.leaves.start], Reading::Key, key, value, &mut false)
+                convert(&self.leaves[node.leaves.start], ParseMode::Key, key, value, &mut false)
                     .map_err(|expected| path.mismatch(&format!("{expected} as a key"), key))?;
             keys.push((key_bytes.len()..key_bytes.len() + stored.len(), key.index()));
             key_bytes.extend_from_slice(stored);
@@ -357,27 +357,27 @@ impl<'a> Shredder<'a> {
 
     fn check_size(&self, path: &Path<'_>) -> Result<(), String> {
         if self.cells.bytes().len() + self.scratch.rest.len() > self.bytes_max {
-            return Err(path.fault(&format!("the row takes more than {} bytes", self.bytes_max)));
+            return Err(path.error_message(&format!("the row takes more than {} bytes", self.bytes_max)));
         }
         Ok(())
     }
 
     fn reserved(
         &mut self,
-        column: Reserved,
+        column: ReservedColumn,
         node: &Node,
         envelope: &Envelope<'_>,
     ) -> Result<(), String> {
         let levels = Levels::default();
         let path = &Path::Member(&Path::Root, &node.name);
         let number = match column {
-            Reserved::Topic => {
+            ReservedColumn::Topic => {
                 return self.bytes(node, Some(envelope.topic.as_bytes()), levels, path);
             }
-            Reserved::Key => return self.bytes(node, envelope.key, levels, path),
-            Reserved::Headers => return self.headers(node, envelope, path),
-            Reserved::Rest if self.scratch.rest.is_empty() => None,
-            Reserved::Rest => {
+            ReservedColumn::Key => return self.bytes(node, envelope.key, levels, path),
+            ReservedColumn::Headers => return self.headers(node, envelope, path),
+            ReservedColumn::Rest if self.scratch.rest.is_empty() => None,
+            ReservedColumn::Rest => {
                 let index = node.leaves.start;
                 let scratch = &mut *self.scratch;
                 scratch.rest.push(b'}');
@@ -385,10 +385,10 @@ impl<'a> Shredder<'a> {
                     Some(self.cells.push(index, &self.leaves[index], 0, &scratch.rest));
                 return Ok(());
             }
-            Reserved::Partition => Some(envelope.partition.into()),
-            Reserved::Offset => Some(envelope.offset.into()),
+            ReservedColumn::Partition => Some(envelope.partition.into()),
+            ReservedColumn::Offset => Some(envelope.offset.into()),
             // Kafka has -1 for a record without a timestamp.
-            Reserved::Timestamp => {
+            ReservedColumn::Timestamp => {
                 envelope.timestamp_ms.filter(|ms| *ms != -1).map(|ms| i128::from(ms) * 1000)
             }
         };
@@ -398,8 +398,8 @@ impl<'a> Shredder<'a> {
         let index = node.leaves.start;
         let scratch = &mut *self.scratch;
         scratch.value.clear();
-        store(number, self.leaves[index].storage, &mut scratch.value)
-            .ok_or_else(|| path.fault("the record's timestamp is too large to be milliseconds"))?;
+        store_integer(number, self.leaves[index].storage, &mut scratch.value)
+            .ok_or_else(|| path.error_message("the record's timestamp is too large to be milliseconds"))?;
         scratch.byte_ranges[index] =
             Some(self.cells.push(index, &self.leaves[index], 0, &scratch.value));
         Ok(())
@@ -411,14 +411,14 @@ impl<'a> Shredder<'a> {
         envelope: &Envelope<'_>,
         path: &Path<'_>,
     ) -> Result<(), String> {
-        let Form::List(element) = &list.form else { unreachable!("the plan checks the type") };
-        let Form::Struct(parts) = &element.form else { unreachable!("the plan checks the type") };
-        let levels = within(list, Levels::default());
+        let NodeKind::List(element) = &list.node_kind else { unreachable!("the plan checks the type") };
+        let NodeKind::Struct(parts) = &element.node_kind else { unreachable!("the plan checks the type") };
+        let levels = levels_inside(list, Levels::default());
         if envelope.headers.is_empty() {
             self.cells.push_absent(list.leaves.clone(), levels);
         }
         for (index, header) in envelope.headers.iter().enumerate() {
-            let levels = within(element, of_item(levels, index, 1));
+            let levels = levels_inside(element, item_levels(levels, index, 1));
             // Invalid UTF-8 is replaced, as Java's consumer does.
             let key = String::from_utf8_lossy(&header.key);
             self.bytes(&parts.nodes[0], Some(key.as_bytes()), levels, path)?;
@@ -439,7 +439,7 @@ impl<'a> Shredder<'a> {
         let leaf = &self.leaves[node.leaves.start];
         if matches!(leaf.kind, Type::String) && !bytes.is_ascii() && str::from_utf8(bytes).is_err()
         {
-            return Err(path.fault("expected a string, found bytes that are not UTF-8"));
+            return Err(path.error_message("expected a string, found bytes that are not UTF-8"));
         }
         self.scratch.byte_ranges[index] =
             Some(self.cells.push(index, leaf, levels.repetition, bytes));
@@ -448,12 +448,12 @@ impl<'a> Shredder<'a> {
 }
 
 /// The levels inside a field that is not null.
-fn within(node: &Node, levels: Levels) -> Levels {
+fn levels_inside(node: &Node, levels: Levels) -> Levels {
     Levels { definition: levels.definition + u8::from(!node.required), ..levels }
 }
 
 /// The levels of an item in a list or map at `depth`.
-fn of_item(levels: Levels, index: usize, depth: u8) -> Levels {
+fn item_levels(levels: Levels, index: usize, depth: u8) -> Levels {
     let repetition = if index == 0 { levels.repetition } else { depth };
     Levels { definition: levels.definition + 1, repetition }
 }

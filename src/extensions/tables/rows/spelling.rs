@@ -10,9 +10,9 @@ const AMOUNT_SCALE_MAX: usize = 4;
 /// A proposed precision leaves room for values that are so many digits longer than the sample's.
 const SPARE_DIGITS: usize = 4;
 
-/// What the strings of a column have looked like so far.
+/// A summary of the strings that a column has in the sample.
 #[derive(Default)]
-pub(super) struct Spelling {
+pub(super) struct StringProfile {
     has_booleans: bool,
     has_exponents: bool,
     /// Whether some string is neither a number nor a boolean.
@@ -25,7 +25,7 @@ pub(super) struct Spelling {
     whole_digits: usize,
 }
 
-impl Spelling {
+impl StringProfile {
     pub(super) fn add(&mut self, text: &str) {
         let text = text.trim();
         if text.eq_ignore_ascii_case("true") || text.eq_ignore_ascii_case("false") {

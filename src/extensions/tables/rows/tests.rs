@@ -12,8 +12,8 @@ fn fields(columns: &str) -> Vec<Field> {
     format!("struct<{columns}>").parse::<Type>().expect(columns).children().to_vec()
 }
 
-pub(crate) fn declared(columns: &str) -> Wanted {
-    Wanted::new(&fields(columns), None).expect(columns)
+pub(crate) fn declared(columns: &str) -> WantedColumns {
+    WantedColumns::new(&fields(columns), None).expect(columns)
 }
 
 fn shape(format: Format, text: &str) -> Shape {
@@ -47,7 +47,7 @@ pub(crate) struct Sample {
 }
 
 impl Sample {
-    pub(crate) fn new(wanted: &Wanted, key: &[String]) -> Self {
+    pub(crate) fn new(wanted: &WantedColumns, key: &[String]) -> Self {
         let layout = Layout::new(&Schema::for_new_table(wanted)).expect("a layout");
         let key = Key::new(layout.schema(), key).expect("a key");
         let converter = Converter::new(&layout, wanted, &PartitionSpec::default(), Some(&key));
@@ -217,7 +217,7 @@ fn a_json_schema_gives_only_the_types_that_it_guarantees() {
         (r#"{"type":"object","additionalProperties":{"enum":[1,2]}}"#, "value: map<string, long>"),
         (r##"{"properties":{"a":{"type":"array","items":{"$ref":"#"}}}}"##, "a: list<string>"),
     ] {
-        let wanted = Wanted::new(&[], Some(&shape(Format::Json, schema))).expect(schema);
+        let wanted = WantedColumns::new(&[], Some(&shape(Format::Json, schema))).expect(schema);
         assert_eq!(Schema::for_new_table(&wanted).fields[0].to_string(), column, "{schema}");
     }
 }
@@ -226,7 +226,7 @@ fn a_json_schema_gives_only_the_types_that_it_guarantees() {
 fn a_schema_that_no_record_would_fit_is_refused() {
     let shape = shape(Format::Protobuf, "syntax = 'proto3'; message M { bool a = 1; }");
     let refusal = |columns: &str, change: fn(&mut [Field])| {
-        let wanted = Wanted::new(&fields(columns), Some(&shape)).expect(columns);
+        let wanted = WantedColumns::new(&fields(columns), Some(&shape)).expect(columns);
         let mut schema = Schema::for_new_table(&wanted);
         change(&mut schema.fields);
         let layout = Layout::new(&schema).expect("a layout");
@@ -247,7 +247,7 @@ fn a_schema_that_no_record_would_fit_is_refused() {
 #[test]
 fn a_number_for_a_time_has_its_schemas_unit() {
     let shape = shape(Format::Avro, r#"{"type":"long","logicalType":"timestamp-millis"}"#);
-    let mut sample = Sample::new(&Wanted::new(&[], Some(&shape)).expect("valid"), &[]);
+    let mut sample = Sample::new(&WantedColumns::new(&[], Some(&shape)).expect("valid"), &[]);
     sample.push("400000000000000").expect("after the year 9999");
     sample.push(i64::MAX.to_string()).expect_err("too large as microseconds");
     assert_eq!(stored(&sample.finish(), "value"), [r#""400000000000000000 us""#]);
@@ -261,7 +261,7 @@ fn a_number_is_no_time_if_its_schema_names_no_unit() {
         ("a: timestamp", "2026-01-31T10:00:00"),
         ("a: timestamptz", "2026-01-31T10:00:00Z"),
     ] {
-        let wanted = Wanted::new(&fields(column), Some(&shape)).expect(column);
+        let wanted = WantedColumns::new(&fields(column), Some(&shape)).expect(column);
         let mut sample = Sample::new(&wanted, &[]);
         for json in [r#"{"a":120000}"#, r#"{"a":"120000"}"#] {
             assert!(sample.push(json).expect_err(column).contains("names no unit"));

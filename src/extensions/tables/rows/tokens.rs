@@ -1,7 +1,8 @@
 //! JSON as a flat list of tokens, which is reused from record to record.
 //!
 //! `serde_json` would pass numbers through floats, or scan nested values once for each level.
-//! `jiter` took 1.2 to 1.3 times as long on records of short fields, and refuses very long integers.
+//! `jiter` took 1.2 to 1.3 times as long on records of short fields, and refuses very long
+//! integers.
 
 use purlin_base::encoding::text_without_bom;
 use purlin_schema::shortened;
@@ -161,7 +162,7 @@ impl Parser<'_> {
         is_next
     }
 
-    fn mark(&mut self, byte: u8) -> Option<()> {
+    fn expect_byte(&mut self, byte: u8) -> Option<()> {
         // Most JSON has no white space.
         if self.skip(byte) {
             return Some(());
@@ -212,13 +213,13 @@ impl Parser<'_> {
             if kind == Kind::Object {
                 self.peek().filter(|byte| *byte == b'"')?;
                 self.string()?;
-                self.mark(b':')?;
+                self.expect_byte(b':')?;
             }
             self.value()?;
-            has_more = self.mark(b',').is_some();
+            has_more = self.expect_byte(b',').is_some();
         }
         self.depth -= 1;
-        self.mark(close)?;
+        self.expect_byte(close)?;
         let next = self.tokens.list.len() as u32;
         let token = &mut self.tokens.list[index];
         (token.end, token.next) = (self.at as u32, next);
@@ -316,7 +317,7 @@ fn plain_length(bytes: &[u8]) -> usize {
             | (word ^ (ONES * b'\\' as u64)).wrapping_sub(ONES);
         match borrows & !word & (ONES << 7) {
             0 => length += 8,
-            found => return length + found.trailing_zeros() as usize / 8,
+            stop_bits => return length + stop_bits.trailing_zeros() as usize / 8,
         }
     }
     length

@@ -1,11 +1,11 @@
-//! Follows an `ALTER TABLE` in the source of an upsert table. Pure.
+//! Follows an `ALTER TABLE` in the source of an upsert table. This module does no I/O.
 //!
 //! The source then truncates the table, and sends it again. No row survives that, so any column can
 //! be dropped. If the settings contradict the new columns, the pipeline stops, and tells the user
 //! what to change.
 
 use super::options::Options;
-use crate::types::{Field, Reserved, Schema, Type};
+use crate::types::{Field, ReservedColumn, Schema, Type};
 use purlin_pipelines::Record;
 use purlin_pipelines::columns::Alteration;
 use purlin_pipelines::events::{Event, Object, SourcePosition};
@@ -25,13 +25,13 @@ impl TruncationStatus<'_> {
 }
 
 /// The truncation after which a table has new columns.
-pub(super) struct Reload<'a> {
+pub(super) struct SourceReload<'a> {
     pub(super) index: usize,
     pub(super) alteration: Alteration,
     source_position: SourcePosition<'a>,
 }
 
-impl<'a> Reload<'a> {
+impl<'a> SourceReload<'a> {
     /// The latest of the `truncations` among `records` that is still to be applied.
     pub(super) fn latest(
         records: &'a [Record],
@@ -69,9 +69,9 @@ fn source_position_of(record: &Record) -> Option<SourcePosition<'_>> {
 }
 
 /// The names of the columns that values fill.
-pub(super) fn filled(fields: &[Field]) -> Vec<&str> {
+pub(super) fn value_column_names(fields: &[Field]) -> Vec<&str> {
     let names = fields.iter().map(|field| field.name.as_str());
-    names.filter(|name| Reserved::named(name).is_none()).collect()
+    names.filter(|name| ReservedColumn::named(name).is_none()).collect()
 }
 
 /// Fails if the settings keep the table from following the alteration. If a schema describes the
@@ -94,7 +94,7 @@ pub(super) fn check(
     };
     let mut steps = Vec::new();
     let mut needs_new_table = false;
-    for (old, new) in alteration.gone_from(&filled(&options.columns)) {
+    for (old, new) in alteration.gone_from(&value_column_names(&options.columns)) {
         match new {
             _ if row.is_some_and(|row| row.get(&old).is_some()) => {}
             Some(new) if declared(&old).is_some() => steps.push(format!(

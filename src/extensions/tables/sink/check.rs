@@ -1,9 +1,9 @@
 //! What `purlin connect check` says about a table's columns.
 
-use super::mapper::{Format, Mapper, Vet, failure_of, has_own_schemas};
+use super::mapper::{Format, Mapper, RowValidator, into_pipeline_error, has_own_schemas};
 use super::{fatal, upsert};
 use crate::rows::propose_columns;
-use crate::types::{PartitionSpec, Reserved, Transform};
+use crate::types::{PartitionSpec, ReservedColumn, Transform};
 use purlin_pipelines::events::Object;
 use purlin_pipelines::{Context, Error, Record, WriteError, check_sample_rejections};
 
@@ -15,14 +15,14 @@ pub(super) fn query(sql: &str) -> String {
 pub(super) async fn columns(
     mapper: &mut Mapper,
     context: &Context,
-    vet: Vet,
+    validate_row: RowValidator,
 ) -> Result<Vec<String>, Error> {
     let proposal = proposal(mapper, &context.sample);
     let with_proposal = |error: Error| match &proposal {
         Some(proposal) => fatal(format!("{error}; {proposal}")),
         None => error,
     };
-    rehearse(mapper, context).await.map_err(with_proposal)?;
+    dry_run(mapper, context).await.map_err(with_proposal)?;
     let Some(format) = mapper.format() else {
         let line = "the columns will come from the first record's schema".to_owned();
         return Ok([line].into_iter().chain(spark_proposal(mapper)).collect());
@@ -34,25 +34,25 @@ pub(super) async fn columns(
     lines.extend(spark_proposal(mapper));
     lines.extend(proposal.clone());
     let converted = if mapper.options().is_upsert() {
-        upsert::rehearse(mapper, &context.sample)
+        upsert::dry_run(mapper, &context.sample)
     } else {
-        mapper.rows(&context.sample, vet).map(drop)
+        mapper.rows(&context.sample, validate_row).map(drop)
     };
     let bad = match converted {
         Ok(()) => Vec::new(),
         Err(WriteError::Rejected(bad)) => bad,
-        Err(error) => return Err(failure_of(error)),
+        Err(error) => return Err(into_pipeline_error(error)),
     };
     lines.extend(check_sample_rejections(&context.sample, &bad).map_err(with_proposal)?);
     Ok(lines)
 }
 
 /// Drafts the table's format from the sample and the topics' latest schemas, without writing.
-async fn rehearse(mapper: &mut Mapper, context: &Context) -> Result<(), Error> {
+async fn dry_run(mapper: &mut Mapper, context: &Context) -> Result<(), Error> {
     if !has_own_schemas(context) {
-        return mapper.foresee(&None).await;
+        return mapper.prepare_source(&None).await;
     }
-    mapper.prepare(&context.sample).await.map_err(failure_of)?;
+    mapper.prepare(&context.sample).await.map_err(into_pipeline_error)?;
     for topic in &context.topics {
         // A topic need not have a subject of the usual name, or one that this user may read.
         if !context
@@ -62,14 +62,14 @@ async fn rehearse(mapper: &mut Mapper, context: &Context) -> Result<(), Error> {
             && let Ok(source) = mapper.latest(&format!("{topic}-value")).await
         {
             mapper.accept();
-            mapper.foresee(&source).await?;
+            mapper.prepare_source(&source).await?;
         }
     }
     Ok(())
 }
 
 fn spark_proposal(mapper: &Mapper) -> Option<String> {
-    let name = Reserved::Partition.name();
+    let name = ReservedColumn::Partition.name();
     let has_column = mapper.format().is_none_or(|format| format.schema().named(name).is_some());
     (has_column && mapper.options().is_for_spark.is_none()).then(|| {
         format!(
@@ -84,7 +84,7 @@ fn proposal(mapper: &Mapper, sample: &[Record]) -> Option<String> {
     let stored = mapper.format().map_or(&[][..], |format| &format.schema().fields);
     let has_column =
         |name: &str| stored.iter().chain(&options.columns).any(|column| column.has_name(name));
-    let mut rests = Vec::new();
+    let mut undeclared_objects = Vec::new();
     let mut is_text = true;
     for record in
         sample.iter().filter(|record| record.value_schema.is_none() && options.subject.is_none())
@@ -94,12 +94,12 @@ fn proposal(mapper: &Mapper, sample: &[Record]) -> Option<String> {
         } else {
             record.value.as_deref().and_then(|value| Object::parse(value).ok())
         };
-        let Some(mut rest) = row.as_ref().map(upsert::members_of) else { continue };
-        is_text &= rest.iter().all(|(_, json)| json.starts_with('"') || json == "null");
-        rest.retain(|(name, _)| !has_column(name));
-        rests.push(upsert::join(&rest));
+        let Some(mut undeclared) = row.as_ref().map(upsert::members_of) else { continue };
+        is_text &= undeclared.iter().all(|(_, json)| json.starts_with('"') || json == "null");
+        undeclared.retain(|(name, _)| !has_column(name));
+        undeclared_objects.push(upsert::join(&undeclared));
     }
-    let line = propose_columns(&rests.iter().map(Vec::as_slice).collect::<Vec<_>>(), is_text)?;
+    let line = propose_columns(&undeclared_objects.iter().map(Vec::as_slice).collect::<Vec<_>>(), is_text)?;
     Some(format!("members without a column go to _rest; review these types, and add them: {line}"))
 }
 

@@ -1,7 +1,7 @@
 //! Converts the records of one write to rows, on several threads.
 
 use super::fatal;
-use super::mapper::{Format, Source, Vet};
+use super::mapper::{Format, Source, RowValidator};
 use crate::rows::{Batch, Converter, Envelope};
 use purlin_base::env::spawn::in_parallel;
 use purlin_pipelines::{Origin, Record, WriteError};
@@ -9,9 +9,9 @@ use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
 /// A thread converts about this many bytes of records at a time. A smaller write starts no thread.
-const SHARE_BYTES: usize = 64 << 10;
+const CHUNK_BYTES: usize = 64 << 10;
 
-/// With more threads, reading the records would take most of the time.
+/// The most threads that convert rows. With more, reading the records would take most of the time.
 const THREADS_MAX: usize = 4;
 
 static THREADS: LazyLock<usize> =
@@ -19,8 +19,8 @@ static THREADS: LazyLock<usize> =
 
 pub(super) type Converters = BTreeMap<Source, Converter>;
 
-/// Consecutive records, and what one thread makes of them.
-struct Share<'a> {
+/// Consecutive records that one thread converts, together with the results.
+struct RecordChunk<'a> {
     records: &'a [Record],
     /// The index of its first record in the write.
     start: usize,
@@ -31,63 +31,65 @@ struct Share<'a> {
     is_complete: bool,
 }
 
-/// The rows in the order of `records`, without tombstones. `converters` must have their sources.
+/// Converts `records` to rows in their order, and skips tombstones. `converters` must have an entry
+/// for each of their schemas.
 pub(super) fn convert(
     records: &[Record],
     converters: &mut Converters,
     format: &Format,
-    vet: Vet,
+    validate_row: RowValidator,
 ) -> Result<Vec<Batch>, WriteError> {
-    let mut shares = split(records);
-    in_parallel("convert rows", *THREADS, shares.iter_mut().collect(), |share| {
-        share.convert(converters, format, vet);
+    let mut chunks = split(records);
+    in_parallel("convert rows", *THREADS, chunks.iter_mut().collect(), |chunk| {
+        chunk.convert(converters, format, validate_row);
     });
     let mut batches = Vec::new();
     let mut rejected = Vec::new();
-    for share in shares {
-        if !share.is_complete {
+    for chunk in chunks {
+        if !chunk.is_complete {
             return Err(fatal("converting a record panicked; this is a bug in Purlin").into());
         }
-        for (source, fork) in share.converters {
+        for (source, fork) in chunk.converters {
             converters.get_mut(source).expect("invariant: it was forked").join(fork);
         }
-        batches.push(share.rows);
-        rejected.extend(share.rejected);
+        batches.push(chunk.rows);
+        rejected.extend(chunk.rejected);
     }
     if rejected.is_empty() { Ok(batches) } else { Err(WriteError::Rejected(rejected)) }
 }
 
-fn split(records: &[Record]) -> Vec<Share<'_>> {
-    let mut shares = Vec::new();
+fn split(records: &[Record]) -> Vec<RecordChunk<'_>> {
+    let mut chunks = Vec::new();
     let mut start = 0;
     let mut bytes = 0;
     for (index, record) in records.iter().enumerate() {
         bytes += record.bytes();
-        if bytes >= SHARE_BYTES || index + 1 == records.len() {
-            shares.push(Share {
+        if bytes >= CHUNK_BYTES || index + 1 == records.len() {
+            chunks.push(RecordChunk {
                 records: &records[start..=index],
                 start,
                 converters: BTreeMap::new(),
-                // Allocated by this thread, or glibc would keep freed rows in each thread's arena.
-                rows: Batch::with_capacity(bytes + SHARE_BYTES),
+                // This thread allocates the buffer. Otherwise glibc would keep freed rows in each
+                // worker's arena.
+                rows: Batch::with_capacity(bytes + CHUNK_BYTES),
                 rejected: Vec::new(),
                 is_complete: false,
             });
             (start, bytes) = (index + 1, 0);
         }
     }
-    shares
+    chunks
 }
 
-impl Share<'_> {
-    fn convert(&mut self, originals: &Converters, format: &Format, vet: Vet) {
+impl RecordChunk<'_> {
+    fn convert(&mut self, originals: &Converters, format: &Format, validate_row: RowValidator) {
         for (index, record) in (self.start..).zip(self.records) {
             let Some(value) = &record.value else { continue };
             let source = &record.value_schema;
             let converter =
                 self.converters.entry(source).or_insert_with(|| originals[source].fork());
             let row = envelope_of(record).and_then(|envelope| converter.row(value, &envelope));
-            match row.and_then(|row| vet(format, row).map(|()| row)) {
+            match row.and_then(|row| validate_row(format, row).map(|()| row)) {
                 Ok(row) => self.rows.push(row),
                 Err(cause) => self.rejected.push((index, cause)),
             }

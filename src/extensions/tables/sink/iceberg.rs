@@ -8,7 +8,7 @@ use super::options::{Options, parse_properties};
 use super::upsert::{self, Upserts};
 use super::{check, rewrite};
 use crate::files::{Codec, Content};
-use crate::iceberg::{Change, Location, Outcome, Policy, Table};
+use crate::iceberg::{Change, Location, Outcome, TablePolicy, Table};
 use crate::store::Store;
 use futures::future::BoxFuture;
 use purlin_pipelines::events::Dialect;
@@ -28,7 +28,7 @@ pub(crate) fn parse(settings: &mut Settings<'_>) -> Result<Box<dyn SinkConnector
     if index_bytes_max.is_some() && !options.is_upsert() {
         return Err(settings.invalid("max_index_bytes", "needs mode = \"upsert\""));
     }
-    let policy = Policy {
+    let policy = TablePolicy {
         properties: parse_properties(settings)?,
         maintains: settings.boolean("maintain")?.unwrap_or(true),
         expires_history: settings.boolean("expire_history")?,
@@ -48,7 +48,7 @@ pub(crate) fn parse(settings: &mut Settings<'_>) -> Result<Box<dyn SinkConnector
 struct Connector {
     location: Arc<Location>,
     options: Options,
-    policy: Policy,
+    policy: TablePolicy,
     index_bytes_max: u64,
 }
 
@@ -91,7 +91,7 @@ impl SinkConnector for Connector {
             };
             let mut lines = vec![format!("table {} {state}", self.location)];
             if let Some(table) = &table {
-                lines.extend(self.location.review(table, &self.policy).await);
+                lines.extend(self.location.check_report(table, &self.policy).await);
             }
             lines.extend(check::columns(&mut mapper, context, |_, _| Ok(())).await?);
             lines.push(check::query(&self.location.query()));
@@ -108,7 +108,7 @@ impl SinkConnector for Connector {
                 topics: context.topics.clone(),
                 report: context.report.clone(),
                 table: None,
-                unstored: BTreeMap::new(),
+                uncommitted_bookmarks: BTreeMap::new(),
                 files: OpenFiles::default(),
                 upserts: None,
                 has_just_committed: false,
@@ -120,7 +120,7 @@ impl SinkConnector for Connector {
                 adopt(&mut writer.mapper, table)?;
             }
             if !has_own_schemas(context) {
-                writer.mapper.foresee(&None).await?;
+                writer.mapper.prepare_source(&None).await?;
             }
             match table {
                 Some(table) => writer.claim(table).await?,
@@ -167,10 +167,10 @@ struct Writer {
     topics: Vec<String>,
     report: Arc<Report>,
     mapper: Mapper,
-    /// `None` until a record tells the columns of a new table.
+    /// The table. It is `None` until a record supplies the columns with which to create it.
     table: Option<Table>,
     /// The offsets after the records that gave no row before the table existed.
-    unstored: BTreeMap<Partition, Bookmark>,
+    uncommitted_bookmarks: BTreeMap<Partition, Bookmark>,
     files: OpenFiles,
     upserts: Option<Upserts>,
     merger: Merger,
@@ -205,7 +205,7 @@ impl Writer {
     async fn create_for(&mut self, records: &[Record]) -> Result<(), WriteError> {
         self.mapper.prepare(records).await?;
         if self.settings.options.is_upsert() {
-            upsert::rehearse(&mut self.mapper, records)?;
+            upsert::dry_run(&mut self.mapper, records)?;
         } else {
             self.mapper.rows(records, |_, _| Ok(()))?;
         }
@@ -222,7 +222,7 @@ impl Writer {
             self.create_for(records).await?;
         }
         let upserts = self.upserts.as_ref();
-        let is_obsolete = |record: &Record| upserts.is_some_and(|own| own.is_obsolete(record));
+        let is_obsolete = |record: &Record| upserts.is_some_and(|upserts| upserts.is_obsolete(record));
         let is_shared =
             self.table.as_ref().is_some_and(|table| table.has_other_sources(&self.topics));
         self.mapper
@@ -241,7 +241,8 @@ impl Writer {
         Ok(())
     }
 
-    /// Takes over what commits have changed. No row may be pending.
+    /// Updates the mapper, the key index and the gauges after the table has changed. No row may be
+    /// pending.
     async fn follow_table(&mut self) -> Result<(), Error> {
         let Some(table) = &mut self.table else { return Ok(()) };
         if table.adopt()? {
@@ -271,7 +272,7 @@ impl Sink for Writer {
 
     fn bookmark<'a>(&'a mut self, partition: &'a Partition) -> Reply<'a, Option<Bookmark>> {
         let stored = self.table.as_ref().and_then(|table| table.position().bookmark(partition));
-        Box::pin(async move { Ok(stored.or(self.unstored.get(partition).copied())) })
+        Box::pin(async move { Ok(stored.or(self.uncommitted_bookmarks.get(partition).copied())) })
     }
 
     fn write<'a>(
@@ -281,7 +282,7 @@ impl Sink for Writer {
     ) -> BoxFuture<'a, Result<(), WriteError>> {
         Box::pin(async move {
             let result = self.add(records).await;
-            self.mapper.confirm(result).await
+            self.mapper.recheck_rejection(result).await
         })
     }
 
@@ -294,8 +295,8 @@ impl Sink for Writer {
     fn commit<'a>(&'a mut self, advances: &'a [Advance]) -> Reply<'a, ()> {
         Box::pin(async move {
             self.mapper.discard();
-            if self.table.is_none() || !self.unstored.is_empty() {
-                self.unstored.extend(advances.iter().map(|advance| {
+            if self.table.is_none() || !self.uncommitted_bookmarks.is_empty() {
+                self.uncommitted_bookmarks.extend(advances.iter().map(|advance| {
                     (
                         advance.partition.clone(),
                         Bookmark { offset: advance.to, basis: advance.basis },
@@ -306,11 +307,11 @@ impl Sink for Writer {
                 self.mapper.committed();
                 return Ok(());
             };
-            let advances = if self.unstored.is_empty() {
+            let advances = if self.uncommitted_bookmarks.is_empty() {
                 advances.to_vec()
             } else {
-                let unstored = std::mem::take(&mut self.unstored).into_iter();
-                unstored
+                let uncommitted_bookmarks = std::mem::take(&mut self.uncommitted_bookmarks).into_iter();
+                uncommitted_bookmarks
                     .map(|(partition, at)| Advance {
                         partition,
                         from: None,

@@ -6,19 +6,20 @@ use purlin_base::ordered::{CollectTree as _, SortDyn as _};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-pub(super) struct Inventory {
+pub(super) struct FileInventory {
     /// The data files, oldest first.
-    pub(super) data: Vec<Item>,
+    pub(super) data: Vec<InventoryEntry>,
     deletes: Vec<Arc<LiveFile>>,
 }
 
-pub(super) struct Item {
+/// A data file, with the delete files that may apply to it.
+pub(super) struct InventoryEntry {
     pub(super) file: Arc<LiveFile>,
     pub(super) position_deletes: Vec<Arc<LiveFile>>,
     has_equality_deletes: bool,
 }
 
-impl Item {
+impl InventoryEntry {
     /// Whether the sink can tell exactly which of its rows are left.
     pub(super) fn is_readable(&self) -> bool {
         self.file.is_parquet
@@ -27,7 +28,7 @@ impl Item {
     }
 }
 
-impl Inventory {
+impl FileInventory {
     pub(super) fn of(table: &Table) -> Self {
         Self::new(table.files().cloned().collect())
     }
@@ -45,8 +46,8 @@ impl Inventory {
             by_target.entry(single.map(|(path, _)| &path[..])).or_default().push(delete.clone());
         }
         let item = |file: Arc<LiveFile>| {
-            let near = [by_target.get(&None), by_target.get(&Some(file.path.as_bytes()))];
-            let applying = near
+            let candidates = [by_target.get(&None), by_target.get(&Some(file.path.as_bytes()))];
+            let applying = candidates
                 .into_iter()
                 .flatten()
                 .flatten()
@@ -54,14 +55,14 @@ impl Inventory {
                 .cloned();
             let (position_deletes, others): (Vec<_>, Vec<_>) =
                 applying.partition(|delete| delete.content == Content::PositionDeletes);
-            Item { file, position_deletes, has_equality_deletes: !others.is_empty() }
+            InventoryEntry { file, position_deletes, has_equality_deletes: !others.is_empty() }
         };
         Self { data: data.into_iter().map(item).collect(), deletes }
     }
 
-    /// The position delete files that apply to no data file but those in `settled`.
-    pub(super) fn spent_deletes(&self, settled: &BTreeSet<&str>) -> Vec<String> {
-        let others = self.data.iter().filter(|item| !settled.contains(item.file.path.as_str()));
+    /// The position delete files that apply to no data file but those in `replaced_paths`.
+    pub(super) fn unneeded_delete_files(&self, replaced_paths: &BTreeSet<&str>) -> Vec<String> {
+        let others = self.data.iter().filter(|item| !replaced_paths.contains(item.file.path.as_str()));
         let needed: BTreeSet<&str> = others
             .flat_map(|item| &item.position_deletes)
             .map(|file| file.path.as_str())
@@ -99,7 +100,7 @@ mod tests {
 
     #[test]
     fn deletes_stay_while_a_file_needs_them() {
-        let inventory = Inventory::new(vec![
+        let inventory = FileInventory::new(vec![
             file("a", Content::Data, 1, None),
             file("b", Content::Data, 2, None),
             file("equal", Content::EqualityDeletes, 2, None),
@@ -107,9 +108,9 @@ mod tests {
             file("both", Content::PositionDeletes, 3, Some(("a", "b"))),
             file("any", Content::PositionDeletes, 3, None),
         ]);
-        assert_eq!(Vec::from_iter(inventory.data.iter().map(Item::is_readable)), [false, true]);
-        assert!(inventory.spent_deletes(&["b"].into()).is_empty());
-        assert_eq!(inventory.spent_deletes(&["a"].into()), ["only a"]);
-        assert_eq!(inventory.spent_deletes(&["a", "b"].into()), ["only a", "both", "any"]);
+        assert_eq!(Vec::from_iter(inventory.data.iter().map(InventoryEntry::is_readable)), [false, true]);
+        assert!(inventory.unneeded_delete_files(&["b"].into()).is_empty());
+        assert_eq!(inventory.unneeded_delete_files(&["a"].into()), ["only a"]);
+        assert_eq!(inventory.unneeded_delete_files(&["a", "b"].into()), ["only a", "both", "any"]);
     }
 }

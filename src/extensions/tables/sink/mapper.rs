@@ -1,15 +1,15 @@
-//! Follows the schemas of the records with that of the table, and converts records to rows.
+//! Evolves the table's schema to match the schemas of the records, and converts records to rows.
 //!
 //! A batch is converted against a draft of the schema. The draft counts only once the batch is
 //! accepted, so a bad record never adds a column.
 
-use super::alterations::{self, Reload, TruncationStatus};
+use super::alterations::{self, SourceReload, TruncationStatus};
 use super::conversion::{Converters, convert, envelope_of};
 use super::fatal;
 use super::options::Options;
 use crate::files::{Key, Layout};
 use crate::rows::{Batch, Converter, Row};
-use crate::types::{Field, Incompatible, PartitionSpec, Schema, Wanted};
+use crate::types::{Field, IncompatibleSchema, PartitionSpec, Schema, WantedColumns};
 use aws_lc_rs::digest::{SHA256, digest};
 use purlin_pipelines::columns::{Alteration, Description};
 use purlin_pipelines::events::{Event, Object};
@@ -25,7 +25,7 @@ const SOURCES_MAX: usize = 256;
 /// The schema of a record's value. `None` stands for `subject`, or else for plain JSON.
 pub(super) type Source = Option<Arc<WriterSchema>>;
 
-/// What rows and files are written with.
+/// The schema, partition spec and key with which rows and files are written.
 pub(super) struct Format {
     pub(super) layout: Arc<Layout>,
     pub(super) spec: PartitionSpec,
@@ -39,7 +39,7 @@ impl Format {
         schema: &Schema,
         spec: PartitionSpec,
         key: &[String],
-    ) -> Result<Arc<Self>, Incompatible> {
+    ) -> Result<Arc<Self>, IncompatibleSchema> {
         let key = (!key.is_empty()).then(|| Key::new(schema, key)).transpose()?;
         Ok(Arc::new(Self { layout: Layout::new(schema)?, spec, key, label: label_of(schema) }))
     }
@@ -69,7 +69,7 @@ pub(super) struct Mapper {
     accepted: Option<Arc<Format>>,
     draft: Option<Arc<Format>>,
     last_column_id: i32,
-    wanted: BTreeMap<Source, Wanted>,
+    wanted: BTreeMap<Source, WantedColumns>,
     /// A converter to the newest format for each record schema whose columns that format has.
     converters: Converters,
     /// Converts the keys of tombstones, which have no schema.
@@ -109,9 +109,9 @@ impl Mapper {
         Ok(Some(Arc::new(WriterSchema { id: SchemaId::Id(version.id), message: Vec::new() })))
     }
 
-    /// Lets a rejection stand only if `subject` has no newer version, which the records may fit.
-    /// Otherwise the sink is opened again, and reads that version.
-    pub(super) async fn confirm<T>(&self, result: Result<T, WriteError>) -> Result<T, WriteError> {
+    /// Returns `result`, unless it is a rejection and `subject` has a newer version, which the
+    /// records may fit. Then it returns an outage, so that the sink reopens and reads that version.
+    pub(super) async fn recheck_rejection<T>(&self, result: Result<T, WriteError>) -> Result<T, WriteError> {
         if matches!(result, Err(WriteError::Rejected(_)))
             && let Some(subject) = &self.options.subject
             && self.latest(subject).await? != self.subject
@@ -139,7 +139,7 @@ impl Mapper {
         &self,
         schema: &Schema,
         spec: Option<&PartitionSpec>,
-    ) -> Result<Arc<Format>, Incompatible> {
+    ) -> Result<Arc<Format>, IncompatibleSchema> {
         let spec = match spec {
             Some(spec) => spec.clone(),
             None => PartitionSpec::new(&self.options.partitions(), schema)?,
@@ -148,7 +148,7 @@ impl Mapper {
             return Format::new(schema, spec, &self.options.key);
         }
         match &schema.key()[..] {
-            [] => Err(Incompatible(
+            [] => Err(IncompatibleSchema(
                 "neither the table nor the record's schema names a key; set `key` to columns that \
                  are unique, or use mode = \"append\""
                     .to_owned(),
@@ -185,15 +185,15 @@ impl Mapper {
             return self.draft_for(&sources, None).await;
         }
         let truncations = self.check_alterations(records).await?;
-        let mut reload = Reload::latest(records, truncations, status);
-        if let Some(Reload { index, .. }) = reload.take_if(|_| status.is_shared) {
+        let mut reload = SourceReload::latest(records, truncations, status);
+        if let Some(SourceReload { index, .. }) = reload.take_if(|_| status.is_shared) {
             self.require_same_key(&self.wanted[&records[index].value_schema])
                 .map_err(|cause| WriteError::Stopped(index, fatal(cause)))?;
         }
         if reload.is_some() {
             self.set_draft(None);
         }
-        let counts = |index: usize| {
+        let affects_columns = |index: usize| {
             !(status.is_obsolete)(&records[index])
                 && !reload.as_ref().is_some_and(|reload| reload.covers(index, &records[index]))
         };
@@ -201,9 +201,9 @@ impl Mapper {
             if source.is_none() || self.converters.contains_key(source) {
                 return true;
             }
-            let mut own =
+            let mut source_indexes =
                 (*first..records.len()).filter(|at| records[*at].value_schema == **source);
-            own.find(|at| counts(*at)).inspect(|at| *first = *at).is_some()
+            source_indexes.find(|at| affects_columns(*at)).inspect(|at| *first = *at).is_some()
         });
         let reload = reload.as_ref().map(|reload| (reload, &records[reload.index].value_schema));
         self.draft_for(&sources, reload).await
@@ -211,7 +211,7 @@ impl Mapper {
 
     /// Fails if the source's key has changed. A table that has other sources keeps its old key,
     /// under which all later events would be rejected.
-    fn require_same_key(&self, wanted: &Wanted) -> Result<(), String> {
+    fn require_same_key(&self, wanted: &WantedColumns) -> Result<(), String> {
         let follows = self.options.follows_key() && wanted.is_described();
         let Some(format) = self.format().filter(|_| follows) else { return Ok(()) };
         let stored = format.key_columns();
@@ -241,7 +241,7 @@ impl Mapper {
                 continue;
             }
             let source = &records[index].value_schema;
-            self.learn(index, source).await?;
+            self.load_source_columns(index, source).await?;
             let table = self.format().map(|format| format.schema());
             let is_described = self.wanted[source].is_described();
             alterations::check(&self.options, table, is_described, &alteration, row.as_ref())
@@ -252,7 +252,7 @@ impl Mapper {
     }
 
     /// Fetches the columns of the source whose first record is at `index`.
-    async fn learn(&mut self, index: usize, source: &Source) -> Result<(), WriteError> {
+    async fn load_source_columns(&mut self, index: usize, source: &Source) -> Result<(), WriteError> {
         if !self.wanted.contains_key(source) {
             let wanted = self.columns_of(source).await?;
             let wanted = wanted.map_err(|cause| WriteError::Stopped(index, fatal(cause)))?;
@@ -262,25 +262,25 @@ impl Mapper {
     }
 
     /// The schema for the rows that follow a truncation, which has the columns of `wanted`.
-    fn reloaded(&self, wanted: &Wanted, alteration: &Alteration) -> Result<Schema, Incompatible> {
+    fn schema_after_reload(&self, wanted: &WantedColumns, alteration: &Alteration) -> Result<Schema, IncompatibleSchema> {
         let Some(format) = self.format() else { return Ok(self.new_schema(wanted)) };
         let old = format.schema();
-        let gone = alteration.gone_from(&alterations::filled(&old.fields));
-        let cleared = old.cleared_for(wanted, &Vec::from_iter(gone.keys().map(String::as_str)));
+        let gone = alteration.gone_from(&alterations::value_column_names(&old.fields));
+        let cleared = old.without_replaced_columns(wanted, &Vec::from_iter(gone.keys().map(String::as_str)));
         let mut partitions = format.spec.fields.iter().map(|field| field.source_id);
-        if let Some(lost) =
+        if let Some(lost_column) =
             partitions.find(|id| cleared.field(*id).is_none()).and_then(|id| old.field(id))
         {
-            return Err(Incompatible(format!(
+            return Err(IncompatibleSchema(format!(
                 "the source has altered column {:?}, by which the table is partitioned; correct \
                  `partition_by`, and write to a new table",
-                lost.name
+                lost_column.name
             )));
         }
         let last_id = self.last_column_id.max(old.highest_field_id());
         let mut schema = cleared.evolved(wanted, last_id)?.unwrap_or(cleared);
         if wanted.is_described() {
-            schema.sort_like(wanted);
+            schema.reorder_to_match(wanted);
         }
         if self.options.follows_key() && wanted.is_described() {
             schema.set_key(wanted.key());
@@ -288,7 +288,7 @@ impl Mapper {
         Ok(schema)
     }
 
-    fn new_schema(&self, wanted: &Wanted) -> Schema {
+    fn new_schema(&self, wanted: &WantedColumns) -> Schema {
         let mut schema = Schema::for_new_table(wanted);
         if self.options.follows_key() {
             schema.set_key(wanted.key());
@@ -297,8 +297,8 @@ impl Mapper {
     }
 
     /// Drafts a format for a source before any of its records is read.
-    pub(super) async fn foresee(&mut self, source: &Source) -> Result<(), Error> {
-        self.draft_for(&[(0, source)], None).await.map_err(failure_of)
+    pub(super) async fn prepare_source(&mut self, source: &Source) -> Result<(), Error> {
+        self.draft_for(&[(0, source)], None).await.map_err(into_pipeline_error)
     }
 
     /// Drafts a format that holds `sources`, each of which comes with the index of its first
@@ -306,13 +306,13 @@ impl Mapper {
     async fn draft_for(
         &mut self,
         sources: &[(usize, &Source)],
-        reload: Option<(&Reload<'_>, &Source)>,
+        reload: Option<(&SourceReload<'_>, &Source)>,
     ) -> Result<(), WriteError> {
-        let stop = |index| move |cause: Incompatible| WriteError::Stopped(index, fatal(cause));
+        let stop = |index| move |cause: IncompatibleSchema| WriteError::Stopped(index, fatal(cause));
         self.discard();
         let mut changed: Option<(usize, Schema)> = None;
-        if let Some((Reload { index, alteration, .. }, source)) = reload {
-            let schema = self.reloaded(&self.wanted[source], alteration).map_err(stop(*index))?;
+        if let Some((SourceReload { index, alteration, .. }, source)) = reload {
+            let schema = self.schema_after_reload(&self.wanted[source], alteration).map_err(stop(*index))?;
             changed = Some((*index, schema));
         }
         // A dropped column's id is not used again.
@@ -322,7 +322,7 @@ impl Mapper {
             if self.converters.contains_key(source) {
                 continue;
             }
-            self.learn(index, source).await?;
+            self.load_source_columns(index, source).await?;
             let wanted = &self.wanted[source];
             let base = changed.as_ref().map(|(_, schema)| schema);
             let next = match base.or(self.format().map(|format| format.schema())) {
@@ -343,22 +343,22 @@ impl Mapper {
         Ok(())
     }
 
-    async fn columns_of(&self, source: &Source) -> Result<Result<Wanted, Incompatible>, Error> {
+    async fn columns_of(&self, source: &Source) -> Result<Result<WantedColumns, IncompatibleSchema>, Error> {
         let Some(source) = source.as_ref().or(self.subject.as_ref()) else {
-            return Ok(Wanted::new(&self.options.columns, None));
+            return Ok(WantedColumns::new(&self.options.columns, None));
         };
         let parsed = self.registry()?.schema(source.id).await?;
         if self.options.is_upsert()
             && parsed.format() == purlin_schema::Format::Json
             && let Some(table) = Description::in_schema(&parsed.stored(false).text)
         {
-            return Ok(Wanted::described(&self.options.columns, &table));
+            return Ok(WantedColumns::described(&self.options.columns, &table));
         }
         let shape = parsed.shape(&source.message);
-        Ok(shape.map_err(|error| Incompatible(error.to_string())).and_then(|shape| {
+        Ok(shape.map_err(|error| IncompatibleSchema(error.to_string())).and_then(|shape| {
             let is_event = shape.field("op").is_some() && shape.field("source").is_some();
             let row = shape.field("after").filter(|_| is_event && self.options.is_upsert());
-            Wanted::new(&self.options.columns, Some(row.map_or(&shape, Shape::bare)))
+            WantedColumns::new(&self.options.columns, Some(row.map_or(&shape, Shape::bare)))
         }))
     }
 
@@ -388,16 +388,16 @@ impl Mapper {
         }
     }
 
-    fn new_converter(&self, wanted: &Wanted) -> Result<Converter, Incompatible> {
+    fn new_converter(&self, wanted: &WantedColumns) -> Result<Converter, IncompatibleSchema> {
         let format = self.format().expect("invariant: a batch is prepared before it is converted");
         Converter::new(&format.layout, wanted, &format.spec, format.key.as_ref())
     }
 
-    fn converter(&mut self, source: &Source) -> Result<&mut Converter, Incompatible> {
+    fn converter(&mut self, source: &Source) -> Result<&mut Converter, IncompatibleSchema> {
         if !self.converters.contains_key(source) {
             // Only a source whose events a truncation covers was left out of the draft.
             let wanted = self.wanted.get(source).ok_or_else(|| {
-                Incompatible(
+                IncompatibleSchema(
                     "it has the columns that its table had before it was altered".to_owned(),
                 )
             })?;
@@ -421,29 +421,29 @@ impl Mapper {
         converter.map_err(|cause| cause.to_string())?.key_hash(json)
     }
 
-    fn key_converter(&mut self) -> Result<&mut Converter, Incompatible> {
+    fn key_converter(&mut self) -> Result<&mut Converter, IncompatibleSchema> {
         let converter = match self.key_converter.take() {
             Some(converter) => converter,
-            None => self.new_converter(&Wanted::new(&[], None)?)?,
+            None => self.new_converter(&WantedColumns::new(&[], None)?)?,
         };
         Ok(self.key_converter.insert(converter))
     }
 
-    /// The rows of prepared records, without tombstones. `vet` may find further faults.
-    pub(super) fn rows(&mut self, records: &[Record], vet: Vet) -> Result<Vec<Batch>, WriteError> {
+    /// The rows of prepared records, without tombstones. `validate_row` may find further faults.
+    pub(super) fn rows(&mut self, records: &[Record], validate_row: RowValidator) -> Result<Vec<Batch>, WriteError> {
         let Some(format) = self.format().cloned() else { return Ok(Vec::new()) };
         // A draft that was made after they were prepared has dropped their converters.
         for (index, source) in sources_of(records) {
             self.converter(source).map_err(|cause| WriteError::Stopped(index, fatal(cause)))?;
         }
-        refuse_misread_event(records, format.schema())?;
-        convert(records, &mut self.converters, &format, vet)
+        reject_misread_change_event(records, format.schema())?;
+        convert(records, &mut self.converters, &format, validate_row)
     }
 }
 
 /// Stops at a change event whose row has the table's columns, while the event has none: they would
 /// all be null. The values of one topic have one form, so the first of a write stands for all.
-fn refuse_misread_event(records: &[Record], schema: &Schema) -> Result<(), WriteError> {
+fn reject_misread_change_event(records: &[Record], schema: &Schema) -> Result<(), WriteError> {
     let mut values = records
         .iter()
         .enumerate()
@@ -480,7 +480,7 @@ fn sources_of(records: &[Record]) -> Vec<(usize, &Source)> {
 }
 
 /// A sink's own check of a row. An error says why the record is bad.
-pub(super) type Vet = fn(&Format, &Row) -> Result<(), String>;
+pub(super) type RowValidator = fn(&Format, &Row) -> Result<(), String>;
 
 /// Whether values come with schemas, so that the settings alone do not tell the columns.
 pub(super) fn has_own_schemas(context: &Context) -> bool {
@@ -488,7 +488,7 @@ pub(super) fn has_own_schemas(context: &Context) -> bool {
 }
 
 /// Converts a write's error for a caller that cannot set bad records aside.
-pub(super) fn failure_of(error: WriteError) -> Error {
+pub(super) fn into_pipeline_error(error: WriteError) -> Error {
     match error {
         WriteError::Failed(error) | WriteError::Stopped(_, error) => error,
         WriteError::Rejected(bad) => fatal(bad.first().map_or("", |(_, cause)| cause)),

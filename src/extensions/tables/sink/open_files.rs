@@ -24,7 +24,7 @@ const IDLE_BYTES: u64 = 8 << 20;
 /// A file is closed to free memory if other files have received this many bytes since its last row.
 /// Ending only its row group would fill the budget with footers, which cannot reuse the memory that
 /// rows have freed on another thread.
-const ABANDONED_BYTES: u64 = 4 * IDLE_BYTES;
+const CLOSE_AFTER_IDLE_BYTES: u64 = 4 * IDLE_BYTES;
 /// The most bytes of closed files that wait to be uploaded together.
 const UNSENT_BYTES_MAX: usize = 16 << 20;
 /// This many closed files force a commit.
@@ -83,7 +83,7 @@ impl OpenFile {
     }
 
     /// Ends the open row group, unless `bytes` more bytes of cells fit it.
-    pub(super) async fn make_room(&mut self, bytes: usize) -> Result<(), Error> {
+    pub(super) async fn ensure_capacity(&mut self, bytes: usize) -> Result<(), Error> {
         if !self.writer.has_capacity(bytes) {
             Box::pin(self.end_row_group()).await?;
         }
@@ -152,7 +152,7 @@ impl OpenFiles {
                 self.open.entry(run.partition.clone()).or_insert(file)
             }
         };
-        file.make_room(run.cells.len()).await?;
+        file.ensure_capacity(run.cells.len()).await?;
         file.writer.push(run.cells, run.rows);
         self.pushed_bytes += run.cells.len() as u64;
         file.used_at = self.pushed_bytes;
@@ -161,12 +161,12 @@ impl OpenFiles {
             Box::pin(self.close(run.partition)).await?;
         }
         while self.memory_bytes > MEMORY_BYTES_MAX || self.open.len() > OPEN_FILES_MAX {
-            Box::pin(self.shrink_one()).await?;
+            Box::pin(self.free_memory()).await?;
         }
         Ok(())
     }
 
-    async fn shrink_one(&mut self) -> Result<(), Error> {
+    async fn free_memory(&mut self) -> Result<(), Error> {
         let largest = self.open.iter_mut().max_by_key(|(_, file)| {
             file.memory_bytes() as u64 * (1 + (self.pushed_bytes - file.used_at) / IDLE_BYTES)
         });
@@ -177,7 +177,7 @@ impl OpenFiles {
         }
         file.flush().await?;
         self.memory_bytes = self.memory_bytes - before + file.memory_bytes();
-        if file.memory_bytes() < before && self.pushed_bytes - file.used_at < ABANDONED_BYTES {
+        if file.memory_bytes() < before && self.pushed_bytes - file.used_at < CLOSE_AFTER_IDLE_BYTES {
             return Ok(());
         }
         let partition = partition.clone();

@@ -1,7 +1,7 @@
 //! The settings that decide a table's columns, partitions and keys.
 
 use crate::iceberg::{COUNT_AUTO, COUNT_PROPERTY};
-use crate::types::{Field, PartitionBy, Reserved, Schema, Transform, Wanted};
+use crate::types::{Field, PartitionBy, ReservedColumn, Schema, Transform, WantedColumns};
 use purlin_pipelines::events::Dialect;
 use purlin_pipelines::{Error, Settings};
 use std::collections::BTreeMap;
@@ -67,12 +67,12 @@ impl Options {
         let find = |name: &str| {
             schema.fields.iter().position(|field| field.name.eq_ignore_ascii_case(name))
         };
-        if self.is_for_spark != Some(true) || find(Reserved::SPARK_PARTITION).is_some() {
+        if self.is_for_spark != Some(true) || find(ReservedColumn::SPARK_PARTITION).is_some() {
             return None;
         }
-        let index = find(Reserved::Partition.name())?;
+        let index = find(ReservedColumn::Partition.name())?;
         let mut renamed = schema.clone();
-        Reserved::SPARK_PARTITION.clone_into(&mut renamed.fields[index].name);
+        ReservedColumn::SPARK_PARTITION.clone_into(&mut renamed.fields[index].name);
         Some(renamed)
     }
 
@@ -82,7 +82,7 @@ impl Options {
             Some(items) => items.clone(),
             None if self.is_upsert() => Vec::new(),
             None => {
-                let column = Reserved::Timestamp.name().to_owned();
+                let column = ReservedColumn::Timestamp.name().to_owned();
                 vec![PartitionBy { column, transform: Transform::Day }]
             }
         }
@@ -98,7 +98,7 @@ fn parse_key(settings: &mut Settings<'_>, is_upsert: bool) -> Result<Vec<String>
         if key[..index].contains(name) {
             return Err(settings.invalid("key", format!("lists {name:?} twice")));
         }
-        if Reserved::named(name).is_some() {
+        if ReservedColumn::named(name).is_some() {
             let cause = format!(
                 "cannot have {name}; name a column of your own, which gets the record's key if \
                  the value lacks it"
@@ -116,7 +116,7 @@ fn parse_columns(settings: &mut Settings<'_>) -> Result<Vec<Field>, Error> {
             |cause| settings.invalid("columns", format!("has a bad type for {name:?}: {cause}"));
         columns.push(Field::new(&name, kind.parse().map_err(invalid)?));
     }
-    Wanted::new(&columns, None)
+    WantedColumns::new(&columns, None)
         .map_err(|cause| settings.invalid("columns", format!("is invalid: {cause}")))?;
     Ok(columns)
 }

@@ -8,7 +8,7 @@ use super::mapper::{Format, Mapper, has_own_schemas};
 use super::open_files::{Destination, OpenFiles};
 use super::options::Options;
 use super::{REQUESTS_MAX, check, fatal, rewrite};
-use crate::commit::{Instance, Journal, Position, Stamps};
+use crate::commit::{WriterInstance, Journal, Position, CommitStamps};
 use crate::rows::Row;
 use crate::store::{self, Store, file_name};
 use crate::types::{PartitionSpec, Scalar, Schema};
@@ -33,7 +33,7 @@ pub(crate) fn parse(settings: &mut Settings<'_>) -> Result<Box<dyn SinkConnector
         url: store::parse_url(&url).map_err(|cause| settings.invalid("url", cause))?,
         store: Store::new(settings.boolean("instance_credentials")?.unwrap_or(false)),
         options: Options::parse(settings, false)?,
-        instance: Instance::default(),
+        instance: WriterInstance::default(),
     }))
 }
 
@@ -41,7 +41,7 @@ struct Connector {
     url: String,
     store: Store,
     options: Options,
-    instance: Instance,
+    instance: WriterInstance,
 }
 
 impl Connector {
@@ -63,9 +63,9 @@ impl Connector {
     }
 
     /// Fails if a run would find the folder and its offsets from different times. Changes nothing.
-    async fn check_age(&self, context: &Context) -> Result<(), Error> {
-        let look = async || {
-            let instance = Instance::default();
+    async fn check_journal_matches_folder(&self, context: &Context) -> Result<(), Error> {
+        let find_mismatch = async || {
+            let instance = WriterInstance::default();
             let journal = Journal::load(&self.store, &self.url, &context.pipeline, &instance);
             let directory = self.directory(journal.await?);
             let staged = self.store.list(&directory.staging, &|_| true).await?;
@@ -73,8 +73,8 @@ impl Connector {
             Ok::<_, Error>(directory.mismatch(&stamps, &stamps.list().await?, &staged))
         };
         // A running instance may commit between the reads, so a mismatch must be seen twice.
-        match look().await? {
-            Some(cause) if look().await?.as_ref() == Some(&cause) => Err(Error::Fatal(cause)),
+        match find_mismatch().await? {
+            Some(cause) if find_mismatch().await?.as_ref() == Some(&cause) => Err(Error::Fatal(cause)),
             _ => Ok(()),
         }
     }
@@ -108,7 +108,7 @@ async fn resume(mapper: &mut Mapper, position: &Position, context: &Context) -> 
             None => None,
         };
         mapper.adopt(&schema, Some(&PartitionSpec::default()), 0)?;
-        mapper.foresee(&source).await?;
+        mapper.prepare_source(&source).await?;
         schema = mapper.format().map_or(schema, |format| format.schema().clone());
     }
     mapper.adopt(&schema, None, 0)
@@ -140,10 +140,10 @@ impl SinkConnector for Connector {
             let mut mapper = Mapper::open(&self.options, context).await?;
             if let Some(position) = self.inspect(context).await? {
                 resume(&mut mapper, &position, context).await?;
-                self.check_age(context).await?;
+                self.check_journal_matches_folder(context).await?;
             }
             let mut lines = vec![format!("files go to {}", self.url)];
-            lines.extend(check::columns(&mut mapper, context, vet_path).await?);
+            lines.extend(check::columns(&mut mapper, context, validate_partition_path).await?);
             let path = self.url.trim_start_matches("file://").replace('\'', "''");
             lines.push(check::query(&format!(
                 "SELECT * FROM read_parquet('{path}/**/*.parquet', union_by_name = true)"
@@ -160,7 +160,7 @@ impl SinkConnector for Connector {
                 resume(&mut mapper, &position, context).await?;
             }
             if !has_own_schemas(context) {
-                mapper.foresee(&None).await?;
+                mapper.prepare_source(&None).await?;
             }
             let directory = self.claim(context, Purpose::Write).await?;
             resume(&mut mapper, directory.journal.position(), context).await?;
@@ -194,7 +194,7 @@ impl SinkConnector for Connector {
 }
 
 /// Rejects a row whose file could be committed, but never published.
-fn vet_path(format: &Format, row: &Row) -> Result<(), String> {
+fn validate_partition_path(format: &Format, row: &Row) -> Result<(), String> {
     // Escaping makes a value at most four times as long.
     let may_be_long = |value: &Scalar| match value {
         Scalar::String(text) => text.len() > 24,
@@ -242,10 +242,10 @@ impl Directory {
     }
 
     /// Returns an error message if the folder and the journal are from different times. `staged`
-    /// must have been listed before the stamps in `found`.
-    fn mismatch(&self, stamps: &Stamps, found: &[u64], staged: &[String]) -> Option<String> {
-        let last = found.last().copied().unwrap_or(0);
-        let count = Stamps::count(self.journal.position());
+    /// must have been listed before the stamps in `stamp_counts`.
+    fn mismatch(&self, stamps: &CommitStamps, stamp_counts: &[u64], staged: &[String]) -> Option<String> {
+        let last = stamp_counts.last().copied().unwrap_or(0);
+        let count = CommitStamps::count(self.journal.position());
         let files = self.committed();
         let is_untouched = !files.is_empty() && files.iter().all(|(url, _)| staged.contains(url));
         if last == count || (last + 1 == count && is_untouched) {
@@ -255,13 +255,13 @@ impl Directory {
         let offsets = self.journal.directory();
         let stamp = stamps.url(last);
         let wanted = stamps.url(count);
-        let (age, effect, waiver) = match last < count {
+        let (age, effect, override_step) = match last < count {
             true => ("older", "missing", format!("create {wanted} as an empty file")),
             false => ("newer", "repeated", format!("rename {stamp} to {wanted}")),
         };
         Some(format!(
             "{url} is {age} than its offsets in {offsets}, so rows would be {effect}; restore both from \
-             the same time, or delete {url} to write the whole topic again; to go on regardless, {waiver}"
+             the same time, or delete {url} to write the whole topic again; to go on regardless, {override_step}"
         ))
     }
 
@@ -281,16 +281,16 @@ impl Directory {
         let is_old = |url: &str| names.is_of_earlier_epoch(url);
         let staged = self.store.list(&self.staging, &is_old).await?;
         if let Some(stamps) = self.journal.stamps() {
-            let found = stamps.list().await?;
-            let count = Stamps::count(self.journal.position());
-            if found != [count] && (count > 0 || !found.is_empty()) {
-                let mismatch = self.mismatch(&stamps, &found, &staged);
+            let stamp_counts = stamps.list().await?;
+            let count = CommitStamps::count(self.journal.position());
+            if stamp_counts != [count] && (count > 0 || !stamp_counts.is_empty()) {
+                let mismatch = self.mismatch(&stamps, &stamp_counts, &staged);
                 // The stamps may be those of a successor.
                 self.journal.refresh().await?;
                 if let Some(cause) = mismatch.filter(|_| purpose == Purpose::Write) {
                     return Err(Error::Fatal(cause));
                 }
-                stamps.replace(&found, count).await?;
+                stamps.replace(&stamp_counts, count).await?;
             }
         }
         let mut unpublished = self.committed();
@@ -325,8 +325,8 @@ impl Sink for Writer {
     ) -> BoxFuture<'a, Result<(), WriteError>> {
         Box::pin(async move {
             self.mapper.prepare(records).await?;
-            let rows = self.mapper.rows(records, vet_path);
-            let rows = self.mapper.confirm(rows).await?;
+            let rows = self.mapper.rows(records, validate_partition_path);
+            let rows = self.mapper.recheck_rejection(rows).await?;
             self.mapper.accept();
             let Some(format) = self.mapper.format() else { return Ok(()) };
             Ok(self.files.extend(&self.directory, format, rows).await?)
@@ -342,7 +342,7 @@ impl Sink for Writer {
             self.mapper.discard();
             let files = self.files.finish().await?;
             let count =
-                Stamps::count(self.directory.journal.position()) + u64::from(!files.is_empty());
+                CommitStamps::count(self.directory.journal.position()) + u64::from(!files.is_empty());
             let state = self.mapper.format().map(|format| {
                 let paths = files.iter().map(|file| {
                     let name = file_name(&file.path).trim_end_matches(STAGED).trim_end_matches('.');
@@ -363,7 +363,7 @@ impl Sink for Writer {
         })
     }
 
-    /// An idle instance notices its successor here.
+    /// Reloads the journal, so that an idle instance notices when another one has taken over.
     fn upkeep(&mut self, _is_last: bool) -> Reply<'_, bool> {
         Box::pin(async { self.directory.journal.refresh().await.map(|()| false) })
     }

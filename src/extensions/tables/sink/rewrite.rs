@@ -1,14 +1,15 @@
-//! Writes the files of release 0.1.3 again, whose order of floats older readers refuse.
+//! Rewrites the files of release 0.1.3, which declare a float order that older readers refuse.
 //!
 //! A table gets new files by commits that keep its rows. A folder's files are replaced under their
-//! names, each atomically. Either can be interrupted at any time, and continues when it is run again.
+//! names, each atomically. Either can be interrupted at any time, and continues when it is run
+//! again.
 
-use super::inventory::Inventory;
+use super::inventory::FileInventory;
 use super::open_files::{Destination, OpenFile, OpenFiles};
 use super::stored_file::{StoredFile, unreadable};
 use super::{FILE_BYTES, REQUESTS_MAX, merge};
 use crate::files::{Content, FileWriter, Layout};
-use crate::iceberg::{LiveFile, Location, Outcome, Policy, Table};
+use crate::iceberg::{LiveFile, Location, Outcome, TablePolicy, Table};
 use crate::store::{Store, file_name};
 use futures::future::try_join_all;
 use purlin_pipelines::{Error, Rewrite, Rewritten};
@@ -22,7 +23,7 @@ const CONFLICTS_MAX: u32 = 10;
 
 pub(super) async fn table(
     location: &Location,
-    policy: &Policy,
+    policy: &TablePolicy,
     pipeline: &str,
     request: Rewrite<'_>,
 ) -> Result<Rewritten, Error> {
@@ -31,42 +32,42 @@ pub(super) async fn table(
         purlin_base::warn!("table {location} does not exist");
         return Ok(Rewritten::default());
     };
-    let mut done = Rewritten::default();
+    let mut summary = Rewritten::default();
     let mut outdated = BTreeSet::new();
     let mut files = table.files_of_pipelines().await?;
     files.retain(|file| file.content == Content::Data);
     for batch in files.chunks(REQUESTS_MAX) {
         let opened =
             try_join_all(batch.iter().map(|file| StoredFile::open(table.store(), file))).await?;
-        let found = batch.iter().zip(opened).filter(|(_, stored)| stored.footer.has_total_order());
-        outdated.extend(found.map(|(file, _)| file.path.clone()));
-        done.examined += batch.len() as u64;
-        (request.progress)(&done);
+        let outdated_files = batch.iter().zip(opened).filter(|(_, stored)| stored.footer.has_total_order());
+        outdated.extend(outdated_files.map(|(file, _)| file.path.clone()));
+        summary.examined += batch.len() as u64;
+        (request.progress)(&summary);
     }
     // A file's name says whose rows it has, so only its own pipeline may write it again.
-    let inventory = Inventory::of(&table);
+    let inventory = FileInventory::of(&table);
     let items = inventory.data.iter().filter(|item| outdated.contains(&item.file.path));
     let items =
         items.filter(|item| item.is_readable() && table.names().label(&item.file.path).is_some());
-    let own = Vec::from_iter(items.map(|item| &item.file));
-    explain_rest(&table, &inventory, &outdated);
+    let pipeline_files = Vec::from_iter(items.map(|item| &item.file));
+    warn_of_skipped_files(&table, &inventory, &outdated);
     if request.is_dry_run {
-        done.files = own.len() as u64;
-        done.bytes = own.iter().map(|file| file.bytes).sum();
-        done.left = outdated.len() as u64 - done.files;
-        return Ok(done);
+        summary.files = pipeline_files.len() as u64;
+        summary.bytes = pipeline_files.iter().map(|file| file.bytes).sum();
+        summary.left = outdated.len() as u64 - summary.files;
+        return Ok(summary);
     }
-    if !own.is_empty() {
+    if !pipeline_files.is_empty() {
         location.claim(&mut table, policy).await?;
-        replace_all(&mut table, &outdated, &mut done, request).await?;
+        replace_all(&mut table, &outdated, &mut summary, request).await?;
     }
-    done.left = table.files().filter(|file| outdated.contains(&file.path)).count() as u64;
-    Ok(done)
+    summary.left = table.files().filter(|file| outdated.contains(&file.path)).count() as u64;
+    Ok(summary)
 }
 
 /// Warns of the outdated files that this pipeline cannot rewrite.
-fn explain_rest(table: &Table, inventory: &Inventory, outdated: &BTreeSet<String>) {
-    for other in table.neighbours() {
+fn warn_of_skipped_files(table: &Table, inventory: &FileInventory, outdated: &BTreeSet<String>) {
+    for other in table.other_pipelines() {
         if outdated.iter().any(|path| other.has_written(path)) {
             purlin_base::warn!(
                 "pipeline {0} wrote some of the files; run the command on a file with name = \"{0}\" too",
@@ -84,12 +85,12 @@ fn explain_rest(table: &Table, inventory: &Inventory, outdated: &BTreeSet<String
 async fn replace_all(
     table: &mut Table,
     outdated: &BTreeSet<String>,
-    done: &mut Rewritten,
+    summary: &mut Rewritten,
     request: Rewrite<'_>,
 ) -> Result<(), Error> {
     let mut conflicts = 0;
     while conflicts < CONFLICTS_MAX {
-        let inventory = Inventory::of(table);
+        let inventory = FileInventory::of(table);
         let mut added = Vec::new();
         let mut replaced = BTreeSet::new();
         let mut bytes = 0;
@@ -122,9 +123,9 @@ async fn replace_all(
             continue;
         }
         conflicts = 0;
-        done.files += replaced.len() as u64;
-        done.bytes += bytes;
-        (request.progress)(done);
+        summary.files += replaced.len() as u64;
+        summary.bytes += bytes;
+        (request.progress)(summary);
     }
     Err(Error::Outage("other writers keep changing the table; run the command again".to_owned()))
 }
@@ -156,7 +157,7 @@ pub(super) async fn folder(
     if urls.is_empty() {
         purlin_base::warn!("{url} has no Parquet files");
     }
-    let mut done = Rewritten::default();
+    let mut summary = Rewritten::default();
     for path in urls {
         let Some(bytes) = store.size(&path).await?.filter(|bytes| *bytes > 0) else { continue };
         let file = LiveFile {
@@ -170,20 +171,20 @@ pub(super) async fn folder(
             sequence: 0,
             targets: None,
         };
-        done.examined += 1;
+        summary.examined += 1;
         match replace(store, file, request.is_dry_run).await {
-            Ok(true) => (done.files, done.bytes) = (done.files + 1, done.bytes + bytes),
+            Ok(true) => (summary.files, summary.bytes) = (summary.files + 1, summary.bytes + bytes),
             Ok(false) => {}
             // One corrupt file must not keep the others from their repair.
             Err(Error::Fatal(cause)) => {
                 purlin_base::warn!("{cause}");
-                done.left += 1;
+                summary.left += 1;
             }
             Err(error) => return Err(error),
         }
-        (request.progress)(&done);
+        (request.progress)(&summary);
     }
-    Ok(done)
+    Ok(summary)
 }
 
 /// Rewrites the file if it is an outdated one of Purlin's, except in a dry run. Returns whether it

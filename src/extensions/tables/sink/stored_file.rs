@@ -1,6 +1,6 @@
 //! Reads the files of a table, a row group at a time.
 
-use super::inventory::Item;
+use super::inventory::InventoryEntry;
 use super::open_files::OpenFile;
 use crate::files::{Footer, NameMapping, read_position_deletes};
 use crate::iceberg::LiveFile;
@@ -77,7 +77,7 @@ impl<'a> StoredFile<'a> {
     ) -> Result<(), Error> {
         let expected = output.writer.rows() + self.file.rows - deleted.len() as u64;
         for group in 0..self.footer.row_groups() {
-            output.make_room(self.footer.decoded_bytes(group)).await?;
+            output.ensure_capacity(self.footer.decoded_bytes(group)).await?;
             let bytes = self.read(self.footer.range(group)).await?;
             let copied = output.writer.copy(&self.footer, group, &bytes, deleted);
             copied.map_err(|cause| unreadable(self.file, &cause))?;
@@ -101,7 +101,7 @@ impl<'a> StoredFile<'a> {
 }
 
 /// The positions of a data file's deleted rows, ascending.
-pub(super) async fn deleted_rows(store: &Store, item: &Item) -> Result<Vec<u64>, Error> {
+pub(super) async fn deleted_rows(store: &Store, item: &InventoryEntry) -> Result<Vec<u64>, Error> {
     let mut positions = Vec::new();
     for file in &item.position_deletes {
         require_parquet(file)?;

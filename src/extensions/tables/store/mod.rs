@@ -1,7 +1,8 @@
 //! Files by URL, in buckets and local directories. A write that has returned is durable.
 //!
 //! As in Iceberg's metadata, the path of a URL is literal: `%20` is three characters of a name.
-//! A failed request is an outage, because an operator can repair even a refusal while the pipeline waits.
+//! A failed request is an outage, because an operator can repair even a refusal while the pipeline
+//! waits.
 
 mod upload;
 
@@ -18,7 +19,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Largest file that is read whole.
+/// The largest file that is read whole.
 pub(crate) const FILE_BYTES_MAX: u64 = 256 << 20;
 
 /// How long a failing request is repeated before the pipeline reports an outage.
@@ -34,7 +35,7 @@ pub(crate) type Variables = Vec<(String, String)>;
 pub(crate) type Filter<'a> = &'a (dyn Fn(&str) -> bool + Sync);
 
 /// A catalog that hands out credentials.
-pub(crate) trait Vendor: Send + Sync {
+pub(crate) trait CredentialVendor: Send + Sync {
     /// The current settings for the file at `url`.
     fn variables<'a>(&'a self, url: &'a str) -> Reply<'a, Variables>;
 }
@@ -43,28 +44,28 @@ pub(crate) trait Vendor: Send + Sync {
 #[derive(Clone)]
 pub(crate) struct Store {
     instance_credentials: bool,
-    vendor: Option<Arc<dyn Vendor>>,
+    vendor: Option<Arc<dyn CredentialVendor>>,
     clients: Arc<Mutex<BTreeMap<(String, Variables), Bucket>>>,
 }
 
 /// Checks a URL from a pipeline file, and gives it its standard form. An error continues a sentence
 /// that starts with the key.
 pub(crate) fn parse_url(text: &str) -> Result<String, String> {
-    const WANTED: &str = "must be s3://BUCKET/PREFIX, gs://BUCKET/PREFIX, az://CONTAINER/PREFIX or file:///ABSOLUTE/PATH";
+    const EXPECTED_FORMS: &str = "must be s3://BUCKET/PREFIX, gs://BUCKET/PREFIX, az://CONTAINER/PREFIX or file:///ABSOLUTE/PATH";
     match Location::parse(text.into()) {
         Ok(Location::Bucket(url)) => Ok(url.to_string()),
         Ok(Location::Directory(path)) if url_scheme(text).is_some() => {
-            let parts = path.to_str().ok_or(WANTED)?.split('/');
+            let parts = path.to_str().ok_or(EXPECTED_FORMS)?.split('/');
             let parts: Vec<&str> = parts.filter(|part| !matches!(*part, "" | ".")).collect();
-            let is_odd = |letter: char| letter.is_control() || "?#".contains(letter);
-            if parts.is_empty() || parts.iter().any(|part| *part == ".." || part.contains(is_odd)) {
+            let is_forbidden = |letter: char| letter.is_control() || "?#".contains(letter);
+            if parts.is_empty() || parts.iter().any(|part| *part == ".." || part.contains(is_forbidden)) {
                 return Err(
                     "must name a directory, without `..`, `?`, `#` or control characters".into()
                 );
             }
             Ok(format!("file:///{}", parts.join("/")))
         }
-        _ => Err(WANTED.to_owned()),
+        _ => Err(EXPECTED_FORMS.to_owned()),
     }
 }
 
@@ -115,7 +116,7 @@ impl Store {
         Self { instance_credentials, vendor: None, clients: Arc::default() }
     }
 
-    pub(crate) fn with_vendor(self, vendor: Arc<dyn Vendor>) -> Self {
+    pub(crate) fn with_vendor(self, vendor: Arc<dyn CredentialVendor>) -> Self {
         Self { vendor: Some(vendor), ..self }
     }
 
@@ -175,8 +176,8 @@ impl Store {
     }
 
     pub(crate) async fn get(&self, url: &str) -> Result<Bytes, Error> {
-        let found = self.find(url).await?.map(|(bytes, _)| bytes);
-        found.ok_or_else(|| failed("read", url, &io::Error::other("there is no such file")))
+        let stored = self.find(url).await?.map(|(bytes, _)| bytes);
+        stored.ok_or_else(|| failed("read", url, &io::Error::other("there is no such file")))
     }
 
     pub(crate) async fn get_range(&self, url: &str, range: Range<u64>) -> Result<Bytes, Error> {
@@ -187,17 +188,17 @@ impl Store {
     /// `None` if the file does not exist.
     pub(crate) async fn version(&self, url: &str) -> Result<Option<Version>, Error> {
         let (bucket, name) = self.locate(url).await?;
-        let found =
+        let stored =
             Box::pin(bucket.head(name)).await.map_err(|error| failed("read", url, &error))?;
-        Ok(found.map(|object| object.version))
+        Ok(stored.map(|object| object.version))
     }
 
     /// `None` if the file does not exist.
     pub(crate) async fn size(&self, url: &str) -> Result<Option<u64>, Error> {
         let (bucket, name) = self.locate(url).await?;
-        let found =
+        let stored =
             Box::pin(bucket.head(name)).await.map_err(|error| failed("read", url, &error))?;
-        Ok(found.map(|object| object.bytes))
+        Ok(stored.map(|object| object.bytes))
     }
 
     /// When the file was last written, by the store's clock. `None` if the file does not exist.
@@ -279,15 +280,16 @@ impl Store {
         Ok(())
     }
 
-    /// Deletes the half-written local files below `directory` whose file name `is_dead` selects.
+    /// Deletes the half-written local files below `directory` whose file name `is_obsolete`
+    /// selects.
     pub(crate) async fn remove_unfinished(
         &self,
         directory: &str,
-        is_dead: Filter<'_>,
+        is_obsolete: Filter<'_>,
     ) -> Result<(), Error> {
         let (bucket, prefix) = self.locate(directory).await?;
         bucket
-            .remove_unfinished(prefix, is_dead)
+            .remove_unfinished(prefix, is_obsolete)
             .await
             .map_err(|error| failed("clean", directory, &error))
     }

@@ -1,10 +1,12 @@
-//! Fields that another engine has dropped. Evolution does not add them again, and their values are left out.
+//! Fields that another engine has dropped. Evolution does not add them again, and their values are
+//! left out.
 
-use super::{Field, Schema, Wanted, path_of};
+use super::{Field, Schema, WantedColumns, path_of};
 
 impl Schema {
-    /// Notes that `name` was dropped from the struct with the id `parent`, or from the table if that is negative.
-    pub(super) fn note_dropped(&mut self, parent: i32, name: &str) {
+    /// Notes that `name` was dropped from the struct with the id `parent`, or from the table if
+    /// that is negative.
+    pub(super) fn record_dropped(&mut self, parent: i32, name: &str) {
         if parent < 0 {
             self.dropped.push(name.to_owned());
         } else if let Some(field) = find(&mut self.fields, parent) {
@@ -21,7 +23,7 @@ impl Schema {
 
     /// A copy that treats as dropped only the fields that `wanted` has. The other dropped fields
     /// are handled like any member without a column.
-    pub(crate) fn dropping_only(&self, wanted: &Wanted) -> Self {
+    pub(crate) fn with_dropped_limited_to(&self, wanted: &WantedColumns) -> Self {
         let mut schema = self.clone();
         keep_wanted(&mut schema.fields, &mut schema.dropped, wanted.fields());
         schema

@@ -4,15 +4,15 @@
 //! A field that another engine has renamed is matched by its former names too.
 
 use super::wanted::check_names;
-use super::{Field, Incompatible, Reserved, Schema, Type, Wanted, path_of};
+use super::{Field, IncompatibleSchema, ReservedColumn, Schema, Type, WantedColumns, path_of};
 use purlin_base::ordered::CollectTree as _;
 use std::collections::{BTreeMap, BTreeSet};
 
 impl Schema {
     /// The wanted columns, followed by those for a record's position, key and headers.
-    pub(crate) fn for_new_table(wanted: &Wanted) -> Self {
+    pub(crate) fn for_new_table(wanted: &WantedColumns) -> Self {
         let mut fields = wanted.fields().to_vec();
-        fields.extend(Reserved::ENVELOPE.map(Reserved::field));
+        fields.extend(ReservedColumn::ENVELOPE.map(ReservedColumn::field));
         assign_ids(&mut fields, &mut 0);
         Self { fields, ..Self::default() }
     }
@@ -21,9 +21,9 @@ impl Schema {
     /// `last_column_id`. The result still has this schema's id.
     pub(crate) fn evolved(
         &self,
-        wanted: &Wanted,
+        wanted: &WantedColumns,
         last_column_id: i32,
-    ) -> Result<Option<Self>, Incompatible> {
+    ) -> Result<Option<Self>, IncompatibleSchema> {
         let mut next = self.clone();
         for column in wanted.fields().iter().filter(|column| !self.dropped.contains(&column.name)) {
             add(&mut next.fields, column, wanted.fields(), "").map_err(|conflict| {
@@ -35,7 +35,7 @@ impl Schema {
                         "declare the table's type in `columns` to convert each value",
                     )
                 };
-                Incompatible(match conflict {
+                IncompatibleSchema(match conflict {
                     Conflict::Type { path, stored, new } => format!(
                         "column {path:?} is {stored} in the table, but {new} in {source}; {advice}, \
                          or write to a new table"
@@ -56,22 +56,23 @@ impl Schema {
     }
 
     /// Gives each field the names that it was the last to have in `history`, which is oldest first.
-    /// A name whose last holder is gone counts as dropped, unless that id is among `own_drops`.
+    /// A name whose last holder is gone counts as dropped, unless that id is among
+    /// `pipeline_dropped_ids`.
     pub(crate) fn with_former_names(
         mut self,
         history: impl Iterator<Item = Self>,
-        own_drops: &BTreeSet<i32>,
+        pipeline_dropped_ids: &BTreeSet<i32>,
     ) -> Self {
-        let mut holders = Holders::new();
-        history.for_each(|schema| note_holders(&schema.fields, -1, &mut holders));
-        note_holders(&self.fields, -1, &mut holders);
+        let mut ids_by_name = FieldIdsByName::new();
+        history.for_each(|schema| collect_field_ids(&schema.fields, -1, &mut ids_by_name));
+        collect_field_ids(&self.fields, -1, &mut ids_by_name);
         let mut names = BTreeMap::<_, Vec<_>>::new();
         let live: BTreeSet<i32> = self.all_fields().map(|field| field.id).collect_tree();
-        for ((parent, name), id) in holders {
-            if !live.contains(&id) && !own_drops.contains(&id) {
-                self.note_dropped(parent, &name);
+        for ((parent, name), id) in ids_by_name {
+            if !live.contains(&id) && !pipeline_dropped_ids.contains(&id) {
+                self.record_dropped(parent, &name);
             }
-            names.entry(id).or_default().extend(Reserved::named(&name).is_none().then_some(name));
+            names.entry(id).or_default().extend(ReservedColumn::named(&name).is_none().then_some(name));
         }
         set_former_names(&mut self.fields, &mut names);
         self
@@ -79,12 +80,12 @@ impl Schema {
 }
 
 /// The id of a field, by its parent's id and a name.
-type Holders = BTreeMap<(i32, String), i32>;
+type FieldIdsByName = BTreeMap<(i32, String), i32>;
 
-fn note_holders(fields: &[Field], parent: i32, holders: &mut Holders) {
+fn collect_field_ids(fields: &[Field], parent: i32, ids_by_name: &mut FieldIdsByName) {
     for field in fields {
-        holders.insert((parent, field.name.clone()), field.id);
-        note_holders(field.kind.children(), field.id, holders);
+        ids_by_name.insert((parent, field.name.clone()), field.id);
+        collect_field_ids(field.kind.children(), field.id, ids_by_name);
     }
 }
 
@@ -109,8 +110,8 @@ enum Conflict {
     },
 }
 
-/// Adds `new` to `fields`, or unites it with the field of its name. `siblings` are the fields of
-/// its struct, including `new`.
+/// Adds `new` to `fields`, or merges it into the field of the same name. `siblings` are the fields
+/// of its struct, including `new`.
 fn add(
     fields: &mut Vec<Field>,
     new: &Field,
@@ -128,25 +129,25 @@ fn add(
             let name = field.name.clone();
             return Err(Conflict::Renamed { path, name });
         }
-        Some(field) => unite(field, new, parent)?,
+        Some(field) => merge_field(field, new, parent)?,
         None => fields.push(new.clone()),
     }
     Ok(())
 }
 
-fn unite(field: &mut Field, new: &Field, parent: &str) -> Result<(), Conflict> {
+fn merge_field(field: &mut Field, new: &Field, parent: &str) -> Result<(), Conflict> {
     let path = path_of(parent, &field.name);
     match (&mut field.kind, &new.kind) {
         (Type::Struct(fields), Type::Struct(added)) => {
             let mut kept = added.iter().filter(|new| !field.dropped.contains(&new.name));
             kept.try_for_each(|new| add(fields, new, added, &path))?;
         }
-        (Type::List(element), Type::List(new)) => unite(element, new, &path)?,
+        (Type::List(element), Type::List(new)) => merge_field(element, new, &path)?,
         // Iceberg allows no change of a map's keys.
-        (Type::Map(entry), Type::Map(new)) if holds(&entry[0].kind, &new[0].kind) => {
-            unite(&mut entry[1], &new[1], &path)?;
+        (Type::Map(entry), Type::Map(new)) if holds_values_of(&entry[0].kind, &new[0].kind) => {
+            merge_field(&mut entry[1], &new[1], &path)?;
         }
-        (stored, new) if holds(stored, new) => {}
+        (stored, new) if holds_values_of(stored, new) => {}
         (stored, new) if widens(stored, new) => stored.clone_from(new),
         (stored, new) => {
             return Err(Conflict::Type { path, stored: stored.clone(), new: new.clone() });
@@ -156,23 +157,23 @@ fn unite(field: &mut Field, new: &Field, parent: &str) -> Result<(), Conflict> {
 }
 
 /// Whether evolution can make `field` hold the values of `new`.
-pub(super) fn can_unite(field: &Field, new: &Field) -> bool {
-    unite(&mut field.clone(), new, "").is_ok()
+pub(super) fn can_merge(field: &Field, new: &Field) -> bool {
+    merge_field(&mut field.clone(), new, "").is_ok()
 }
 
 impl Type {
     /// Whether it holds all values of `other` as they are.
     pub(crate) fn can_hold(&self, other: &Self) -> bool {
         match (self, other) {
-            (Self::List(own), Self::List(other)) => own.kind.can_hold(&other.kind),
-            _ => holds(self, other),
+            (Self::List(element), Self::List(other)) => element.kind.can_hold(&other.kind),
+            _ => holds_values_of(self, other),
         }
     }
 }
 
 /// Whether a `stored` column can hold values of the type `new`. No record schema maps to `uuid` or
 /// `fixed`, so a table has those because its owner chose them.
-fn holds(stored: &Type, new: &Type) -> bool {
+fn holds_values_of(stored: &Type, new: &Type) -> bool {
     stored == new
         || widens(new, stored)
         || matches!((stored, new), (Type::Uuid, Type::String) | (Type::Fixed(_), Type::Binary))

@@ -16,7 +16,7 @@ pub(crate) use names::quoted;
 pub(crate) use partition::{Partition, PartitionBy, PartitionField, PartitionSpec};
 pub(crate) use scalar::{Scalar, decimal_bytes, decimal_from_bytes};
 pub(crate) use transform::Transform;
-pub(crate) use wanted::{Reserved, VALUE_COLUMN, Wanted};
+pub(crate) use wanted::{ReservedColumn, VALUE_COLUMN, WantedColumns};
 
 use purlin_schema::Temporal;
 
@@ -26,7 +26,7 @@ const PRECISION_MAX: u8 = 38;
 /// Why no record of some schema can be written to the table. It stops the pipeline.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
-pub(crate) struct Incompatible(pub(crate) String);
+pub(crate) struct IncompatibleSchema(pub(crate) String);
 
 /// The type of a column. It parses from, and prints as, the name that users type.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -147,12 +147,12 @@ impl Field {
 
     /// A copy in which `name`, one of its names, comes first.
     pub(crate) fn known_as(&self, name: &str) -> Self {
-        let former_names = self.names().filter(|own| *own != name).map(str::to_owned).collect();
+        let former_names = self.names().filter(|known_name| *known_name != name).map(str::to_owned).collect();
         Self { name: name.to_owned(), former_names, ..self.clone() }
     }
 
     pub(crate) fn has_name(&self, name: &str) -> bool {
-        self.names().any(|own| own == name)
+        self.names().any(|known_name| known_name == name)
     }
 
     pub(crate) fn required(id: i32, name: &str, kind: Type) -> Self {

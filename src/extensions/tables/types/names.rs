@@ -7,7 +7,7 @@ use std::str::FromStr;
 const DEPTH_MAX: usize = 32;
 const FIXED_BYTES_MAX: u32 = 1 << 20;
 
-static PLAIN: [(&str, Type); 12] = [
+static SIMPLE_TYPES: [(&str, Type); 12] = [
     ("boolean", Type::Boolean),
     ("int", Type::Int),
     ("long", Type::Long),
@@ -65,9 +65,9 @@ impl<'a> Parser<'a> {
                 };
                 self.require('>').map(|()| kind)
             }
-            _ => match PLAIN.iter().find(|(name, _)| *name == word) {
+            _ => match SIMPLE_TYPES.iter().find(|(name, _)| *name == word) {
                 Some((_, kind)) => Ok(kind.clone()),
-                None => Err(format!("there is no type {word:?}; use {}", instead_of(&word))),
+                None => Err(format!("there is no type {word:?}; use {}", suggested_types(&word))),
             },
         }
     }
@@ -127,13 +127,13 @@ impl<'a> Parser<'a> {
         &text[..text.len() - self.rest.len()]
     }
 
-    fn skip(&mut self, mark: char) -> bool {
+    fn skip(&mut self, symbol: char) -> bool {
         self.rest = self.rest.trim_start();
-        self.rest.strip_prefix(mark).map(|rest| self.rest = rest).is_some()
+        self.rest.strip_prefix(symbol).map(|rest| self.rest = rest).is_some()
     }
 
-    fn require(&mut self, mark: char) -> Result<(), String> {
-        if self.skip(mark) { Ok(()) } else { Err(self.unexpected(&format!("`{mark}`"))) }
+    fn require(&mut self, symbol: char) -> Result<(), String> {
+        if self.skip(symbol) { Ok(()) } else { Err(self.unexpected(&format!("`{symbol}`"))) }
     }
 
     fn unexpected(&self, expected: &str) -> String {
@@ -150,7 +150,7 @@ fn is_in_word(letter: char) -> bool {
 
 /// The types to suggest for an unknown name. Names from other systems are not accepted, because
 /// those systems disagree on their sizes.
-fn instead_of(word: &str) -> &'static str {
+fn suggested_types(word: &str) -> &'static str {
     match word {
         "bool" => "boolean",
         "integer" | "smallint" | "int32" | "int4" => "int or long",
@@ -183,8 +183,8 @@ impl fmt::Display for Type {
                 write!(f, "struct<{}>", fields.join(", "))
             }
             plain => {
-                let found = PLAIN.iter().find(|(_, kind)| kind == plain);
-                f.write_str(found.expect("invariant: the other types are listed").0)
+                let entry_of_type = SIMPLE_TYPES.iter().find(|(_, kind)| kind == plain);
+                f.write_str(entry_of_type.expect("invariant: the other types are listed").0)
             }
         }
     }

@@ -1,7 +1,7 @@
 //! Partition specs: as users write them, as a table stores them, and as directories.
 
 use super::json::id_of;
-use super::{Incompatible, Reserved, Scalar, Schema, Transform, Type};
+use super::{IncompatibleSchema, ReservedColumn, Scalar, Schema, Transform, Type};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::{Value, json};
 use std::str::FromStr;
@@ -61,13 +61,13 @@ impl FromStr for PartitionBy {
 
 impl PartitionSpec {
     /// The first spec of a new table.
-    pub(crate) fn new(items: &[PartitionBy], schema: &Schema) -> Result<Self, Incompatible> {
+    pub(crate) fn new(items: &[PartitionBy], schema: &Schema) -> Result<Self, IncompatibleSchema> {
         let mut fields: Vec<PartitionField> = Vec::new();
         for (field_id, item) in (FIRST_FIELD_ID..).zip(items) {
             let column = &item.column;
             let transform = item.transform;
             let refuse = |cause: &str| {
-                Incompatible(format!("column {column:?} {cause}; correct `partition_by`"))
+                IncompatibleSchema(format!("column {column:?} {cause}; correct `partition_by`"))
             };
             let source = schema.named(column).ok_or_else(|| refuse("does not exist"))?;
             if !source.kind.is_primitive() {
@@ -158,7 +158,7 @@ impl PartitionField {
             !name.is_empty() && !taken.any(|other| other.eq_ignore_ascii_case(name))
         };
         let short = self.transform.to_string();
-        if self.name == format!("{}_{short}", Reserved::Timestamp.name()) && is_free(&short) {
+        if self.name == format!("{}_{short}", ReservedColumn::Timestamp.name()) && is_free(&short) {
             return short;
         }
         let mut name = self.name.trim_start_matches(['_', '.']).to_owned();

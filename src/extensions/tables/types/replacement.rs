@@ -1,16 +1,16 @@
 //! The changes of a schema that are safe only while all rows are being replaced.
 
-use super::evolution::can_unite;
-use super::{Field, Schema, Wanted};
+use super::evolution::can_merge;
+use super::{Field, Schema, WantedColumns};
 use purlin_base::ordered::SortDyn as _;
 
 impl Schema {
     /// This schema without the columns that are `gone`, and without those that `wanted` describes
     /// with a type they cannot take. Evolution adds those again, under new ids.
-    pub(crate) fn cleared_for(&self, wanted: &Wanted, gone: &[&str]) -> Self {
+    pub(crate) fn without_replaced_columns(&self, wanted: &WantedColumns, gone: &[&str]) -> Self {
         let is_kept =
             |field: &Field| match wanted.fields().iter().find(|new| new.name == field.name) {
-                Some(new) => !wanted.is_described() || can_unite(field, new),
+                Some(new) => !wanted.is_described() || can_merge(field, new),
                 None => !gone.contains(&field.name.as_str()),
             };
         let mut cleared = self.clone();
@@ -21,7 +21,7 @@ impl Schema {
     }
 
     /// Puts the columns of `wanted` first, in its order.
-    pub(crate) fn sort_like(&mut self, wanted: &Wanted) {
+    pub(crate) fn reorder_to_match(&mut self, wanted: &WantedColumns) {
         let index_of =
             |field: &Field| wanted.fields().iter().position(|new| field.has_name(&new.name));
         self.fields.sort_dyn_by_key(|field| index_of(field).unwrap_or(usize::MAX));

@@ -91,7 +91,7 @@ impl Scalar {
         }
     }
 
-    /// NaN must not become a bound.
+    /// Whether the value is NaN, which must not become a bound.
     pub(crate) fn is_nan(&self) -> bool {
         match self {
             Self::Float(value) => value.is_nan(),

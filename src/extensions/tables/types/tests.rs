@@ -91,8 +91,8 @@ fn any_other_change_names_the_column() {
         let error = schema.evolved(&declared(columns), 0).expect_err(columns);
         assert!(error.0.contains(&format!("{named:?}")), "{error}");
     }
-    assert!(Wanted::new(&[Field::new("_Offset", Type::Long)], None).is_err());
-    assert!(Wanted::new(&[Field::new("_id", Type::Long)], None).is_ok());
+    assert!(WantedColumns::new(&[Field::new("_Offset", Type::Long)], None).is_err());
+    assert!(WantedColumns::new(&[Field::new("_id", Type::Long)], None).is_ok());
 }
 
 #[test]
@@ -109,11 +109,11 @@ fn a_renamed_field_keeps_a_name_until_another_field_takes_it() {
     let with_c = renamed.evolved(&declared("c: int"), 0).expect("compatible").expect("changed");
     let mut now = renamed.clone();
     now.fields.retain(|field| field.name != "d");
-    let own_drops = ["c", "d"].map(|name| with_c.named(name).expect("a column").id);
+    let pipeline_dropped_ids = ["c", "d"].map(|name| with_c.named(name).expect("a column").id);
     let history = [old, renamed, with_c];
     let by_others = now.clone().with_former_names(history.iter().cloned(), &[].into());
     assert_eq!(by_others.evolved(&declared("c: int, d: int"), 50), Ok(None));
-    let now = now.with_former_names(history.into_iter(), &own_drops.into());
+    let now = now.with_former_names(history.into_iter(), &pipeline_dropped_ids.into());
     for columns in ["a: int, s: struct<b: int>", "a2: int, s: struct<b2: int>"] {
         assert_eq!(now.evolved(&declared(columns), 50), Ok(None));
     }

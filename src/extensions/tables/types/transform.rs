@@ -52,7 +52,7 @@ impl Transform {
         }
     }
 
-    /// `None` for `void`, and for a result outside its type's range.
+    /// Applies the transform. Returns `None` for `void`, and for a result outside its type's range.
     pub(crate) fn apply(self, value: Scalar) -> Option<Scalar> {
         let int = |number: i64| number.try_into().ok().map(Scalar::Int);
         let hours = match value {

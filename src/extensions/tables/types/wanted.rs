@@ -1,6 +1,6 @@
 //! The columns that the records of one schema need.
 
-use super::{Field, Incompatible, PRECISION_MAX, Type, path_of};
+use super::{Field, IncompatibleSchema, PRECISION_MAX, Type, path_of};
 use purlin_pipelines::columns::Description;
 use purlin_schema::Shape;
 use std::collections::BTreeMap;
@@ -10,7 +10,7 @@ pub(crate) const VALUE_COLUMN: &str = "value";
 
 /// The columns that no member of a value fills.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Reserved {
+pub(crate) enum ReservedColumn {
     Rest,
     Topic,
     Partition,
@@ -20,7 +20,7 @@ pub(crate) enum Reserved {
     Headers,
 }
 
-impl Reserved {
+impl ReservedColumn {
     /// The alternative name of `_partition`, because Spark reserves that name for a column of its
     /// own.
     pub(crate) const SPARK_PARTITION: &str = "_topic_partition";
@@ -64,9 +64,9 @@ impl Reserved {
     }
 }
 
-/// The setting `columns`, together with a record's schema.
+/// The columns that a table needs for the setting `columns` and one record schema.
 #[derive(Clone, Debug)]
-pub(crate) struct Wanted {
+pub(crate) struct WantedColumns {
     fields: Vec<Field>,
     declared: Vec<String>,
     shape: Option<Shape>,
@@ -74,9 +74,10 @@ pub(crate) struct Wanted {
     key: Option<Vec<String>>,
 }
 
-impl Wanted {
-    /// `shape` is `None` for JSON without a schema.
-    pub(crate) fn new(declared: &[Field], shape: Option<&Shape>) -> Result<Self, Incompatible> {
+impl WantedColumns {
+    /// Combines the declared columns with those of a record schema. `shape` is `None` for JSON
+    /// without a schema.
+    pub(crate) fn new(declared: &[Field], shape: Option<&Shape>) -> Result<Self, IncompatibleSchema> {
         // Where a schema names no members, declared columns do.
         let declares_members = declared.iter().any(|field| field.name != VALUE_COLUMN);
         let shape = shape.filter(|shape| {
@@ -96,31 +97,31 @@ impl Wanted {
             }
         }
         if let Some(field) =
-            fields.iter().find(|field| Reserved::named(&field.name.to_lowercase()).is_some())
+            fields.iter().find(|field| ReservedColumn::named(&field.name.to_lowercase()).is_some())
         {
-            return Err(Incompatible(format!(
+            return Err(IncompatibleSchema(format!(
                 "column {:?} has a name that the sink uses itself; rename it with a transform",
                 field.name
             )));
         }
         check_names(&fields)?;
-        fields.extend(has_rest.then(|| Reserved::Rest.field()));
+        fields.extend(has_rest.then(|| ReservedColumn::Rest.field()));
         let declared = declared.iter().map(|field| field.name.clone()).collect();
         Ok(Self { fields, declared, shape: shape.cloned(), key: None })
     }
 
     /// The columns for the events of a table that their source has described.
-    pub(crate) fn described(declared: &[Field], table: &Description) -> Result<Self, Incompatible> {
+    pub(crate) fn described(declared: &[Field], table: &Description) -> Result<Self, IncompatibleSchema> {
         let mut fields = Vec::new();
         for column in &table.columns {
             let kind = column.kind.iceberg.parse().map_err(|cause| {
-                Incompatible(format!(
+                IncompatibleSchema(format!(
                     "column {:?} has a bad type in its schema: {cause}",
                     column.name
                 ))
             })?;
-            let own = declared.iter().find(|field| field.name == column.name);
-            fields.push(own.cloned().unwrap_or_else(|| Field::new(&column.name, kind)));
+            let declared_field = declared.iter().find(|field| field.name == column.name);
+            fields.push(declared_field.cloned().unwrap_or_else(|| Field::new(&column.name, kind)));
         }
         fields.extend(declared.iter().filter(|field| table.column(&field.name).is_none()).cloned());
         let mut wanted = Self::new(&fields, None)?;
@@ -190,8 +191,9 @@ fn type_of(shape: &Shape) -> Type {
     }
 }
 
-/// Most engines ignore the case of names, and cannot read a table in which only that differs.
-pub(super) fn check_names(fields: &[Field]) -> Result<(), Incompatible> {
+/// Rejects empty and duplicate names. Most engines ignore case, so names that differ only in case
+/// count as duplicates.
+pub(super) fn check_names(fields: &[Field]) -> Result<(), IncompatibleSchema> {
     fn visit(
         fields: &[Field],
         parent: &str,
@@ -213,5 +215,5 @@ pub(super) fn check_names(fields: &[Field]) -> Result<(), Incompatible> {
         Ok(())
     }
     visit(fields, "", &mut BTreeMap::new())
-        .map_err(|cause| Incompatible(format!("{cause}; rename it with a transform")))
+        .map_err(|cause| IncompatibleSchema(format!("{cause}; rename it with a transform")))
 }

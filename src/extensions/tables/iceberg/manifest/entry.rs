@@ -19,8 +19,8 @@ const SPLIT_OFFSETS: i32 = 132;
 const CONTENT: i32 = 134;
 const REFERENCED_FILE: i32 = 143;
 
-/// Each map from column to metric has two ids here: that of its field, and that of its key. The id
-/// of its value follows the key's.
+/// A map from column to metric is identified by the field ids of the map and of its key. The id of
+/// its value follows that of the key.
 const COLUMN_SIZES: (i32, i32) = (108, 117);
 const VALUE_COUNTS: (i32, i32) = (109, 119);
 const NULL_COUNTS: (i32, i32) = (110, 121);
@@ -28,7 +28,8 @@ const NAN_COUNTS: (i32, i32) = (137, 138);
 const LOWER_BOUNDS: (i32, i32) = (125, 126);
 const UPPER_BOUNDS: (i32, i32) = (128, 129);
 
-/// A file of the current snapshot. It has no metrics, which would not fit into memory for a wide table.
+/// A file of the current snapshot. It has no metrics, which would not fit into memory for a wide
+/// table.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct LiveFile {
     pub(crate) path: String,

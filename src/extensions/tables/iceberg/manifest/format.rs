@@ -19,7 +19,8 @@ pub(in crate::iceberg) struct Format {
 }
 
 impl Format {
-    /// An old spec may need an old schema, because its column has been dropped.
+    /// Builds the format for a partition spec. An old spec may need an old schema, if its source
+    /// column has been dropped.
     pub(in crate::iceberg) fn of(metadata: &Metadata, spec_id: i32) -> Result<Self, String> {
         let spec =
             PartitionSpec::from_json(&metadata.find("partition-specs", "spec-id", spec_id.into()))?;
@@ -29,9 +30,9 @@ impl Format {
             .into_iter()
             .rev()
             .filter_map(|text| serde_json::from_str(text).ok());
-        let found =
+        let candidate =
             std::iter::once(current).chain(older).find_map(|schema| Self::new(&schema, &spec));
-        found.ok_or_else(|| format!("no schema has the columns of partition spec {spec_id}"))
+        candidate.ok_or_else(|| format!("no schema has the columns of partition spec {spec_id}"))
     }
 
     fn new(schema_json: &Value, spec: &PartitionSpec) -> Option<Self> {
@@ -87,7 +88,7 @@ impl Format {
             return self.fields.is_empty().then(Partition::default);
         };
         let value = |(id, kind): &(i32, Type)| {
-            let (_, datum) = values.iter().find(|(found, _)| found == id)?;
+            let (_, datum) = values.iter().find(|(candidate, _)| candidate == id)?;
             Some(Some(match (datum, kind) {
                 (Datum::Null, _) => return Some(None),
                 (Datum::Boolean(value), _) => Scalar::Boolean(*value),

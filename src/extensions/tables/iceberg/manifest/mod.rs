@@ -1,4 +1,5 @@
-//! Manifests and manifest lists, to and from bytes. Pure. `None` means that a file is corrupt.
+//! Encodes and decodes manifests and manifest lists, without I/O. A result of `None` means that a
+//! file is corrupt.
 //!
 //! The numbers are the field ids in `list.avsc`.
 
@@ -9,7 +10,7 @@ pub(crate) use entry::LiveFile;
 pub(super) use format::Format;
 
 use super::avro::{self, Container, Datum, Encoding};
-use super::summary::Totals;
+use super::summary::FileTotals;
 use crate::files::DataFile;
 use crate::types::{Scalar, Type};
 use bytes::Bytes;
@@ -36,19 +37,19 @@ const SEQUENCE_MIN: i32 = 516;
 const CONTENT: i32 = 517;
 const HAS_NAN: i32 = 518;
 
-/// The counts of files and of rows, for each status.
+/// The field ids of the file count and the row count, for each entry status.
 const COUNTS: [(i32, i32); 3] = [(505, 513), (504, 512), (506, 514)];
 
 /// A manifest list's record of one manifest.
 #[derive(Clone)]
-pub(super) struct Listed(Datum);
+pub(super) struct ManifestListEntry(Datum);
 
-impl Listed {
+impl ManifestListEntry {
     pub(super) fn url(&self) -> &str {
         self.0.get(PATH).text().unwrap_or_default()
     }
 
-    /// The numbers that format version 1 lacks are 0.
+    /// Reads a numeric field. The fields that format version 1 lacks read as 0.
     fn number(&self, id: i32) -> i64 {
         self.0.get(id).integer().unwrap_or(0)
     }
@@ -61,8 +62,8 @@ impl Listed {
         self.number(LENGTH)
     }
 
-    pub(super) fn group(&self) -> Group {
-        Group { spec_id: self.number(SPEC_ID) as i32, holds_deletes: self.number(CONTENT) != 0 }
+    pub(super) fn group(&self) -> ManifestGroup {
+        ManifestGroup { spec_id: self.number(SPEC_ID) as i32, holds_deletes: self.number(CONTENT) != 0 }
     }
 
     fn entries(&self, file: Bytes, visit: &mut dyn FnMut(Entry) -> Option<()>) -> Option<()> {
@@ -70,13 +71,13 @@ impl Listed {
         let sequence = self.number(SEQUENCE);
         // Avro does not notice that whole blocks are missing.
         let is_short = (file.len() as i64) < self.bytes();
-        let mut found = 0;
+        let mut entry_count = 0;
         avro::read(file, &mut |record| {
-            found += 1;
+            entry_count += 1;
             visit(Entry::read(record, snapshot_id, sequence)?)
         })?;
         let expected: i128 = COUNTS.iter().map(|(files, _)| i128::from(self.number(*files))).sum();
-        (!is_short || found == expected).then_some(())
+        (!is_short || entry_count == expected).then_some(())
     }
 
     /// The URLs of the live files in the manifest `file`.
@@ -94,16 +95,16 @@ impl Listed {
 
 /// What the files of one manifest have in common.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Group {
+pub(super) struct ManifestGroup {
     pub(super) spec_id: i32,
     pub(super) holds_deletes: bool,
 }
 
-pub(super) fn read_list(file: Bytes) -> Option<Vec<Listed>> {
+pub(super) fn read_list(file: Bytes) -> Option<Vec<ManifestListEntry>> {
     let mut all = Vec::new();
     avro::read(file, &mut |record| {
         record.get(PATH).text()?;
-        all.push(Listed(record));
+        all.push(ManifestListEntry(record));
         Some(())
     })?;
     Some(all)
@@ -133,53 +134,53 @@ pub(super) fn write_list(
 
 /// A stored manifest, with its live files.
 pub(super) struct Manifest {
-    pub(super) listed: Listed,
+    pub(super) list_entry: ManifestListEntry,
     pub(super) files: Vec<Arc<LiveFile>>,
-    pub(super) totals: Totals,
-    /// `listed`, encoded once for all the lists that will hold it.
+    pub(super) totals: FileTotals,
+    /// `list_entry`, encoded once for all the lists that will hold it.
     record: Vec<u8>,
 }
 
 impl Manifest {
-    fn new(mut listed: Listed, files: Vec<Arc<LiveFile>>) -> Option<Self> {
-        let sequence = listed.number(SEQUENCE);
-        let content = listed.number(CONTENT);
+    fn new(mut list_entry: ManifestListEntry, files: Vec<Arc<LiveFile>>) -> Option<Self> {
+        let sequence = list_entry.number(SEQUENCE);
+        let content = list_entry.number(CONTENT);
         let sequence_min = files.iter().map(|file| file.sequence).min().unwrap_or(sequence);
         for (id, number) in [(SEQUENCE, sequence), (SEQUENCE_MIN, sequence_min), (CONTENT, content)]
         {
-            listed.0.set(id, Datum::Integer(number));
+            list_entry.0.set(id, Datum::Integer(number));
         }
         let mut record = Vec::new();
-        LIST_ENCODING.encode(&listed.0, &mut record)?;
-        Some(Self { listed, totals: Totals::of(&mut files.iter()), files, record })
+        LIST_ENCODING.encode(&list_entry.0, &mut record)?;
+        Some(Self { list_entry, totals: FileTotals::of(&mut files.iter()), files, record })
     }
 
-    pub(super) fn read(listed: Listed, file: Bytes, format: &Format) -> Option<Self> {
-        let mut tally = Tally::default();
-        listed.entries(file, &mut |entry| {
-            entry.describe(format).map(|file| tally.add(entry.status, file))
+    pub(super) fn read(list_entry: ManifestListEntry, file: Bytes, format: &Format) -> Option<Self> {
+        let mut entry_counts = EntryCounts::default();
+        list_entry.entries(file, &mut |entry| {
+            entry.describe(format).map(|file| entry_counts.add(entry.status, file))
         })?;
-        tally.into_manifest(listed)
+        entry_counts.into_manifest(list_entry)
     }
 
     /// Copies a manifest that has only new files, for an attempt with another sequence number.
     pub(super) fn at_sequence(&self, sequence: i64) -> Self {
-        let mut listed = self.listed.clone();
-        listed.0.set(SEQUENCE, Datum::Integer(sequence));
+        let mut list_entry = self.list_entry.clone();
+        list_entry.0.set(SEQUENCE, Datum::Integer(sequence));
         let files =
             self.files.iter().map(|file| Arc::new(LiveFile { sequence, ..LiveFile::clone(file) }));
-        Self::new(listed, files.collect()).expect("invariant: the record was encoded before")
+        Self::new(list_entry, files.collect()).expect("invariant: the record was encoded before")
     }
 }
 
 #[derive(Default)]
-struct Tally {
-    /// Files and rows, for each status.
+struct EntryCounts {
+    /// The number of files and of rows, for each entry status.
     counts: [(u64, u64); 3],
     live: Vec<Arc<LiveFile>>,
 }
 
-impl Tally {
+impl EntryCounts {
     fn add(&mut self, status: Status, file: LiveFile) {
         let (files, rows) = &mut self.counts[status as usize];
         (*files, *rows) = (*files + 1, rows.saturating_add(file.rows));
@@ -188,12 +189,12 @@ impl Tally {
         }
     }
 
-    fn into_manifest(self, mut listed: Listed) -> Option<Manifest> {
+    fn into_manifest(self, mut list_entry: ManifestListEntry) -> Option<Manifest> {
         for ((files_id, rows_id), (files, rows)) in COUNTS.into_iter().zip(self.counts) {
-            listed.0.set(files_id, count(files));
-            listed.0.set(rows_id, count(rows));
+            list_entry.0.set(files_id, count(files));
+            list_entry.0.set(rows_id, count(rows));
         }
-        Manifest::new(listed, self.live)
+        Manifest::new(list_entry, self.live)
     }
 }
 
@@ -204,7 +205,7 @@ pub(super) struct Writer {
     snapshot_id: i64,
     sequence: i64,
     container: Container,
-    tally: Tally,
+    entry_counts: EntryCounts,
     /// The values of each partition field.
     values: Vec<BTreeSet<Option<Scalar>>>,
 }
@@ -224,7 +225,7 @@ impl Writer {
             snapshot_id,
             sequence,
             container,
-            tally: Tally::default(),
+            entry_counts: EntryCounts::default(),
             values,
         }
     }
@@ -233,14 +234,15 @@ impl Writer {
         self.push(Entry::added(file, &self.format, self.snapshot_id, self.sequence))
     }
 
-    /// Takes over the live entries of another manifest with their sequence numbers, and marks the `removed` ones.
-    pub(super) fn carry(
+    /// Copies the live entries of another manifest with their sequence numbers, and marks the
+    /// `removed` ones as deleted.
+    pub(super) fn copy_live_entries(
         &mut self,
-        listed: &Listed,
+        list_entry: &ManifestListEntry,
         file: Bytes,
         removed: &BTreeSet<&str>,
     ) -> Option<()> {
-        listed.entries(file, &mut |mut entry| {
+        list_entry.entries(file, &mut |mut entry| {
             if entry.status == Status::Deleted {
                 return Some(());
             }
@@ -257,7 +259,7 @@ impl Writer {
         for (values, value) in self.values.iter_mut().zip(&file.partition) {
             values.insert(value.clone());
         }
-        self.tally.add(entry.status, file);
+        self.entry_counts.add(entry.status, file);
         let mut record = Vec::new();
         self.format.encoding.encode(&entry.into_record(), &mut record)?;
         self.container.push(&record);
@@ -265,7 +267,8 @@ impl Writer {
     }
 
     pub(super) fn finish(self, url: &str) -> (Manifest, Bytes) {
-        // Readers disagree on the order of UUIDs, and take missing bounds to mean that all values are null.
+        // Readers disagree on the order of UUIDs, and take missing bounds to mean that all values
+        // are null.
         let mut fields = self.format.fields.iter().zip(&self.values);
         let summaries = if fields.any(|((_, kind), values)| *kind == Type::Uuid && values.len() > 1)
         {
@@ -274,7 +277,7 @@ impl Writer {
             Datum::List(self.values.iter().map(field_summary).collect())
         };
         let file = self.container.finish();
-        let listed = Listed(Datum::Record(vec![
+        let list_entry = ManifestListEntry(Datum::Record(vec![
             (PATH, Datum::string(url)),
             (LENGTH, count(file.len() as u64)),
             (SPEC_ID, Datum::Integer(self.format.spec_id.into())),
@@ -284,8 +287,8 @@ impl Writer {
             (PARTITIONS, summaries),
         ]));
         (
-            self.tally
-                .into_manifest(listed)
+            self.entry_counts
+                .into_manifest(list_entry)
                 .expect("invariant: the record has every required field"),
             file,
         )
@@ -336,21 +339,21 @@ mod tests {
             let (first, file) = writer.finish("first");
             let first = first.at_sequence(3);
             let header = partitioned_by(narrow).container(false).finish();
-            assert_eq!(first.listed.live_paths(header), None, "a file that lacks its blocks");
+            assert_eq!(first.list_entry.live_paths(header), None, "a file that lacks its blocks");
 
             let mut writer = Writer::new(partitioned_by(wide), false, 11, 7);
-            writer.carry(&first.listed, file, &["removed"].into()).expect("it reads");
+            writer.copy_live_entries(&first.list_entry, file, &["removed"].into()).expect("it reads");
             let (second, file) = writer.finish("second");
-            let listed = read_list(write_list(&[Arc::new(second)], 11, None, 7))
+            let list_entry = read_list(write_list(&[Arc::new(second)], 11, None, 7))
                 .expect("it reads")
                 .remove(0);
             assert_eq!(
-                (listed.number(SEQUENCE_MIN), COUNTS.map(|(id, _)| listed.number(id))),
+                (list_entry.number(SEQUENCE_MIN), COUNTS.map(|(id, _)| list_entry.number(id))),
                 (3, [1, 0, 1])
             );
-            assert_eq!(listed.0.get(PARTITIONS).items()[0].get(UPPER_BOUND).bytes(), bound);
+            assert_eq!(list_entry.0.get(PARTITIONS).items()[0].get(UPPER_BOUND).bytes(), bound);
             assert_eq!(
-                Manifest::read(listed, file, &partitioned_by(wide)).expect("it reads").files,
+                Manifest::read(list_entry, file, &partitioned_by(wide)).expect("it reads").files,
                 first.files[..1]
             );
         }

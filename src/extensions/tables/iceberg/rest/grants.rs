@@ -1,4 +1,5 @@
-//! The storage settings and credentials that a catalog hands out with a table. Pure.
+//! The storage settings and credentials that a catalog hands out with a table. This module does no
+//! I/O.
 
 use crate::iceberg::metadata::items;
 use crate::store::Variables;
@@ -17,18 +18,19 @@ const VARIABLES: [(&str, &str); 8] = [
     ("adls.sas-token", "AZURE_STORAGE_SAS_KEY"),
 ];
 
-/// Bounds of the time until a renewal. The upper one is a third of AWS's shortest session.
+/// The limits of the time until credentials are renewed. The upper one is a third of AWS's shortest
+/// session.
 const RENEWAL_MS_MIN: i64 = 500;
 const RENEWAL_MS_MAX: i64 = 300_000;
 
 #[derive(Default)]
-pub(super) struct Grants {
+pub(super) struct StorageCredentials {
     pub(super) config: Map<String, Value>,
     /// The table's `storage-credentials`.
     pub(super) by_prefix: Value,
 }
 
-impl Grants {
+impl StorageCredentials {
     /// Keeps only the settings that say where the store is.
     pub(super) fn drop_credentials(&mut self) {
         self.by_prefix = Value::Null;
@@ -36,7 +38,7 @@ impl Grants {
     }
 
     /// The time until the credentials are renewed: half of what the first one to expire has left.
-    pub(super) fn renewal(&self, now_ms: i64) -> Duration {
+    pub(super) fn time_until_renewal(&self, now_ms: i64) -> Duration {
         let specific =
             items(&self.by_prefix).iter().filter_map(|grant| grant["config"].as_object());
         let ends =
@@ -72,7 +74,7 @@ impl Grants {
         for (key, name) in VARIABLES {
             set(name, get(key));
         }
-        // As in abfss://CONTAINER@ACCOUNT.dfs.core.windows.net/PATH.
+        // An Azure URL has the form abfss://CONTAINER@ACCOUNT.dfs.core.windows.net/PATH.
         if let Some((_, host)) =
             url.split('/').nth(2).and_then(|authority| authority.split_once('@'))
         {
@@ -99,13 +101,13 @@ mod tests {
             { "prefix": "s3", "config": { "s3.session-token": "any" } },
             { "prefix": "abfss", "config": { "adls.sas-token.shop.example": "sas" } },
         ]);
-        let grants =
-            Grants { config: Map::from_iter([("client.region".into(), "r".into())]), by_prefix };
+        let storage_credentials =
+            StorageCredentials { config: Map::from_iter([("client.region".into(), "r".into())]), by_prefix };
         let values =
-            |url| grants.variables(url).into_iter().map(|(_, value)| value).collect::<Vec<_>>();
+            |url| storage_credentials.variables(url).into_iter().map(|(_, value)| value).collect::<Vec<_>>();
         assert_eq!(values("s3://lake/a/file"), ["a", "r"]);
         assert_eq!(values("s3://lake/ab"), ["any", "r"]);
         assert_eq!(values("abfss://lake@shop.example/a"), ["r", "shop", "sas"]);
-        assert_eq!(grants.renewal(1000), Duration::from_secs(4));
+        assert_eq!(storage_credentials.time_until_renewal(1000), Duration::from_secs(4));
     }
 }

@@ -8,10 +8,10 @@ pub(super) use settings::{Login, RestSettings};
 
 use super::catalog::{Catalog, CommitOutcome, NewTable, PRUNE_PROPERTY};
 use super::cursor::Cursor;
-use super::metadata::{Metadata, Unchecked, Update, raw_members};
-use crate::commit::Instance;
-use crate::store::{Store, Variables, Vendor, is_below};
-use grants::Grants;
+use super::metadata::{Metadata, UncheckedMetadata, Update, raw_members};
+use crate::commit::WriterInstance;
+use crate::store::{Store, Variables, CredentialVendor, is_below};
+use grants::StorageCredentials;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use purlin_base::env::clock::{Clock as _, SystemClock};
 use purlin_base::env::sync::Mutex;
@@ -26,27 +26,28 @@ const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b
 
 /// The most old metadata files that are remembered for deletion. The list is bounded because upkeep
 /// may never run.
-const UNLOGGED_MAX: usize = 1_000;
+const OBSOLETE_METADATA_MAX: usize = 1_000;
 
 pub(super) struct Rest {
     endpoint: Arc<Endpoint>,
     store: Store,
-    /// Metadata files that this writer's commits have pushed out of the log. Not every catalog deletes them.
-    unlogged: Vec<String>,
+    /// Metadata files that this writer's commits have pushed out of the log. Not every catalog
+    /// deletes them.
+    obsolete_metadata: Vec<String>,
 }
 
 /// The connection to the catalog. The store shares it, to renew its credentials.
 struct Endpoint {
     settings: Arc<RestSettings>,
     session: Session,
-    instance: Instance,
+    instance: WriterInstance,
     /// The catalog's defaults, the pipeline's settings and the catalog's overrides, in that order.
     config: Map<String, Value>,
     namespaces_url: String,
     tables_url: String,
     table_url: String,
     /// The storage credentials, and the time at which to renew them.
-    grants: Mutex<(Grants, Instant)>,
+    storage_credentials: Mutex<(StorageCredentials, Instant)>,
 }
 
 fn encoded(text: &str) -> String {
@@ -61,7 +62,7 @@ impl Rest {
     pub(super) async fn connect(
         settings: &Arc<RestSettings>,
         instance_credentials: bool,
-        instance: &Instance,
+        instance: &WriterInstance,
     ) -> Result<Self, Error> {
         let session = Session::new(settings, instance_credentials, instance)?;
         let query = settings
@@ -70,7 +71,7 @@ impl Rest {
             .map(|warehouse| format!("?warehouse={}", encoded(warehouse)))
             .unwrap_or_default();
         let response = session.send(&format!("{}/v1/config{query}", settings.url), None).await?;
-        let json = response.accepted("give its configuration")?.json();
+        let json = response.require_success("give its configuration")?.json();
         let mut config = members(&json["defaults"]);
         config.extend(settings.prefix.clone().map(|prefix| ("prefix".to_owned(), prefix.into())));
         config.extend(members(&json["overrides"]));
@@ -103,10 +104,10 @@ impl Rest {
             namespaces_url,
             table_url: format!("{tables_url}/{}", encoded(&settings.table)),
             tables_url,
-            grants: Mutex::new((Grants::default(), Instant::now())),
+            storage_credentials: Mutex::new((StorageCredentials::default(), Instant::now())),
         });
         let store = Store::new(instance_credentials).with_vendor(endpoint.clone());
-        Ok(Self { endpoint, store, unlogged: Vec::new() })
+        Ok(Self { endpoint, store, obsolete_metadata: Vec::new() })
     }
 
     pub(super) fn store(&self) -> &Store {
@@ -119,14 +120,14 @@ impl Endpoint {
         format!("{verb} table {}", self.settings.name())
     }
 
-    fn needs_grants(&self) -> bool {
-        let (_, due) = *self.grants.lock();
-        due <= Instant::now()
+    fn needs_renewal(&self) -> bool {
+        let (_, renew_at) = *self.storage_credentials.lock();
+        renew_at <= Instant::now()
     }
 
     /// Whether the `error` of a 404 shows that there is no such table. A gateway sends a 404 while
-    /// its catalog is down, so a table that was seen before is gone only if the error's type says so.
-    /// Not every catalog gives a type, and trying to create a table is harmless.
+    /// its catalog is down, so a table that was seen before is gone only if the error's type says
+    /// so. Not every catalog gives a type, and trying to create a table is harmless.
     fn is_missing(&self, error: &Value) -> bool {
         let kind = error["type"].as_str().unwrap_or_default().replace('_', "").to_lowercase();
         ["nosuchtable", "nosuchnamespace"].iter().any(|name| kind.contains(name))
@@ -138,9 +139,9 @@ impl Endpoint {
         if response.status == StatusCode::NOT_FOUND && self.is_missing(&response.json()["error"]) {
             return Ok(None);
         }
-        let response = response.accepted(&self.action("load"))?;
+        let response = response.require_success(&self.action("load"))?;
         // Each load may bring other keys, and each change of keys costs new connections.
-        if self.needs_grants()
+        if self.needs_renewal()
             && let Some(raw) = raw_members(&response.body)
         {
             let get = |key: &str| -> Value {
@@ -148,76 +149,77 @@ impl Endpoint {
                     .and_then(|value| serde_json::from_str(value.get()).ok())
                     .unwrap_or_default()
             };
-            let mut grants =
-                Grants { config: self.config.clone(), by_prefix: get("storage-credentials") };
+            let mut storage_credentials =
+                StorageCredentials { config: self.config.clone(), by_prefix: get("storage-credentials") };
             let config = get("config");
-            grants.config.extend(members(&config));
-            if self.settings.vends == Some(false) {
-                grants.drop_credentials();
+            storage_credentials.config.extend(members(&config));
+            if self.settings.requests_credentials == Some(false) {
+                storage_credentials.drop_credentials();
             }
             if let Some(token) = config["token"].as_str() {
                 self.session.use_token(token);
             }
-            let due = Instant::now() + grants.renewal(SystemClock.now().0);
-            *self.grants.lock() = (grants, due);
+            let renew_at = Instant::now() + storage_credentials.time_until_renewal(SystemClock.now().0);
+            *self.storage_credentials.lock() = (storage_credentials, renew_at);
         }
         Ok(Some(response))
     }
 
     fn metadata(&self, response: &Response, known: Option<&Metadata>) -> Result<Metadata, Error> {
-        let mut found = None;
+        let mut loaded = None;
         let read = Cursor::new(&response.body).object(&mut |key, cursor| {
             if key != "metadata" {
                 return cursor.text().map(drop);
             }
-            found = Some(Unchecked::read(cursor, known)?);
+            loaded = Some(UncheckedMetadata::read(cursor, known)?);
             Some(())
         });
-        let found = read.and(found).ok_or_else(|| {
+        let loaded = read.and(loaded).ok_or_else(|| {
             Error::Outage(format!(
                 "{} did not respond as an Iceberg catalog does",
                 self.settings.url
             ))
         })?;
-        Metadata::check(found)
+        Metadata::check(loaded)
             .map_err(|cause| Error::Fatal(format!("table {} {cause}", self.settings.name())))
     }
 
-    /// Creates the namespace with its parents, unless it exists. Returns its location, if it has one.
+    /// Creates the namespace with its parents, unless it exists. Returns its location, if it has
+    /// one.
     async fn create_namespace(&self) -> Result<Option<String>, Error> {
         let url =
             self.tables_url.strip_suffix("/tables").expect("invariant: `connect` appends that");
         // A login that may not read the namespace may still be allowed to create tables.
-        let found = self.session.send(url, None).await?;
-        if found.status != StatusCode::NOT_FOUND {
-            return Ok(found.json()["properties"]["location"].as_str().map(str::to_owned));
+        let loaded = self.session.send(url, None).await?;
+        if loaded.status != StatusCode::NOT_FOUND {
+            return Ok(loaded.json()["properties"]["location"].as_str().map(str::to_owned));
         }
         let levels = &self.settings.namespace;
         for depth in 1..=levels.len() {
             let body = json!({ "namespace": levels[..depth], "properties": {} });
             let response = self.session.send(&self.namespaces_url, Some(&body)).await?;
             if depth == levels.len() && response.status != StatusCode::CONFLICT {
-                response.accepted(&self.action("create the namespace of"))?;
+                response.require_success(&self.action("create the namespace of"))?;
             }
         }
         Ok(None)
     }
 }
 
-impl Vendor for Endpoint {
+impl CredentialVendor for Endpoint {
     fn variables<'a>(&'a self, url: &'a str) -> Reply<'a, Variables> {
         Box::pin(async {
-            if self.needs_grants() {
+            if self.needs_renewal() {
                 self.load().await?;
             }
-            let (grants, _) = &*self.grants.lock();
-            Ok(grants.variables(url))
+            let (storage_credentials, _) = &*self.storage_credentials.lock();
+            Ok(storage_credentials.variables(url))
         })
     }
 }
 
 /// The files at the start of `base`'s log that are no longer in that of `next`.
-fn unlogged(base: &Metadata, next: &Metadata) -> Vec<String> {
+fn obsolete_metadata(base: &Metadata, next: &Metadata) -> Vec<String> {
     let file = |entry: &str| {
         Some(serde_json::from_str::<Value>(entry).ok()?["metadata-file"].as_str()?.to_owned())
     };
@@ -280,7 +282,7 @@ impl Catalog for Rest {
             } else {
                 "; if the catalog needs a location, as Glue does, set `location`"
             };
-            match (response.is_refusal(), response.accepted(&endpoint.action("create"))) {
+            match (response.is_refusal(), response.require_success(&endpoint.action("create"))) {
                 (true, Err(error)) => Err(Error::Fatal(format!("{error}{advice}"))),
                 (_, result) => result.map(drop),
             }
@@ -302,13 +304,13 @@ impl Catalog for Rest {
             }
             let is_refusal = response.is_refusal();
             let is_denial = response.is_denial();
-            let next = match response.accepted(&endpoint.action("commit to")) {
+            let next = match response.require_success(&endpoint.action("commit to")) {
                 Err(error) if is_refusal => return Ok(CommitOutcome::Refused(error.to_string())),
                 Err(error) if is_denial => return Ok(CommitOutcome::Denied(error.to_string())),
                 response => endpoint.metadata(&response?, Some(base))?,
             };
-            if self.unlogged.len() < UNLOGGED_MAX {
-                self.unlogged.extend(unlogged(base, &next));
+            if self.obsolete_metadata.len() < OBSOLETE_METADATA_MAX {
+                self.obsolete_metadata.extend(obsolete_metadata(base, &next));
             }
             Ok(CommitOutcome::Accepted(next))
         })
@@ -318,11 +320,11 @@ impl Catalog for Rest {
         Box::pin(async {
             let is_on = current.flag(PRUNE_PROPERTY) == Some(true)
                 && current.flag("gc.enabled") != Some(false);
-            self.unlogged.retain(|url| {
+            self.obsolete_metadata.retain(|url| {
                 is_on && is_below(url, current.string("location").trim_end_matches('/'))
             });
-            self.store.remove(&self.unlogged).await?;
-            self.unlogged.clear();
+            self.store.remove(&self.obsolete_metadata).await?;
+            self.obsolete_metadata.clear();
             Ok(())
         })
     }

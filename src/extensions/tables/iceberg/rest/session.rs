@@ -1,7 +1,7 @@
 //! Requests to a REST catalog, with their login. No error holds a secret.
 
 use super::settings::{DELEGATION_HEADER, Login, RestSettings};
-use crate::commit::Instance;
+use crate::commit::WriterInstance;
 use crate::store::FILE_BYTES_MAX;
 use object_store::aws::{AwsAuthorizer, AwsCredentialProvider};
 use object_store::client::HttpRequest;
@@ -21,20 +21,20 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 /// The longest time for which a token is used, also if its server gives no lifetime.
 const TOKEN_SECONDS_MAX: u64 = 86_400;
 
-/// Characters of a server's message that are shown.
+/// The most characters of a server's error message that are shown.
 const MESSAGE_CHARS_MAX: usize = 400;
 
-/// A shorter value of a header is no secret, and hiding it would garble the server's message.
+/// Shorter header values are not redacted, because hiding them would garble the server's message.
 const SECRET_BYTES_MIN: usize = 8;
 
 /// Phrases that mark a 400 from AWS as a temporary failure.
-const PASSING_CAUSES: [&str; 4] = ["throttl", "rate exceeded", "expiredtoken", "requestexpired"];
+const TRANSIENT_ERROR_PHRASES: [&str; 4] = ["throttl", "rate exceeded", "expiredtoken", "requestexpired"];
 
 pub(super) struct Session {
-    instance: Instance,
+    instance: WriterInstance,
     /// Whether to ask the catalog for storage credentials. If `vended_credentials` is not set, a
     /// response decides.
-    vends: Mutex<Option<bool>>,
+    requests_credentials: Mutex<Option<bool>>,
     settings: Arc<RestSettings>,
     client: Client,
     signer: Option<Signer>,
@@ -64,7 +64,7 @@ impl Response {
     pub(super) fn is_refusal(&self) -> bool {
         matches!(self.status.as_u16(), 400 | 406 | 413 | 422) && {
             let body = self.body.to_lowercase();
-            !PASSING_CAUSES.iter().any(|cause| body.contains(cause))
+            !TRANSIENT_ERROR_PHRASES.iter().any(|cause| body.contains(cause))
         }
     }
 
@@ -74,7 +74,7 @@ impl Response {
     }
 
     /// Fails unless the status is a success. `action` is as in "load table shop.orders".
-    pub(super) fn accepted(self, action: &str) -> Result<Self, Error> {
+    pub(super) fn require_success(self, action: &str) -> Result<Self, Error> {
         if self.status.is_success() {
             return Ok(self);
         }
@@ -109,7 +109,7 @@ impl Session {
     pub(super) fn new(
         settings: &Arc<RestSettings>,
         instance_credentials: bool,
-        instance: &Instance,
+        instance: &WriterInstance,
     ) -> Result<Self, Error> {
         let mut signer = None;
         if let Login::Sigv4 { service, region } = &settings.login {
@@ -123,7 +123,7 @@ impl Session {
         let client = http_client::build(settings.ca_file.as_deref(), REQUEST_TIMEOUT)?;
         Ok(Self {
             instance: instance.clone(),
-            vends: Mutex::new(settings.vends),
+            requests_credentials: Mutex::new(settings.requests_credentials),
             settings: Arc::clone(settings),
             client,
             signer,
@@ -138,26 +138,26 @@ impl Session {
 
     /// Sends a request that returns a table, and may ask for credentials to its files.
     ///
-    /// A catalog that cannot issue any refuses the request, in words that differ between versions. So
-    /// the request is repeated without asking for them, until the catalog has once granted it.
+    /// A catalog that cannot issue any refuses the request, in words that differ between versions.
+    /// So the request is repeated without asking for them, until the catalog has once granted it.
     pub(super) async fn send_for_table(
         &self,
         url: &str,
         body: Option<&Value>,
     ) -> Result<Response, Error> {
-        let vends = *self.vends.lock();
-        let response = self.send_logged_in(url, body, vends != Some(false)).await?;
-        if vends.is_none() && response.status.is_success() {
-            *self.vends.lock() = Some(true);
+        let requests_credentials = *self.requests_credentials.lock();
+        let response = self.send_logged_in(url, body, requests_credentials != Some(false)).await?;
+        if requests_credentials.is_none() && response.status.is_success() {
+            *self.requests_credentials.lock() = Some(true);
         }
-        if vends.is_some() || !response.is_refusal() {
+        if requests_credentials.is_some() || !response.is_refusal() {
             return Ok(response);
         }
         let plain = self.send(url, body).await?;
         if plain.status.is_success()
-            && let Err(error) = response.accepted("hand out credentials")
+            && let Err(error) = response.require_success("hand out credentials")
         {
-            *self.vends.lock() = Some(false);
+            *self.requests_credentials.lock() = Some(false);
             purlin_base::warn!(
                 "{error}; using those of the environment; to skip that request, set `vended_credentials = false`"
             );
@@ -165,17 +165,17 @@ impl Session {
         Ok(plain)
     }
 
-    /// Sends a request with the login, and repeats it once if a new token may help. `delegates`
-    /// asks for storage credentials.
+    /// Sends a request with the login, and repeats it once if a new token may help.
+    /// `wants_credentials` asks for storage credentials.
     fn send_logged_in<'a>(
         &'a self,
         url: &'a str,
         body: Option<&'a Value>,
-        delegates: bool,
+        wants_credentials: bool,
     ) -> Reply<'a, Response> {
         Box::pin(async move {
             let token = self.token().await?;
-            let response = self.send_once(url, body, token.as_ref(), delegates).await?;
+            let response = self.send_once(url, body, token.as_ref(), wants_credentials).await?;
             if !matches!(response.status.as_u16(), 401 | 403 | 419) {
                 return Ok(response);
             }
@@ -183,7 +183,7 @@ impl Session {
             let next = self.token().await?;
             if was_issued || next.as_ref().map(Secret::expose) != token.as_ref().map(Secret::expose)
             {
-                return self.send_once(url, body, next.as_ref(), delegates).await;
+                return self.send_once(url, body, next.as_ref(), wants_credentials).await;
             }
             Ok(response)
         })
@@ -202,7 +202,7 @@ impl Session {
         url: &str,
         body: Option<&Value>,
         token: Option<&Secret>,
-        delegates: bool,
+        wants_credentials: bool,
     ) -> Result<Response, Error> {
         let method = if body.is_some() { Method::POST } else { Method::GET };
         let body = body.map(Value::to_string).unwrap_or_default();
@@ -219,20 +219,21 @@ impl Session {
         }
         let mut request = self.client.request(method, url).headers(headers);
         request = request.header(CONTENT_TYPE, "application/json");
-        if delegates {
+        if wants_credentials {
             request = request.header(DELEGATION_HEADER, "vended-credentials");
         }
         if let Some(token) = token {
             request = request.bearer_auth(token.expose());
             secrets.push(token.clone());
         }
-        // The time from before the request, so that no delay looks like a clock that is ahead.
+        // The time is taken before the request, so that a delay cannot look like a clock that is
+        // ahead.
         let sent_ms = SystemClock.now().0;
         let response = exchange(request.body(body), &secrets).await.map_err(|cause| {
             Error::Outage(format!("cannot reach the catalog {}: {cause}", self.settings.url))
         })?;
         if let Some(date_ms) = response.date_ms.filter(|_| response.status.is_success()) {
-            self.instance.note_lead(sent_ms - date_ms, "catalog");
+            self.instance.record_clock_skew(sent_ms - date_ms, "catalog");
         }
         Ok(response)
     }
@@ -280,7 +281,7 @@ impl Session {
         if response.status == StatusCode::NOT_FOUND {
             return Err(failed(format!("HTTP {}", response.status)));
         }
-        let json = response.accepted("issue a token")?.json();
+        let json = response.require_success("issue a token")?.json();
         let token = Secret::new(
             json["access_token"].as_str().ok_or_else(|| failed("the response has none".into()))?,
         );
@@ -297,7 +298,8 @@ fn secrets_in(headers: &HeaderMap) -> Vec<Secret> {
     values.filter(|value| value.len() >= SECRET_BYTES_MIN).map(Secret::new).collect()
 }
 
-/// Servers quote the requests that they refuse, so `secrets` are removed from a refusal.
+/// Sends a request. `secrets` are redacted from an error response, because servers quote the
+/// requests that they reject.
 async fn exchange(request: RequestBuilder, secrets: &[Secret]) -> Result<Response, String> {
     let response = request.send().await.map_err(http_client::cause)?;
     let status = response.status();

@@ -22,8 +22,9 @@ pub(in crate::iceberg) struct RestSettings {
     /// Where a new table goes.
     pub(in crate::iceberg) location: Option<String>,
     pub(super) headers: Headers,
-    /// Whether to ask for credentials to the files. By default, it asks until the catalog refuses that.
-    pub(super) vends: Option<bool>,
+    /// Whether to ask for credentials to the files. By default, it asks until the catalog refuses
+    /// that.
+    pub(super) requests_credentials: Option<bool>,
 }
 
 pub(in crate::iceberg) enum Login {
@@ -55,7 +56,8 @@ fn catalog_url(text: &str) -> Result<Url, &'static str> {
     url.ok_or("must have no `?` or `#`; a warehouse goes into `warehouse`")
 }
 
-/// Azure's catalogs need the account in the URL, which the standard form of a store's URL drops.
+/// Parses the setting `location`. An Azure URL is kept as it is, because catalogs need the account,
+/// which `parse_url` drops.
 fn table_location(text: &str) -> Result<String, &'static str> {
     let text = text.trim().trim_end_matches('/');
     let is_azure = ["abfs://", "abfss://", "wasb://", "wasbs://"]
@@ -119,7 +121,7 @@ fn signing_name(settings: &mut Settings<'_>) -> Result<Option<String>, Error> {
 }
 
 impl RestSettings {
-    /// `None` if there is no `catalog`.
+    /// Reads the catalog's settings. Returns `None` if `catalog` is not set.
     pub(in crate::iceberg) fn parse(settings: &mut Settings<'_>) -> Result<Option<Self>, Error> {
         let used = settings.used();
         let catalog = settings.parsed("catalog", catalog_url)?;
@@ -134,7 +136,7 @@ impl RestSettings {
         let ca_file = settings.path("ca_file")?;
         let location = settings.parsed("location", table_location)?;
         let headers = Headers::parse(settings, &RESERVED_HEADERS)?;
-        let vends = settings.boolean("vended_credentials")?;
+        let requests_credentials = settings.boolean("vended_credentials")?;
         let Some(catalog) = catalog else {
             let example = "catalog = \"https://catalog.example.com\", because it has keys that only a catalog takes";
             return if settings.used() == used {
@@ -189,7 +191,7 @@ impl RestSettings {
             login,
             location,
             headers,
-            vends,
+            requests_credentials,
         }))
     }
 
@@ -200,7 +202,7 @@ impl RestSettings {
             || warehouse.contains("s3tablescatalog/")
     }
 
-    /// As in `shop.orders`.
+    /// The table's qualified name, such as `shop.orders`.
     pub(in crate::iceberg) fn name(&self) -> String {
         format!("{}.{}", self.namespace.join("."), self.table)
     }

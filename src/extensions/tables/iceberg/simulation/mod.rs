@@ -6,7 +6,7 @@ mod writers;
 
 use super::metadata::{Metadata, items};
 use super::{Table, manifest};
-use crate::commit::{Bug, Instance, Journal, PLANTED};
+use crate::commit::{Bug, WriterInstance, Journal, PLANTED};
 use crate::store::Store;
 use purlin_base::testing::seed;
 use purlin_pipelines::Error;
@@ -77,7 +77,7 @@ impl Run {
         }
     }
 
-    async fn process(&self, name: &str, instance: &Instance) -> CheckResult {
+    async fn process(&self, name: &str, instance: &WriterInstance) -> CheckResult {
         loop {
             let result = match name {
                 _ if self.is_journal => Box::pin(self.journal(instance)).await,
@@ -183,7 +183,8 @@ impl Run {
     }
 }
 
-/// Returns the confirmed commits. Of five seeds, two have a directory, two a catalog, and one a journal.
+/// Returns the confirmed commits. Of five seeds, two have a directory, two a catalog, and one a
+/// journal.
 fn simulate(seed: u64) -> CheckResult<Vec<Value>> {
     let world = World::new(seed, seed % 5 >= 3);
     let run = Run {

@@ -1,11 +1,12 @@
-//! A store and a REST catalog in memory, whose requests fail, pause, arrive late or lose their response.
+//! A store and a REST catalog in memory, whose requests fail, pause, arrive late or lose their
+//! response.
 
-use crate::commit::{Instance, Versions};
+use crate::commit::{WriterInstance, Versions};
 use crate::iceberg::catalog::{Catalog, CommitOutcome, NewTable};
 use crate::iceberg::directory::Directory;
 use crate::iceberg::metadata::{Metadata, Update, items};
-use crate::iceberg::view::Access;
-use crate::store::{Store, Variables, Vendor};
+use crate::iceberg::view::TableAccess;
+use crate::store::{Store, Variables, CredentialVendor};
 use purlin_base::env::clock::ManualClock;
 use purlin_base::env::rng::Seeded;
 use purlin_base::env::sync::Mutex;
@@ -47,7 +48,7 @@ impl Faults {
 }
 
 /// The store asks its vendor before each request, so this is where a request meets its fault.
-impl Vendor for Faults {
+impl CredentialVendor for Faults {
     fn variables<'a>(&'a self, url: &'a str) -> Reply<'a, Variables> {
         Box::pin(async {
             // The first request for a version is the commit itself.
@@ -155,19 +156,19 @@ impl World {
     }
 
     /// A new process. Its clock is up to two days off, so some expire every snapshot that they may.
-    pub(super) fn instance(&self) -> Instance {
+    pub(super) fn instance(&self) -> WriterInstance {
         let clock = ManualClock::at(TimestampMs(self.faults.below(2 * 86_400_000) as i64));
-        Instance::new(self.faults.below(u64::MAX), Arc::new(clock))
+        WriterInstance::new(self.faults.below(u64::MAX), Arc::new(clock))
     }
 
-    pub(super) fn access(&self, pipeline: &str, instance: &Instance) -> Access {
+    pub(super) fn access(&self, pipeline: &str, instance: &WriterInstance) -> TableAccess {
         let store = self.store();
         let catalog: Box<dyn Catalog> = if self.has_catalog() {
             Box::new(self.clone())
         } else {
             Box::new(Directory::new(&store, URL, instance))
         };
-        Access {
+        TableAccess {
             catalog,
             store,
             instance: instance.clone(),

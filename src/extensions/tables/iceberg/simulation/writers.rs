@@ -1,14 +1,15 @@
 //! What the simulated pipeline and the foreign writer do.
 //!
-//! A data file has a row on each line, which is the row's offset. A delete file has lines of `URL ROW`.
+//! A data file has a row on each line, which is the row's offset. A delete file has lines of `URL
+//! ROW`.
 
 use super::world::URL;
 use super::{FOREIGN, PIPELINE, Run};
-use crate::commit::{Instance, Journal, Position};
+use crate::commit::{WriterInstance, Journal, Position};
 use crate::files::{Content, DataFile, Metrics};
 use crate::iceberg::catalog::NewTable;
 use crate::iceberg::metadata::items;
-use crate::iceberg::properties::{Host, with_defaults};
+use crate::iceberg::properties::{CatalogKind, with_defaults};
 use crate::iceberg::retention::COUNT_PROPERTY;
 use crate::iceberg::{Change, Outcome, Table};
 use crate::types::{Field, PartitionSpec, Schema, Type};
@@ -81,7 +82,7 @@ async fn compact(table: &mut Table) -> Result<(), Error> {
 }
 
 impl Run {
-    pub(super) async fn claim(&self, pipeline: &str, instance: &Instance) -> Result<Table, Error> {
+    pub(super) async fn claim(&self, pipeline: &str, instance: &WriterInstance) -> Result<Table, Error> {
         let short = [
             (COUNT_PROPERTY, "3"),
             ("commit.manifest.min-count-to-merge", "4"),
@@ -95,7 +96,7 @@ impl Run {
             spec: PartitionSpec { id: 0, fields: Vec::new() },
             properties: with_defaults(
                 &short.map(|(key, value)| (key.into(), value.into())).into(),
-                Host::Directory,
+                CatalogKind::Directory,
             ),
         };
         let mut table =
@@ -124,7 +125,7 @@ impl Run {
         table.adopt().map(drop)
     }
 
-    pub(super) async fn pipeline(&self, instance: &Instance) -> Result<(), Error> {
+    pub(super) async fn pipeline(&self, instance: &WriterInstance) -> Result<(), Error> {
         let mut table = self.claim(PIPELINE, instance).await?;
         loop {
             let from = end(table.position());
@@ -146,7 +147,7 @@ impl Run {
         }
     }
 
-    pub(super) async fn foreign(&self, instance: &Instance) -> Result<(), Error> {
+    pub(super) async fn foreign(&self, instance: &WriterInstance) -> Result<(), Error> {
         let mut table = self.claim(FOREIGN, instance).await?;
         loop {
             self.pause(300).await;
@@ -181,7 +182,7 @@ impl Run {
     }
 
     /// Commits as the `parquet` sink does, with a note in place of each file.
-    pub(super) async fn journal(&self, instance: &Instance) -> Result<(), Error> {
+    pub(super) async fn journal(&self, instance: &WriterInstance) -> Result<(), Error> {
         let mut journal = Journal::claim(&self.world.store(), URL, PIPELINE, instance).await?;
         loop {
             let row = end(journal.position());

@@ -2,13 +2,13 @@
 
 mod plan;
 
-use super::inventory::{Inventory, Item};
+use super::inventory::{FileInventory, InventoryEntry};
 use super::mapper::label_of;
 use super::open_files::{OpenFile, OpenFiles};
 use super::stored_file::{StoredFile, deleted_rows, unreadable};
 use super::upsert::Upserts;
 use crate::files::{DataFile, FileWriter, Layout};
-use crate::iceberg::{Change, Neighbour, Outcome, Table};
+use crate::iceberg::{Change, OtherPipeline, Outcome, Table};
 use plan::Candidate;
 use purlin_pipelines::{Error, Report};
 use std::collections::{BTreeMap, BTreeSet};
@@ -41,7 +41,7 @@ impl Merger {
         upserts: Option<&Upserts>,
     ) -> Result<bool, Error> {
         self.failed.retain(|_, since| since.elapsed() < RETRY_AFTER);
-        let inventory = Inventory::of(table);
+        let inventory = FileInventory::of(table);
         let jobs = self.jobs(table, &inventory, upserts);
         let mut added = Vec::new();
         let mut replaced = BTreeSet::new();
@@ -78,14 +78,14 @@ impl Merger {
     fn jobs<'a>(
         &self,
         table: &Table,
-        inventory: &'a Inventory,
+        inventory: &'a FileInventory,
         upserts: Option<&Upserts>,
-    ) -> Vec<Vec<&'a Item>> {
+    ) -> Vec<Vec<&'a InventoryEntry>> {
         let mut groups = BTreeMap::new();
         let mut items = Vec::new();
         let mut candidates = Vec::new();
         // A truncation may need a file's name to tell whose rows it has.
-        let is_shared = table.neighbours().iter().any(Neighbour::is_active);
+        let is_shared = table.other_pipelines().iter().any(OtherPipeline::is_active);
         for item in &inventory.data {
             let file = &*item.file;
             let label = table.names().label(&file.path);
@@ -106,7 +106,7 @@ impl Merger {
         jobs.map(|inputs| inputs.into_iter().map(|index| items[index]).collect()).collect()
     }
 
-    async fn merge(&mut self, table: &Table, inputs: &[&Item]) -> Option<OpenFile> {
+    async fn merge(&mut self, table: &Table, inputs: &[&InventoryEntry]) -> Option<OpenFile> {
         let mut output = None;
         for item in inputs {
             if let Err(error) = copy(table, item, &mut output).await {
@@ -120,19 +120,19 @@ impl Merger {
 
 /// The change that puts `added` in place of the data files `replaced`, and of their deletes.
 pub(super) fn replacement(
-    inventory: &Inventory,
+    inventory: &FileInventory,
     replaced: &BTreeSet<&str>,
     added: Vec<DataFile>,
 ) -> Change {
-    let mut removed = inventory.spent_deletes(replaced);
+    let mut removed = inventory.unneeded_delete_files(replaced);
     // A rollback could bring back a data file that needs these deletes.
     let exclusive = !removed.is_empty();
     removed.extend(replaced.iter().map(|path| (*path).to_owned()));
     Change { added, removed, is_rewrite: true, exclusive, ..Change::default() }
 }
 
-/// Uploads one merged file by itself, so that its failure spares the others.
-pub(super) async fn store(output: OpenFile, first: &Item) -> Result<Vec<DataFile>, Error> {
+/// Uploads one merged file separately, so that a failure does not affect the other files.
+pub(super) async fn store(output: OpenFile, first: &InventoryEntry) -> Result<Vec<DataFile>, Error> {
     let mut files = OpenFiles::default();
     if output.writer.rows() > 0 {
         files.add(output, first.file.partition.clone()).await?;
@@ -143,7 +143,7 @@ pub(super) async fn store(output: OpenFile, first: &Item) -> Result<Vec<DataFile
 /// Appends the remaining rows of a file to `output`, which takes the columns of its first input.
 pub(super) async fn copy(
     table: &Table,
-    item: &Item,
+    item: &InventoryEntry,
     output: &mut Option<OpenFile>,
 ) -> Result<(), Error> {
     let file = &*item.file;

@@ -18,7 +18,8 @@ const FILES_MAX: usize = 100;
 /// A data file whose deletes, if it has any, can be applied.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Candidate {
-    /// The same number for files that may be merged with each other. `None` for another writer's file.
+    /// The same number for files that may be merged with each other. `None` for another writer's
+    /// file.
     pub(super) group: Option<usize>,
     pub(super) bytes: u64,
     pub(super) rows: u64,
@@ -36,7 +37,8 @@ pub(super) fn plan(files: &[Candidate]) -> Vec<Vec<usize>> {
     }
     let mut merges: Vec<_> =
         classes.into_values().filter(|class| class.len() >= FILES_MIN).collect();
-    // The longest first, so that a busy pipeline neglects no class or partition.
+    // The sets with the most files come first, so that a busy pipeline neglects no size class or
+    // partition.
     merges.sort_dyn_by_key(|inputs| std::cmp::Reverse(inputs.len()));
     for inputs in &mut merges {
         let mut bytes = 0;

@@ -42,12 +42,12 @@ pub(super) struct NewRow {
 }
 
 pub(super) enum Body {
-    Whole(Arc<Format>, Row),
-    Partial(Box<Partial>),
+    Complete(Arc<Format>, Row),
+    PartialRow(Box<PartialRow>),
 }
 
 /// A row that keeps values of a committed row. They may be large, and so are read at the commit.
-pub(super) struct Partial {
+pub(super) struct PartialRow {
     /// The key of the committed row.
     pub(super) base: u128,
     pub(super) names: Vec<String>,
@@ -76,9 +76,9 @@ enum Base {
 fn bytes_of(row: Option<&NewRow>) -> usize {
     KEY_BYTES
         + row.map_or(0, |row| match &row.body {
-            Body::Whole(_, whole) => row.json.len() + whole.bytes(),
-            Body::Partial(partial) => {
-                row.json.len() + size_of::<Partial>() + partial.record.bytes()
+            Body::Complete(_, whole) => row.json.len() + whole.bytes(),
+            Body::PartialRow(partial) => {
+                row.json.len() + size_of::<PartialRow>() + partial.record.bytes()
             }
         })
 }
@@ -101,10 +101,10 @@ impl Changes {
         is_committed: &dyn Fn(u128) -> bool,
     ) -> Result<(), WriteError> {
         let Some(format) = mapper.format().cloned() else { return Ok(()) };
-        let own = Self { serial: self.serial, ..Self::new(self.state.clone()) };
+        let new_changes = Self { serial: self.serial, ..Self::new(self.state.clone()) };
         let dialect = mapper.options().dialect;
         let mut batch = Batch {
-            own,
+            new_changes,
             earlier: self,
             is_committed,
             mapper,
@@ -129,7 +129,7 @@ impl Changes {
             rejected.sort_by_key(|(index, _)| *index);
             return Err(WriteError::Rejected(rejected));
         }
-        let Self { rows, truncation, state, serial, .. } = batch.own;
+        let Self { rows, truncation, state, serial, .. } = batch.new_changes;
         if let Some(origin) = truncation {
             self.truncate(origin);
         }
@@ -148,7 +148,7 @@ impl Changes {
 
 /// The changes of one write, on top of the earlier ones.
 struct Batch<'a> {
-    own: Changes,
+    new_changes: Changes,
     earlier: &'a Changes,
     is_committed: &'a dyn Fn(u128) -> bool,
     mapper: &'a mut Mapper,
@@ -163,7 +163,7 @@ struct Batch<'a> {
 impl<'a> Batch<'a> {
     /// Applies one record. An error means that the record is bad, and changes nothing.
     fn add(&mut self, record: &'a Record, message: &Message<'a>) -> Result<(), String> {
-        match (&message.source_table, &self.own.state.source) {
+        match (&message.source_table, &self.new_changes.state.source) {
             (Some(name), Some(source)) if name.is(source) => {}
             // Tombstones bypass filters, so those of other tables are to be expected.
             (Some(_), _) if record.value.is_none() => return Ok(()),
@@ -174,21 +174,21 @@ impl<'a> Batch<'a> {
             }
             _ => {}
         }
-        if !self.own.state.truncations.admit(&message.arrival)? {
+        if !self.new_changes.state.truncations.admit(&message.arrival)? {
             return Ok(());
         }
         if record.value.is_none()
-            && !self.tombstones.admit(&mut self.own.state.truncations, record)?
+            && !self.tombstones.admit(&mut self.new_changes.state.truncations, record)?
         {
             return Ok(());
         }
         match message.action {
             Action::Truncate => {
-                Scales::note_truncation(&mut self.own.state.truncations, record);
-                self.own.truncate(record.origin.clone());
+                Scales::note_truncation(&mut self.new_changes.state.truncations, record);
+                self.new_changes.truncate(record.origin.clone());
             }
             Action::Delete => {
-                self.scales(record).admit_deletion(&self.own.state.truncations)?;
+                self.scales(record).admit_deletion(&self.new_changes.state.truncations)?;
                 let hash = self.mapper.key_hash(
                     record,
                     &join(&message.members(record, self.format.key_columns())?),
@@ -196,20 +196,20 @@ impl<'a> Batch<'a> {
                 if message.source_position.is_some() {
                     self.deleted = message.source_position.clone().zip(self.base(hash));
                 }
-                self.own.rows.insert(hash, None);
+                self.new_changes.rows.insert(hash, None);
                 if record.value.is_some() {
-                    self.tombstones.note_deletion(&mut self.own.state.truncations, record);
+                    self.tombstones.note_deletion(&mut self.new_changes.state.truncations, record);
                 }
             }
             Action::Upsert => {
                 self.upsert(record, message)?;
                 if message.source_table.is_some() || message.is_flattened {
-                    self.scales(record).note_row(&mut self.own.state.truncations, record);
+                    self.scales(record).note_row(&mut self.new_changes.state.truncations, record);
                 }
             }
         }
         if let Some(name) = &message.source_table {
-            self.own.state.source.get_or_insert_with(|| name.to_string());
+            self.new_changes.state.source.get_or_insert_with(|| name.to_string());
         }
         Ok(())
     }
@@ -227,7 +227,7 @@ impl<'a> Batch<'a> {
     }
 
     fn base(&self, hash: u128) -> Option<Base> {
-        for changes in [&self.own, self.earlier] {
+        for changes in [&self.new_changes, self.earlier] {
             match changes.rows.get(&hash) {
                 Some(row) => return row.clone().map(Base::Pending),
                 None if changes.truncation.is_some() => return None,
@@ -270,14 +270,14 @@ impl<'a> Batch<'a> {
         let row = self.mapper.row(record, &json)?;
         let hash = row.key_hash();
         if self.last_key_mismatch != record.origin.partition()
-            && !message.spells_key(record, &members, self.format.key_columns())
+            && !message.matches_record_key(record, &members, self.format.key_columns())
         {
             self.check_key(record, hash);
         }
-        let body = partial.map_or_else(|| Body::Whole(self.format.clone(), row), Body::Partial);
-        self.own.serial += 1;
-        self.own.rows.extend(old_hash.map(|hash| (hash, None)));
-        self.own.rows.insert(hash, Some(Arc::new(NewRow { serial: self.own.serial, json, body })));
+        let body = partial.map_or_else(|| Body::Complete(self.format.clone(), row), Body::PartialRow);
+        self.new_changes.serial += 1;
+        self.new_changes.rows.extend(old_hash.map(|hash| (hash, None)));
+        self.new_changes.rows.insert(hash, Some(Arc::new(NewRow { serial: self.new_changes.serial, json, body })));
         Ok(())
     }
 
@@ -291,12 +291,12 @@ impl<'a> Batch<'a> {
             value: None,
             ..record.clone()
         };
-        let named = Message::parse(&tombstone, self.mapper.options().dialect)
+        let tombstone_hash = Message::parse(&tombstone, self.mapper.options().dialect)
             .and_then(|message| message.members(&tombstone, self.format.key_columns()))
             .and_then(|members| self.mapper.key_hash(&tombstone, &join(&members)));
-        match named {
-            Ok(named) if named == hash => return,
-            Ok(_) => self.tombstones.note_other_key(&mut self.own.state.truncations, record),
+        match tombstone_hash {
+            Ok(tombstone_hash) if tombstone_hash == hash => return,
+            Ok(_) => self.tombstones.note_other_key(&mut self.new_changes.state.truncations, record),
             Err(_) => {}
         }
         self.last_key_mismatch = record.origin.partition();
@@ -309,7 +309,7 @@ fn inherit(
     unchanged: &[String],
     record: &Record,
     members: &mut Members<'_>,
-) -> Option<Box<Partial>> {
+) -> Option<Box<PartialRow>> {
     let mut names = unchanged.to_vec();
     // The record's key may have supplied one.
     names.retain(|name| !members.iter().any(|(member, _)| member == name));
@@ -322,16 +322,16 @@ fn inherit(
                     old.get(name).map(|value| (name.clone().into(), value.get().to_owned().into())),
                 );
             }
-            let Body::Partial(partial) = &row.body else { return None };
+            let Body::PartialRow(partial) = &row.body else { return None };
             names.retain(|name| partial.names.contains(name));
             partial.base
         }
     };
-    (!names.is_empty()).then(|| Box::new(Partial { base, names, record: detach(record) }))
+    (!names.is_empty()).then(|| Box::new(PartialRow { base, names, record: copy_without_value(record) }))
 }
 
 /// A copy without the value, which keeps no fetched batch in memory.
-fn detach(record: &Record) -> Record {
+fn copy_without_value(record: &Record) -> Record {
     let copy = |bytes: Option<&[u8]>| bytes.map(Bytes::copy_from_slice);
     let mut record = Record { key: copy(record.key.as_deref()), value: None, ..record.clone() };
     for header in &mut record.headers {

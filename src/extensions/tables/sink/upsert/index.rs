@@ -5,7 +5,7 @@
 
 use crate::files::{Key, NameMapping};
 use crate::iceberg::{LiveFile, Table};
-use crate::sink::inventory::{Inventory, Item};
+use crate::sink::inventory::{FileInventory, InventoryEntry};
 use crate::sink::stored_file::{StoredFile, deleted_rows, unreadable};
 use crate::store::Store;
 use crate::types::Transform;
@@ -118,7 +118,7 @@ impl Index {
     /// Reads the files and deletes that are new, and forgets those that are gone.
     pub(super) async fn follow(&mut self, table: &Table, key: &Key) -> Result<(), Error> {
         let store = table.store();
-        let inventory = Inventory::of(table);
+        let inventory = FileInventory::of(table);
         let mapping = table.name_mapping()?;
         if mapping != self.mapping {
             *self = Self { mapping, ..Self::new(self.bytes_max) };
@@ -140,8 +140,8 @@ impl Index {
         self.numbers.retain(|_, number| self.files.contains_key(number));
         let rows = self.rows();
         self.check_size(rows)?;
-        let coming: u64 = new.iter().map(|number| self.files[number].file.rows).sum();
-        if self.entries.len() as u64 + coming > rows + rows / 8 {
+        let new_rows: u64 = new.iter().map(|number| self.files[number].file.rows).sum();
+        if self.entries.len() as u64 + new_rows > rows + rows / 8 {
             self.entries.retain(|(_, _, row)| is_live(&self.files, *row));
         }
         for number in new {
@@ -180,7 +180,7 @@ impl Index {
 /// The file with its present deletes, and its old number if the entries under that are complete.
 async fn with_deletes(
     store: &Store,
-    item: &Item,
+    item: &InventoryEntry,
     old: Option<(u32, IndexedFile)>,
 ) -> Result<(Option<u32>, IndexedFile), Error> {
     let delete_files = item.position_deletes.iter().map(|file| file.path.clone()).collect_tree();

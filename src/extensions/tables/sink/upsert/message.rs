@@ -132,8 +132,9 @@ impl<'a> Message<'a> {
         Ok(members)
     }
 
-    /// Whether the record came without a key, or with the very text of the key columns in `members`.
-    pub(super) fn spells_key(&self, record: &Record, members: &Members<'_>, key: &[Field]) -> bool {
+    /// Whether the record came without a key, or with the very text of the key columns in
+    /// `members`.
+    pub(super) fn matches_record_key(&self, record: &Record, members: &Members<'_>, key: &[Field]) -> bool {
         let replaced = match &record.key_history {
             KeyHistory::Replaced(former) => Some(former.as_deref().map(Key::parse)),
             KeyHistory::Unchanged | KeyHistory::Mapped => None,
@@ -144,7 +145,7 @@ impl<'a> Message<'a> {
                 return false;
             };
             match record_key {
-                Key::Columns(columns) => columns.get(name).is_some_and(|own| own.get() == json),
+                Key::Columns(columns) => columns.get(name).is_some_and(|key_value| key_value.get() == json),
                 Key::Single(text) => json.trim_matches('"') == text,
                 Key::Binary => false,
             }

@@ -15,7 +15,7 @@ mod unchanged;
 pub(super) use message::{join, members_of};
 
 use super::fatal;
-use super::inventory::Inventory;
+use super::inventory::FileInventory;
 use super::mapper::Mapper;
 use super::open_files::{Destination as _, OpenFiles};
 use crate::files::{Content, DataFile, write_position_deletes};
@@ -25,7 +25,7 @@ use index::Index;
 use message::Message;
 use purlin_pipelines::events::{DELETED, Dialect, Object};
 use purlin_pipelines::{Error, Record, WriteError};
-use sharing::Sharing;
+use sharing::SharedTable;
 use std::collections::{BTreeMap, BTreeSet};
 use unchanged::Lookup;
 
@@ -42,7 +42,7 @@ pub(super) fn row_of(record: &Record, dialect: Dialect) -> Option<Object<'_>> {
 }
 
 /// Finds the prepared records that would be rejected whatever rows the table has.
-pub(super) fn rehearse(mapper: &mut Mapper, records: &[Record]) -> Result<(), WriteError> {
+pub(super) fn dry_run(mapper: &mut Mapper, records: &[Record]) -> Result<(), WriteError> {
     Changes::default().add(mapper, records, &|_| true)
 }
 
@@ -152,8 +152,8 @@ impl Upserts {
         let mut lookups = Vec::new();
         for row in rows {
             match &row.body {
-                Body::Whole(format, row) => files.push(table, format, row.as_run()).await?,
-                Body::Partial(partial) => {
+                Body::Complete(format, row) => files.push(table, format, row.as_run()).await?,
+                Body::PartialRow(partial) => {
                     let old = self.index.find(partial.base).last();
                     let old = old.expect("invariant: the index is as it was at the write");
                     lookups.push(Lookup { old, json: &row.json, partial });
@@ -172,14 +172,14 @@ impl Upserts {
     ) -> Result<Vec<Deletes>, Error> {
         let mut by_file: BTreeMap<u32, Vec<u64>> = BTreeMap::new();
         if let Some(truncation) = &self.pending.truncation {
-            let sharing = Sharing::of(table, &change.advances, &self.pending.state, truncation);
-            let Some(sharing) = sharing else {
+            let shared_table = SharedTable::of(table, &change.advances, &self.pending.state, truncation);
+            let Some(shared_table) = shared_table else {
                 change.removed = table.files().map(|file| file.path.clone()).collect();
                 return Ok(Vec::new());
             };
-            by_file = Box::pin(sharing.own_rows(&self.index)).await?;
+            by_file = Box::pin(shared_table.rows_to_truncate(&self.index)).await?;
             if let Some(next) = &change.schema {
-                sharing.require_fit(next, &self.index, &by_file)?;
+                shared_table.check_remaining_rows_fit(next, &self.index, &by_file)?;
             }
         }
         change.removed.clear();
@@ -188,11 +188,11 @@ impl Upserts {
         }
         let mut files = OpenFiles::default();
         let mut written = Vec::new();
-        let mut settled = BTreeSet::new();
+        let mut replaced_paths = BTreeSet::new();
         for (file, mut positions) in by_file {
             let indexed = self.index.file(file);
             let data = &*indexed.file;
-            settled.insert(data.path.as_str());
+            replaced_paths.insert(data.path.as_str());
             positions.extend(&indexed.deleted);
             positions.sort_unstable();
             positions.dedup();
@@ -214,7 +214,7 @@ impl Upserts {
             files.add_encoded(deletes, table.store().upload(&url), bytes).await?;
             written.push(Deletes { file, url, positions });
         }
-        change.removed.extend(Inventory::of(table).spent_deletes(&settled));
+        change.removed.extend(FileInventory::of(table).unneeded_delete_files(&replaced_paths));
         change.added.extend(files.finish().await?);
         Ok(written)
     }

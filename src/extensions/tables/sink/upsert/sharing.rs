@@ -7,17 +7,17 @@
 use super::changes::State;
 use super::index::{Index, IndexedFile};
 use crate::commit::Position;
-use crate::iceberg::{Neighbour, Table};
+use crate::iceberg::{OtherPipeline, Table};
 use crate::sink::stored_file::{StoredFile, unreadable};
-use crate::types::{Field, Reserved, Schema};
+use crate::types::{Field, ReservedColumn, Schema};
 use purlin_pipelines::{Advance, Error, Origin, Partition};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The writers of one table.
-pub(super) struct Sharing<'a> {
+/// A table that this pipeline shares with other pipelines.
+pub(super) struct SharedTable<'a> {
     table: &'a Table,
     own_topics: BTreeSet<String>,
-    neighbours: Vec<Neighbour>,
+    other_pipelines: Vec<OtherPipeline>,
     topic_column: Option<&'a Field>,
 }
 
@@ -25,17 +25,17 @@ fn topics_of(position: &Position) -> impl Iterator<Item = String> {
     position.topics().into_values().flatten()
 }
 
-/// Whether a neighbour copies the same source table, and has only rows from before the truncation.
-/// That includes this pipeline under a former name.
-fn is_behind(neighbour: &Neighbour, own: &State, truncation: &Origin) -> bool {
+/// Whether another pipeline copies the same source table, and has only rows from before the
+/// truncation. That includes this pipeline under a former name.
+fn is_superseded_by_truncation(other_pipeline: &OtherPipeline, own: &State, truncation: &Origin) -> bool {
     let Origin::Topic { topic, partition, offset } = truncation else { return false };
-    let Ok(state) = serde_json::from_value::<State>(neighbour.position.state().clone()) else {
+    let Ok(state) = serde_json::from_value::<State>(other_pipeline.position.state().clone()) else {
         return false;
     };
-    let topics = neighbour.position.topics();
+    let topics = other_pipeline.position.topics();
     let has_passed = |topic_id| {
         let partition = Partition { topic: topic.clone(), topic_id, index: *partition };
-        neighbour.position.offset(&partition).is_some_and(|next| next.0 > *offset)
+        other_pipeline.position.offset(&partition).is_some_and(|next| next.0 > *offset)
     };
     state.source == own.source
         && topics.values().all(|name| name.as_deref() == Some(topic))
@@ -43,7 +43,7 @@ fn is_behind(neighbour: &Neighbour, own: &State, truncation: &Origin) -> bool {
         && !state.truncations.has_reached(&own.truncations, topic)
 }
 
-impl<'a> Sharing<'a> {
+impl<'a> SharedTable<'a> {
     /// Returns `None` if the truncation deletes all rows, because no other pipeline's rows need to
     /// stay.
     pub(super) fn of(
@@ -52,27 +52,28 @@ impl<'a> Sharing<'a> {
         state: &State,
         truncation: &Origin,
     ) -> Option<Self> {
-        let mut neighbours = table.neighbours();
-        neighbours.retain(|neighbour| !is_behind(neighbour, state, truncation));
+        let mut other_pipelines = table.other_pipelines();
+        other_pipelines.retain(|other_pipeline| !is_superseded_by_truncation(other_pipeline, state, truncation));
         let advanced = advances.iter().map(|advance| advance.partition.topic.to_string());
         let mut own_topics = BTreeSet::new();
         own_topics.extend(topics_of(table.position()).chain(advanced));
-        let topic_column = table.schema().named(Reserved::Topic.name());
-        (!neighbours.is_empty()).then_some(Self { table, own_topics, neighbours, topic_column })
+        let topic_column = table.schema().named(ReservedColumn::Topic.name());
+        (!other_pipelines.is_empty()).then_some(Self { table, own_topics, other_pipelines, topic_column })
     }
 
     /// The positions that the truncation deletes, by the file's number in the index.
-    pub(super) async fn own_rows(&self, index: &Index) -> Result<BTreeMap<u32, Vec<u64>>, Error> {
+    pub(super) async fn rows_to_truncate(&self, index: &Index) -> Result<BTreeMap<u32, Vec<u64>>, Error> {
         let mut by_file = BTreeMap::new();
         for (number, indexed) in index.files() {
-            let positions = self.own_rows_in(index, indexed).await?;
+            let positions = self.rows_to_truncate_in(index, indexed).await?;
             by_file.extend((!positions.is_empty()).then_some((number, positions)));
         }
         Ok(by_file)
     }
 
-    /// Fails if rows outlast the deletion of `own`, and would lose a column or their key under `next`.
-    pub(super) fn require_fit(
+    /// Fails if rows remain after the rows in `own` are deleted, and would lose a column or their
+    /// key under the schema `next`.
+    pub(super) fn check_remaining_rows_fit(
         &self,
         next: &Schema,
         index: &Index,
@@ -83,11 +84,11 @@ impl<'a> Sharing<'a> {
         let altered = stored.fields.iter().chain(&next.fields).find(|field| {
             next.field(field.id).is_none() || is_key(stored, field.id) != is_key(next, field.id)
         });
-        let has_rest = index.files().any(|(number, indexed)| {
-            let gone = indexed.deleted.len() + own.get(&number).map_or(0, Vec::len);
-            (gone as u64) < indexed.file.rows
+        let has_remaining_rows = index.files().any(|(number, indexed)| {
+            let deleted_count = indexed.deleted.len() + own.get(&number).map_or(0, Vec::len);
+            (deleted_count as u64) < indexed.file.rows
         });
-        match altered.filter(|_| has_rest) {
+        match altered.filter(|_| has_remaining_rows) {
             Some(column) => Err(Error::Fatal(format!(
                 "the source has altered column {:?}, but the table also has rows that this pipeline did \
                  not write; delete those with another engine, or write to a new table, which gets all rows",
@@ -97,7 +98,7 @@ impl<'a> Sharing<'a> {
         }
     }
 
-    async fn own_rows_in(&self, index: &Index, indexed: &IndexedFile) -> Result<Vec<u64>, Error> {
+    async fn rows_to_truncate_in(&self, index: &Index, indexed: &IndexedFile) -> Result<Vec<u64>, Error> {
         let file = &*indexed.file;
         let stored = StoredFile::open(self.table.store(), file).await?.mapped(index.mapping());
         let mut positions = Vec::new();
@@ -130,12 +131,12 @@ impl<'a> Sharing<'a> {
     fn is_own(&self, topic: Option<String>, path: &str) -> Result<bool, Error> {
         let is_own_file = self.table.names().label(path).is_some();
         let is_own_topic = topic.as_ref().is_some_and(|topic| self.own_topics.contains(topic));
-        let may_have_written = |neighbour: &&Neighbour| match &topic {
-            Some(topic) => topics_of(&neighbour.position).any(|name| name == *topic),
-            None => neighbour.is_active(),
+        let may_have_written = |other_pipeline: &&OtherPipeline| match &topic {
+            Some(topic) => topics_of(&other_pipeline.position).any(|name| name == *topic),
+            None => other_pipeline.is_active(),
         };
-        let competitors: Vec<&Neighbour> =
-            self.neighbours.iter().filter(may_have_written).collect();
+        let competitors: Vec<&OtherPipeline> =
+            self.other_pipelines.iter().filter(may_have_written).collect();
         let Some(competitor) = competitors.first() else {
             return Ok(is_own_topic || is_own_file || topic.is_none());
         };

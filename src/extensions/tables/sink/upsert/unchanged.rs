@@ -1,6 +1,7 @@
-//! Completes rows with the large values that their events have omitted. Each row group is read once.
+//! Completes rows with the large values that their events have omitted. Each row group is read
+//! once.
 
-use super::changes::Partial;
+use super::changes::PartialRow;
 use super::index::{Index, RowId};
 use super::message::{Members, join, members_of};
 use crate::iceberg::{LiveFile, Table};
@@ -8,7 +9,7 @@ use crate::sink::fatal;
 use crate::sink::mapper::Mapper;
 use crate::sink::open_files::OpenFiles;
 use crate::sink::stored_file::{StoredFile, unreadable};
-use crate::types::{Reserved, Schema};
+use crate::types::{ReservedColumn, Schema};
 use purlin_base::ordered::CollectTree as _;
 use purlin_pipelines::Error;
 use purlin_pipelines::events::Object;
@@ -18,7 +19,7 @@ use std::collections::{BTreeMap, BTreeSet};
 pub(super) struct Lookup<'a> {
     pub(super) old: RowId,
     pub(super) json: &'a [u8],
-    pub(super) partial: &'a Partial,
+    pub(super) partial: &'a PartialRow,
 }
 
 /// For each column, the JSON of its value in each of the rows that were read.
@@ -40,22 +41,22 @@ pub(super) async fn complete(
         for group in 0..stored.footer.row_groups() {
             let start = end;
             end += stored.footer.rows(group) as usize;
-            let here;
-            (here, rest) =
+            let in_group;
+            (in_group, rest) =
                 rest.split_at(rest.partition_point(|update| (update.old.position as usize) < end));
-            if here.is_empty() {
+            if in_group.is_empty() {
                 continue;
             }
             let mut rows: Vec<usize> =
-                here.iter().map(|update| update.old.position as usize - start).collect();
+                in_group.iter().map(|update| update.old.position as usize - start).collect();
             rows.dedup();
-            let names = here
+            let names = in_group
                 .iter()
                 .flat_map(|update| &update.partial.names)
                 .map(String::as_str)
                 .collect_tree();
             let columns = read(&stored, file, group, format.schema(), names, &rows).await?;
-            for Lookup { old, json, partial } in here {
+            for Lookup { old, json, partial } in in_group {
                 let mut members = members_of(&Object::parse(json).map_err(fatal)?);
                 let row = rows.partition_point(|row| start + row < old.position as usize);
                 fill(&mut members, &partial.names, &columns, row);
@@ -81,7 +82,7 @@ async fn read<'a>(
     mut names: BTreeSet<&str>,
     rows: &[usize],
 ) -> Result<Columns<'a>, Error> {
-    names.insert(Reserved::Rest.name());
+    names.insert(ReservedColumn::Rest.name());
     let mut columns = Columns::new();
     for field in &schema.fields {
         for name in field.names().filter(|name| names.contains(name)) {
@@ -93,11 +94,12 @@ async fn read<'a>(
     Ok(columns)
 }
 
-/// A value is in `_rest` if it has no column, or had none when the old row was written.
+/// Adds the omitted values to `members`. A value is in `_rest` if it has no column, or had none
+/// when the old row was written.
 fn fill<'a>(members: &mut Members<'a>, names: &'a [String], columns: &Columns<'_>, row: usize) {
     let value = |name: &str| columns.get(name)?.get(row).filter(|json| *json != "null");
     let rest =
-        value(Reserved::Rest.name()).and_then(|json| serde_json::from_str::<String>(json).ok());
+        value(ReservedColumn::Rest.name()).and_then(|json| serde_json::from_str::<String>(json).ok());
     let rest =
         rest.as_ref().and_then(|text| Object::parse(text.as_bytes()).ok()).unwrap_or_default();
     for name in names {
