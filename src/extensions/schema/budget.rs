@@ -10,7 +10,7 @@ const STEPS_PER_CHECK: usize = 16 * 1024;
 /// A deadline that all payloads share, and a memory limit that applies to each payload alone.
 pub struct WorkBudget<'a> {
     bytes_max: usize,
-    is_late: &'a dyn Fn() -> bool,
+    is_past_deadline: &'a dyn Fn() -> bool,
     steps: Cell<usize>,
     exceeded: Cell<Option<Exceeded>>,
 }
@@ -23,8 +23,8 @@ pub enum Exceeded {
 }
 
 impl<'a> WorkBudget<'a> {
-    pub fn new(bytes_max: usize, is_late: &'a dyn Fn() -> bool) -> Self {
-        Self { bytes_max, is_late, steps: Cell::new(0), exceeded: Cell::new(None) }
+    pub fn new(bytes_max: usize, is_past_deadline: &'a dyn Fn() -> bool) -> Self {
+        Self { bytes_max, is_past_deadline, steps: Cell::new(0), exceeded: Cell::new(None) }
     }
 
     pub fn unlimited() -> Self {
@@ -40,7 +40,7 @@ impl<'a> WorkBudget<'a> {
         self.steps.set(self.steps.get() + steps);
         if self.steps.get() >= STEPS_PER_CHECK {
             self.steps.set(0);
-            self.exceeded.set(self.exceeded().or((self.is_late)().then_some(Exceeded::Time)));
+            self.exceeded.set(self.exceeded().or((self.is_past_deadline)().then_some(Exceeded::Time)));
         }
         self.exceeded().is_none()
     }

@@ -55,8 +55,8 @@ impl Syntax {
     }
 
     /// Joins two options that the user must give together.
-    pub fn both(self, one: &str, other: &str) -> String {
-        if self == Self::Flags { format!("{one} {other}") } else { format!("{one} and {other}") }
+    pub fn both(self, first_option: &str, second_option: &str) -> String {
+        if self == Self::Flags { format!("{first_option} {second_option}") } else { format!("{first_option} and {second_option}") }
     }
 
     pub fn list(self, name: &str, values: &[String]) -> String {
@@ -119,7 +119,7 @@ impl DecimalMark {
 pub fn parse_time_format(text: &str) -> Result<String, &'static str> {
     let sample = jiff::Timestamp::UNIX_EPOCH.to_zoned_datetime(TimeZone::UTC);
     let is_readable = strtime::format(text, &sample)
-        .is_ok_and(|formatted| Moment::read(text, &formatted).is_some());
+        .is_ok_and(|formatted| TimeParts::read(text, &formatted).is_some());
     is_readable.then(|| text.to_owned()).ok_or(
         "must be a whole date or a time in the terms of strptime, such as %d/%m/%Y or %m/%d/%y %I:%M %p",
     )
@@ -180,7 +180,7 @@ impl CellFormat {
 
     pub(super) fn plain_time(&self, text: &str) -> Option<String> {
         let local =
-            || Moment::iso(text).filter(|moment| moment.time.is_some() && moment.offset.is_none());
+            || TimeParts::iso(text).filter(|moment| moment.time.is_some() && moment.offset.is_none());
         let moment = self
             .moment(text.trim())
             .filter(|_| !self.is_ambiguous(text.trim()))
@@ -192,13 +192,13 @@ impl CellFormat {
     }
 
     /// Parses `text` with the first of the user's time formats that fits.
-    pub(super) fn moment(&self, text: &str) -> Option<Moment> {
-        self.time_formats.iter().find_map(|format| Moment::read(format, text))
+    pub(super) fn moment(&self, text: &str) -> Option<TimeParts> {
+        self.time_formats.iter().find_map(|format| TimeParts::read(format, text))
     }
 
     /// Whether two of the user's formats read text as different times.
     pub(super) fn is_ambiguous(&self, text: &str) -> bool {
-        let mut readings = self.time_formats.iter().filter_map(|format| Moment::read(format, text));
+        let mut readings = self.time_formats.iter().filter_map(|format| TimeParts::read(format, text));
         self.time_formats.len() > 1
             && readings.next().is_some_and(|first| readings.any(|reading| reading != first))
     }
@@ -210,7 +210,7 @@ impl CellFormat {
         let others = ["%I:%M %p", "%I:%M:%S %p", "%Y%m%d%H%M%S"].map(str::to_owned);
         let seconds = (text.len() == 10).then(|| "%s".to_owned());
         let advise = |format: String| {
-            let meaning = Moment::read(&format, text)?.to_iso()?;
+            let meaning = TimeParts::read(&format, text)?.to_iso()?;
             Some(format!(
                 "; if it means {meaning}, use {}",
                 self.syntax.text("time_format", &format)
@@ -235,13 +235,13 @@ impl CellFormat {
 
 /// The parts of a time that a cell has.
 #[derive(Clone, Copy, PartialEq)]
-pub(super) struct Moment {
+pub(super) struct TimeParts {
     date: Option<Date>,
     time: Option<Time>,
     offset: Option<Offset>,
 }
 
-impl Moment {
+impl TimeParts {
     fn read(format: &str, text: &str) -> Option<Self> {
         let parts = strtime::parse(format, text).ok()?;
         let moment = match parts.to_timestamp().map(|instant| Offset::UTC.to_datetime(instant)) {

@@ -2,7 +2,7 @@
 //!
 //! Where an option would make a refused cell readable, the error names that option.
 
-use super::cell_format::{CellFormat, DecimalMark, Moment};
+use super::cell_format::{CellFormat, DecimalMark, TimeParts};
 use super::document::{self, Node, Value};
 use super::error::{Error, Mismatch, quoted};
 use super::value::parse_integer;
@@ -27,7 +27,7 @@ pub fn parse_boolean(text: &str) -> Option<bool> {
 #[derive(Clone, Copy)]
 pub(super) struct Column {
     pub(super) kind: Kind,
-    pub(super) empty: Empty,
+    pub(super) empty: EmptyCell,
     /// Whether the schema lists the field by name. False if it only allows additional properties.
     pub(super) is_named: bool,
 }
@@ -55,7 +55,7 @@ pub(super) enum Kind {
 
 /// What an empty cell stands for.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Empty {
+pub(super) enum EmptyCell {
     Null,
     Absent,
     Text,
@@ -70,7 +70,7 @@ pub(super) trait Fields {
 }
 
 /// Converts one row or cell from text to the schema's types.
-pub(super) struct Typing<'a> {
+pub(super) struct CellConverter<'a> {
     fields: &'a dyn Fields,
     format: &'a CellFormat,
     /// The warning about the first cell that is valid, but may be misread.
@@ -79,7 +79,7 @@ pub(super) struct Typing<'a> {
     unknown: Option<String>,
 }
 
-impl<'a> Typing<'a> {
+impl<'a> CellConverter<'a> {
     pub(super) fn new(fields: &'a dyn Fields, format: &'a CellFormat) -> Self {
         Self { fields, format, warning: None, unknown: None }
     }
@@ -98,7 +98,7 @@ impl<'a> Typing<'a> {
             let is_key = key_column == Some(&members[index].0);
             if !column.is_some_and(|column| column.is_named)
                 && let Some(field) =
-                    similar(&members[index].0, names.get_or_init(|| fields.names()))
+                    similar_field(&members[index].0, names.get_or_init(|| fields.names()))
                 && members.iter().all(|(name, _)| name != field)
             {
                 (members[index].0, column) = (field.clone(), fields.column(Some(field)));
@@ -157,18 +157,18 @@ impl<'a> Typing<'a> {
         let Column { kind, empty, .. } = column;
         let Some(text) = cell.as_str() else {
             let is_marker = matches!(cell.value, Value::Null) && !self.format.nulls.is_empty();
-            return Ok((!(is_marker && empty == Empty::Absent)).then_some(cell));
+            return Ok((!(is_marker && empty == EmptyCell::Absent)).then_some(cell));
         };
         let text = if kind <= Kind::TimeText { text } else { text.trim() };
         Ok(Some(match (kind, text.is_empty().then_some(empty)) {
-            (_, Some(Empty::Null)) => Value::Null.into(),
-            (_, Some(Empty::Absent)) => return Ok(None),
-            (Kind::Text, _) if ["\\N", "NULL"].contains(&text) && empty != Empty::Text => {
+            (_, Some(EmptyCell::Null)) => Value::Null.into(),
+            (_, Some(EmptyCell::Absent)) => return Ok(None),
+            (Kind::Text, _) if ["\\N", "NULL"].contains(&text) && empty != EmptyCell::Text => {
                 let warning = format!("{text} is stored as text{}", self.advise_on_null(text));
                 self.warning.get_or_insert(Mismatch::new(warning));
                 cell
             }
-            (Kind::Text, _) | (_, Some(Empty::Text)) => cell,
+            (Kind::Text, _) | (_, Some(EmptyCell::Text)) => cell,
             (Kind::TimeText, _) => {
                 self.format.plain_time(text).map_or(cell, |time| time.as_str().into())
             }
@@ -194,8 +194,8 @@ impl<'a> Typing<'a> {
     }
 
     fn boolean(&self, text: &str) -> Result<Node, Mismatch> {
-        let truth = parse_boolean(text);
-        Ok(Value::Bool(truth.ok_or_else(|| self.refusal("a boolean", text, String::new()))?).into())
+        let boolean = parse_boolean(text);
+        Ok(Value::Bool(boolean.ok_or_else(|| self.refusal("a boolean", text, String::new()))?).into())
     }
 
     /// Parses a whole number. Forms such as 1.23457E+15 and 1.000 are not guessed at, because
@@ -265,7 +265,7 @@ impl<'a> Typing<'a> {
             {
                 return Ok(json(text));
             }
-            _ => match Moment::iso(text) {
+            _ => match TimeParts::iso(text) {
                 Some(moment) if kind == Kind::Timestamp => moment,
                 Some(_) => return Ok(text.into()),
                 None => {
@@ -309,15 +309,15 @@ fn json(text: &str) -> Node {
 }
 
 /// Whether two names differ only in case and separators, as `Event Time` and `event_time` do.
-pub fn is_same_name(one: &str, other: &str) -> bool {
+pub fn is_same_name(first_name: &str, second_name: &str) -> bool {
     fn letters(name: &str) -> impl Iterator<Item = char> {
         name.chars().filter(|character| !" _-.".contains(*character)).flat_map(char::to_lowercase)
     }
-    letters(one).eq(letters(other))
+    letters(first_name).eq(letters(second_name))
 }
 
 /// Finds the field whose name matches `column` apart from case and separators, if exactly one does.
-fn similar<'a>(column: &str, fields: &'a [String]) -> Option<&'a String> {
-    let mut found = fields.iter().filter(|field| is_same_name(column, field));
-    found.next().filter(|_| found.next().is_none())
+fn similar_field<'a>(column: &str, fields: &'a [String]) -> Option<&'a String> {
+    let mut matching = fields.iter().filter(|field| is_same_name(column, field));
+    matching.next().filter(|_| matching.next().is_none())
 }

@@ -130,7 +130,7 @@ impl Direction {
 }
 
 /// The state of one comparison: where it is, what it found, and how much work it may still do.
-pub(super) struct Findings {
+pub(super) struct Comparison {
     /// What messages call the reader: "the new schema" or "the old schema".
     pub(super) reader: &'static str,
     /// What messages call the writer.
@@ -144,13 +144,13 @@ pub(super) struct Findings {
     exhausted: bool,
 }
 
-impl Findings {
+impl Comparison {
     /// Starts a comparison.
-    pub(super) fn new(direction: Direction) -> Findings {
+    pub(super) fn new(direction: Direction) -> Comparison {
         let (reader, writer) = direction.reader_and_writer("the new schema", "the old schema");
         let path = Vec::new();
         let messages = Vec::new();
-        Findings {
+        Comparison {
             reader,
             writer,
             direction,
@@ -163,14 +163,15 @@ impl Findings {
         }
     }
 
-    /// Counts work. False once the comparison must stop, which makes the pair incompatible.
+    /// Counts work. Returns false once the comparison must stop, which makes the pair incompatible.
     pub(super) fn spend(&mut self, steps: usize) -> bool {
         self.steps = self.steps.saturating_add(steps);
         self.exhausted |= self.steps > COMPARE_STEPS_MAX;
         !self.exhausted
     }
 
-    /// Starts a level of recursion, unless the comparison must stop. [`Findings::ascend`] ends it.
+    /// Starts a level of recursion, unless the comparison must stop. [`Comparison::ascend`] ends
+    /// it.
     pub(super) fn descend(&mut self) -> bool {
         self.exhausted |= self.depth >= COMPARE_DEPTH_MAX;
         let allowed = self.spend(1);
@@ -183,7 +184,7 @@ impl Findings {
         self.depth -= 1;
     }
 
-    /// Extends the path in messages, until [`Findings::leave`].
+    /// Extends the path in messages, until [`Comparison::leave`].
     pub(super) fn enter(&mut self, name: &str) {
         self.path.push(shortened(name, QUOTED_CHARS_MAX));
     }
@@ -194,23 +195,23 @@ impl Findings {
     }
 
     /// Records an incompatibility at the current path. Returns false, which means incompatible.
-    pub(super) fn refuse(&mut self, cause: fmt::Arguments<'_>) -> bool {
+    pub(super) fn record_incompatible(&mut self, cause: fmt::Arguments<'_>) -> bool {
         if self.messages.len() < MESSAGES_MAX {
-            let message = self.located(cause);
+            let message = self.with_path(cause);
             self.messages.push(message);
         }
         false
     }
 
     /// Records a compatible change that alters values.
-    pub(super) fn alters(&mut self, cause: fmt::Arguments<'_>) {
+    pub(super) fn record_alteration(&mut self, cause: fmt::Arguments<'_>) {
         if self.alterations.len() < MESSAGES_MAX {
-            let message = self.located(cause);
+            let message = self.with_path(cause);
             self.alterations.push(message);
         }
     }
 
-    fn located(&mut self, cause: fmt::Arguments<'_>) -> String {
+    fn with_path(&mut self, cause: fmt::Arguments<'_>) -> String {
         let path = self.path.join(".").replace(".[", "[");
         self.spend(self.path.len());
         let cause = shortened(&cause.to_string(), 8 * QUOTED_CHARS_MAX);
@@ -221,13 +222,14 @@ impl Findings {
         self.alterations
     }
 
-    /// Returns a point to [`Findings::retract`] to, if an alternative turns out to be compatible.
+    /// Returns a point to [`Comparison::discard_messages_since`] to, if an alternative turns out to
+    /// be compatible.
     pub(super) fn mark(&self) -> usize {
         self.messages.len()
     }
 
     /// Forgets the messages since `mark`.
-    pub(super) fn retract(&mut self, mark: usize) {
+    pub(super) fn discard_messages_since(&mut self, mark: usize) {
         self.messages.truncate(mark);
     }
 

@@ -14,11 +14,11 @@ pub(crate) const DIFF_LINES_MAX: usize = 20_000;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Change {
-    /// Both.
+    /// Both schemas have the line.
     Same,
-    /// Only the old one.
+    /// Only the old schema has the line.
     Removed,
-    /// Only the new one.
+    /// Only the new schema has the line.
     Added,
 }
 

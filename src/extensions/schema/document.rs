@@ -2,7 +2,7 @@
 //! numbers, and positions for messages. `serde_json` does the parsing, one level at a time.
 
 use super::error::{Error, Mismatch, shortened};
-use super::text::{lookalike, offset_of, position};
+use super::text::{lookalike_hint, offset_of, position};
 use crate::limits::{DEPTH_MAX, QUOTED_CHARS_MAX};
 use purlin_base::encoding::text_without_bom;
 use serde::de::{Deserialize, Deserializer, MapAccess, Visitor};
@@ -63,7 +63,7 @@ pub(super) fn malformed(text: &str, start: usize, error: &serde_json::Error) -> 
         Some(b'N' | b'I') => "; JSON has no NaN, Infinity or None",
         Some(b'/' | b'#') => "; remove the comment",
         Some(b'\'') => "; JSON strings need double quotes",
-        _ => lookalike(text, offset),
+        _ => lookalike_hint(text, offset),
     };
     format!("{}: invalid JSON: {cause}{hint}", position(text, offset))
 }

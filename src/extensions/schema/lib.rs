@@ -45,19 +45,19 @@ pub(crate) use wire::Body;
 pub use wire::{Framed, KEY_HEADER, SchemaId, VALUE_HEADER};
 
 use crate::limits::MESSAGES_MAX;
-use compatibility::Findings;
+use compatibility::Comparison;
 use purlin_base::encoding::text_without_bom;
-use source::Printed;
+use source::StoredTexts;
 use std::fmt;
 use std::sync::Arc;
 
 /// A parsed schema with all that it refers to. Clones share it.
 #[derive(Clone)]
-pub struct Schema(Arc<Parsed>);
+pub struct Schema(Arc<ParsedSchema>);
 
-struct Parsed {
+struct ParsedSchema {
     model: Model,
-    printed: Printed,
+    printed: StoredTexts,
     references: Vec<Reference>,
 }
 
@@ -96,7 +96,7 @@ impl Schema {
             Format::Json => json::JsonSchema::parse(text, &dependencies, strict)
                 .map(|(model, printed)| (Model::Json(Box::new(model)), printed)),
         }?;
-        Ok(Schema(Arc::new(Parsed { model, printed, references: source.references.clone() })))
+        Ok(Schema(Arc::new(ParsedSchema { model, printed, references: source.references.clone() })))
     }
 
     /// The schema's format.
@@ -229,7 +229,7 @@ impl Schema {
             }
             Model::Json(json) => &**json,
         };
-        let (typing, node, size) = match input {
+        let (converter, node, size) = match input {
             Input::Json(json) => {
                 return self.encode_node(
                     id,
@@ -240,19 +240,19 @@ impl Schema {
                 );
             }
             Input::Row { json, key_column, format } => {
-                let mut typing = cells::Typing::new(fields, format);
-                let node = typing.row(document::parse_payload(json)?, key_column)?;
-                (typing, node, json.len())
+                let mut converter = cells::CellConverter::new(fields, format);
+                let node = converter.row(document::parse_payload(json)?, key_column)?;
+                (converter, node, json.len())
             }
             Input::Cell { name, text, format } => {
-                let mut typing = cells::Typing::new(fields, format);
-                let node = typing.single(name, text)?;
-                (typing, node, text.len())
+                let mut converter = cells::CellConverter::new(fields, format);
+                let node = converter.single(name, text)?;
+                (converter, node, text.len())
             }
         };
         let encoded = self.encode_node(id, &node, size, path, budget);
-        let Encoded { bytes, warning } = encoded.map_err(|error| typing.explain(error))?;
-        Ok(Encoded { bytes, warning: warning.or(typing.warning()) })
+        let Encoded { bytes, warning } = encoded.map_err(|error| converter.explain(error))?;
+        Ok(Encoded { bytes, warning: warning.or(converter.warning()) })
     }
 
     /// As [`Self::encode_within`], for a valid JSON value of the REST API.
@@ -299,13 +299,13 @@ impl Schema {
 
     /// The shape of this schema's values. `path` selects a Protobuf message; empty is the first.
     pub fn shape(&self, path: &[u32]) -> Result<Shape, Error> {
-        let mut descent = shape::Descent::default();
+        let mut builder = shape::ShapeBuilder::default();
         let shape = match &self.0.model {
-            Model::Avro(avro) => avro.shape(&mut descent),
-            Model::Protobuf(protobuf) => protobuf.shape(path, &mut descent)?,
-            Model::Json(json) => json.shape(&mut descent),
+            Model::Avro(avro) => avro.shape(&mut builder),
+            Model::Protobuf(protobuf) => protobuf.shape(path, &mut builder)?,
+            Model::Json(json) => json.shape(&mut builder),
         };
-        descent.check_size()?;
+        builder.check_size()?;
         Ok(shape)
     }
 
@@ -363,7 +363,7 @@ pub fn imports(format: Format, text: &str) -> Vec<String> {
 /// Why `new` may not follow `old` in the directions of `level`; empty if it may. For a transitive
 /// level, the caller passes each earlier version in turn.
 pub fn incompatibilities(new: &Schema, old: &Schema, level: Level, policy: Policy) -> Vec<String> {
-    compare(new, old, level, policy, Findings::into_messages)
+    compare(new, old, level, policy, Comparison::into_messages)
 }
 
 /// Describes the changes that count as compatible, but make a reader see other values than were
@@ -372,7 +372,7 @@ pub fn alterations(new: &Schema, old: &Schema, level: Level) -> Vec<String> {
     if new.format() != old.format() {
         return Vec::new();
     }
-    compare(new, old, level, Policy::Lenient, |findings, _| findings.into_alterations())
+    compare(new, old, level, Policy::Lenient, |comparison, _| comparison.into_alterations())
 }
 
 fn compare(
@@ -380,19 +380,19 @@ fn compare(
     old: &Schema,
     level: Level,
     policy: Policy,
-    report: fn(Findings, bool) -> Vec<String>,
+    report: fn(Comparison, bool) -> Vec<String>,
 ) -> Vec<String> {
     let mut messages = Vec::new();
     for &direction in level.directions() {
         let (reader, writer) = direction.reader_and_writer(&new.0.model, &old.0.model);
-        let mut findings = Findings::new(direction);
+        let mut comparison = Comparison::new(direction);
         let compatible = match (reader, writer) {
-            (Model::Avro(reader), Model::Avro(writer)) => reader.reads(writer, &mut findings),
+            (Model::Avro(reader), Model::Avro(writer)) => reader.can_read(writer, &mut comparison),
             (Model::Protobuf(reader), Model::Protobuf(writer)) => {
-                reader.reads(writer, &mut findings)
+                reader.can_read(writer, &mut comparison)
             }
             (Model::Json(reader), Model::Json(writer)) => {
-                reader.reads(writer, policy, &mut findings)
+                reader.can_read(writer, policy, &mut comparison)
             }
             _ => {
                 let old = old.format();
@@ -400,7 +400,7 @@ fn compare(
                 return vec![format!("the schema type changed from {old} to {new}")];
             }
         };
-        messages.extend(report(findings, compatible));
+        messages.extend(report(comparison, compatible));
     }
     messages.truncate(MESSAGES_MAX);
     messages

@@ -83,12 +83,12 @@ impl Shape {
 /// Tracks the recursion that builds a shape, and stops it where a type recurs or a limit is
 /// exceeded.
 #[derive(Default)]
-pub(super) struct Descent {
+pub(super) struct ShapeBuilder {
     enclosing: Vec<String>,
     parts: usize,
 }
 
-impl Descent {
+impl ShapeBuilder {
     /// Fails if the description was cut short because the schema has too many parts.
     pub(super) fn check_size(&self) -> Result<(), Error> {
         if self.parts > PARTS_MAX {

@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
 
-/// Bytes of a schema and all that it refers to.
+/// The most bytes of a schema together with all schemas that it refers to.
 const TOTAL_BYTES_MAX: usize = 8 * TEXT_BYTES_MAX;
 
 /// A schema language: the registry's `schemaType`.
@@ -154,27 +154,27 @@ impl Source {
         lookup: &dyn Fn(&Reference) -> Option<Source>,
     ) -> Result<Vec<Dependency>, Error> {
         check_size(&self.text)?;
-        let mut walk = Walk {
+        let mut walk = DependencyWalk {
             lookup,
-            found: Vec::new(),
+            dependencies: Vec::new(),
             names: BTreeSet::new(),
             chain: Vec::new(),
             bytes: self.text.len(),
         };
         walk.visit(self)?;
-        Ok(walk.found)
+        Ok(walk.dependencies)
     }
 }
 
-struct Walk<'a> {
+struct DependencyWalk<'a> {
     lookup: &'a dyn Fn(&Reference) -> Option<Source>,
-    found: Vec<Dependency>,
+    dependencies: Vec<Dependency>,
     names: BTreeSet<String>,
     chain: Vec<Reference>,
     bytes: usize,
 }
 
-impl Walk<'_> {
+impl DependencyWalk<'_> {
     fn visit(&mut self, source: &Source) -> Result<(), Error> {
         for reference in &source.references {
             let name = || quoted(&reference.name);
@@ -222,7 +222,7 @@ impl Walk<'_> {
             self.chain.push(reference.clone());
             self.visit(&target)?;
             self.chain.pop();
-            self.found.push(Dependency { name: reference.name.clone(), text: target.text });
+            self.dependencies.push(Dependency { name: reference.name.clone(), text: target.text });
         }
         Ok(())
     }
@@ -240,19 +240,19 @@ pub(super) fn check_size(text: &str) -> Result<(), Error> {
 }
 
 /// The two texts in which a schema can be stored.
-pub(super) struct Printed {
+pub(super) struct StoredTexts {
     pub(super) plain: Arc<str>,
     pub(super) normalized: Arc<str>,
 }
 
-impl Printed {
+impl StoredTexts {
     /// Fails if printing made a text too large to be parsed again.
-    pub(super) fn new(plain: &str, normalized: &str) -> Result<Printed, Error> {
+    pub(super) fn new(plain: &str, normalized: &str) -> Result<StoredTexts, Error> {
         check_size(plain)?;
         check_size(normalized)?;
         let plain: Arc<str> = plain.into();
         let normalized = if *plain == *normalized { Arc::clone(&plain) } else { normalized.into() };
-        Ok(Printed { plain, normalized })
+        Ok(StoredTexts { plain, normalized })
     }
 }
 

@@ -25,7 +25,7 @@ pub(super) fn offset_of(text: &str, line: usize, column: usize) -> usize {
 
 /// Returns a hint for an error message if the character at `offset` is one that editors or copying
 /// insert.
-pub(super) fn lookalike(text: &str, offset: usize) -> &'static str {
+pub(super) fn lookalike_hint(text: &str, offset: usize) -> &'static str {
     match text.get(offset..).and_then(|rest| rest.chars().next()) {
         Some('\u{201c}' | '\u{201d}' | '\u{201e}' | '\u{2018}' | '\u{2019}') => {
             "; replace the typographic quote with \""

@@ -117,7 +117,7 @@ pub fn parse_float<F: FromStr + Into<f64> + Debug + Copy>(text: &str) -> Result<
 }
 
 /// Whether `text` prints as the same number after it is parsed as `F`, a float or a double.
-pub(super) fn survives_as<F: FromStr + Debug>(text: &str) -> bool {
+pub(super) fn round_trips_as<F: FromStr + Debug>(text: &str) -> bool {
     let printed = text.parse::<F>().ok().and_then(|value| Decimal::parse(&format!("{value:?}")));
     printed.zip(Decimal::parse(text)).is_some_and(|(printed, given)| printed.has_value_of(given))
 }

@@ -16,8 +16,8 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use std::fmt::Write;
 
-/// Values that an Avro payload of any size may hold. Nulls and empty records take no bytes.
-const VALUES_FREE: usize = 4_096;
+/// How many values a payload may hold whatever its size. Nulls and empty records take no bytes.
+const VALUES_BASE: usize = 4_096;
 
 /// Reads `payload`, which must be exactly one datum, and appends its JSON to `json` if given.
 pub(super) fn decode(
@@ -37,7 +37,7 @@ pub(super) fn decode_as(
     standard: Option<Dialect>,
     budget: &WorkBudget<'_>,
 ) -> Result<(), Mismatch> {
-    let values_left = VALUES_FREE + payload.len() * VALUES_PER_BYTE;
+    let values_left = VALUES_BASE + payload.len() * VALUES_PER_BYTE;
     let mut decoder = Decoder { avro, rest: payload, json, standard, values_left, budget };
     decoder.value(avro.root, 0)?;
     match decoder.rest.len() {
@@ -303,25 +303,25 @@ fn names_branch(avro: &Avro, branches: &[TypeId], members: &str) -> bool {
 /// Whether encoding `bare`, the JSON of the branch at `position`, might select another branch.
 fn is_ambiguous(avro: &Avro, branches: &[TypeId], position: usize, bare: &str) -> bool {
     let kind = |branch: &TypeId| &avro.types[*branch];
-    let own = kind(&branches[position]);
+    let written_type = kind(&branches[position]);
     if let Some(members) = bare.strip_prefix('{') {
         // Encoding an object again would make nested unions quadratic, so its keys decide.
 
         let other_branches =
-            if matches!(own, Type::Fixed { .. }) { branches } else { &branches[..position] };
+            if matches!(written_type, Type::Fixed { .. }) { branches } else { &branches[..position] };
         return names_branch(avro, branches, members)
-            || other_branches.iter().any(|other_branch| match (kind(other_branch), own) {
+            || other_branches.iter().any(|other_branch| match (kind(other_branch), written_type) {
                 (Type::Record { index, .. }, Type::Record { fields, .. }) => {
                     fields.iter().all(|field| index.contains_key(&field.name))
                 }
                 (Type::Fixed { meaning: Binary::Duration, name, .. }, Type::Fixed { .. }) => {
-                    name.full != own.label()
+                    name.full != written_type.label()
                 }
                 (other_branch, _) => matches!(other_branch, Type::Record { .. } | Type::Map(_)),
             });
     }
-    let alone = branches.iter().filter(|branch| !matches!(kind(branch), Type::Null)).count() == 1;
-    if alone || matches!(own, Type::Null | Type::Boolean | Type::Array(_)) {
+    let is_only_branch = branches.iter().filter(|branch| !matches!(kind(branch), Type::Null)).count() == 1;
+    if is_only_branch || matches!(written_type, Type::Null | Type::Boolean | Type::Array(_)) {
         return false;
     }
     let mut encoder = Encoder::new(avro, bare.len());

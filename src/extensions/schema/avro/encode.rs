@@ -7,7 +7,7 @@ use crate::document::{Node, Value};
 use crate::error::{Error, Mismatch, quoted};
 use crate::limits::{DEPTH_MAX, OUTPUT_BYTES_MAX, VALUES_PER_BYTE};
 use crate::source::Guid;
-use crate::value::{Encoded, parse_float, parse_integer, survives_as};
+use crate::value::{Encoded, parse_float, parse_integer, round_trips_as};
 use crate::wire::{read_zigzag, write_zigzag};
 use base64::Engine;
 use base64::engine::general_purpose::{STANDARD_NO_PAD, URL_SAFE_NO_PAD};
@@ -16,7 +16,7 @@ use std::collections::BTreeMap;
 
 /// The steps that encoding a JSON value may take whatever its size. Defaults and the union branches
 /// that are tried count too.
-const ENCODE_STEPS_FREE: usize = 200_000;
+const ENCODE_STEPS_BASE: usize = 200_000;
 
 /// How JSON stands for Avro values.
 #[derive(Clone, Copy, PartialEq)]
@@ -40,7 +40,7 @@ pub(super) struct Encoder<'a> {
     steps_left: usize,
     depth: usize,
     /// Counts the fields that the input lacked.
-    filled: usize,
+    filled_fields: usize,
     /// The first value that is probably a mistake.
     warning: Option<Mismatch>,
 }
@@ -48,8 +48,8 @@ pub(super) struct Encoder<'a> {
 impl<'a> Encoder<'a> {
     /// An encoder with the budget for a JSON text of this length.
     pub(super) fn new(avro: &'a Avro, json_bytes: usize) -> Encoder<'a> {
-        let steps_left = ENCODE_STEPS_FREE + json_bytes * VALUES_PER_BYTE;
-        Encoder { avro, out: Vec::new(), steps_left, depth: 0, filled: 0, warning: None }
+        let steps_left = ENCODE_STEPS_BASE + json_bytes * VALUES_PER_BYTE;
+        Encoder { avro, out: Vec::new(), steps_left, depth: 0, filled_fields: 0, warning: None }
     }
 
     /// The bytes that were written.
@@ -124,7 +124,7 @@ impl<'a> Encoder<'a> {
         }
         let natural = notation == Notation::Natural;
         for (field, given) in fields.iter().zip(given) {
-            self.filled += usize::from(natural && given.is_none());
+            self.filled_fields += usize::from(natural && given.is_none());
             let had_warning = self.warning.is_some();
             let result = match (given, &field.default) {
                 (Some(value), _) => self.value(field.kind, value, notation),
@@ -219,24 +219,24 @@ impl<'a> Encoder<'a> {
         }
         candidates.sort_by_key(|&(rank, at, _)| (rank, at));
         let start = self.out.len();
-        let filled = self.filled;
+        let filled_fields = self.filled_fields;
         let had_warning = self.warning.is_some();
-        let mut closest: Option<Mismatch> = None;
+        let mut deepest_mismatch: Option<Mismatch> = None;
         let is_record = |at: usize| matches!(self.avro.types[branches[at]], Type::Record { .. });
         let has_several_records =
             candidates.iter().filter(|candidate| candidate.0 > 0 && is_record(candidate.1)).count()
                 > 1;
-        let mut partial = Vec::new();
+        let mut partial_matches = Vec::new();
         for &(rank, at, value) in &candidates {
-            if !partial.is_empty() && !is_record(at) {
+            if !partial_matches.is_empty() && !is_record(at) {
                 continue;
             }
             write_zigzag(&mut self.out, at as i64);
             match self.value(branches[at], value, notation) {
                 Ok(())
-                    if has_several_records && rank > 0 && is_record(at) && self.filled > filled =>
+                    if has_several_records && rank > 0 && is_record(at) && self.filled_fields > filled_fields =>
                 {
-                    partial.push((
+                    partial_matches.push((
                         at,
                         self.out.split_off(start),
                         self.warning.take_if(|_| !had_warning),
@@ -245,27 +245,27 @@ impl<'a> Encoder<'a> {
                 Ok(()) => return Ok(at),
                 Err(mismatch) if mismatch.fatal => return Err(mismatch),
                 Err(mismatch)
-                    if closest.as_ref().is_some_and(|c| c.depth() >= mismatch.depth()) => {}
-                Err(mismatch) => closest = Some(mismatch),
+                    if deepest_mismatch.as_ref().is_some_and(|c| c.depth() >= mismatch.depth()) => {}
+                Err(mismatch) => deepest_mismatch = Some(mismatch),
             }
             self.out.truncate(start);
-            self.filled = filled;
+            self.filled_fields = filled_fields;
             self.warning.take_if(|_| !had_warning);
         }
-        if partial.len() > 1 {
+        if partial_matches.len() > 1 {
             let labels = self
                 .avro
-                .labels(&partial.iter().map(|candidate| branches[candidate.0]).collect::<Vec<_>>());
+                .labels(&partial_matches.iter().map(|candidate| branches[candidate.0]).collect::<Vec<_>>());
             return Err(Mismatch::limit(format!(
                 "the object is ambiguous: it fits each of {labels}; write {{\"TYPE\": value}}"
             )));
         }
-        if let Some((at, bytes, warning)) = partial.pop() {
+        if let Some((at, bytes, warning)) = partial_matches.pop() {
             self.out.extend(bytes);
-            (self.filled, self.warning) = (filled + 1, self.warning.take().or(warning));
+            (self.filled_fields, self.warning) = (filled_fields + 1, self.warning.take().or(warning));
             return Ok(at);
         }
-        Err(closest.filter(|c| candidates.len() == 1 || c.depth() > 0).unwrap_or_else(|| {
+        Err(deepest_mismatch.filter(|c| candidates.len() == 1 || c.depth() > 0).unwrap_or_else(|| {
             let labels = self.avro.labels(branches);
             Mismatch::new(format!("{} fits no branch of the union {labels}", node.describe()))
         }))
@@ -354,8 +354,8 @@ fn rank(kind: &Type, node: &Node, has_decimal: bool) -> Option<u8> {
         | (Value::Object(_), Type::Record { .. } | Type::Map(_)) => 1,
         (Value::Object(_), Type::Fixed { meaning: Binary::Duration, .. }) => 2,
         (Value::Number(_), Type::Int(None) | Type::Long(None)) if node.as_i64().is_some() => 1,
-        (Value::Number(text), Type::Double) if has_decimal && !survives_as::<f64>(text) => 5,
-        (Value::Number(text), Type::Float) if has_decimal && !survives_as::<f32>(text) => 6,
+        (Value::Number(text), Type::Double) if has_decimal && !round_trips_as::<f64>(text) => 5,
+        (Value::Number(text), Type::Float) if has_decimal && !round_trips_as::<f32>(text) => 6,
         (Value::Number(_), Type::Double) => 2,
         (Value::Number(_), Type::Float) => 3,
         (Value::Number(_), Type::Int(_) | Type::Long(_)) => 4,

@@ -143,13 +143,13 @@ impl Temporal {
         const USUAL_SECONDS: std::ops::Range<i64> = 1_000_000_000..4_102_444_800;
         match self {
             Temporal::Timestamp(digits) | Temporal::LocalTimestamp(digits) => {
-                let meant = [0, 3, 6, 9].into_iter().find(|meant| {
-                    *meant != digits && USUAL_SECONDS.contains(&(value / 10i64.pow(*meant)))
+                let likely_digits = [0, 3, 6, 9].into_iter().find(|likely_digits| {
+                    *likely_digits != digits && USUAL_SECONDS.contains(&(value / 10i64.pow(*likely_digits)))
                 })?;
                 let read = self.format(value).unwrap_or_else(|| "far in the future".to_owned());
                 Some(format!(
                     "timestamp {value} looks like {}, but is read as {}: {read}",
-                    unit(meant),
+                    unit(likely_digits),
                     unit(digits)
                 ))
             }
@@ -226,7 +226,7 @@ impl Temporal {
         }
     }
 
-    /// The expected form, for a message.
+    /// Describes the expected form for an error message.
     pub fn example(self) -> &'static str {
         match self {
             Temporal::Date => "a date such as \"2026-01-31\"",

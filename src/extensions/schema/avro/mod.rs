@@ -18,14 +18,14 @@ pub(super) use model::Avro;
 pub use model::Temporal;
 
 use super::WorkBudget;
-use super::cells::{Column, Empty, Fields, Kind};
-use super::compatibility::Findings;
+use super::cells::{Column, EmptyCell, Fields, Kind};
+use super::compatibility::Comparison;
 use super::document::Node;
 use super::value::{Encoded, Json};
 use model::{Binary, Type};
 
 use super::error::Error;
-use super::source::{Dependency, Printed};
+use super::source::{Dependency, StoredTexts};
 
 /// The full names that a text uses, but does not define.
 pub(super) fn imports(text: &str) -> Vec<String> {
@@ -38,13 +38,13 @@ impl Avro {
         text: &str,
         dependencies: &[Dependency],
         strict: bool,
-    ) -> Result<(Avro, Printed), Error> {
+    ) -> Result<(Avro, StoredTexts), Error> {
         let mut parser = parse::Parser::default();
         for dependency in dependencies {
             parser.add(&dependency.text, false).map_err(|e| e.in_reference(&dependency.name))?;
         }
         let root = parser.add(text, strict)?;
-        let printed = Printed::new(&print::print(&root, false), &print::print(&root, true))?;
+        let printed = StoredTexts::new(&print::print(&root, false), &print::print(&root, true))?;
         Ok((parser.finish(), printed))
     }
 
@@ -77,8 +77,8 @@ impl Avro {
     }
 
     /// Whether this schema reads all data of `writer`.
-    pub(super) fn reads(&self, writer: &Avro, findings: &mut Findings) -> bool {
-        resolution::reads(self, writer, findings)
+    pub(super) fn can_read(&self, writer: &Avro, comparison: &mut Comparison) -> bool {
+        resolution::can_read(self, writer, comparison)
     }
 }
 
@@ -120,10 +120,10 @@ impl Fields for Avro {
             })
         });
         let empty = match &self.types[*id] {
-            _ if self.branches(id).any(|kind| matches!(kind, Type::Null)) => Empty::Null,
-            Type::String { uuid: false } | Type::Bytes(Binary::Plain) => Empty::Text,
-            _ if has_default => Empty::Absent,
-            _ => Empty::Text,
+            _ if self.branches(id).any(|kind| matches!(kind, Type::Null)) => EmptyCell::Null,
+            Type::String { uuid: false } | Type::Bytes(Binary::Plain) => EmptyCell::Text,
+            _ if has_default => EmptyCell::Absent,
+            _ => EmptyCell::Text,
         };
         Some(Column { kind: kinds.min().unwrap_or(Kind::Text), empty, is_named: true })
     }

@@ -149,7 +149,7 @@ impl Avro {
             .or_else(|| types().position(|branch| branch.name().is_some_and(|n| n.short() == key)))
     }
 
-    /// The branches of a union, for a message.
+    /// Lists the branches of a union for an error message.
     pub(super) fn labels(&self, branches: &[TypeId]) -> String {
         let labels: Vec<&str> = branches.iter().take(8).map(|&b| self.types[b].label()).collect();
         let more = if branches.len() > labels.len() { ", ..." } else { "" };

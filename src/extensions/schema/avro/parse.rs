@@ -19,15 +19,15 @@ pub(super) struct Parser {
     /// The first type of the current document.
     first: TypeId,
     strict: bool,
-    warnings: Vec<Fault>,
+    warnings: Vec<ErrorAt>,
     /// If present, unknown names are collected here, and are no error.
     undefined: Option<BTreeSet<String>>,
 }
 
 const NAME_RULE: &str = "use ASCII letters, digits and _, and do not start with a digit";
 
-/// The offset of a fault, and its cause.
-type Fault = (usize, String);
+/// The byte offset of an error in the schema's text, and its cause.
+type ErrorAt = (usize, String);
 
 impl Parser {
     /// Adds the types of one document, which becomes the root. Returns its JSON.
@@ -64,7 +64,7 @@ impl Parser {
         self.avro.types.len() - 1
     }
 
-    fn schema(&mut self, node: &Node, namespace: &str) -> Result<TypeId, Fault> {
+    fn schema(&mut self, node: &Node, namespace: &str) -> Result<TypeId, ErrorAt> {
         let id = self.kind(node, namespace)?;
         self.warnings.extend(
             logical::ignored_in_type(node, &self.avro.types[id]).map(|cause| (node.at, cause)),
@@ -72,7 +72,7 @@ impl Parser {
         Ok(id)
     }
 
-    fn kind(&mut self, node: &Node, namespace: &str) -> Result<TypeId, Fault> {
+    fn kind(&mut self, node: &Node, namespace: &str) -> Result<TypeId, ErrorAt> {
         let keyword = match &node.value {
             Value::String(name) => return self.named(name, node, namespace),
             Value::Array(branches) => return self.union(branches, namespace),
@@ -91,7 +91,7 @@ impl Parser {
     }
 
     /// A primitive type, or one that was defined earlier.
-    fn named(&mut self, name: &str, node: &Node, namespace: &str) -> Result<TypeId, Fault> {
+    fn named(&mut self, name: &str, node: &Node, namespace: &str) -> Result<TypeId, ErrorAt> {
         if let Some(primitive) = logical::primitive(name, node) {
             return Ok(self.push(primitive));
         }
@@ -127,7 +127,7 @@ impl Parser {
         })
     }
 
-    fn union(&mut self, nodes: &[Node], namespace: &str) -> Result<TypeId, Fault> {
+    fn union(&mut self, nodes: &[Node], namespace: &str) -> Result<TypeId, ErrorAt> {
         let mut branches = Vec::new();
         let mut labels = BTreeSet::new();
         for node in nodes {
@@ -145,7 +145,7 @@ impl Parser {
     }
 
     /// Reserves the name of `node` for the next type.
-    fn define(&mut self, node: &Node, enclosing: &str) -> Result<Name, Fault> {
+    fn define(&mut self, node: &Node, enclosing: &str) -> Result<Name, ErrorAt> {
         text(node, "name", "a record, enum or fixed")?;
         let (namespace, short) = defined_name(node, enclosing);
         let full = full_name((namespace, short));
@@ -169,7 +169,7 @@ impl Parser {
         Ok(Name { full, aliases })
     }
 
-    fn record(&mut self, node: &Node, enclosing: &str) -> Result<TypeId, Fault> {
+    fn record(&mut self, node: &Node, enclosing: &str) -> Result<TypeId, ErrorAt> {
         let list = member(node, "fields", "a record")?;
         let nodes = list.as_array().ok_or((list.at, "\"fields\" must be an array".to_owned()))?;
         let mut index = BTreeMap::new();
@@ -198,7 +198,7 @@ impl Parser {
         Ok(id)
     }
 
-    fn field(&mut self, node: &Node, namespace: &str) -> Result<Field, Fault> {
+    fn field(&mut self, node: &Node, namespace: &str) -> Result<Field, ErrorAt> {
         let kind = self.schema(member(node, "type", "a field")?, namespace)?;
         self.warnings.extend(
             logical::ignored_in_field(node, self.avro.branches(&kind))
@@ -219,7 +219,7 @@ impl Parser {
         })
     }
 
-    fn enumeration(&mut self, node: &Node, enclosing: &str) -> Result<TypeId, Fault> {
+    fn enumeration(&mut self, node: &Node, enclosing: &str) -> Result<TypeId, ErrorAt> {
         member(node, "symbols", "an enum")?;
         let symbols = strings(node, "symbols")?;
         let index: BTreeMap<String, usize> = symbols.iter().cloned().zip(0..).collect();
@@ -235,7 +235,7 @@ impl Parser {
         Ok(self.push(Type::Enum { name, symbols, index, has_default }))
     }
 
-    fn fixed(&mut self, node: &Node, enclosing: &str) -> Result<TypeId, Fault> {
+    fn fixed(&mut self, node: &Node, enclosing: &str) -> Result<TypeId, ErrorAt> {
         let size = member(node, "size", "a fixed")?;
         let size = size
             .as_i64()
@@ -248,7 +248,7 @@ impl Parser {
 
     /// Checks the defaults of fields. It runs last, because a default can be a value of the record
     /// that is being defined.
-    fn check_defaults(&self, text_bytes: usize) -> Result<(), Fault> {
+    fn check_defaults(&self, text_bytes: usize) -> Result<(), ErrorAt> {
         let mut encoder = Encoder::new(&self.avro, text_bytes);
         for kind in &self.avro.types[self.first..] {
             let Type::Record { fields, .. } = kind else { continue };
@@ -292,11 +292,11 @@ fn check_symbols(symbols: &[String], index: &BTreeMap<String, usize>) -> Result<
     Ok(())
 }
 
-fn member<'a>(node: &'a Node, key: &str, owner: &str) -> Result<&'a Node, Fault> {
+fn member<'a>(node: &'a Node, key: &str, owner: &str) -> Result<&'a Node, ErrorAt> {
     node.get(key).ok_or_else(|| (node.at, format!("{owner} needs \"{key}\"")))
 }
 
-fn text<'a>(node: &'a Node, key: &str, owner: &str) -> Result<&'a str, Fault> {
+fn text<'a>(node: &'a Node, key: &str, owner: &str) -> Result<&'a str, ErrorAt> {
     let value = member(node, key, owner)?;
     value.as_str().ok_or_else(|| {
         (value.at, format!("\"{key}\" of {owner} must be a string, not {}", value.describe()))
@@ -304,7 +304,7 @@ fn text<'a>(node: &'a Node, key: &str, owner: &str) -> Result<&'a str, Fault> {
 }
 
 /// An optional array of strings.
-fn strings(node: &Node, key: &str) -> Result<Vec<String>, Fault> {
+fn strings(node: &Node, key: &str) -> Result<Vec<String>, ErrorAt> {
     let Some(list) = node.get(key) else { return Ok(Vec::new()) };
     list.as_array()
         .and_then(|items| items.iter().map(|item| item.as_str().map(str::to_owned)).collect())

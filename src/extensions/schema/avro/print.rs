@@ -81,13 +81,13 @@ impl Printer {
     fn field(&self, node: &Node, namespace: &str) -> Node {
         let mut out = Members::from_iter(string(node, "name"));
         let kind = node.get("type").map(|kind| self.schema(kind, namespace));
-        let floating = kind.as_ref().is_some_and(|kind| {
+        let is_float = kind.as_ref().is_some_and(|kind| {
             matches!(kind.get("type").unwrap_or(kind).as_str(), Some("float" | "double"))
         });
         out.extend(kind.map(|kind| member("type", kind)));
         out.extend(string(node, "doc"));
         if let Some(default) = node.get("default") {
-            let number = default.as_str().filter(|_| floating).and_then(|text| text.parse().ok());
+            let number = default.as_str().filter(|_| is_float).and_then(|text| text.parse().ok());
             out.push(member("default", number.map_or_else(|| self.value(default), java_double)));
         }
         let order = node.get("order").and_then(Node::as_str).map(str::to_ascii_lowercase);
@@ -109,9 +109,9 @@ impl Printer {
     }
 
     fn properties(&self, node: &Node, reserved: &[&str]) -> Members {
-        let own = node.members().iter().filter(|(key, _)| !reserved.contains(&key.as_str()));
+        let declared = node.members().iter().filter(|(key, _)| !reserved.contains(&key.as_str()));
         let mut properties: Members =
-            own.map(|(key, value)| member(key, self.value(value))).collect();
+            declared.map(|(key, value)| member(key, self.value(value))).collect();
         if self.normalize {
             properties.sort_by(|a, b| a.0.cmp(&b.0));
         }
@@ -137,7 +137,7 @@ impl Printer {
 /// The shortest spelling of a type's name within `namespace`.
 fn relative(name: &str, namespace: &str) -> String {
     match split_name(name, namespace) {
-        (own, short) if own == namespace && !PRIMITIVES.contains(&short) => short.to_owned(),
+        (declared, short) if declared == namespace && !PRIMITIVES.contains(&short) => short.to_owned(),
         parts => full_name(parts),
     }
 }

@@ -3,19 +3,19 @@
 
 use super::logical::meaning;
 use super::model::{Avro, Field, Type, TypeId};
-use crate::compatibility::Findings;
+use crate::compatibility::Comparison;
 use crate::error::quoted;
 use std::collections::BTreeMap;
 
-/// Whether the schemas are compatible. The reasons go to `findings`.
-pub(super) fn reads(reader: &Avro, writer: &Avro, findings: &mut Findings) -> bool {
-    Resolution { reader, writer, findings, results: BTreeMap::new() }.pair(reader.root, writer.root)
+/// Whether the schemas are compatible. The reasons go to `comparison`.
+pub(super) fn can_read(reader: &Avro, writer: &Avro, comparison: &mut Comparison) -> bool {
+    Resolution { reader, writer, comparison, results: BTreeMap::new() }.compare_cached(reader.root, writer.root)
 }
 
 struct Resolution<'a> {
     reader: &'a Avro,
     writer: &'a Avro,
-    findings: &'a mut Findings,
+    comparison: &'a mut Comparison,
     /// The result for each pair of reader and writer types. A pair that is still being compared
     /// counts as compatible, which ends recursion.
     results: BTreeMap<(TypeId, TypeId), bool>,
@@ -60,76 +60,76 @@ fn describe(kind: &Type) -> String {
 }
 
 impl Resolution<'_> {
-    fn pair(&mut self, reader: TypeId, writer: TypeId) -> bool {
+    fn compare_cached(&mut self, reader: TypeId, writer: TypeId) -> bool {
         if let Some(&result) = self.results.get(&(reader, writer)) {
             return result;
         }
-        if !self.findings.descend() {
+        if !self.comparison.descend() {
             return false;
         }
         self.results.insert((reader, writer), true);
         let result = self.compare(reader, writer);
         self.results.insert((reader, writer), result);
-        self.findings.ascend();
+        self.comparison.ascend();
         result
     }
 
-    fn within(&mut self, name: &str, reader: TypeId, writer: TypeId) -> bool {
-        self.findings.enter(name);
-        let result = self.pair(reader, writer);
-        self.findings.leave();
+    fn compare_at(&mut self, name: &str, reader: TypeId, writer: TypeId) -> bool {
+        self.comparison.enter(name);
+        let result = self.compare_cached(reader, writer);
+        self.comparison.leave();
         result
     }
 
     fn compare(&mut self, reader_id: TypeId, writer_id: TypeId) -> bool {
         let reader = &self.reader.types[reader_id];
         let writer = &self.writer.types[writer_id];
-        let reads = self.findings.reader;
-        let wrote = self.findings.writer;
+        let reader_name = self.comparison.reader;
+        let writer_name = self.comparison.writer;
         if corresponds(reader, writer)
             && let Some(effect) = alteration(reader, writer)
         {
-            let [own, written] =
+            let [read_as, written] =
                 [reader, writer].map(|kind| meaning(kind).unwrap_or_else(|| describe(kind)));
-            self.findings
-                .alters(format_args!("{written} in {wrote} is read as {own} in {reads}, {effect}"));
+            self.comparison
+                .record_alteration(format_args!("{written} in {writer_name} is read as {read_as} in {reader_name}, {effect}"));
         }
         match (reader, writer) {
             (_, Type::Union(branches)) => {
-                branches.iter().fold(true, |all, &branch| self.pair(reader_id, branch) & all)
+                branches.iter().fold(true, |all, &branch| self.compare_cached(reader_id, branch) & all)
             }
             (Type::Union(branches), _) => self.any_branch(branches, writer_id),
             _ if !corresponds(reader, writer) => {
                 let renamed = reader.keyword() == writer.keyword();
-                self.findings.refuse(format_args!(
-                    "{} in {reads} cannot read {} in {wrote}{}",
+                self.comparison.record_incompatible(format_args!(
+                    "{} in {reader_name} cannot read {} in {writer_name}{}",
                     describe(reader),
                     describe(writer),
                     if renamed { "; keep the name, or add an alias" } else { "" }
                 ))
             }
             (Type::Array(reader), Type::Array(writer)) | (Type::Map(reader), Type::Map(writer)) => {
-                self.within("[]", *reader, *writer)
+                self.compare_at("[]", *reader, *writer)
             }
             (Type::Fixed { name, size, .. }, Type::Fixed { size: written, .. }) => {
                 size == written
-                    || self.findings.refuse(format_args!(
-                        "fixed {} has {size} bytes in {reads}, but {written} in {wrote}",
+                    || self.comparison.record_incompatible(format_args!(
+                        "fixed {} has {size} bytes in {reader_name}, but {written} in {writer_name}",
                         name.full
                     ))
             }
             (Type::Enum { name, index, has_default: false, .. }, Type::Enum { symbols, .. }) => {
-                self.findings.spend(symbols.len());
-                let lost = symbols.iter().filter(|symbol| !index.contains_key(*symbol));
-                let lost: Vec<String> = lost.take(10).map(|symbol| quoted(symbol)).collect();
-                lost.is_empty()
-                    || self.findings.refuse(format_args!(
-                        "enum {} in {reads} lacks {}, and has no default symbol",
+                self.comparison.spend(symbols.len());
+                let missing = symbols.iter().filter(|symbol| !index.contains_key(*symbol));
+                let missing: Vec<String> = missing.take(10).map(|symbol| quoted(symbol)).collect();
+                missing.is_empty()
+                    || self.comparison.record_incompatible(format_args!(
+                        "enum {} in {reader_name} lacks {}, and has no default symbol",
                         name.full,
-                        lost.join(", ")
+                        missing.join(", ")
                     ))
             }
-            (_, Type::Enum { symbols, .. }) => self.findings.spend(symbols.len()),
+            (_, Type::Enum { symbols, .. }) => self.comparison.spend(symbols.len()),
             (Type::Record { fields, .. }, Type::Record { fields: written, index, .. }) => {
                 fields.iter().fold(true, |all, field| self.field(field, written, index) & all)
             }
@@ -138,58 +138,58 @@ impl Resolution<'_> {
     }
 
     fn any_branch(&mut self, branches: &[TypeId], writer_id: TypeId) -> bool {
-        if !self.findings.spend(branches.len() / 4) {
+        if !self.comparison.spend(branches.len() / 4) {
             return false;
         }
         let writer = &self.writer.types[writer_id];
-        let mark = self.findings.mark();
+        let mark = self.comparison.mark();
         let mut tried = false;
         // A reader prefers the writer's own type to a promotion.
-        let same =
+        let same_type =
             branches.iter().find(|&&branch| self.reader.types[branch].label() == writer.label());
-        for &branch in same.into_iter().chain(branches) {
+        for &branch in same_type.into_iter().chain(branches) {
             if corresponds(&self.reader.types[branch], writer) {
                 tried = true;
-                if self.pair(branch, writer_id) {
-                    self.findings.retract(mark);
+                if self.compare_cached(branch, writer_id) {
+                    self.comparison.discard_messages_since(mark);
                     return true;
                 }
             }
         }
-        let reads = self.findings.reader;
-        let wrote = self.findings.writer;
+        let reader_name = self.comparison.reader;
+        let writer_name = self.comparison.writer;
         !tried
-            && self.findings.refuse(format_args!(
-                "the union {} in {reads} has no branch for {} in {wrote}",
+            && self.comparison.record_incompatible(format_args!(
+                "the union {} in {reader_name} has no branch for {} in {writer_name}",
                 self.reader.labels(branches),
                 describe(writer)
             ))
     }
 
     fn field(&mut self, field: &Field, written: &[Field], index: &BTreeMap<String, usize>) -> bool {
-        if !self.findings.spend(1 + field.aliases.len()) {
+        if !self.comparison.spend(1 + field.aliases.len()) {
             return false;
         }
         let names = std::iter::once(&field.name).chain(&field.aliases);
         let mut matches = names.filter_map(|name| index.get(name));
-        let reads = self.findings.reader;
-        let wrote = self.findings.writer;
-        self.findings.enter(&field.name);
+        let reader_name = self.comparison.reader;
+        let writer_name = self.comparison.writer;
+        self.comparison.enter(&field.name);
         let result = match matches.next() {
             // Java also counts an alias that repeats the field's name.
-            Some(_) if matches.next().is_some() => self.findings.refuse(format_args!(
-                "more than one of the field's name and aliases in {reads} is a field of {wrote}; \
+            Some(_) if matches.next().is_some() => self.comparison.record_incompatible(format_args!(
+                "more than one of the field's name and aliases in {reader_name} is a field of {writer_name}; \
                  remove an alias"
             )),
-            Some(&position) => self.pair(field.kind, written[position].kind),
+            Some(&position) => self.compare_cached(field.kind, written[position].kind),
             None => {
                 field.default.is_some()
-                    || self.findings.refuse(format_args!(
-                        "the field has no default in {reads}, and is missing from {wrote}"
+                    || self.comparison.record_incompatible(format_args!(
+                        "the field has no default in {reader_name}, and is missing from {writer_name}"
                     ))
             }
         };
-        self.findings.leave();
+        self.comparison.leave();
         result
     }
 }

@@ -2,19 +2,19 @@
 
 use super::logical::DURATION_PARTS;
 use super::model::{Avro, Binary, Temporal, Type, TypeId};
-use crate::shape::{Descent, Shape};
+use crate::shape::{ShapeBuilder, Shape};
 
 impl Avro {
-    pub(crate) fn shape(&self, descent: &mut Descent) -> Shape {
-        self.shape_of(self.root, descent)
+    pub(crate) fn shape(&self, builder: &mut ShapeBuilder) -> Shape {
+        self.shape_of(self.root, builder)
     }
 
-    fn shape_of(&self, id: TypeId, descent: &mut Descent) -> Shape {
+    fn shape_of(&self, id: TypeId, builder: &mut ShapeBuilder) -> Shape {
         if let Type::Union(branches) = &self.types[id] {
             let mut others =
                 branches.iter().filter(|branch| !matches!(self.types[**branch], Type::Null));
             if let (Some(&only), None) = (others.next(), others.next()) {
-                return match self.shape_of(only, descent) {
+                return match self.shape_of(only, builder) {
                     object @ (Shape::Record { .. } | Shape::Map(..)) => {
                         Shape::Labelled(self.types[only].label().to_owned(), Box::new(object))
                     }
@@ -22,10 +22,10 @@ impl Avro {
                 };
             }
         }
-        descent.enter(id.to_string(), &|descent| self.describe(&self.types[id], descent))
+        builder.enter(id.to_string(), &|builder| self.describe(&self.types[id], builder))
     }
 
-    fn describe(&self, kind: &Type, descent: &mut Descent) -> Shape {
+    fn describe(&self, kind: &Type, builder: &mut ShapeBuilder) -> Shape {
         match kind {
             Type::Null | Type::Union(_) => Shape::Json,
             Type::Boolean => Shape::Boolean,
@@ -50,14 +50,14 @@ impl Avro {
                     false,
                 ),
             },
-            Type::Array(item) => Shape::List(Box::new(self.shape_of(*item, descent))),
+            Type::Array(item) => Shape::List(Box::new(self.shape_of(*item, builder))),
             Type::Map(value) => {
-                Shape::Map(Box::new(Shape::String), Box::new(self.shape_of(*value, descent)))
+                Shape::Map(Box::new(Shape::String), Box::new(self.shape_of(*value, builder)))
             }
             Type::Record { fields, .. } => {
                 let fields = fields
                     .iter()
-                    .map(|field| (field.name.clone(), self.shape_of(field.kind, descent)));
+                    .map(|field| (field.name.clone(), self.shape_of(field.kind, builder)));
                 Shape::record(fields.collect(), false)
             }
         }

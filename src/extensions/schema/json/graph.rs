@@ -7,11 +7,11 @@ use jsonschema::{Draft, Registry};
 use serde_json::{Map, Value};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Length of a chain of JSON subschemas that apply to the same value (`$ref`, `allOf`, ...).
+/// The longest chain of subschemas that apply to the same value (`$ref`, `allOf`, ...).
 pub(crate) const SUBSCHEMA_CHAIN_MAX: usize = 32;
-/// JSON subschemas that may apply to one value, counting repeats.
+/// The most subschemas that may apply to one value, counting repeats.
 const SUBSCHEMAS_PER_VALUE_MAX: usize = 20_000;
-/// Distinct patterns in a JSON Schema.
+/// The most distinct patterns in a JSON Schema.
 const PATTERNS_MAX: usize = 500;
 
 /// An index into [`Graph::nodes`].
@@ -113,8 +113,8 @@ impl Node {
 
     /// Whether it restricts values by other means than `allOf`, `anyOf` and `oneOf`.
     pub(super) fn has_own_keywords(&self) -> bool {
-        let own = |keyword: &&str| !["allOf", "anyOf", "oneOf"].contains(keyword);
-        !self.constraints.is_empty() || !self.maps.is_empty() || self.lists.keys().any(own)
+        let is_own_keyword = |keyword: &&str| !["allOf", "anyOf", "oneOf"].contains(keyword);
+        !self.constraints.is_empty() || !self.maps.is_empty() || self.lists.keys().any(is_own_keyword)
     }
 
     fn in_place(&self) -> impl Iterator<Item = NodeId> {
@@ -303,8 +303,8 @@ fn charge_copy(value: &Value, budget: &mut usize) -> Option<()> {
 }
 
 fn constraints(schema: &Value) -> Map<String, Value> {
-    let found = |keyword: &str| Some((keyword.to_owned(), schema.get(keyword)?.clone()));
-    let mut constraints: Map<_, _> = CONSTRAINTS.into_iter().filter_map(found).collect();
+    let constraint_of = |keyword: &str| Some((keyword.to_owned(), schema.get(keyword)?.clone()));
+    let mut constraints: Map<_, _> = CONSTRAINTS.into_iter().filter_map(constraint_of).collect();
     for (exclusive, bound) in [("exclusiveMinimum", "minimum"), ("exclusiveMaximum", "maximum")] {
         // Draft 4 has a flag beside the bound.
         if let Some(flag) = constraints.get(exclusive).and_then(Value::as_bool) {

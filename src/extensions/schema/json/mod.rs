@@ -9,11 +9,11 @@ mod shape;
 mod walk;
 
 use super::WorkBudget;
-use super::cells::{Column, Empty, Fields, Kind};
-use super::compatibility::{Findings, Policy};
+use super::cells::{Column, EmptyCell, Fields, Kind};
+use super::compatibility::{Comparison, Policy};
 use super::document::{self, Node};
 use super::error::{Error, Mismatch, cause, quoted};
-use super::source::{Dependency, Printed};
+use super::source::{Dependency, StoredTexts};
 use super::text::position;
 use crate::limits::DEPTH_MAX;
 use graph::Graph;
@@ -23,13 +23,15 @@ use serde_json::Value;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// JSON subschemas that are being evaluated at once: the payload's depth times the longest chain.
+/// The most subschemas that are evaluated at once: the payload's depth times the longest chain.
 const SUBSCHEMA_STACK_MAX: usize = 500;
-/// Steps of finding out why a JSON payload is invalid. Beyond that, it is refused without a cause.
+/// The most steps spent on explaining why a payload is invalid. Beyond that, it is refused without
+/// a cause.
 const EXPLAIN_STEPS_MAX: usize = 200_000;
-/// Bytes of one compiled pattern.
+/// The most bytes of one compiled pattern.
 const PATTERN_BYTES_MAX: usize = 2 * 1024 * 1024;
-/// Backtracking steps of a pattern with look-around or back references. Others take linear time.
+/// The most backtracking steps of a pattern with look-around or back references. Other patterns
+/// take linear time.
 const PATTERN_BACKTRACKS_MAX: usize = 10_000;
 
 /// The address of a schema without `$id`. Nothing is ever fetched from it.
@@ -54,9 +56,9 @@ enum Leniency {
 
 /// The schemas that a request declared: the only place where a `$ref` is looked up.
 #[derive(Clone)]
-struct Declared(Arc<Vec<(String, Value)>>);
+struct DeclaredReferences(Arc<Vec<(String, Value)>>);
 
-impl Retrieve for Declared {
+impl Retrieve for DeclaredReferences {
     fn retrieve(
         &self,
         uri: &Uri<String>,
@@ -67,8 +69,8 @@ impl Retrieve for Declared {
             let tail = name.trim_end_matches('#').trim_start_matches(['.', '/']);
             uri.strip_suffix(tail).is_some_and(|head| head.is_empty() || head.ends_with('/'))
         };
-        let found = self.0.iter().filter(|(name, _)| fits(name)).max_by_key(|(name, _)| name.len());
-        Ok(found.ok_or("no reference has this name")?.1.clone())
+        let best_match = self.0.iter().filter(|(name, _)| fits(name)).max_by_key(|(name, _)| name.len());
+        Ok(best_match.ok_or("no reference has this name")?.1.clone())
     }
 }
 
@@ -105,15 +107,15 @@ fn read(text: &str) -> Result<(Node, Value, Draft), Error> {
 pub(super) fn imports(text: &str) -> Vec<String> {
     let Ok((_, root, draft)) = read(text) else { return Vec::new() };
     let mut names = BTreeSet::new();
-    let mut own = BTreeSet::from([""]);
+    let mut defined_ids = BTreeSet::from([""]);
     let mut pending = vec![&root];
     while let Some(schema) = pending.pop() {
         let address = |key| schema.get(key)?.as_str()?.split('#').next();
         names.extend(address("$ref").filter(|name| !name.contains("//json-schema.org/")));
-        own.extend(address("$id"));
+        defined_ids.extend(address("$id"));
         pending.extend(draft.subresources_of(schema));
     }
-    names.difference(&own).map(|name| (*name).to_owned()).collect()
+    names.difference(&defined_ids).map(|name| (*name).to_owned()).collect()
 }
 
 fn unresolved(error: &jsonschema::ReferencingError) -> Error {
@@ -133,7 +135,7 @@ impl JsonSchema {
         text: &str,
         dependencies: &[Dependency],
         strict: bool,
-    ) -> Result<(JsonSchema, Printed), Error> {
+    ) -> Result<(JsonSchema, StoredTexts), Error> {
         Self::build(text, dependencies, Leniency::None).or_else(|error| {
             let leniency = match (strict, dependencies) {
                 (false, _) => Leniency::All,
@@ -148,7 +150,7 @@ impl JsonSchema {
         text: &str,
         dependencies: &[Dependency],
         leniency: Leniency,
-    ) -> Result<(JsonSchema, Printed), Error> {
+    ) -> Result<(JsonSchema, StoredTexts), Error> {
         let (mut root, mut value, draft) = read(text)?;
         if leniency == Leniency::All {
             lenient::remove_ineffective(&mut value, draft);
@@ -161,7 +163,7 @@ impl JsonSchema {
             }
             declared.push((name.clone(), value));
         }
-        let declared = Declared(Arc::new(declared));
+        let declared = DeclaredReferences(Arc::new(declared));
         let registry = Registry::new()
             .retriever(declared.clone())
             .draft(draft)
@@ -180,13 +182,13 @@ impl JsonSchema {
             .with_pattern_options(patterns)
             .build(&value)
             .map_err(|error| {
-                let node = follow(&root, error.instance_path().as_str());
+                let node = follow_pointer(&root, error.instance_path().as_str());
                 Error::Invalid(format!("{}: {}", position(text, node.at), cause(&error)))
             })?;
         let title = root.get("title").and_then(Node::as_str).map(str::to_owned);
         let plain = root.compact();
         root.sort_keys();
-        let printed = Printed::new(&plain, &root.compact())?;
+        let printed = StoredTexts::new(&plain, &root.compact())?;
         Ok((JsonSchema { validator, graph, title, depth_max }, printed))
     }
 
@@ -234,20 +236,20 @@ impl JsonSchema {
         // The memory budget covers only one tree, and the text is parsed again below.
         drop(value);
         Err(match document::parse(text) {
-            Ok(root) => root.locate(follow(&root, path.as_str()).at, mismatch),
+            Ok(root) => root.locate(follow_pointer(&root, path.as_str()).at, mismatch),
             Err(_) => mismatch,
         }
         .into())
     }
 
     /// Whether this schema accepts all that `writer` does, as far as the rules can tell.
-    pub(super) fn reads(
+    pub(super) fn can_read(
         &self,
         writer: &JsonSchema,
         policy: Policy,
-        findings: &mut Findings,
+        comparison: &mut Comparison,
     ) -> bool {
-        rules::reads(&self.graph, &writer.graph, policy, findings)
+        rules::can_read(&self.graph, &writer.graph, policy, comparison)
     }
 }
 
@@ -296,11 +298,11 @@ impl Fields for JsonSchema {
             () => Kind::Text,
         };
         let empty = if has("null") {
-            Empty::Null
+            EmptyCell::Null
         } else if is_required {
-            Empty::Text
+            EmptyCell::Text
         } else {
-            Empty::Absent
+            EmptyCell::Absent
         };
         Some(Column { kind, empty, is_named })
     }
@@ -346,7 +348,7 @@ fn depth(value: &Value) -> usize {
 }
 
 /// The value at a JSON pointer, or the last one on the way there.
-fn follow<'a>(root: &'a Node, pointer: &str) -> &'a Node {
+fn follow_pointer<'a>(root: &'a Node, pointer: &str) -> &'a Node {
     let mut node = root;
     for segment in pointer.split('/').skip(1) {
         let item = || node.as_array()?.get(segment.parse::<usize>().ok()?);

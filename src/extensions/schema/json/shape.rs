@@ -3,7 +3,7 @@
 
 use super::JsonSchema;
 use super::graph::{FALSE, Graph, Node, NodeId, TRUE};
-use crate::shape::{Descent, Shape};
+use crate::shape::{ShapeBuilder, Shape};
 use serde_json::Value;
 use std::collections::BTreeMap;
 
@@ -19,20 +19,20 @@ const OBJECT: Types = 32;
 const ANY: Types = BOOLEAN | NUMBER | STRING | ARRAY | OBJECT;
 
 impl JsonSchema {
-    pub(crate) fn shape(&self, descent: &mut Descent) -> Shape {
-        self.graph.shape(vec![self.graph.root], descent)
+    pub(crate) fn shape(&self, builder: &mut ShapeBuilder) -> Shape {
+        self.graph.shape(vec![self.graph.root], builder)
     }
 }
 
 impl Graph {
     /// The shape of a value that all of `ids` apply to.
-    fn shape(&self, mut ids: Vec<NodeId>, descent: &mut Descent) -> Shape {
+    fn shape(&self, mut ids: Vec<NodeId>, builder: &mut ShapeBuilder) -> Shape {
         let types = ids.iter().fold(ANY, |types, id| types & self.types(*id));
-        let mut certain = BTreeMap::new();
+        let mut always_applied = BTreeMap::new();
         let mut has_choice = false;
         while let Some(id) = ids.pop() {
             let node = &self.nodes[id];
-            if certain.insert(id, node).is_some() {
+            if always_applied.insert(id, node).is_some() {
                 continue;
             }
             ids.extend(node.list("allOf"));
@@ -45,25 +45,25 @@ impl Graph {
                 }
             }
         }
-        certain.retain(|_, node| node.has_own_keywords() || node.time.is_some());
-        let nodes: Vec<&Node> = certain.values().copied().collect();
+        always_applied.retain(|_, node| node.has_own_keywords() || node.time.is_some());
+        let nodes: Vec<&Node> = always_applied.values().copied().collect();
         let has_properties = nodes.iter().any(|node| !node.map("properties").is_empty());
-        descent.enter(format!("{:?}", certain.keys()), &|descent| match types {
+        builder.enter(format!("{:?}", always_applied.keys()), &|builder| match types {
             BOOLEAN => Shape::Boolean,
             INTEGER => Shape::Long,
             NUMBER => Shape::Double,
             STRING => nodes.iter().find_map(|node| node.time.clone()).unwrap_or(Shape::String),
             // Many schemas leave out `"type": "object"`.
-            OBJECT | ANY if has_properties => self.record(&nodes, descent),
+            OBJECT | ANY if has_properties => self.record(&nodes, builder),
             _ if has_choice => Shape::Json,
             ARRAY if nodes.iter().all(|node| node.list("prefixItems").is_empty()) => {
-                Shape::List(Box::new(self.shape(subschemas(&nodes, "items"), descent)))
+                Shape::List(Box::new(self.shape(subschemas(&nodes, "items"), builder)))
             }
             OBJECT if nodes.iter().all(|node| node.map("patternProperties").is_empty()) => {
                 match subschemas(&nodes, "additionalProperties") {
                     values if values.is_empty() || values.contains(&FALSE) => Shape::Json,
                     values => {
-                        Shape::Map(Box::new(Shape::String), Box::new(self.shape(values, descent)))
+                        Shape::Map(Box::new(Shape::String), Box::new(self.shape(values, builder)))
                     }
                 }
             }
@@ -71,7 +71,7 @@ impl Graph {
         })
     }
 
-    fn record(&self, nodes: &[&Node], descent: &mut Descent) -> Shape {
+    fn record(&self, nodes: &[&Node], builder: &mut ShapeBuilder) -> Shape {
         let mut properties: BTreeMap<&String, Vec<NodeId>> = BTreeMap::new();
         for (name, id) in nodes.iter().flat_map(|node| node.map("properties")) {
             properties.entry(name).or_default().push(*id);
@@ -81,7 +81,7 @@ impl Graph {
             node.single("additionalProperties") == FALSE && node.map("patternProperties").is_empty()
         });
         let fields =
-            properties.into_iter().map(|(name, ids)| (name.clone(), self.shape(ids, descent)));
+            properties.into_iter().map(|(name, ids)| (name.clone(), self.shape(ids, builder)));
         Shape::record(fields.collect(), !is_closed)
     }
 

@@ -6,10 +6,10 @@ use prost_reflect::{EnumDescriptor, FileDescriptor, Kind, MessageDescriptor, Syn
 use std::collections::BTreeSet;
 
 /// The path of the element at fault within the descriptor, and the cause.
-type Fault = (Vec<i32>, &'static str);
+type ErrorAt = (Vec<i32>, &'static str);
 
 /// Checks every message and enum of a linked file.
-pub(super) fn check(file: &FileDescriptor) -> Result<(), Fault> {
+pub(super) fn check(file: &FileDescriptor) -> Result<(), ErrorAt> {
     for message in messages(file) {
         check_message(&message, file.syntax())?;
         message.child_enums().try_for_each(|nested| check_enum(&nested))?;
@@ -17,12 +17,12 @@ pub(super) fn check(file: &FileDescriptor) -> Result<(), Fault> {
     file.enums().try_for_each(|values| check_enum(&values))
 }
 
-fn require(holds: bool, path: &[i32], cause: &'static str) -> Result<(), Fault> {
-    if holds { Ok(()) } else { Err((path.to_vec(), cause)) }
+fn require(condition: bool, path: &[i32], cause: &'static str) -> Result<(), ErrorAt> {
+    if condition { Ok(()) } else { Err((path.to_vec(), cause)) }
 }
 
 /// Refuses ranges that are reversed or overlap. `ranges` are inclusive.
-fn check_ranges(ranges: impl Iterator<Item = (i64, i64)>, path: &[i32]) -> Result<(), Fault> {
+fn check_ranges(ranges: impl Iterator<Item = (i64, i64)>, path: &[i32]) -> Result<(), ErrorAt> {
     let mut ranges: Vec<_> = ranges.collect();
     ranges.sort_unstable();
     require(
@@ -30,11 +30,11 @@ fn check_ranges(ranges: impl Iterator<Item = (i64, i64)>, path: &[i32]) -> Resul
         path,
         "a range ends before it starts",
     )?;
-    let apart = ranges.windows(2).all(|pair| pair[0].1 < pair[1].0);
-    require(apart, path, "reserved or extension ranges overlap")
+    let are_disjoint = ranges.windows(2).all(|pair| pair[0].1 < pair[1].0);
+    require(are_disjoint, path, "reserved or extension ranges overlap")
 }
 
-fn check_message(message: &MessageDescriptor, syntax: Syntax) -> Result<(), Fault> {
+fn check_message(message: &MessageDescriptor, syntax: Syntax) -> Result<(), ErrorAt> {
     let closed = syntax == Syntax::Proto2 || message.extension_ranges().len() == 0;
     require(closed, message.path(), "proto3 has no extension ranges")?;
     let ranges = message.reserved_ranges().chain(message.extension_ranges());
@@ -50,7 +50,7 @@ fn check_message(message: &MessageDescriptor, syntax: Syntax) -> Result<(), Faul
     Ok(())
 }
 
-fn check_enum(values: &EnumDescriptor) -> Result<(), Fault> {
+fn check_enum(values: &EnumDescriptor) -> Result<(), ErrorAt> {
     let ranges = values.reserved_ranges().map(|r| ((*r.start()).into(), (*r.end()).into()));
     check_ranges(ranges, values.path())?;
     let reserved: BTreeSet<&str> = values.reserved_names().collect();

@@ -5,7 +5,7 @@ use super::{built_in, checks};
 use crate::error::{Error, cause, quoted};
 use crate::limits::{NAME_BYTES_MAX, REFERENCE_DEPTH_MAX};
 use crate::source::Dependency;
-use crate::text::{lookalike, offset_of, position};
+use crate::text::{lookalike_hint, offset_of, position};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use prost_reflect::prost::Message;
@@ -18,7 +18,7 @@ use protox::file::File;
 use purlin_base::encoding::text_without_bom;
 use std::collections::BTreeSet;
 
-/// Nesting of the value of a Protobuf option, and parts of its name.
+/// The deepest nesting of a Protobuf option's value, counting the parts of the option's name.
 const OPTION_DEPTH_MAX: usize = 32;
 
 /// The name that Confluent gives the file of a schema.
@@ -39,7 +39,7 @@ pub(super) enum Checks {
     AnyOptions,
 }
 
-pub(super) struct Compiled {
+pub(super) struct CompiledFile {
     pub(super) file: FileDescriptor,
     /// The unlinked descriptor, which keeps relative names and the order of options.
     pub(super) written: FileDescriptorProto,
@@ -50,8 +50,8 @@ pub(super) fn compile(
     text: &str,
     dependencies: &[Dependency],
     checks: Checks,
-) -> Result<Compiled, Error> {
-    let unit = Unit::parse(ROOT, text)?;
+) -> Result<CompiledFile, Error> {
+    let unit = UnlinkedFile::parse(ROOT, text)?;
     let mut linker =
         Linker { pool: DescriptorPool::new(), dependencies, checks, chain: Vec::new() };
     linker.link(&unit)?;
@@ -60,12 +60,12 @@ pub(super) fn compile(
         checks::check(&file).map_err(|(path, cause)| unit.error(&path, cause))?;
     }
     let layout = Layout::of(&file, &unit.descriptor, unit.encoded.is_some());
-    Ok(Compiled { file, written: unit.descriptor, layout })
+    Ok(CompiledFile { file, written: unit.descriptor, layout })
 }
 
 /// Removes the uninterpreted options that do not affect payloads from a descriptor, at any depth.
 fn drop_options(descriptor: &mut DynamicMessage) {
-    let matters = |option: &Value| {
+    let affects_payloads = |option: &Value| {
         let option = option
             .as_message()
             .and_then(|message| message.transcode_to::<UninterpretedOption>().ok())
@@ -76,7 +76,7 @@ fn drop_options(descriptor: &mut DynamicMessage) {
     for (field, value) in descriptor.fields_mut() {
         match value {
             Value::List(options) if field.name() == "uninterpreted_option" => {
-                options.retain(matters)
+                options.retain(affects_payloads)
             }
             Value::List(items) => {
                 items.iter_mut().filter_map(Value::as_message_mut).for_each(drop_options)
@@ -89,12 +89,12 @@ fn drop_options(descriptor: &mut DynamicMessage) {
 
 /// The import paths of a text; none if it does not parse.
 pub(super) fn imports(text: &str) -> Vec<String> {
-    Unit::parse(ROOT, text).map(|unit| unit.descriptor.dependency).unwrap_or_default()
+    UnlinkedFile::parse(ROOT, text).map(|unit| unit.descriptor.dependency).unwrap_or_default()
 }
 
 /// A file that is not linked yet.
 #[derive(Default)]
-struct Unit {
+struct UnlinkedFile {
     descriptor: FileDescriptorProto,
     /// The encoded descriptor, if the file arrived as one. It has the custom options that
     /// `descriptor` cannot hold.
@@ -104,27 +104,27 @@ struct Unit {
     locations: SourceCodeInfo,
 }
 
-impl Unit {
-    fn parse(name: &str, text: &str) -> Result<Unit, Error> {
+impl UnlinkedFile {
+    fn parse(name: &str, text: &str) -> Result<UnlinkedFile, Error> {
         let text = text_without_bom(text);
         // Source text that defines anything has a semicolon or a brace, and base64 has neither.
         let packed = || text.split_ascii_whitespace().collect::<String>();
         let binary = (!text.contains([';', '{'])).then(|| STANDARD.decode(packed()).ok()).flatten();
-        let unit = match binary.and_then(|bytes| Unit::decode(name, &bytes)) {
+        let unit = match binary.and_then(|bytes| UnlinkedFile::decode(name, &bytes)) {
             Some(unit) => unit,
             None => {
                 let file =
                     File::from_source(name, text).map_err(|e| syntax_error(name, text, &e))?;
                 let mut descriptor = FileDescriptorProto::from(file);
                 let locations = descriptor.source_code_info.take().unwrap_or_default();
-                Unit { descriptor, encoded: None, locations }
+                UnlinkedFile { descriptor, encoded: None, locations }
             }
         };
         check_file(&unit.descriptor).map_err(Error::Invalid)?;
         Ok(unit)
     }
 
-    fn decode(name: &str, bytes: &[u8]) -> Option<Unit> {
+    fn decode(name: &str, bytes: &[u8]) -> Option<UnlinkedFile> {
         let schema = FileDescriptorProto::default().descriptor();
         let mut message =
             DynamicMessage::decode(schema, bytes).ok().filter(|_| !bytes.is_empty())?;
@@ -132,13 +132,13 @@ impl Unit {
         message.clear_field_by_name("source_code_info");
         let encoded = message.encode_to_vec();
         let descriptor = FileDescriptorProto::decode(encoded.as_slice()).ok()?;
-        Some(Unit { descriptor, encoded: Some(encoded), ..Unit::default() })
+        Some(UnlinkedFile { descriptor, encoded: Some(encoded), ..UnlinkedFile::default() })
     }
 
     /// An error at the innermost known location on the way to `path`.
     fn error(&self, path: &[i32], cause: &str) -> Error {
-        let around = self.locations.location.iter().filter(|at| path.starts_with(&at.path));
-        let closest = around.filter(|at| !at.path.is_empty()).max_by_key(|at| at.path.len());
+        let enclosing = self.locations.location.iter().filter(|at| path.starts_with(&at.path));
+        let closest = enclosing.filter(|at| !at.path.is_empty()).max_by_key(|at| at.path.len());
         Error::Invalid(match closest.map(|at| at.span.as_slice()) {
             Some([line, column, ..]) => {
                 format!("line {}, column {}: {cause}", line + 1, column + 1)
@@ -164,7 +164,7 @@ fn syntax_error(name: &str, text: &str, error: &protox::Error) -> Error {
         }
         (cause, _) => cause,
     };
-    Error::Invalid(format!("{}: {cause}{}", position(text, offset), lookalike(text, offset)))
+    Error::Invalid(format!("{}: {cause}{}", position(text, offset), lookalike_hint(text, offset)))
 }
 
 struct Linker<'a> {
@@ -176,7 +176,7 @@ struct Linker<'a> {
 }
 
 impl Linker<'_> {
-    fn link(&mut self, unit: &Unit) -> Result<(), Error> {
+    fn link(&mut self, unit: &UnlinkedFile) -> Result<(), Error> {
         self.chain.push(unit.descriptor.name().to_owned());
         let mut seen = BTreeSet::new();
         for (name, index) in unit.descriptor.dependency.iter().zip(0..) {
@@ -192,10 +192,10 @@ impl Linker<'_> {
             } else if self.pool.get_file_by_name(name).is_some() {
                 continue;
             }
-            let import = match self.dependencies.iter().find(|found| found.name == *name) {
-                Some(dependency) => Unit::parse(name, &dependency.text),
+            let import = match self.dependencies.iter().find(|candidate| candidate.name == *name) {
+                Some(dependency) => UnlinkedFile::parse(name, &dependency.text),
                 None => match built_in::file(name) {
-                    Some(descriptor) => Ok(Unit { descriptor, ..Unit::default() }),
+                    Some(descriptor) => Ok(UnlinkedFile { descriptor, ..UnlinkedFile::default() }),
                     None => return refuse("is not built in; add a reference with this name"),
                 },
             };

@@ -3,9 +3,9 @@
 //! `prost-reflect` reads numbers through a double, drops a negative zero, and writes maps in random
 //! order, which would give one key many encodings. It serves only for times and field masks.
 
-use super::payload::{Required, Special, special};
+use super::payload::{RequiredFields, WellKnownType, well_known_type};
 use crate::Dialect;
-use crate::cells::{self, Column, Empty};
+use crate::cells::{self, Column, EmptyCell};
 use crate::document::{self, Node, Value};
 use crate::error::{Mismatch, cause};
 use crate::limits::DEPTH_MAX;
@@ -58,8 +58,8 @@ impl Field {
     }
 
     fn named(message: &MessageDescriptor, name: &str) -> Option<Self> {
-        let own = message.get_field_by_name(name).or_else(|| message.get_field_by_json_name(name));
-        own.as_ref().map(Self::of).or_else(|| {
+        let declared_field = message.get_field_by_name(name).or_else(|| message.get_field_by_json_name(name));
+        declared_field.as_ref().map(Self::of).or_else(|| {
             message.get_extension_by_json_name(name).map(|extension| field!(extension, None))
         })
     }
@@ -68,7 +68,7 @@ impl Field {
     fn holds_null(&self) -> bool {
         !self.is_list
             && (is_null(&self.kind)
-                || matches!(self.kind.as_message().and_then(special), Some(Special::Value)))
+                || matches!(self.kind.as_message().and_then(well_known_type), Some(WellKnownType::Value)))
     }
 }
 
@@ -79,7 +79,7 @@ fn is_null(kind: &Kind) -> bool {
 impl cells::Fields for MessageDescriptor {
     fn column(&self, name: Option<&str>) -> Option<Column> {
         let mut field = Field::named(self, name?)?;
-        if let Some(Special::Wrapper(inner)) = field.kind.as_message().and_then(special) {
+        if let Some(WellKnownType::Wrapper(inner)) = field.kind.as_message().and_then(well_known_type) {
             field.kind = inner.kind();
         }
         let kind = match field.kind {
@@ -93,7 +93,7 @@ impl cells::Fields for MessageDescriptor {
             Kind::Float | Kind::Double => cells::Kind::Float,
             _ => cells::Kind::Integer,
         };
-        Some(Column { kind, empty: Empty::Absent, is_named: true })
+        Some(Column { kind, empty: EmptyCell::Absent, is_named: true })
     }
 
     fn names(&self) -> Vec<String> {
@@ -104,7 +104,7 @@ impl cells::Fields for MessageDescriptor {
 pub(super) fn encode(
     message: &MessageDescriptor,
     node: &Node,
-    required: &Required,
+    required: &RequiredFields,
     dialect: Dialect,
 ) -> Result<Vec<u8>, Mismatch> {
     Encoder { required, dialect, depth: 0 }.message(message, node)
@@ -136,7 +136,7 @@ fn delimited_field(out: &mut Vec<u8>, number: u32, bytes: &[u8]) {
 
 #[derive(Clone, Copy)]
 struct Encoder<'a> {
-    required: &'a Required,
+    required: &'a RequiredFields,
     dialect: Dialect,
     depth: usize,
 }
@@ -152,12 +152,12 @@ impl Encoder<'_> {
     fn message(self, message: &MessageDescriptor, node: &Node) -> Result<Vec<u8>, Mismatch> {
         let inner = self.deeper()?;
         let mut out = Vec::new();
-        match special(message) {
+        match well_known_type(message) {
             None => return inner.fields(message, &mut members(node)?.iter()),
-            Some(Special::Any) => return inner.any(message, node),
-            Some(Special::Text) => return formatted(message, node),
-            Some(Special::Wrapper(field)) => inner.field(&mut out, &Field::of(&field), node)?,
-            Some(Special::Value) => {
+            Some(WellKnownType::Any) => return inner.any(message, node),
+            Some(WellKnownType::Text) => return formatted(message, node),
+            Some(WellKnownType::Wrapper(field)) => inner.field(&mut out, &Field::of(&field), node)?,
+            Some(WellKnownType::Value) => {
                 let name = match node.value {
                     Value::Null => "null_value",
                     Value::Number(_) => "number_value",
@@ -224,7 +224,7 @@ impl Encoder<'_> {
                 .ok_or_else(|| expected("@type and value", node))
         };
         let bytes = match known {
-            Some(inner) if special(&inner).is_some() => self.message(&inner, value()?)?,
+            Some(inner) if well_known_type(&inner).is_some() => self.message(&inner, value()?)?,
             Some(inner) => {
                 self.fields(&inner, &mut node.members().iter().filter(|(name, _)| name != "@type"))?
             }
@@ -356,7 +356,7 @@ pub(super) fn integer_range(kind: &Kind) -> Option<(i128, i128)> {
 }
 
 fn scalar(out: &mut Vec<u8>, kind: &Kind, node: &Node) -> Result<(), Mismatch> {
-    let unfit = |what: String| expected(&what, node);
+    let mismatch_for = |what: String| expected(&what, node);
     match (kind, &node.value, integer_range(kind)) {
         (Kind::Bool, Value::Bool(value), _) => out.push(u8::from(*value)),
         (Kind::String, Value::String(text), _) => delimit(out, text.as_bytes()),
@@ -368,14 +368,14 @@ fn scalar(out: &mut Vec<u8>, kind: &Kind, node: &Node) -> Result<(), Mismatch> {
         (Kind::Enum(values), Value::String(name), _) => {
             let value = values
                 .get_value_by_name(name)
-                .ok_or_else(|| unfit(format!("a value of {}", values.full_name())))?;
+                .ok_or_else(|| mismatch_for(format!("a value of {}", values.full_name())))?;
             encode_varint(value.number() as u64, out);
         }
         (Kind::Float, Value::Number(text) | Value::String(text), _) => {
-            out.extend(parse_float::<f32>(text).map_err(unfit)?.to_le_bytes())
+            out.extend(parse_float::<f32>(text).map_err(mismatch_for)?.to_le_bytes())
         }
         (Kind::Double, Value::Number(text) | Value::String(text), _) => {
-            out.extend(parse_float::<f64>(text).map_err(unfit)?.to_le_bytes())
+            out.extend(parse_float::<f64>(text).map_err(mismatch_for)?.to_le_bytes())
         }
         (_, Value::Number(text) | Value::String(text), Some((least, most))) => {
             let number = parse_integer(text).ok_or_else(|| expected("a whole number", node))?;
@@ -389,7 +389,7 @@ fn scalar(out: &mut Vec<u8>, kind: &Kind, node: &Node) -> Result<(), Mismatch> {
                 _ => encode_varint(number as u64, out),
             }
         }
-        _ => return Err(unfit(format!("the type {kind:?}"))),
+        _ => return Err(mismatch_for(format!("the type {kind:?}"))),
     }
     Ok(())
 }

@@ -52,7 +52,7 @@ impl Layout {
     }
 
     /// Whether this entry is printed as a message.
-    pub(super) fn spells_out(&self, entry: &MessageDescriptor, normalize: bool) -> bool {
+    pub(super) fn prints_as_message(&self, entry: &MessageDescriptor, normalize: bool) -> bool {
         !normalize && self.declared.contains(entry.full_name())
     }
 
@@ -77,8 +77,8 @@ impl Layout {
             .filter(|message| !message.is_map_entry())
     }
 
-    /// Whether Java too finds `message` at `path`.
-    pub(super) fn is_agreed(
+    /// Whether Java also resolves `path` to `message`.
+    pub(super) fn java_agrees(
         &self,
         file: &FileDescriptor,
         path: &[u32],

@@ -12,23 +12,23 @@ mod shape;
 mod walk;
 
 use super::Dialect;
-use super::compatibility::Findings;
+use super::compatibility::Comparison;
 use super::document::Node;
 use super::error::{Error, cause, quoted};
-use super::source::{Dependency, Printed, check_size};
+use super::source::{Dependency, StoredTexts, check_size};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use compile::{Checks, Compiled};
+use compile::{Checks, CompiledFile};
 use layout::Layout;
 use prost_reflect::{FileDescriptor, MessageDescriptor};
 
 /// A linked `.proto` file.
 pub(super) struct Protobuf {
     file: FileDescriptor,
-    required: payload::Required,
+    required: payload::RequiredFields,
     layout: Layout,
     /// The texts with `map<>` for every map, if they differ from the stored ones.
-    with_map_fields: Option<Printed>,
+    with_map_fields: Option<StoredTexts>,
 }
 
 /// The imports of a text that are not built in.
@@ -44,13 +44,13 @@ impl Protobuf {
         text: &str,
         dependencies: &[Dependency],
         strict: bool,
-    ) -> Result<(Protobuf, Printed), Error> {
-        guarded(Error::Invalid, || {
+    ) -> Result<(Protobuf, StoredTexts), Error> {
+        catch_panic(Error::Invalid, || {
             let checks = if strict { Checks::Strict } else { Checks::Lenient };
             let mut compiled = match compile::compile(text, dependencies, checks) {
                 Err(_) if !strict => {
                     let compiled = compile::compile(text, dependencies, Checks::AnyOptions)?;
-                    return Ok((Protobuf::new(compiled, None), Printed::new(text, text)?));
+                    return Ok((Protobuf::new(compiled, None), StoredTexts::new(text, text)?));
                 }
                 result => result?,
             };
@@ -59,7 +59,7 @@ impl Protobuf {
             // again. The schema in use is then the one that is stored.
             if plain != text {
                 check_size(&plain)?;
-                compiled = Compiled {
+                compiled = CompiledFile {
                     layout: compiled.layout,
                     ..compile::compile(&plain, dependencies, checks)?
                 };
@@ -68,7 +68,7 @@ impl Protobuf {
                 let [plain, normalized] = [false, true].map(|normalize| {
                     print::print(&compiled.file, &compiled.written, layout, normalize)
                 });
-                Printed::new(&plain, &normalized)
+                StoredTexts::new(&plain, &normalized)
             };
             let printed = texts(&compiled.layout)?;
             let fields = Layout::default();
@@ -78,7 +78,7 @@ impl Protobuf {
         })
     }
 
-    fn new(Compiled { file, layout, .. }: Compiled, with_map_fields: Option<Printed>) -> Self {
+    fn new(CompiledFile { file, layout, .. }: CompiledFile, with_map_fields: Option<StoredTexts>) -> Self {
         Self {
             required: payload::required_fields(file.parent_pool()),
             file,
@@ -87,7 +87,7 @@ impl Protobuf {
         }
     }
 
-    pub(super) fn with_map_fields(&self) -> Option<&Printed> {
+    pub(super) fn with_map_fields(&self) -> Option<&StoredTexts> {
         self.with_map_fields.as_ref()
     }
 
@@ -98,7 +98,7 @@ impl Protobuf {
     /// Refuses a message for which no path means the same to Java and to other clients.
     pub(super) fn check_path(&self, path: &[u32]) -> Result<(), Error> {
         let message = self.message(path)?;
-        if self.layout.is_agreed(&self.file, path, &message) {
+        if self.layout.java_agrees(&self.file, path, &message) {
             return Ok(());
         }
         Err(Error::Payload(format!(
@@ -117,7 +117,7 @@ impl Protobuf {
     ) -> Result<Vec<u8>, Error> {
         let message = self.message(path)?;
         let is_assumed = || path.is_empty() && self.file.messages().nth(1).is_some();
-        match guarded(Error::Payload, || {
+        match catch_panic(Error::Payload, || {
             Ok(encode::encode(&message, value, &self.required, dialect)?)
         }) {
             Err(Error::Payload(cause))
@@ -157,7 +157,7 @@ impl Protobuf {
         let name = name.trim_start_matches('.');
         let suffix = format!(".{name}");
         let similar: Vec<_> = all.iter().filter(|m| m.full_name().ends_with(&suffix)).collect();
-        let found = match (all.iter().find(|m| m.full_name() == name), similar.as_slice()) {
+        let selected = match (all.iter().find(|m| m.full_name() == name), similar.as_slice()) {
             (Some(message), _) | (None, &[message]) => message,
             _ => {
                 let names: Vec<&str> = all.iter().map(MessageDescriptor::full_name).collect();
@@ -170,12 +170,12 @@ impl Protobuf {
             }
         };
         // A descriptor's path alternates between a field of `descriptor.proto` and an index.
-        Ok(found.path().iter().skip(1).step_by(2).map(|index| index.unsigned_abs()).collect())
+        Ok(selected.path().iter().skip(1).step_by(2).map(|index| index.unsigned_abs()).collect())
     }
 
     /// Whether this schema reads all data of `writer`.
-    pub(super) fn reads(&self, writer: &Protobuf, findings: &mut Findings) -> bool {
-        rules::reads(&self.file, &writer.file, findings)
+    pub(super) fn can_read(&self, writer: &Protobuf, comparison: &mut Comparison) -> bool {
+        rules::can_read(&self.file, &writer.file, comparison)
     }
 }
 
@@ -192,7 +192,7 @@ fn messages(file: &FileDescriptor) -> Vec<MessageDescriptor> {
 
 /// Runs `work`, and turns a panic into an error. `prost-reflect` assumes descriptors that protoc
 /// has checked, and can panic on others.
-fn guarded<T>(
+fn catch_panic<T>(
     error: fn(String) -> Error,
     work: impl FnOnce() -> Result<T, Error>,
 ) -> Result<T, Error> {

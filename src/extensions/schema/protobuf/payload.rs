@@ -1,8 +1,8 @@
 //! Validates Protobuf messages, and prints them in the standard JSON mapping. Confluent's dialect
 //! uses the fields' JSON names, and the native one their names in the file.
 
-use super::walk::{TREE_BYTES_PER_BYTE_MAX, Walked, walk};
-use super::{Protobuf, guarded};
+use super::walk::{TREE_BYTES_PER_BYTE_MAX, WalkSummary, walk};
+use super::{Protobuf, catch_panic};
 use crate::document::write_string;
 use crate::error::{Error, Mismatch, cause};
 use crate::limits::{DEPTH_MAX, OUTPUT_BYTES_MAX};
@@ -29,7 +29,7 @@ impl Protobuf {
     ) -> Result<MessageDescriptor, Error> {
         let usual = self.message(&body.path)?;
         let fits = |message: &MessageDescriptor| {
-            self.walk(message, body, budget).is_ok_and(|walked| !walked.has_unknown_fields)
+            self.walk(message, body, budget).is_ok_and(|summary| !summary.has_unknown_fields)
         };
         let java = self.layout.message_for_java(&self.file, &body.path);
         Ok(java.filter(|java| *java != usual && !fits(&usual) && fits(java)).unwrap_or(usual))
@@ -38,12 +38,12 @@ impl Protobuf {
     /// Checks that the payload is a message with all its required fields.
     pub(crate) fn validate(&self, body: &Body<'_>, budget: &WorkBudget<'_>) -> Result<(), Error> {
         let descriptor = self.message_of(body, budget)?;
-        let walked = self.walk(&descriptor, body, budget)?;
-        if !walked.may_be_incomplete {
+        let summary = self.walk(&descriptor, body, budget)?;
+        if !summary.may_be_incomplete {
             return Ok(());
         }
-        budget.reserve(walked.tree_bytes)?;
-        guarded(Error::Payload, || Ok(check_required(&read(&descriptor, body)?, &self.required)?))
+        budget.reserve(summary.tree_bytes)?;
+        catch_panic(Error::Payload, || Ok(check_required(&read(&descriptor, body)?, &self.required)?))
     }
 
     fn walk(
@@ -51,8 +51,8 @@ impl Protobuf {
         descriptor: &MessageDescriptor,
         body: &Body<'_>,
         budget: &WorkBudget<'_>,
-    ) -> Result<Walked, Error> {
-        guarded(Error::Payload, || {
+    ) -> Result<WalkSummary, Error> {
+        catch_panic(Error::Payload, || {
             walk(descriptor, body.payload, &self.required, budget).map_err(|mismatch| {
                 Error::Payload(format!(
                     "it is not a {}: {}",
@@ -74,7 +74,7 @@ impl Protobuf {
         if !budget.covers(body.payload.len() * TREE_BYTES_PER_BYTE_MAX) {
             budget.reserve(self.walk(&descriptor, body, budget)?.tree_bytes)?;
         }
-        guarded(Error::Payload, || {
+        catch_panic(Error::Payload, || {
             let mut json = Json::default();
             write_message(&mut json, &read(&descriptor, body)?, 0, dialect)?;
             Ok(json)
@@ -89,12 +89,12 @@ fn read(descriptor: &MessageDescriptor, body: &Body<'_>) -> Result<DynamicMessag
 }
 
 /// The required fields of each message that has any, by its full name.
-pub(super) type Required = BTreeMap<String, Vec<FieldDescriptor>>;
+pub(super) type RequiredFields = BTreeMap<String, Vec<FieldDescriptor>>;
 
 /// Collects the required fields in advance, so that a check takes time only for the payload's
 /// fields.
-pub(super) fn required_fields(pool: &DescriptorPool) -> Required {
-    let mut required = Required::new();
+pub(super) fn required_fields(pool: &DescriptorPool) -> RequiredFields {
+    let mut required = RequiredFields::new();
     for message in pool.all_messages() {
         for field in message.fields().filter(FieldDescriptor::is_required) {
             required.entry(message.full_name().to_owned()).or_default().push(field);
@@ -103,12 +103,12 @@ pub(super) fn required_fields(pool: &DescriptorPool) -> Required {
     required
 }
 
-fn check_required(message: &DynamicMessage, required: &Required) -> Result<(), Mismatch> {
+fn check_required(message: &DynamicMessage, required: &RequiredFields) -> Result<(), Mismatch> {
     if required.is_empty() {
         return Ok(());
     }
-    let mut own = required.get(message.descriptor().full_name()).into_iter().flatten();
-    if let Some(field) = own.find(|field| !message.has_field(field)) {
+    let mut required_here = required.get(message.descriptor().full_name()).into_iter().flatten();
+    if let Some(field) = required_here.find(|field| !message.has_field(field)) {
         return Err(Mismatch::new("it is required, but missing").in_field(field.name()));
     }
     let check = |value: &Value| value.as_message().map_or(Ok(()), |m| check_required(m, required));
@@ -124,7 +124,7 @@ fn check_required(message: &DynamicMessage, required: &Required) -> Result<(), M
 }
 
 /// The messages of `google.protobuf` that are not objects of their fields in JSON.
-pub(super) enum Special {
+pub(super) enum WellKnownType {
     Any,
     /// A message that is written as its only field.
     Wrapper(FieldDescriptor),
@@ -134,14 +134,14 @@ pub(super) enum Special {
     Text,
 }
 
-pub(super) fn special(message: &MessageDescriptor) -> Option<Special> {
+pub(super) fn well_known_type(message: &MessageDescriptor) -> Option<WellKnownType> {
     Some(match message.full_name().strip_prefix("google.protobuf.")? {
-        "Any" => Special::Any,
-        "Value" => Special::Value,
-        "Timestamp" | "Duration" | "FieldMask" => Special::Text,
+        "Any" => WellKnownType::Any,
+        "Value" => WellKnownType::Value,
+        "Timestamp" | "Duration" | "FieldMask" => WellKnownType::Text,
         "Struct" | "ListValue" | "DoubleValue" | "FloatValue" | "Int64Value" | "UInt64Value"
         | "Int32Value" | "UInt32Value" | "BoolValue" | "StringValue" | "BytesValue" => {
-            Special::Wrapper(message.get_field(1)?)
+            WellKnownType::Wrapper(message.get_field(1)?)
         }
         _ => return None,
     })
@@ -158,11 +158,11 @@ fn write_message(
     if depth >= DEPTH_MAX {
         return Err(Mismatch::limit(format!("messages are nested more than {DEPTH_MAX} deep")));
     }
-    match special(&message.descriptor()) {
-        Some(Special::Wrapper(field)) if field.kind().as_message().is_none() => {
+    match well_known_type(&message.descriptor()) {
+        Some(WellKnownType::Wrapper(field)) if field.kind().as_message().is_none() => {
             write_value(json, &message.get_field(&field), &field.kind(), depth, dialect)
         }
-        Some(Special::Any) => write_any(json, message, depth, dialect),
+        Some(WellKnownType::Any) => write_any(json, message, depth, dialect),
         Some(_) => {
             let value = serde_json::to_value(message).map_err(|e| Mismatch::new(cause(&e)))?;
             _ = write!(json, "{value}");
@@ -223,7 +223,7 @@ fn write_any(
     let name = url.rsplit('/').next().unwrap_or_default();
     let known = any.descriptor().parent_pool().get_message_by_name(name);
     match known.and_then(|descriptor| DynamicMessage::decode(descriptor, bytes.clone()).ok()) {
-        Some(inner) if special(&inner.descriptor()).is_none() => {
+        Some(inner) if well_known_type(&inner.descriptor()).is_none() => {
             return write_fields(json, &inner, depth, dialect);
         }
         Some(inner) => {

@@ -3,26 +3,26 @@
 
 use super::encode::integer_range;
 use super::messages;
-use crate::compatibility::Findings;
+use crate::compatibility::Comparison;
 use crate::error::quoted;
 use prost_reflect::{FieldDescriptor, FileDescriptor, Kind, MessageDescriptor, OneofDescriptor};
 use std::collections::{BTreeSet, VecDeque};
 
-/// Whether the schemas are compatible. The reasons go to `findings`.
-pub(super) fn reads(
+/// Whether the schemas are compatible. The reasons go to `comparison`.
+pub(super) fn can_read(
     reader: &FileDescriptor,
     writer: &FileDescriptor,
-    findings: &mut Findings,
+    comparison: &mut Comparison,
 ) -> bool {
-    let reads = findings.reader;
-    let wrote = findings.writer;
+    let reader_name = comparison.reader;
+    let writer_name = comparison.writer;
     if reader.package_name() != writer.package_name() {
-        let own = quoted(reader.package_name());
+        let reader_side = quoted(reader.package_name());
         let other = quoted(writer.package_name());
-        return findings
-            .refuse(format_args!("the package is {own} in {reads}, but {other} in {wrote}"));
+        return comparison
+            .record_incompatible(format_args!("the package is {reader_side} in {reader_name}, but {other} in {writer_name}"));
     }
-    let mut rules = Rules { findings, queue: VecDeque::new(), seen: BTreeSet::new() };
+    let mut rules = Rules { comparison, queue: VecDeque::new(), seen: BTreeSet::new() };
     let mut compatible = true;
     for written in messages(writer) {
         let name = written.full_name();
@@ -31,24 +31,24 @@ pub(super) fn reads(
             Some(message) => rules.enqueue(message, written),
             None => {
                 compatible =
-                    rules.findings.refuse(format_args!("{reads} lacks the message {name}"));
+                    rules.comparison.record_incompatible(format_args!("{reader_name} lacks the message {name}"));
             }
         }
     }
     // The queue also reaches imported messages, which can differ between versions of a reference.
     while let Some((reader, writer)) = rules.queue.pop_front() {
-        if !rules.findings.spend(1 + reader.fields().len() + writer.fields().len()) {
+        if !rules.comparison.spend(1 + reader.fields().len() + writer.fields().len()) {
             return false;
         }
-        rules.findings.enter(reader.full_name());
+        rules.comparison.enter(reader.full_name());
         compatible &= rules.fields(&reader, &writer) & rules.oneofs(&reader, &writer);
-        rules.findings.leave();
+        rules.comparison.leave();
     }
     compatible
 }
 
 struct Rules<'a> {
-    findings: &'a mut Findings,
+    comparison: &'a mut Comparison,
     queue: VecDeque<(MessageDescriptor, MessageDescriptor)>,
     seen: BTreeSet<(String, String)>,
 }
@@ -105,18 +105,18 @@ fn range(kind: &Kind) -> Option<(i128, i128)> {
 fn alteration(
     field: &FieldDescriptor,
     written: &FieldDescriptor,
-    findings: &mut Findings,
+    comparison: &mut Comparison,
 ) -> Option<String> {
     match (field.kind(), written.kind()) {
         _ if written.is_list() && !field.is_list() && !field.is_map() => {
             Some("a list becomes one value".to_owned())
         }
         (Kind::String, Kind::Bytes) => Some("a string holds only UTF-8".to_owned()),
-        (Kind::Enum(own), Kind::Enum(other)) => {
-            other.values().take_while(|_| findings.spend(1)).find_map(|value| {
-                let moved = own
+        (Kind::Enum(reader_side), Kind::Enum(other)) => {
+            other.values().take_while(|_| comparison.spend(1)).find_map(|value| {
+                let moved = reader_side
                     .get_value_by_name(value.name())
-                    .filter(|namesake| namesake.number() != value.number())?;
+                    .filter(|same_name| same_name.number() != value.number())?;
                 Some(format!(
                     "{} is written as {}, but expected as {}",
                     value.name(),
@@ -125,8 +125,8 @@ fn alteration(
                 ))
             })
         }
-        (own, other) => {
-            let ((least, most), written) = range(&own).zip(range(&other))?;
+        (reader_side, other) => {
+            let ((least, most), written) = range(&reader_side).zip(range(&other))?;
             (written.0 < least || written.1 > most)
                 .then(|| format!("numbers outside {least} to {most} change"))
         }
@@ -153,18 +153,18 @@ impl Rules<'_> {
     }
 
     fn fields(&mut self, reader: &MessageDescriptor, writer: &MessageDescriptor) -> bool {
-        let reads = self.findings.reader;
-        let wrote = self.findings.writer;
+        let reader_name = self.comparison.reader;
+        let writer_name = self.comparison.writer;
         let mut compatible = true;
-        for (own, other, here, there) in
-            [(reader, writer, reads, wrote), (writer, reader, wrote, reads)]
+        for (message, other, required_in, missing_in) in
+            [(reader, writer, reader_name, writer_name), (writer, reader, writer_name, reader_name)]
         {
-            for field in own.fields().filter(FieldDescriptor::is_required) {
+            for field in message.fields().filter(FieldDescriptor::is_required) {
                 let name = field.name();
                 let number = field.number();
                 if !other.get_field(number).is_some_and(|other| other.is_required()) {
-                    compatible = self.findings.refuse(format_args!(
-                        "field {number} ({name}) is required in {here}, but not in {there}"
+                    compatible = self.comparison.record_incompatible(format_args!(
+                        "field {number} ({name}) is required in {required_in}, but not in {missing_in}"
                     ));
                 }
             }
@@ -172,12 +172,12 @@ impl Rules<'_> {
         for field in reader.fields() {
             if let Some(moved) = writer
                 .get_field_by_name(field.name())
-                .filter(|namesake| namesake.number() != field.number())
+                .filter(|same_name| same_name.number() != field.number())
             {
                 let name = field.name();
-                let own = field.number();
+                let reader_side = field.number();
                 let other = moved.number();
-                self.findings.alters(format_args!("field {name} has number {other} in {wrote}, but {own} in {reads}, so it loses its value"));
+                self.comparison.record_alteration(format_args!("field {name} has number {other} in {writer_name}, but {reader_side} in {reader_name}, so it loses its value"));
             }
             if let Some(written) = writer.get_field(field.number()) {
                 compatible &= self.field(&field, &written);
@@ -187,76 +187,76 @@ impl Rules<'_> {
     }
 
     fn field(&mut self, field: &FieldDescriptor, written: &FieldDescriptor) -> bool {
-        let reads = self.findings.reader;
-        let wrote = self.findings.writer;
+        let reader_name = self.comparison.reader;
+        let writer_name = self.comparison.writer;
         if encoding(field) == encoding(written)
-            && let Some(effect) = alteration(field, written, self.findings)
+            && let Some(effect) = alteration(field, written, self.comparison)
         {
             let name = field.name();
-            let own = type_name(field);
+            let reader_side = type_name(field);
             let other = type_name(written);
-            self.findings.alters(format_args!(
-                "field {name} is {other} in {wrote}, and is read as {own} in {reads}: {effect}"
+            self.comparison.record_alteration(format_args!(
+                "field {name} is {other} in {writer_name}, and is read as {reader_side} in {reader_name}: {effect}"
             ));
         }
-        let mut differs = |own: &str, other: &str| {
+        let mut differs = |reader_side: &str, other: &str| {
             let name = field.name();
             let number = field.number();
-            self.findings.refuse(format_args!(
-                "field {number} ({name}) is {own} in {reads}, but {other} in {wrote}"
+            self.comparison.record_incompatible(format_args!(
+                "field {number} ({name}) is {reader_side} in {reader_name}, but {other} in {writer_name}"
             ))
         };
         match (field.kind(), written.kind(), encoding(field)) {
-            (.., own) if own != encoding(written) => {
+            (.., reader_side) if reader_side != encoding(written) => {
                 differs(&type_name(field), &type_name(written))
             }
-            (Kind::Message(own), Kind::Message(other), _) => {
+            (Kind::Message(reader_side), Kind::Message(other), _) => {
                 // A map is a list of entries, whose message takes its name from the field.
                 let entries = (field.is_map() && (written.is_map() || written.is_list()))
                     || (written.is_map() && field.is_list());
-                if !entries && local_name(&own) != local_name(&other) {
+                if !entries && local_name(&reader_side) != local_name(&other) {
                     return differs(&type_name(field), &type_name(written));
                 }
-                self.enqueue(own, other);
+                self.enqueue(reader_side, other);
                 true
             }
             (.., Encoding::Delimited) => true,
             // A list of numbers can be packed, and a singular field cannot read that.
             _ => match (label(field), label(written)) {
-                (Some(own), Some(other)) if own != other => differs(own, other),
+                (Some(reader_side), Some(other)) if reader_side != other => differs(reader_side, other),
                 _ => true,
             },
         }
     }
 
     fn oneofs(&mut self, reader: &MessageDescriptor, writer: &MessageDescriptor) -> bool {
-        let reads = self.findings.reader;
-        let wrote = self.findings.writer;
+        let reader_name = self.comparison.reader;
+        let writer_name = self.comparison.writer;
         let mut compatible = true;
         for choice in reader.oneofs() {
             let mut written = choice.fields().filter_map(|field| writer.get_field(field.number()));
             let Some(first) = written.next() else { continue };
             let group = oneof(&first);
             if let Some(other) = written.find(|other| group.is_none() || oneof(other) != group) {
-                compatible = self.findings.refuse(format_args!(
-                    "the fields {} and {} share the oneof {} in {reads}, but {wrote} can set both",
+                compatible = self.comparison.record_incompatible(format_args!(
+                    "the fields {} and {} share the oneof {} in {reader_name}, but {writer_name} can set both",
                     first.name(),
                     other.name(),
                     choice.name()
                 ));
             }
         }
-        let names: BTreeSet<String> = reader.oneofs().map(|own| own.name().to_owned()).collect();
+        let names: BTreeSet<String> = reader.oneofs().map(|reader_side| reader_side.name().to_owned()).collect();
         for choice in writer.oneofs().filter(|choice| !choice.is_synthetic()) {
             let kept = |field: &FieldDescriptor| reader.get_field(field.number());
             let remains = names.contains(choice.name())
                 || choice.fields().any(|field| kept(&field).as_ref().and_then(oneof).is_some());
-            for lost in choice.fields().filter(|field| remains && kept(field).is_none()) {
-                compatible = self.findings.refuse(format_args!(
-                    "the oneof {} in {reads} lacks field {} ({})",
+            for missing in choice.fields().filter(|field| remains && kept(field).is_none()) {
+                compatible = self.comparison.record_incompatible(format_args!(
+                    "the oneof {} in {reader_name} lacks field {} ({})",
                     choice.name(),
-                    lost.number(),
-                    lost.name()
+                    missing.number(),
+                    missing.name()
                 ));
             }
         }

@@ -1,32 +1,32 @@
 //! The shape of the JSON that `payload` prints.
 
-use super::payload::{Special, special};
-use super::{Protobuf, guarded};
+use super::payload::{WellKnownType, well_known_type};
+use super::{Protobuf, catch_panic};
 use crate::error::Error;
-use crate::shape::{Descent, Shape};
+use crate::shape::{ShapeBuilder, Shape};
 use prost_reflect::{FieldDescriptor, Kind, MessageDescriptor};
 
 impl Protobuf {
-    pub(crate) fn shape(&self, path: &[u32], descent: &mut Descent) -> Result<Shape, Error> {
+    pub(crate) fn shape(&self, path: &[u32], builder: &mut ShapeBuilder) -> Result<Shape, Error> {
         let root = Kind::Message(self.message(path)?);
-        guarded(Error::Invalid, || Ok(of_kind(&root, descent)))
+        catch_panic(Error::Invalid, || Ok(of_kind(&root, builder)))
     }
 }
 
-fn of_field(field: &FieldDescriptor, descent: &mut Descent) -> Shape {
+fn of_field(field: &FieldDescriptor, builder: &mut ShapeBuilder) -> Shape {
     match field.kind() {
         Kind::Message(entry) if field.is_map() => Shape::Map(
-            Box::new(of_kind(&entry.map_entry_key_field().kind(), descent)),
-            Box::new(of_kind(&entry.map_entry_value_field().kind(), descent)),
+            Box::new(of_kind(&entry.map_entry_key_field().kind(), builder)),
+            Box::new(of_kind(&entry.map_entry_value_field().kind(), builder)),
         ),
-        kind if field.is_list() => Shape::List(Box::new(of_kind(&kind, descent))),
-        kind => of_kind(&kind, descent),
+        kind if field.is_list() => Shape::List(Box::new(of_kind(&kind, builder))),
+        kind => of_kind(&kind, builder),
     }
 }
 
-fn of_kind(kind: &Kind, descent: &mut Descent) -> Shape {
+fn of_kind(kind: &Kind, builder: &mut ShapeBuilder) -> Shape {
     let name = kind.as_message().map_or("", MessageDescriptor::full_name);
-    descent.enter(name.to_owned(), &|descent| match kind {
+    builder.enter(name.to_owned(), &|builder| match kind {
         Kind::Bool => Shape::Boolean,
         Kind::Int32 | Kind::Sint32 | Kind::Sfixed32 => Shape::Int,
         Kind::Int64 | Kind::Sint64 | Kind::Sfixed64 | Kind::Uint32 | Kind::Fixed32 => Shape::Long,
@@ -36,21 +36,21 @@ fn of_kind(kind: &Kind, descent: &mut Descent) -> Shape {
         Kind::String => Shape::String,
         Kind::Bytes => Shape::Bytes,
         Kind::Enum(_) => Shape::Text,
-        Kind::Message(message) => of_message(message, descent),
+        Kind::Message(message) => of_message(message, builder),
     })
 }
 
-fn of_message(message: &MessageDescriptor, descent: &mut Descent) -> Shape {
-    match special(message) {
-        Some(Special::Text) if message.name() == "Timestamp" => Shape::Timestamp(9),
-        Some(Special::Text) => Shape::String,
-        Some(Special::Wrapper(field)) if field.kind().as_message().is_none() => {
-            of_field(&field, descent)
+fn of_message(message: &MessageDescriptor, builder: &mut ShapeBuilder) -> Shape {
+    match well_known_type(message) {
+        Some(WellKnownType::Text) if message.name() == "Timestamp" => Shape::Timestamp(9),
+        Some(WellKnownType::Text) => Shape::String,
+        Some(WellKnownType::Wrapper(field)) if field.kind().as_message().is_none() => {
+            of_field(&field, builder)
         }
         Some(_) => Shape::Json,
         None => {
             let fields =
-                message.fields().map(|field| (field.name().to_owned(), of_field(&field, descent)));
+                message.fields().map(|field| (field.name().to_owned(), of_field(&field, builder)));
             Shape::record(fields.collect(), message.extensions().next().is_some())
         }
     }

@@ -1,6 +1,6 @@
 //! Validates an encoded message without decoding it, which would take up to 200 times its size.
 
-use super::payload::Required;
+use super::payload::RequiredFields;
 use crate::WorkBudget;
 use crate::error::{Mismatch, cause};
 use crate::limits::DEPTH_MAX;
@@ -11,7 +11,7 @@ use prost_reflect::prost::encoding::{
 use prost_reflect::{FieldDescriptor, Kind, MessageDescriptor};
 use std::collections::BTreeSet;
 
-/// Memory of a decoded message with up to 11 fields, and of any other value.
+/// The estimated memory of a decoded message with up to 11 fields, and of any other value.
 const MESSAGE_BYTES: usize = 700;
 const VALUE_BYTES: usize = 96;
 
@@ -20,8 +20,8 @@ pub(super) const TREE_BYTES_PER_BYTE_MAX: usize = (MESSAGE_BYTES + VALUE_BYTES) 
 
 /// What the walk found out about a well-formed message.
 #[derive(Default)]
-pub(super) struct Walked {
-    /// About the memory that decoding takes.
+pub(super) struct WalkSummary {
+    /// An estimate of the memory that decoding takes.
     pub(super) tree_bytes: usize,
     /// Whether a message lacked a required field. Another occurrence of that message, which
     /// decoding merges with it, may still have the field.
@@ -32,18 +32,18 @@ pub(super) struct Walked {
 pub(super) fn walk(
     descriptor: &MessageDescriptor,
     mut payload: &[u8],
-    required: &Required,
+    required: &RequiredFields,
     budget: &WorkBudget<'_>,
-) -> Result<Walked, Mismatch> {
+) -> Result<WalkSummary, Mismatch> {
     let mut walk =
-        Walk { required, budget, found: Walked { tree_bytes: payload.len(), ..Walked::default() } };
-    walk.message(descriptor, &mut payload, None, 0).map(|()| walk.found)
+        Walk { required, budget, summary: WalkSummary { tree_bytes: payload.len(), ..WalkSummary::default() } };
+    walk.message(descriptor, &mut payload, None, 0).map(|()| walk.summary)
 }
 
 struct Walk<'a> {
-    required: &'a Required,
+    required: &'a RequiredFields,
     budget: &'a WorkBudget<'a>,
-    found: Walked,
+    summary: WalkSummary,
 }
 
 struct Field {
@@ -55,7 +55,7 @@ struct Field {
 
 impl Field {
     fn of(message: &MessageDescriptor, number: u32) -> Option<Self> {
-        let own = message
+        let declared_field = message
             .get_field(number)
             .map(|field| (field.kind(), field.is_list(), field.is_group()));
         let extension = || {
@@ -63,7 +63,7 @@ impl Field {
                 .get_extension(number)
                 .map(|extension| (extension.kind(), extension.is_list(), extension.is_group()))
         };
-        own.or_else(extension).map(|(kind, is_list, is_group)| Self {
+        declared_field.or_else(extension).map(|(kind, is_list, is_group)| Self {
             number,
             kind,
             is_list,
@@ -101,10 +101,10 @@ impl Walk<'_> {
             // An absent value is an empty message.
             missing.insert(message.map_entry_value_field().number());
         }
-        self.found.tree_bytes += MESSAGE_BYTES;
+        self.summary.tree_bytes += MESSAGE_BYTES;
         if message.full_name() == "google.protobuf.Any" {
             // Printing decodes its contents too.
-            self.found.tree_bytes += rest.len() * TREE_BYTES_PER_BYTE_MAX;
+            self.summary.tree_bytes += rest.len() * TREE_BYTES_PER_BYTE_MAX;
         }
         self.budget.spend(missing.len());
         while (group.is_some() || !rest.is_empty()) && self.budget.spend(1) {
@@ -113,11 +113,11 @@ impl Walk<'_> {
                 break;
             }
             missing.remove(&number);
-            self.found.tree_bytes += VALUE_BYTES;
+            self.summary.tree_bytes += VALUE_BYTES;
             let read = match Field::of(message, number) {
                 Some(field) => self.field(&field, wire, rest, depth),
                 None => {
-                    self.found.has_unknown_fields = true;
+                    self.summary.has_unknown_fields = true;
                     self.skip(number, wire, rest)
                 }
             };
@@ -128,7 +128,7 @@ impl Walk<'_> {
             };
             read.map_err(|mismatch| mismatch.in_field(&name()))?;
         }
-        self.found.may_be_incomplete |= !missing.is_empty();
+        self.summary.may_be_incomplete |= !missing.is_empty();
         Ok(())
     }
 
@@ -148,7 +148,7 @@ impl Walk<'_> {
             }
             let mut packed = delimited(rest)?;
             while !packed.is_empty() && self.budget.spend(1) {
-                self.found.tree_bytes += VALUE_BYTES;
+                self.summary.tree_bytes += VALUE_BYTES;
                 self.skip(field.number, expected, &mut packed)?;
             }
             return Ok(());
@@ -170,7 +170,7 @@ impl Walk<'_> {
         skip_field(wire, number, rest, DecodeContext::default())?;
         if wire == WireType::StartGroup {
             // Decoding keeps each field of an unknown group.
-            self.found.tree_bytes += (before - rest.len()) * VALUE_BYTES;
+            self.summary.tree_bytes += (before - rest.len()) * VALUE_BYTES;
         }
         Ok(())
     }

@@ -170,7 +170,7 @@ impl Writer {
         let name = |member: &Member| &self.out[member.start..member.colon];
         members.sort_unstable_by_key(|member| (name(member), member.start));
         if members.windows(2).any(|pair| name(&pair[0]) == name(&pair[1])) {
-            let repeats = members.chunk_by(|one, next| name(one) == name(next));
+            let repeats = members.chunk_by(|previous, next| name(previous) == name(next));
             let mut kept: Vec<_> = repeats.map(|all| (all[0].start, all[all.len() - 1])).collect();
             kept.sort_unstable_by_key(|(index, _)| *index);
             let texts: Vec<_> =

@@ -1,6 +1,6 @@
 //! The compatibility rules for keywords without subschemas: types, values, bounds and patterns.
 
-use crate::compatibility::Findings;
+use crate::compatibility::Comparison;
 use crate::error::cause;
 use crate::json::graph::Node;
 use serde_json::Value;
@@ -23,7 +23,7 @@ impl Types {
     const STRING: Types = Types(1 << 4);
 
     /// The types that a subschema's own keywords allow.
-    pub(super) fn of(node: &Node, findings: &mut Findings) -> Types {
+    pub(super) fn of(node: &Node, comparison: &mut Comparison) -> Types {
         let bit =
             |name: &str| NAMES.iter().position(|known| *known == name).map_or(0, |at| 1 << at);
         let named = |name: &Value| match name.as_str() {
@@ -31,11 +31,11 @@ impl Types {
             name => name.map_or(0, bit),
         };
         let declared = match node.constraints.get("type") {
-            Some(Value::Array(names)) => names.iter().map(named).fold(0, |all, one| all | one),
+            Some(Value::Array(names)) => names.iter().map(named).fold(0, |all, single| all | single),
             name => name.map_or(Types::ALL.0, named),
         };
         let Some(values) = values(node) else { return Types(declared) };
-        findings.spend(values.len());
+        comparison.spend(values.len());
         let of_value = |value: &Value| match value {
             Value::Null => "null",
             Value::Bool(_) => "boolean",
@@ -65,7 +65,7 @@ impl Types {
 
     /// Splits the set into sets of one type each.
     pub(super) fn each(self) -> impl Iterator<Item = Types> {
-        (0..NAMES.len()).map(|at| Types(1 << at)).filter(move |one| self.has(*one))
+        (0..NAMES.len()).map(|at| Types(1 << at)).filter(move |single| self.has(*single))
     }
 }
 
@@ -73,7 +73,7 @@ impl fmt::Display for Types {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         // "number" includes the integers.
         let bits = if self.0 & 0b1000 == 0 { self.0 } else { self.0 & !0b100 };
-        let names = Types(bits).each().map(|one| NAMES[one.0.trailing_zeros() as usize]);
+        let names = Types(bits).each().map(|single| NAMES[single.0.trailing_zeros() as usize]);
         f.write_str(&names.collect::<Vec<_>>().join(" or "))
     }
 }
@@ -97,26 +97,26 @@ const SIZES: [(&str, Ordering, Types); 8] = [
 ];
 
 /// Whether the keywords of `reader` accept the values of `writer` that have one of `types`.
-pub(super) fn compare(reader: &Node, writer: &Node, types: Types, findings: &mut Findings) -> bool {
-    let reads = findings.reader;
-    let wrote = findings.writer;
+pub(super) fn compare(reader: &Node, writer: &Node, types: Types, comparison: &mut Comparison) -> bool {
+    let reader_name = comparison.reader;
+    let writer_name = comparison.writer;
     let pair = |keyword| (reader.constraints.get(keyword), writer.constraints.get(keyword));
-    let mut compatible = findings.spend(4);
-    if let Some(own) = values(reader) {
-        compatible &= compare_values(own, values(writer), findings);
+    let mut compatible = comparison.spend(4);
+    if let Some(reader_value) = values(reader) {
+        compatible &= compare_values(reader_value, values(writer), comparison);
     }
-    let lost = Types(types.0 & !Types::of(reader, findings).0);
-    if compatible && !lost.is_empty() {
-        return findings
-            .refuse(format_args!("{wrote} allows the type {lost}, but {reads} does not"));
+    let unaccepted = Types(types.0 & !Types::of(reader, comparison).0);
+    if compatible && !unaccepted.is_empty() {
+        return comparison
+            .record_incompatible(format_args!("{writer_name} allows the type {unaccepted}, but {reader_name} does not"));
     }
 
     let mut stricter = Vec::new();
     for (keyword, looser, _) in SIZES.into_iter().filter(|size| types.has(size.2)) {
         let zero = Value::from(0);
-        if let (Some(own), written) = pair(keyword) {
-            let written = written.or((looser == Ordering::Less).then_some(&zero));
-            let fits = written.is_some_and(|written| order(own, written) != looser.reverse());
+        if let (Some(reader_value), writer_value) = pair(keyword) {
+            let writer_value = writer_value.or((looser == Ordering::Less).then_some(&zero));
+            let fits = writer_value.is_some_and(|writer_value| order(reader_value, writer_value) != looser.reverse());
             stricter.extend((!fits).then_some(keyword));
         }
     }
@@ -126,9 +126,9 @@ pub(super) fn compare(reader: &Node, writer: &Node, types: Types, findings: &mut
             ("minimum", "exclusiveMinimum", Ordering::Less),
         ] {
             for keyword in [inclusive, exclusive] {
-                let Some(own) = pair(keyword).0 else { continue };
+                let Some(reader_value) = pair(keyword).0 else { continue };
                 let implies = |other| {
-                    pair(other).1.is_some_and(|written| match order(own, written) {
+                    pair(other).1.is_some_and(|writer_value| match order(reader_value, writer_value) {
                         Ordering::Equal => keyword == inclusive || other == exclusive,
                         unequal => unequal == looser,
                     })
@@ -136,46 +136,46 @@ pub(super) fn compare(reader: &Node, writer: &Node, types: Types, findings: &mut
                 stricter.extend((!implies(inclusive) && !implies(exclusive)).then_some(keyword));
             }
         }
-        if let (Some(own), written) = pair("multipleOf") {
-            let ratio = written.and_then(|written| Some(written.as_f64()? / own.as_f64()?));
+        if let (Some(reader_value), writer_value) = pair("multipleOf") {
+            let ratio = writer_value.and_then(|writer_value| Some(writer_value.as_f64()? / reader_value.as_f64()?));
             let whole = |ratio: f64| ratio.round() >= 1.0 && (ratio - ratio.round()).abs() < 1e-9;
             stricter.extend((!ratio.is_some_and(whole)).then_some("multipleOf"));
         }
     }
     for (keyword, applies) in [("pattern", Types::STRING), ("uniqueItems", Types::ARRAY)] {
-        let (own, written) = pair(keyword);
-        let restricts = types.has(applies) && own.is_some_and(|own| *own != Value::Bool(false));
-        stricter.extend((restricts && own != written).then_some(keyword));
+        let (reader_value, writer_value) = pair(keyword);
+        let restricts = types.has(applies) && reader_value.is_some_and(|reader_value| *reader_value != Value::Bool(false));
+        stricter.extend((restricts && reader_value != writer_value).then_some(keyword));
     }
     for keyword in stricter {
         let show = |value: Option<&Value>| value.map_or("absent".to_owned(), |value| cause(value));
-        let own = show(pair(keyword).0);
-        let written = show(pair(keyword).1);
-        compatible = findings
-            .refuse(format_args!("{keyword} is {own} in {reads}, but {written} in {wrote}"));
+        let reader_value = show(pair(keyword).0);
+        let writer_value = show(pair(keyword).1);
+        compatible = comparison
+            .record_incompatible(format_args!("{keyword} is {reader_value} in {reader_name}, but {writer_value} in {writer_name}"));
     }
     compatible
 }
 
-fn compare_values(own: &[Value], written: Option<&[Value]>, findings: &mut Findings) -> bool {
-    let reads = findings.reader;
-    let wrote = findings.writer;
-    let Some(written) = written else {
-        return findings.refuse(format_args!("{reads} allows only listed values, but {wrote} any"));
+fn compare_values(reader_value: &[Value], writer_value: Option<&[Value]>, comparison: &mut Comparison) -> bool {
+    let reader_name = comparison.reader;
+    let writer_name = comparison.writer;
+    let Some(writer_value) = writer_value else {
+        return comparison.record_incompatible(format_args!("{reader_name} allows only listed values, but {writer_name} any"));
     };
     // 1 and 1.0 are the same value.
     let text = |value: &Value| match value.as_f64().filter(|_| value.is_f64()) {
         Some(number) => number.to_string(),
         None => value.to_string(),
     };
-    let own: BTreeSet<_> = own.iter().map(text).collect();
-    let written: BTreeSet<_> = written.iter().map(text).collect();
-    findings.spend(own.iter().chain(&written).map(|text| 1 + text.len() / 64).sum());
-    let lost: Vec<&str> = written.difference(&own).take(10).map(String::as_str).collect();
-    lost.is_empty()
-        || findings.refuse(format_args!(
-            "{wrote} allows {}, but {reads} does not",
-            cause(&lost.join(", "))
+    let reader_value: BTreeSet<_> = reader_value.iter().map(text).collect();
+    let writer_value: BTreeSet<_> = writer_value.iter().map(text).collect();
+    comparison.spend(reader_value.iter().chain(&writer_value).map(|text| 1 + text.len() / 64).sum());
+    let unaccepted: Vec<&str> = writer_value.difference(&reader_value).take(10).map(String::as_str).collect();
+    unaccepted.is_empty()
+        || comparison.record_incompatible(format_args!(
+            "{writer_name} allows {}, but {reader_name} does not",
+            cause(&unaccepted.join(", "))
         ))
 }
 

@@ -160,11 +160,11 @@ impl Printer<'_> {
     ) -> String {
         let member = |written| {
             let field = message.get_field(FieldDescriptorProto::number(written).unsigned_abs())?;
-            let is_spelled_out = field
+            let is_printed_as_message = field
                 .kind()
                 .as_message()
-                .is_some_and(|entry| self.layout.spells_out(entry, self.normalize));
-            Some(field_member(&field, written, field.is_map() && !is_spelled_out))
+                .is_some_and(|entry| self.layout.prints_as_message(entry, self.normalize));
+            Some(field_member(&field, written, field.is_map() && !is_printed_as_message))
         };
         let mut fields: Vec<Member<'_>> = written.field.iter().filter_map(member).collect();
         if self.normalize {

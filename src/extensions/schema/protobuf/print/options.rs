@@ -26,15 +26,15 @@ pub(super) fn options(
         all.extend(values.iter().map(|value| (position, name.clone(), text(value, &kind))));
     };
     for (field, value) in resolved.fields() {
-        let position = spellings.get(&(false, field.name())).map(|found| found.0);
+        let position = spellings.get(&(false, field.name())).map(|spelling| spelling.0);
         add(position, field.name().to_owned(), field.kind(), value);
     }
     for (extension, value) in resolved.extensions() {
-        let found = spellings.get(&(true, extension.name()));
+        let spelling = spellings.get(&(true, extension.name()));
         let full = extension.full_name();
-        let spelled = found.map(|found| found.1).filter(|name| !normalize && full.ends_with(name));
+        let spelled = spelling.map(|spelling| spelling.1).filter(|name| !normalize && full.ends_with(name));
         let name = format!("({})", spelled.unwrap_or(full));
-        add(found.map(|found| found.0), name, extension.kind(), value);
+        add(spelling.map(|spelling| spelling.0), name, extension.kind(), value);
     }
     if normalize {
         all.sort_by(|a, b| a.1.trim_start_matches('(').cmp(b.1.trim_start_matches('(')));
