@@ -2,7 +2,7 @@
 //!
 //! `100 Continue` is sent at the first read, so a request that is refused earlier uploads nothing.
 
-use crate::memory::{Charge, SMALL_BYTES};
+use crate::memory::{BodyReservation, SMALL_BYTES};
 use crate::metrics::Metrics;
 use crate::{Error, Memory};
 use axum::body::{Body, HttpBody as _};
@@ -21,13 +21,13 @@ use tokio::time::{Instant, timeout, timeout_at};
 pub const BODY_BYTES_MAX: usize = 8 * 1024 * 1024;
 
 /// How many times a body is in memory: a handler makes record batches of it, and holds both.
-const COPIES: usize = 2;
+const BODY_COPIES: usize = 2;
 
 /// The time limit for a whole body, and between two chunks of a stream.
-const TRANSFER_MAX: Duration = Duration::from_secs(60);
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// How often a stalled body checks whether other requests wait for its memory.
-const STALL_CHECK: Duration = Duration::from_secs(1);
+const STALL_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A large body is kept in pieces of this size until it is complete, so that it takes no more
 /// memory than it has reserved.
@@ -41,17 +41,17 @@ pub struct BodyStream {
     metrics: Arc<Metrics>,
     /// When the wait for a chunk began, or compressed bytes last arrived. Those may yield no chunk
     /// yet.
-    moved: Instant,
+    last_progress: Instant,
 }
 
-/// The bytes of a body so far.
+/// The bytes of a body that have arrived, in pieces of `PIECE_BYTES`.
 #[derive(Default)]
-struct Pieces {
+struct BodyBuffer {
     full: Vec<Vec<u8>>,
     last: Vec<u8>,
 }
 
-impl Pieces {
+impl BodyBuffer {
     fn push(&mut self, mut bytes: &[u8]) {
         while self.last.len() + bytes.len() > PIECE_BYTES {
             let (head, rest) = bytes.split_at(PIECE_BYTES - self.last.len());
@@ -73,6 +73,7 @@ impl Pieces {
     }
 }
 
+/// A gzip decoder, and the input that it has not consumed yet.
 struct Gunzip {
     decoder: MultiGzDecoder<Vec<u8>>,
     input: Bytes,
@@ -83,7 +84,7 @@ impl Gunzip {
     fn step(&mut self) -> io::Result<Bytes> {
         match self.decoder.write(&self.input)? {
             0 => return Err(io::ErrorKind::InvalidData.into()),
-            taken => self.input.advance(taken),
+            consumed => self.input.advance(consumed),
         }
         self.decoder.flush()?;
         Ok(std::mem::take(self.decoder.get_mut()).into())
@@ -96,8 +97,8 @@ fn too_large() -> Error {
 
 pub(crate) fn too_slow() -> Error {
     let message = "the body arrived too slowly";
-    let next = "Send it again, or in smaller parts.";
-    Error::new(StatusCode::REQUEST_TIMEOUT, "body_timeout", message, next)
+    let advice = "Send it again, or in smaller parts.";
+    Error::new(StatusCode::REQUEST_TIMEOUT, "body_timeout", message, advice)
 }
 
 fn stalled() -> Error {
@@ -130,36 +131,36 @@ impl BodyStream {
             }
         };
         let memory = Arc::clone(memory);
-        Ok(Self { body, gzip, memory, metrics: Arc::clone(metrics), moved: Instant::now() })
+        Ok(Self { body, gzip, memory, metrics: Arc::clone(metrics), last_progress: Instant::now() })
     }
 
     /// The next bytes, or `None` at the end. Cancelling it loses nothing.
     pub async fn chunk(&mut self) -> Result<Option<Bytes>, Error> {
-        timeout(TRANSFER_MAX, self.decoded()).await.map_err(|_| too_slow())?
+        timeout(TRANSFER_TIMEOUT, self.next_decoded()).await.map_err(|_| too_slow())?
     }
 
-    /// As [`Self::chunk`], for a reader that holds `charge`. It fails at the deadline, or if the
-    /// client has stalled while others wait for memory.
-    pub(crate) async fn chunk_by(
+    /// As [`Self::chunk`], for a reader that holds `reservation`. It fails at the deadline, or if
+    /// the client has stalled while others wait for memory.
+    pub(crate) async fn chunk_before(
         &mut self,
         deadline: Instant,
-        charge: &Charge,
+        reservation: &BodyReservation,
     ) -> Result<Option<Bytes>, Error> {
-        self.moved = Instant::now();
+        self.last_progress = Instant::now();
         loop {
-            let check = (self.moved + STALL).max(Instant::now() + STALL_CHECK);
+            let check = (self.last_progress + STALL).max(Instant::now() + STALL_CHECK_INTERVAL);
             // The deadline is checked first, because a chunk that is ready wins against a timeout.
             if Instant::now() >= deadline {
-                return Err(if charge.has_waited() {
+                return Err(if reservation.has_waited() {
                     self.memory.refuse_body()
                 } else {
                     too_slow()
                 });
             }
-            if let Ok(chunk) = timeout_at(check.min(deadline), self.decoded()).await {
+            if let Ok(chunk) = timeout_at(check.min(deadline), self.next_decoded()).await {
                 return chunk;
             }
-            if charge.is_held() && self.moved.elapsed() >= STALL && self.memory.has_waiting_bodies()
+            if reservation.is_held() && self.last_progress.elapsed() >= STALL && self.memory.has_waiting_bodies()
             {
                 self.metrics.evicted();
                 return Err(stalled());
@@ -167,14 +168,14 @@ impl BodyStream {
         }
     }
 
-    async fn decoded(&mut self) -> Result<Option<Bytes>, Error> {
+    async fn next_decoded(&mut self) -> Result<Option<Bytes>, Error> {
         let Some(gzip) = &mut self.gzip else { return receive(&mut self.body).await };
         let corrupt = |error| Error::bad_request(format!("the body is not valid gzip: {error}"));
         loop {
             tokio::task::consume_budget().await;
             while gzip.input.is_empty() {
                 match receive(&mut self.body).await? {
-                    Some(input) => (gzip.input, self.moved) = (input, Instant::now()),
+                    Some(input) => (gzip.input, self.last_progress) = (input, Instant::now()),
                     None => return gzip.decoder.try_finish().map(|()| None).map_err(corrupt),
                 }
             }
@@ -186,32 +187,32 @@ impl BodyStream {
     }
 
     pub(crate) async fn collect(mut self) -> Result<Bytes, Error> {
-        let announced = self.body.size_hint().exact().filter(|_| self.gzip.is_none());
-        let bound = announced.map_or(Ok(BODY_BYTES_MAX), usize::try_from).ok();
-        let bound = bound.filter(|bound| *bound <= BODY_BYTES_MAX).ok_or_else(too_large)?;
-        let deadline = Instant::now() + TRANSFER_MAX;
-        let mut pieces = Pieces::default();
-        let mut charge = Charge::default();
+        let content_length = self.body.size_hint().exact().filter(|_| self.gzip.is_none());
+        let length_max = content_length.map_or(Ok(BODY_BYTES_MAX), usize::try_from).ok();
+        let length_max = length_max.filter(|length_max| *length_max <= BODY_BYTES_MAX).ok_or_else(too_large)?;
+        let deadline = Instant::now() + TRANSFER_TIMEOUT;
+        let mut buffer = BodyBuffer::default();
+        let mut reservation = BodyReservation::default();
         let mut length = 0;
-        while let Some(chunk) = self.chunk_by(deadline, &charge).await? {
+        while let Some(chunk) = self.chunk_before(deadline, &reservation).await? {
             length += chunk.len();
             if length > BODY_BYTES_MAX {
                 return Err(too_large());
             }
-            if length * COPIES > SMALL_BYTES {
-                self.memory.grow(&mut charge, length, bound * COPIES, deadline).await?;
+            if length * BODY_COPIES > SMALL_BYTES {
+                self.memory.grow(&mut reservation, length, length_max * BODY_COPIES, deadline).await?;
             }
-            pieces.push(&chunk);
+            buffer.push(&chunk);
             if self.gzip.is_none() && self.body.is_end_stream() {
                 break;
             }
         }
-        let bytes = length * COPIES;
+        let bytes = length * BODY_COPIES;
         if bytes <= SMALL_BYTES {
-            return Ok(self.memory.for_small_body(bytes).await?.attach(pieces.join()));
+            return Ok(self.memory.for_small_body(bytes).await?.attach(buffer.join()));
         }
-        self.memory.grow(&mut charge, bytes, bytes, deadline).await?;
-        Ok(charge.attach(bytes, pieces.join()))
+        self.memory.grow(&mut reservation, bytes, bytes, deadline).await?;
+        Ok(reservation.attach(bytes, buffer.join()))
     }
 }
 
@@ -283,16 +284,16 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn an_upload_yields_only_if_it_has_stopped_and_others_wait() {
         let memory = memory();
-        let stopped = 2 * TRANSFER_MAX;
-        let moving = STALL - STALL_CHECK;
+        let stopped = 2 * TRANSFER_TIMEOUT;
+        let moving = STALL - STALL_CHECK_INTERVAL;
         for (pause, competitor_bytes, lasts) in [
-            (stopped, 1_000, TRANSFER_MAX),
-            (stopped, 500_000, TRANSFER_MAX),
+            (stopped, 1_000, TRANSFER_TIMEOUT),
+            (stopped, 500_000, TRANSFER_TIMEOUT),
             (stopped, BODY_BYTES_MAX, STALL),
-            (moving, BODY_BYTES_MAX, TRANSFER_MAX),
+            (moving, BODY_BYTES_MAX, TRANSFER_TIMEOUT),
         ] {
             let competitor = async {
-                tokio::time::sleep(STALL_CHECK).await;
+                tokio::time::sleep(STALL_CHECK_INTERVAL).await;
                 read(vec![0; competitor_bytes].into(), "", &memory).await.map(|body| body.len())
             };
             let (hog, competitor) = futures::join!(hog(pause, &memory), competitor);
@@ -306,8 +307,8 @@ mod tests {
         let memory = memory();
         let early = read(paced(vec![BODY_BYTES_MAX], STALL), "", &memory);
         let late = async {
-            tokio::time::sleep(STALL_CHECK).await;
-            hog(STALL_CHECK, &memory).await
+            tokio::time::sleep(STALL_CHECK_INTERVAL).await;
+            hog(STALL_CHECK_INTERVAL, &memory).await
         };
         assert_eq!((futures::join!(early, late).0, memory.refusals()[0].1), (Err(429), 1));
     }

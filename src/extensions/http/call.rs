@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 /// How a request reached this node.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Arrival {
+pub(crate) struct RequestTransport {
     /// Whether the client used TLS.
     pub(crate) is_tls: bool,
     pub(crate) is_forwarded: bool,
@@ -22,31 +22,31 @@ pub struct Call {
     head: Parts,
     /// The body is behind a mutex, because it cannot otherwise be shared between threads.
     body: Mutex<Body>,
-    names: Vec<String>,
+    path_params: Vec<String>,
     caller: Caller,
-    arrival: Arrival,
+    transport: RequestTransport,
 }
 
 impl Call {
     pub(crate) fn new(
         head: Parts,
         body: Body,
-        names: Vec<String>,
+        path_params: Vec<String>,
         caller: Caller,
-        arrival: Arrival,
+        transport: RequestTransport,
     ) -> Self {
-        Self { head, body: Mutex::new(body), names, caller, arrival }
+        Self { head, body: Mutex::new(body), path_params, caller, transport }
     }
 
     /// A copy of the request without its body, for a handler that may run twice.
     pub(crate) fn without_body(&self) -> Self {
-        let names = self.names.clone();
-        Self::new(self.head.clone(), Body::empty(), names, self.caller.clone(), self.arrival)
+        let path_params = self.path_params.clone();
+        Self::new(self.head.clone(), Body::empty(), path_params, self.caller.clone(), self.transport)
     }
 
     /// The decoded path segment at the route's `index`th `*`; empty if the route has fewer.
     pub fn name(&self, index: usize) -> &str {
-        self.names.get(index).map_or("", String::as_str)
+        self.path_params.get(index).map_or("", String::as_str)
     }
 
     pub fn method(&self) -> &Method {
@@ -84,7 +84,7 @@ impl Call {
         if let Some(url) = advertised {
             return url.trim_end_matches('/').to_owned();
         }
-        let is_tls = self.arrival.is_tls || self.header("x-forwarded-proto") == Some("https");
+        let is_tls = self.transport.is_tls || self.header("x-forwarded-proto") == Some("https");
         let scheme = if is_tls { "https" } else { "http" };
         format!("{scheme}://{}", self.header("host").unwrap_or("localhost"))
     }
@@ -120,7 +120,7 @@ impl Call {
 
     /// Whether another node sent this request on. It cannot be forwarded again.
     pub fn is_forwarded(&self) -> bool {
-        self.arrival.is_forwarded
+        self.transport.is_forwarded
     }
 
     /// Has `node` handle this request with `body` as the same caller, even if its port is off.
@@ -128,7 +128,7 @@ impl Call {
         if self.is_forwarded() {
             return Err(Error::unavailable("the nodes disagree about which one serves this"));
         }
-        let is_tls = self.arrival.is_tls;
+        let is_tls = self.transport.is_tls;
         // The other node takes the login on trust, so this one goes on checking it.
         let response = tokio::select! {
             biased;

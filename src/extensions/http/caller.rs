@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// How often a waiting request checks its login and rights.
-const RECHECK: Duration = Duration::from_secs(1);
+const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// An authenticated sender. Cheap to clone.
 #[derive(Clone)]
@@ -88,7 +88,7 @@ impl Caller {
     /// Resolves when the login has expired or was revoked.
     pub(crate) async fn login_ended(&self) -> Error {
         loop {
-            tokio::time::sleep(RECHECK).await;
+            tokio::time::sleep(RECHECK_INTERVAL).await;
             if let Err(error) = self.check(&[]) {
                 return error;
             }
@@ -104,7 +104,7 @@ impl Caller {
             }
             tokio::select! {
                 () = self.port.stopping() => return Error::unavailable("this node is stopping"),
-                () = tokio::time::sleep(RECHECK), if can_end => {}
+                () = tokio::time::sleep(RECHECK_INTERVAL), if can_end => {}
             }
         }
     }

@@ -23,6 +23,7 @@ struct Details {
     status: StatusCode,
     code: &'static str,
     message: String,
+    /// Advice on what the client should do next.
     next: Cow<'static, str>,
     retry_after: Duration,
     is_out_of_memory: bool,
@@ -35,13 +36,13 @@ impl Error {
         status: StatusCode,
         code: &'static str,
         message: impl Into<String>,
-        next: &'static str,
+        advice: &'static str,
     ) -> Self {
         Self(Box::new(Details {
             status,
             code,
             message: message.into(),
-            next: next.into(),
+            next: advice.into(),
             retry_after: Duration::ZERO,
             is_out_of_memory: false,
             confluent_code: None,
@@ -50,23 +51,23 @@ impl Error {
     }
 
     pub fn bad_request(message: impl Into<String>) -> Self {
-        let next = "Correct the request; /v1/openapi.json lists the parameters.";
-        Self::new(StatusCode::BAD_REQUEST, "bad_request", message, next)
+        let advice = "Correct the request; /v1/openapi.json lists the parameters.";
+        Self::new(StatusCode::BAD_REQUEST, "bad_request", message, advice)
     }
 
     pub fn unauthenticated(message: impl Into<String>) -> Self {
-        let next = "Use a login that the Kafka port accepts.";
-        Self::new(StatusCode::UNAUTHORIZED, "unauthenticated", message, next)
+        let advice = "Use a login that the Kafka port accepts.";
+        Self::new(StatusCode::UNAUTHORIZED, "unauthenticated", message, advice)
     }
 
     pub fn forbidden(message: impl Into<String>) -> Self {
-        let next = "Ask an administrator for an ACL that allows it.";
-        Self::new(StatusCode::FORBIDDEN, "forbidden", message, next)
+        let advice = "Ask an administrator for an ACL that allows it.";
+        Self::new(StatusCode::FORBIDDEN, "forbidden", message, advice)
     }
 
     pub fn not_found(message: impl Into<String>) -> Self {
-        let next = "Check the name; it may have been deleted.";
-        Self::new(StatusCode::NOT_FOUND, "not_found", message, next)
+        let advice = "Check the name; it may have been deleted.";
+        Self::new(StatusCode::NOT_FOUND, "not_found", message, advice)
     }
 
     pub fn conflict(message: impl Into<String>) -> Self {
@@ -78,8 +79,8 @@ impl Error {
     }
 
     pub fn busy(message: impl Into<String>) -> Self {
-        let next = "Try again in a moment, or on another node.";
-        Self::new(StatusCode::TOO_MANY_REQUESTS, "busy", message, next)
+        let advice = "Try again in a moment, or on another node.";
+        Self::new(StatusCode::TOO_MANY_REQUESTS, "busy", message, advice)
     }
 
     /// The error for a request that got no memory. [`crate::Memory`] creates and counts these
@@ -87,7 +88,7 @@ impl Error {
     pub(crate) fn out_of_memory() -> Self {
         let mut error = Self::busy("this node's memory for HTTP is in use");
         error.0.is_out_of_memory = true;
-        error.next("Try again after Retry-After, or on another node.")
+        error.with_advice("Try again after Retry-After, or on another node.")
     }
 
     pub(crate) fn is_out_of_memory(&self) -> bool {
@@ -95,16 +96,16 @@ impl Error {
     }
 
     pub fn unavailable(message: impl Into<String>) -> Self {
-        let next = "Check the cluster's health, or try another node.";
-        Self::new(StatusCode::SERVICE_UNAVAILABLE, "unavailable", message, next)
+        let advice = "Check the cluster's health, or try another node.";
+        Self::new(StatusCode::SERVICE_UNAVAILABLE, "unavailable", message, advice)
     }
 
     pub fn outcome_unknown(message: impl Into<String>) -> Self {
-        let next = "Check whether it did before you repeat it.";
-        Self::new(StatusCode::SERVICE_UNAVAILABLE, "outcome_unknown", message, next)
+        let advice = "Check whether it did before you repeat it.";
+        Self::new(StatusCode::SERVICE_UNAVAILABLE, "outcome_unknown", message, advice)
     }
 
-    /// The error for a change that was made, but whose large response found no memory.
+    /// The error for a change that was made, but whose large response could not get memory.
     pub fn response_lost(cause: ResponsePoolBusy) -> Self {
         Self::outcome_unknown(format!("the request may have taken effect, but {cause}"))
     }
@@ -113,10 +114,10 @@ impl Error {
         Self::new(StatusCode::INTERNAL_SERVER_ERROR, "internal", message, "See the node's log.")
     }
 
-    /// Replaces the advice.
+    /// Replaces the advice, which the response shows as `next`.
     #[must_use]
-    pub fn next(mut self, next: impl Into<Cow<'static, str>>) -> Self {
-        self.0.next = next.into();
+    pub fn with_advice(mut self, advice: impl Into<Cow<'static, str>>) -> Self {
+        self.0.next = advice.into();
         self
     }
 
@@ -141,8 +142,8 @@ impl Error {
         self
     }
 
-    /// What [`Self::retry_after`] has set.
-    pub(crate) fn wait(&self) -> Duration {
+    /// The delay that [`Self::retry_after`] has set.
+    pub(crate) fn retry_delay(&self) -> Duration {
         self.0.retry_after
     }
 
@@ -185,17 +186,17 @@ impl Error {
 
     pub fn into_response(self) -> Response {
         let error = self.to_json();
-        self.with("error", error).members_as("application/json")
+        self.with("error", error).into_response_as("application/json")
     }
 
     /// The response in the form of Confluent's API.
     pub fn into_confluent_response(self, media_type: &'static str) -> Response {
         let code = self.confluent_code().into();
         let message = self.message().into();
-        self.with("error_code", code).with("message", message).members_as(media_type)
+        self.with("error_code", code).with("message", message).into_response_as(media_type)
     }
 
-    fn members_as(self, media_type: &'static str) -> Response {
+    fn into_response_as(self, media_type: &'static str) -> Response {
         let is_retriable = self.is_retriable();
         let Details { status, code, retry_after, members, .. } = *self.0;
         let mut response = respond(status, media_type, Value::Object(members).to_string());

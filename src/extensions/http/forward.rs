@@ -20,7 +20,7 @@ const HEAD_BYTES_MAX: usize = 256 * 1024;
 pub(crate) const RESPONSE_BYTES_MAX: usize = 256 * 1024 * 1024;
 
 /// The time limit for a forwarded request. It is longer than any wait that a request may ask for.
-pub(crate) const EXCHANGE_MAX: Duration = Duration::from_secs(90);
+pub(crate) const FORWARD_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// A request's method, target and scheme, or a response's status; then the headers.
 type Head = (Vec<String>, Vec<(String, String)>);
@@ -36,9 +36,9 @@ pub(crate) async fn write(
     body: &[u8],
 ) -> io::Result<()> {
     // These headers are dropped, because the login is already verified and the body decompressed.
-    let spent =
+    let dropped_headers =
         [header::AUTHORIZATION, header::COOKIE, header::CONTENT_ENCODING, header::CONTENT_LENGTH];
-    let kept = headers.iter().filter(|(name, _)| !spent.contains(name));
+    let kept = headers.iter().filter(|(name, _)| !dropped_headers.contains(name));
     let kept: Vec<_> =
         kept.filter_map(|(name, value)| Some((name.as_str(), value.to_str().ok()?))).collect();
     for part in [&serde_json::to_vec(&(start, kept))?[..], body] {
@@ -48,9 +48,9 @@ pub(crate) async fn write(
     Ok(())
 }
 
-pub(crate) async fn read_length(from: &mut PipeReader, most: usize) -> io::Result<usize> {
+pub(crate) async fn read_length(from: &mut PipeReader, length_max: usize) -> io::Result<usize> {
     let length = from.read_u32().await? as usize;
-    if length <= most { Ok(length) } else { Err(io::ErrorKind::InvalidData.into()) }
+    if length <= length_max { Ok(length) } else { Err(io::ErrorKind::InvalidData.into()) }
 }
 
 pub(crate) async fn read_bytes(from: &mut PipeReader, length: usize) -> io::Result<Bytes> {
@@ -109,12 +109,12 @@ pub(crate) async fn send(
             Delivery::attach(&mut response, move || {
                 drop(spawn::spawn("http confirmation", async move {
                     let _held = (reader, stop);
-                    let _ = timeout(EXCHANGE_MAX, writer.write_u8(1)).await;
+                    let _ = timeout(FORWARD_TIMEOUT, writer.write_u8(1)).await;
                 }));
             });
         }
         io::Result::Ok(response)
     };
-    let response = timeout(EXCHANGE_MAX, exchange).await.unwrap_or_else(|late| Err(late.into()));
+    let response = timeout(FORWARD_TIMEOUT, exchange).await.unwrap_or_else(|elapsed| Err(elapsed.into()));
     response.map_err(|error| Error::unavailable(format!("node {node} did not respond: {error}")))
 }

@@ -1,8 +1,8 @@
 //! Serves a request that another node has forwarded. [`crate::forward`] describes the format.
 
-use crate::call::Arrival;
-use crate::forward::{EXCHANGE_MAX, RESPONSE_BYTES_MAX, read_bytes, read_head, read_length, write};
-use crate::memory::{Charge, SMALL_BYTES};
+use crate::call::RequestTransport;
+use crate::forward::{FORWARD_TIMEOUT, RESPONSE_BYTES_MAX, read_bytes, read_head, read_length, write};
+use crate::memory::{BodyReservation, SMALL_BYTES};
 use crate::{BODY_BYTES_MAX, Caller, Port, routes};
 use axum::body::{Body, to_bytes};
 use axum::extract::Request;
@@ -17,7 +17,7 @@ use tokio::time::{Instant, timeout};
 
 /// How long the forwarding node's client may take to read a response. After it, the delivery counts
 /// as failed.
-const DELIVERY_MAX: Duration = Duration::from_secs(600);
+const DELIVERY_TIMEOUT: Duration = Duration::from_secs(600);
 
 impl Port {
     /// Serves the request that another node has forwarded for `caller`.
@@ -37,9 +37,9 @@ impl Port {
 /// Serves one request. A failure closes the connection, which the sender reports.
 async fn serve(caller: Caller, pipe: Pipe) {
     let Pipe { mut reader, mut writer } = pipe;
-    let responded = timeout(EXCHANGE_MAX, respond(caller, &mut reader, &mut writer)).await;
+    let responded = timeout(FORWARD_TIMEOUT, respond(caller, &mut reader, &mut writer)).await;
     if let Ok(Some(delivery)) = responded
-        && let Ok(Ok(_)) = timeout(DELIVERY_MAX, reader.read_u8()).await
+        && let Ok(Ok(_)) = timeout(DELIVERY_TIMEOUT, reader.read_u8()).await
     {
         delivery.confirm();
     }
@@ -55,24 +55,24 @@ async fn respond(
     let [method, target, scheme] = &start[..] else { return None };
     let length = read_length(reader, BODY_BYTES_MAX).await.ok()?;
     // The handler reserves memory for the body again when it takes it.
-    let mut charge = Charge::default();
+    let mut reservation = BodyReservation::default();
     if length > SMALL_BYTES {
-        let deadline = Instant::now() + EXCHANGE_MAX;
-        caller.port().memory().grow(&mut charge, length, length, deadline).await.ok()?;
+        let deadline = Instant::now() + FORWARD_TIMEOUT;
+        caller.port().memory().grow(&mut reservation, length, length, deadline).await.ok()?;
     }
     let body = Body::from(read_bytes(reader, length).await.ok()?);
-    drop(charge);
+    drop(reservation);
     let mut request: Request = Request::builder().method(&**method).uri(target).body(body).ok()?;
     *request.headers_mut() = headers;
-    let form = routes::ErrorForm::of(&request);
-    let arrival = Arrival { is_tls: scheme == "https", is_forwarded: true };
+    let error_format = routes::ErrorFormat::of(&request);
+    let transport = RequestTransport { is_tls: scheme == "https", is_forwarded: true };
     let route = routes::find_forwarded(request.method(), request.uri().path())?;
     let result = tokio::select! {
-        result = route.call(request, caller, arrival) => result,
+        result = route.call(request, caller, transport) => result,
         // The forwarding node closes the connection when its client has left.
         _ = reader.receive() => return None,
     };
-    let mut response = result.unwrap_or_else(|error| form.render(error));
+    let mut response = result.unwrap_or_else(|error| error_format.render(error));
     let delivery = Delivery::detach(&mut response);
     let (head, body) = response.into_parts();
     let body = to_bytes(body, RESPONSE_BYTES_MAX).await.ok()?;

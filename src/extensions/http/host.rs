@@ -1,4 +1,4 @@
-//! What the node reports to this crate. None of it is filtered by ACLs.
+//! The interface to the node that serves the port. None of its data is filtered by ACLs.
 
 use futures::future::BoxFuture;
 use purlin_base::types::{LeaderEpoch, NodeId, TopicId};

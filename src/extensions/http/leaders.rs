@@ -24,21 +24,21 @@ struct Pool {
 
 /// A handle to one session's pool of connections to leaders.
 #[derive(Clone)]
-pub(crate) struct Leaders {
+pub(crate) struct LeaderConnections {
     cluster: Arc<Cluster>,
     pool: Arc<Pool>,
 }
 
 /// The partitions that each node leads. Those without a leader are under `None`.
 pub(crate) fn by_leader(topic: &TopicInfo) -> BTreeMap<Option<NodeId>, Vec<i32>> {
-    let mut all: BTreeMap<_, Vec<i32>> = BTreeMap::new();
+    let mut partitions_by_leader: BTreeMap<_, Vec<i32>> = BTreeMap::new();
     for (index, partition) in (0..).zip(&topic.partitions) {
-        all.entry(partition.leader).or_default().push(index);
+        partitions_by_leader.entry(partition.leader).or_default().push(index);
     }
-    all
+    partitions_by_leader
 }
 
-impl Leaders {
+impl LeaderConnections {
     pub(crate) fn of(session: &crate::Session) -> Self {
         Self { cluster: Arc::clone(&session.cluster), pool: session.state() }
     }
@@ -48,8 +48,8 @@ impl Leaders {
     }
 
     pub(crate) async fn borrow(&self, node: Option<NodeId>) -> Result<Connection, Error> {
-        let absent = || Error::refused("a partition", ErrorCode::LeaderNotAvailable, None);
-        let node = node.ok_or_else(absent)?;
+        let no_leader_error = || Error::refused("a partition", ErrorCode::LeaderNotAvailable, None);
+        let node = node.ok_or_else(no_leader_error)?;
         {
             let mut idle = self.pool.idle.lock();
             idle.retain(|(_, connection)| !connection.is_closed());
@@ -57,17 +57,17 @@ impl Leaders {
                 return Ok(idle.remove(index).1);
             }
         }
-        let broker = self.cluster.snapshot().brokers.remove(&node).ok_or_else(absent)?;
+        let broker = self.cluster.snapshot().brokers.remove(&node).ok_or_else(no_leader_error)?;
         Box::pin(self.cluster.open(&broker.address)).await
     }
 
-    /// Takes a connection back after a fetch. A throttled one is muted, and would hold up an
+    /// Takes a connection back after a fetch. A throttled connection is muted, and would hold up an
     /// acknowledgement, so only its delay is kept.
     pub(crate) fn end_fetch(&self, node: Option<NodeId>, connection: Connection, throttle_ms: i32) {
         if let Ok(ms @ 1..) = u64::try_from(throttle_ms) {
             self.pool.throttles.lock().insert(node, Instant::now() + Duration::from_millis(ms));
         } else {
-            self.give_back(node, connection);
+            self.return_connection(node, connection);
         }
     }
 
@@ -83,7 +83,7 @@ impl Leaders {
         until.map_or(Duration::ZERO, |at| at.saturating_duration_since(Instant::now()))
     }
 
-    pub(crate) fn give_back(&self, node: Option<NodeId>, connection: Connection) {
+    pub(crate) fn return_connection(&self, node: Option<NodeId>, connection: Connection) {
         let mut idle = self.pool.idle.lock();
         if idle.len() >= IDLE_CONNECTIONS_MAX {
             idle.remove(0);

@@ -9,23 +9,24 @@ use purlin_http_server::NoLength;
 use std::time::Duration;
 
 /// How long a request waits for a body that its client sends apart from the head.
-const STRAY_WAIT: Duration = Duration::from_millis(200);
+const UNDECLARED_BODY_WAIT: Duration = Duration::from_millis(200);
 
 fn length_required() -> Error {
-    let next = "Send Content-Length, which may be 0, or a chunked body.";
-    Error::new(StatusCode::LENGTH_REQUIRED, "length_required", "the body has no length", next)
+    let advice = "Send Content-Length, which may be 0, or a chunked body.";
+    Error::new(StatusCode::LENGTH_REQUIRED, "length_required", "the body has no length", advice)
 }
 
 /// Fails if a body without a length follows the head.
-pub(crate) async fn refuse_stray_bytes(call: &Call) -> Result<(), Error> {
+pub(crate) async fn reject_body_without_length(call: &Call) -> Result<(), Error> {
     let Some(request) = call.head().extensions.get::<NoLength>() else { return Ok(()) };
     if !request.has_stray_bytes() {
-        Box::pin(tokio::time::sleep(STRAY_WAIT)).await;
+        Box::pin(tokio::time::sleep(UNDECLARED_BODY_WAIT)).await;
     }
     if request.has_stray_bytes() { Err(length_required()) } else { Ok(()) }
 }
 
-/// For a request whose body is stored: also fails if one without a length may be on its way.
+/// Checks a request whose body is stored. It also fails if a body without a length may be on its
+/// way.
 pub(crate) async fn require(call: &Call) -> Result<(), Error> {
     let head = call.head();
     if head.extensions.get::<NoLength>().is_none() {
@@ -38,5 +39,5 @@ pub(crate) async fn require(call: &Call) -> Result<(), Error> {
     if describes_body || head.version == Version::HTTP_10 {
         return Err(length_required());
     }
-    refuse_stray_bytes(call).await
+    reject_body_without_length(call).await
 }

@@ -1,9 +1,9 @@
 //! Accepts connections, and checks each request's origin, route and login before its handler runs.
 
-use crate::call::Arrival;
-use crate::origin::{self, Page};
+use crate::call::RequestTransport;
+use crate::origin::{self, PageOrigin};
 use crate::port::DRAIN_MAX;
-use crate::routes::{self, ErrorForm, Route};
+use crate::routes::{self, ErrorFormat, Route};
 use crate::{Caller, Error, Port, Response, tickets};
 use axum::extract::Request;
 use axum::http::{HeaderMap, HeaderValue, Method, header};
@@ -22,7 +22,7 @@ const LIMITS: Limits =
 
 /// The labels of the routes that wait for records. They must not take any for a client that has
 /// left.
-const POLLS: [&str; 3] = ["read", "receive", "v2_records"];
+const POLL_ROUTES: [&str; 3] = ["read", "receive", "v2_records"];
 
 const USE_HTTPS: &[u8] = b"HTTP/1.1 400 Bad Request\r\ncontent-type: application/json\r\n\
     connection: close\r\n\r\n{\"error\":{\"code\":\"bad_request\",\
@@ -54,18 +54,18 @@ impl Handler for Listener {
         let peer = peer.clone();
         Box::pin(async move {
             let route = routes::find(request.method(), request.uri().path());
-            let form = ErrorForm::of(&request);
-            let (result, page) = match self.page(request.headers()) {
-                Ok(page) => (self.handle(request, route, &peer, &page).await, page),
-                Err(error) => (Err(error), Page::None),
+            let error_format = ErrorFormat::of(&request);
+            let (result, page_origin) = match self.page_origin(request.headers()) {
+                Ok(page_origin) => (self.handle(request, route, &peer, &page_origin).await, page_origin),
+                Err(error) => (Err(error), PageOrigin::None),
             };
             let status = result.as_ref().map_or_else(Error::status, Response::status);
             self.port.metrics().responded(route.map_or("other", Route::label), status);
-            let mut response = result.unwrap_or_else(|error| form.render(error));
+            let mut response = result.unwrap_or_else(|error| error_format.render(error));
             let headers = response.headers_mut();
             headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
             headers.insert(header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
-            page.grant(headers);
+            page_origin.add_cors_headers(headers);
             response
         })
     }
@@ -84,7 +84,7 @@ impl Handler for Listener {
 
     fn outlasts_half_close(&self, request: &Request) -> bool {
         let route = routes::find(request.method(), request.uri().path());
-        route.is_none_or(|route| !POLLS.contains(&route.label()))
+        route.is_none_or(|route| !POLL_ROUTES.contains(&route.label()))
     }
 
     fn evicts_stalled(&self, stalled: Duration) -> bool {
@@ -101,14 +101,14 @@ impl Handler for Listener {
 }
 
 impl Listener {
-    fn page(&self, headers: &HeaderMap) -> Result<Page, Error> {
+    fn page_origin(&self, headers: &HeaderMap) -> Result<PageOrigin, Error> {
         let is_listed = |origin: &str| self.port.host().allows_origin(origin);
         if !self.guard.needs_login {
             let is_known =
                 |name: &str| self.port.host().knows_name(name) || self.guard.is_certified_for(name);
             hosts::check(headers, &is_known)?;
         }
-        Page::of(headers, &is_listed)
+        PageOrigin::of(headers, &is_listed)
     }
 
     async fn handle(
@@ -116,42 +116,42 @@ impl Listener {
         mut request: Request,
         route: Option<&Route>,
         peer: &Peer,
-        page: &Page,
+        page_origin: &PageOrigin,
     ) -> Result<Response, Error> {
-        if request.method() == Method::OPTIONS && *page != Page::None {
+        if request.method() == Method::OPTIONS && *page_origin != PageOrigin::None {
             return Ok(origin::preflight(request.headers()));
         }
         let Some(route) = route else { return Ok(routes::unknown(&request)) };
         purlin_http_server::check_transfer_coding(request.headers()).map_err(|cause| {
-            Error::bad_request(cause).next("To compress the body, send Content-Encoding: gzip.")
+            Error::bad_request(cause).with_advice("To compress the body, send Content-Encoding: gzip.")
         })?;
         if peer.is_surplus {
             self.port.metrics().refused();
             return Err(Error::busy("this node has too many HTTP connections"));
         }
         let authorization = request.headers_mut().remove(header::AUTHORIZATION);
-        let caller = match tickets::offered(request.uri()).filter(|_| route.label() == "read") {
+        let caller = match tickets::from_query(request.uri()).filter(|_| route.label() == "read") {
             // A browser never adds a ticket by itself, so any allowed page may use one, as with a
             // token.
             Some(ticket) => {
                 let (caller, scope) =
-                    Box::pin(tickets::spend(&self.port, &self.guard, peer, ticket)).await?;
+                    Box::pin(tickets::authenticate_with_ticket(&self.port, &self.guard, peer, ticket)).await?;
                 request.extensions_mut().insert(scope);
                 caller
             }
             None => {
                 let header = authorization.as_ref().map(HeaderValue::as_bytes);
-                self.authenticate(header, peer, page).await?
+                self.authenticate(header, peer, page_origin).await?
             }
         };
-        route.call(request, caller, Arrival { is_tls: peer.is_tls, is_forwarded: false }).await
+        route.call(request, caller, RequestTransport { is_tls: peer.is_tls, is_forwarded: false }).await
     }
 
     async fn authenticate(
         &self,
         header: Option<&[u8]>,
         peer: &Peer,
-        page: &Page,
+        page_origin: &PageOrigin,
     ) -> Result<Caller, Error> {
         let rules = || self.port.host().rules();
         let login = self.guard.authenticate(&rules, peer, header).await?;
@@ -159,7 +159,7 @@ impl Listener {
         let has_token = header
             .and_then(|header| header.get(..7))
             .is_some_and(|scheme| scheme.eq_ignore_ascii_case(b"bearer "));
-        if *page == Page::Unlisted && !has_token && !login.session.principal.is_anonymous() {
+        if *page_origin == PageOrigin::Unlisted && !has_token && !login.session.principal.is_anonymous() {
             return Err(origin::cross_site("a page that only * allows must log in with a token"));
         }
         Ok(Caller::new(Arc::clone(&self.port), login))

@@ -23,10 +23,10 @@ pub(crate) fn push_array(text: &mut String, rows: impl Iterator<Item = Value>) {
     text.push(']');
 }
 
-/// A JSON object with the members of `others` and the array `partitions`. `others` must not be
-/// empty.
-pub(crate) fn with_partitions(others: &Value, rows: impl Iterator<Item = Value>) -> String {
-    let mut text = others.to_string();
+/// A JSON object with the members of `other_members` and the array `partitions`. `other_members`
+/// must not be empty.
+pub(crate) fn with_partitions(other_members: &Value, rows: impl Iterator<Item = Value>) -> String {
+    let mut text = other_members.to_string();
     text.pop();
     text.push_str(r#","partitions":"#);
     push_array(&mut text, rows);

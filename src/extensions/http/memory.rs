@@ -38,7 +38,9 @@ const CAPACITY_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 #[derive(Debug)]
 pub struct Memory {
     small_bodies: Budget,
+    /// The pool for the bytes of large bodies that have arrived.
     arrived: Budget,
+    /// The pool from which a body takes its maximum size at once, when `arrived` is exhausted.
     reserve: Budget,
     responses: Budget,
     /// Counts the output that `responses` holds memory for. Nothing waits for it.
@@ -49,13 +51,13 @@ pub struct Memory {
 
 /// The memory of one body, which grows with it.
 #[derive(Debug, Default)]
-pub(crate) struct Charge {
+pub(crate) struct BodyReservation {
     lease: Option<Lease>,
     is_reserved: bool,
     has_waited: bool,
 }
 
-impl Charge {
+impl BodyReservation {
     pub(crate) fn is_held(&self) -> bool {
         self.lease.is_some()
     }
@@ -91,7 +93,7 @@ async fn take(pool: &Budget, bytes: usize) -> Option<Lease> {
     }
 }
 
-fn refusal(count: &AtomicU64) -> Error {
+fn count_refusal(count: &AtomicU64) -> Error {
     count.fetch_add(1, Relaxed);
     Error::out_of_memory()
 }
@@ -116,35 +118,35 @@ impl Memory {
         take(&self.small_bodies, bytes).await.ok_or_else(|| self.refuse_body())
     }
 
-    /// Grows `charge` to `bytes`, for a body that will never need more than `bytes_max`.
+    /// Grows `reservation` to `bytes`, for a body that will never need more than `bytes_max`.
     pub(crate) async fn grow(
         &self,
-        charge: &mut Charge,
+        reservation: &mut BodyReservation,
         bytes: usize,
         bytes_max: usize,
         deadline: Instant,
     ) -> Result<(), Error> {
-        let missing = bytes.saturating_sub(charge.lease.as_ref().map_or(0, Lease::bytes));
-        if missing == 0 || charge.is_reserved {
+        let missing = bytes.saturating_sub(reservation.lease.as_ref().map_or(0, Lease::bytes));
+        if missing == 0 || reservation.is_reserved {
             return Ok(());
         }
         // A body that is larger than this pool would wait for memory that it holds itself, and
         // block the queue.
         let fits = bytes <= self.arrived.bytes();
         if let Some(lease) = fits.then(|| self.arrived.try_take(missing)).flatten() {
-            charge.add(lease);
+            reservation.add(lease);
             return Ok(());
         }
         if let Some(lease) = self.reserve.try_take(bytes_max) {
-            charge.replace(lease);
+            reservation.replace(lease);
             return Ok(());
         }
-        charge.has_waited = true;
+        reservation.has_waited = true;
         let either = async {
             tokio::select! {
                 biased;
-                lease = self.reserve.take(bytes_max) => charge.replace(lease),
-                lease = self.arrived.take(missing), if fits => charge.add(lease),
+                lease = self.reserve.take(bytes_max) => reservation.replace(lease),
+                lease = self.arrived.take(missing), if fits => reservation.add(lease),
             }
         };
         Box::pin(timeout_at(deadline, either)).await.map_err(|_| self.refuse_body())
@@ -152,7 +154,7 @@ impl Memory {
 
     /// Counts a body that missed its deadline for lack of memory, and returns its error.
     pub(crate) fn refuse_body(&self) -> Error {
-        refusal(&self.refused_bodies)
+        count_refusal(&self.refused_bodies)
     }
 
     pub(crate) fn has_waiting_bodies(&self) -> bool {
@@ -166,18 +168,18 @@ impl Memory {
     }
 
     /// Reserves memory for the records of a write or a reader, from the pool of responses. A large
-    /// one takes all that unsent output leaves. It would otherwise wait for the slowest reader, and
-    /// every read behind it.
+    /// reservation takes all that unsent output leaves. It would otherwise wait for the slowest
+    /// reader, and so would every read behind it.
     pub(crate) async fn for_records(&self, bytes: usize) -> Result<Lease, Error> {
         if let Some(lease) = self.responses.try_take(bytes) {
             return Ok(lease);
         }
-        let wanted = || bytes.min(self.unsent.left().max(self.responses.bytes() / 8));
+        let request_bytes = || bytes.min(self.unsent.left().max(self.responses.bytes() / 8));
         let wait = async {
             loop {
-                let requested = wanted();
+                let requested = request_bytes();
                 let shrunk = async {
-                    while wanted() >= requested {
+                    while request_bytes() >= requested {
                         sleep(CAPACITY_CHECK_INTERVAL).await;
                     }
                 };
@@ -193,7 +195,7 @@ impl Memory {
 
     /// Counts a request that has waited too long for the pool of responses.
     pub(crate) fn refuse_response(&self) -> Error {
-        refusal(&self.refused_responses)
+        count_refusal(&self.refused_responses)
     }
 
     /// The pool behind [`Self::for_response`].

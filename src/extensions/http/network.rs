@@ -6,7 +6,7 @@ use std::sync::LazyLock;
 
 /// A policy that always enforces ACLs. Another node may enforce ACLs that this one does not, or
 /// have other super users.
-static STRICT: LazyLock<Policy> = LazyLock::new(|| {
+static STRICT_POLICY: LazyLock<Policy> = LazyLock::new(|| {
     Policy::from_settings(|name| (name == "authorizer.class.name").then_some("standard"))
 });
 
@@ -26,15 +26,15 @@ pub(crate) fn representative(rules: &Rules, caller: &Session, topic: &str) -> Se
         [false, rules.acls().has_groups()].map(|applies_groups| {
             let enforced = Enforced { rules, applies_groups };
             [Operation::Read, Operation::Describe].map(|operation| {
-                STRICT.decide(enforced, session, operation, Resource::topic(topic))
+                STRICT_POLICY.decide(enforced, session, operation, Resource::topic(topic))
             })
         })
     };
-    let own = decisions(caller);
+    let caller_decisions = decisions(caller);
     let width = if caller.address.is_ipv4() { 32 } else { 128 };
     let networks = (1..=width).rev().step_by(4).map(|bits| network(caller.address, bits));
     let mut candidates = networks.map(|address| Session { address, ..caller.clone() });
-    candidates.find(|candidate| decisions(candidate) == own).unwrap_or_else(|| caller.clone())
+    candidates.find(|candidate| decisions(candidate) == caller_decisions).unwrap_or_else(|| caller.clone())
 }
 
 #[cfg(test)]

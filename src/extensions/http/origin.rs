@@ -10,7 +10,7 @@ use purlin_settings::broker::HTTP_ALLOWED_HOSTS;
 
 /// The page that sent a request.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Page {
+pub(crate) enum PageOrigin {
     /// A program, or a page of the port's own origin.
     None,
     Listed(HeaderValue),
@@ -19,19 +19,19 @@ pub(crate) enum Page {
 }
 
 pub(crate) fn cross_site(cause: &str) -> Error {
-    let next = "Add the page's origin to purlin.http.allowed.origins.";
-    Error::new(StatusCode::FORBIDDEN, "cross_site", cause, next)
+    let advice = "Add the page's origin to purlin.http.allowed.origins.";
+    Error::new(StatusCode::FORBIDDEN, "cross_site", cause, advice)
 }
 
 impl From<ForeignHost> for Error {
     fn from(host: ForeignHost) -> Self {
         // The advice is also in the message, because an error in Confluent's format has no other
         // text.
-        cross_site(&format!("{}; add it to {HTTP_ALLOWED_HOSTS}", host.cause())).next(host.next())
+        cross_site(&format!("{}; add it to {HTTP_ALLOWED_HOSTS}", host.cause())).with_advice(host.next())
     }
 }
 
-impl Page {
+impl PageOrigin {
     pub(crate) fn of(headers: &HeaderMap, is_listed: &dyn Fn(&str) -> bool) -> Result<Self, Error> {
         let Some(origin) = headers.get(header::ORIGIN) else {
             // Images and frames have no `Origin`, and even a GET moves a consumer of Confluent's
@@ -39,7 +39,7 @@ impl Page {
             return match headers.get("sec-fetch-site").map(HeaderValue::as_bytes) {
                 None | Some(b"none" | b"same-origin") => Ok(Self::None),
                 Some(_) => Err(cross_site("another site has embedded or linked this address")
-                    .next("Use fetch or EventSource, or type the address.")),
+                    .with_advice("Use fetch or EventSource, or type the address.")),
             };
         };
         match origin.to_str().unwrap_or_default() {
@@ -50,7 +50,7 @@ impl Page {
     }
 
     /// Adds the CORS headers that let the page read a response.
-    pub(crate) fn grant(self, headers: &mut HeaderMap) {
+    pub(crate) fn add_cors_headers(self, headers: &mut HeaderMap) {
         let text = HeaderValue::from_static;
         let origin = match self {
             Self::None => return,

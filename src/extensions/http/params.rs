@@ -45,9 +45,9 @@ impl Params {
     #[must_use]
     pub fn lenient(self) -> Self {
         let last: BTreeMap<_, _> = self.0.into_iter().collect_tree();
-        let given = last.into_iter().filter(|(_, value)| !value.is_empty());
+        let non_empty = last.into_iter().filter(|(_, value)| !value.is_empty());
         Self(
-            given
+            non_empty
                 .map(|(name, value)| (name, String::from_utf8_lossy(&value).as_bytes().to_vec()))
                 .collect(),
         )
@@ -59,7 +59,7 @@ impl Params {
 
     /// The values of a parameter that may be repeated.
     pub fn all<'a>(&'a self, name: &str) -> impl Iterator<Item = &'a [u8]> {
-        self.0.iter().filter(move |(own, _)| *own == name).map(|(_, value)| value.as_slice())
+        self.0.iter().filter(move |(param_name, _)| *param_name == name).map(|(_, value)| value.as_slice())
     }
 
     pub fn texts(&self, name: &str) -> Result<Vec<&str>, Error> {
@@ -83,8 +83,8 @@ impl Params {
         let Some(text) = self.text(name)? else { return Ok(None) };
         let number = text.trim().parse().ok().filter(|number| range.contains(number));
         number.map(Some).ok_or_else(|| {
-            let (least, most) = range.into_inner();
-            Error::bad_request(format!("{name} must be a whole number from {least} to {most}"))
+            let (min, max) = range.into_inner();
+            Error::bad_request(format!("{name} must be a whole number from {min} to {max}"))
         })
     }
 

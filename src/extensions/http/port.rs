@@ -2,7 +2,7 @@
 
 use crate::metrics::Metrics;
 use crate::session::Sessions;
-use crate::states::States;
+use crate::states::StateMap;
 use crate::{Host, Memory};
 use purlin_base::env::shutdown::{self, Shutdown, Trigger};
 use purlin_base::env::spawn;
@@ -39,7 +39,7 @@ pub struct Port {
     responses: Responses,
     listings: Turns,
     sessions: Sessions,
-    states: States,
+    states: StateMap,
     metrics: Arc<Metrics>,
     trigger: Trigger,
     shutdown: Shutdown,
@@ -66,16 +66,16 @@ impl Port {
             responses: Responses::new(budget),
             listings: Turns::new(LISTINGS_MAX, LISTINGS_MAX - 2),
             sessions: Sessions::with_capacity(sessions_max as usize),
-            states: States::default(),
+            states: StateMap::default(),
             metrics: Arc::default(),
             trigger,
             shutdown,
             delays: watch::Sender::new(()),
         });
-        let own = Arc::clone(&port);
+        let sweeper_port = Arc::clone(&port);
         spawn::spawn("http sessions", async move {
-            while timeout(SWEEP_INTERVAL, own.stopping()).await.is_err() {
-                own.sessions.close_idle(Instant::now());
+            while timeout(SWEEP_INTERVAL, sweeper_port.stopping()).await.is_err() {
+                sweeper_port.sessions.close_idle(Instant::now());
             }
         });
         port

@@ -1,6 +1,6 @@
 //! The route table. Paths are matched segment by segment, which costs less than a router's layers.
 
-use crate::call::Arrival;
+use crate::call::RequestTransport;
 use crate::confluent::{consumers, produce};
 use crate::read::{EVENT_STREAM, wants_events};
 use crate::{Call, Caller, Error, Response, json, respond, tickets};
@@ -13,7 +13,7 @@ type Handler = fn(Call) -> BoxFuture<'static, Result<Response, Error>>;
 
 /// How the memory of a route's response is bounded.
 #[derive(Clone, Copy)]
-enum Size {
+enum ResponseKind {
     /// The handler reserves it with [`crate::Memory`], before it reads or writes the records.
     Records,
     /// The response grows with the cluster. The handler takes no body and changes nothing, so it
@@ -30,17 +30,17 @@ pub(crate) struct Route {
     pattern: &'static str,
     /// Its label in metrics, which routes may share.
     label: &'static str,
-    size: Size,
+    response_kind: ResponseKind,
     handler: Handler,
 }
 
 macro_rules! routes {
-    ($($method:ident $pattern:literal $label:literal $size:ident => $handler:path,)*) => {
+    ($($method:ident $pattern:literal $label:literal $response_kind:ident => $handler:path,)*) => {
         &[$(Route {
             method: stringify!($method),
             pattern: $pattern,
             label: $label,
-            size: Size::$size,
+            response_kind: ResponseKind::$response_kind,
             handler: |call| Box::pin($handler(call)),
         }),*]
     };
@@ -96,11 +96,12 @@ static ROUTES: &[Route] = routes! {
     POST "/consumers/*/instances/*/positions/end" "v2_consumer" Bounded => consumers::serve,
 };
 
+/// The route at which other nodes redeem tickets.
 static REDEEM: Route = Route {
     method: "POST",
     pattern: tickets::REDEEM_PATH,
     label: "ticket",
-    size: Size::Bounded,
+    response_kind: ResponseKind::Bounded,
     handler: |call| Box::pin(tickets::redeem_for_node(call)),
 };
 
@@ -126,15 +127,15 @@ impl Route {
         &self,
         request: Request,
         caller: Caller,
-        arrival: Arrival,
+        transport: RequestTransport,
     ) -> Result<Response, Error> {
         let (head, body) = request.into_parts();
-        let names = self.names(head.uri.path())?;
-        let call = Call::new(head, body, names, caller, arrival);
-        match self.size {
-            Size::Records => (self.handler)(call).await,
-            Size::Listing => Box::pin(self.list(call)).await,
-            Size::Bounded => Box::pin(self.run_and_charge(call)).await,
+        let path_params = self.path_params(head.uri.path())?;
+        let call = Call::new(head, body, path_params, caller, transport);
+        match self.response_kind {
+            ResponseKind::Records => (self.handler)(call).await,
+            ResponseKind::Listing => Box::pin(self.list(call)).await,
+            ResponseKind::Bounded => Box::pin(self.run_and_charge(call)).await,
         }
     }
 
@@ -152,25 +153,25 @@ impl Route {
     }
 
     fn matches(&self, path: &str) -> bool {
-        let mut given = segments(path);
-        let fits = |wanted| {
-            given
+        let mut actual = segments(path);
+        let fits = |expected| {
+            actual
                 .next()
-                .is_some_and(|segment| segment == wanted || (wanted == "*" && !segment.is_empty()))
+                .is_some_and(|segment| segment == expected || (expected == "*" && !segment.is_empty()))
         };
-        segments(self.pattern).all(fits) && given.next().is_none()
+        segments(self.pattern).all(fits) && actual.next().is_none()
     }
 
-    /// The decoded segments of `path` that the pattern leaves open.
-    fn names(&self, path: &str) -> Result<Vec<String>, Error> {
-        let open = segments(self.pattern).zip(segments(path)).filter(|(wanted, _)| *wanted == "*");
-        let names = open.map(|(_, name)| percent_decode_str(name).decode_utf8().map(String::from));
-        names.collect::<Result<_, _>>().map_err(|_| Error::bad_request("the path is not UTF-8"))
+    /// The decoded segments of `path` that match the pattern's wildcards.
+    fn path_params(&self, path: &str) -> Result<Vec<String>, Error> {
+        let wildcards = segments(self.pattern).zip(segments(path)).filter(|(wanted, _)| *wanted == "*");
+        let path_params = wildcards.map(|(_, name)| percent_decode_str(name).decode_utf8().map(String::from));
+        path_params.collect::<Result<_, _>>().map_err(|_| Error::bad_request("the path is not UTF-8"))
     }
 }
 
 pub(crate) fn find(method: &Method, path: &str) -> Option<&'static Route> {
-    ROUTES.iter().find(|route| route.method == routed(method) && route.matches(path))
+    ROUTES.iter().find(|route| route.method == routing_method(method) && route.matches(path))
 }
 
 /// As [`find`], with the route that only other nodes may use.
@@ -179,32 +180,32 @@ pub(crate) fn find_forwarded(method: &Method, path: &str) -> Option<&'static Rou
 }
 
 /// `HEAD` is served as `GET`, and the server leaves out the body.
-fn routed(method: &Method) -> &str {
+fn routing_method(method: &Method) -> &str {
     if method == Method::HEAD { "GET" } else { method.as_str() }
 }
 
 /// The response to a request that has no route.
 pub(crate) fn unknown(request: &Request) -> Response {
-    let form = ErrorForm::of(request);
-    let next = "/v1/openapi.json lists the routes.";
+    let error_format = ErrorFormat::of(request);
+    let advice = "/v1/openapi.json lists the routes.";
     let others = ROUTES.iter().filter(|route| route.matches(request.uri().path()));
     let methods =
         others.map(|route| route.method).collect::<Vec<_>>().join(", ").replace("GET", "GET, HEAD");
     if methods.is_empty() {
-        return form.render(Error::not_found("there is no such route").next(next));
+        return error_format.render(Error::not_found("there is no such route").with_advice(advice));
     }
     let status = StatusCode::METHOD_NOT_ALLOWED;
     let message = format!("this route takes {methods}");
-    let mut response = form.render(Error::new(status, "method_not_allowed", message, next));
+    let mut response = error_format.render(Error::new(status, "method_not_allowed", message, advice));
     response
         .headers_mut()
         .insert(header::ALLOW, methods.parse().expect("invariant: methods are ASCII"));
     response
 }
 
-/// How the sender of a request expects to hear of an error.
+/// How the sender of a request expects errors to be formatted.
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum ErrorForm {
+pub(crate) enum ErrorFormat {
     Native,
     /// `EventSource` reconnects after a stream has ended, but never after an error status.
     Events,
@@ -213,14 +214,14 @@ pub(crate) enum ErrorForm {
     },
 }
 
-impl ErrorForm {
+impl ErrorFormat {
     pub(crate) fn of(request: &Request) -> Self {
         match segments(request.uri().path()).nth(1) {
             Some("topics" | "brokers" | "consumers") => {
                 Self::Confluent { media_type: "application/vnd.kafka.v2+json" }
             }
             Some("v3" | "kafka") => Self::Confluent { media_type: "application/json" },
-            _ if routed(request.method()) == "GET" && wants_events(request.headers()) => {
+            _ if routing_method(request.method()) == "GET" && wants_events(request.headers()) => {
                 Self::Events
             }
             _ => Self::Native,

@@ -1,7 +1,7 @@
 //! One Kafka client for each principal, address and set of a token's groups, kept between requests.
 
 use crate::session_cache::{Eviction, SessionCache, Slot};
-use crate::states::States;
+use crate::states::StateMap;
 use crate::{Error, Host};
 use purlin_client_core::{Cluster, ClusterOptions};
 use purlin_records::schema_client::Registry;
@@ -22,7 +22,7 @@ pub struct Session {
     pub registry: Registry,
     /// The token's groups, which the session's connections present to the brokers.
     pub(crate) groups: TokenGroups,
-    states: States,
+    states: StateMap,
 }
 
 impl Session {
@@ -57,7 +57,7 @@ impl Sessions {
             let cluster = host.connect(caller, options).await?;
             let registry = Registry::through(&cluster);
             let groups = caller.groups.clone();
-            Ok(Arc::new(Session { cluster, registry, groups, states: States::default() }))
+            Ok(Arc::new(Session { cluster, registry, groups, states: StateMap::default() }))
         };
         self.slot_of(caller, Instant::now())?.get_or_try_init(connect).await.cloned()
     }

@@ -26,7 +26,7 @@ pub enum Eviction {
 
 struct Entry<S> {
     slot: Slot<S>,
-    used: Instant,
+    last_used: Instant,
 }
 
 impl<S> Entry<S> {
@@ -53,31 +53,31 @@ impl<K: Eq + Hash, S> SessionCache<K, S> {
         self.entries.lock().len()
     }
 
-    /// The caller's slot, which is empty for a new caller. This fails if no session can make way.
+    /// The caller's slot, which is empty for a new caller. This fails if no session can be evicted.
     pub fn slot(&self, key: K, now: Instant) -> Result<Slot<S>, Error> {
         let mut entries = self.entries.lock();
         if entries.len() >= self.capacity && !entries.contains_key(&key) {
             let idle = entries.values().filter(|entry| !self.must_keep(entry));
-            let mut uses: Vec<Instant> = idle.map(|entry| entry.used).collect();
-            uses.sort_dyn();
+            let mut last_uses: Vec<Instant> = idle.map(|entry| entry.last_used).collect();
+            last_uses.sort_dyn();
             let last_evicted = match self.eviction {
                 // Several sessions close at once, so that the next new callers need no search.
-                Eviction::UnlessHeld => uses.len() / 16,
+                Eviction::UnlessHeld => last_uses.len() / 16,
                 Eviction::Always => 0,
             };
-            let Some(newest) = uses.get(last_evicted) else {
+            let Some(newest) = last_uses.get(last_evicted) else {
                 return Err(Error::busy(format!("this node serves {} callers", entries.len())));
             };
-            entries.retain(|_, entry| entry.used > *newest || self.must_keep(entry));
+            entries.retain(|_, entry| entry.last_used > *newest || self.must_keep(entry));
         }
-        let entry = entries.entry(key).or_insert_with(|| Entry { slot: Arc::default(), used: now });
-        entry.used = now;
+        let entry = entries.entry(key).or_insert_with(|| Entry { slot: Arc::default(), last_used: now });
+        entry.last_used = now;
         Ok(Arc::clone(&entry.slot))
     }
 
     pub fn close_idle(&self, now: Instant) {
         let mut entries = self.entries.lock();
-        entries.retain(|_, entry| self.must_keep(entry) || now - entry.used < self.idle_max);
+        entries.retain(|_, entry| self.must_keep(entry) || now - entry.last_used < self.idle_max);
     }
 
     pub(crate) fn close_all(&self) {

@@ -6,9 +6,9 @@ use std::sync::Arc;
 
 /// One value of each type, made on first use, so that unused routes cost nothing.
 #[derive(Default)]
-pub(crate) struct States(Mutex<Vec<Arc<dyn Any + Send + Sync>>>);
+pub(crate) struct StateMap(Mutex<Vec<Arc<dyn Any + Send + Sync>>>);
 
-impl States {
+impl StateMap {
     /// Drops all values. They may hold a reference to their owner, which would otherwise never be
     /// freed.
     pub(crate) fn clear(&self) {

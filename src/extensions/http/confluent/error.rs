@@ -15,16 +15,17 @@ pub(super) const CONVERSION_FAILED: u32 = 42203;
 pub(super) const INVALID_CONFIG: u32 = 42204;
 pub(super) const INVALID_SCHEMA: u32 = 42205;
 
-pub(super) fn coded(code: u32, message: impl Into<String>) -> Error {
+/// An error with one of Confluent's codes.
+pub(super) fn confluent_error(code: u32, message: impl Into<String>) -> Error {
     let status = if code > 999 { code / 100 } else { code };
     let status = StatusCode::from_u16(status as u16).unwrap_or(StatusCode::BAD_REQUEST);
     Error::new(status, "confluent", message, "").confluent(code)
 }
 
 /// A failure to find or register the schema that a request names.
-pub(super) fn of_schema(error: schema_client::Error) -> Error {
+pub(super) fn schema_error(error: schema_client::Error) -> Error {
     if error.is_forbidden() || error.is_retriable() {
         return error.into();
     }
-    coded(INVALID_SCHEMA, error.to_string())
+    confluent_error(INVALID_SCHEMA, error.to_string())
 }

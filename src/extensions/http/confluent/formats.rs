@@ -1,9 +1,9 @@
-//! Confluent's embedded formats: how a key or value stands in a JSON body.
+//! Confluent's embedded formats: how a key or value is represented in a JSON body.
 //!
 //! This is the one codec of v2 and v3. tests/interop/http/test_confluent_bytes.py has its table of
 //! bytes.
 
-use super::error::{INVALID_SCHEMA, WRONG_FORMAT, coded, of_schema};
+use super::error::{INVALID_SCHEMA, WRONG_FORMAT, confluent_error, schema_error};
 use crate::{Error, Host};
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD};
@@ -44,15 +44,15 @@ impl Format {
         self.media_type().trim_start_matches("application/vnd.kafka.").trim_end_matches(".v2+json")
     }
 
-    /// Ignores case, so that it also reads the `type` of v3.
+    /// Finds a format by name. It ignores case, so that it also reads the `type` of v3.
     pub(crate) fn from_name(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|format| format.name().eq_ignore_ascii_case(name))
     }
 
-    /// `None` for a media type that names no embedded format.
+    /// Returns `None` for a media type that names no embedded format.
     pub(crate) fn from_media_type(text: &str) -> Option<Self> {
-        let bare = text.split(';').next()?.trim();
-        Self::ALL.into_iter().find(|format| format.media_type().eq_ignore_ascii_case(bare))
+        let essence = text.split(';').next()?.trim();
+        Self::ALL.into_iter().find(|format| format.media_type().eq_ignore_ascii_case(essence))
     }
 
     pub(crate) fn schema_format(self) -> Option<purlin_schema::Format> {
@@ -72,7 +72,7 @@ impl Format {
         part: Part,
         out: &mut Vec<u8>,
     ) -> Result<(), Error> {
-        let unfit = |cause: &str| {
+        let format_error = |cause: &str| {
             let ConsumerRecord { topic, partition, offset, .. } = record;
             let part = part.name();
             let format = self.name();
@@ -80,7 +80,7 @@ impl Format {
                 "the {part} at offset {offset} of {topic}-{partition} is not {format}: {cause}; \
                  move past it with POST positions, or use a consumer with the format binary"
             );
-            coded(WRONG_FORMAT, message)
+            confluent_error(WRONG_FORMAT, message)
         };
         let dialect = decoder.dialect();
         match (self, part.pick(&record.key, &record.value)) {
@@ -93,15 +93,15 @@ impl Format {
             (Self::Json, Some(bytes)) => match serde_json::from_slice::<&RawValue>(bytes) {
                 Ok(json) => write_json(json.get().as_bytes(), dialect, out),
                 Err(error) => {
-                    plain_key(part, bytes, out).ok_or_else(|| unfit(&error.to_string()))?
+                    plain_key(part, bytes, out).ok_or_else(|| format_error(&error.to_string()))?
                 }
             },
             (_, Some(bytes)) => match decoder.decode(record, part).await {
                 Ok(Some(decoded)) => write_json(&decoded.json, dialect, out),
                 Ok(None) => {
-                    plain_key(part, bytes, out).ok_or_else(|| unfit("it names no schema"))?
+                    plain_key(part, bytes, out).ok_or_else(|| format_error("it names no schema"))?
                 }
-                Err(schema_client::Error::Invalid(cause)) => return Err(unfit(&cause)),
+                Err(schema_client::Error::Invalid(cause)) => return Err(format_error(&cause)),
                 Err(error) => return Err(error.into()),
             },
         }
@@ -142,16 +142,17 @@ pub(crate) enum Encoder {
 }
 
 impl Encoder {
-    /// The schema with this id, which must have the `format`, if one is given.
+    /// Creates an encoder for the schema with this id, which must have the `format`, if one is
+    /// given.
     pub(crate) async fn by_id(
         registry: &Registry,
         format: Option<purlin_schema::Format>,
         id: i32,
     ) -> Result<Self, Error> {
-        let schema = registry.schema(SchemaId::Id(id)).await.map_err(of_schema)?;
+        let schema = registry.schema(SchemaId::Id(id)).await.map_err(schema_error)?;
         if let Some(format) = format.filter(|format| *format != schema.format()) {
             let message = format!("schema {id} is {}, not {format}", schema.format());
-            return Err(coded(INVALID_SCHEMA, message));
+            return Err(confluent_error(INVALID_SCHEMA, message));
         }
         Ok(Self::Schema { id, schema })
     }
@@ -164,9 +165,9 @@ impl Encoder {
         text: &str,
     ) -> Result<Self, Error> {
         let source = Source { format, text: text.into(), references: Vec::new() };
-        let id = match registry.look_up(subject, &source, false).await.map_err(of_schema)? {
+        let id = match registry.look_up(subject, &source, false).await.map_err(schema_error)? {
             Some(version) => version.id,
-            None => registry.register(subject, &source, false).await.map_err(of_schema)?,
+            None => registry.register(subject, &source, false).await.map_err(schema_error)?,
         };
         Self::by_id(registry, Some(format), id).await
     }

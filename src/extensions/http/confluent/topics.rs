@@ -18,7 +18,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::timeout;
 
-const CATCH_UP_MAX: Duration = Duration::from_secs(1);
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// `GET /brokers`
 pub(crate) async fn brokers(call: Call) -> Result<Response, Error> {
@@ -31,7 +31,7 @@ pub(crate) async fn brokers(call: Call) -> Result<Response, Error> {
 /// `GET /topics`
 pub(crate) async fn list(call: Call) -> Result<Response, Error> {
     // Without a quorum, the list is what this node knows.
-    _ = timeout(CATCH_UP_MAX, call.host().catch_up()).await;
+    _ = timeout(CATCH_UP_TIMEOUT, call.host().catch_up()).await;
     let session = call.session().await?;
     // This bypasses the session's cache, which would keep all topics for each caller.
     let response = session.cluster.call_any(&requests::metadata(None, false)).boxed().await?;
@@ -53,8 +53,8 @@ pub(crate) async fn topic(call: Call) -> Result<Response, Error> {
     let entries = requests::none_if(ErrorCode::TopicAuthorizationFailed, entries)?;
     let configs: Option<Map<String, Value>> = entries
         .map(|all| all.into_iter().map(|config| (config.name, config.value.into())).collect());
-    let others = json!({ "name": topic.name, "configs": configs });
-    listing(move || with_partitions(&others, rows(&topic))).await
+    let other_members = json!({ "name": topic.name, "configs": configs });
+    listing(move || with_partitions(&other_members, rows(&topic))).await
 }
 
 /// `GET /topics/T/partitions`
@@ -75,14 +75,14 @@ pub(crate) async fn partition(call: Call) -> Result<Response, Error> {
 
 /// `GET /topics/T/partitions/P/offsets`
 pub(crate) async fn offsets(call: Call) -> Result<Response, Error> {
-    let one = [partition_number(&call)?];
-    let id = describe(&call, &one).await?.id;
+    let partition_numbers = [partition_number(&call)?];
+    let id = describe(&call, &partition_numbers).await?.id;
     let session = call.session().await?;
     let mut body = json!({});
     for (name, start) in [("beginning_offset", StartAt::Earliest), ("end_offset", StartAt::Latest)]
     {
         let read_positions =
-            find_positions(&session, &call.name(0).into(), id, &one, start).await?;
+            find_positions(&session, &call.name(0).into(), id, &partition_numbers, start).await?;
         body[name] = read_positions.first().map(|read_position| read_position.at.offset.0).into();
     }
     Ok(json(&body))

@@ -8,16 +8,16 @@ use purlin_records::schema_client::{Selector, Version};
 use purlin_records::typed::{Encoder, Encoders};
 use std::collections::VecDeque;
 
-const PARSED_MAX: usize = 64;
+const CACHED_SCHEMAS_MAX: usize = 64;
 
 /// The most bytes of schema text in the cache. The newest schema is kept at any size.
-const PARSED_BYTES_MAX: usize = 1024 * 1024;
+const CACHED_BYTES_MAX: usize = 1024 * 1024;
 
 /// The versions that this node has parsed lately, oldest first.
 #[derive(Default)]
-struct Parsed(Mutex<VecDeque<(Version, Encoder)>>);
+struct EncoderCache(Mutex<VecDeque<(Version, Encoder)>>);
 
-impl Parsed {
+impl EncoderCache {
     fn get(&self, wanted: &Version) -> Option<Encoder> {
         let is_wanted = |version: &Version| {
             version.id == wanted.id
@@ -33,9 +33,9 @@ impl Parsed {
 
     fn insert(&self, version: Version, encoder: Encoder) {
         let mut all = self.0.lock();
-        while all.len() >= PARSED_MAX
+        while all.len() >= CACHED_SCHEMAS_MAX
             || all.iter().map(|(version, _)| version.source.text.len()).sum::<usize>()
-                > PARSED_BYTES_MAX
+                > CACHED_BYTES_MAX
         {
             all.pop_front();
         }
@@ -47,14 +47,14 @@ pub(super) async fn load(call: &Call, params: &Params) -> Result<Encoders, Error
     let mut encoders = Encoders::default();
     for (name, encoder) in [("key_schema", &mut encoders.key), ("schema", &mut encoders.value)] {
         if let Some(subject) = params.text(name)? {
-            *encoder = Some(named(call, subject).await.map_err(|error| error.at(name))?);
+            *encoder = Some(load_by_name(call, subject).await.map_err(|error| error.at(name))?);
         }
     }
     Ok(encoders)
 }
 
 /// Loads the encoder for `name`, which is `SUBJECT` or `SUBJECT:VERSION`.
-async fn named(call: &Call, name: &str) -> Result<Encoder, Error> {
+async fn load_by_name(call: &Call, name: &str) -> Result<Encoder, Error> {
     let versioned =
         name.rsplit_once(':').and_then(|(subject, version)| Some((subject, version.parse().ok()?)));
     let (subject, selector) = versioned.unwrap_or((name, Selector::Latest));
@@ -62,12 +62,12 @@ async fn named(call: &Call, name: &str) -> Result<Encoder, Error> {
         return Err(Error::bad_request("name a subject"));
     }
     let session = call.session().await?;
-    let parsed = call.port().state::<Parsed>();
+    let cache = call.port().state::<EncoderCache>();
     let version = session.registry.version(subject, selector, false).await?;
-    if let Some(encoder) = parsed.get(&version) {
+    if let Some(encoder) = cache.get(&version) {
         return Ok(encoder);
     }
     let encoder = Encoder::of_version(&session.registry, subject, &version, None).await?;
-    parsed.insert(version, encoder.clone());
+    cache.insert(version, encoder.clone());
     Ok(encoder)
 }

@@ -44,16 +44,16 @@ impl Throttle {
 
 /// Where a batch, or one of its records, is in the log.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Stored {
+pub(crate) struct StoredPosition {
     pub(crate) offset: Offset,
     /// The leader's time, if the topic stamps it.
     pub(crate) append_time: Option<TimestampMs>,
     /// The number of the batch's records, if an earlier attempt with its idempotency key has stored
     /// it.
-    pub(super) earlier_count: Option<usize>,
+    pub(super) earlier_record_count: Option<usize>,
 }
 
-impl Stored {
+impl StoredPosition {
     pub(super) fn plus(self, records: usize) -> Self {
         Self { offset: self.offset.plus(records as i64), ..self }
     }
@@ -66,7 +66,7 @@ pub(super) struct Failure {
     /// Whether the outcome of an attempt is unknown.
     pub(super) may_be_stored: bool,
     /// How long the partition has no capacity for another idempotency key.
-    pub(super) full_for: Option<Duration>,
+    pub(super) keys_full_for: Option<Duration>,
 }
 
 impl Failure {
@@ -79,12 +79,12 @@ impl Failure {
 
 impl From<ClientError> for Failure {
     fn from(cause: ClientError) -> Self {
-        Self { cause, may_be_stored: false, full_for: None }
+        Self { cause, may_be_stored: false, keys_full_for: None }
     }
 }
 
 impl From<Failure> for Error {
-    fn from(Failure { cause, may_be_stored, full_for }: Failure) -> Self {
+    fn from(Failure { cause, may_be_stored, keys_full_for }: Failure) -> Self {
         let message = cause.to_string();
         let error = match cause.code() {
             Some(ErrorCode::InvalidProducerEpoch) => Self::new(
@@ -94,29 +94,29 @@ impl From<Failure> for Error {
                 "Use a new key for each request, and repeat it only for retries.",
             ),
             _ if may_be_stored => Self::outcome_unknown(message)
-                .next("The records may be stored. A retry is safe if this request had an Idempotency-Key."),
+                .with_advice("The records may be stored. A retry is safe if this request had an Idempotency-Key."),
             Some(ErrorCode::InvalidPartitions) => Self::unavailable(message),
             Some(ErrorCode::PolicyViolation) => Self::conflict(message),
             Some(ErrorCode::InvalidTopicException) => {
-                Self::forbidden("this topic is internal").next("Write to a topic of your own.")
+                Self::forbidden("this topic is internal").with_advice("Write to a topic of your own.")
             }
-            _ if full_for.is_some() => Self::busy(message).next("Repeat the request after Retry-After."),
+            _ if keys_full_for.is_some() => Self::busy(message).with_advice("Repeat the request after Retry-After."),
             _ => cause.into(),
         };
-        error.retry_after(full_for.unwrap_or_default())
+        error.retry_after(keys_full_for.unwrap_or_default())
     }
 }
 
-/// What one caller needs to send batches to one topic.
+/// Sends one caller's batches to one topic.
 #[derive(Clone)]
-pub(super) struct Link {
+pub(super) struct TopicClient {
     pub(super) port: Arc<Port>,
     pub(super) session: Arc<Session>,
     pub(super) throttle: Arc<Throttle>,
     pub(super) topic: Arc<TopicRules>,
 }
 
-impl Link {
+impl TopicClient {
     pub(super) fn refusal(
         &self,
         partition: i32,
@@ -131,7 +131,7 @@ impl Link {
         partition: i32,
         batch: Bytes,
         deadline: Instant,
-    ) -> Result<Stored, Failure> {
+    ) -> Result<StoredPosition, Failure> {
         self.send_each(partition, vec![batch], deadline).await.swap_remove(0)
     }
 
@@ -141,22 +141,22 @@ impl Link {
         partition: i32,
         batches: Vec<Bytes>,
         deadline: Instant,
-    ) -> Vec<Result<Stored, Failure>> {
+    ) -> Vec<Result<StoredPosition, Failure>> {
         let batches = batches.into_iter().map(|bytes| Batch {
             bytes,
             outcome: None,
-            open_attempts: 0,
-            full_for: None,
+            indeterminate_attempts: 0,
+            keys_full_for: None,
         });
-        let mut exchange =
-            Exchange { link: self, partition, batches: batches.collect(), hint: None };
-        let ended = self.retry(&mut exchange, deadline).await;
-        let results = exchange.batches.into_iter().map(|batch| {
-            let given_up =
-                || Err(ended.clone().expect_err("invariant: success leaves no batch open"));
-            let may_be_stored = batch.open_attempts > 0;
-            let failure = |cause| Failure { cause, may_be_stored, full_for: batch.full_for };
-            batch.outcome.unwrap_or_else(given_up).map_err(failure)
+        let mut attempts =
+            SendAttempts { client: self, partition, batches: batches.collect(), leader_hint: None };
+        let retry_result = self.retry(&mut attempts, deadline).await;
+        let results = attempts.batches.into_iter().map(|batch| {
+            let final_error =
+                || Err(retry_result.clone().expect_err("invariant: success leaves no batch open"));
+            let may_be_stored = batch.indeterminate_attempts > 0;
+            let failure = |cause| Failure { cause, may_be_stored, keys_full_for: batch.keys_full_for };
+            batch.outcome.unwrap_or_else(final_error).map_err(failure)
         });
         results.collect()
     }
@@ -165,12 +165,12 @@ impl Link {
     /// outcome.
     async fn retry(
         &self,
-        exchange: &mut Exchange<'_>,
+        attempts: &mut SendAttempts<'_>,
         deadline: Instant,
     ) -> Result<(), ClientError> {
-        let partition = exchange.partition;
+        let partition = attempts.partition;
         let mut backoff = Backoff::new(BACKOFF_MS);
-        let mut last = None;
+        let mut last_error = None;
         let cause = loop {
             if let Some(until) = self.throttle.until() {
                 if until >= deadline {
@@ -178,11 +178,11 @@ impl Link {
                 }
                 sleep_until(until).await;
             }
-            let cause = match timeout_at(deadline, exchange.attempt()).await {
+            let cause = match timeout_at(deadline, attempts.attempt()).await {
                 Ok(Ok(())) => return Ok(()),
                 Ok(Err(cause)) => cause,
                 Err(_) => {
-                    break last.unwrap_or_else(|| {
+                    break last_error.unwrap_or_else(|| {
                         self.refusal(partition, ErrorCode::RequestTimedOut, None)
                     });
                 }
@@ -190,11 +190,11 @@ impl Link {
             if !cause.is_retriable() {
                 break cause;
             }
-            let is_redirected = exchange.hint.is_some() && last.is_none();
+            let is_redirected = attempts.leader_hint.is_some() && last_error.is_none();
             if !is_redirected && timeout_at(deadline, backoff.wait()).await.is_err() {
                 break cause;
             }
-            last = Some(cause);
+            last_error = Some(cause);
         };
         Err(cause)
     }
@@ -203,31 +203,31 @@ impl Link {
 struct Batch {
     bytes: Bytes,
     /// The batch's final result, or `None` while another attempt may help.
-    outcome: Option<Result<Stored, ClientError>>,
+    outcome: Option<Result<StoredPosition, ClientError>>,
     /// The number of attempts that may have stored the batch.
-    open_attempts: u32,
-    full_for: Option<Duration>,
+    indeterminate_attempts: u32,
+    keys_full_for: Option<Duration>,
 }
 
 /// The attempts at some batches of one partition.
-struct Exchange<'a> {
-    link: &'a Link,
+struct SendAttempts<'a> {
+    client: &'a TopicClient,
     partition: i32,
     batches: Vec<Batch>,
     /// The leader that the last response named, which this node may not know yet.
-    hint: Option<NodeId>,
+    leader_hint: Option<NodeId>,
 }
 
-impl Exchange<'_> {
+impl SendAttempts<'_> {
     fn leader(&mut self) -> Result<NodeId, ClientError> {
-        let Link { port, topic, .. } = self.link;
+        let TopicClient { port, topic, .. } = self.client;
         let current = port.host().topics().rules(&topic.name).filter(|rules| rules.id == topic.id);
-        let gone =
+        let unknown_topic =
             || ClientError::UnknownTopic { topic: topic.name.to_string(), known: Vec::new() };
         let known =
-            current.ok_or_else(gone)?.leaders.get(self.partition as usize).copied().flatten();
-        let leader = self.hint.take().or(known);
-        leader.ok_or_else(|| self.link.refusal(self.partition, ErrorCode::LeaderNotAvailable, None))
+            current.ok_or_else(unknown_topic)?.leaders.get(self.partition as usize).copied().flatten();
+        let leader = self.leader_hint.take().or(known);
+        leader.ok_or_else(|| self.client.refusal(self.partition, ErrorCode::LeaderNotAvailable, None))
     }
 
     /// Begins an attempt at the batches without an outcome.
@@ -235,24 +235,24 @@ impl Exchange<'_> {
         let partition = self.partition;
         let pending = self.batches.iter_mut().filter(|batch| batch.outcome.is_none());
         let entries = pending.map(|batch| {
-            batch.open_attempts += 1;
+            batch.indeterminate_attempts += 1;
             (partition, batch.bytes.clone())
         });
-        let mut topic = writer::topic("", self.link.topic.id, entries);
+        let mut topic = writer::topic("", self.client.topic.id, entries);
         let has_key = |batch: &Batch| {
             BatchHeader::parse(&batch.bytes).is_ok_and(|header| header.has_idempotency_key())
         };
         if self.batches.first().is_some_and(has_key) {
-            let count = self.link.topic.leaders.len();
+            let count = self.client.topic.leaders.len();
             topic.unknown_tagged_fields.push_count(KNOWN_PARTITIONS_TAG, count);
         }
         writer::request(Acks::All, COMMIT_WAIT_MS, vec![topic])
     }
 
     async fn attempt(&mut self) -> Result<(), ClientError> {
-        let link = self.link;
+        let client = self.client;
         let leader = self.leader()?;
-        let cluster = &link.session.cluster;
+        let cluster = &client.session.cluster;
         let connection = match cluster.connection(leader, Purpose::Produce).await {
             // The leader has started since the session did.
             Err(error) if error.code() == Some(ErrorCode::BrokerNotAvailable) => {
@@ -262,28 +262,28 @@ impl Exchange<'_> {
         };
         let response = connection.call_within(&self.request(), RESPONSE_WAIT, i16::MAX).await?;
         if let Some(end) = writer::throttled_until(&response) {
-            let mut until = link.throttle.0.lock();
+            let mut until = client.throttle.0.lock();
             *until = until.max(Some(end));
         }
         let mut results = writer::results(&response);
         let mut attempt = Ok(());
         for batch in self.batches.iter_mut().filter(|batch| batch.outcome.is_none()) {
-            let missing = || link.refusal(self.partition, ErrorCode::UnknownServerError, None);
+            let missing = || client.refusal(self.partition, ErrorCode::UnknownServerError, None);
             let result = results.next().ok_or_else(missing)?;
-            batch.open_attempts -= u32::from(!result.is_indeterminate());
+            batch.indeterminate_attempts -= u32::from(!result.is_indeterminate());
             let outcome = result.outcome();
             let is_full = outcome == WriteOutcome::QuotaExceeded;
-            batch.full_for = is_full.then(|| time_until_capacity(&link.topic, result));
+            batch.keys_full_for = is_full.then(|| time_until_capacity(&client.topic, result));
             if let WriteOutcome::Written { base_offset, append_time } = outcome {
-                let earlier_count = result.tagged_fields().count(KEY_RECORDS_TAG);
+                let earlier_record_count = result.tagged_fields().count(KEY_RECORDS_TAG);
                 batch.outcome =
-                    Some(Ok(Stored { offset: base_offset, append_time, earlier_count }));
+                    Some(Ok(StoredPosition { offset: base_offset, append_time, earlier_record_count }));
                 continue;
             }
-            let cause = result.error(&link.topic.name);
+            let cause = result.error(&client.topic.name);
             if cause.is_retriable() && !is_full {
-                let (named, _) = result.current_leader();
-                self.hint = Some(named).filter(|node| ![NodeId::NONE, leader].contains(node));
+                let (reported_leader, _) = result.current_leader();
+                self.leader_hint = Some(reported_leader).filter(|node| ![NodeId::NONE, leader].contains(node));
                 attempt = Err(cause);
             } else {
                 batch.outcome = Some(Err(cause));

@@ -12,7 +12,7 @@ use purlin_base::protocol::records::Header;
 pub(super) const COPY: &str = "copy_header";
 
 /// A header with one of these in its name carries a login, of the client or from a proxy.
-const CREDENTIALS: [&str; 17] = [
+const CREDENTIAL_WORDS: [&str; 17] = [
     "accesskey",
     "apikey",
     "assertion",
@@ -32,20 +32,20 @@ const CREDENTIALS: [&str; 17] = [
     "token",
 ];
 
-/// What every record of a request gets from its HTTP headers.
-pub(super) struct Carried {
+/// The record headers that every record of a request gets from its HTTP headers.
+pub(super) struct RequestHeaders {
     event: Vec<Header>,
     copied: Vec<Header>,
 }
 
-impl Carried {
+impl RequestHeaders {
     pub(super) fn of(headers: &HeaderMap, params: &Params) -> Result<Self, Error> {
         let mut event = cloud_event(headers)?;
         let mut copied = Vec::new();
         let mut seen: Vec<HeaderName> = Vec::new();
         for name in params.texts(COPY)?.into_iter().flat_map(|list| list.split(',')).map(str::trim)
         {
-            let parsed = copyable(name)?;
+            let parsed = parse_copyable_name(name)?;
             // A name that is repeated must not multiply its value.
             if headers.contains_key(&parsed) && !seen.contains(&parsed) {
                 let values = headers.get_all(&parsed).iter();
@@ -55,22 +55,22 @@ impl Carried {
         }
         // Senders that have mapped the attributes themselves must not get them twice.
         event.retain(|attribute| {
-            let gives = |text: &[u8]| {
+            let sets_attribute = |text: &[u8]| {
                 text.strip_prefix(&*attribute.key).is_some_and(|rest| rest.starts_with(b":"))
             };
-            !params.all("header").any(gives) && copied.iter().all(|copy| copy.key != attribute.key)
+            !params.all("header").any(sets_attribute) && copied.iter().all(|copy| copy.key != attribute.key)
         });
         Ok(Self { event, copied })
     }
 
     /// Adds the headers to the digest of the idempotency key. A retry may have another trace id, so
     /// only the size of a copied header counts. The size decides which records share a batch.
-    pub(super) fn cover(&self, key: &mut Key) {
+    pub(super) fn add_to_digest(&self, key: &mut Key) {
         for Header { key: name, value } in &self.event {
-            key.cover("event", &[name, &b":"[..], value.as_deref().unwrap_or_default()].concat());
+            key.add_to_digest("event", &[name, &b":"[..], value.as_deref().unwrap_or_default()].concat());
         }
         for Header { value, .. } in &self.copied {
-            key.cover("copied", &(value.as_ref().map_or(0, Bytes::len) as u64).to_be_bytes());
+            key.add_to_digest("copied", &(value.as_ref().map_or(0, Bytes::len) as u64).to_be_bytes());
         }
     }
 
@@ -83,15 +83,15 @@ fn record_header(name: &str, value: &[u8]) -> Header {
     Header { key: name.to_owned().into(), value: Some(Bytes::copy_from_slice(value)) }
 }
 
-fn copyable(name: &str) -> Result<HeaderName, Error> {
+fn parse_copyable_name(name: &str) -> Result<HeaderName, Error> {
     let parsed: HeaderName = name
         .parse()
         .map_err(|_| Error::bad_request(format!("{COPY}: '{name:.40}' is not a header's name")))?;
     let letters = parsed.as_str().replace(['-', '_'], "");
-    if CREDENTIALS.iter().any(|word| letters.contains(word)) || letters.ends_with("auth") {
+    if CREDENTIAL_WORDS.iter().any(|word| letters.contains(word)) || letters.ends_with("auth") {
         let message = format!("{COPY}: {name:.40} may hold a credential, which readers would see");
         return Err(Error::bad_request(message)
-            .next("Leave it out. If it is no secret, pass it as header=NAME:VALUE."));
+            .with_advice("Leave it out. If it is no secret, pass it as header=NAME:VALUE."));
     }
     Ok(parsed)
 }
@@ -104,7 +104,7 @@ fn cloud_event(headers: &HeaderMap) -> Result<Vec<Header>, Error> {
         let unquoted = unquote(value.as_bytes());
         let text = percent_decode(&unquoted).decode_utf8().map_err(|_| {
             Error::bad_request(format!("the header ce-{attribute:.40} is not UTF-8"))
-                .next("Percent-encode the attribute's UTF-8, and write % as %25.")
+                .with_advice("Percent-encode the attribute's UTF-8, and write % as %25.")
         })?;
         all.push(record_header(&format!("ce_{attribute}"), text.as_bytes()));
     }

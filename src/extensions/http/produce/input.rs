@@ -1,6 +1,6 @@
 //! How a body and its parameters become records.
 
-use super::headers::Carried;
+use super::headers::RequestHeaders;
 use super::{Fault, Records, Target, TopicRules};
 use crate::{Error, Params};
 use bytes::Bytes;
@@ -15,6 +15,7 @@ use purlin_records::{json_record, time};
 use purlin_schema::WorkBudget;
 use serde::de::IgnoredAny;
 
+/// The format of the body, which the parameter `input` selects.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Input {
     Value,
@@ -23,10 +24,10 @@ enum Input {
     JsonArray,
 }
 
-/// The parameters of one request.
-pub(super) struct Shape {
+/// Parses a body into records, as the request's parameters say.
+pub(super) struct RecordParser {
     input: Input,
-    /// What every record gets.
+    /// The fields that every record gets.
     template: ProducerRecord,
     is_delayed: bool,
     pub(super) encoders: Encoders,
@@ -48,7 +49,7 @@ fn delay_header(text: &str, topic: &TopicRules) -> Result<Header, Error> {
             "topic '{}' has retention.ms={ms}, and would delete the records before their time",
             topic.name
         );
-        return Err(Error::bad_request(message).next("Raise the topic's retention.ms."));
+        return Err(Error::bad_request(message).with_advice("Raise the topic's retention.ms."));
     }
     let due_ms = SystemClock.now().0.saturating_add(delay_ms);
     Ok(Header { key: DELIVER_AT.into(), value: Some(due_ms.to_string().into()) })
@@ -70,7 +71,7 @@ fn check_array(body: &[u8]) -> Result<(), Error> {
 fn items(body: &[u8]) -> impl Iterator<Item = &[u8]> {
     let mut rest = without_bom(body);
     std::iter::from_fn(move || {
-        // After the bracket or a comma. The closing bracket is followed by no value.
+        // This skips the opening bracket or a comma. The closing bracket is followed by no value.
         let next = rest.trim_ascii_start().get(1..)?.trim_ascii_start();
         let mut values = serde_json::Deserializer::from_slice(next).into_iter::<IgnoredAny>();
         values.next()?.ok()?;
@@ -80,10 +81,10 @@ fn items(body: &[u8]) -> impl Iterator<Item = &[u8]> {
     })
 }
 
-impl Shape {
+impl RecordParser {
     pub(super) fn of(
         params: &Params,
-        carried: &Carried,
+        request_headers: &RequestHeaders,
         topic: &TopicRules,
     ) -> Result<Self, Error> {
         let input = match params.choice("input", &["json", "jsonl", "lines"])? {
@@ -93,7 +94,7 @@ impl Shape {
             Some(_) => Input::JsonLines,
         };
         let mut headers = params.all("header").map(header).collect::<Result<Vec<_>, _>>()?;
-        headers.extend(carried.headers());
+        headers.extend(request_headers.headers());
         if let Some(text) = params.text("delay")? {
             headers.retain(|header| header.key != DELIVER_AT);
             headers.push(delay_header(text, topic).map_err(|error| error.at("delay"))?);
@@ -129,14 +130,14 @@ impl Shape {
         if self.input == Input::JsonArray {
             check_array(body)?;
         }
-        let count = self.pieces(body).take(Records::COUNT_MAX + 1).count();
+        let count = self.record_texts(body).take(Records::COUNT_MAX + 1).count();
         let copied_bytes = if self.is_json() { body.len() } else { 0 };
-        let bytes = copied_bytes + count * Records::weight(&self.template);
+        let bytes = copied_bytes + count * Records::memory_bytes(&self.template);
         records.reserve(target.memory(), count, bytes).await?;
         let mut parse = |budget: &WorkBudget<'_>| {
             records.clear();
-            self.pieces(body).try_for_each(|(line, piece)| {
-                let record = self.parse(body.slice_ref(piece), budget);
+            self.record_texts(body).try_for_each(|(line, record_text)| {
+                let record = self.parse(body.slice_ref(record_text), budget);
                 records.push(record.map_err(|cause| self.at(line, Error::bad_request(cause)))?)
             })
         };
@@ -148,7 +149,7 @@ impl Shape {
     }
 
     /// The text of each record, with the number of its line, or its position in the array.
-    fn pieces<'a>(&self, body: &'a [u8]) -> Box<dyn Iterator<Item = (usize, &'a [u8])> + 'a> {
+    fn record_texts<'a>(&self, body: &'a [u8]) -> Box<dyn Iterator<Item = (usize, &'a [u8])> + 'a> {
         match self.input {
             Input::JsonArray => Box::new((1..).zip(items(body))),
             _ => Box::new(self.lines(body)),
@@ -163,17 +164,17 @@ impl Shape {
         let breaks = memchr::memchr_iter(b'\n', if is_whole { &[] } else { body });
         let has_tail = is_whole || body.last().is_some_and(|last| *last != b'\n');
         let mut start = 0;
-        let pieces = breaks.chain(has_tail.then_some(body.len())).map(move |end| {
-            let piece = &body[std::mem::replace(&mut start, end + 1)..end];
-            if is_json { without_bom(piece).trim_ascii() } else { piece }
+        let record_texts = breaks.chain(has_tail.then_some(body.len())).map(move |end| {
+            let record_text = &body[std::mem::replace(&mut start, end + 1)..end];
+            if is_json { without_bom(record_text).trim_ascii() } else { record_text }
         });
-        (1..).zip(pieces).filter(move |(_, piece)| is_whole || !is_json || !piece.is_empty())
+        (1..).zip(record_texts).filter(move |(_, record_text)| is_whole || !is_json || !record_text.is_empty())
     }
 
-    fn parse(&self, piece: Bytes, budget: &WorkBudget<'_>) -> Result<ProducerRecord, String> {
+    fn parse(&self, record_text: Bytes, budget: &WorkBudget<'_>) -> Result<ProducerRecord, String> {
         let mut record = match self.input {
-            Input::JsonLines | Input::JsonArray => self.parse_json(&piece)?,
-            Input::Value | Input::Lines => self.record(piece),
+            Input::JsonLines | Input::JsonArray => self.parse_json(&record_text)?,
+            Input::Value | Input::Lines => self.record(record_text),
         };
         self.encoders.apply(&mut record, None, budget)?;
         Ok(record)
@@ -210,7 +211,7 @@ impl Shape {
 
     /// Names the line of the record at fault.
     pub(super) fn locate(&self, body: &[u8], Fault { record, error }: Fault) -> Error {
-        match record.and_then(|index| self.pieces(body).nth(index)) {
+        match record.and_then(|index| self.record_texts(body).nth(index)) {
             Some((line, _)) => self.at(line, error),
             None => error,
         }

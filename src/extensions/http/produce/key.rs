@@ -4,7 +4,7 @@
 //! Every node and release must derive the same numbers: docs/contributing/FORMAT.md has them.
 
 use super::TopicRules;
-use super::plan::Stamp;
+use super::plan::ProducerStamp;
 use crate::{Call, Error};
 use aws_lc_rs::digest::{Context, SHA256};
 use crc_fast::CrcAlgorithm;
@@ -47,7 +47,7 @@ impl Key {
     }
 
     /// Adds a part of the request to the digest.
-    pub(crate) fn cover(&mut self, name: &str, value: &[u8]) {
+    pub(crate) fn add_to_digest(&mut self, name: &str, value: &[u8]) {
         let crc = |bytes: &[u8]| crc_fast::checksum(CrcAlgorithm::Crc64Nvme, bytes);
         let parts = [self.digest, crc(name.as_bytes()), crc(value)];
         self.digest = crc(parts.map(u64::to_be_bytes).as_flattened());
@@ -55,10 +55,10 @@ impl Key {
 
     /// Adds the records' keys as they are stored. A new key schema changes their bytes, and with
     /// them the partitions, where a retry would not find its first attempt.
-    pub(super) fn cover_keys(&mut self, records: &[ProducerRecord]) {
+    pub(super) fn add_record_keys_to_digest(&mut self, records: &[ProducerRecord]) {
         let mut keys = crc_fast::Digest::new(CrcAlgorithm::Crc64Nvme);
         records.iter().filter_map(|record| record.key.as_deref()).for_each(|key| keys.update(key));
-        self.cover("keys", &keys.finalize().to_be_bytes());
+        self.add_to_digest("keys", &keys.finalize().to_be_bytes());
     }
 
     /// The partition for records that have no record key.
@@ -68,9 +68,9 @@ impl Key {
 
     /// The producer id, epoch and sequence of a partition's `batch`th batch. The id depends on the
     /// partition `count`, because with another count the batch would hold other records.
-    pub(super) fn stamp(self, count: usize, batch: usize) -> Stamp {
+    pub(super) fn stamp(self, count: usize, batch: usize) -> ProducerStamp {
         let number = (self.hash >> 3) ^ ((count as u64) << 32) ^ batch as u64;
-        Stamp {
+        ProducerStamp {
             id: ProducerId(KEY_PRODUCER_MIN.0 | number.cast_signed()),
             epoch: ProducerEpoch((self.digest >> 49) as i16),
             sequence: Sequence(KEY_SEQUENCE_MIN + (self.digest % KEY_SEQUENCE_MIN as u64) as i32),
@@ -110,8 +110,8 @@ mod tests {
     #[test]
     fn the_numbers_of_a_key_never_change() {
         let mut key = Key::new("User:ann", "orders", b"order-7");
-        key.cover("body", b"tea");
-        let Stamp { id, epoch, sequence } = key.stamp(6, 1);
+        key.add_to_digest("body", b"tea");
+        let ProducerStamp { id, epoch, sequence } = key.stamp(6, 1);
         assert_eq!((id.0, epoch.0, key.partition(6)), (7_398_822_061_830_885_701, 6_401, 4));
         assert_eq!(sequence.0, 1_851_956_264);
     }

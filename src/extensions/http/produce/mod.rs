@@ -26,8 +26,8 @@ pub(crate) use records::Records;
 pub(crate) use target::{Outcome, Target};
 
 use crate::{Call, Error, Response, json};
-use headers::Carried;
-use input::Shape;
+use headers::RequestHeaders;
+use input::RecordParser;
 use std::fmt::Write as _;
 
 const PARAMETERS: [&str; 9] = [
@@ -47,34 +47,34 @@ pub(crate) async fn post(call: Call) -> Result<Response, Error> {
     let mut key = Key::of(&call, call.name(0))?;
     let target = Target::open(call.caller(), call.name(0)).await?;
     crate::length::require(&call).await?;
-    let carried = Carried::of(call.headers(), &params)?;
-    let mut shape = Shape::of(&params, &carried, target.rules())?;
+    let request_headers = RequestHeaders::of(call.headers(), &params)?;
+    let mut parser = RecordParser::of(&params, &request_headers, target.rules())?;
     if params.has("schema") || params.has("key_schema") {
-        shape.encoders = Box::pin(encoders::load(&call, &params)).await?;
+        parser.encoders = Box::pin(encoders::load(&call, &params)).await?;
     }
     let body = call.body().await?;
     if let Some(key) = &mut key {
         for name in PARAMETERS {
-            params.all(name).for_each(|value| key.cover(name, value));
+            params.all(name).for_each(|value| key.add_to_digest(name, value));
         }
-        carried.cover(key);
-        key.cover("body", &body);
+        request_headers.add_to_digest(key);
+        key.add_to_digest("body", &body);
     }
     let mut records = Records::new(body.clone());
-    if shape.is_plain() {
-        records.push(shape.record(body.clone()))?;
+    if parser.is_plain() {
+        records.push(parser.record(body.clone()))?;
     } else {
-        Box::pin(shape.read(&target, &body, &mut records)).await?;
+        Box::pin(parser.read(&target, &body, &mut records)).await?;
     }
     if !params.flag("allow_expired")? {
         let now = call.host().topics().clock().now();
         plan::refuse_expired(target.rules(), records.list(), now)
-            .map_err(|fault| shape.locate(&body, fault))?;
+            .map_err(|fault| parser.locate(&body, fault))?;
     }
     let reservation = records.reservation();
-    let outcomes = target.write(records, key).await.map_err(|fault| shape.locate(&body, fault))?;
+    let outcomes = target.write(records, key).await.map_err(|fault| parser.locate(&body, fault))?;
     let mut text = offsets(&outcomes);
-    let Some(error) = Outcome::worst(&outcomes) else {
+    let Some(error) = Outcome::decisive_error(&outcomes) else {
         text.push_str("}\n");
         return Ok(json(reservation.attach(text)));
     };

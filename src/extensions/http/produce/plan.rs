@@ -13,7 +13,7 @@ const BATCH_BYTES_MAX: usize = 1024 * 1024;
 
 /// The producer id, epoch and sequence by which a log recognises a retried batch.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Stamp {
+pub(super) struct ProducerStamp {
     pub(super) id: ProducerId,
     pub(super) epoch: ProducerEpoch,
     pub(super) sequence: Sequence,
@@ -21,14 +21,14 @@ pub(super) struct Stamp {
 
 /// Records of one request that fit one batch.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Part {
+pub(super) struct BatchPlan {
     pub(super) partition: i32,
     /// The indexes of the records in their request, in ascending order.
     pub(super) indexes: Vec<usize>,
     pub(super) bytes: usize,
 }
 
-impl Part {
+impl BatchPlan {
     pub(super) fn append_to(
         &self,
         batch: &mut BatchBuilder,
@@ -42,7 +42,7 @@ impl Part {
         &self,
         records: &[ProducerRecord],
         now: TimestampMs,
-        stamp: Option<Stamp>,
+        stamp: Option<ProducerStamp>,
     ) -> Bytes {
         let mut batch = builder(self.bytes, stamp);
         // The age of an idempotency key must not depend on the timestamps that a client chose.
@@ -52,9 +52,9 @@ impl Part {
     }
 }
 
-pub(super) fn builder(bytes: usize, stamp: Option<Stamp>) -> BatchBuilder {
+pub(super) fn builder(bytes: usize, stamp: Option<ProducerStamp>) -> BatchBuilder {
     let mut batch = BatchBuilder::with_capacity(Compression::None, bytes);
-    if let Some(Stamp { id, epoch, sequence }) = stamp {
+    if let Some(ProducerStamp { id, epoch, sequence }) = stamp {
         batch.set_producer(id, epoch, sequence);
     }
     batch
@@ -65,8 +65,8 @@ fn append(batch: &mut BatchBuilder, record: &ProducerRecord, now: TimestampMs) {
     batch.append(timestamp_ms.map_or(now, TimestampMs), key.as_deref(), value.as_deref(), headers);
 }
 
-/// A batch of only this record.
-pub(super) fn alone(record: &ProducerRecord, now: TimestampMs) -> Bytes {
+/// Builds a batch of only this record.
+pub(super) fn single_record_batch(record: &ProducerRecord, now: TimestampMs) -> Bytes {
     let mut batch = builder(record.bytes_max(), None);
     batch.set_base_timestamp(now);
     append(&mut batch, record, now);
@@ -96,7 +96,7 @@ pub(super) fn check(
     }
     if topic.is_compacted && record.key.is_none() {
         let message = format!("the record has no key, which the compacted topic '{name}' needs");
-        return Err(Error::bad_request(message).next("Give every record a key."));
+        return Err(Error::bad_request(message).with_advice("Give every record a key."));
     }
     if let Some(time) = record.timestamp_ms
         && !topic.timestamp_skew_ms.contains(&time.saturating_sub(now.0))
@@ -105,17 +105,17 @@ pub(super) fn check(
         let message =
             format!("timestamp {time} is beyond message.timestamp.{side}.max.ms of topic '{name}'");
         return Err(
-            Error::bad_request(message).next("Write milliseconds since 1970, or no timestamp.")
+            Error::bad_request(message).with_advice("Write milliseconds since 1970, or no timestamp.")
         );
     }
     if record.bytes_max() + BatchHeader::SIZE > bytes_max
-        && let bytes = alone(record, now).len()
+        && let bytes = single_record_batch(record, now).len()
         && bytes > bytes_max
     {
         let message =
             format!("the record takes {bytes} bytes, and topic '{name}' allows {bytes_max}");
         return Err(Error::too_large(message)
-            .next("Raise the topic's max.message.bytes, and its segment.bytes if that is lower."));
+            .with_advice("Raise the topic's max.message.bytes, and its segment.bytes if that is lower."));
     }
     Ok(())
 }
@@ -137,18 +137,18 @@ pub(super) fn refuse_expired(
         "the timestamp is older than the retention.ms of topic '{}', so the record would be deleted",
         topic.name
     );
-    let next = "Raise retention.ms, leave the timestamp out, or add allow_expired=true.";
-    Err(Fault { record: Some(index), error: Error::bad_request(message).next(next) })
+    let advice = "Raise retention.ms, leave the timestamp out, or add allow_expired=true.";
+    Err(Fault { record: Some(index), error: Error::bad_request(message).with_advice(advice) })
 }
 
 /// Assigns keys to `count` partitions as Java's client does, and other records to `keyless`.
 /// The parts are ordered by partition, then as their records are.
-pub(super) fn divide(
+pub(super) fn partition_records(
     topic: &TopicRules,
     records: &[ProducerRecord],
     count: usize,
     keyless: i32,
-) -> Vec<Part> {
+) -> Vec<BatchPlan> {
     let partition_of = |record: &ProducerRecord| {
         let by_key = || Partitioner::Murmur2.by_key(record.key.as_deref(), count);
         record.partition.unwrap_or_else(|| by_key().map_or(keyless, |index| index.0))
@@ -163,8 +163,8 @@ pub(super) fn pack(
     topic: &TopicRules,
     records: &[ProducerRecord],
     assignments: impl IntoIterator<Item = (i32, usize)>,
-) -> Vec<Part> {
-    let mut parts: Vec<Part> = Vec::new();
+) -> Vec<BatchPlan> {
+    let mut parts: Vec<BatchPlan> = Vec::new();
     for (partition, index) in assignments {
         let bytes = records[index].bytes_max();
         match parts.last_mut() {
@@ -172,15 +172,15 @@ pub(super) fn pack(
                 last.indexes.push(index);
                 last.bytes += bytes;
             }
-            _ => parts.push(Part { partition, indexes: vec![index], bytes }),
+            _ => parts.push(BatchPlan { partition, indexes: vec![index], bytes }),
         }
     }
     parts
 }
 
 /// The parts of each partition.
-pub(super) fn by_partition(parts: &[Part]) -> impl Iterator<Item = &[Part]> {
-    parts.chunk_by(|one, next| one.partition == next.partition)
+pub(super) fn by_partition(parts: &[BatchPlan]) -> impl Iterator<Item = &[BatchPlan]> {
+    parts.chunk_by(|part, next| part.partition == next.partition)
 }
 
 #[cfg(test)]
@@ -218,7 +218,7 @@ pub(super) mod tests {
         };
         let records: Vec<_> =
             (0..600).map(record).filter(|record| check(&topic, record, now).is_ok()).collect();
-        let parts = divide(&topic, &records, 3, 0);
+        let parts = partition_records(&topic, &records, 3, 0);
         let largest = parts.iter().map(|part| part.batch(&records, now, None).len()).max();
         assert_eq!(largest, Some(topic.batch_bytes_max));
         assert!(

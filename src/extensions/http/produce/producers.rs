@@ -1,15 +1,15 @@
 //! The producer ids of writes without an idempotency key.
 //!
 //! A batch borrows an id for as long as it is in flight, so no sequence depends on another batch's
-//! fate. All callers of a node share the ids: a log gets one for each concurrent batch, not each
+//! outcome. All callers of a node share the ids: a log gets one for each concurrent batch, not each
 //! caller.
 
-use super::exchange::{BACKOFF_MS, Failure, Link, Stored};
-use super::plan::Stamp;
+use super::exchange::{BACKOFF_MS, Failure, TopicClient, StoredPosition};
+use super::plan::ProducerStamp;
 use bytes::Bytes;
 use purlin_base::env::sync::Mutex;
 use purlin_base::protocol::ErrorCode;
-use purlin_base::types::{Sequence, TopicId};
+use purlin_base::types::{PartitionId, PartitionIndex, Sequence};
 use purlin_client_core::Error as ClientError;
 use purlin_client_core::cluster::{Backoff, Retry};
 use purlin_client_core::writer;
@@ -20,20 +20,20 @@ use tokio::time::{Instant, timeout_at};
 const IDLE_MAX: usize = 32_768;
 
 #[derive(Default)]
-pub(super) struct Producers(Mutex<Idle>);
+pub(super) struct Producers(Mutex<IdleProducers>);
 
 #[derive(Default)]
-struct Idle {
-    by_partition: HashMap<(TopicId, i32), Vec<Stamp>>,
+struct IdleProducers {
+    by_partition: HashMap<PartitionId, Vec<ProducerStamp>>,
     count: usize,
 }
 
-impl Idle {
-    fn take(&mut self, partition_id: (TopicId, i32)) -> Option<Stamp> {
+impl IdleProducers {
+    fn take(&mut self, partition_id: PartitionId) -> Option<ProducerStamp> {
         self.by_partition.get_mut(&partition_id)?.pop().inspect(|_| self.count -= 1)
     }
 
-    fn put(&mut self, partition_id: (TopicId, i32), next: Stamp) {
+    fn put(&mut self, partition_id: PartitionId, next: ProducerStamp) {
         if self.count.max(self.by_partition.len()) >= IDLE_MAX {
             *self = Self::default();
         }
@@ -47,25 +47,25 @@ impl Producers {
     /// the batch.
     pub(super) async fn send(
         &self,
-        link: &Link,
+        client: &TopicClient,
         partition: i32,
-        build: &(dyn Fn(Stamp) -> (i32, Bytes) + Sync),
+        build: &(dyn Fn(ProducerStamp) -> (i32, Bytes) + Sync),
         deadline: Instant,
-    ) -> Result<Stored, Failure> {
-        let partition_id = (link.topic.id, partition);
+    ) -> Result<StoredPosition, Failure> {
+        let partition_id = PartitionId::new(client.topic.id, PartitionIndex(partition));
         let mut idle = self.0.lock().take(partition_id);
         loop {
             let stamp = match idle {
                 Some(stamp) => stamp,
-                None => Box::pin(allocate(link, partition, deadline)).await?,
+                None => Box::pin(allocate(client, partition, deadline)).await?,
             };
             let (count, batch) = build(stamp);
-            let result = link.send(partition, batch, deadline).await;
+            let result = client.send(partition, batch, deadline).await;
             match &result {
                 Ok(_) => self
                     .0
                     .lock()
-                    .put(partition_id, Stamp { sequence: stamp.sequence.plus(count), ..stamp }),
+                    .put(partition_id, ProducerStamp { sequence: stamp.sequence.plus(count), ..stamp }),
                 // A retry under a new id is safe: a log that had this batch would have recognised
                 // it.
                 Err(failure) if is_outdated(failure) && idle.take().is_some() => continue,
@@ -83,15 +83,15 @@ fn is_outdated(failure: &Failure) -> bool {
     failure.cause.code().is_some_and(writer::is_sequence_error)
 }
 
-async fn allocate(link: &Link, partition: i32, deadline: Instant) -> Result<Stamp, ClientError> {
+async fn allocate(client: &TopicClient, partition: i32, deadline: Instant) -> Result<ProducerStamp, ClientError> {
     let request = writer::producer_id_request();
-    let refusal = |code| link.refusal(partition, code, Some("the cluster gave no producer id"));
+    let refusal = |code| client.refusal(partition, code, Some("the cluster gave no producer id"));
     let attempt = || async {
-        let given = link.session.cluster.call_any(&request).await?;
-        match given.error_code {
-            ErrorCode::None => Ok(Stamp {
-                id: given.producer_id,
-                epoch: given.producer_epoch,
+        let response = client.session.cluster.call_any(&request).await?;
+        match response.error_code {
+            ErrorCode::None => Ok(ProducerStamp {
+                id: response.producer_id,
+                epoch: response.producer_epoch,
                 sequence: Sequence(0),
             }),
             code => Err(refusal(code)),

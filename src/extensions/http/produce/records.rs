@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 /// The most bytes of encoded records in one request. Parameters and a schema's defaults can make
 /// records much larger than their body.
-const WEIGHT_MAX: usize = 24 * 1024 * 1024;
+const RECORDS_BYTES_MAX: usize = 24 * 1024 * 1024;
 
 /// The memory for a record's entries in the lists of a write, and in the response.
 const RECORD_OVERHEAD_BYTES: usize = 256;
@@ -18,7 +18,7 @@ const UNRESERVED_BYTES_MAX: usize = 8 * 1024;
 
 pub(crate) struct Records {
     list: Vec<ProducerRecord>,
-    weight: usize,
+    memory_bytes: usize,
     /// Holds the body's part of the budget, also after the client has gone.
     _body: Bytes,
     reservation: RecordsReservation,
@@ -45,14 +45,14 @@ impl Records {
     pub(crate) fn new(body: Bytes) -> Self {
         Self {
             list: Vec::new(),
-            weight: 0,
+            memory_bytes: 0,
             _body: body,
             reservation: RecordsReservation::default(),
         }
     }
 
-    /// About the memory that a record points to.
-    pub(super) fn weight(record: &ProducerRecord) -> usize {
+    /// The approximate memory that a record points to.
+    pub(super) fn memory_bytes(record: &ProducerRecord) -> usize {
         record.bytes_max() + size_of_val(&*record.headers)
     }
 
@@ -69,7 +69,7 @@ impl Records {
                 Self::COUNT_MAX
             )));
         }
-        let bytes = bytes.min(WEIGHT_MAX) + count * RECORD_OVERHEAD_BYTES;
+        let bytes = bytes.min(RECORDS_BYTES_MAX) + count * RECORD_OVERHEAD_BYTES;
         if bytes > UNRESERVED_BYTES_MAX {
             // This uses another pool than the body's, so that no two requests wait for each other.
             self.reservation = RecordsReservation(Some(Arc::new(memory.for_records(bytes).await?)));
@@ -79,10 +79,10 @@ impl Records {
     }
 
     pub(crate) fn push(&mut self, record: ProducerRecord) -> Result<(), Error> {
-        self.weight += Self::weight(&record);
-        if self.weight > WEIGHT_MAX {
+        self.memory_bytes += Self::memory_bytes(&record);
+        if self.memory_bytes > RECORDS_BYTES_MAX {
             return Err(Error::too_large(format!(
-                "the encoded records have more than {WEIGHT_MAX} bytes"
+                "the encoded records have more than {RECORDS_BYTES_MAX} bytes"
             )));
         }
         self.list.push(record);
@@ -91,7 +91,7 @@ impl Records {
 
     pub(crate) fn clear(&mut self) {
         self.list.clear();
-        self.weight = 0;
+        self.memory_bytes = 0;
     }
 
     pub(crate) fn reservation(&self) -> RecordsReservation {
@@ -103,6 +103,6 @@ impl Records {
     }
 
     pub(super) fn bytes(&self) -> usize {
-        self.weight
+        self.memory_bytes
     }
 }

@@ -1,7 +1,7 @@
 //! The steps of one write: authorise, check, partition, send, and account for every record.
 
-use super::exchange::{Failure, Link, Stored, Throttle};
-use super::plan::{self, Part};
+use super::exchange::{Failure, TopicClient, StoredPosition, Throttle};
+use super::plan::{self, BatchPlan};
 use super::write_queues::{Write, WriteQueues};
 use super::{Fault, Key, Records, TopicRules, Topics, key};
 use crate::{Caller, Error, Memory};
@@ -40,35 +40,35 @@ const STICKY_BYTES: usize = 32 * 1024;
 
 /// The progress of keyless records through the partitions, by a hash of the topic.
 #[derive(Default)]
-struct Rotation([[AtomicUsize; 32]; 32]);
+struct StickyProgress([[AtomicUsize; 32]; 32]);
 
-/// What became of one record.
+/// The result of writing one record.
 #[derive(Debug, Clone)]
 pub(crate) struct Outcome {
     pub(crate) partition: i32,
-    pub(crate) result: Result<Stored, Arc<Error>>,
+    pub(crate) result: Result<StoredPosition, Arc<Error>>,
 }
 
 impl Outcome {
     /// The failure that decides the response's status: a permanent one, or else one that may have
     /// stored records. Among equals, it is the one with the longest wait.
-    pub(crate) fn worst(outcomes: &[Self]) -> Option<&Error> {
+    pub(crate) fn decisive_error(outcomes: &[Self]) -> Option<&Error> {
         let errors =
             outcomes.iter().filter_map(|outcome| outcome.result.as_ref().err().map(Arc::as_ref));
         errors.min_by_key(|error| {
-            (error.is_retriable(), error.code() != "outcome_unknown", Reverse(error.wait()))
+            (error.is_retriable(), error.code() != "outcome_unknown", Reverse(error.retry_delay()))
         })
     }
 }
 
 /// A topic that the caller may write to.
 pub(crate) struct Target {
-    link: Link,
+    client: TopicClient,
     caller: Caller,
 }
 
 /// The state of one write request, across its attempts.
-struct Flight {
+struct WriteState {
     records: Arc<Records>,
     /// The idempotency key, and the partition count by which the records were divided.
     key: Option<(Key, usize)>,
@@ -78,8 +78,8 @@ struct Flight {
     is_outdated: AtomicBool,
 }
 
-impl Flight {
-    fn note(&self, result: &Result<Stored, Failure>) {
+impl WriteState {
+    fn record_result(&self, result: &Result<StoredPosition, Failure>) {
         if result.as_ref().is_err_and(Failure::is_outdated) {
             self.is_outdated.store(true, Relaxed);
         }
@@ -99,14 +99,14 @@ impl Target {
             throttle.until().map(|until| until - Instant::now()).filter(|wait| *wait > SHORT_WAIT)
         {
             let error = Error::busy(format!("{} is over its quota", caller.principal()));
-            return Err(error.next("Try again after Retry-After.").retry_after(wait));
+            return Err(error.with_advice("Try again after Retry-After.").retry_after(wait));
         }
-        let link = Link { port: Arc::clone(caller.port()), session, throttle, topic };
-        Ok(Self { link, caller: caller.clone() })
+        let client = TopicClient { port: Arc::clone(caller.port()), session, throttle, topic };
+        Ok(Self { client, caller: caller.clone() })
     }
 
     /// Waits until the caller's quota allows another write.
-    pub(crate) async fn pace(caller: &Caller) {
+    pub(crate) async fn wait_for_quota(caller: &Caller) {
         if let Some(until) =
             caller.session().await.ok().and_then(|session| session.state::<Throttle>().until())
         {
@@ -115,15 +115,15 @@ impl Target {
     }
 
     pub(crate) fn rules(&self) -> &TopicRules {
-        &self.link.topic
+        &self.client.topic
     }
 
     pub(crate) fn memory(&self) -> &Memory {
-        self.link.port.memory()
+        self.client.port.memory()
     }
 
     fn topics(&self) -> &dyn Topics {
-        self.link.port.host().topics()
+        self.client.port.host().topics()
     }
 
     /// The name under which CPU work is scheduled fairly, as on the Kafka port: the user, or the
@@ -165,7 +165,7 @@ impl Target {
         let now = self.topics().clock().now();
         plan::check(topic, record, now)?;
         if topic.validates_schemas {
-            let batch = plan::alone(record, now);
+            let batch = plan::single_record_batch(record, now);
             self.topics()
                 .validate(self.owner(), &topic.name, &batch)
                 .await
@@ -185,20 +185,20 @@ impl Target {
         let deadline = Instant::now() + WRITE_TIMEOUT;
         let records = Arc::new(records);
         let is_outdated = AtomicBool::new(false);
-        let mut flight = Flight { records, key: None, now, deadline, is_outdated };
-        if let Err(fault) = self.check_all(&flight) {
+        let mut write_state = WriteState { records, key: None, now, deadline, is_outdated };
+        if let Err(fault) = self.check_all(&write_state) {
             // The topic may have been altered a moment ago, through another node.
-            let current = Box::pin(current_rules(&self.caller, &self.link.topic.name)).await;
-            self.link.topic = current.map_err(|_| fault)?;
-            self.check_all(&flight)?;
+            let current = Box::pin(current_rules(&self.caller, &self.client.topic.name)).await;
+            self.client.topic = current.map_err(|_| fault)?;
+            self.check_all(&write_state)?;
         }
         if let Some(key) = &mut key {
-            key.cover_keys(flight.records.list());
+            key.add_record_keys_to_digest(write_state.records.list());
         }
-        let mut result = self.attempt(&mut flight, key).await;
+        let mut result = self.attempt(&mut write_state, key).await;
         // Only a write with a key becomes outdated, so repeating it is safe.
-        while flight.is_outdated.swap(false, Relaxed) && Box::pin(self.follow_growth()).await {
-            let next = Box::pin(self.attempt(&mut flight, key)).await;
+        while write_state.is_outdated.swap(false, Relaxed) && Box::pin(self.adopt_added_partitions()).await {
+            let next = Box::pin(self.attempt(&mut write_state, key)).await;
             // A later fault must not replace earlier outcomes, because it would say that nothing
             // was written.
             if next.is_ok() || result.is_err() {
@@ -210,8 +210,8 @@ impl Target {
 
     /// Adopts the topic's current rules if it has more partitions than this write knew, and returns
     /// whether it has.
-    async fn follow_growth(&mut self) -> bool {
-        let known = Arc::clone(&self.link.topic);
+    async fn adopt_added_partitions(&mut self) -> bool {
+        let known = Arc::clone(&self.client.topic);
         let has_grown = |rules: &Arc<TopicRules>| {
             rules.id == known.id && rules.leaders.len() > known.leaders.len()
         };
@@ -219,51 +219,51 @@ impl Target {
             None => current_rules(&self.caller, &known.name).await.ok().filter(has_grown),
             current => current,
         };
-        current.map(|current| self.link.topic = current).is_some()
+        current.map(|current| self.client.topic = current).is_some()
     }
 
     /// Partitions and sends the records by the topic's rules as they are known.
-    async fn attempt(&self, flight: &mut Flight, key: Option<Key>) -> Result<Vec<Outcome>, Fault> {
+    async fn attempt(&self, write_state: &mut WriteState, key: Option<Key>) -> Result<Vec<Outcome>, Fault> {
         let topic = self.rules();
-        let (count, keyless) = match key {
-            None => (topic.leaders.len(), self.sticky_partition(flight.records.bytes())),
+        let (count, keyless_partition) = match key {
+            None => (topic.leaders.len(), self.sticky_partition(write_state.records.bytes())),
             Some(key) => {
                 let former = key::former_counts(topic, self.topics().clock().earliest());
                 let earlier = match former.is_empty() {
                     true => None,
-                    false => Box::pin(self.earlier_count(flight, key, former)).await?,
+                    false => Box::pin(self.earlier_partition_count(write_state, key, former)).await?,
                 };
                 let count = earlier.unwrap_or(topic.leaders.len());
-                flight.key = Some((key, count));
+                write_state.key = Some((key, count));
                 (count, key.partition(count))
             }
         };
-        let parts = plan::divide(topic, flight.records.list(), count, keyless);
+        let parts = plan::partition_records(topic, write_state.records.list(), count, keyless_partition);
         if topic.validates_schemas {
-            Box::pin(self.validate(flight, &parts)).await?;
+            Box::pin(self.validate(write_state, &parts)).await?;
         }
-        if let Some(key) = flight.key {
-            self.check_elsewhere(flight, key, &parts).await?;
+        if let Some(key) = write_state.key {
+            self.check_key_in_other_partitions(write_state, key, &parts).await?;
         }
         if let [part] = &*parts {
-            let result = self.send(flight, part, 0).await;
-            if other_count(part, &result).is_none() {
+            let result = self.send(write_state, part, 0).await;
+            if differing_record_count(part, &result).is_none() {
                 return Ok(outcomes(part.partition, part.indexes.len(), &result).collect());
             }
         }
-        Ok(Box::pin(self.send_all(flight, &parts)).await?)
+        Ok(Box::pin(self.send_all(write_state, &parts)).await?)
     }
 
-    fn check_all(&self, flight: &Flight) -> Result<(), Fault> {
-        flight.records.list().iter().enumerate().try_for_each(|(index, record)| {
-            plan::check(self.rules(), record, flight.now)
+    fn check_all(&self, write_state: &WriteState) -> Result<(), Fault> {
+        write_state.records.list().iter().enumerate().try_for_each(|(index, record)| {
+            plan::check(self.rules(), record, write_state.now)
                 .map_err(|error| Fault { record: Some(index), error })
         })
     }
 
-    async fn validate(&self, flight: &Flight, parts: &[Part]) -> Result<(), Fault> {
+    async fn validate(&self, write_state: &WriteState, parts: &[BatchPlan]) -> Result<(), Fault> {
         for part in parts {
-            let batch = part.batch(flight.records.list(), flight.now, None);
+            let batch = part.batch(write_state.records.list(), write_state.now, None);
             let result = self.topics().validate(self.owner(), &self.rules().name, &batch).await;
             let index = |ordinal: usize| part.indexes.get(ordinal).copied();
             result.map_err(|fault| Fault { record: fault.record.and_then(index), ..fault })?;
@@ -274,8 +274,8 @@ impl Target {
     /// Chooses the partition for records without a key, among those that have a leader.
     fn sticky_partition(&self, bytes: usize) -> i32 {
         let TopicRules { id, leaders, .. } = self.rules();
-        let rotation = self.link.port.state::<Rotation>();
-        let progress = &rotation.0[usize::from(id.0[14] % 32)][usize::from(id.0[15] % 32)];
+        let sticky_progress = self.client.port.state::<StickyProgress>();
+        let progress = &sticky_progress.0[usize::from(id.0[14] % 32)][usize::from(id.0[15] % 32)];
         let turn = progress.fetch_add(bytes.clamp(STICKY_BYTES / 32, STICKY_BYTES), Relaxed)
             / STICKY_BYTES;
         let mut candidates = (turn..turn + leaders.len()).map(|index| index % leaders.len());
@@ -284,35 +284,35 @@ impl Target {
 
     /// The former partition count under which an earlier attempt wrote something. If there is none,
     /// no attempt can begin under one any more: the leaders that were asked know the present count.
-    async fn earlier_count(
+    async fn earlier_partition_count(
         &self,
-        flight: &Flight,
+        write_state: &WriteState,
         key: Key,
         counts: Vec<usize>,
     ) -> Result<Option<usize>, Error> {
         for count in counts {
             let parts =
-                plan::divide(self.rules(), flight.records.list(), count, key.partition(count));
+                plan::partition_records(self.rules(), write_state.records.list(), count, key.partition(count));
             let responses =
-                self.probe(flight, (key, count), partitions(&parts), flight.deadline).await;
+                self.probe(write_state, (key, count), partitions(&parts), write_state.deadline).await;
             if responses.iter().flatten().any(|stored| stored.offset != Offset::NONE) {
                 return Ok(Some(count));
             }
             if let Some(failure) = responses.into_iter().find_map(Result::err) {
                 return Err(Failure::from(failure.cause).into());
             }
-            self.check_elsewhere(flight, (key, count), &parts).await?;
+            self.check_key_in_other_partitions(write_state, (key, count), &parts).await?;
         }
         Ok(None)
     }
 
     /// Fails if this node's replicas show that another request used the idempotency key in other
     /// partitions. For a new key or a retry, no leader is asked.
-    async fn check_elsewhere(
+    async fn check_key_in_other_partitions(
         &self,
-        flight: &Flight,
+        write_state: &WriteState,
         (key, count): (Key, usize),
-        parts: &[Part],
+        parts: &[BatchPlan],
     ) -> Result<(), Error> {
         let mut known = self.topics().partitions_with_key(key.stamp(count, 0).id);
         known.retain(|partition| (*partition as usize) < self.rules().leaders.len());
@@ -323,49 +323,49 @@ impl Target {
         }
         // The probe gets half of the time. The rest is for the write, which does not need these
         // leaders.
-        let deadline = flight.deadline - WRITE_TIMEOUT / 2;
-        refuse_reuse(&Box::pin(self.probe(flight, (key, count), known, deadline)).await)
+        let deadline = write_state.deadline - WRITE_TIMEOUT / 2;
+        reject_key_reuse(&Box::pin(self.probe(write_state, (key, count), known, deadline)).await)
     }
 
     /// Asks each partition about the key, with a batch that has no records.
     async fn probe(
         &self,
-        flight: &Flight,
+        write_state: &WriteState,
         (key, count): (Key, usize),
         partitions: Vec<i32>,
         deadline: Instant,
-    ) -> Vec<Result<Stored, Failure>> {
+    ) -> Vec<Result<StoredPosition, Failure>> {
         let empty = plan::builder(0, Some(key.stamp(count, 0))).build();
         let mut probes = Vec::new();
         for partition in partitions {
-            probes.push(self.link.send(partition, empty.clone(), deadline));
+            probes.push(self.client.send(partition, empty.clone(), deadline));
         }
         let responses = join_all(probes).await;
-        responses.iter().for_each(|response| flight.note(response));
+        responses.iter().for_each(|response| write_state.record_result(response));
         responses
     }
 
-    async fn send_all(&self, flight: &Flight, parts: &[Part]) -> Result<Vec<Outcome>, Error> {
+    async fn send_all(&self, write_state: &WriteState, parts: &[BatchPlan]) -> Result<Vec<Outcome>, Error> {
         let mut responses = Vec::new();
-        if let Some(key) = flight.key {
+        if let Some(key) = write_state.key {
             // All partitions are probed first. Otherwise, those that have not seen a reused key
             // would store their records.
             responses =
-                self.probe(flight, key, partitions(parts), Instant::now() + SHORT_WAIT).await;
-            refuse_reuse(&responses)?;
+                self.probe(write_state, key, partitions(parts), Instant::now() + SHORT_WAIT).await;
+            reject_key_reuse(&responses)?;
         }
         let mut sends = Vec::new();
         let mut responses = responses.into_iter();
-        for own in plan::by_partition(parts) {
-            sends.push(self.send_in_order(flight, own, responses.next().and_then(Result::ok)));
+        for partition_parts in plan::by_partition(parts) {
+            sends.push(self.send_in_order(write_state, partition_parts, responses.next().and_then(Result::ok)));
         }
-        let mut all = vec![None; flight.records.list().len()];
-        for (own, outcomes) in plan::by_partition(parts).zip(join_all(sends).await) {
-            for (index, outcome) in own.iter().flat_map(|part| &part.indexes).zip(outcomes) {
-                all[*index] = Some(outcome);
+        let mut record_outcomes = vec![None; write_state.records.list().len()];
+        for (partition_parts, outcomes) in plan::by_partition(parts).zip(join_all(sends).await) {
+            for (index, outcome) in partition_parts.iter().flat_map(|part| &part.indexes).zip(outcomes) {
+                record_outcomes[*index] = Some(outcome);
             }
         }
-        Ok(all.into_iter().flatten().collect())
+        Ok(record_outcomes.into_iter().flatten().collect())
     }
 
     /// Sends one partition's parts in order, and returns an outcome for each record. It skips the
@@ -373,81 +373,81 @@ impl Target {
     /// is the result of probing the first batch.
     async fn send_in_order(
         &self,
-        flight: &Flight,
-        parts: &[Part],
-        mut probed: Option<Stored>,
+        write_state: &WriteState,
+        parts: &[BatchPlan],
+        mut probed: Option<StoredPosition>,
     ) -> Vec<Outcome> {
         let partition = parts[0].partition;
         let mut parts = VecDeque::from(parts.to_vec());
-        let mut all = Vec::new();
-        let mut key = flight.key;
+        let mut record_outcomes = Vec::new();
+        let mut key = write_state.key;
         for number in 0.. {
             let Some(part) = parts.pop_front() else { break };
             if let Some((key, count)) = key.filter(|_| probed.is_none()) {
                 let empty = plan::builder(0, Some(key.stamp(count, number))).build();
-                // Leaves time for the part itself, whose failure is the one to report.
-                let deadline = flight.deadline - SHORT_WAIT;
-                probed = self.link.send(partition, empty, deadline).await.ok();
+                // This leaves time for the part itself, whose failure is the one to report.
+                let deadline = write_state.deadline - SHORT_WAIT;
+                probed = self.client.send(partition, empty, deadline).await.ok();
             }
             let result = match probed.take().filter(|stored| stored.offset != Offset::NONE) {
                 Some(stored) => Ok(stored),
                 None => {
                     key = None;
-                    self.send(flight, &part, number).await
+                    self.send(write_state, &part, number).await
                 }
             };
             let mut count = part.indexes.len();
-            if let Some(stored) = other_count(&part, &result) {
+            if let Some(stored) = differing_record_count(&part, &result) {
                 let later = parts.iter().flat_map(|part| &part.indexes);
                 let indexes: Vec<usize> = part.indexes.iter().chain(later).copied().collect();
                 count = stored.min(indexes.len());
                 let rest = indexes[count..].iter().map(|index| (partition, *index));
-                parts = plan::pack(self.rules(), flight.records.list(), rest).into();
+                parts = plan::pack(self.rules(), write_state.records.list(), rest).into();
             }
-            all.extend(outcomes(partition, count, &result));
+            record_outcomes.extend(outcomes(partition, count, &result));
             if result.is_err() {
                 let skipped = Error::unavailable("an earlier record of this partition failed");
                 let count = parts.drain(..).map(|part| part.indexes.len()).sum();
-                all.extend(outcomes(partition, count, &Err(Arc::new(skipped))));
+                record_outcomes.extend(outcomes(partition, count, &Err(Arc::new(skipped))));
             }
         }
-        all
+        record_outcomes
     }
 
     /// Sends the `number`th part of its partition.
     async fn send(
         &self,
-        flight: &Flight,
-        part: &Part,
+        write_state: &WriteState,
+        part: &BatchPlan,
         number: usize,
-    ) -> Result<Stored, Arc<Error>> {
-        let Flight { now, deadline, .. } = *flight;
-        let stamp = flight.key.map(|(key, count)| key.stamp(count, number));
-        let records = Arc::clone(&flight.records);
+    ) -> Result<StoredPosition, Arc<Error>> {
+        let WriteState { now, deadline, .. } = *write_state;
+        let stamp = write_state.key.map(|(key, count)| key.stamp(count, number));
+        let records = Arc::clone(&write_state.records);
         let (done, result) = oneshot::channel();
         let write = Write { records, part: part.clone(), stamp, now, deadline, done };
-        self.link.session.state::<WriteQueues>().push(&self.link, write);
+        self.client.session.state::<WriteQueues>().push(&self.client, write);
         // The write needs its own timeout, because its batch may be retried until a younger
         // request's deadline.
         let result = timeout_at(deadline + SHORT_WAIT, result).await.ok().and_then(Result::ok);
         let result = result.unwrap_or_else(|| {
-            let cause = self.link.refusal(part.partition, ErrorCode::RequestTimedOut, None);
+            let cause = self.client.refusal(part.partition, ErrorCode::RequestTimedOut, None);
             Err(Failure { may_be_stored: true, ..cause.into() })
         });
-        flight.note(&result);
+        write_state.record_result(&result);
         result.map_err(|failure| {
-            let wait = self.link.throttle.until().map(|until| until - Instant::now());
+            let wait = self.client.throttle.until().map(|until| until - Instant::now());
             Arc::new(Error::from(failure).retry_after(wait.unwrap_or_default()))
         })
     }
 }
 
-fn partitions(parts: &[Part]) -> Vec<i32> {
-    plan::by_partition(parts).map(|own| own[0].partition).collect()
+fn partitions(parts: &[BatchPlan]) -> Vec<i32> {
+    plan::by_partition(parts).map(|partition_parts| partition_parts[0].partition).collect()
 }
 
 /// Fails if a probed partition has the key from another request.
-fn refuse_reuse(responses: &[Result<Stored, Failure>]) -> Result<(), Error> {
+fn reject_key_reuse(responses: &[Result<StoredPosition, Failure>]) -> Result<(), Error> {
     let mut failures = responses.iter().filter_map(|result| result.as_ref().err());
     let reuse =
         failures.find(|failure| failure.cause.code() == Some(ErrorCode::InvalidProducerEpoch));
@@ -455,15 +455,15 @@ fn refuse_reuse(responses: &[Result<Stored, Failure>]) -> Result<(), Error> {
 }
 
 /// The record count of the batch that an earlier attempt stored, if it differs from that of `part`.
-fn other_count(part: &Part, result: &Result<Stored, Arc<Error>>) -> Option<usize> {
-    result.as_ref().ok()?.earlier_count.filter(|count| *count != part.indexes.len())
+fn differing_record_count(part: &BatchPlan, result: &Result<StoredPosition, Arc<Error>>) -> Option<usize> {
+    result.as_ref().ok()?.earlier_record_count.filter(|count| *count != part.indexes.len())
 }
 
 /// The outcome of each record of one batch.
 fn outcomes(
     partition: i32,
     count: usize,
-    result: &Result<Stored, Arc<Error>>,
+    result: &Result<StoredPosition, Arc<Error>>,
 ) -> impl Iterator<Item = Outcome> {
     (0..count).map(move |ordinal| Outcome {
         partition,
@@ -471,12 +471,12 @@ fn outcomes(
     })
 }
 
-/// The topic, once this node's metadata is as new as the quorum's.
+/// The topic's rules, once this node's metadata is as new as the quorum's.
 async fn current_rules(caller: &Caller, name: &str) -> Result<Arc<TopicRules>, Error> {
     let host = caller.port().host();
     host.catch_up().await?;
     host.topics().rules(name).ok_or_else(|| {
         Error::from(ClientError::UnknownTopic { topic: name.to_owned(), known: Vec::new() })
-            .next("Check the name, or create the topic with purlin topic create.")
+            .with_advice("Check the name, or create the topic with purlin topic create.")
     })
 }

@@ -5,8 +5,8 @@
 //! is empty.
 
 use super::Records;
-use super::exchange::{Failure, Link, Stored};
-use super::plan::{self, Part, Stamp};
+use super::exchange::{Failure, TopicClient, StoredPosition};
+use super::plan::{self, BatchPlan, ProducerStamp};
 use super::producers::Producers;
 use purlin_base::env::spawn;
 use purlin_base::env::sync::Mutex;
@@ -26,16 +26,16 @@ const PARALLEL_BYTES_MIN: usize = 64 * 1024;
 /// A part of a request that waits for its batch.
 pub(super) struct Write {
     pub(super) records: Arc<Records>,
-    pub(super) part: Part,
+    pub(super) part: BatchPlan,
     /// The stamp of the write's idempotency key, if it has one.
-    pub(super) stamp: Option<Stamp>,
+    pub(super) stamp: Option<ProducerStamp>,
     pub(super) now: TimestampMs,
     pub(super) deadline: Instant,
-    pub(super) done: oneshot::Sender<Result<Stored, Failure>>,
+    pub(super) done: oneshot::Sender<Result<StoredPosition, Failure>>,
 }
 
 impl Write {
-    fn finish(self, result: Result<Stored, Failure>) {
+    fn finish(self, result: Result<StoredPosition, Failure>) {
         // The records are dropped first, so that the request can pass its budget on to the
         // response.
         drop(self.records);
@@ -67,14 +67,14 @@ struct WriteQueue {
 }
 
 impl WriteQueues {
-    pub(super) fn push(self: Arc<Self>, link: &Link, write: Write) {
+    pub(super) fn push(self: Arc<Self>, client: &TopicClient, write: Write) {
         let partition = write.part.partition;
         let has_keys = write.stamp.is_some();
-        let partition_count = link.topic.leaders.len();
-        let write_key = WriteKey { topic: link.topic.id, partition, has_keys, partition_count };
+        let partition_count = client.topic.leaders.len();
+        let write_key = WriteKey { topic: client.topic.id, partition, has_keys, partition_count };
         let mut queues = self.0.lock();
         let pending = queues.entry(write_key).or_default();
-        pending.capacity = plan::capacity(&link.topic);
+        pending.capacity = plan::capacity(&client.topic);
         pending.bytes += write.part.bytes;
         pending.queue.push_back(write);
         if pending.senders == 0
@@ -83,8 +83,8 @@ impl WriteQueues {
             pending.senders += 1;
             drop(queues);
             match has_keys {
-                true => drop(spawn::spawn("http-write", self.drain_keyed(link.clone(), write_key))),
-                false => drop(spawn::spawn("http-write", self.drain(link.clone(), write_key))),
+                true => drop(spawn::spawn("http-write", self.drain_keyed(client.clone(), write_key))),
+                false => drop(spawn::spawn("http-write", self.drain(client.clone(), write_key))),
             }
         }
     }
@@ -118,24 +118,24 @@ impl WriteQueues {
         None
     }
 
-    async fn drain_keyed(self: Arc<Self>, link: Link, write_key: WriteKey) {
+    async fn drain_keyed(self: Arc<Self>, client: TopicClient, write_key: WriteKey) {
         while let Some(writes) = self.take(write_key) {
             let batches = writes
                 .iter()
                 .map(|write| write.part.batch(write.records.list(), write.now, write.stamp))
                 .collect();
             let results =
-                link.send_each(write_key.partition, batches, last_deadline(&writes)).await;
+                client.send_each(write_key.partition, batches, last_deadline(&writes)).await;
             for (write, result) in writes.into_iter().zip(results) {
                 write.finish(result);
             }
         }
     }
 
-    async fn drain(self: Arc<Self>, link: Link, write_key: WriteKey) {
-        let producers = link.port.state::<Producers>();
-        let mut halves = Vec::new();
-        while let Some(mut writes) = halves.pop().or_else(|| self.take(write_key)) {
+    async fn drain(self: Arc<Self>, client: TopicClient, write_key: WriteKey) {
+        let producers = client.port.state::<Producers>();
+        let mut split_batches = Vec::new();
+        while let Some(mut writes) = split_batches.pop().or_else(|| self.take(write_key)) {
             let build = |stamp| {
                 let bytes = writes.iter().map(|write| write.part.bytes).sum();
                 let mut batch = plan::builder(bytes, Some(stamp));
@@ -145,9 +145,9 @@ impl WriteQueues {
                 (batch.count(), batch.build())
             };
             let mut result =
-                producers.send(&link, write_key.partition, &build, last_deadline(&writes)).await;
-            if writes.len() > 1 && result.as_ref().is_err_and(blames_contents) {
-                halves.extend([writes.split_off(writes.len() / 2), writes]);
+                producers.send(&client, write_key.partition, &build, last_deadline(&writes)).await;
+            if writes.len() > 1 && result.as_ref().is_err_and(is_caused_by_records) {
+                split_batches.extend([writes.split_off(writes.len() / 2), writes]);
                 continue;
             }
             for write in writes {
@@ -165,7 +165,7 @@ fn last_deadline(writes: &[Write]) -> Instant {
 
 /// Whether some writes of a refused batch may pass without the others, as after a change of the
 /// rules.
-fn blames_contents(failure: &Failure) -> bool {
+fn is_caused_by_records(failure: &Failure) -> bool {
     use ErrorCode::{InvalidRecord, InvalidTimestamp, MessageTooLarge, RecordListTooLarge};
     !failure.may_be_stored
         && matches!(

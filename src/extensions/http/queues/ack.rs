@@ -1,8 +1,8 @@
 //! `POST /v1/queues/GROUP/ack`.
 
 use super::receipt::Receipt;
-use super::settler::{Acks, Settler};
-use super::{group_of, refusal};
+use super::settler::{Acks, Acknowledger};
+use super::{group_of, share_group_error};
 use crate::{Call, Error, Host, Response, json};
 use axum::http::StatusCode;
 use futures::future::join_all;
@@ -32,6 +32,7 @@ struct Lists {
 
 type Item = (Receipt, Verb);
 
+/// The receipts of a request that were not applied.
 #[derive(Default)]
 struct Outcome {
     lost: Vec<String>,
@@ -56,12 +57,12 @@ pub(crate) async fn post(call: Call) -> Result<Response, Error> {
         call.caller().require(Operation::Read, Resource::topic(&source.topic))?;
     }
     let session = call.session().await?;
-    let settler = Settler::of(&session);
+    let acknowledger = Acknowledger::of(&session);
     let mut outcome = Outcome::default();
     // Renewals go first, so that nothing has changed if the group forbids them.
     let (renewals, others) = items.into_iter().partition(|(_, verb)| *verb == Verb::Renew);
     for items in [renewals, others] {
-        outcome.settle(call.host(), &settler, items).await;
+        outcome.acknowledge_all(call.host(), &acknowledger, items).await;
         if let Some(error) =
             outcome.error.take_if(|error| error.status() == StatusCode::BAD_REQUEST)
         {
@@ -112,7 +113,7 @@ fn parse(group: &str, body: &[u8]) -> Result<Vec<Item>, Error> {
 }
 
 impl Outcome {
-    async fn settle(&mut self, host: &dyn Host, settler: &Settler, items: Vec<Item>) {
+    async fn acknowledge_all(&mut self, host: &dyn Host, acknowledger: &Acknowledger, items: Vec<Item>) {
         let mut by_source: BTreeMap<Source, Acks> = BTreeMap::new();
         for (Receipt { source, partition, offset, holder }, verb) in items {
             let ack = Ack { holder, first: offset, last: offset, verb };
@@ -120,7 +121,7 @@ impl Outcome {
         }
         let mut calls = Vec::new();
         for (source, acks) in &by_source {
-            calls.push(settler.settle(host, source, acks.clone()));
+            calls.push(acknowledger.acknowledge_all(host, source, acks.clone()));
         }
         for (results, (source, acks)) in join_all(calls).await.into_iter().zip(&by_source) {
             for (partition, result) in results {
@@ -135,7 +136,7 @@ impl Outcome {
                     }
                     Err(error) => {
                         self.failed.extend(acks.map(text));
-                        self.error = Some(refusal(error));
+                        self.error = Some(share_group_error(error));
                     }
                 }
             }

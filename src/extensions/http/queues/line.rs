@@ -1,11 +1,11 @@
-//! The line in which one caller's requests wait for jobs of one group and topic.
+//! The queue in which one caller's requests wait for jobs of one group and topic.
 //!
-//! Only the first request in the line watches the leaders, with long polls that acquire no job, and
-//! the next request inherits these watches. The other requests need no fetch and no connection.
+//! Only the first request in the queue watches the leaders, with long polls that acquire no job,
+//! and the next request inherits these watches. The other requests need no fetch and no connection.
 
 use super::membership::{Membership, SESSION};
-use super::settler::Settler;
-use crate::leaders::{Leaders, by_leader};
+use super::settler::Acknowledger;
+use crate::leaders::{LeaderConnections, by_leader};
 use crate::{Host, Session};
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
@@ -23,94 +23,95 @@ use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, sleep, timeout};
 
-/// The number of a caller's lines from which those without a request are dropped.
-const LINES_KEPT: usize = 64;
+/// The number of a caller's wait queues from which those without a request are dropped.
+const IDLE_QUEUES_MAX: usize = 64;
 
-/// The most requests of one line that acquire jobs at the same time.
-const TAKES_MAX: usize = 16;
+/// The most requests of one wait queue that acquire jobs at the same time.
+const ACQUISITIONS_MAX: usize = 16;
 
 /// How long a leader holds a watch, and after how long it counts as unresponsive.
 const WATCH_WAIT: Duration = Duration::from_secs(4);
 const WATCH_TIMEOUT: Duration = Duration::from_secs(6);
 
 /// How often the first request looks for new partitions and leaders.
-const TICK: Duration = Duration::from_secs(1);
+const METADATA_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The delay that each consecutive watch without a job adds to the next one, since a job may be
 /// ready and yet unreadable.
 const MISS_PAUSE: Duration = Duration::from_millis(5);
 const MISSES_MAX: u32 = 40;
 
-/// A caller's lines, each with the time of its last use.
+/// A caller's wait queues, each with the time of its last use.
 #[derive(Default)]
-struct Lines(Mutex<BTreeMap<Source, (Arc<Line>, Instant)>>);
+struct WaitQueues(Mutex<BTreeMap<Source, (Arc<WaitQueue>, Instant)>>);
 
 /// A leader, and its partitions.
-pub(super) type Target = (Option<NodeId>, Vec<i32>);
+pub(super) type LeaderPartitions = (Option<NodeId>, Vec<i32>);
 
-/// The long poll at each leader. It resolves when a take may find jobs, or an error to report.
-type Watches = BTreeMap<Target, BoxFuture<'static, ()>>;
+/// The long poll at each leader. It resolves when an acquisition may find jobs, or an error to
+/// report.
+type Watches = BTreeMap<LeaderPartitions, BoxFuture<'static, ()>>;
 
-pub(super) struct Line {
+pub(super) struct WaitQueue {
     pub(super) source: Source,
-    pub(super) leaders: Leaders,
-    pub(super) settler: Settler,
+    pub(super) leaders: LeaderConnections,
+    pub(super) acknowledger: Acknowledger,
     pub(super) membership: Arc<Membership>,
     watches: tokio::sync::Mutex<Watches>,
-    takes: Arc<Semaphore>,
+    acquisitions: Arc<Semaphore>,
     misses: AtomicU32,
 }
 
-impl Line {
+impl WaitQueue {
     pub(super) fn of(session: &Session, source: Source, node: NodeId) -> Arc<Self> {
-        let lines = session.state::<Lines>();
+        let wait_queues = session.state::<WaitQueues>();
         let now = Instant::now();
-        let mut lines = lines.0.lock();
-        if let Some((line, used)) = lines.get_mut(&source) {
-            *used = now;
-            return Arc::clone(line);
+        let mut wait_queues = wait_queues.0.lock();
+        if let Some((wait_queue, last_used)) = wait_queues.get_mut(&source) {
+            *last_used = now;
+            return Arc::clone(wait_queue);
         }
-        let idle_max = if lines.len() < LINES_KEPT { SESSION } else { Duration::ZERO };
-        lines.retain(|_, (line, used)| Arc::strong_count(line) > 1 || now - *used < idle_max);
-        let line = Arc::new(Self {
+        let idle_max = if wait_queues.len() < IDLE_QUEUES_MAX { SESSION } else { Duration::ZERO };
+        wait_queues.retain(|_, (wait_queue, last_used)| Arc::strong_count(wait_queue) > 1 || now - *last_used < idle_max);
+        let wait_queue = Arc::new(Self {
             membership: Membership::new(Arc::clone(&session.cluster), source.clone(), node),
             source: source.clone(),
-            leaders: Leaders::of(session),
-            settler: Settler::of(session),
+            leaders: LeaderConnections::of(session),
+            acknowledger: Acknowledger::of(session),
             watches: tokio::sync::Mutex::default(),
-            takes: Arc::new(Semaphore::new(TAKES_MAX)),
+            acquisitions: Arc::new(Semaphore::new(ACQUISITIONS_MAX)),
             misses: AtomicU32::new(0),
         });
-        lines.insert(source, (Arc::clone(&line), now));
-        line
+        wait_queues.insert(source, (Arc::clone(&wait_queue), now));
+        wait_queue
     }
 
-    pub(super) async fn admit_taker(&self) -> Result<Arc<OwnedSemaphorePermit>, Error> {
-        Arc::clone(&self.takes).acquire_owned().await.map(Arc::new).map_err(|_| Error::Closed)
+    pub(super) async fn acquire_permit(&self) -> Result<Arc<OwnedSemaphorePermit>, Error> {
+        Arc::clone(&self.acquisitions).acquire_owned().await.map(Arc::new).map_err(|_| Error::Closed)
     }
 
-    /// Notes that jobs were found, which ends the pauses between watches.
-    pub(super) fn note_jobs(&self) {
+    /// Records that jobs were found, which ends the pauses between watches.
+    pub(super) fn reset_misses(&self) {
         self.misses.store(0, Relaxed);
     }
 
-    /// Waits until this request is first in the line, and then for a leader that may have jobs.
+    /// Waits until this request is first in the queue, and then for a leader that may have jobs.
     /// Returns `None` if the topic was replaced.
-    pub(super) async fn wait(&self, host: &dyn Host) -> Result<Option<Target>, Error> {
+    pub(super) async fn wait(&self, host: &dyn Host) -> Result<Option<LeaderPartitions>, Error> {
         let mut watches = self.watches.lock().await;
         loop {
             let topic = super::describe(host, self.leaders.cluster(), &self.source.topic).await?;
             if topic.id != self.source.topic_id {
                 return Ok(None);
             }
-            self.membership.keep().await?;
+            self.membership.keep_alive().await?;
             let mut former = std::mem::take(&mut *watches);
             for target in by_leader(&topic).into_iter().filter(|(node, _)| node.is_some()) {
                 let watch = former.remove(&target).unwrap_or_else(|| self.watch(target.clone()));
                 watches.insert(target, watch);
             }
             drop(former);
-            if let Ok(target) = timeout(TICK, poll_fn(|context| first(&mut watches, context))).await
+            if let Ok(target) = timeout(METADATA_CHECK_INTERVAL, poll_fn(|context| poll_watches(&mut watches, context))).await
             {
                 self.misses.fetch_add(1, Relaxed);
                 return Ok(Some(target));
@@ -118,7 +119,7 @@ impl Line {
         }
     }
 
-    fn watch(&self, (node, partitions): Target) -> BoxFuture<'static, ()> {
+    fn watch(&self, (node, partitions): LeaderPartitions) -> BoxFuture<'static, ()> {
         let leaders = self.leaders.clone();
         let source = self.source.clone();
         let pause = MISS_PAUSE * self.misses.load(Relaxed).saturating_sub(1).min(MISSES_MAX);
@@ -139,7 +140,7 @@ impl Line {
 }
 
 /// Removes a watch that has ended.
-fn first(watches: &mut Watches, context: &mut Context<'_>) -> Poll<Target> {
+fn poll_watches(watches: &mut Watches, context: &mut Context<'_>) -> Poll<LeaderPartitions> {
     let ended = watches
         .iter_mut()
         .find_map(|(target, watch)| watch.poll_unpin(context).is_ready().then(|| target.clone()));

@@ -24,7 +24,7 @@ pub(super) struct Membership {
     coordinator: Coordinator,
     id: String,
     /// When the last heartbeat began; `None` if the next one has to join.
-    sent: Mutex<Option<Instant>>,
+    last_heartbeat: Mutex<Option<Instant>>,
     joining: tokio::sync::Mutex<()>,
 }
 
@@ -34,26 +34,26 @@ impl Membership {
             coordinator: Coordinator::new(cluster, &source.group),
             source,
             id: format!("http-node-{node}"),
-            sent: Mutex::default(),
+            last_heartbeat: Mutex::default(),
             joining: tokio::sync::Mutex::default(),
         })
     }
 
     /// Joins the group, or sends a heartbeat if one is due. It waits only for a join, so that jobs
     /// flow while the coordinator fails over.
-    pub(super) async fn keep(self: &Arc<Self>) -> Result<(), Error> {
-        let _only = self.joining.lock().await;
+    pub(super) async fn keep_alive(self: &Arc<Self>) -> Result<(), Error> {
+        let _join_guard = self.joining.lock().await;
         let now = Instant::now();
-        let sent = *self.sent.lock();
-        match sent.map(|at| now - at) {
+        let last_heartbeat = *self.last_heartbeat.lock();
+        match last_heartbeat.map(|at| now - at) {
             Some(age) if age < HEARTBEAT_INTERVAL => {}
             Some(age) if age < SESSION => {
-                *self.sent.lock() = Some(now);
+                *self.last_heartbeat.lock() = Some(now);
                 drop(spawn::spawn("http share heartbeat", Arc::clone(self).renew()));
             }
             _ => {
                 self.send(true).await?;
-                *self.sent.lock() = Some(now);
+                *self.last_heartbeat.lock() = Some(now);
             }
         }
         Ok(())
@@ -61,17 +61,17 @@ impl Membership {
 
     /// Makes the next heartbeat join again if `error` says that the group lacks this member, or
     /// state for the topic.
-    pub(super) fn note(&self, error: &Error) {
+    pub(super) fn handle_error(&self, error: &Error) {
         use ErrorCode::{GroupIdNotFound, UnknownMemberId, UnknownTopicOrPartition};
         if matches!(error.code(), Some(GroupIdNotFound | UnknownMemberId | UnknownTopicOrPartition))
         {
-            *self.sent.lock() = None;
+            *self.last_heartbeat.lock() = None;
         }
     }
 
     async fn renew(self: Arc<Self>) {
         if let Err(error) = self.send(false).await {
-            self.note(&error);
+            self.handle_error(&error);
         }
     }
 

@@ -1,11 +1,11 @@
 //! Receives and acknowledges jobs, which are the records of share groups.
 //!
 //! A lock belongs to its receipt, and the partition's leader stores it. This node keeps only what
-//! saves work: connections, and the line of waiting requests.
+//! saves work: connections, and the queue of waiting requests.
 //!
 //! Invariants:
-//! - Waiting acquires nothing. A request takes from one leader at a time, so never beyond its
-//!   limit.
+//! - Waiting acquires nothing. A request acquires jobs from one leader at a time, so never beyond
+//!   its limit.
 //! - Jobs whose response is not delivered are revoked, which uses up no delivery.
 //! - An empty response means that the leader of every partition was asked.
 
@@ -56,14 +56,14 @@ async fn describe(
 }
 
 /// Gives a status to the codes that have their own meaning in a share group.
-fn refusal(error: ClientError) -> Error {
+fn share_group_error(error: ClientError) -> Error {
     let message = error.to_string();
     match error.code() {
         Some(ErrorCode::GroupIdNotFound) => {
-            Error::conflict(message).next("Choose a name that no other kind of group has.")
+            Error::conflict(message).with_advice("Choose a name that no other kind of group has.")
         }
         Some(ErrorCode::InvalidRecordState) => {
-            Error::bad_request(message).next("Leave out renew, or change the group's config.")
+            Error::bad_request(message).with_advice("Leave out renew, or change the group's config.")
         }
         Some(ErrorCode::GroupMaxSizeReached | ErrorCode::PolicyViolation) => Error::busy(message),
         _ => error.into(),

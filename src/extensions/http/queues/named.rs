@@ -24,7 +24,7 @@ struct Key {
 
 /// One entry for each request in progress. Dropping its sender ends the request.
 #[derive(Default)]
-struct Waiting(Mutex<HashMap<Key, oneshot::Sender<Infallible>>>);
+struct ActiveReceives(Mutex<HashMap<Key, oneshot::Sender<Infallible>>>);
 
 pub(super) fn check(name: &str) -> Result<(), Error> {
     if (1..=NAME_BYTES_MAX).contains(&name.len()) {
@@ -34,37 +34,37 @@ pub(super) fn check(name: &str) -> Result<(), Error> {
 }
 
 /// The newest request of one consumer.
-pub(super) struct Newest {
-    all: Arc<Waiting>,
+pub(super) struct LatestReceive {
+    active_receives: Arc<ActiveReceives>,
     key: Key,
     ended: oneshot::Receiver<Infallible>,
 }
 
-impl Newest {
+impl LatestReceive {
     /// Ends the consumer's older request.
     pub(super) fn claim(call: &Call, group: &str, topic: &str, name: &str) -> Self {
         let user = call.caller().principal().clone();
         let key = Key { user, group: group.into(), topic: topic.into(), name: name.into() };
-        let all = call.port().state::<Waiting>();
+        let active_receives = call.port().state::<ActiveReceives>();
         let (sender, ended) = oneshot::channel();
-        all.0.lock().insert(key.clone(), sender);
-        Self { all, key, ended }
+        active_receives.0.lock().insert(key.clone(), sender);
+        Self { active_receives, key, ended }
     }
 
     pub(super) async fn superseded(mut self) -> Error {
         let _ = (&mut self.ended).await;
         Error::conflict("a newer receive of this consumer has ended this one")
-            .next("Give each worker its own name, and send one receive at a time.")
+            .with_advice("Give each worker its own name, and send one receive at a time.")
     }
 }
 
-impl Drop for Newest {
+impl Drop for LatestReceive {
     fn drop(&mut self) {
         self.ended.close();
-        let mut all = self.all.0.lock();
+        let mut active_receives = self.active_receives.0.lock();
         // An open entry belongs to a newer request.
-        if all.get(&self.key).is_some_and(oneshot::Sender::is_closed) {
-            all.remove(&self.key);
+        if active_receives.get(&self.key).is_some_and(oneshot::Sender::is_closed) {
+            active_receives.remove(&self.key);
         }
     }
 }

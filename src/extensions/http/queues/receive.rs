@@ -1,9 +1,9 @@
 //! `POST /v1/queues/GROUP/receive`.
 
-use super::line::{Line, Target};
-use super::named::{self, Newest};
-use super::take::{Locks, Take, TakeLimits};
-use super::{describe, group_of, refusal};
+use super::line::{WaitQueue, LeaderPartitions};
+use super::named::{self, LatestReceive};
+use super::take::{Locks, Acquisition, AcquireLimits};
+use super::{describe, group_of, share_group_error};
 use crate::coordinator::{COORDINATOR_WAIT, coordinator};
 use crate::leaders::by_leader;
 use crate::read::{Renderer, Reservation};
@@ -31,10 +31,10 @@ const RESPONSE_BYTES_FULL: usize = 8 << 20;
 const RETRY_MAX: Duration = Duration::from_secs(10);
 
 /// How long a request may last beyond `wait`.
-const OVERTIME_MAX: Duration = Duration::from_secs(20);
+const EXTRA_TIME_MAX: Duration = Duration::from_secs(20);
 
 /// How long a request that has already locked jobs waits for more from another leader.
-const TOP_UP_MAX: Duration = Duration::from_secs(1);
+const FURTHER_LEADER_TIMEOUT: Duration = Duration::from_secs(1);
 
 struct Receiver<'a> {
     call: &'a Call,
@@ -46,8 +46,8 @@ struct Receiver<'a> {
 }
 
 /// At least one job, and the memory for them.
-struct Found {
-    takes: Vec<Take>,
+struct AcquiredJobs {
+    acquisitions: Vec<Acquisition>,
     memory: Reservation,
 }
 
@@ -81,32 +81,32 @@ pub(crate) async fn post(call: Call) -> Result<Response, Error> {
     }
     tokio::select! {
         biased;
-        error = Newest::claim(&call, group, topic, name).superseded() => Err(error),
+        error = LatestReceive::claim(&call, group, topic, name).superseded() => Err(error),
         result = receiver.serve(wait, decodes) => result,
     }
 }
 
 impl Receiver<'_> {
     async fn serve(&self, wait: Duration, decodes: bool) -> Result<Response, Error> {
-        let found = timeout(wait + OVERTIME_MAX, self.find(wait)).await;
-        match found.map_err(|_| Error::unavailable("the queue did not respond in time"))?? {
-            Some(found) => {
+        let acquired = timeout(wait + EXTRA_TIME_MAX, self.find(wait)).await;
+        match acquired.map_err(|_| Error::unavailable("the queue did not respond in time"))?? {
+            Some(acquired) => {
                 let renderer = Renderer::new(decodes.then(|| self.session.registry.clone()));
-                Box::pin(respond(self.call, &renderer, found)).await
+                Box::pin(respond(self.call, &renderer, acquired)).await
             }
             None => Ok(json(r#"{"records":[]}"#)),
         }
     }
 
-    async fn find(&self, wait: Duration) -> Result<Option<Found>, Error> {
+    async fn find(&self, wait: Duration) -> Result<Option<AcquiredJobs>, Error> {
         let began = Instant::now();
         let mut backoff = self.session.cluster.backoff();
         let mut target = None;
         let mut has_queried_all = false;
         loop {
             let queries_all = target.is_none();
-            match Box::pin(self.take(target.take())).await {
-                Ok(Some(found)) => return Ok(Some(found)),
+            match Box::pin(self.acquire(target.take())).await {
+                Ok(Some(acquired)) => return Ok(Some(acquired)),
                 Ok(None) => has_queried_all |= queries_all,
                 Err(error) => {
                     let is_outage = error.status() == StatusCode::SERVICE_UNAVAILABLE;
@@ -122,7 +122,7 @@ impl Receiver<'_> {
                 }
             }
             if began.elapsed() < wait {
-                // After a failure here, the next take asks all leaders, and reports it.
+                // After a failure here, the next acquisition asks all leaders, and reports it.
                 target = tokio::select! {
                     ready = timeout_at(began + wait, self.wait()) => ready.ok().flatten(),
                     error = self.call.caller().ended(&self.rights) => return Err(error),
@@ -135,101 +135,102 @@ impl Receiver<'_> {
         }
     }
 
-    async fn wait(&self) -> Option<Target> {
-        let (line, _) = self.line().await.ok()?;
-        line.wait(self.call.host()).await.ok()?
+    async fn wait(&self) -> Option<LeaderPartitions> {
+        let (wait_queue, _) = self.wait_queue().await.ok()?;
+        wait_queue.wait(self.call.host()).await.ok()?
     }
 
-    /// The line of the topic's current incarnation, and all its leaders.
-    async fn line(&self) -> Result<(Arc<Line>, Vec<Target>), ClientError> {
+    /// The wait queue of the topic's current incarnation, and all its leaders.
+    async fn wait_queue(&self) -> Result<(Arc<WaitQueue>, Vec<LeaderPartitions>), ClientError> {
         let host = self.call.host();
         let topic = describe(host, &self.session.cluster, self.topic).await?;
         let source =
             Source { group: self.group.into(), topic: self.topic.into(), topic_id: topic.id };
         Ok((
-            Line::of(self.session, source, host.node_id()),
+            WaitQueue::of(self.session, source, host.node_id()),
             by_leader(&topic).into_iter().collect(),
         ))
     }
 
-    /// Takes from one leader, or from each in turn. A failure counts only if no leader has a job.
-    async fn take(&self, only: Option<Target>) -> Result<Option<Found>, Error> {
-        let (line, all) = self.line().await?;
-        line.membership.keep().await.map_err(refusal)?;
-        let mut targets = only.map_or(all, |target| vec![target]);
+    /// Acquires jobs from one leader, or from each in turn. A failure counts only if no leader has
+    /// a job.
+    async fn acquire(&self, only_target: Option<LeaderPartitions>) -> Result<Option<AcquiredJobs>, Error> {
+        let (wait_queue, all) = self.wait_queue().await?;
+        wait_queue.membership.keep_alive().await.map_err(share_group_error)?;
+        let mut targets = only_target.map_or(all, |target| vec![target]);
         let first = (rng::positive_i32() as usize).checked_rem(targets.len()).unwrap_or(0);
         targets.rotate_left(first);
         let bytes_max = (self.limit * JOB_BYTES).min(FETCH_BYTES_MAX);
         let bytes_max = bytes_max.min(self.call.port().memory().output_bytes_max());
-        let permit = line.admit_taker().await?;
+        let permit = wait_queue.acquire_permit().await?;
         let mut memory = Reservation::new(Arc::clone(self.call.port().memory()), bytes_max);
-        memory.hold().await?;
+        memory.reserve().await?;
         let nodes = Vec::from_iter(targets.iter().map(|(node, _)| *node));
-        let throttle = || nodes.iter().map(|node| line.leaders.throttle(*node)).max();
+        let throttle = || nodes.iter().map(|node| wait_queue.leaders.throttle(*node)).max();
         let earlier_throttle = throttle();
-        targets.retain(|(node, _)| line.leaders.throttle(*node).is_zero());
-        let mut limits = TakeLimits { jobs_max: self.limit, bytes_max, is_first: true };
-        let mut takes = Vec::new();
+        targets.retain(|(node, _)| wait_queue.leaders.throttle(*node).is_zero());
+        let mut limits = AcquireLimits { jobs_max: self.limit, bytes_max, is_first: true };
+        let mut acquisitions = Vec::new();
         let mut failure = None;
         while let Some(target) =
             targets.pop().filter(|_| limits.jobs_max > 0 && limits.bytes_max > 0)
         {
-            let limit = if limits.is_first { Duration::MAX } else { TOP_UP_MAX };
-            let taking =
-                Take::run(self.call.port(), &line, Arc::clone(&permit), target.clone(), limits);
-            let mut take = match timeout(limit, taking).await {
-                Ok(Ok(take)) => take,
+            let limit = if limits.is_first { Duration::MAX } else { FURTHER_LEADER_TIMEOUT };
+            let acquiring =
+                Acquisition::run(self.call.port(), &wait_queue, Arc::clone(&permit), target.clone(), limits);
+            let mut acquisition = match timeout(limit, acquiring).await {
+                Ok(Ok(acquisition)) => acquisition,
                 Ok(Err(error)) => {
                     failure = Some(error);
                     continue;
                 }
                 Err(_) => break,
             };
-            take.unpack(&mut memory).await?;
-            failure = take.error.take().or(failure);
-            if take.jobs.is_empty() {
-                targets.extend(take.has_gaps.then_some(target));
+            acquisition.unpack(&mut memory).await?;
+            failure = acquisition.error.take().or(failure);
+            if acquisition.jobs.is_empty() {
+                targets.extend(acquisition.has_gaps.then_some(target));
                 continue;
             }
             // A leader delivers jobs that keep failing on their own. Adding another leader's jobs
             // would undo that.
-            if take.jobs.iter().any(|job| job.deliveries > 2) {
+            if acquisition.jobs.iter().any(|job| job.deliveries > 2) {
                 targets.clear();
             }
-            limits = TakeLimits {
-                jobs_max: limits.jobs_max.saturating_sub(take.jobs.len()),
-                bytes_max: limits.bytes_max.saturating_sub(take.bytes()),
+            limits = AcquireLimits {
+                jobs_max: limits.jobs_max.saturating_sub(acquisition.jobs.len()),
+                bytes_max: limits.bytes_max.saturating_sub(acquisition.bytes()),
                 is_first: false,
             };
-            takes.push(take);
+            acquisitions.push(acquisition);
         }
         if let Some(error) = &failure {
-            line.membership.note(error);
-            let _ = timeout(TOP_UP_MAX, self.session.cluster.refresh(Some(&[self.topic]))).await;
+            wait_queue.membership.handle_error(error);
+            let _ = timeout(FURTHER_LEADER_TIMEOUT, self.session.cluster.refresh(Some(&[self.topic]))).await;
         }
-        if !takes.is_empty() {
-            line.note_jobs();
-            return Ok(Some(Found { takes, memory }));
+        if !acquisitions.is_empty() {
+            wait_queue.reset_misses();
+            return Ok(Some(AcquiredJobs { acquisitions, memory }));
         }
         let throttle = throttle().max(earlier_throttle).unwrap_or_default();
         match failure {
-            Some(error) => Err(refusal(error)),
+            Some(error) => Err(share_group_error(error)),
             None if throttle.is_zero() => Ok(None),
             None => Err(Error::busy("the caller's quota is used up").retry_after(throttle)),
         }
     }
 }
 
-async fn respond(call: &Call, renderer: &Renderer, found: Found) -> Result<Response, Error> {
-    let Found { mut takes, memory } = found;
+async fn respond(call: &Call, renderer: &Renderer, acquired: AcquiredJobs) -> Result<Response, Error> {
+    let AcquiredJobs { mut acquisitions, memory } = acquired;
     let mut body = br#"{"records":["#.to_vec();
-    for Take { jobs, locks, .. } in &mut takes {
+    for Acquisition { jobs, locks, .. } in &mut acquisitions {
         let mut count = 0;
         while let Some(job) = jobs.get(count).filter(|_| body.len() < RESPONSE_BYTES_FULL) {
             renderer.write(job.record.clone(), &mut body).await?;
             let receipt = locks.receipt(&job.record).text();
             let deliveries = job.deliveries;
-            // Reopens the record's object.
+            // This reopens the record's object.
             body.pop();
             body.extend(format!(r#","receipt":"{receipt}","deliveries":{deliveries}}},"#).bytes());
             count += 1;
@@ -243,8 +244,8 @@ async fn respond(call: &Call, renderer: &Renderer, found: Found) -> Result<Respo
         Some(lease) => lease,
         None => call.port().memory().for_response(body.len()).await?,
     };
-    let locks: Vec<_> = takes.into_iter().map(|take| take.locks.retain(&take.jobs)).collect();
+    let locks: Vec<_> = acquisitions.into_iter().map(|acquisition| acquisition.locks.retain(&acquisition.jobs)).collect();
     let mut response = json(call.port().memory().hold_output(lease, body.into()));
-    Delivery::attach(&mut response, move || locks.into_iter().for_each(Locks::hand_out));
+    Delivery::attach(&mut response, move || locks.into_iter().for_each(Locks::mark_delivered));
     Ok(response)
 }

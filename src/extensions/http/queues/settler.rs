@@ -1,6 +1,6 @@
 //! Sends acknowledgements to the leaders of their partitions, and retries them through a failover.
 
-use crate::leaders::Leaders;
+use crate::leaders::LeaderConnections;
 use crate::{Host, Session};
 use futures::future::join_all;
 use purlin_base::ordered::CollectTree as _;
@@ -19,7 +19,7 @@ use tokio::time::timeout;
 const ACK_CALLS_MAX: usize = 128;
 
 /// How long acknowledgements are retried. It outlasts a failover.
-const SETTLE_MAX: Duration = Duration::from_secs(20);
+const ACK_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Acknowledgements, by partition.
 pub(super) type Acks = BTreeMap<i32, Vec<Ack>>;
@@ -27,28 +27,28 @@ pub(super) type Acks = BTreeMap<i32, Vec<Ack>>;
 /// By partition, whether each acknowledgement came too late, because its lock was lost.
 pub(super) type Results = BTreeMap<i32, Result<Vec<bool>, Error>>;
 
-struct Slots(Semaphore);
+struct AckPermits(Semaphore);
 
-impl Default for Slots {
+impl Default for AckPermits {
     fn default() -> Self {
         Self(Semaphore::new(ACK_CALLS_MAX))
     }
 }
 
-pub(super) struct Settler {
-    leaders: Leaders,
-    slots: Arc<Slots>,
+pub(super) struct Acknowledger {
+    leaders: LeaderConnections,
+    permits: Arc<AckPermits>,
 }
 
-impl Settler {
+impl Acknowledger {
     pub(super) fn of(session: &Session) -> Self {
-        Self { leaders: Leaders::of(session), slots: session.state() }
+        Self { leaders: LeaderConnections::of(session), permits: session.state() }
     }
 
     /// Sends acknowledgements until each partition has a final result, or the time is up.
-    pub(super) async fn settle(&self, host: &dyn Host, source: &Source, mut open: Acks) -> Results {
-        let silent = || Err(Error::refused("acknowledging", ErrorCode::RequestTimedOut, None));
-        let mut results: Results = open.keys().map(|index| (*index, silent())).collect_tree();
+    pub(super) async fn acknowledge_all(&self, host: &dyn Host, source: &Source, mut pending: Acks) -> Results {
+        let timed_out = || Err(Error::refused("acknowledging", ErrorCode::RequestTimedOut, None));
+        let mut results: Results = pending.keys().map(|index| (*index, timed_out())).collect_tree();
         let attempts = async {
             let mut cached = self
                 .leaders
@@ -57,15 +57,15 @@ impl Settler {
                 .filter(|topic| topic.id == source.topic_id);
             let mut backoff = self.leaders.cluster().backoff();
             loop {
-                results.extend(self.attempt(host, source, cached.take(), &open).await);
-                open.retain(|index, _| results[index].as_ref().is_err_and(Error::is_retriable));
-                if open.is_empty() {
+                results.extend(self.attempt(host, source, cached.take(), &pending).await);
+                pending.retain(|index, _| results[index].as_ref().is_err_and(Error::is_retriable));
+                if pending.is_empty() {
                     break;
                 }
                 backoff.wait().await;
             }
         };
-        let _ = timeout(SETTLE_MAX, Box::pin(attempts)).await;
+        let _ = timeout(ACK_TIMEOUT, Box::pin(attempts)).await;
         results
     }
 
@@ -84,8 +84,8 @@ impl Settler {
             Ok(topic) if topic.id == source.topic_id => topic,
             Ok(_) | Err(Error::UnknownTopic { .. }) => {
                 if !is_deleted(host, source).await {
-                    let lags = Error::refused("acknowledging", ErrorCode::LeaderNotAvailable, None);
-                    return all_failed(acks, &lags);
+                    let stale_metadata_error = Error::refused("acknowledging", ErrorCode::LeaderNotAvailable, None);
+                    return all_failed(acks, &stale_metadata_error);
                 }
                 // The topic was deleted, and its locks with it.
                 return acks
@@ -112,18 +112,18 @@ impl Settler {
         node: Option<NodeId>,
         acks: &Acks,
     ) -> Result<Results, Error> {
-        let _slot = self.slots.0.acquire().await;
+        let _permit = self.permits.0.acquire().await;
         let connection = self.leaders.borrow(node).await?;
         let call = source.acknowledge(&connection, acks);
         let results =
             self.leaders.cluster().unless_gone(&connection, || vec![&*source.topic], call).await?;
-        self.leaders.give_back(node, connection);
+        self.leaders.return_connection(node, connection);
         Ok(results)
     }
 }
 
-/// Whether the topic was deleted. A node that lags may not have heard of the topic yet, so only
-/// current metadata counts.
+/// Whether the topic was deleted. A node that lags may not know the topic yet, so only current
+/// metadata counts.
 async fn is_deleted(host: &dyn Host, source: &Source) -> bool {
     host.catch_up().await.is_ok()
         && host.topic(&source.topic).is_none_or(|topic| topic.id != source.topic_id)

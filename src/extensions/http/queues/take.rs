@@ -1,6 +1,6 @@
 //! The jobs that one leader has locked for one request.
 
-use super::line::{Line, Target};
+use super::line::{WaitQueue, LeaderPartitions};
 use super::receipt::Receipt;
 use super::settler::Acks;
 use crate::Port;
@@ -21,7 +21,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// Decompressed bytes beyond which a take gives its further jobs back.
+/// Decompressed bytes beyond which an acquisition gives its further jobs back.
 const UNPACKED_BYTES_MAX: usize = 4 << 20;
 
 /// Bounds the node's revocations in flight. Beyond it, locks are left to expire.
@@ -34,7 +34,7 @@ impl Default for Revocations {
 }
 
 #[derive(Clone, Copy)]
-pub(super) struct TakeLimits {
+pub(super) struct AcquireLimits {
     pub(super) jobs_max: usize,
     pub(super) bytes_max: usize,
     /// Whether the request has no jobs yet.
@@ -46,7 +46,7 @@ pub(super) struct Job {
     pub(super) deliveries: i16,
 }
 
-pub(super) struct Take {
+pub(super) struct Acquisition {
     pub(super) jobs: Vec<Job>,
     pub(super) locks: Locks,
     /// The error of one of the partitions, if any failed.
@@ -61,7 +61,7 @@ pub(super) struct Take {
 /// The locks that one fetch has acquired. Dropping this ends those that no client has received.
 pub(super) struct Locks {
     port: Arc<Port>,
-    line: Arc<Line>,
+    wait_queue: Arc<WaitQueue>,
     holder: Holder,
     /// Partitions that may have locks which this node has not learnt of.
     unconfirmed: Vec<i32>,
@@ -69,19 +69,19 @@ pub(super) struct Locks {
     unsent: BTreeMap<(i32, Offset), Verb>,
 }
 
-impl Take {
+impl Acquisition {
     /// Acquires jobs from one leader. The fetch runs to its end even if the request is dropped, so
     /// that no revocation overtakes it.
     pub(super) async fn run(
         port: &Arc<Port>,
-        line: &Arc<Line>,
+        wait_queue: &Arc<WaitQueue>,
         permit: Arc<OwnedSemaphorePermit>,
-        target: Target,
-        limits: TakeLimits,
+        target: LeaderPartitions,
+        limits: AcquireLimits,
     ) -> Result<Self, Error> {
         let locks = Locks {
             port: Arc::clone(port),
-            line: Arc::clone(line),
+            wait_queue: Arc::clone(wait_queue),
             holder: Holder(u128::from_be_bytes(rng::id_bytes()) as u64),
             unconfirmed: Vec::new(),
             unsent: BTreeMap::new(),
@@ -95,11 +95,11 @@ impl Take {
 
     async fn fetch(
         mut locks: Locks,
-        (node, partitions): Target,
-        limits: TakeLimits,
+        (node, partitions): LeaderPartitions,
+        limits: AcquireLimits,
     ) -> Result<Self, Error> {
-        let line = Arc::clone(&locks.line);
-        let Line { source, leaders, .. } = &*line;
+        let wait_queue = Arc::clone(&locks.wait_queue);
+        let WaitQueue { source, leaders, .. } = &*wait_queue;
         let connection = leaders.borrow(node).await?;
         let fetch = Fetch {
             mode: FetchMode::Take { holder: locks.holder, is_first: limits.is_first },
@@ -113,7 +113,7 @@ impl Take {
             leaders.cluster().unless_gone(&connection, || vec![&*source.topic], call).await?;
         locks.unconfirmed.clear();
         leaders.end_fetch(node, connection, response.throttle_time_ms);
-        let mut take = Self {
+        let mut acquisition = Self {
             jobs: Vec::new(),
             locks,
             error: None,
@@ -126,42 +126,42 @@ impl Take {
             let checked = source.check(Some(index), row.error_code, row.error_message.as_deref());
             if checked.as_ref().is_err_and(Error::is_retriable) {
                 // A leader may have stored the locks just before it was replaced.
-                take.locks.unconfirmed.push(index);
+                acquisition.locks.unconfirmed.push(index);
             }
             if let Err(error) = checked {
-                take.error = Some(error);
+                acquisition.error = Some(error);
                 continue;
             }
-            take.locks
+            acquisition.locks
                 .unsent
                 .extend(acquired(&row).into_keys().map(|at| ((index, at), Verb::Revoke)));
-            take.rows.push(row);
+            acquisition.rows.push(row);
         }
-        Ok(take)
+        Ok(acquisition)
     }
 
     /// Picks the acquired records out of the batches. Fails only for lack of memory.
     pub(super) async fn unpack(&mut self, memory: &mut Reservation) -> Result<(), crate::Error> {
         for mut row in std::mem::take(&mut self.rows) {
             let index = row.partition_index.0;
-            let mut missing = acquired(&row);
+            let mut unmatched_offsets = acquired(&row);
             let verb = loop {
-                if missing.is_empty() || row.records.is_empty() {
-                    self.has_gaps |= !missing.is_empty();
+                if unmatched_offsets.is_empty() || row.records.is_empty() {
+                    self.has_gaps |= !unmatched_offsets.is_empty();
                     break Verb::Gap;
                 }
                 if self.bytes >= UNPACKED_BYTES_MAX {
                     break Verb::Revoke;
                 }
                 // Jobs keep their batches in memory.
-                memory.note_excess(self.bytes);
-                if !memory.try_hold() {
+                memory.record_excess(self.bytes);
+                if !memory.try_reserve() {
                     if !self.jobs.is_empty() {
                         break Verb::Revoke;
                     }
-                    memory.hold().await?;
+                    memory.reserve().await?;
                 }
-                match self.unpack_batch(&mut row, &mut missing, memory.decompressed_bytes()) {
+                match self.unpack_batch(&mut row, &mut unmatched_offsets, memory.decompressed_bytes()) {
                     Ok(()) => {}
                     Err(Error::Corrupt { cause: BatchError::TooLarge(_), .. })
                         if memory.allow_larger_batch() => {}
@@ -173,7 +173,7 @@ impl Take {
                     }
                 }
             };
-            self.locks.unsent.extend(missing.into_keys().map(|offset| ((index, offset), verb)));
+            self.locks.unsent.extend(unmatched_offsets.into_keys().map(|offset| ((index, offset), verb)));
         }
         Ok(())
     }
@@ -182,11 +182,11 @@ impl Take {
     fn unpack_batch(
         &mut self,
         row: &mut ShareFetchedPartition,
-        missing: &mut BTreeMap<Offset, i16>,
+        unmatched_offsets: &mut BTreeMap<Offset, i16>,
         decompressed_bytes_max: usize,
     ) -> Result<(), Error> {
-        let offset = *missing.keys().next().expect("invariant: a job is missing");
-        let topic = Arc::clone(&self.locks.line.source.topic);
+        let offset = *unmatched_offsets.keys().next().expect("invariant: a job is missing");
+        let topic = Arc::clone(&self.locks.wait_queue.source.topic);
         let partition_index = row.partition_index;
         let corrupt = |cause| Error::Corrupt {
             topic: topic.to_string(),
@@ -201,7 +201,7 @@ impl Take {
         for record in batch.transpose()?.into_iter().flatten() {
             let record = record?;
             self.bytes += size(&record);
-            if let Some(deliveries) = missing.remove(&record.offset) {
+            if let Some(deliveries) = unmatched_offsets.remove(&record.offset) {
                 self.jobs.push(Job { record, deliveries });
             }
         }
@@ -231,7 +231,7 @@ fn size(record: &ConsumerRecord) -> usize {
 
 impl Locks {
     pub(super) fn receipt(&self, record: &ConsumerRecord) -> Receipt {
-        let source = self.line.source.clone();
+        let source = self.wait_queue.source.clone();
         let holder = self.holder;
         Receipt { source, partition: record.partition, offset: record.offset, holder }
     }
@@ -243,12 +243,12 @@ impl Locks {
             unsent.extend(self.unsent.remove_entry(&(record.partition, record.offset)));
         }
         let port = Arc::clone(&self.port);
-        let line = Arc::clone(&self.line);
-        Self { port, line, holder: self.holder, unconfirmed: Vec::new(), unsent }
+        let wait_queue = Arc::clone(&self.wait_queue);
+        Self { port, wait_queue, holder: self.holder, unconfirmed: Vec::new(), unsent }
     }
 
     /// Keeps the locks from being revoked on drop, because the client has received their receipts.
-    pub(super) fn hand_out(mut self) {
+    pub(super) fn mark_delivered(mut self) {
         self.unsent.clear();
     }
 }
@@ -268,12 +268,12 @@ impl Drop for Locks {
         let Ok(permit) = Arc::clone(&self.port.state::<Revocations>().0).try_acquire_owned() else {
             return;
         };
-        let line = Arc::clone(&self.line);
+        let wait_queue = Arc::clone(&self.wait_queue);
         let port = Arc::clone(&self.port);
         let stop = port.delay_stop();
         drop(spawn::spawn("http revocation", async move {
             let _held = (permit, stop);
-            line.settler.settle(port.host(), &line.source, acks).await;
+            wait_queue.acknowledger.acknowledge_all(port.host(), &wait_queue.source, acks).await;
         }));
     }
 }

@@ -36,7 +36,7 @@ impl Position {
 pub(super) struct Cursor {
     pub(super) topic_id: TopicId,
     /// Whether it also covers the partitions that are added later.
-    pub(super) is_whole: bool,
+    pub(super) covers_all_partitions: bool,
     /// The index of the position that is served first, so that partitions take turns.
     pub(super) turn: usize,
     /// Where the pending positions begin. If there are any, this is never relative to the log's
@@ -57,13 +57,13 @@ impl Cursor {
             Some(StartAt::Timestamp(time)) => (3, time.0.max(0)),
             _ => unreachable!("invariant: only a fixed start leaves positions pending"),
         };
-        bytes.extend([VERSION, (kind << 1) | u8::from(self.is_whole), self.turn as u8]);
+        bytes.extend([VERSION, (kind << 1) | u8::from(self.covers_all_partitions), self.turn as u8]);
         bytes.extend(self.topic_id.0);
         if has_pending {
             write_varint(&mut bytes, value);
         }
         for position in &self.positions {
-            if !self.is_whole {
+            if !self.covers_all_partitions {
                 write_varint(&mut bytes, position.partition.into());
             }
             bytes.extend(has_pending.then_some(u8::from(position.is_pending())));
@@ -87,7 +87,7 @@ impl Cursor {
     fn parse(body: &[u8]) -> Option<Self> {
         let [VERSION, flags @ 0..8, turn, rest @ ..] = body else { return None };
         let (topic_id, mut rest) = rest.split_first_chunk()?;
-        let is_whole = flags & 1 == 1;
+        let covers_all_partitions = flags & 1 == 1;
         let turn = usize::from(*turn);
         let start = match flags >> 1 {
             0 => None,
@@ -97,7 +97,7 @@ impl Cursor {
         };
         let mut positions = Vec::new();
         while !rest.is_empty() && positions.len() < PARTITIONS_MAX {
-            let partition = if is_whole { positions.len() as i64 } else { read_varint(&mut rest)? };
+            let partition = if covers_all_partitions { positions.len() as i64 } else { read_varint(&mut rest)? };
             let partition = partition.try_into().ok()?;
             if start.is_some() && read_varint(&mut rest)? == 1 {
                 positions.push(Position::new(partition, Offset::NONE));
@@ -113,7 +113,7 @@ impl Cursor {
             && start.is_some() == positions.iter().any(Position::is_pending)
             && turn < positions.len()
             && positions.is_sorted_by(|a, b| a.partition < b.partition);
-        is_valid.then_some(Self { topic_id: TopicId(*topic_id), is_whole, turn, start, positions })
+        is_valid.then_some(Self { topic_id: TopicId(*topic_id), covers_all_partitions, turn, start, positions })
     }
 
     /// Keeps only these partitions. The error is a partition that the cursor does not cover.
@@ -121,11 +121,11 @@ impl Cursor {
         let position = |&partition: &i32| {
             let known =
                 self.positions.iter().find(|position| position.partition == partition).copied();
-            known.or(self.is_whole.then(|| Position::new(partition, Offset::ZERO))).ok_or(partition)
+            known.or(self.covers_all_partitions.then(|| Position::new(partition, Offset::ZERO))).ok_or(partition)
         };
         if !partitions.is_empty() {
             self.positions = partitions.iter().map(position).collect::<Result<_, _>>()?;
-            (self.is_whole, self.turn) = (false, self.turn % partitions.len());
+            (self.covers_all_partitions, self.turn) = (false, self.turn % partitions.len());
         }
         Ok(())
     }
@@ -150,11 +150,11 @@ fn read_varint(bytes: &mut &[u8]) -> Option<i64> {
 mod tests {
     use super::*;
 
-    fn cursor(is_whole: bool) -> Cursor {
+    fn cursor(covers_all_partitions: bool) -> Cursor {
         let last =
             Position { partition: 1, offset: Offset(i64::MAX), epoch: LeaderEpoch(i32::MAX) };
         let positions = vec![Position::new(0, Offset(300)), last];
-        Cursor { topic_id: TopicId([7; 16]), is_whole, turn: 1, start: None, positions }
+        Cursor { topic_id: TopicId([7; 16]), covers_all_partitions, turn: 1, start: None, positions }
     }
 
     fn pending(start: StartAt) -> Cursor {

@@ -2,7 +2,7 @@
 
 use super::Position;
 use crate::Session;
-use crate::leaders::Leaders;
+use crate::leaders::LeaderConnections;
 use futures::FutureExt as _;
 use purlin_base::protocol::ErrorCode;
 use purlin_base::protocol::messages::offset_for_leader_epoch::OffsetForLeaderEpochResponse;
@@ -31,7 +31,7 @@ pub(crate) struct ReadPosition {
 }
 
 /// A read position, and the epoch that its leader must have.
-pub(super) type Row = (ReadPosition, LeaderEpoch);
+pub(super) type FetchRow = (ReadPosition, LeaderEpoch);
 
 impl ReadPosition {
     pub(super) fn refusal(&self, code: ErrorCode) -> Error {
@@ -39,29 +39,29 @@ impl ReadPosition {
     }
 }
 
-struct Shared {
-    turns: Arc<Semaphore>,
+struct SessionFetchState {
+    permits: Arc<Semaphore>,
     /// When the last request for metadata began, and its topics.
-    refreshed: tokio::sync::Mutex<(Instant, Vec<String>)>,
+    last_refresh: tokio::sync::Mutex<(Instant, Vec<String>)>,
 }
 
-impl Default for Shared {
+impl Default for SessionFetchState {
     fn default() -> Self {
         Self {
-            turns: Arc::new(Semaphore::new(FETCHES_MAX)),
-            refreshed: (Instant::now(), Vec::new()).into(),
+            permits: Arc::new(Semaphore::new(FETCHES_MAX)),
+            last_refresh: (Instant::now(), Vec::new()).into(),
         }
     }
 }
 
 pub(super) struct Fetcher {
-    leaders: Leaders,
-    shared: Arc<Shared>,
+    leaders: LeaderConnections,
+    shared: Arc<SessionFetchState>,
 }
 
 impl Fetcher {
     pub(super) fn of(session: &Session) -> Self {
-        Self { leaders: Leaders::of(session), shared: session.state() }
+        Self { leaders: LeaderConnections::of(session), shared: session.state() }
     }
 
     /// How long the caller's quota forbids the next fetch.
@@ -75,24 +75,24 @@ impl Fetcher {
         }
     }
 
-    pub(super) fn try_turn(&self) -> Option<OwnedSemaphorePermit> {
-        Arc::clone(&self.shared.turns)
+    pub(super) fn try_permit(&self) -> Option<OwnedSemaphorePermit> {
+        Arc::clone(&self.shared.permits)
             .try_acquire_owned()
             .ok()
             .filter(|_| self.throttle().is_zero())
     }
 
-    pub(super) async fn turn(&self) -> OwnedSemaphorePermit {
-        let turn = Arc::clone(&self.shared.turns).acquire_owned().await;
+    pub(super) async fn permit(&self) -> OwnedSemaphorePermit {
+        let permit = Arc::clone(&self.shared.permits).acquire_owned().await;
         self.wait_for_quota().await;
-        turn.expect("invariant: the semaphore is never closed")
+        permit.expect("invariant: the semaphore is never closed")
     }
 
     /// Refreshes the topics' metadata. After a failover, all readers of a topic ask at once, and
     /// share one request.
     pub(super) async fn refresh(&self, topics: &[&str]) -> Result<(), Error> {
         let requested_at = Instant::now();
-        let mut last = self.shared.refreshed.lock().await;
+        let mut last = self.shared.last_refresh.lock().await;
         let (began, known) = &*last;
         if *began < requested_at || known != topics {
             let began = Instant::now();
@@ -107,14 +107,14 @@ impl Fetcher {
     pub(super) async fn fetch(
         &self,
         node: NodeId,
-        rows: &[Row],
+        rows: &[FetchRow],
         wait: Duration,
         bytes_max: usize,
     ) -> Result<Vec<Result<Slice, Error>>, Error> {
-        let wanted = rows.iter().map(|(ReadPosition { topic, topic_id, at }, epoch)| {
+        let fetch_rows = rows.iter().map(|(ReadPosition { topic, topic_id, at }, epoch)| {
             (&**topic, *topic_id, reader::fetch_row(at.partition, *epoch, at.offset, bytes_max))
         });
-        let mut request = reader::fetch_request(wanted, wait.as_millis() as i32, 1, bytes_max);
+        let mut request = reader::fetch_request(fetch_rows, wait.as_millis() as i32, 1, bytes_max);
         request.isolation_level = Isolation::ReadCommitted.to_i8();
         let connection = self.leaders.borrow(Some(node)).await?;
         let mut response =
@@ -132,11 +132,11 @@ impl Fetcher {
         let keys = rows.iter().enumerate().rev().map(|(row_index, (position, _))| {
             (&*position.topic, position.topic_id, position.at.partition, row_index)
         });
-        let mut found = vec![None; rows.len()];
+        let mut data_by_row = vec![None; rows.len()];
         for (row_index, data) in Response::new(response, TopicNaming::ById).into_partitions(keys) {
-            found[row_index] = Some(data);
+            data_by_row[row_index] = Some(data);
         }
-        let slices = rows.iter().zip(found).map(|((position, _), data)| match data {
+        let slices = rows.iter().zip(data_by_row).map(|((position, _), data)| match data {
             Some(data) => Slice::new(Arc::clone(&position.topic), position.at.offset, data),
             None => Err(position.refusal(ErrorCode::LeaderNotAvailable)),
         });
@@ -148,10 +148,10 @@ impl Fetcher {
     pub(super) async fn truncations(
         &self,
         node: NodeId,
-        rows: &[Row],
+        rows: &[FetchRow],
     ) -> Result<Vec<Result<Option<Offset>, Error>>, Error> {
         let is_older =
-            |(position, epoch): &Row| reader::needs_validation(position.at.epoch, *epoch);
+            |(position, epoch): &FetchRow| reader::needs_validation(position.at.epoch, *epoch);
         let mut topics = Vec::new();
         for (position, epoch) in rows.iter().filter(|row| is_older(row)) {
             let row = reader::epoch_row(position.at.partition, *epoch, position.at.epoch);
@@ -162,7 +162,7 @@ impl Fetcher {
         if !request.topics.is_empty() {
             let connection = self.leaders.borrow(Some(node)).await?;
             response = connection.begin(&request, RESPONSE_TIMEOUT, i16::MAX)?.wait().await?;
-            self.leaders.give_back(Some(node), connection);
+            self.leaders.return_connection(Some(node), connection);
         }
         let check = |position: &ReadPosition| {
             reader::epoch_ends(&response)

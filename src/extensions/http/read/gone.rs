@@ -6,7 +6,7 @@ use axum::http::StatusCode;
 use purlin_base::types::{LeaderEpoch, Offset, TopicId};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Gone {
+pub(super) enum GoneCause {
     /// The partition now starts at this offset.
     RecordsDeleted(Offset),
     /// The records from this offset on were lost or replaced.
@@ -16,8 +16,9 @@ pub(super) enum Gone {
     RolledBack,
 }
 
-impl Gone {
-    /// Decides by a topic's id and leader epochs, which must be as new as the quorum's.
+impl GoneCause {
+    /// Finds out whether a position is gone, from its topic's id and leader epochs, which must be
+    /// as new as the quorum's.
     pub(super) fn by_metadata(
         read_position: &ReadPosition,
         topic: Option<&(TopicId, Vec<LeaderEpoch>)>,
@@ -59,7 +60,7 @@ impl Gone {
                 ),
             ),
         };
-        let next = "Start again without the cursor, at offset=earliest, latest or @TIME.";
-        Error::new(StatusCode::GONE, "gone", message, next).with("cause", cause.into())
+        let advice = "Start again without the cursor, at offset=earliest, latest or @TIME.";
+        Error::new(StatusCode::GONE, "gone", message, advice).with("cause", cause.into())
     }
 }

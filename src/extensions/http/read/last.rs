@@ -1,7 +1,7 @@
 //! Finds where the last N records of partitions begin.
 //!
 //! That means reading them, because offsets have gaps. A [`Reader`] does it, so the count takes
-//! turns, memory and quota like any other read.
+//! fetch permits, memory and quota like any other read.
 
 use super::start::{find_ends, find_positions};
 use super::{Position, ReadPosition, Reader, Wait};
@@ -26,30 +26,30 @@ const PARTITIONS_AT_ONCE: usize = 4;
 const FETCH_BYTES_MAX: usize = 1024 * 1024;
 const FETCH_BYTES_PER_RECORD: usize = 1024;
 
-/// The position of the `wanted`th record before the end of each partition, or its start if it has
-/// fewer.
+/// The position that lies `record_count` records before the end of each partition, or its start if
+/// it has fewer.
 pub(super) async fn find_last(
     caller: &Caller,
     session: &Arc<Session>,
     topic: &Arc<str>,
     topic_id: TopicId,
     partitions: &[i32],
-    wanted: i64,
+    record_count: i64,
 ) -> Result<Vec<ReadPosition>, Error> {
     let starts = find_positions(session, topic, topic_id, partitions, StartAt::Earliest).await?;
     let ends = find_ends(session, topic, partitions).await?;
     let mut searches = Vec::new();
     for start in starts {
         let end = ends.get(&start.at.partition).copied().unwrap_or(start.at.offset);
-        let search = Search::new(start.at.offset..end, wanted);
+        let search = Search::new(start.at.offset..end, record_count);
         searches.push(run(caller, session, start, search).boxed());
     }
     let read_positions = stream::iter(searches).buffered(PARTITIONS_AT_ONCE).try_collect().boxed();
     timeout(COUNT_TIME_MAX, read_positions).await.map_err(|_| {
         Error::unavailable(format!(
-            "counting the last {wanted} records of '{topic}' takes too long"
+            "counting the last {record_count} records of '{topic}' takes too long"
         ))
-        .next("Begin at an offset or a time, or name fewer partitions.")
+        .with_advice("Begin at an offset or a time, or name fewer partitions.")
     })?
 }
 
@@ -59,13 +59,13 @@ async fn run(
     mut read_position: ReadPosition,
     mut search: Search,
 ) -> Result<ReadPosition, Error> {
-    let mut found = search.known();
+    let mut start_offset = search.known();
     loop {
-        if let Some(offset) = found {
+        if let Some(offset) = start_offset {
             read_position.at.offset = offset;
             return Ok(read_position);
         }
-        found = match count(caller, session, &read_position, &search).await {
+        start_offset = match count(caller, session, &read_position, &search).await {
             Ok(count) => search.advance(count),
             Err(error) if error.status() == StatusCode::GONE => {
                 let ReadPosition { topic, topic_id, at } = &read_position;

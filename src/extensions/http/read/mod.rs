@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! page, stream → Reader ─ behind ────→ Fetcher: a fetch that does not wait
-//!                       └ caught up ─→ Tails: one long poll for each session and leader
+//!                       └ caught up ─→ LongPolls: one long poll for each session and leader
 //! ```
 //!
 //! Invariants:

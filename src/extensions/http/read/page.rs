@@ -2,7 +2,7 @@
 
 use super::Wait;
 use super::query::{Query, Scan};
-use super::reader::GRACE;
+use super::reader::GRACE_PERIOD;
 use crate::{Caller, Error, Response, json};
 use tokio::time::Instant;
 
@@ -15,17 +15,17 @@ const PAGE_BYTES: usize = 1024 * 1024;
 /// counts against the caller's quota.
 const FETCH_BYTES_PER_RECORD: usize = 1024;
 
-const OPENING: &[u8] = br#"{"records":["#;
+const BODY_PREFIX: &[u8] = br#"{"records":["#;
 
 pub(super) async fn read(caller: &Caller, query: &Query) -> Result<Response, Error> {
     let until = Instant::now() + query.wait.unwrap_or_default();
     let limit = query.limit.unwrap_or(LIMIT_DEFAULT);
     let fetch_bytes = if query.key.is_some() { PAGE_BYTES } else { limit * FETCH_BYTES_PER_RECORD };
     let mut scan = Box::pin(query.open(caller, fetch_bytes.min(PAGE_BYTES), PAGE_BYTES)).await?;
-    if let Some(error) = scan.outage.take().filter(|_| Instant::now() >= until) {
+    if let Some(error) = scan.first_fetch_error.take().filter(|_| Instant::now() >= until) {
         return Err(error);
     }
-    let mut out = OPENING.to_vec();
+    let mut out = BODY_PREFIX.to_vec();
     let rights = query.rights();
     let filled = tokio::select! {
         biased;
@@ -36,13 +36,13 @@ pub(super) async fn read(caller: &Caller, query: &Query) -> Result<Response, Err
     // The next request meets the error instead, if this one has records, or if a retry of it would
     // look up a later end and skip what was written meanwhile.
     let needs_cursor = query.starts_at_latest() && filled.as_ref().is_err_and(Error::is_retriable);
-    if out == OPENING && !needs_cursor {
+    if out == BODY_PREFIX && !needs_cursor {
         filled?;
     }
     // The records may be newer than a revocation that the next recheck would have noticed.
     caller.check(&rights)?;
     out.extend_from_slice(format!(r#"],"after":"{}"}}"#, scan.cursor()).as_bytes());
-    Ok(json(scan.reader.charge(out)))
+    Ok(json(scan.reader.reserve_output(out)))
 }
 
 async fn fill(
@@ -53,7 +53,7 @@ async fn fill(
     out: &mut Vec<u8>,
 ) -> Result<(), Error> {
     let mut count = 0;
-    let mut deadline = until.max(Instant::now()) + GRACE;
+    let mut deadline = until.max(Instant::now()) + GRACE_PERIOD;
     while count < limit && scan.reader.has_capacity(out.len()) {
         let (wait, prefix) = if count == 0 { (Wait::Until(until), "") } else { (Wait::No, ",") };
         let Some(record) = scan.reader.peek(wait).await? else { break };
@@ -62,7 +62,7 @@ async fn fill(
         if now >= deadline {
             break;
         } else if count > 0 {
-            deadline = deadline.min(now + GRACE);
+            deadline = deadline.min(now + GRACE_PERIOD);
         }
     }
     // A cursor before a final marker would get 410 once retention deletes that marker.

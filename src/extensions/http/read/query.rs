@@ -42,7 +42,7 @@ pub(super) struct Query {
 
 fn after(name: &str, text: &str) -> Result<Start, Error> {
     Cursor::decode(text).map(Start::After).ok_or_else(|| {
-        Error::bad_request(format!("{name} is not a cursor")).next(
+        Error::bad_request(format!("{name} is not a cursor")).with_advice(
             "Pass a response's `after` or an event's id unchanged. An offset goes in `offset`.",
         )
     })
@@ -54,7 +54,7 @@ fn check_count(topic: &str, count: usize) -> Result<(), Error> {
     }
     let message =
         format!("a read covers at most {PARTITIONS_MAX} partitions of '{topic}', not {count}");
-    Err(Error::bad_request(message).next("Name some of them, as in partition=0,1,2."))
+    Err(Error::bad_request(message).with_advice("Name some of them, as in partition=0,1,2."))
 }
 
 impl Query {
@@ -123,7 +123,7 @@ impl Query {
         let is_fixed = matches!(self.start, Start::After(Cursor { start: None, .. }));
         let mut attempts_left = if is_fixed { 1 } else { START_ATTEMPTS };
         loop {
-            let Cursor { topic_id, is_whole, turn, start, positions } =
+            let Cursor { topic_id, covers_all_partitions, turn, start, positions } =
                 self.cursor(caller, &session).await?;
             let mut reader = Reader::new(caller, &session, fetch_bytes, output_bytes);
             reader.set_turn(turn);
@@ -132,13 +132,13 @@ impl Query {
                 reader.add(ReadPosition { topic: Arc::clone(&self.topic), topic_id, at });
             }
             let renderer = Renderer::new(self.decodes.then(|| session.registry.clone()));
-            let mut scan = Scan { reader, renderer, topic_id, is_whole, outage: None };
+            let mut scan = Scan { reader, renderer, topic_id, covers_all_partitions, first_fetch_error: None };
             scan.add_new_partitions(caller, self)?;
             attempts_left -= 1;
             match scan.reader.peek(Wait::Until(Instant::now())).await {
                 Err(error) if error.status() == StatusCode::GONE && attempts_left > 0 => {}
                 Err(error) if !error.is_retriable() => return Err(error),
-                first => return Ok(Scan { outage: first.err(), ..scan }),
+                first => return Ok(Scan { first_fetch_error: first.err(), ..scan }),
             }
         }
     }
@@ -159,20 +159,20 @@ impl Query {
             }
         };
         let (topic_id, count) = find_topic(caller, topic, partitions).await?;
-        let is_whole = partitions.is_empty();
-        let chosen = if is_whole { (0..count as i32).collect() } else { partitions.clone() };
-        check_count(topic, chosen.len())?;
+        let covers_all_partitions = partitions.is_empty();
+        let selected_partitions = if covers_all_partitions { (0..count as i32).collect() } else { partitions.clone() };
+        check_count(topic, selected_partitions.len())?;
         let read_positions = match start {
             // An end that is looked up later would skip what was written since this request.
-            StartAt::Latest => find_positions(session, topic, topic_id, &chosen, start).await?,
+            StartAt::Latest => find_positions(session, topic, topic_id, &selected_partitions, start).await?,
             StartAt::Tail(wanted) => {
-                find_last(caller, session, topic, topic_id, &chosen, wanted).boxed().await?
+                find_last(caller, session, topic, topic_id, &selected_partitions, wanted).boxed().await?
             }
-            _ => find_available_positions(session, topic, topic_id, &chosen, start).boxed().await?,
+            _ => find_available_positions(session, topic, topic_id, &selected_partitions, start).boxed().await?,
         };
         Ok(Cursor {
             topic_id,
-            is_whole,
+            covers_all_partitions,
             turn: 0,
             start: Some(start),
             positions: read_positions.iter().map(|partition| partition.at).collect(),
@@ -184,20 +184,20 @@ impl Query {
 pub(super) struct Scan {
     pub(super) reader: Reader,
     /// Why the first fetch failed, if a retry may help.
-    pub(super) outage: Option<Error>,
+    pub(super) first_fetch_error: Option<Error>,
     renderer: Renderer,
     topic_id: TopicId,
-    is_whole: bool,
+    covers_all_partitions: bool,
 }
 
 impl Scan {
     pub(super) fn cursor(&self) -> String {
         let positions =
             self.reader.read_positions().map(|read_position| read_position.at).collect();
-        let Self { topic_id, is_whole, .. } = *self;
+        let Self { topic_id, covers_all_partitions, .. } = *self;
         Cursor {
             topic_id,
-            is_whole,
+            covers_all_partitions,
             turn: self.reader.turn(),
             start: self.reader.start(),
             positions,
@@ -210,9 +210,9 @@ impl Scan {
         caller: &Caller,
         query: &Query,
     ) -> Result<(), Error> {
-        let facts = caller.port().host().topic(&query.topic);
-        let count = facts
-            .filter(|topic| self.is_whole && topic.id == self.topic_id)
+        let topic_info = caller.port().host().topic(&query.topic);
+        let count = topic_info
+            .filter(|topic| self.covers_all_partitions && topic.id == self.topic_id)
             .map_or(0, |topic| topic.partitions);
         check_count(&query.topic, count)?;
         let known = self.reader.read_positions().len();

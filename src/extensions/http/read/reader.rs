@@ -1,11 +1,11 @@
 //! Reads committed records from a set of partitions, which take turns.
 
 use super::ReadPosition;
-use super::fetcher::{Fetcher, Row};
-use super::gone::Gone;
+use super::fetcher::{Fetcher, FetchRow};
+use super::gone::GoneCause;
 use super::reservation::Reservation;
 use super::start::find_available_positions;
-use super::tails::{Inbox, Shared, Tails};
+use super::tails::{PollInbox, SharedRecords, LongPolls};
 use crate::{Caller, Error, Session};
 use bytes::Bytes;
 use futures::FutureExt as _;
@@ -26,11 +26,11 @@ use std::time::Duration;
 use tokio::time::{Instant, timeout, timeout_at};
 
 /// How long a read goes on after its wait, to outlast a failover or to skip unwanted records.
-pub(super) const GRACE: Duration = Duration::from_secs(5);
+pub(super) const GRACE_PERIOD: Duration = Duration::from_secs(5);
 
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
-/// The time limit for one round of fetches, with its waits for a turn and for memory.
+/// The time limit for one round of fetches, with its waits for a fetch permit and for memory.
 const ROUND_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The time limit for a round while the caller already has records to send.
@@ -62,12 +62,12 @@ struct PartitionCursor {
 }
 
 /// The fetched records of a partition.
-struct Ready {
+struct FetchedRecords {
     cursor_index: usize,
     leader: Leader,
     slice: Slice,
     batch: Option<Batch>,
-    _shared: Option<Shared>,
+    _shared: Option<SharedRecords>,
 }
 
 #[expect(clippy::large_enum_variant, reason = "the large variant is the usual one")]
@@ -82,7 +82,7 @@ pub(crate) struct Reader {
     caller: Caller,
     session: Arc<Session>,
     fetcher: Fetcher,
-    inbox: Arc<Inbox>,
+    inbox: Arc<PollInbox>,
     cursors: Vec<PartitionCursor>,
     /// The cursor that the next fetch serves first.
     turn: usize,
@@ -93,11 +93,12 @@ pub(crate) struct Reader {
     memory: Reservation,
     /// Fetched records were dropped, because they needed more memory than was free.
     has_lacked_memory: bool,
-    ready: VecDeque<Ready>,
+    ready: VecDeque<FetchedRecords>,
     /// The next record, with the index of its cursor.
     current: Option<(usize, ConsumerRecord)>,
     /// When to retry the failed partitions, and the last one's error.
     failure: Option<(Instant, Error)>,
+    /// The index of the cursor whose position is gone.
     lost: Option<usize>,
 }
 
@@ -177,8 +178,8 @@ impl Reader {
     }
 
     /// Reserves memory for `output` until it is sent.
-    pub(crate) fn charge(&mut self, output: Vec<u8>) -> Bytes {
-        let charged = self.memory.charge(output);
+    pub(crate) fn reserve_output(&mut self, output: Vec<u8>) -> Bytes {
+        let charged = self.memory.reserve_output(output);
         if self.ready.is_empty() || !self.memory.is_held() {
             self.drop_records();
             self.memory.release();
@@ -189,7 +190,7 @@ impl Reader {
     /// Gives up all memory. Records that were not read are fetched again.
     pub(super) fn release(&mut self) {
         self.drop_records();
-        self.inbox.shed();
+        self.inbox.discard_records();
         self.memory.release();
     }
 
@@ -221,10 +222,10 @@ impl Reader {
             let retry = self.failure.as_ref().map(|(at, _)| *at);
             // An empty response would say that there are no records.
             let must_refetch = std::mem::take(&mut self.has_lacked_memory);
-            if now >= until + GRACE && has_fetched && !must_refetch {
+            if now >= until + GRACE_PERIOD && has_fetched && !must_refetch {
                 return self.failure.as_ref().map_or(Ok(None), |(_, error)| Err(error.clone()));
             } else if is_behind || retry.is_some_and(|at| at <= now) {
-                self.fetch_first(until + GRACE).boxed().await?;
+                self.fetch_first(until + GRACE_PERIOD).boxed().await?;
                 has_fetched = true;
             } else if now >= until && retry.is_none() {
                 return Ok(None);
@@ -263,7 +264,7 @@ impl Reader {
                     if self.memory.allow_larger_batch() =>
                 {
                     ready.slice = unread;
-                    if !self.memory.try_hold() {
+                    if !self.memory.try_reserve() {
                         self.turn = ready.cursor_index;
                         self.has_lacked_memory = true;
                         self.drop_records();
@@ -292,10 +293,10 @@ impl Reader {
             let state = std::mem::replace(&mut self.cursors[cursor_index].state, State::Behind);
             let (State::Watched(leader), Some(shared)) = (state, shared) else { continue };
             let (slice, _) = &*shared;
-            self.memory.note_excess(slice.bytes().saturating_sub(self.fetch_bytes));
-            if self.memory.try_hold() {
+            self.memory.record_excess(slice.bytes().saturating_sub(self.fetch_bytes));
+            if self.memory.try_reserve() {
                 let slice = slice.clone();
-                self.ready.push_back(Ready {
+                self.ready.push_back(FetchedRecords {
                     cursor_index,
                     leader,
                     slice,
@@ -316,15 +317,15 @@ impl Reader {
             if let State::CaughtUp((node, epoch)) = cursor.state {
                 cursor.state = State::Watched((node, epoch));
                 let row = (cursor.read_position.clone(), epoch);
-                Tails::watch(&self.session, pool, node, row, &self.inbox, index);
+                LongPolls::watch(&self.session, pool, node, row, &self.inbox, index);
             }
         }
     }
 
-    /// Fetches more records, unless that means waiting for a turn or for memory. Returns whether it
-    /// fetched.
+    /// Fetches more records, unless that means waiting for a fetch permit or for memory. Returns
+    /// whether it fetched.
     async fn fetch_further(&mut self) -> Result<bool, Error> {
-        let Some(_turn) = self.fetcher.try_turn().filter(|_| self.memory.try_hold()) else {
+        let Some(_permit) = self.fetcher.try_permit().filter(|_| self.memory.try_reserve()) else {
             return Ok(false);
         };
         Ok(timeout(FURTHER_ROUND_TIMEOUT, self.fetch().boxed()).await.ok().transpose()?.is_some())
@@ -335,17 +336,17 @@ impl Reader {
         let throttle = self.fetcher.throttle();
         if throttle > deadline.saturating_duration_since(Instant::now()) {
             let error = Error::busy("the caller is over its quota for reading");
-            return Err(error.retry_after(throttle).next("Try again after Retry-After."));
+            return Err(error.retry_after(throttle).with_advice("Try again after Retry-After."));
         }
         let round = async {
-            let _turn = self.fetcher.turn().await;
+            let _permit = self.fetcher.permit().await;
             let is_retry = self.failure.as_ref().is_some_and(|(at, _)| *at <= Instant::now());
-            let is_unrouted = |cursor: &PartitionCursor| {
+            let lacks_leader = |cursor: &PartitionCursor| {
                 cursor.state == State::Behind && self.leader(&cursor.read_position).is_none()
             };
-            if !is_retry && !self.cursors.iter().any(is_unrouted) {
+            if !is_retry && !self.cursors.iter().any(lacks_leader) {
                 let had_failed = self.failure.is_some();
-                self.memory.hold().await?;
+                self.memory.reserve().await?;
                 let turn = self.turn;
                 self.fetch().boxed().await?;
                 if had_failed || self.failure.is_none() {
@@ -357,14 +358,14 @@ impl Reader {
                 self.turn = turn;
             }
             self.recover().boxed().await?;
-            self.memory.hold().await?;
+            self.memory.reserve().await?;
             self.fetch().boxed().await
         };
         if let Ok(result) = timeout(throttle + ROUND_TIMEOUT, round).await {
             return result;
         }
-        // A reader keeps its turn while it waits for memory, so a lack of memory may have caused
-        // the timeout.
+        // A reader keeps its fetch permit while it waits for memory, so a lack of memory may have
+        // caused the timeout.
         let memory = self.caller.port().memory();
         Err(match memory.responses().has_waiters() {
             true => memory.refuse_response(),
@@ -431,16 +432,16 @@ impl Reader {
 
     /// Fails if the metadata contradicts a position, even after this node has caught up.
     async fn check_topics(&mut self) -> Result<(), Error> {
-        if self.contradiction().is_some()
+        if self.find_metadata_conflict().is_some()
             && self.caller.port().host().catch_up().await.is_ok()
-            && let Some((cursor_index, gone)) = self.contradiction()
+            && let Some((cursor_index, gone)) = self.find_metadata_conflict()
         {
-            return Err(self.lose(cursor_index, gone));
+            return Err(self.mark_lost(cursor_index, gone));
         }
         Ok(())
     }
 
-    fn contradiction(&self) -> Option<(usize, Gone)> {
+    fn find_metadata_conflict(&self) -> Option<(usize, GoneCause)> {
         let host = self.caller.port().host();
         let mut topics = BTreeMap::new();
         self.read_positions().enumerate().find_map(|(cursor_index, read_position)| {
@@ -448,12 +449,12 @@ impl Reader {
                 let id = host.topic(&read_position.topic)?.id;
                 Some((id, host.leader_epochs(id)?))
             });
-            Some((cursor_index, Gone::by_metadata(read_position, topic.as_ref())?))
+            Some((cursor_index, GoneCause::by_metadata(read_position, topic.as_ref())?))
         })
     }
 
     /// Records that a position is gone, and returns the 410 error for it.
-    fn lose(&mut self, cursor_index: usize, gone: Gone) -> Error {
+    fn mark_lost(&mut self, cursor_index: usize, gone: GoneCause) -> Error {
         self.lost = Some(cursor_index);
         let ReadPosition { topic, at, .. } = &self.cursors[cursor_index].read_position;
         gone.error(topic, at.partition, at.offset)
@@ -470,7 +471,7 @@ impl Reader {
     async fn fetch(&mut self) -> Result<(), Error> {
         let count = self.cursors.len();
         let mut order = Vec::new();
-        let mut rows: BTreeMap<NodeId, Vec<Row>> = BTreeMap::new();
+        let mut rows: BTreeMap<NodeId, Vec<FetchRow>> = BTreeMap::new();
         let first = self.turn;
         for cursor_index in (0..count).map(|step| (first + step) % count) {
             let PartitionCursor { read_position, state: State::Behind | State::CaughtUp(_) } =
@@ -489,7 +490,7 @@ impl Reader {
         let bytes_max = self.fetch_bytes / rows.len().max(1);
         let mut requests = Vec::new();
         for (node, rows) in &rows {
-            requests.push(self.query(*node, rows, bytes_max).boxed());
+            requests.push(self.fetch_from_leader(*node, rows, bytes_max).boxed());
         }
         let responses = join_all(requests).await;
         let mut responses: BTreeMap<_, _> = rows.into_keys().zip(responses).collect_tree();
@@ -498,13 +499,13 @@ impl Reader {
             let outcome = responses.get_mut(&node).and_then(VecDeque::pop_front);
             match outcome.expect("invariant: each row has an outcome") {
                 Outcome::Fetched(slice) => {
-                    slices.push(Ready { cursor_index, leader, slice, batch: None, _shared: None })
+                    slices.push(FetchedRecords { cursor_index, leader, slice, batch: None, _shared: None })
                 }
                 Outcome::Truncated(end) => {
                     // OffsetForLeaderEpoch identifies the topic by name, and it may have been
                     // re-created.
                     self.check_topics().await?;
-                    return Err(self.lose(cursor_index, Gone::Truncated(end)));
+                    return Err(self.mark_lost(cursor_index, GoneCause::Truncated(end)));
                 }
                 Outcome::Failed(error) => self.handle_error(cursor_index, error).boxed().await?,
             }
@@ -513,8 +514,8 @@ impl Reader {
         Ok(())
     }
 
-    async fn query(&self, node: NodeId, rows: &[Row], bytes_max: usize) -> VecDeque<Outcome> {
-        let both = async {
+    async fn fetch_from_leader(&self, node: NodeId, rows: &[FetchRow], bytes_max: usize) -> VecDeque<Outcome> {
+        let validate_and_fetch = async {
             let ends = self.fetcher.truncations(node, rows).await?;
             let slices = self.fetcher.fetch(node, rows, Duration::ZERO, bytes_max).await?;
             Ok::<_, ClientError>(ends.into_iter().zip(slices))
@@ -524,7 +525,7 @@ impl Reader {
             (Ok(None), Ok(slice)) => Outcome::Fetched(slice),
             (Err(error), _) | (_, Err(error)) => Outcome::Failed(error),
         };
-        match both.await {
+        match validate_and_fetch.await {
             Ok(pairs) => pairs.map(outcome).collect(),
             Err(error) => rows.iter().map(|_| Outcome::Failed(error.clone())).collect(),
         }
@@ -536,16 +537,16 @@ impl Reader {
         if failure == Failure::OutOfRange {
             let ReadPosition { topic, at, .. } = self.cursors[cursor_index].read_position.clone();
             let cluster = Arc::clone(&self.session.cluster);
-            let one = [at.partition];
+            let partition_numbers = [at.partition];
             let find =
-                |query| list_offsets(&cluster, &topic, &one, query, Isolation::ReadUncommitted);
+                |query| list_offsets(&cluster, &topic, &partition_numbers, query, Isolation::ReadUncommitted);
             let start = find(OffsetQuery::Earliest).await?.remove(&at.partition);
             if let Some(start) = start.filter(|start| *start > at.offset) {
-                return Err(self.lose(cursor_index, Gone::RecordsDeleted(start)));
+                return Err(self.mark_lost(cursor_index, GoneCause::RecordsDeleted(start)));
             }
             let end = find(OffsetQuery::Latest).await?.remove(&at.partition);
             if let Some(end) = end.filter(|end| *end < at.offset) {
-                return Err(self.lose(cursor_index, Gone::Truncated(end)));
+                return Err(self.mark_lost(cursor_index, GoneCause::Truncated(end)));
             }
         } else if failure == Failure::Fatal {
             return Err(error.into());
@@ -554,12 +555,13 @@ impl Reader {
         Ok(())
     }
 
-    fn accept(&mut self, slices: Vec<Ready>) {
+    /// Queues the fetched records, and updates the state of their partitions.
+    fn accept(&mut self, slices: Vec<FetchedRecords>) {
         let bytes: usize = slices.iter().map(|ready| ready.slice.bytes()).sum();
         for ready in slices {
             let PartitionCursor { read_position: ReadPosition { topic, at, .. }, state } =
                 &mut self.cursors[ready.cursor_index];
-            // A read-only replica cannot vouch for the leader's log.
+            // A read-only replica cannot confirm the leader's log.
             if !self.session.cluster.is_read_only(topic, at.partition) {
                 (_, at.epoch) = ready.leader;
             }
@@ -576,8 +578,8 @@ impl Reader {
                 self.fail(ready.cursor_index, Error::unavailable(message));
             }
         }
-        self.memory.note_excess(bytes.saturating_sub(self.fetch_bytes));
-        if !self.memory.try_hold() {
+        self.memory.record_excess(bytes.saturating_sub(self.fetch_bytes));
+        if !self.memory.try_reserve() {
             self.has_lacked_memory = true;
             self.drop_records();
         }

@@ -8,7 +8,7 @@ use purlin_base::env::budget::Lease;
 use purlin_base::limits::DECOMPRESSED_BYTES_MAX;
 use std::sync::Arc;
 
-const DECOMPRESSED_BYTES_FIRST: usize = 128 * 1024;
+const DECOMPRESSED_BYTES_INITIAL: usize = 128 * 1024;
 
 /// The memory that a reader holds. The size of a batch is known only once it is fetched, so the
 /// reservation grows on demand.
@@ -16,21 +16,21 @@ pub(crate) struct Reservation {
     memory: Arc<Memory>,
     lease: Option<Lease>,
     /// The bytes that the last wait asked for. The lease is smaller if unsent output left no more.
-    settled_bytes: usize,
-    usual_bytes: usize,
+    requested_bytes: usize,
+    base_bytes: usize,
     /// By how much large batches exceeded the limit of a fetch.
     excess_bytes: usize,
     decompressed_bytes: usize,
 }
 
 impl Reservation {
-    pub(crate) fn new(memory: Arc<Memory>, usual_bytes: usize) -> Self {
-        let decompressed_bytes = DECOMPRESSED_BYTES_FIRST;
+    pub(crate) fn new(memory: Arc<Memory>, base_bytes: usize) -> Self {
+        let decompressed_bytes = DECOMPRESSED_BYTES_INITIAL;
         Self {
             memory,
             lease: None,
-            settled_bytes: 0,
-            usual_bytes,
+            requested_bytes: 0,
+            base_bytes,
             excess_bytes: 0,
             decompressed_bytes,
         }
@@ -38,12 +38,12 @@ impl Reservation {
 
     fn needed(&self) -> usize {
         // A large record is in memory a second time, in the output.
-        let bytes = self.usual_bytes + 2 * (self.excess_bytes + self.decompressed_bytes);
+        let bytes = self.base_bytes + 2 * (self.excess_bytes + self.decompressed_bytes);
         bytes.min(self.memory.responses().bytes())
     }
 
-    pub(crate) fn try_hold(&mut self) -> bool {
-        if self.is_held() && self.needed() <= self.settled_bytes {
+    pub(crate) fn try_reserve(&mut self) -> bool {
+        if self.is_held() && self.needed() <= self.requested_bytes {
             return true;
         }
         let missing = self.needed().saturating_sub(self.lease.as_ref().map_or(0, Lease::bytes));
@@ -51,14 +51,14 @@ impl Reservation {
         if let Some(held) = self.lease.take() {
             lease.merge(held);
         }
-        (self.lease, self.settled_bytes) = (Some(lease), 0);
+        (self.lease, self.requested_bytes) = (Some(lease), 0);
         true
     }
 
-    pub(crate) async fn hold(&mut self) -> Result<(), Error> {
+    pub(crate) async fn reserve(&mut self) -> Result<(), Error> {
         self.release();
         self.lease = Some(self.memory.for_records(self.needed()).await?);
-        self.settled_bytes = self.needed();
+        self.requested_bytes = self.needed();
         Ok(())
     }
 
@@ -68,10 +68,10 @@ impl Reservation {
 
     /// Releases the memory, and forgets how large earlier batches were.
     pub(super) fn reset(&mut self) {
-        *self = Self::new(Arc::clone(&self.memory), self.usual_bytes);
+        *self = Self::new(Arc::clone(&self.memory), self.base_bytes);
     }
 
-    pub(crate) fn note_excess(&mut self, bytes: usize) {
+    pub(crate) fn record_excess(&mut self, bytes: usize) {
         self.excess_bytes = self.excess_bytes.max(bytes);
     }
 
@@ -96,7 +96,7 @@ impl Reservation {
 
     /// Reserves memory for `output` until it is sent. If the pool is empty, that uses up this
     /// reservation.
-    pub(super) fn charge(&mut self, output: Vec<u8>) -> Bytes {
+    pub(super) fn reserve_output(&mut self, output: Vec<u8>) -> Bytes {
         let output = Bytes::from(output.into_boxed_slice());
         let lease = self.memory.responses().try_take(output.len()).or_else(|| self.lease.take());
         // Without a reservation, the output has no records.

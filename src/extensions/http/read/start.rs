@@ -1,7 +1,7 @@
 //! Finds the topic and the offsets at which a read begins.
 
 use super::fetcher::Fetcher;
-use super::gone::Gone;
+use super::gone::GoneCause;
 use super::{Position, ReadPosition};
 use crate::{Caller, Error, Session};
 use futures::FutureExt as _;
@@ -16,7 +16,7 @@ use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(15);
-const LEADER_CHECK_EVERY: Duration = Duration::from_millis(100);
+const LEADER_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The id and partition count of a topic that has these partitions. Check the caller's rights
 /// first.
@@ -26,23 +26,23 @@ pub(crate) async fn find_topic(
     partitions: &[i32],
 ) -> Result<(TopicId, usize), Error> {
     let host = caller.port().host();
-    let look = || {
+    let find_in_metadata = || {
         let topic = topic.to_owned();
-        let Some(facts) = host.topic(&topic) else {
+        let Some(topic_info) = host.topic(&topic) else {
             return Err(ClientError::UnknownTopic { topic, known: Vec::new() }.into());
         };
-        let count = facts.partitions;
+        let count = topic_info.partitions;
         match partitions.iter().find(|partition| !(0..count as i32).contains(partition)) {
             Some(&partition) => {
                 Err(ClientError::UnknownPartition { topic, partition, count }.into())
             }
-            None => Ok((facts.id, count)),
+            None => Ok((topic_info.id, count)),
         }
     };
-    if look().is_err() {
+    if find_in_metadata().is_err() {
         host.catch_up().await?;
     }
-    look()
+    find_in_metadata()
 }
 
 fn lookup<'a>(session: &'a Session, topic: &'a str) -> Lookup<'a> {
@@ -86,7 +86,7 @@ pub(crate) async fn find_positions(
     let offsets = timeout(LOOKUP_TIMEOUT, offsets).await.map_err(|_| no_leader(topic))?;
     let offsets = offsets.map_err(|error| match error {
         ClientError::OffsetOutOfRange { partition, asked, earliest, .. } if asked < earliest => {
-            Gone::RecordsDeleted(earliest).error(topic, partition, asked)
+            GoneCause::RecordsDeleted(earliest).error(topic, partition, asked)
         }
         ClientError::OffsetOutOfRange { .. } => Error::bad_request(error.to_string()),
         error => error.into(),
@@ -130,23 +130,23 @@ pub(crate) async fn find_available_positions(
             by_leader.entry(node).or_default().push(partition);
         }
     }
-    let lookups = by_leader.into_values().map(|led| async move {
+    let lookups = by_leader.into_values().map(|leader_partitions| async move {
         // A look-up that fails renews the metadata, and would then wait for an election.
         let leaderless = async {
-            while led.iter().all(|partition| leader(partition).is_some()) {
-                sleep(LEADER_CHECK_EVERY).await;
+            while leader_partitions.iter().all(|partition| leader(partition).is_some()) {
+                sleep(LEADER_CHECK_INTERVAL).await;
             }
         };
         tokio::select! {
             biased;
-            found = find_positions(session, topic, topic_id, &led, start).boxed() => found,
+            positions = find_positions(session, topic, topic_id, &leader_partitions, start).boxed() => positions,
             () = leaderless => Ok(Vec::new()),
         }
     });
-    for found in join_all(lookups).await {
-        match found {
-            Ok(found) => {
-                read_positions.extend(found.into_iter().map(|start| (start.at.partition, start)))
+    for positions in join_all(lookups).await {
+        match positions {
+            Ok(positions) => {
+                read_positions.extend(positions.into_iter().map(|start| (start.at.partition, start)))
             }
             Err(error) if error.is_retriable() => {}
             Err(error) => return Err(error),

@@ -21,10 +21,10 @@ const FETCH_BYTES: usize = 128 * 1024;
 /// A chunk ends with the event that takes it beyond this.
 const CHUNK_BYTES: usize = 16 * 1024;
 
-const POSITION_EVERY: Duration = Duration::from_secs(15);
+const POSITION_INTERVAL: Duration = Duration::from_secs(15);
 
 /// How often an idle stream looks for new partitions.
-const PARTITIONS_EVERY: Duration = Duration::from_secs(3);
+const PARTITION_CHECK_INTERVAL: Duration = Duration::from_secs(3);
 
 /// A stream whose client does not read keeps its records for so many steps, unless others need the
 /// memory.
@@ -40,7 +40,7 @@ pub(crate) fn wants_events(headers: &HeaderMap) -> bool {
 
 /// The last chunk of a stream that an error has ended. A retriable error is sent only as an SSE
 /// comment, since the client reconnects by itself.
-fn farewell(error: &Error) -> Bytes {
+fn error_chunk(error: &Error) -> Bytes {
     let json = error.to_json();
     match error.is_retriable() {
         true => format!(": {json}\n").into(),
@@ -70,7 +70,7 @@ pub(super) async fn open(caller: &Caller, query: Query) -> Result<Response, Erro
             result = stream.run() => result.err(),
         };
         if let Some(error) = error {
-            _ = chunks.try_send(farewell(&error));
+            _ = chunks.try_send(error_chunk(&error));
         }
     };
     drop(spawn::spawn("http-stream", task.boxed()));
@@ -98,22 +98,22 @@ struct Stream<'a> {
 
 impl Stream<'_> {
     async fn run(&mut self) -> Result<(), Error> {
-        let mut left = self.query.limit.unwrap_or(usize::MAX);
-        let mut position_due = Instant::now() + POSITION_EVERY;
+        let mut records_left = self.query.limit.unwrap_or(usize::MAX);
+        let mut position_due = Instant::now() + POSITION_INTERVAL;
         let mut last_record = Instant::now();
-        while left > 0 {
+        while records_left > 0 {
             if Instant::now() >= position_due {
                 self.send(position(&self.scan)).await;
-                position_due = Instant::now() + POSITION_EVERY;
+                position_due = Instant::now() + POSITION_INTERVAL;
             }
             self.scan
-                .outage
+                .first_fetch_error
                 .take()
                 .filter(|error| !error.is_out_of_memory())
                 .map_or(Ok(()), Err)?;
             self.scan.add_new_partitions(self.caller, self.query)?;
             let idle_end = self.query.wait.map(|wait| last_record + wait);
-            let until = position_due.min(Instant::now() + PARTITIONS_EVERY);
+            let until = position_due.min(Instant::now() + PARTITION_CHECK_INTERVAL);
             let wait = Wait::Until(idle_end.map_or(until, |end| end.min(until)));
             let next = match self.scan.reader.peek(wait).await {
                 // The client has its 200, so it keeps waiting.
@@ -132,11 +132,11 @@ impl Stream<'_> {
                 continue;
             }
             let mut out = Vec::new();
-            let filled = self.fill(&mut left, &mut out).boxed().await;
+            let filled = self.fill(&mut records_left, &mut out).boxed().await;
             if !out.is_empty() {
                 // These records may be newer than a revocation that the next recheck would notice.
                 self.caller.check(&self.query.rights())?;
-                let bytes = self.scan.reader.charge(out);
+                let bytes = self.scan.reader.reserve_output(out);
                 self.send(bytes).await;
                 last_record = Instant::now();
             }
@@ -145,16 +145,16 @@ impl Stream<'_> {
         Ok(())
     }
 
-    async fn fill(&mut self, left: &mut usize, out: &mut Vec<u8>) -> Result<(), Error> {
+    async fn fill(&mut self, records_left: &mut usize, out: &mut Vec<u8>) -> Result<(), Error> {
         let mut next = self.scan.reader.peek_fetched()?;
-        while let Some(record) = next.filter(|_| *left > 0 && out.len() < CHUNK_BYTES) {
+        while let Some(record) = next.filter(|_| *records_left > 0 && out.len() < CHUNK_BYTES) {
             let is_written = self.scan.consume(self.query, record, "data: ", out).await?;
             // This runs before the id is written, so that the id lies beyond the markers that
             // follow the record.
             let following = self.scan.reader.peek_fetched();
             if is_written {
                 out.extend_from_slice(format!("\nid: {}\n\n", self.scan.cursor()).as_bytes());
-                *left -= 1;
+                *records_left -= 1;
             }
             next = following?;
             tokio::task::consume_budget().await;

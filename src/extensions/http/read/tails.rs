@@ -3,14 +3,14 @@
 //! A poll asks for the lowest position that is awaited in each partition. Readers at that position
 //! share its records. Others, and all after an error, are only woken, and fetch by themselves.
 
-use super::fetcher::{Fetcher, Row};
+use super::fetcher::{Fetcher, FetchRow};
 use super::{Position, ReadPosition};
 use crate::Session;
 use futures::FutureExt as _;
 use purlin_base::env::budget::{Budget, Lease};
 use purlin_base::env::spawn;
 use purlin_base::env::sync::Mutex;
-use purlin_base::types::{LeaderEpoch, NodeId, Offset, TopicId};
+use purlin_base::types::{LeaderEpoch, NodeId, Offset, PartitionId, PartitionIndex};
 use purlin_client_core::consumer::Slice;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -21,69 +21,69 @@ use tokio::time::Instant;
 const POLL_BYTES: usize = 64 * 1024;
 
 /// The wait of the first poll after a change. It is short, because woken readers return soon.
-const WAIT_FIRST: Duration = Duration::from_millis(10);
+const INITIAL_WAIT: Duration = Duration::from_millis(10);
 const WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// A longer poll is abandoned, with its connection, for a position that it does not cover.
 const UNINTERRUPTED_MAX: Duration = Duration::from_millis(50);
 
 const ERROR_PAUSE: Duration = Duration::from_millis(100);
-const PRUNE_EVERY: Duration = Duration::from_secs(1);
+const PRUNE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Records of a poll, with the lease of its whole response.
-pub(super) type Shared = Arc<(Slice, Arc<Lease>)>;
+pub(super) type SharedRecords = Arc<(Slice, Arc<Lease>)>;
 
 /// The partition cursors of one reader for which a long poll has brought records or an error. A
 /// cursor is listed at most once.
 #[derive(Default)]
-pub(super) struct Inbox {
-    news: Mutex<News>,
+pub(super) struct PollInbox {
+    notifications: Mutex<Notifications>,
     arrived: Notify,
 }
 
 #[derive(Default)]
-struct News {
-    cursors: Vec<(usize, Option<Shared>)>,
-    takes_records: bool,
+struct Notifications {
+    cursors: Vec<(usize, Option<SharedRecords>)>,
+    accepts_records: bool,
 }
 
-impl Inbox {
-    fn push(&self, cursor_index: usize, records: Option<&Shared>) {
-        let mut news = self.news.lock();
-        let records = records.filter(|_| news.takes_records).cloned();
-        news.cursors.push((cursor_index, records));
+impl PollInbox {
+    fn push(&self, cursor_index: usize, records: Option<&SharedRecords>) {
+        let mut notifications = self.notifications.lock();
+        let records = records.filter(|_| notifications.accepts_records).cloned();
+        notifications.cursors.push((cursor_index, records));
         self.arrived.notify_one();
     }
 
     pub(super) async fn wait(&self) {
-        self.news.lock().takes_records = true;
+        self.notifications.lock().accepts_records = true;
         self.arrived.notified().await;
     }
 
-    pub(super) fn take(&self) -> Vec<(usize, Option<Shared>)> {
-        std::mem::take(&mut self.news.lock().cursors)
+    pub(super) fn take(&self) -> Vec<(usize, Option<SharedRecords>)> {
+        std::mem::take(&mut self.notifications.lock().cursors)
     }
 
     /// Drops the inbox's records, and accepts none until the next wait.
-    pub(super) fn shed(&self) {
-        let mut news = self.news.lock();
-        news.takes_records = false;
-        news.cursors.iter_mut().for_each(|(_, records)| *records = None);
+    pub(super) fn discard_records(&self) {
+        let mut notifications = self.notifications.lock();
+        notifications.accepts_records = false;
+        notifications.cursors.iter_mut().for_each(|(_, records)| *records = None);
     }
 }
 
 /// The inbox and cursor index of each reader, by the position that it awaits.
-type Waiters = BTreeMap<(LeaderEpoch, Offset), Vec<(Weak<Inbox>, usize)>>;
+type Waiters = BTreeMap<(LeaderEpoch, Offset), Vec<(Weak<PollInbox>, usize)>>;
 
 #[derive(Default)]
 struct Poll {
-    partitions: BTreeMap<(TopicId, i32), (Arc<str>, Waiters)>,
+    partitions: BTreeMap<PartitionId, (Arc<str>, Waiters)>,
     outdated: Arc<Notify>,
 }
 
 impl Poll {
-    fn add(&mut self, (read_position, epoch): Row, inbox: &Arc<Inbox>, cursor_index: usize) {
-        let entry = self.partitions.entry((read_position.topic_id, read_position.at.partition));
+    fn add(&mut self, (read_position, epoch): FetchRow, inbox: &Arc<PollInbox>, cursor_index: usize) {
+        let entry = self.partitions.entry(PartitionId::new(read_position.topic_id, PartitionIndex(read_position.at.partition)));
         let (_, waiters) = entry.or_insert_with(|| (read_position.topic, Waiters::new()));
         let position = (epoch, read_position.at.offset);
         if waiters.keys().next().is_none_or(|lowest| position < *lowest) {
@@ -108,12 +108,12 @@ impl Poll {
         self.partitions.values().any(|(_, waiters)| waiters.is_empty())
     }
 
-    fn rows(&self) -> Vec<Row> {
+    fn rows(&self) -> Vec<FetchRow> {
         let rows =
-            self.partitions.iter().filter_map(|(&(topic_id, partition), (topic, waiters))| {
+            self.partitions.iter().filter_map(|(id, (topic, waiters))| {
                 let &(epoch, offset) = waiters.keys().next()?;
-                let at = Position::new(partition, offset);
-                Some((ReadPosition { topic: Arc::clone(topic), topic_id, at }, epoch))
+                let at = Position::new(id.partition.0, offset);
+                Some((ReadPosition { topic: Arc::clone(topic), topic_id: id.topic_id, at }, epoch))
             });
         rows.collect()
     }
@@ -121,19 +121,19 @@ impl Poll {
     /// Wakes the readers below `end`, or all without one. Returns whether there were any.
     fn wake(
         &mut self,
-        (read_position, epoch): &Row,
+        (read_position, epoch): &FetchRow,
         end: Option<Offset>,
-        records: Option<&Shared>,
+        records: Option<&SharedRecords>,
     ) -> bool {
-        let key = (read_position.topic_id, read_position.at.partition);
+        let key = PartitionId::new(read_position.topic_id, PartitionIndex(read_position.at.partition));
         let Some((_, waiters)) = self.partitions.get_mut(&key) else { return false };
         let before = waiters.len();
-        waiters.retain(|&(own_epoch, offset), readers| {
+        waiters.retain(|&(waiter_epoch, offset), readers| {
             if end.is_some_and(|end| offset >= end) {
                 return true;
             }
             let records =
-                records.filter(|_| (own_epoch, offset) == (*epoch, read_position.at.offset));
+                records.filter(|_| (waiter_epoch, offset) == (*epoch, read_position.at.offset));
             for (inbox, cursor_index) in readers {
                 if let Some(inbox) = inbox.upgrade() {
                     inbox.push(*cursor_index, records);
@@ -147,16 +147,16 @@ impl Poll {
 
 /// A session's long polls, by leader. A leader has an entry exactly while its task runs.
 #[derive(Default)]
-pub(super) struct Tails(Mutex<BTreeMap<NodeId, Poll>>);
+pub(super) struct LongPolls(Mutex<BTreeMap<NodeId, Poll>>);
 
-impl Tails {
+impl LongPolls {
     /// Notifies `inbox` once, when the partition has more records or an error.
     pub(super) fn watch(
         session: &Session,
         pool: &Budget,
         node: NodeId,
-        row: Row,
-        inbox: &Arc<Inbox>,
+        row: FetchRow,
+        inbox: &Arc<PollInbox>,
         cursor_index: usize,
     ) {
         let this = session.state::<Self>();
@@ -169,12 +169,12 @@ impl Tails {
     }
 
     /// The next request, and the signal that it is outdated. `None` ends the task.
-    fn plan(&self, node: NodeId, pruned: &mut Instant) -> Option<(Vec<Row>, Arc<Notify>)> {
+    fn next_request(&self, node: NodeId, last_pruned: &mut Instant) -> Option<(Vec<FetchRow>, Arc<Notify>)> {
         let mut polls = self.0.lock();
         let poll = polls.get_mut(&node)?;
-        if pruned.elapsed() >= PRUNE_EVERY {
+        if last_pruned.elapsed() >= PRUNE_INTERVAL {
             poll.prune();
-            *pruned = Instant::now();
+            *last_pruned = Instant::now();
         }
         let rows = poll.rows();
         if rows.is_empty() {
@@ -186,15 +186,15 @@ impl Tails {
     }
 
     async fn run(self: Arc<Self>, fetcher: Fetcher, pool: Budget, node: NodeId) {
-        let mut wait = WAIT_FIRST;
-        let mut pruned = Instant::now();
-        while let Some((rows, outdated)) = self.plan(node, &mut pruned) {
+        let mut wait = INITIAL_WAIT;
+        let mut last_pruned = Instant::now();
+        while let Some((rows, outdated)) = self.next_request(node, &mut last_pruned) {
             fetcher.wait_for_quota().await;
             let fetched = tokio::select! {
                 biased;
                 fetched = fetcher.fetch(node, &rows, wait, POLL_BYTES) => fetched,
                 () = outdated.notified(), if wait > UNINTERRUPTED_MAX => {
-                    wait = WAIT_FIRST;
+                    wait = INITIAL_WAIT;
                     continue;
                 }
             };
@@ -207,7 +207,7 @@ impl Tails {
             }
             let has_woken = self.deliver(node, &rows, slices, &pool);
             wait = if has_woken {
-                WAIT_FIRST
+                INITIAL_WAIT
             } else if self.0.lock().get(&node).is_some_and(Poll::expects_readers) {
                 (wait * 4).min(WAIT_MAX)
             } else {
@@ -219,7 +219,7 @@ impl Tails {
     fn deliver(
         &self,
         node: NodeId,
-        rows: &[Row],
+        rows: &[FetchRow],
         slices: Vec<Option<Slice>>,
         pool: &Budget,
     ) -> bool {
@@ -239,8 +239,9 @@ impl Tails {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use purlin_base::types::TopicId;
 
-    fn row(offset: i64) -> Row {
+    fn row(offset: i64) -> FetchRow {
         let at = Position::new(0, Offset(offset));
         (ReadPosition { topic: "t".into(), topic_id: TopicId([1; 16]), at }, LeaderEpoch(2))
     }
@@ -248,7 +249,7 @@ mod tests {
     #[test]
     fn a_poll_asks_for_the_lowest_position_and_wakes_only_readers_with_news() {
         let mut poll = Poll::default();
-        let inbox = Arc::<Inbox>::default();
+        let inbox = Arc::<PollInbox>::default();
         let woken =
             || inbox.take().into_iter().map(|(cursor_index, _)| cursor_index).collect::<Vec<_>>();
         for (cursor_index, offset, outdates) in

@@ -11,7 +11,7 @@ pub(super) const LIFETIME: Duration = Duration::from_secs(30);
 /// The memory for the tickets of all users. One user may have half of what the others leave.
 const BYTES_MAX: usize = 4 * 1024 * 1024;
 
-/// About what a ticket takes beside its grant.
+/// The approximate memory that a ticket takes beside its grant.
 const ENTRY_BYTES: usize = 192;
 
 pub(super) type Secret = [u8; 16];
@@ -24,7 +24,7 @@ struct Entry {
 }
 
 #[derive(Default)]
-pub(super) struct Book {
+pub(super) struct TicketStore {
     /// The tickets by number, which is the order of issue.
     entries: BTreeMap<u64, Entry>,
     last_number: u64,
@@ -32,7 +32,7 @@ pub(super) struct Book {
     bytes_by_owner: BTreeMap<Principal, usize>,
 }
 
-impl Book {
+impl TicketStore {
     /// Stores a ticket, and returns its number. If the owner has no room left, the error is the
     /// time until its oldest ticket expires.
     pub(super) fn issue(
@@ -43,14 +43,14 @@ impl Book {
         grant: Bytes,
     ) -> Result<u64, Duration> {
         self.expire(now);
-        let own = self.bytes_by_owner.get(owner).copied().unwrap_or(0);
+        let owner_bytes = self.bytes_by_owner.get(owner).copied().unwrap_or(0);
         let bytes = ENTRY_BYTES + grant.len();
-        if own + bytes > (BYTES_MAX - (self.bytes - own)) / 2 {
+        if owner_bytes + bytes > (BYTES_MAX - (self.bytes - owner_bytes)) / 2 {
             let oldest = self.entries.values().find(|entry| entry.owner == *owner);
             return Err(oldest.map_or(LIFETIME, |entry| entry.issued + LIFETIME - now));
         }
         self.bytes += bytes;
-        self.bytes_by_owner.insert(owner.clone(), own + bytes);
+        self.bytes_by_owner.insert(owner.clone(), owner_bytes + bytes);
         self.last_number += 1;
         self.entries
             .insert(self.last_number, Entry { secret, issued: now, owner: owner.clone(), grant });
@@ -92,7 +92,7 @@ mod tests {
 
     #[test]
     fn a_ticket_works_once_with_its_secret_and_within_its_lifetime() {
-        let mut book = Book::default();
+        let mut book = TicketStore::default();
         let now = Instant::now();
         let ann = Principal::user("ann");
         let [first, second] = [(); 2].map(|()| book.issue(now, &ann, SECRET, GRANT).expect("room"));
@@ -106,7 +106,7 @@ mod tests {
 
     #[test]
     fn a_user_with_too_many_leaves_room_for_others_and_learns_when_to_retry() {
-        let mut book = Book::default();
+        let mut book = TicketStore::default();
         let now = Instant::now();
         let ann = Principal::user("ann");
         let bob = Principal::user("bob");

@@ -5,13 +5,13 @@
 //! ```
 //!
 //! Invariants:
-//! - Only the issuing node knows a ticket, in its memory. Others have it redeem the ticket, so it
-//!   works once.
+//! - Only the issuing node knows a ticket, in its memory. Other nodes ask it to redeem the ticket,
+//!   so it works once.
 //! - No error or log line quotes a ticket.
 
 mod book;
 
-use crate::call::Arrival;
+use crate::call::RequestTransport;
 use crate::error::BAD_TICKET;
 use crate::{Call, Caller, Error, Params, Port, Response, json};
 use axum::body::{Body, to_bytes};
@@ -19,7 +19,7 @@ use axum::extract::Request;
 use axum::http::{Method, StatusCode, Uri};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use book::{Book, LIFETIME, Secret};
+use book::{TicketStore, LIFETIME, Secret};
 use bytes::Bytes;
 use purlin_base::env::sync::Mutex;
 use purlin_base::metrics;
@@ -34,7 +34,7 @@ use tokio::time::timeout;
 /// The route at which another node has a ticket redeemed. Clients cannot reach it.
 pub(crate) const REDEEM_PATH: &str = "/tickets/redeem";
 
-const REDEEM_MAX: Duration = Duration::from_secs(5);
+const REDEEM_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The read that a ticket allows. It is an extension of the request that has spent the ticket.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -52,20 +52,20 @@ impl Scope {
                 let key = params.bytes("key")?.map(<[u8]>::to_vec);
                 Ok(Self { topic, key, decodes: params.flag("decode")? })
             }
-            Some(fixed) if fixed.topic != topic => {
+            Some(ticket_scope) if ticket_scope.topic != topic => {
                 Err(Error::forbidden("this ticket is for another topic")
-                    .next("Get a ticket for this topic."))
+                    .with_advice("Get a ticket for this topic."))
             }
             Some(_) if params.has("key") || params.has("decode") => {
                 Err(Error::bad_request("the ticket decides key and decode")
-                    .next("Give these parameters when you get the ticket."))
+                    .with_advice("Give these parameters when you get the ticket."))
             }
-            Some(fixed) => Ok(fixed.clone()),
+            Some(ticket_scope) => Ok(ticket_scope.clone()),
         }
     }
 }
 
-/// What a ticket stands for.
+/// The login and the read that a ticket grants.
 type Grant = (Voucher, Scope);
 
 /// A parsed ticket. It has no `Debug`, so that it cannot reach a log.
@@ -93,7 +93,7 @@ impl Ticket {
     }
 
     fn redeem_here(&self, port: &Port) -> Option<Bytes> {
-        port.state::<Issued>().0.lock().redeem(Instant::now(), self.number, &self.secret)
+        port.state::<IssuedTickets>().0.lock().redeem(Instant::now(), self.number, &self.secret)
     }
 
     /// The grant, from the node that has issued the ticket.
@@ -103,22 +103,22 @@ impl Ticket {
         }
         let (mut head, ()) = Request::new(()).into_parts();
         (head.method, head.uri) = (Method::POST, Uri::from_static(REDEEM_PATH));
-        let arrival = Arrival { is_tls: false, is_forwarded: false };
-        let call = Call::new(head, Body::empty(), Vec::new(), bearer, arrival);
-        let result = timeout(REDEEM_MAX, call.forward(self.node, self.text().into())).await;
+        let transport = RequestTransport { is_tls: false, is_forwarded: false };
+        let call = Call::new(head, Body::empty(), Vec::new(), bearer, transport);
+        let result = timeout(REDEEM_TIMEOUT, call.forward(self.node, self.text().into())).await;
         match result.ok().and_then(Result::ok) {
             Some(response) if response.status() == StatusCode::OK => {
                 Ok(to_bytes(response.into_body(), usize::MAX).await.ok())
             }
             Some(response) if response.status() == StatusCode::NOT_FOUND => Ok(None),
             _ => Err(Error::unavailable("the node that has issued this ticket does not respond")
-                .next("Get a new ticket.")),
+                .with_advice("Get a new ticket.")),
         }
     }
 }
 
 #[derive(Default)]
-struct Issued(Mutex<Book>);
+struct IssuedTickets(Mutex<TicketStore>);
 
 /// `POST /v1/topics/T/tickets`
 pub(crate) fn issue(call: Call) -> impl Future<Output = Result<Response, Error>> {
@@ -136,12 +136,12 @@ fn new_ticket(call: &Call) -> Result<Ticket, Error> {
     let mut secret = Secret::default();
     aws_lc_rs::rand::fill(&mut secret)
         .map_err(|_| Error::unavailable("this node has no random numbers"))?;
-    let issued = call.port().state::<Issued>();
+    let issued = call.port().state::<IssuedTickets>();
     let grant = grant.into_boxed_slice().into();
     let number = issued.0.lock().issue(Instant::now(), caller.principal(), secret, grant);
     let number = number.map_err(|wait| {
         Error::busy("this user has too many unused tickets")
-            .next("Get a ticket only just before its read.")
+            .with_advice("Get a ticket only just before its read.")
             .retry_after(wait)
     })?;
     Ok(Ticket { node: call.host().node_id(), number, secret })
@@ -155,12 +155,12 @@ pub(crate) async fn redeem_for_node(call: Call) -> Result<Response, Error> {
 }
 
 /// The parameter `ticket` of a request.
-pub(crate) fn offered(uri: &Uri) -> Option<&str> {
+pub(crate) fn from_query(uri: &Uri) -> Option<&str> {
     uri.query()?.split('&').find_map(|pair| pair.strip_prefix("ticket="))
 }
 
 /// Spends a ticket. Its bearer then reads as the user who got it, from the bearer's own address.
-pub(crate) async fn spend(
+pub(crate) async fn authenticate_with_ticket(
     port: &Arc<Port>,
     guard: &Guard,
     peer: &Peer,

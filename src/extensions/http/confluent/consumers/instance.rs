@@ -4,10 +4,10 @@
 //! then they are not committed automatically, and their partitions do not go to another member.
 
 use super::offsets;
-use super::positions::{Positions, readable};
+use super::positions::{Positions, require_readable};
 use super::records::{self, RESPONSE_BYTES};
-use super::requests::{Command, Commit, Partition, Poll, Settings, Subscription};
-use crate::confluent::error::{ILLEGAL_STATE, INVALID_BODY, WRONG_FORMAT, coded};
+use super::requests::{Command, Commit, Poll, Settings, Subscription};
+use crate::confluent::error::{ILLEGAL_STATE, INVALID_BODY, WRONG_FORMAT, confluent_error};
 use crate::confluent::formats::{Format, dialect};
 use crate::confluent::json;
 use crate::read::{Position, ReadPosition, Reader, Wait, decoder};
@@ -16,6 +16,7 @@ use futures::FutureExt as _;
 use purlin_base::ordered::{CollectTree as _, SortDyn as _};
 use purlin_base::protocol::ErrorCode;
 use purlin_base::types::{NodeId, Offset};
+use purlin_client_core::consumer::AssignedPartition;
 use purlin_client_core::group::Assignee;
 use purlin_client_core::{ConsumerOptions, Error as ClientError, GroupOptions};
 use purlin_security::access::{Operation, Resource};
@@ -41,7 +42,7 @@ pub(super) struct Instance {
     failure: Option<Error>,
     positions: Positions,
     /// The index of the partition that the next poll reads first.
-    turn: usize,
+    next_partition_index: usize,
     /// The positions that the last poll moved, until the client commits them or polls again.
     unconfirmed: Vec<Commit>,
     /// Where the records of a poll begin, until its response is sent.
@@ -50,8 +51,8 @@ pub(super) struct Instance {
     committed: Vec<Commit>,
 }
 
-fn exclusive() -> Error {
-    coded(
+fn subscription_conflict_error() -> Error {
+    confluent_error(
         ILLEGAL_STATE,
         "an instance has a subscription or assignments; DELETE its subscription first",
     )
@@ -59,11 +60,11 @@ fn exclusive() -> Error {
 
 fn membership_error(error: ClientError) -> Error {
     match error.code() {
-        Some(ErrorCode::InvalidRegularExpression) => coded(INVALID_BODY, error.to_string()),
+        Some(ErrorCode::InvalidRegularExpression) => confluent_error(INVALID_BODY, error.to_string()),
         Some(ErrorCode::GroupIdNotFound | ErrorCode::GroupMaxSizeReached) => {
-            coded(ILLEGAL_STATE, error.to_string())
+            confluent_error(ILLEGAL_STATE, error.to_string())
         }
-        _ if matches!(error, ClientError::Settings(_)) => coded(ILLEGAL_STATE, error.to_string()),
+        _ if matches!(error, ClientError::Settings(_)) => confluent_error(ILLEGAL_STATE, error.to_string()),
         _ => error.into(),
     }
 }
@@ -84,7 +85,7 @@ impl Instance {
             member: None,
             failure: None,
             positions: Positions::default(),
-            turn: 0,
+            next_partition_index: 0,
             unconfirmed: Vec::new(),
             poll_starts: Vec::new(),
             committed: Vec::new(),
@@ -104,20 +105,20 @@ impl Instance {
         caller: &Caller,
         command: Command,
     ) -> Result<Response, Error> {
-        // An instance outlives the token that created it, and must not keep that one's rights.
+        // An instance outlives the token that created it, and must not keep that token's rights.
         if self.session.groups != caller.identity().groups {
             self.session = caller.session().await?;
         }
         match command {
             Command::Poll(poll) => return self.poll(caller, &poll).boxed().await,
-            Command::Probe(poll) => {
+            Command::HeadRecords(poll) => {
                 return self.check_accepted(&poll).map(|()| records::head(self.format()));
             }
             Command::Commit(commits) => return self.commit(caller, commits).await,
             Command::Committed(partitions) => {
-                let found =
+                let committed_offsets =
                     offsets::committed(&*caller.session().await?, &self.group, &partitions).await?;
-                return Ok(json(&json!({ "offsets": offsets::to_json(&found) })));
+                return Ok(json(&json!({ "offsets": offsets::to_json(&committed_offsets) })));
             }
             Command::Subscription => return Ok(json(&json!({ "topics": self.topics() }))),
             Command::Assignment => {
@@ -147,10 +148,10 @@ impl Instance {
         subscription: Subscription,
     ) -> Result<(), Error> {
         if self.subscription.is_none() && self.positions.read_positions().len() > 0 {
-            return Err(exclusive());
+            return Err(subscription_conflict_error());
         }
         for topic in &subscription.topics {
-            readable(caller, &(topic.as_str().into(), 0)).await?;
+            require_readable(caller, &(topic.as_str().into(), 0)).await?;
         }
         if self.subscription.as_ref() != Some(&subscription) {
             self.unsubscribe().await;
@@ -160,8 +161,8 @@ impl Instance {
     }
 
     async fn join(&mut self) -> Result<(), Error> {
-        let missing = self.subscription.as_ref().filter(|_| self.member.is_none()).cloned();
-        let Some(Subscription { topics, pattern }) = missing else { return Ok(()) };
+        let unjoined_subscription = self.subscription.as_ref().filter(|_| self.member.is_none()).cloned();
+        let Some(Subscription { topics, pattern }) = unjoined_subscription else { return Ok(()) };
         let consumer = ConsumerOptions { reset: self.settings.reset, ..Default::default() };
         let options = GroupOptions {
             group: self.group.clone(),
@@ -178,7 +179,7 @@ impl Instance {
     }
 
     async fn unsubscribe(&mut self) {
-        self.commit_quietly().await;
+        self.try_auto_commit().await;
         self.leave().await;
         let port = Arc::clone(&self.port);
         let session = Arc::clone(&self.session);
@@ -194,19 +195,19 @@ impl Instance {
     async fn assign(
         &mut self,
         caller: &Caller,
-        mut partitions: Vec<Partition>,
+        mut partitions: Vec<AssignedPartition>,
     ) -> Result<(), Error> {
         if self.subscription.is_some() {
-            return Err(exclusive());
+            return Err(subscription_conflict_error());
         }
         partitions.sort_dyn();
         partitions.dedup();
-        self.commit_quietly().await;
+        self.try_auto_commit().await;
         let committed = offsets::committed(&self.session, &self.group, &partitions).await?;
         let mut committed = committed.into_iter().peekable();
         let mut starts = Vec::new();
         for partition in partitions {
-            let topic_id = readable(caller, &partition).await?;
+            let topic_id = require_readable(caller, &partition).await?;
             let offset = committed
                 .next_if(|commit| commit.partition == partition)
                 .map_or(Offset::NONE, |commit| commit.offset);
@@ -215,7 +216,7 @@ impl Instance {
         }
         self.positions.assign(starts);
         if self.settings.reset.is_some() {
-            self.positions.complete(caller, self.settings.reset).await?;
+            self.positions.resolve_pending(caller, self.settings.reset).await?;
         }
         Ok(())
     }
@@ -238,18 +239,18 @@ impl Instance {
         caller: &Caller,
         commits: Option<Vec<Commit>>,
     ) -> Result<Response, Error> {
-        let is_all = commits.is_none();
+        let commits_all = commits.is_none();
         let host = caller.port().host();
         let mut commits = commits.unwrap_or_else(|| self.positions.current_commits(host));
-        let posted = if is_all { &mut [] } else { commits.as_mut_slice() };
+        let posted = if commits_all { &mut [] } else { commits.as_mut_slice() };
         for commit in posted {
-            commit.topic_id = readable(caller, &commit.partition).await?;
+            commit.topic_id = require_readable(caller, &commit.partition).await?;
             if self.positions.is_outdated(commit) {
                 let (topic, _) = &commit.partition;
                 let message = format!(
                     "nothing was committed, because '{topic}' was re-created; read records first"
                 );
-                return Err(coded(ILLEGAL_STATE, message));
+                return Err(confluent_error(ILLEGAL_STATE, message));
             }
         }
         // A client may list each record that it has processed.
@@ -258,21 +259,21 @@ impl Instance {
         let session = caller.session().await?;
         offsets::commit(host, &session, &self.group, &mut self.member, &commits).await?;
         let deleted = commits.extract_if(.., |commit| !offsets::is_current(host, commit)).last();
-        if let Some(Commit { partition: (topic, _), .. }) = deleted.filter(|_| !is_all) {
+        if let Some(Commit { partition: (topic, _), .. }) = deleted.filter(|_| !commits_all) {
             let message =
                 format!("'{topic}' was deleted meanwhile; any other topics were committed");
-            return Err(coded(ILLEGAL_STATE, message));
+            return Err(confluent_error(ILLEGAL_STATE, message));
         }
-        self.unconfirmed.retain(|open| {
-            let posted = commits.binary_search_by(|commit| commit.partition.cmp(&open.partition));
-            !is_all && !posted.is_ok_and(|at| commits[at].offset >= open.offset)
+        self.unconfirmed.retain(|pending| {
+            let posted = commits.binary_search_by(|commit| commit.partition.cmp(&pending.partition));
+            !commits_all && !posted.is_ok_and(|at| commits[at].offset >= pending.offset)
         });
         Ok(json(&offsets::to_json(&commits)))
     }
 
     async fn commit_automatically(&mut self) -> Result<(), Error> {
         let commits = self.positions.current_commits(self.port.host());
-        if self.settings.commits && commits != self.committed {
+        if self.settings.auto_commit && commits != self.committed {
             offsets::commit(
                 self.port.host(),
                 &self.session,
@@ -289,7 +290,7 @@ impl Instance {
 
     /// Commits automatically, and only logs a failure. As in Kafka's consumer, a failed automatic
     /// commit stops no reading, and is repeated later.
-    pub(super) async fn commit_quietly(&mut self) {
+    pub(super) async fn try_auto_commit(&mut self) {
         if let Ok(Err(error)) = timeout(AUTO_COMMIT_TIMEOUT, self.commit_automatically()).await {
             purlin_base::debug!(group = ?self.group, ?error, "an automatic commit failed");
         }
@@ -298,7 +299,7 @@ impl Instance {
     fn check_accepted(&self, poll: &Poll) -> Result<(), Error> {
         let format = self.format();
         if !poll.accepted.is_empty() && !poll.accepted.contains(&format) {
-            return Err(coded(
+            return Err(confluent_error(
                 WRONG_FORMAT,
                 format!("this instance serves {}", format.media_type()),
             ));
@@ -317,31 +318,31 @@ impl Instance {
         loop {
             self.failure.take().map_or(Ok(()), Err)?;
             self.join().await?;
-            self.positions.complete(caller, reset).await?;
-            self.commit_quietly().await;
+            self.positions.resolve_pending(caller, reset).await?;
+            self.try_auto_commit().await;
             let fetch_bytes = poll.bytes_max.min(RESPONSE_BYTES / 2);
             let mut reader = Reader::new(caller, &session, fetch_bytes, RESPONSE_BYTES);
-            reader.set_turn(self.turn);
+            reader.set_turn(self.next_partition_index);
             self.positions
                 .read_positions()
                 .for_each(|read_position| reader.add(read_position.clone()));
             // Pending offsets are not looked up by the reader, whose positions a failed or
             // abandoned poll discards. A second lookup of the latest offset would skip the records
             // in between.
-            let returned = self.positions.pending().complete_any(caller, reset).boxed();
+            let resolved_positions = self.positions.pending().resolve_any_pending(caller, reset).boxed();
             let first = tokio::select! {
                 biased;
                 error = caller.ended(&rights) => return Err(error),
                 () = self.rebalanced() => continue,
-                found = returned => {
-                    found?.read_positions().for_each(|read_position| self.positions.set(read_position.clone()));
+                resolved = resolved_positions => {
+                    resolved?.read_positions().for_each(|read_position| self.positions.set(read_position.clone()));
                     continue;
                 }
                 first = reader.peek(Wait::Until(until)) => first,
             };
             caller.check(&rights)?;
             if let Some(lost) = reader.lost().filter(|_| reset.is_some()) {
-                self.forget(caller, lost);
+                self.reset_lost_position(caller, lost);
                 continue;
             }
             let decoder = decoder(session.registry.clone()).standard(dialect(self.port.host()));
@@ -354,14 +355,14 @@ impl Instance {
                 .for_each(|read_position| self.positions.set(read_position.clone()));
             self.unconfirmed = self.positions.commits();
             self.unconfirmed.retain(|after| {
-                let known =
+                let index =
                     before.binary_search_by(|commit| commit.partition.cmp(&after.partition));
-                !known.is_ok_and(|at| before[at] == *after)
+                !index.is_ok_and(|at| before[at] == *after)
             });
             if !self.unconfirmed.is_empty() {
                 self.poll_starts = starts;
             }
-            self.turn = reader.turn();
+            self.next_partition_index = reader.turn();
             return Ok(response);
         }
     }
@@ -398,7 +399,7 @@ impl Instance {
     /// Resets a position that is gone, so that `auto.offset.reset` chooses the next one. If a
     /// subscribed topic was deleted or re-created, the partition is removed until the group assigns
     /// it again.
-    fn forget(&mut self, caller: &Caller, lost: &ReadPosition) {
+    fn reset_lost_position(&mut self, caller: &Caller, lost: &ReadPosition) {
         let is_same =
             caller.port().host().topic(&lost.topic).is_some_and(|topic| topic.id == lost.topic_id);
         if is_same || self.subscription.is_none() {

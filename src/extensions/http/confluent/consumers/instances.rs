@@ -7,7 +7,7 @@
 use super::instance::Instance;
 use super::records;
 use super::requests::{Command, Settings};
-use crate::confluent::error::{INSTANCE_EXISTS, INSTANCE_NOT_FOUND, coded};
+use crate::confluent::error::{INSTANCE_EXISTS, INSTANCE_NOT_FOUND, confluent_error};
 use crate::confluent::formats::Format;
 use crate::read::ReadPosition;
 use crate::{Call, Caller, Error, Port, Response, Session};
@@ -31,7 +31,7 @@ const IDLE_MAX: Duration = Duration::from_secs(300);
 
 /// How often an idle instance checks that this node still coordinates its group. Once the
 /// coordinator has moved, no request reaches an instance, and its successor needs its partitions.
-const COORDINATOR_CHECK: Duration = Duration::from_secs(3);
+const COORDINATOR_CHECK_INTERVAL: Duration = Duration::from_secs(3);
 
 /// How long a request waits for the response to the last poll to be delivered. After that, a commit
 /// leaves out that poll's records, and any other request undoes the poll.
@@ -42,7 +42,7 @@ const DELIVERY_WAIT: Duration = Duration::from_secs(5);
 const SUPERSEDED_PAUSE: Duration = Duration::from_millis(500);
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub(super) struct Key {
+pub(super) struct InstanceKey {
     pub(super) user: Principal,
     pub(super) group: String,
     pub(super) name: String,
@@ -67,39 +67,39 @@ struct Request {
 
 /// The request channel of each instance. An entry counts until its task closes the channel.
 #[derive(Default)]
-pub(super) struct Instances(Mutex<HashMap<Key, mpsc::Sender<Box<Request>>>>);
+pub(super) struct Instances(Mutex<HashMap<InstanceKey, mpsc::Sender<Box<Request>>>>);
 
 fn not_found() -> Error {
     let message = "the consumer instance was not found; instances end after five idle minutes or \
                    a failover, so create it again";
-    coded(INSTANCE_NOT_FOUND, message)
+    confluent_error(INSTANCE_NOT_FOUND, message)
 }
 
 impl Instances {
     pub(super) fn create(
         &self,
-        key: Key,
+        key: InstanceKey,
         port: &Arc<Port>,
         session: Arc<Session>,
         settings: Settings,
     ) -> Result<(), Error> {
-        let mut all = self.0.lock();
-        all.retain(|_, requests| !requests.is_closed());
-        if all.contains_key(&key) {
-            return Err(coded(INSTANCE_EXISTS, "the group has a consumer instance with this name"));
+        let mut instances = self.0.lock();
+        instances.retain(|_, requests| !requests.is_closed());
+        if instances.contains_key(&key) {
+            return Err(confluent_error(INSTANCE_EXISTS, "the group has a consumer instance with this name"));
         }
-        let own = all.keys().filter(|other| other.user == key.user).count();
-        if all.len() >= INSTANCES_MAX || own >= INSTANCES_PER_USER_MAX {
+        let user_count = instances.keys().filter(|other| other.user == key.user).count();
+        if instances.len() >= INSTANCES_MAX || user_count >= INSTANCES_PER_USER_MAX {
             return Err(Error::busy(format!(
-                "the group's coordinator has {} consumer instances, {own} of them yours; delete unused ones",
-                all.len()
+                "the group's coordinator has {} consumer instances, {user_count} of them yours; delete unused ones",
+                instances.len()
             )));
         }
         let (sender, requests) = mpsc::channel(QUEUED_REQUESTS_MAX);
         let instance = Instance::new(Arc::clone(port), session, key.group.clone(), settings);
-        all.insert(key, sender);
+        instances.insert(key, sender);
         let task =
-            Task { port: Arc::clone(port), instance, requests, newer: None, in_flight: None };
+            Task { port: Arc::clone(port), instance, requests, superseding_request: None, in_flight: None };
         drop(spawn::spawn("http-consumer", task.run().boxed()));
         Ok(())
     }
@@ -107,7 +107,7 @@ impl Instances {
     /// Passes a command to its instance, which serves requests one after the other.
     pub(super) async fn send_request(
         &self,
-        key: &Key,
+        key: &InstanceKey,
         call: &Call,
         command: Command,
     ) -> Result<Response, Error> {
@@ -135,7 +135,7 @@ impl Instances {
 
 /// The response to a poll, until its delivery to the client is confirmed.
 struct InFlight {
-    /// Where its records begin.
+    /// The positions at which the response's records begin.
     starts: Vec<ReadPosition>,
     delivered: oneshot::Receiver<()>,
 }
@@ -149,7 +149,7 @@ impl InFlight {
 }
 
 /// Resolves to `true` when the response in flight is delivered, and to `false` if that fails.
-async fn arrival(in_flight: &mut Option<InFlight>) -> bool {
+async fn wait_for_delivery(in_flight: &mut Option<InFlight>) -> bool {
     match in_flight {
         Some(response) => (&mut response.delivered).await.is_ok(),
         None => pending().await,
@@ -162,20 +162,20 @@ struct Task {
     instance: Instance,
     requests: mpsc::Receiver<Box<Request>>,
     /// The request that has ended a poll.
-    newer: Option<Box<Request>>,
+    superseding_request: Option<Box<Request>>,
     in_flight: Option<InFlight>,
 }
 
 impl Task {
     async fn run(mut self) {
-        let _leaves_first = self.port.delay_stop();
-        let mut last = None;
+        let _stop_delay = self.port.delay_stop();
+        let mut delete_result = None;
         while let Some(request) = self.next_request().await {
-            if self.in_flight.is_some() && !request.command.only_looks() {
-                match timeout(DELIVERY_WAIT, arrival(&mut self.in_flight)).await {
+            if self.in_flight.is_some() && !request.command.is_read_only() {
+                match timeout(DELIVERY_WAIT, wait_for_delivery(&mut self.in_flight)).await {
                     // A slow client may commit on a timer, and would get the same records for ever.
                     Err(_) if matches!(request.command, Command::Commit(_)) => {}
-                    arrived => self.settle(arrived == Ok(true)),
+                    delivery => self.finish_delivery(delivery == Ok(true)),
                 }
             }
             let Request { caller, command, reply } = *request;
@@ -186,7 +186,7 @@ impl Task {
                     _ = reply.send(Outcome::Served(served.boxed().await));
                 }
                 (Command::Delete, _) => {
-                    last = Some((reply, self.instance.serve(&caller, command).boxed().await));
+                    delete_result = Some((reply, self.instance.serve(&caller, command).boxed().await));
                     break;
                 }
                 _ => {
@@ -197,14 +197,14 @@ impl Task {
         }
         drop(self.requests);
         self.instance.leave().await;
-        if let Some((reply, result)) = last {
+        if let Some((reply, result)) = delete_result {
             _ = reply.send(Outcome::Served(result));
         }
     }
 
     /// Waits for the next request. Returns `None` when the instance is to end.
     async fn next_request(&mut self) -> Option<Box<Request>> {
-        if let Some(request) = self.newer.take() {
+        if let Some(request) = self.superseding_request.take() {
             return Some(request);
         }
         let idle_since = Instant::now();
@@ -212,9 +212,9 @@ impl Task {
             tokio::select! {
                 () = self.port.stopping() => return None,
                 Some(request) = self.requests.recv() => return Some(request),
-                is_delivered = arrival(&mut self.in_flight) => self.settle(is_delivered),
-                () = self.instance.rebalanced() => self.instance.commit_quietly().await,
-                () = sleep(COORDINATOR_CHECK) => {
+                is_delivered = wait_for_delivery(&mut self.in_flight) => self.finish_delivery(is_delivered),
+                () = self.instance.rebalanced() => self.instance.try_auto_commit().await,
+                () = sleep(COORDINATOR_CHECK_INTERVAL) => {
                     let coordinator = self.instance.coordinator().await;
                     let has_moved = coordinator.is_ok_and(|node| node != self.port.host().node_id());
                     if has_moved || idle_since.elapsed() >= IDLE_MAX {
@@ -226,7 +226,7 @@ impl Task {
     }
 
     /// Ends the wait for the response in flight, and undoes its poll unless it was delivered.
-    fn settle(&mut self, is_delivered: bool) {
+    fn finish_delivery(&mut self, is_delivered: bool) {
         if let Some(response) = self.in_flight.take().filter(|_| !is_delivered) {
             self.instance.undo_poll(response.starts);
         }
@@ -238,9 +238,9 @@ impl Task {
             // Records for a client that has left would be skipped.
             () = reply.closed() => return,
             // A proxy may hide that the client has left, so a newer request counts as evidence.
-            Some(newer) = self.requests.recv() => {
-                let by_poll = matches!(newer.command, Command::Poll(_));
-                self.newer = Some(newer);
+            Some(superseding_request) = self.requests.recv() => {
+                let by_poll = matches!(superseding_request.command, Command::Poll(_));
+                self.superseding_request = Some(superseding_request);
                 _ = reply.send(Outcome::Superseded { format: self.instance.format(), by_poll });
                 return;
             }

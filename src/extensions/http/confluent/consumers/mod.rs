@@ -14,15 +14,15 @@ mod requests;
 use super::json;
 use crate::coordinator::{COORDINATOR_WAIT, coordinator};
 use crate::{Call, Error, Response};
-use instances::{Instances, Key};
+use instances::{Instances, InstanceKey};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use purlin_security::access::{Operation, Resource};
 use requests::{Command, Settings};
 use serde_json::json;
 
-const SEGMENT: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.');
+const PATH_SEGMENT_ESCAPES: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.');
 
-/// Every route under `/consumers/G`.
+/// Serves every route under `/consumers/G`.
 pub(crate) async fn serve(call: Call) -> Result<Response, Error> {
     let caller = call.caller();
     let group = call.name(0);
@@ -35,7 +35,7 @@ pub(crate) async fn serve(call: Call) -> Result<Response, Error> {
         return call.forward(node, body).await;
     }
     let instances = call.port().state::<Instances>();
-    let key = |name: &str| Key {
+    let key = |name: &str| InstanceKey {
         user: caller.principal().clone(),
         group: group.into(),
         name: name.into(),
@@ -46,7 +46,7 @@ pub(crate) async fn serve(call: Call) -> Result<Response, Error> {
     }
     let (name, settings) = Settings::parse(&requests::object(&body)?)?;
     instances.create(key(&name), caller.port(), session, settings)?;
-    let [group, instance] = [group, &name].map(|text| utf8_percent_encode(text, SEGMENT));
+    let [group, instance] = [group, &name].map(|text| utf8_percent_encode(text, PATH_SEGMENT_ESCAPES));
     let uri = format!("{}/consumers/{group}/instances/{instance}", call.base_url());
     Ok(json(&json!({ "instance_id": name, "base_uri": uri })))
 }

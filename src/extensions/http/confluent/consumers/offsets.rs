@@ -1,12 +1,13 @@
 //! A group's committed offsets.
 
-use super::requests::{Commit, Partition};
-use crate::confluent::error::{ILLEGAL_STATE, coded};
+use super::requests::Commit;
+use crate::confluent::error::{ILLEGAL_STATE, confluent_error};
 use crate::{Error, Host, Session};
 use futures::FutureExt as _;
 use purlin_base::protocol::ErrorCode;
 use purlin_base::protocol::messages::offset_commit::OffsetCommitResponse;
 use purlin_base::types::{LeaderEpoch, TopicId};
+use purlin_client_core::consumer::AssignedPartition;
 use purlin_client_core::coordinator::Coordinator;
 use purlin_client_core::group::{Assignee, commit_request};
 use purlin_client_core::{Admin, requests};
@@ -20,8 +21,8 @@ use std::time::Duration;
 const COMMIT_BY_ID: RangeInclusive<i16> = 10..=10;
 
 /// The most attempts at a commit, which can race with the heartbeat that raises the member's epoch.
-const STALE_ATTEMPTS: usize = 20;
-const STALE_PAUSE: Duration = Duration::from_millis(100);
+const COMMIT_ATTEMPTS_MAX: usize = 20;
+const COMMIT_RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 /// Whether the offset's topic still exists.
 pub(super) fn is_current(host: &dyn Host, commit: &Commit) -> bool {
@@ -61,7 +62,7 @@ pub(super) async fn commit(
         let mut codes = topics.flat_map(|topic| &topic.partitions).map(|row| row.error_code);
         codes.find(|code| code.is_err()).unwrap_or(ErrorCode::None)
     };
-    for _ in 0..STALE_ATTEMPTS {
+    for _ in 0..COMMIT_ATTEMPTS_MAX {
         let identity = member.as_ref().map_or(Some(("".into(), -1)), Assignee::identity);
         if let Some(identity) = identity {
             (request.member_id, request.generation_id_or_member_epoch) = identity;
@@ -74,32 +75,32 @@ pub(super) async fn commit(
                 code => return Ok(requests::check(code, "the commit")?),
             }
         }
-        tokio::time::sleep(STALE_PAUSE).await;
+        tokio::time::sleep(COMMIT_RETRY_PAUSE).await;
     }
     let message = "nothing was committed, because this instance is not a current member of the \
                    group; subscribe, and read records first";
-    Err(coded(ILLEGAL_STATE, message))
+    Err(confluent_error(ILLEGAL_STATE, message))
 }
 
 /// The group's committed offsets in these partitions. Partitions without one are left out.
 pub(super) async fn committed(
     session: &Session,
     group: &str,
-    partitions: &[Partition],
+    partitions: &[AssignedPartition],
 ) -> Result<Vec<Commit>, Error> {
     let admin = Admin::new(Arc::clone(&session.cluster));
-    let mut all = requests::or_no_group(admin.committed(group).boxed().await)?;
-    let found = partitions.iter().filter_map(|partition @ (topic, index)| {
-        let found = all.remove(&(topic.to_string(), *index))?;
-        let metadata = found.metadata.unwrap_or_default();
+    let mut group_offsets = requests::or_no_group(admin.committed(group).boxed().await)?;
+    let commits = partitions.iter().filter_map(|partition @ (topic, index)| {
+        let committed_offset = group_offsets.remove(&(topic.to_string(), *index))?;
+        let metadata = committed_offset.metadata.unwrap_or_default();
         Some(Commit {
             topic_id: TopicId::ZERO,
             partition: partition.clone(),
-            offset: found.offset,
+            offset: committed_offset.offset,
             metadata,
         })
     });
-    Ok(found.collect())
+    Ok(commits.collect())
 }
 
 pub(super) fn to_json(commits: &[Commit]) -> Value {

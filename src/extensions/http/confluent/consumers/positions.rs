@@ -1,13 +1,14 @@
 //! The partitions of an instance, and its next offset in each.
 
 use super::offsets::is_current;
-use super::requests::{Commit, Partition};
-use crate::confluent::error::{ILLEGAL_STATE, coded};
+use super::requests::Commit;
+use crate::confluent::error::{ILLEGAL_STATE, confluent_error};
 use crate::read::{Position, ReadPosition, find_available_positions, find_positions, find_topic};
 use crate::{Caller, Error, Host};
 use purlin_base::ordered::CollectTree as _;
 use purlin_base::types::{Offset, TopicId};
 use purlin_client_core::StartAt;
+use purlin_client_core::consumer::AssignedPartition;
 use purlin_security::access::{Operation, Resource};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -23,15 +24,15 @@ const LOOKUP_INTERVAL: Duration = Duration::from_millis(200);
 pub(super) struct Positions {
     /// The position in each assigned partition. The offset is [`Offset::NONE`] where it is yet to
     /// be chosen.
-    read_positions: BTreeMap<Partition, ReadPosition>,
+    read_positions: BTreeMap<AssignedPartition, ReadPosition>,
     /// The id with which each topic was first assigned.
     first_ids: BTreeMap<Arc<str>, TopicId>,
 }
 
 /// The topic's id, if the partition exists and the caller may read it.
-pub(super) async fn readable(
+pub(super) async fn require_readable(
     caller: &Caller,
-    (topic, partition): &Partition,
+    (topic, partition): &AssignedPartition,
 ) -> Result<TopicId, Error> {
     caller.require(Operation::Read, Resource::topic(topic))?;
     find_topic(caller, topic, &[*partition]).await.map(|(id, _)| id)
@@ -76,7 +77,7 @@ impl Positions {
     pub(super) fn commits(&self) -> Vec<Commit> {
         let known =
             self.read_positions.iter().filter(|(_, read_position)| !read_position.at.is_pending());
-        let commit = |(partition, read_position): (&Partition, &ReadPosition)| Commit {
+        let commit = |(partition, read_position): (&AssignedPartition, &ReadPosition)| Commit {
             topic_id: read_position.topic_id,
             partition: partition.clone(),
             offset: read_position.at.offset,
@@ -107,15 +108,15 @@ impl Positions {
     pub(super) async fn seek(
         &mut self,
         caller: &Caller,
-        targets: Vec<(Partition, StartAt)>,
+        targets: Vec<(AssignedPartition, StartAt)>,
     ) -> Result<(), Error> {
         let mut lookups: BTreeMap<_, Vec<i32>> = BTreeMap::new();
         for (partition, start) in targets {
-            let topic_id = readable(caller, &partition).await?;
+            let topic_id = require_readable(caller, &partition).await?;
             let is_assigned = self.read_positions.contains_key(&partition);
             let (topic, index) = partition;
             if !is_assigned {
-                return Err(coded(
+                return Err(confluent_error(
                     ILLEGAL_STATE,
                     format!("{topic}-{index} is not assigned to this instance"),
                 ));
@@ -144,8 +145,8 @@ impl Positions {
         pending
     }
 
-    /// Repeats [`Self::complete`] until some partition has an offset.
-    pub(super) async fn complete_any(
+    /// Repeats [`Self::resolve_pending`] until some partition has an offset.
+    pub(super) async fn resolve_any_pending(
         mut self,
         caller: &Caller,
         reset: Option<StartAt>,
@@ -155,13 +156,13 @@ impl Positions {
         }
         while self.read_positions().all(|position| position.at.is_pending()) {
             sleep(LOOKUP_INTERVAL).await;
-            self.complete(caller, reset).await?;
+            self.resolve_pending(caller, reset).await?;
         }
         Ok(self)
     }
 
     /// Chooses the missing offsets by `auto.offset.reset`, in the partitions that are available.
-    pub(super) async fn complete(
+    pub(super) async fn resolve_pending(
         &mut self,
         caller: &Caller,
         reset: Option<StartAt>,
@@ -170,8 +171,8 @@ impl Positions {
         for (partition @ (topic, index), read_position) in &self.read_positions {
             if read_position.at.is_pending() {
                 let message = format!("{topic}-{index} has no committed offset; POST its position");
-                let start = reset.ok_or_else(|| coded(ILLEGAL_STATE, message))?;
-                let topic_id = readable(caller, partition).await?;
+                let start = reset.ok_or_else(|| confluent_error(ILLEGAL_STATE, message))?;
+                let topic_id = require_readable(caller, partition).await?;
                 lookups.entry((Arc::clone(topic), topic_id, start)).or_default().push(*index);
             }
         }

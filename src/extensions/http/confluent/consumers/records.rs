@@ -15,6 +15,7 @@ use std::io::Write as _;
 /// A response ends with the record that takes it beyond this.
 pub(super) const RESPONSE_BYTES: usize = 1024 * 1024;
 
+/// A response without records.
 pub(super) fn none(format: Format) -> Response {
     respond(StatusCode::OK, format.media_type(), "[]")
 }
@@ -55,7 +56,7 @@ pub(super) async fn list(
         next = reader.peek(Wait::No).await.unwrap_or_default();
     }
     out.push(b']');
-    Ok(respond(StatusCode::OK, format.media_type(), reader.charge(out)))
+    Ok(respond(StatusCode::OK, format.media_type(), reader.reserve_output(out)))
 }
 
 async fn write(

@@ -1,6 +1,6 @@
-//! What the requests to consumer instances ask for.
+//! Parses the requests to consumer instances.
 
-use crate::confluent::error::{ILLEGAL_STATE, INVALID_BODY, INVALID_CONFIG, coded};
+use crate::confluent::error::{ILLEGAL_STATE, INVALID_BODY, INVALID_CONFIG, confluent_error};
 use crate::confluent::formats::Format;
 use crate::{Call, Error};
 use bytes::Bytes;
@@ -8,6 +8,7 @@ use purlin_base::env::rng;
 use purlin_base::ordered::SortDyn as _;
 use purlin_base::types::{Offset, TopicId};
 use purlin_client_core::StartAt;
+use purlin_client_core::consumer::AssignedPartition;
 use serde_json::{Map, Value};
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,12 +22,9 @@ const TIMEOUT_MAX: Duration = Duration::from_secs(30);
 
 type Object = Map<String, Value>;
 
-/// A topic's name and a partition's number.
-pub(super) type Partition = (Arc<str>, i32);
-
 pub(super) async fn body(call: &Call) -> Result<Bytes, Error> {
     // Without its body, `POST offsets` would commit everything.
-    crate::length::refuse_stray_bytes(call).await?;
+    crate::length::reject_body_without_length(call).await?;
     Some(call.body().await?).filter(|body| body.len() <= BODY_BYTES_MAX).ok_or_else(|| {
         Error::too_large(format!("a consumer's request may have {BODY_BYTES_MAX} bytes"))
     })
@@ -47,7 +45,7 @@ pub(super) fn check_name(what: &str, name: &str) -> Result<(), Error> {
     if (1..=NAME_BYTES_MAX).contains(&name.len()) {
         return Ok(());
     }
-    Err(coded(INVALID_BODY, format!("{what} must be a string of 1 to {NAME_BYTES_MAX} bytes")))
+    Err(confluent_error(INVALID_BODY, format!("{what} must be a string of 1 to {NAME_BYTES_MAX} bytes")))
 }
 
 fn name<'a>(what: &str, value: &'a Value) -> Result<&'a str, Error> {
@@ -64,7 +62,7 @@ fn text(value: &Value) -> String {
 pub(super) struct Settings {
     pub(super) format: Format,
     pub(super) reset: Option<StartAt>,
-    pub(super) commits: bool,
+    pub(super) auto_commit: bool,
     pub(super) timeout: Duration,
 }
 
@@ -74,12 +72,12 @@ impl Settings {
         let mut instance = format!("rest-consumer-{}", TopicId(rng::id_bytes()));
         let reset = Some(StartAt::Latest);
         let timeout = Duration::from_secs(1);
-        let mut this = Self { format: Format::Binary, reset, commits: true, timeout };
+        let mut this = Self { format: Format::Binary, reset, auto_commit: true, timeout };
         for (key, value) in body {
             if matches!(key.as_str(), "name" | "id") {
                 name(key, value)?.clone_into(&mut instance);
             } else {
-                let invalid = |cause| coded(INVALID_CONFIG, format!("{key:.60} {cause}"));
+                let invalid = |cause| confluent_error(INVALID_CONFIG, format!("{key:.60} {cause}"));
                 this.set(key, &text(value)).map_err(invalid)?;
             }
         }
@@ -97,7 +95,7 @@ impl Settings {
             ("auto.offset.reset", "none") => self.reset = None,
             ("auto.offset.reset", _) => return Err("must be earliest, latest or none"),
             ("auto.commit.enable", _) => {
-                self.commits = value.parse().or(Err("must be true or false"))?
+                self.auto_commit = value.parse().or(Err("must be true or false"))?
             }
             ("consumer.request.timeout.ms", _) => {
                 let ms = value.parse().or(Err("must be a whole number from 0"))?;
@@ -138,7 +136,7 @@ pub(super) struct Poll {
 pub(super) struct Commit {
     /// The topic's id. It is zero until the instance has tied a posted offset to a topic.
     pub(super) topic_id: TopicId,
-    pub(super) partition: Partition,
+    pub(super) partition: AssignedPartition,
     /// The next offset to read.
     pub(super) offset: Offset,
     pub(super) metadata: String,
@@ -149,25 +147,25 @@ pub(super) enum Command {
     Subscribe(Subscription),
     Subscription,
     Unsubscribe,
-    Assign(Vec<Partition>),
+    Assign(Vec<AssignedPartition>),
     Assignment,
     Poll(Poll),
     /// `HEAD records`, which must not consume any records.
-    Probe(Poll),
+    HeadRecords(Poll),
     /// Commits these offsets, or with `None` the positions after all records that were returned.
     Commit(Option<Vec<Commit>>),
-    Committed(Vec<Partition>),
-    Seek(Vec<(Partition, StartAt)>),
+    Committed(Vec<AssignedPartition>),
+    Seek(Vec<(AssignedPartition, StartAt)>),
 }
 
 impl Command {
-    /// Whether it neither moves nor commits a position.
-    pub(super) fn only_looks(&self) -> bool {
-        matches!(self, Self::Subscription | Self::Assignment | Self::Committed(_) | Self::Probe(_))
+    /// Whether the command neither moves nor commits a position.
+    pub(super) fn is_read_only(&self) -> bool {
+        matches!(self, Self::Subscription | Self::Assignment | Self::Committed(_) | Self::HeadRecords(_))
     }
 
     pub(super) fn parse(call: &Call, body: &Object) -> Result<Self, Error> {
-        // What follows /consumers/G/instances/I/.
+        // The resource is the path after /consumers/G/instances/I/.
         let resource = call.uri().path().splitn(6, '/').nth(5).unwrap_or_default();
         let partitions =
             || list(body, "partitions")?.iter().map(partition).collect::<Result<Vec<_>, _>>();
@@ -184,7 +182,7 @@ impl Command {
             ("POST", "assignments") => Self::Assign(partitions()?),
             ("GET" | "HEAD", "assignments") => Self::Assignment,
             ("GET", "records") => Self::Poll(poll(call)?),
-            ("HEAD", "records") => Self::Probe(poll(call)?),
+            ("HEAD", "records") => Self::HeadRecords(poll(call)?),
             ("POST", "offsets") if body.is_empty() => Self::Commit(None),
             ("POST", "offsets") => Self::Commit(Some(
                 list(body, "offsets")?.iter().map(commit).collect::<Result<_, _>>()?,
@@ -201,20 +199,20 @@ impl Command {
 }
 
 fn list<'a>(body: &'a Object, key: &str) -> Result<&'a Vec<Value>, Error> {
-    let missing = || coded(INVALID_BODY, format!("the body needs a list named {key}"));
+    let missing = || confluent_error(INVALID_BODY, format!("the body needs a list named {key}"));
     body.get(key).and_then(Value::as_array).ok_or_else(missing)
 }
 
-fn number(row: &Value, key: &str, least: i64, most: i64) -> Result<i64, Error> {
-    let number = text(&row[key]).parse().ok().filter(|number| (least..=most).contains(number));
-    number.ok_or_else(|| coded(INVALID_BODY, format!("{key} must be a whole number from {least}")))
+fn number(row: &Value, key: &str, min: i64, max: i64) -> Result<i64, Error> {
+    let number = text(&row[key]).parse().ok().filter(|number| (min..=max).contains(number));
+    number.ok_or_else(|| confluent_error(INVALID_BODY, format!("{key} must be a whole number from {min}")))
 }
 
-fn partition(row: &Value) -> Result<Partition, Error> {
+fn partition(row: &Value) -> Result<AssignedPartition, Error> {
     Ok((name("topic", &row["topic"])?.into(), number(row, "partition", 0, i32::MAX.into())? as i32))
 }
 
-fn position(row: &Value) -> Result<(Partition, StartAt), Error> {
+fn position(row: &Value) -> Result<(AssignedPartition, StartAt), Error> {
     Ok((partition(row)?, StartAt::Offset(Offset(number(row, "offset", 0, i64::MAX)?))))
 }
 
@@ -223,7 +221,7 @@ fn commit(row: &Value) -> Result<Commit, Error> {
     let offset = Offset(number(row, "offset", -1, i64::MAX - 1)? + 1);
     let metadata = row["metadata"].as_str().unwrap_or_default().to_owned();
     if metadata.len() > METADATA_BYTES_MAX {
-        return Err(coded(INVALID_BODY, format!("metadata may have {METADATA_BYTES_MAX} bytes")));
+        return Err(confluent_error(INVALID_BODY, format!("metadata may have {METADATA_BYTES_MAX} bytes")));
     }
     Ok(Commit { topic_id: TopicId::ZERO, partition: partition(row)?, offset, metadata })
 }
@@ -241,7 +239,7 @@ fn subscribe(body: &Object) -> Result<Command, Error> {
     topics.dedup();
     match (topics.is_empty(), pattern.map(str::to_owned)) {
         (true, None) => Ok(Command::Unsubscribe),
-        (false, Some(_)) => Err(coded(ILLEGAL_STATE, "give topics or topic_pattern, not both")),
+        (false, Some(_)) => Err(confluent_error(ILLEGAL_STATE, "give topics or topic_pattern, not both")),
         (_, pattern) => Ok(Command::Subscribe(Subscription { topics, pattern })),
     }
 }

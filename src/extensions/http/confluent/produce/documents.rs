@@ -12,12 +12,12 @@ pub(super) struct Scanner {
 
 /// The next value is not an object, so the rest of the stream cannot be split.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct NoObject;
+pub(super) struct NotAnObject;
 
 impl Scanner {
     /// The length of the first object of `bytes`, with the white space before it. After `None`,
     /// call again with the same bytes and more.
-    pub(super) fn first_end(&mut self, bytes: &[u8]) -> Result<Option<usize>, NoObject> {
+    pub(super) fn first_object_end(&mut self, bytes: &[u8]) -> Result<Option<usize>, NotAnObject> {
         while let Some(byte) = bytes.get(self.scanned) {
             match byte {
                 _ if self.is_escaped => self.is_escaped = false,
@@ -27,7 +27,7 @@ impl Scanner {
                 b'{' => self.depth += 1,
                 b'}' if self.depth == 1 => return Ok(Some(std::mem::take(self).scanned + 1)),
                 b'}' if self.depth > 1 => self.depth -= 1,
-                _ if self.depth == 0 && !byte.is_ascii_whitespace() => return Err(NoObject),
+                _ if self.depth == 0 && !byte.is_ascii_whitespace() => return Err(NotAnObject),
                 _ => {}
             }
             self.scanned += 1;
@@ -36,7 +36,7 @@ impl Scanner {
     }
 
     /// Whether an object has begun and not ended.
-    pub(super) fn is_inside(&self) -> bool {
+    pub(super) fn is_inside_object(&self) -> bool {
         self.depth > 0
     }
 }
@@ -58,8 +58,8 @@ mod tests {
             let mut scanner = Scanner::default();
             let bytes = text.as_bytes();
             let end = (0..=bytes.len())
-                .find_map(|known| scanner.first_end(&bytes[..known]).expect(&text));
-            assert_eq!(Scanner::default().first_end(bytes), Ok(end), "{text}");
+                .find_map(|known| scanner.first_object_end(&bytes[..known]).expect(&text));
+            assert_eq!(Scanner::default().first_object_end(bytes), Ok(end), "{text}");
             let mut parsed = serde_json::Deserializer::from_str(&text).into_iter::<IgnoredAny>();
             if let Some(Ok(_)) = parsed.next() {
                 assert_eq!(end, Some(parsed.byte_offset()), "{text}");
@@ -67,6 +67,6 @@ mod tests {
             }
         }
         assert!(nested > 50, "{nested}");
-        assert_eq!(Scanner::default().first_end(b" [{}]"), Err(NoObject));
+        assert_eq!(Scanner::default().first_object_end(b" [{}]"), Err(NotAnObject));
     }
 }

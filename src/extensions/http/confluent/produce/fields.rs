@@ -58,7 +58,7 @@ impl<'a> Field<'a> {
     }
 
     /// Whether both fields name the same type and schema, so that one codec serves both.
-    pub(super) fn is_like(&self, other: &Self) -> bool {
+    pub(super) fn has_same_codec(&self, other: &Self) -> bool {
         (
             &self.kind,
             &self.subject,
@@ -83,11 +83,11 @@ impl<'a> Field<'a> {
         part: Part,
     ) -> Result<Codec, Error> {
         let kind = self.kind.as_deref().map(str::to_ascii_uppercase);
-        let ways = [self.schema_id.is_some(), self.schema_version.is_some(), self.schema.is_some()];
+        let schema_selectors = [self.schema_id.is_some(), self.schema_version.is_some(), self.schema.is_some()];
         let names_schema =
-            ways.contains(&true) || self.subject.is_some() || self.subject_name_strategy.is_some();
+            schema_selectors.contains(&true) || self.subject.is_some() || self.subject_name_strategy.is_some();
         let encoder = match kind.as_deref() {
-            _ if ways.iter().filter(|is_given| **is_given).count() > 1 => {
+            _ if schema_selectors.iter().filter(|is_given| **is_given).count() > 1 => {
                 return Err(Error::bad_request(
                     "give only one of schema_id, schema_version and schema",
                 ));
@@ -179,12 +179,12 @@ impl<'a> Field<'a> {
             let selector = self.schema_version.map_or(Selector::Latest, Selector::Number);
             return Ok(registry.version(subject, selector, false).await?);
         };
-        let mut found = registry.look_up(subject, source, false).await?;
-        if found.is_none() && self.schema.is_some() {
+        let mut registered = registry.look_up(subject, source, false).await?;
+        if registered.is_none() && self.schema.is_some() {
             registry.register(subject, source, false).await?;
-            found = registry.look_up(subject, source, false).await?;
+            registered = registry.look_up(subject, source, false).await?;
         }
-        found.ok_or_else(|| {
+        registered.ok_or_else(|| {
             Error::bad_request(format!("subject '{subject:.200}' does not have this schema"))
         })
     }

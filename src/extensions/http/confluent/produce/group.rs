@@ -22,6 +22,7 @@ const REPORT_BYTES: usize = 512;
 /// The most codecs that a group keeps for its later records.
 const CODECS_MAX: usize = 32;
 
+/// One record, as the client posted it.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Posted<'a> {
@@ -33,6 +34,7 @@ struct Posted<'a> {
     timestamp: Option<&'a RawValue>,
 }
 
+/// The reports on a group's records.
 pub(super) struct Reports {
     /// One line for each record.
     pub(super) text: Bytes,
@@ -41,27 +43,27 @@ pub(super) struct Reports {
 }
 
 /// What the report of a checked record will say, beside its position.
-struct Accepted {
+struct ReportFields {
     timestamp_ms: i64,
     /// The members `key` and `value`, each after a comma.
     fields: String,
 }
 
-struct Reader<'a> {
+struct RecordParser<'a> {
     target: &'a Target,
     registry: &'a Registry,
     dialect: Dialect,
-    /// The codecs so far. Failures are cached too, so that an outage of the registry is waited for
-    /// once.
+    /// The codecs that earlier records have used. Failures are cached too, so that an outage of the
+    /// registry is waited for once.
     codecs: Vec<(Part, Field<'a>, Result<Codec, Error>)>,
 }
 
-impl<'a> Reader<'a> {
-    async fn read(&mut self, json: &'a [u8]) -> Result<(ProducerRecord, Accepted), Error> {
+impl<'a> RecordParser<'a> {
+    async fn read(&mut self, json: &'a [u8]) -> Result<(ProducerRecord, ReportFields), Error> {
         let posted: Posted<'a> = object(json).map_err(Error::bad_request)?;
         let timestamp_ms = timestamp(posted.timestamp).map_err(Error::bad_request)?;
         let timestamp_ms = timestamp_ms.unwrap_or_else(|| SystemClock.now().0);
-        let mut accepted = Accepted { timestamp_ms, fields: String::new() };
+        let mut report_fields = ReportFields { timestamp_ms, fields: String::new() };
         let mut record = ProducerRecord {
             topic: self.target.rules().name.clone(),
             partition: posted.partition_id,
@@ -75,10 +77,10 @@ impl<'a> Reader<'a> {
             let encoded = self.encode(part, field, json.len()).await;
             let (bytes, description) = encoded.map_err(|error| error.at(part.name()))?;
             *part.pick(&mut record.key, &mut record.value) = bytes;
-            let _ = write!(accepted.fields, r#","{}":{description}"#, part.name());
+            let _ = write!(report_fields.fields, r#","{}":{description}"#, part.name());
         }
         self.target.check(&record).await?;
-        Ok((record, accepted))
+        Ok((record, report_fields))
     }
 
     async fn encode(
@@ -88,14 +90,14 @@ impl<'a> Reader<'a> {
         json_bytes: usize,
     ) -> Result<(Option<Bytes>, Value), Error> {
         let data = field.data();
-        let known =
-            self.codecs.iter().position(|(of, like, _)| *of == part && like.is_like(&field));
-        if known.is_none() {
+        let cached_index =
+            self.codecs.iter().position(|(cached_part, cached_field, _)| *cached_part == part && cached_field.has_same_codec(&field));
+        if cached_index.is_none() {
             let codec = field.codec(self.registry, &self.target.rules().name, part).await;
             self.codecs.truncate(CODECS_MAX - 1);
             self.codecs.push((part, field, codec));
         }
-        let (.., codec) = &self.codecs[known.unwrap_or(self.codecs.len() - 1)];
+        let (.., codec) = &self.codecs[cached_index.unwrap_or(self.codecs.len() - 1)];
         let codec = codec.as_ref().map_err(Error::clone)?;
         let mut bytes = None;
         let mut encode = |budget: &WorkBudget<'_>| {
@@ -127,7 +129,7 @@ pub(super) async fn write(
     let mut records = Records::new(objects.first().cloned().unwrap_or_default());
     let bytes = objects.iter().map(|json| json.len() + REPORT_BYTES).sum();
     records.reserve(target.memory(), objects.len(), bytes).await?;
-    let mut reader = Reader {
+    let mut parser = RecordParser {
         target: &target,
         registry: &session.registry,
         dialect: dialect(call.host()),
@@ -136,8 +138,8 @@ pub(super) async fn write(
     let mut results = Vec::with_capacity(objects.len());
     for json in objects {
         tokio::task::consume_budget().await;
-        let read = reader.read(json).await;
-        match read.and_then(|(record, accepted)| records.push(record).map(|()| accepted)) {
+        let read = parser.read(json).await;
+        match read.and_then(|(record, report_fields)| records.push(record).map(|()| report_fields)) {
             Err(error) if matches!(scope, Scope::Request(_)) => {
                 return Err(error.at(&format!("record {}", results.len() + 1)));
             }
@@ -154,7 +156,7 @@ pub(super) async fn write(
     let mut failure = None;
     for result in results {
         let mut outcome = || outcomes.next().expect("invariant: each record has an outcome");
-        match result.and_then(|accepted| report(&head, &accepted, outcome())) {
+        match result.and_then(|report_fields| report(&head, &report_fields, outcome())) {
             Ok(line) => text.push_str(&line),
             Err(error) => {
                 text.push_str(&failure_report(&error));
@@ -167,16 +169,16 @@ pub(super) async fn write(
 
 fn report(
     head: &str,
-    accepted: &Accepted,
+    report_fields: &ReportFields,
     Outcome { partition, result }: Outcome,
 ) -> Result<String, Error> {
     let stored = result.map_err(|error| Error::clone(&error))?;
-    let ms = stored.append_time.map_or(accepted.timestamp_ms, |time| time.0);
+    let ms = stored.append_time.map_or(report_fields.timestamp_ms, |time| time.0);
     let time = Value::from(
         jiff::Timestamp::from_millisecond(ms).ok().map(|timestamp| timestamp.to_string()),
     );
     let offset = stored.offset;
-    let fields = &accepted.fields;
+    let fields = &report_fields.fields;
     Ok(format!(
         r#"{head},"partition_id":{partition},"offset":{offset},"timestamp":{time}{fields}}}"#
     ) + "\r\n")

@@ -33,6 +33,7 @@ struct Body<'a> {
     records: &'a RawValue,
 }
 
+/// One record, as the client posted it.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Posted<'a> {
@@ -45,7 +46,7 @@ struct Posted<'a> {
 }
 
 fn invalid(cause: impl Into<String>) -> Error {
-    error::coded(error::INVALID_BODY, cause)
+    error::confluent_error(error::INVALID_BODY, cause)
 }
 
 fn at_record(error: Error, index: usize) -> Error {
@@ -53,20 +54,20 @@ fn at_record(error: Error, index: usize) -> Error {
 }
 
 fn format_of(call: &Call) -> Result<Format, Error> {
-    let given = call.header("content-type").unwrap_or(MEDIA_TYPE);
-    let bare = given.split(';').next().unwrap_or_default().trim();
-    let general =
+    let content_type = call.header("content-type").unwrap_or(MEDIA_TYPE);
+    let essence = content_type.split(';').next().unwrap_or_default().trim();
+    let generic_types =
         [MEDIA_TYPE, "application/vnd.kafka+json", "application/json", "application/octet-stream"];
     let binary = || {
-        general
+        generic_types
             .iter()
-            .any(|media_type| media_type.eq_ignore_ascii_case(bare))
+            .any(|media_type| media_type.eq_ignore_ascii_case(essence))
             .then_some(Format::Binary)
     };
-    Format::from_media_type(given).or_else(binary).ok_or_else(|| {
+    Format::from_media_type(content_type).or_else(binary).ok_or_else(|| {
         let message = "Content-Type must be application/vnd.kafka.FORMAT.v2+json, with json, binary, \
                        avro, protobuf or jsonschema";
-        error::coded(StatusCode::UNSUPPORTED_MEDIA_TYPE.as_u16().into(), message)
+        error::confluent_error(StatusCode::UNSUPPORTED_MEDIA_TYPE.as_u16().into(), message)
     })
 }
 
@@ -94,8 +95,8 @@ async fn encoder(
     }
 }
 
-/// What the records of one request share.
-struct Shape<'a> {
+/// Parses the records of one request, with the settings that they share.
+struct RecordParser<'a> {
     target: &'a Target,
     dialect: Dialect,
     partition: Option<i32>,
@@ -103,7 +104,7 @@ struct Shape<'a> {
     value: Option<Encoder>,
 }
 
-impl Shape<'_> {
+impl RecordParser<'_> {
     fn record(&self, json: &RawValue, budget: &WorkBudget<'_>) -> Result<ProducerRecord, Error> {
         let posted: Posted<'_> = object(json.get().as_bytes()).map_err(invalid)?;
         let encode = |part: Part| {
@@ -111,10 +112,10 @@ impl Shape<'_> {
             let name = part.name();
             let encoder = part.pick(&self.key, &self.value).as_ref().ok_or_else(|| {
                 let code = part.pick(error::KEY_SCHEMA_MISSING, error::VALUE_SCHEMA_MISSING);
-                error::coded(code, format!("a {name} needs {name}_schema or {name}_schema_id"))
+                error::confluent_error(code, format!("a {name} needs {name}_schema or {name}_schema_id"))
             })?;
-            let unfit = |cause| error::coded(error::CONVERSION_FAILED, format!("{name}: {cause}"));
-            encoder.encode(json.get(), self.dialect, budget).map_err(unfit)
+            let format_error = |cause| error::confluent_error(error::CONVERSION_FAILED, format!("{name}: {cause}"));
+            encoder.encode(json.get(), self.dialect, budget).map_err(format_error)
         };
         Ok(ProducerRecord {
             topic: self.target.rules().name.clone(),
@@ -153,8 +154,8 @@ pub(crate) async fn post(call: Call) -> Result<Response, Error> {
         partition.map_err(|_| Error::not_found("a partition is a number").confluent(40402))?;
     let bytes = call.body().await?;
     if let Some(key) = &mut key {
-        key.cover("partition", call.name(1).as_bytes());
-        key.cover(format.name(), &bytes);
+        key.add_to_digest("partition", call.name(1).as_bytes());
+        key.add_to_digest(format.name(), &bytes);
     }
     let json = without_bom(&bytes);
     let body: Body<'_> =
@@ -169,20 +170,20 @@ pub(crate) async fn post(call: Call) -> Result<Response, Error> {
     }
     let mut records = Records::new(bytes.clone());
     records.reserve(target.memory(), count, list.len()).await?;
-    let shape = Shape {
+    let parser = RecordParser {
         target: &target,
         dialect: dialect(call.host()),
         partition,
         key: encoder(&call, format, &body, Part::Key).await?,
         value: encoder(&call, format, &body, Part::Value).await?,
     };
-    shape.read(list, &mut records).await?;
-    let ids = shape.schema_ids();
+    parser.read(list, &mut records).await?;
+    let ids = parser.schema_ids();
     let reservation = records.reservation();
     let outcomes = target.write(records, key).await;
     let outcomes =
         outcomes.map_err(|Fault { record, error }| record.into_iter().fold(error, at_record))?;
-    let failure = Outcome::worst(&outcomes);
+    let failure = Outcome::decisive_error(&outcomes);
     let text = reservation.attach(render(&outcomes, ids, failure));
     Ok(match failure {
         None => respond(StatusCode::OK, MEDIA_TYPE, text),

@@ -1,12 +1,12 @@
 //! `POST /v3/clusters/C/topics/T/records`: JSON objects one after the other, and a report for each.
 //!
 //! A chunked request is a stream: it gets 200 first, and its objects are written in groups as they
-//! arrive. Any other is one group, and gets the status of its first failed record. So does a
-//! chunked one that ends promptly, because many libraries send every body in chunks.
+//! arrive. Any other request is one group, and gets the status of its first failed record. So does
+//! a chunked one that ends promptly, because many libraries send every body in chunks.
 
 use super::documents::Scanner;
 use super::group::{self, Reports, Scope};
-use crate::memory::Charge;
+use crate::memory::BodyReservation;
 use crate::produce::{Key, Target};
 use crate::{BODY_BYTES_MAX, BodyStream, Call, Error, Response, json, streamed};
 use bytes::{Bytes, BytesMut};
@@ -19,7 +19,7 @@ use tokio::time::{Instant, timeout};
 const GROUP_MAX: usize = 10_000;
 
 /// How many bytes a stream reads ahead to fill one group.
-const GATHERED_BYTES_MAX: usize = 256 * 1024;
+const READ_AHEAD_BYTES_MAX: usize = 256 * 1024;
 
 /// Smaller buffers reserve no memory, because each connection has already reserved enough for them.
 const UNRESERVED_BYTES_MAX: usize = 16 * 1024;
@@ -28,7 +28,7 @@ const UNRESERVED_BYTES_MAX: usize = 16 * 1024;
 const OBJECT_TIME_MAX: Duration = Duration::from_secs(60);
 
 /// How long a chunked request may take to end, before it counts as a stream.
-const OPENING_MAX: Duration = Duration::from_millis(500);
+const STREAM_DETECTION_WAIT: Duration = Duration::from_millis(500);
 
 fn malformed() -> Error {
     Error::bad_request(
@@ -45,7 +45,7 @@ pub(crate) async fn post(call: Call) -> Result<Response, Error> {
     }
     let body = call.body().await?;
     if let Some(key) = &mut key {
-        key.cover("v3", &body);
+        key.add_to_digest("v3", &body);
     }
     let too_many = || Error::too_large(format!("a request may have {GROUP_MAX} records"));
     let objects = split(body)?.ok_or_else(too_many)?;
@@ -59,7 +59,7 @@ fn split(mut rest: Bytes) -> Result<Option<Vec<Bytes>>, Error> {
         if objects.len() == GROUP_MAX {
             return Ok(None);
         }
-        let end = Scanner::default().first_end(&rest).ok().flatten().ok_or_else(malformed)?;
+        let end = Scanner::default().first_object_end(&rest).ok().flatten().ok_or_else(malformed)?;
         objects.push(rest.split_to(end));
     }
     Ok(Some(objects))
@@ -81,7 +81,7 @@ struct Upload {
     buffer: BytesMut,
     scanner: Scanner,
     /// The reservation for the buffer.
-    charge: Charge,
+    reservation: BodyReservation,
 }
 
 impl Upload {
@@ -89,12 +89,12 @@ impl Upload {
         let body = call.body_stream()?;
         let buffer = BytesMut::new();
         let scanner = Scanner::default();
-        let mut upload = Self { call, body, end: None, buffer, scanner, charge: Charge::default() };
+        let mut upload = Self { call, body, end: None, buffer, scanner, reservation: BodyReservation::default() };
         if upload.call.header("expect").is_some() {
             // A final status in place of `100 Continue` would tell the client not to upload.
             upload.receive(Instant::now() + OBJECT_TIME_MAX).await?;
         }
-        if timeout(OPENING_MAX, upload.read_opening()).await.unwrap_or(Ok(false))? {
+        if timeout(STREAM_DETECTION_WAIT, upload.try_read_whole_body()).await.unwrap_or(Ok(false))? {
             let body = upload.buffer.split().freeze();
             if let Some(objects) = split(body.clone())? {
                 let scope = Scope::Request(None);
@@ -114,7 +114,7 @@ impl Upload {
 
     /// Reads until the body ends or exceeds the size limit. Returns whether the buffer has the
     /// whole body. Cancelling it loses nothing.
-    async fn read_opening(&mut self) -> Result<bool, Error> {
+    async fn try_read_whole_body(&mut self) -> Result<bool, Error> {
         while self.buffer.len() <= BODY_BYTES_MAX {
             if let Some(end) = &self.end {
                 return end.clone().map(|()| true);
@@ -136,7 +136,7 @@ impl Upload {
         tokio::select! {
             biased;
             error = caller.ended(&[]) => return Err(error),
-            () = Target::pace(caller) => {}
+            () = Target::wait_for_quota(caller) => {}
         }
         let written = async {
             group::write(&self.call, Target::open(caller, topic).await?, &objects, Scope::Stream)
@@ -147,8 +147,8 @@ impl Upload {
             Err(error) => group::failure_report(&error).repeat(objects.len()).into(),
         };
         // A copy frees the written objects' memory, before the client is waited for.
-        if self.buffer.len() <= GATHERED_BYTES_MAX {
-            (self.buffer, self.charge) = (BytesMut::from(&*self.buffer), Charge::default());
+        if self.buffer.len() <= READ_AHEAD_BYTES_MAX {
+            (self.buffer, self.reservation) = (BytesMut::from(&*self.buffer), BodyReservation::default());
         }
         Ok(Some(text))
     }
@@ -157,18 +157,18 @@ impl Upload {
         let mut objects = Vec::new();
         let mut deadline = Instant::now() + OBJECT_TIME_MAX;
         while objects.len() < GROUP_MAX {
-            match (self.scanner.first_end(&self.buffer), &self.end) {
+            match (self.scanner.first_object_end(&self.buffer), &self.end) {
                 (Ok(Some(end)), _) => objects.push(self.buffer.split_to(end).freeze()),
                 _ if !objects.is_empty() => break,
-                (Ok(None), None) if self.scanner.is_inside() => self.receive(deadline).await?,
+                (Ok(None), None) if self.scanner.is_inside_object() => self.receive(deadline).await?,
                 (Ok(None), None) => {
                     // White space between objects is not kept.
-                    (self.buffer, self.scanner, self.charge) = Default::default();
+                    (self.buffer, self.scanner, self.reservation) = Default::default();
                     self.receive(deadline).await?;
                     deadline = Instant::now() + OBJECT_TIME_MAX;
                 }
                 (Ok(None), Some(Err(error))) => return Err(error.clone()),
-                (Ok(None), Some(Ok(()))) if !self.scanner.is_inside() => break,
+                (Ok(None), Some(Ok(()))) if !self.scanner.is_inside_object() => break,
                 _ => return Err(malformed()),
             }
         }
@@ -182,7 +182,7 @@ impl Upload {
         }
         let rights = [(Operation::Write, Resource::topic(self.call.name(1)))];
         let mut next = tokio::select! {
-            chunk = self.body.chunk_by(deadline, &self.charge) => Some(chunk),
+            chunk = self.body.chunk_before(deadline, &self.reservation) => Some(chunk),
             error = self.call.caller().ended(&rights) => return Err(error),
         };
         while let Some(chunk) = next.take() {
@@ -190,7 +190,7 @@ impl Upload {
                 Ok(Some(chunk)) => self.buffer.extend_from_slice(&chunk),
                 last => self.end = Some(last.map(drop)),
             }
-            if self.end.is_none() && self.buffer.len() < GATHERED_BYTES_MAX {
+            if self.end.is_none() && self.buffer.len() < READ_AHEAD_BYTES_MAX {
                 next = self.body.chunk().now_or_never();
             }
         }
@@ -198,7 +198,7 @@ impl Upload {
             // The records are in memory a second time, in their batches.
             let bytes = 2 * self.buffer.len();
             let bytes_max = 2 * BODY_BYTES_MAX;
-            self.call.port().memory().grow(&mut self.charge, bytes, bytes_max, deadline).await?;
+            self.call.port().memory().grow(&mut self.reservation, bytes, bytes_max, deadline).await?;
         }
         Ok(())
     }
