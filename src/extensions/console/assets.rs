@@ -46,7 +46,7 @@ const ASSETS: &[(&str, &[u8])] = assets![
 ];
 
 /// Only this origin's files load, and with Trusted Types no string can become markup or script.
-const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; \
+const CSP_HEADER_VALUE: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; \
     connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'; \
     require-trusted-types-for 'script'; trusted-types 'none'";
 
@@ -63,21 +63,21 @@ pub(super) async fn serve(uri: Uri, request: HeaderMap) -> Response {
         _ => "text/plain; charset=utf-8",
     };
     let tag = format!("\"{:08x}\"", crc32c::crc32c(bytes));
-    let mut response = if request.get(header::IF_NONE_MATCH).is_some_and(|held| *held == *tag) {
+    let mut response = if request.get(header::IF_NONE_MATCH).is_some_and(|client_tag| *client_tag == *tag) {
         (StatusCode::NOT_MODIFIED, [(header::ETAG, tag)]).into_response()
     } else {
         ([(header::CONTENT_TYPE, content_type)], [(header::ETAG, tag)], *bytes).into_response()
     };
-    // Revalidated at each load, so that an upgrade never mixes two releases.
-    protect(response.headers_mut(), "no-cache");
+    // Assets are revalidated at each load, so that an upgrade never mixes two releases.
+    add_security_headers(response.headers_mut(), "no-cache");
     response
 }
 
 /// Adds the headers that every response of the console has.
-pub(super) fn protect(headers: &mut HeaderMap, cache_control: &'static str) {
+pub(super) fn add_security_headers(headers: &mut HeaderMap, cache_control: &'static str) {
     for (name, value) in [
         (header::CACHE_CONTROL, cache_control),
-        (header::CONTENT_SECURITY_POLICY, POLICY),
+        (header::CONTENT_SECURITY_POLICY, CSP_HEADER_VALUE),
         (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
         (header::REFERRER_POLICY, "no-referrer"),
         (HeaderName::from_static("cross-origin-resource-policy"), "same-origin"),

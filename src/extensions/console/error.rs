@@ -3,7 +3,7 @@
 use crate::limits::console::{REQUEST_MS_MAX, SEARCHES_MAX};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
-use purlin_http::Error as Shown;
+use purlin_http::Error as HttpError;
 use purlin_records::{jq, schema_client as schemas};
 
 #[derive(Debug, Clone, thiserror::Error)]
@@ -35,14 +35,14 @@ pub(super) enum Error {
 }
 
 impl Error {
-    fn shown(&self) -> Shown {
+    fn to_http_error(&self) -> HttpError {
         let message = self.to_string();
         let forbidden =
-            |code, message, next| Shown::new(StatusCode::FORBIDDEN, code, message, next);
+            |code, message, advice| HttpError::new(StatusCode::FORBIDDEN, code, message, advice);
         match self {
-            Self::BadRequest(_) => Shown::bad_request(message)
-                .next("Correct the request; docs/reference/CONSOLE_API.md lists the parameters."),
-            Self::Forbidden(_) => Shown::forbidden(message),
+            Self::BadRequest(_) => HttpError::bad_request(message)
+                .with_advice("Correct the request; docs/reference/CONSOLE_API.md lists the parameters."),
+            Self::Forbidden(_) => HttpError::forbidden(message),
             Self::RecordsHidden(_) => forbidden(
                 "records_hidden",
                 message,
@@ -58,23 +58,23 @@ impl Error {
             Self::CrossSite(_) => {
                 forbidden("cross_site", message, "Open the console at the node's own address.")
             }
-            Self::Conflict(_) => Shown::conflict(message),
-            Self::Busy => Shown::busy(message),
-            Self::OutcomeUnknown(_) => Shown::outcome_unknown(message),
-            Self::NotFound(_) => Shown::not_found(message),
-            Self::Unavailable(_) | Self::Timeout => Shown::unavailable(message),
-            Self::Internal => Shown::internal(message),
+            Self::Conflict(_) => HttpError::conflict(message),
+            Self::Busy => HttpError::busy(message),
+            Self::OutcomeUnknown(_) => HttpError::outcome_unknown(message),
+            Self::NotFound(_) => HttpError::not_found(message),
+            Self::Unavailable(_) | Self::Timeout => HttpError::unavailable(message),
+            Self::Internal => HttpError::internal(message),
         }
     }
 
     pub(super) fn to_json(&self) -> serde_json::Value {
-        self.shown().to_json()
+        self.to_http_error().to_json()
     }
 }
 
 impl IntoResponse for Error {
     fn into_response(self) -> Response {
-        self.shown().into_response()
+        self.to_http_error().into_response()
     }
 }
 
@@ -103,7 +103,7 @@ impl From<schemas::Error> for Error {
 impl From<purlin_client_core::Error> for Error {
     fn from(error: purlin_client_core::Error) -> Self {
         let message = error.to_string();
-        match Shown::from(error).status() {
+        match HttpError::from(error).status() {
             StatusCode::NOT_FOUND => Self::NotFound(message),
             StatusCode::FORBIDDEN => Self::Forbidden(message),
             _ => Self::Unavailable(message),

@@ -10,7 +10,7 @@ use std::net::IpAddr;
 const FORWARDED: [&str; 4] = ["forwarded", "x-forwarded-for", "x-forwarded-host", "x-real-ip"];
 
 /// Why a request does not count as local, if it does not.
-pub(super) fn why_not_local(peer: IpAddr, headers: &HeaderMap) -> Option<&'static str> {
+pub(super) fn non_local_reason(peer: IpAddr, headers: &HeaderMap) -> Option<&'static str> {
     if !peer.to_canonical().is_loopback() {
         return Some("this request came from another address");
     }
@@ -40,7 +40,7 @@ mod tests {
         for (name, value) in headers {
             map.append(*name, value.parse().expect("a header value"));
         }
-        why_not_local(peer.parse().expect("an address"), &map).is_none()
+        non_local_reason(peer.parse().expect("an address"), &map).is_none()
     }
 
     #[test]

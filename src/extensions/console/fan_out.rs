@@ -66,7 +66,7 @@ pub(super) struct NodeDisk {
 }
 
 #[derive(Default)]
-pub(super) struct Disks {
+pub(super) struct DiskUsage {
     pub(super) nodes: BTreeMap<NodeId, NodeDisk>,
     /// The size of each partition's largest replica.
     pub(super) partitions: ByPartition<i64>,
@@ -74,12 +74,12 @@ pub(super) struct Disks {
     pub(super) tiers: ByPartition<TierUsage>,
 }
 
-pub(super) async fn disks(cluster: &Cluster) -> Disks {
+pub(super) async fn disks(cluster: &Cluster) -> DiskUsage {
     let mut request = DescribeLogDirsRequest { topics: None, ..Default::default() };
     request.unknown_tagged_fields.push(TIER_USAGE_TAG, Default::default());
     let nodes: Vec<NodeId> = cluster.snapshot().brokers.into_keys().collect();
     let responses = join_all(nodes.iter().map(|node| send_request(cluster, *node, &request))).await;
-    let mut disks = Disks::default();
+    let mut disks = DiskUsage::default();
     for (node, response) in nodes.into_iter().zip(responses) {
         for directory in response.iter().flat_map(|response| &response.results) {
             let disk = disks.nodes.entry(node).or_default();
@@ -87,14 +87,14 @@ pub(super) async fn disks(cluster: &Cluster) -> Disks {
             disk.free_bytes = Some(directory.usable_bytes).filter(|bytes| *bytes >= 0);
             for topic in &directory.topics {
                 let sizes = disks.partitions.topic_mut(&topic.name);
-                for one in &topic.partitions {
-                    disk.log_bytes += one.partition_size;
-                    let size = sizes.entry(one.partition_index.0).or_default();
-                    *size = one.partition_size.max(*size);
-                    let usage = one.unknown_tagged_fields.get(TIER_USAGE_TAG);
+                for partition_result in &topic.partitions {
+                    disk.log_bytes += partition_result.partition_size;
+                    let size = sizes.entry(partition_result.partition_index.0).or_default();
+                    *size = partition_result.partition_size.max(*size);
+                    let usage = partition_result.unknown_tagged_fields.get(TIER_USAGE_TAG);
                     if let Some(usage) = usage.and_then(|bytes| TierUsage::decode(bytes)) {
                         let tiers = disks.tiers.topic_mut(&topic.name);
-                        tiers.entry(one.partition_index.0).or_default().merge(usage);
+                        tiers.entry(partition_result.partition_index.0).or_default().merge(usage);
                     }
                 }
             }
@@ -145,16 +145,16 @@ pub(super) async fn bounds(
             calls.push(async move { (bound, send_request(cluster, node, &request).await) });
         }
     }
-    let mut found = ByPartition::<Bounds>::default();
+    let mut bounds_by_partition = ByPartition::<Bounds>::default();
     for (bound, response) in join_all(calls).await {
         for topic in response.iter().flat_map(|response| &response.topics) {
-            let partitions = found.topic_mut(&topic.name);
-            for one in topic.partitions.iter().filter(|one| one.error_code.is_ok()) {
-                let bounds = partitions.entry(one.partition_index.0).or_default();
+            let partitions = bounds_by_partition.topic_mut(&topic.name);
+            for partition_result in topic.partitions.iter().filter(|partition_result| partition_result.error_code.is_ok()) {
+                let bounds = partitions.entry(partition_result.partition_index.0).or_default();
                 let side = if bound == Bound::Start { &mut bounds.start } else { &mut bounds.end };
-                *side = Some(one.offset.0);
+                *side = Some(partition_result.offset.0);
             }
         }
     }
-    found
+    bounds_by_partition
 }

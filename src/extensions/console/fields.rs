@@ -84,8 +84,8 @@ impl<'a> Fields<'a> {
     }
 
     /// A partition's number, or a count of partitions.
-    pub(super) fn int(self, name: &str, least: i32) -> Result<Option<i32>, Error> {
-        Ok(self.number(name, least.into()..=i32::MAX.into())?.map(|number| number as i32))
+    pub(super) fn int(self, name: &str, min: i32) -> Result<Option<i32>, Error> {
+        Ok(self.number(name, min.into()..=i32::MAX.into())?.map(|number| number as i32))
     }
 
     /// An offset or a time.

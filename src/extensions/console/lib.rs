@@ -47,6 +47,6 @@ pub fn routes(host: Arc<dyn Host>, shutdown: Shutdown) -> Router {
 
 async fn serve_api(State(worker): State<Arc<Worker>>, request: Request) -> Response {
     let mut response = worker.call(request).await.into_response();
-    assets::protect(response.headers_mut(), "no-store");
+    assets::add_security_headers(response.headers_mut(), "no-store");
     response
 }

@@ -18,7 +18,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// How often a long request checks that its user still exists.
-const RECHECK: Duration = Duration::from_millis(250);
+const RECHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The ACLs for one caller, at the address of its browser.
 pub(super) struct Permissions {
@@ -58,7 +58,7 @@ impl Permissions {
             Alter, AlterConfigs, Create, Delete, Describe, DescribeConfigs, Read, Write,
         };
         let all = [Read, Write, Create, Delete, Alter, Describe, DescribeConfigs, AlterConfigs];
-        all.into_iter().filter(|one| self.allows(*one, resource)).map(Operation::name).collect()
+        all.into_iter().filter(|operation| self.allows(*operation, resource)).map(Operation::name).collect()
     }
 
     pub(super) fn is_super_user(&self, principal: &Principal) -> bool {
@@ -70,7 +70,7 @@ impl Permissions {
         audit::attempted(&self.session, None, &format!("console {action}"), subject, outcome);
     }
 
-    pub(super) fn see_topic(&self, name: &str) -> bool {
+    pub(super) fn can_see_topic(&self, name: &str) -> bool {
         self.allows(Operation::Describe, Resource::topic(name))
     }
 
@@ -90,12 +90,12 @@ impl Permissions {
 }
 
 /// Resolves when the caller's user, who exists in `since`, has been deleted.
-pub(super) async fn ended(host: &dyn Host, since: &Local, caller: &AdminCaller) -> Error {
+pub(super) async fn user_deleted(host: &dyn Host, since: &Local, caller: &AdminCaller) -> Error {
     let Some(AdminLogin { user, .. }) = &caller.login else { return std::future::pending().await };
     let earlier = since.image.state().access();
-    let is_kept = |now: Local| now.image.state().access().has_kept_user(user, earlier);
-    while host.local().is_ok_and(is_kept) {
-        tokio::time::sleep(RECHECK).await;
+    let user_exists = |now: Local| now.image.state().access().has_kept_user(user, earlier);
+    while host.local().is_ok_and(user_exists) {
+        tokio::time::sleep(RECHECK_INTERVAL).await;
     }
     Error::Forbidden(format!("the user {user} was deleted"))
 }
@@ -119,11 +119,11 @@ pub(super) fn listener(local: &Local, has_login: bool) -> Option<&Endpoint> {
         &[Protocol::Plaintext, Protocol::Ssl]
     };
     // A listener for the host of a container advertises loopback, where the other nodes are not.
-    let is_loopback = |one: &&Endpoint| {
-        one.host == "localhost" || one.host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())
+    let is_loopback = |endpoint: &&Endpoint| {
+        endpoint.host == "localhost" || endpoint.host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())
     };
     preferred.iter().find_map(|wanted| {
-        local.endpoints.iter().filter(|one| protocol(one) == Some(*wanted)).min_by_key(is_loopback)
+        local.endpoints.iter().filter(|endpoint| protocol(endpoint) == Some(*wanted)).min_by_key(is_loopback)
     })
 }
 
@@ -135,9 +135,9 @@ pub(super) fn address(endpoint: &Endpoint) -> Address {
 pub(super) async fn connect(local: &Local, caller: &AdminCaller) -> Result<Arc<Cluster>, Error> {
     let login = caller.login.as_ref();
     // Without a login, the console reaches only what an anonymous Kafka client could.
-    let own = listener(local, login.is_some())
-        .filter(|own| login.is_some() || !needs_certificate(local, own));
-    let own = own.ok_or_else(|| {
+    let chosen_endpoint = listener(local, login.is_some())
+        .filter(|chosen_endpoint| login.is_some() || !needs_certificate(local, chosen_endpoint));
+    let chosen_endpoint = chosen_endpoint.ok_or_else(|| {
         let cause = "every Kafka listener needs a login, and the admin port asks for none";
         Error::Unavailable(format!("{cause}; start the node with --secure"))
     })?;
@@ -147,7 +147,7 @@ pub(super) async fn connect(local: &Local, caller: &AdminCaller) -> Result<Arc<C
         first_timeout_ms: NODE_WAIT_MS,
         ..ClusterOptions::default()
     };
-    Ok((local.connect)(&session(caller, &own.listener), options).await?)
+    Ok((local.connect)(&session(caller, &chosen_endpoint.listener), options).await?)
 }
 
 fn needs_certificate(local: &Local, endpoint: &Endpoint) -> bool {

@@ -11,7 +11,7 @@ fn text<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
 
 /// Why a request may come from another site, if it may. Programs send neither `Sec-Fetch-Site` nor
 /// `Origin`, and browsers send the former only to HTTPS and localhost.
-pub(super) fn why_foreign(headers: &HeaderMap) -> Option<&'static str> {
+pub(super) fn cross_site_reason(headers: &HeaderMap) -> Option<&'static str> {
     // A form cannot send this type, and a script needs a CORS preflight, which is never granted.
     let media_type = text(headers, "content-type").and_then(|value| value.split(';').next());
     if !media_type.is_some_and(|name| name.trim().eq_ignore_ascii_case("application/json")) {
@@ -23,7 +23,7 @@ pub(super) fn why_foreign(headers: &HeaderMap) -> Option<&'static str> {
         (None, Some(origin)) => {
             let authority = origin.split_once("://").map(|(_, authority)| authority);
             let is_same = authority.zip(text(headers, "host"));
-            let is_same = is_same.is_some_and(|(one, other)| one.eq_ignore_ascii_case(other));
+            let is_same = is_same.is_some_and(|(left, right)| left.eq_ignore_ascii_case(right));
             (!is_same).then_some("its Origin differs from its Host")
         }
     }

@@ -8,13 +8,13 @@ use serde::Serialize;
 use std::ops::RangeInclusive;
 
 /// The parameters of one request, with the console's defaults. An empty value counts as absent.
-pub(super) struct Form(Params);
+pub(super) struct QueryParams(Params);
 
 fn invalid(error: &purlin_http::Error) -> Error {
     Error::BadRequest(error.message().to_owned())
 }
 
-impl Form {
+impl QueryParams {
     pub(super) fn parse(uri: &Uri, known: &[&'static str]) -> Result<Self, Error> {
         let params = Params::parse(uri.query().unwrap_or_default(), known);
         Ok(Self(params.map_err(|error| invalid(&error))?.lenient()))

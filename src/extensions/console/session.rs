@@ -2,7 +2,7 @@
 
 use super::cached::Cached;
 use super::error::Error;
-use super::fan_out::{self, Disks};
+use super::fan_out::{self, DiskUsage};
 use super::{Local, login};
 use crate::limits::console::{METADATA_AGE_MS, SESSION_IDLE_MS, SESSIONS_MAX};
 use purlin_client_core::admin::Moves;
@@ -29,7 +29,7 @@ pub(super) struct Session {
     topics: Cached<Snapshot>,
     topics_and_moves: Cached<(Snapshot, Moves)>,
     facts: Cached<Facts>,
-    disks: Cached<Disks>,
+    disks: Cached<DiskUsage>,
 }
 
 impl Session {
@@ -45,7 +45,7 @@ impl Session {
     }
 
     /// Clears the cached metadata after a change, so that the user sees it at once.
-    pub(super) async fn forget_topics(&self) {
+    pub(super) async fn invalidate_topics(&self) {
         self.topics.clear().await;
         self.topics_and_moves.clear().await;
     }
@@ -54,7 +54,7 @@ impl Session {
         Ok(self.facts.get(METADATA_AGE_MS, self.admin.health().facts()).await?)
     }
 
-    pub(super) async fn disks(&self) -> Arc<Disks> {
+    pub(super) async fn disks(&self) -> Arc<DiskUsage> {
         let load = async { Ok::<_, Infallible>(fan_out::disks(&self.cluster).await) };
         let Ok(disks) = self.disks.get(SIZES_AGE_MS, load).await;
         disks
@@ -68,11 +68,11 @@ struct Key {
 }
 
 impl PartialEq for Key {
-    fn eq(&self, other: &Self) -> bool {
-        match (&self.login, &other.login) {
-            _ if self.address != other.address => false,
-            (Some(one), Some(other)) => one.user == other.user && one.password == other.password,
-            (one, other) => one.is_none() && other.is_none(),
+    fn eq(&self, right: &Self) -> bool {
+        match (&self.login, &right.login) {
+            _ if self.address != right.address => false,
+            (Some(left), Some(right)) => left.user == right.user && left.password == right.password,
+            (left, right) => left.is_none() && right.is_none(),
         }
     }
 }
@@ -100,7 +100,7 @@ impl Sessions {
         caller: &AdminCaller,
     ) -> Result<Arc<Session>, Error> {
         let key = Key { login: caller.login.clone(), address: caller.address.ip() };
-        // This cache refuses no caller, because any session may make way.
+        // This cache refuses no caller, because any session may be evicted.
         let slot = self.0.slot(key, Instant::now()).map_err(|_| Error::Internal)?;
         let connect = || async {
             let cluster = login::connect(local, caller).await?;

@@ -33,7 +33,7 @@ impl Worker {
 
     /// Serves a request on the console's thread. Dropping the future cancels the work.
     pub(super) async fn call(&self, request: Request) -> Result<Response, Error> {
-        let late = if request.uri().path().starts_with("/api/v1/actions/") {
+        let timeout_error = if request.uri().path().starts_with("/api/v1/actions/") {
             Error::OutcomeUnknown(Error::Timeout.to_string())
         } else {
             Error::Timeout
@@ -45,7 +45,7 @@ impl Worker {
             response.await.unwrap_or(Err(Error::Internal))
         };
         let limit = Duration::from_millis(REQUEST_MS_MAX);
-        tokio::time::timeout(limit, call).await.unwrap_or(Err(late))
+        tokio::time::timeout(limit, call).await.unwrap_or(Err(timeout_error))
     }
 
     fn jobs(&self) -> mpsc::Sender<Job> {

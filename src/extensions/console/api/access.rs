@@ -18,7 +18,7 @@ pub(super) fn permissions(call: &Call<'_>) -> Result<String, Error> {
         (None, Some(group)) => Resource::group(group),
         _ => return Err(Error::BadRequest("give only one of topic, group".to_owned())),
     };
-    to_json(&json!({ "operations": call.may.operations(resource) }))
+    to_json(&json!({ "operations": call.permissions.operations(resource) }))
 }
 
 /// Every ACL, or `None` if the cluster has no authorizer.
@@ -29,25 +29,25 @@ async fn all_acls(call: &Call<'_>) -> Result<Option<Vec<Acl>>, Error> {
 
 pub(super) async fn users(call: &Call<'_>) -> Result<String, Error> {
     let params = call.params(&["search", "skip", "limit"])?;
-    call.may.require(Operation::Describe, Resource::CLUSTER, "list users")?;
+    call.permissions.require(Operation::Describe, Resource::CLUSTER, "list users")?;
     let mut credentials = call.session().await?.admin.users().list().await?;
     let matches = params.search();
-    credentials.retain(|one| matches(&one.user));
+    credentials.retain(|credential| matches(&credential.user));
     let mut counts: BTreeMap<String, usize> = BTreeMap::new();
     for acl in all_acls(call).await?.unwrap_or_default() {
         *counts.entry(acl.principal).or_default() += 1;
     }
-    let stored = call.session().await?.admin.users().memberships().await?.unwrap_or_default();
+    let group_memberships = call.session().await?.admin.users().memberships().await?.unwrap_or_default();
     let users = credentials.chunk_by(|a, b| a.user == b.user).collect();
-    let page = params.page(users)?.map(|own| {
-        let name = own.first().map_or("", |one| &one.user);
+    let page = params.page(users)?.map(|user_credentials| {
+        let name = user_credentials.first().map_or("", |credential| &credential.user);
         let principal = Principal::user(name);
         json!({
             "name": name,
-            "mechanisms": own.iter().map(|one| one.mechanism.name()).collect::<Vec<_>>(),
-            "super_user": call.may.is_super_user(&principal),
+            "mechanisms": user_credentials.iter().map(|credential| credential.mechanism.name()).collect::<Vec<_>>(),
+            "super_user": call.permissions.is_super_user(&principal),
             "acls": counts.get(principal.as_str()).unwrap_or(&0),
-            "groups": Vec::from_iter(stored.groups_of(name)),
+            "groups": Vec::from_iter(group_memberships.groups_of(name)),
         })
     });
     to_json(&json!({ "users": page }))
@@ -68,27 +68,27 @@ fn acl_row(acl: &Acl) -> Value {
 
 pub(super) async fn acls(call: &Call<'_>) -> Result<String, Error> {
     let params = call.params(&["search", "principal", "skip", "limit"])?;
-    call.may.require(Operation::Describe, Resource::CLUSTER, "list ACLs")?;
+    call.permissions.require(Operation::Describe, Resource::CLUSTER, "list ACLs")?;
     let all = all_acls(call).await?;
     let matches = params.search();
     let principal = params.text("principal");
-    let mut shown: Vec<&Acl> = all.iter().flatten().collect();
-    shown.retain(|acl| {
+    let mut matching_acls: Vec<&Acl> = all.iter().flatten().collect();
+    matching_acls.retain(|acl| {
         principal.is_none_or(|principal| acl.principal == principal)
             && (matches(&acl.principal) || matches(&acl.name))
     });
-    shown.sort_dyn_by_key(|acl| &acl.principal);
+    matching_acls.sort_dyn_by_key(|acl| &acl.principal);
     let has_groups = all.iter().flatten().any(|acl| acl.group().is_some());
     to_json(&json!({
-        "acls": params.page(shown)?.map(acl_row),
+        "acls": params.page(matching_acls)?.map(acl_row),
         "enforced": all.is_some(),
-        "ignores_groups": has_groups && !call.may.enforced().applies_groups,
+        "ignores_groups": has_groups && !call.permissions.enforced().applies_groups,
     }))
 }
 
 pub(super) async fn quotas(call: &Call<'_>) -> Result<String, Error> {
     let params = call.params(&["search", "skip", "limit"])?;
-    call.may.require(Operation::DescribeConfigs, Resource::CLUSTER, "list quotas")?;
+    call.permissions.require(Operation::DescribeConfigs, Resource::CLUSTER, "list quotas")?;
     let mut all = call.session().await?.admin.quotas().list().await?;
     let matches = params.search();
     all.retain(|quota| quota.entity.parts().any(|(kind, name)| matches(name.unwrap_or(kind))));

@@ -2,7 +2,7 @@
 
 use crate::error::Error;
 use crate::login::Permissions;
-use crate::params::Form;
+use crate::params::QueryParams;
 use crate::session::Session;
 use crate::state::Console;
 use crate::{Local, exposure, origin};
@@ -18,7 +18,7 @@ pub(super) struct Call<'a> {
     pub(super) caller: &'a AdminCaller,
     pub(super) head: &'a Parts,
     pub(super) local: Local,
-    pub(super) may: Permissions,
+    pub(super) permissions: Permissions,
 }
 
 impl Call<'_> {
@@ -31,13 +31,13 @@ impl Call<'_> {
         self.console.sessions.open(&self.local, self.caller).await
     }
 
-    pub(super) fn params(&self, known: &[&'static str]) -> Result<Form, Error> {
-        Form::parse(&self.head.uri, known)
+    pub(super) fn params(&self, known: &[&'static str]) -> Result<QueryParams, Error> {
+        QueryParams::parse(&self.head.uri, known)
     }
 
     /// Fails if a page of another site may have sent this request.
     pub(super) fn check_origin(&self) -> Result<(), Error> {
-        origin::why_foreign(&self.head.headers).map_or(Ok(()), |why| Err(Error::CrossSite(why)))
+        origin::cross_site_reason(&self.head.headers).map_or(Ok(()), |why| Err(Error::CrossSite(why)))
     }
 
     /// Fails unless record contents may leave the node by this request.
@@ -45,7 +45,7 @@ impl Call<'_> {
         if self.caller.login.is_some() || CONSOLE_REMOTE_RECORDS_ENABLE.get(&self.local.config) {
             return Ok(());
         }
-        let reason = exposure::why_not_local(self.caller.address.ip(), &self.head.headers);
+        let reason = exposure::non_local_reason(self.caller.address.ip(), &self.head.headers);
         reason.map_or(Ok(()), |reason| Err(Error::RecordsHidden(reason)))
     }
 }

@@ -8,15 +8,15 @@ use serde_json::json;
 pub(super) async fn list(call: &Call<'_>) -> Result<String, Error> {
     let params = call.params(&["search", "skip", "limit"])?;
     let state = Resource::topic(purlin_pipelines::STATE_TOPIC);
-    call.may.require(Operation::Read, state, "read the pipelines' state topic")?;
+    call.permissions.require(Operation::Read, state, "read the pipelines' state topic")?;
     let session = call.session().await?;
     let listed = purlin_pipelines::list(&session.cluster).await;
     let mut all = listed.map_err(|error| Error::Unavailable(error.to_string()))?;
     let matches = params.search();
-    all.retain(|one| matches(&one.name));
+    all.retain(|connector| matches(&connector.name));
     // An error may quote the record that caused it.
     if call.check_exposure().is_err() {
-        for error in all.iter_mut().filter_map(|one| one.last_error.as_mut()) {
+        for error in all.iter_mut().filter_map(|connector| connector.last_error.as_mut()) {
             "hidden, as record contents are".clone_into(error);
         }
     }

@@ -13,8 +13,8 @@ use std::sync::Arc;
 /// Checks the caller's rights, and opens the group's dead letters. Returns `None` if the group has
 /// no dead-letter topic.
 pub(super) async fn open(call: &Call<'_>, group: &str) -> Result<Option<DeadLetters>, Error> {
-    call.may.require(Operation::Describe, Resource::group(group), "describe this group")?;
-    call.may.require(
+    call.permissions.require(Operation::Describe, Resource::group(group), "describe this group")?;
+    call.permissions.require(
         Operation::DescribeConfigs,
         Resource::group(group),
         "see this group's configs",
@@ -22,12 +22,12 @@ pub(super) async fn open(call: &Call<'_>, group: &str) -> Result<Option<DeadLett
     let letters =
         DeadLetters::open(Arc::clone(&call.session().await?.cluster), group, None).await?;
     if let Some(letters) = &letters {
-        call.may.require(
+        call.permissions.require(
             Operation::Read,
             Resource::topic(letters.topic()),
             "read the dead letters",
         )?;
-        call.may.require(
+        call.permissions.require(
             Operation::Describe,
             Resource::group(&format!("{REDRIVE_PREFIX}{group}")),
             "see which letters were redriven",

@@ -31,7 +31,7 @@ pub(super) async fn listing(
     call: &Call<'_>,
     session: &Session,
     snapshot: &Snapshot,
-    are_shared: bool,
+    lists_share_groups: bool,
 ) -> (Vec<GroupListing>, Vec<NodeId>) {
     let nodes: Vec<NodeId> = snapshot.brokers.keys().copied().collect();
     let lists =
@@ -40,24 +40,24 @@ pub(super) async fn listing(
     let mut missing = snapshot.absent_group_coordinators();
     for (node, list) in nodes.iter().zip(join_all(lists).await) {
         match list {
-            Some(list) => groups.extend(list.into_iter().map(|one| (one.group.clone(), one))),
+            Some(list) => groups.extend(list.into_iter().map(|listed_group| (listed_group.group.clone(), listed_group))),
             None => _ = missing.insert(*node),
         }
     }
-    groups.retain(|name, one| {
-        (one.kind.as_deref() == Some("share")) == are_shared
-            && call.may.allows(Operation::Describe, Resource::group(name))
+    groups.retain(|name, listed_group| {
+        (listed_group.kind.as_deref() == Some("share")) == lists_share_groups
+            && call.permissions.allows(Operation::Describe, Resource::group(name))
     });
     (groups.into_values().collect(), missing.into_iter().collect())
 }
 
-/// One group of a [`listing`].
+/// Finds one group in a [`listing`].
 pub(super) fn find(
     groups: Vec<GroupListing>,
     missing: &[NodeId],
     id: &str,
 ) -> Result<GroupListing, Error> {
-    groups.into_iter().find(|one| one.group == id).ok_or_else(|| match missing.first() {
+    groups.into_iter().find(|listed_group| listed_group.group == id).ok_or_else(|| match missing.first() {
         Some(node) => Error::Unavailable(format!("node {node} does not list its groups")),
         None => Error::NotFound("there is no such group".to_owned()),
     })
@@ -80,8 +80,8 @@ async fn committed(
     groups: &[GroupListing],
 ) -> BTreeMap<String, Offsets> {
     let mut by_node: BTreeMap<NodeId, Vec<&str>> = BTreeMap::new();
-    for one in groups {
-        by_node.entry(one.coordinator).or_default().push(&one.group);
+    for listed_group in groups {
+        by_node.entry(listed_group.coordinator).or_default().push(&listed_group.group);
     }
     let mut calls = Vec::new();
     for (node, groups) in by_node {
@@ -93,17 +93,17 @@ async fn committed(
             }));
         }
     }
-    let mut found = BTreeMap::new();
+    let mut offsets_by_group = BTreeMap::new();
     let results = join_all(calls).await.into_iter().flatten().flat_map(|response| response.groups);
     for mut group in results.filter(|group| group.error_code.is_ok()) {
-        group.topics.retain(|topic| call.may.see_topic(&topic.name));
+        group.topics.retain(|topic| call.permissions.can_see_topic(&topic.name));
         let mut offsets = Offsets::new();
         for (topic_partition, offset, detail) in committed_positions(&group) {
             offsets.insert(topic_partition, (offset, detail));
         }
-        found.insert(group.group_id.to_string(), offsets);
+        offsets_by_group.insert(group.group_id.to_string(), offsets);
     }
-    found
+    offsets_by_group
 }
 
 /// Committed offsets, and the bounds of their partitions.
@@ -118,10 +118,10 @@ impl Progress {
         session: &Session,
         snapshot: &Snapshot,
         groups: &[GroupListing],
-        also: &[TopicPartition],
+        extra_partitions: &[TopicPartition],
     ) -> Self {
         let committed = committed(call, session, groups).await;
-        let topic_partitions = committed.values().flat_map(BTreeMap::keys).chain(also);
+        let topic_partitions = committed.values().flat_map(BTreeMap::keys).chain(extra_partitions);
         let topic_partitions =
             topic_partitions.map(|(topic, partition)| (topic.as_str(), *partition)).collect();
         let bounds = fan_out::bounds(&session.cluster, snapshot, topic_partitions).await;
@@ -163,25 +163,25 @@ pub(super) async fn list(call: &Call<'_>) -> Result<String, Error> {
     let snapshot = session.topics().await?;
     let (mut groups, missing) = listing(call, &session, &snapshot, false).await;
     let matches = params.search();
-    groups.retain(|one| matches(&one.group));
-    let mut of_all = None;
+    groups.retain(|listed_group| matches(&listed_group.group));
+    let mut progress_of_all = None;
     if by_lag {
         if groups.len() > LAG_SORT_GROUPS_MAX {
             let limit = format!("at most {LAG_SORT_GROUPS_MAX} groups can be sorted by lag");
             return Err(Error::BadRequest(format!("{limit}; narrow them down with a search")));
         }
         let progress = Progress::of(call, &session, &snapshot, &groups, &[]).await;
-        groups.sort_by_cached_key(|one| Reverse(progress.total(&one.group).lag));
-        of_all = Some(progress);
+        groups.sort_by_cached_key(|listed_group| Reverse(progress.total(&listed_group.group).lag));
+        progress_of_all = Some(progress);
     }
     let page = params.page(groups)?;
-    let progress = match of_all {
+    let progress = match progress_of_all {
         Some(progress) => progress,
         None => Progress::of(call, &session, &snapshot, &page.items, &[]).await,
     };
-    let members = join_all(page.items.iter().map(|one| member_count(&session, one, None))).await;
+    let members = join_all(page.items.iter().map(|listed_group| member_count(&session, listed_group, None))).await;
     let mut members = members.into_iter();
-    let page = page.map(|one| progress.summary(&one, members.next().flatten()));
+    let page = page.map(|listed_group| progress.summary(&listed_group, members.next().flatten()));
     to_json(&json!({ "groups": page, "missing_nodes": missing }))
 }
 
@@ -191,7 +191,7 @@ pub(super) async fn of_topic(call: &Call<'_>, topic: &str) -> Result<String, Err
     let (session, snapshot, _) = topics::find(call, topic).await?;
     let (mut groups, missing) = listing(call, &session, &snapshot, false).await;
     let matches = params.search();
-    groups.retain(|one| matches(&one.group));
+    groups.retain(|listed_group| matches(&listed_group.group));
     if groups.len() > LAG_SORT_GROUPS_MAX {
         let limit = format!("at most {LAG_SORT_GROUPS_MAX} groups can be checked for this topic");
         return Err(Error::BadRequest(format!("{limit}; narrow them down with a search")));
@@ -203,15 +203,15 @@ pub(super) async fn of_topic(call: &Call<'_>, topic: &str) -> Result<String, Err
     let bounds = fan_out::bounds(&session.cluster, &snapshot, topic_partitions.collect()).await;
     let progress = Progress { committed, bounds };
     let counts: Vec<_> =
-        groups.iter().map(|one| member_count(&session, one, Some(topic))).collect();
+        groups.iter().map(|listed_group| member_count(&session, listed_group, Some(topic))).collect();
     let counts: Vec<_> = futures::stream::iter(counts).buffered(GROUPS_PER_REQUEST).collect().await;
     let mut rows: Vec<(&GroupListing, Option<usize>)> = groups.iter().zip(counts).collect();
-    rows.retain(|(one, members)| {
+    rows.retain(|(listed_group, members)| {
         members.is_some_and(|count| count > 0)
-            || progress.committed.get(&one.group).is_some_and(|offsets| !offsets.is_empty())
+            || progress.committed.get(&listed_group.group).is_some_and(|offsets| !offsets.is_empty())
     });
-    rows.sort_by_cached_key(|(one, _)| Reverse(progress.total(&one.group).lag));
-    let page = params.page(rows)?.map(|(one, members)| progress.summary(one, members));
+    rows.sort_by_cached_key(|(listed_group, _)| Reverse(progress.total(&listed_group.group).lag));
+    let page = params.page(rows)?.map(|(listed_group, members)| progress.summary(listed_group, members));
     to_json(&json!({ "groups": page, "missing_nodes": missing }))
 }
 
@@ -236,14 +236,14 @@ pub(super) async fn show(call: &Call<'_>) -> Result<String, Error> {
     let params = call.params(&["id", "sort", "skip", "limit"])?;
     let id = params.text("id").ok_or_else(|| Error::BadRequest("id is required".to_owned()))?;
     let by_lag = params.choice("sort", &["partition", "lag"])? == "lag";
-    call.may.require(Operation::Describe, Resource::group(id), "describe this group")?;
+    call.permissions.require(Operation::Describe, Resource::group(id), "describe this group")?;
     let session = call.session().await?;
     let snapshot = session.topics().await?;
     let (groups, missing) = listing(call, &session, &snapshot, false).await;
     let listed = find(groups, &missing, id)?;
     let mut info = session.admin.describe_group(id).await?;
     for member in &mut info.members {
-        member.partitions.retain(|(topic, _)| call.may.see_topic(topic));
+        member.partitions.retain(|(topic, _)| call.permissions.can_see_topic(topic));
     }
     let owners = owners(&info.members);
     let assigned: Vec<TopicPartition> =

@@ -18,7 +18,7 @@ struct Reason {
 
 pub(super) async fn show(call: &Call<'_>) -> Result<String, Error> {
     call.params(&[])?;
-    call.may.require(Operation::Describe, Resource::CLUSTER, "describe the cluster")?;
+    call.permissions.require(Operation::Describe, Resource::CLUSTER, "describe the cluster")?;
     match async { call.session().await?.facts().await }.await {
         Ok(facts) => of_cluster(&health::evaluate(&facts)),
         Err(Error::Unavailable(cause)) => of_this_node(call, cause).await,
@@ -31,8 +31,8 @@ fn of_cluster(health: &Health) -> Result<String, Error> {
     let mut reasons: Vec<Reason> = causes
         .map(|reason| Reason { message: reason.text.clone(), advice: reason.cause.advice() })
         .collect();
-    let notices = health.findings.iter().filter(|one| one.finding.impact == Impact::Notice);
-    reasons.extend(notices.map(|one| of_finding(one.node, &one.finding)));
+    let notices = health.findings.iter().filter(|node_finding| node_finding.finding.impact == Impact::Notice);
+    reasons.extend(notices.map(|node_finding| of_finding(node_finding.node, &node_finding.finding)));
     let down = health.fenced.iter().filter(|node| !health.unreachable.contains(node)).count()
         + health.unreachable.len();
     to_json(&json!({
@@ -66,7 +66,7 @@ async fn of_this_node(call: &Call<'_>, cause: String) -> Result<String, Error> {
             command: None,
         },
     }];
-    reasons.extend(call.console.host.findings().await.iter().map(|one| of_finding(node, one)));
+    reasons.extend(call.console.host.findings().await.iter().map(|node_finding| of_finding(node, node_finding)));
     to_json(&json!({ "status": "unknown", "reasons": reasons, "works": [], "cluster": null }))
 }
 

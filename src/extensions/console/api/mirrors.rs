@@ -7,13 +7,13 @@ use serde_json::json;
 
 pub(super) async fn list(call: &Call<'_>) -> Result<String, Error> {
     let params = call.params(&["search", "skip", "limit"])?;
-    call.may.require(Operation::Describe, Resource::CLUSTER, "see mirrors")?;
+    call.permissions.require(Operation::Describe, Resource::CLUSTER, "see mirrors")?;
     let mut mirrors = call.console.host.mirrors().await;
     let mut topics = Vec::new();
     let matches = params.search();
     for mirror in &mut mirrors {
         let rows = mirror["topics"].as_array_mut().map(std::mem::take).unwrap_or_default();
-        let is_shown = |topic: &str| matches(topic) && call.may.see_topic(topic);
+        let is_shown = |topic: &str| matches(topic) && call.permissions.can_see_topic(topic);
         for mut row in rows.into_iter().filter(|row| row["topic"].as_str().is_some_and(is_shown)) {
             row["mirror"] = mirror["name"].clone();
             topics.push(row);

@@ -39,7 +39,7 @@ pub(super) async fn respond(
 ) -> Result<Response, Error> {
     let caller = head.extensions.get::<AdminCaller>().ok_or(Error::Internal)?;
     let local = console.host.local().map_err(|stage| Error::Unavailable(stage.to_owned()))?;
-    let call = Call { console, caller, head, may: Permissions::of(&local, caller), local };
+    let call = Call { console, caller, head, permissions: Permissions::of(&local, caller), local };
     // Topic names need no percent-encoding. Other names can be anything, and are parameters.
     let path = head.uri.path().strip_prefix("/api/v1/").unwrap_or_default();
     let path: Vec<&str> = path.trim_end_matches('/').split('/').collect();
@@ -102,7 +102,7 @@ async fn read(call: &Call<'_>, path: &[&str]) -> Result<String, Error> {
 fn info(call: &Call<'_>) -> Result<String, Error> {
     call.params(&[])?;
     let listener = login::listener(&call.local, call.caller.login.is_some());
-    let sees = |kind| call.may.allows_any(Operation::Describe, kind);
+    let can_describe_any = |kind| call.permissions.allows_any(Operation::Describe, kind);
     let connectors = Resource::topic(purlin_pipelines::STATE_TOPIC);
     to_json(&json!({
         "node": call.local.node,
@@ -116,14 +116,14 @@ fn info(call: &Call<'_>) -> Result<String, Error> {
         "actions_refused": actions::check_enabled(call).err().map(|error| error.to_json()),
         "risks": BTreeMap::of(risks::ALL.iter().map(|risk| (risk.name, risk.text))),
         "may": {
-            "cluster": call.may.operations(Resource::CLUSTER),
-            "see_topics": sees(ResourceType::Topic),
-            "see_groups": sees(ResourceType::Group),
-            "see_schemas": sees(ResourceType::Subject),
-            "see_transactions": sees(ResourceType::TransactionalId),
-            "see_connectors": call.may.allows(Operation::Read, connectors),
-            "create_topics": call.may.allows(Operation::Create, Resource::CLUSTER)
-                || call.may.allows_any(Operation::Create, ResourceType::Topic),
+            "cluster": call.permissions.operations(Resource::CLUSTER),
+            "see_topics": can_describe_any(ResourceType::Topic),
+            "see_groups": can_describe_any(ResourceType::Group),
+            "see_schemas": can_describe_any(ResourceType::Subject),
+            "see_transactions": can_describe_any(ResourceType::TransactionalId),
+            "see_connectors": call.permissions.allows(Operation::Read, connectors),
+            "create_topics": call.permissions.allows(Operation::Create, Resource::CLUSTER)
+                || call.permissions.allows_any(Operation::Create, ResourceType::Topic),
         },
     }))
 }

@@ -3,7 +3,7 @@
 use super::call::{Call, to_json};
 use super::topics;
 use crate::error::Error;
-use crate::fan_out::{self, Disks};
+use crate::fan_out::{self, DiskUsage};
 use crate::session::Session;
 use futures::future::join_all;
 use purlin_admin_api::findings::READ_ONLY;
@@ -18,7 +18,7 @@ use serde_json::{Value, json};
 
 pub(super) async fn list(call: &Call<'_>) -> Result<String, Error> {
     call.params(&[])?;
-    call.may.require(Operation::Describe, Resource::CLUSTER, "describe the cluster")?;
+    call.permissions.require(Operation::Describe, Resource::CLUSTER, "describe the cluster")?;
     let session = call.session().await?;
     let facts = session.facts().await?;
     let brokers = &facts.cluster.brokers;
@@ -27,7 +27,7 @@ pub(super) async fn list(call: &Call<'_>) -> Result<String, Error> {
     let nodes: Vec<Value> = brokers
         .iter()
         .zip(configs)
-        .map(|(one, configs)| node(&facts, &disks, one, &configs))
+        .map(|(broker, configs)| node(&facts, &disks, broker, &configs))
         .collect();
     to_json(&json!({ "nodes": nodes, "quorum": quorum(&facts) }))
 }
@@ -39,7 +39,7 @@ async fn configs(
     id: NodeId,
 ) -> Vec<ConfigEntry> {
     if facts.unreachable.contains(&id)
-        || !call.may.allows(Operation::DescribeConfigs, Resource::CLUSTER)
+        || !call.permissions.allows(Operation::DescribeConfigs, Resource::CLUSTER)
     {
         return Vec::new();
     }
@@ -52,7 +52,7 @@ async fn configs(
 /// Lists a node's configs. The brokers withhold the values of secrets.
 pub(super) async fn all_configs(call: &Call<'_>, id: &str) -> Result<String, Error> {
     call.params(&[])?;
-    call.may.require(Operation::DescribeConfigs, Resource::CLUSTER, "describe broker configs")?;
+    call.permissions.require(Operation::DescribeConfigs, Resource::CLUSTER, "describe broker configs")?;
     let node =
         call.local.image.brokers().map(|broker| broker.id).find(|node| node.to_string() == id);
     let node = node.ok_or_else(|| Error::NotFound("there is no such node".to_owned()))?;
@@ -61,7 +61,7 @@ pub(super) async fn all_configs(call: &Call<'_>, id: &str) -> Result<String, Err
     topics::config_list(&entries)
 }
 
-fn node(facts: &Facts, disks: &Disks, broker: &ClusterBroker, configs: &[ConfigEntry]) -> Value {
+fn node(facts: &Facts, disks: &DiskUsage, broker: &ClusterBroker, configs: &[ConfigEntry]) -> Value {
     let id = broker.id;
     let config = |name: &str| configs.iter().find(|entry| entry.name == name)?.value.as_deref();
     let report = facts.reports.get(&id);
@@ -86,8 +86,8 @@ fn node(facts: &Facts, disks: &Disks, broker: &ClusterBroker, configs: &[ConfigE
         "state": state,
         "controller": facts.quorum.as_ref().is_some_and(|quorum| quorum.leader == Some(id)),
         "version": config(VERSION),
-        "leaders": partitions().filter(|one| one.leader == Some(id) && !one.is_read_only()).count(),
-        "replicas": partitions().filter(|one| one.replicas.contains(&id)).count(),
+        "leaders": partitions().filter(|partition| partition.leader == Some(id) && !partition.is_read_only()).count(),
+        "replicas": partitions().filter(|partition| partition.replicas.contains(&id)).count(),
         "log_bytes": disk.map(|disk| disk.log_bytes),
         "disk_total_bytes": disk.and_then(|disk| disk.total_bytes),
         "disk_free_bytes": disk.and_then(|disk| disk.free_bytes),
@@ -100,18 +100,18 @@ fn node(facts: &Facts, disks: &Disks, broker: &ClusterBroker, configs: &[ConfigE
 
 fn quorum(facts: &Facts) -> Option<Value> {
     let quorum = facts.quorum.as_ref()?;
-    let member = |one: &QuorumMember, role: &str| {
+    let member = |quorum_member: &QuorumMember, role: &str| {
         json!({
-            "id": one.id,
-            "role": if quorum.leader == Some(one.id) { "leader" } else { role },
-            "reachable": !facts.unreachable.contains(&one.id),
-            "log_end": one.log_end,
-            "lag": one.log_end.map(|end| (quorum.high_watermark - end).max(0)),
-            "heard_at_ms": one.heard_at_ms,
+            "id": quorum_member.id,
+            "role": if quorum.leader == Some(quorum_member.id) { "leader" } else { role },
+            "reachable": !facts.unreachable.contains(&quorum_member.id),
+            "log_end": quorum_member.log_end,
+            "lag": quorum_member.log_end.map(|end| (quorum.high_watermark - end).max(0)),
+            "heard_at_ms": quorum_member.heard_at_ms,
         })
     };
-    let voters = quorum.voters.iter().map(|one| member(one, "voter"));
-    let learners = quorum.learners.iter().map(|one| member(one, "learner"));
+    let voters = quorum.voters.iter().map(|quorum_member| member(quorum_member, "voter"));
+    let learners = quorum.learners.iter().map(|quorum_member| member(quorum_member, "learner"));
     Some(json!({
         "leader": quorum.leader,
         "term": quorum.term,
@@ -124,34 +124,34 @@ fn quorum(facts: &Facts) -> Option<Value> {
 /// The replica map: for each topic and node, one character per partition.
 pub(super) async fn replicas(call: &Call<'_>) -> Result<String, Error> {
     let params = call.params(&["search", "internal", "skip", "limit"])?;
-    call.may.require(Operation::Describe, Resource::CLUSTER, "describe the cluster")?;
+    call.permissions.require(Operation::Describe, Resource::CLUSTER, "describe the cluster")?;
     let matches = params.search();
     let internal = params.flag("internal")?;
     let facts = call.session().await?.facts().await?;
     let mut topics: Vec<&TopicInfo> = Vec::new();
     for topic in facts.topics.topics.values() {
-        if (internal || !topic.internal) && matches(&topic.name) && call.may.see_topic(&topic.name)
+        if (internal || !topic.internal) && matches(&topic.name) && call.permissions.can_see_topic(&topic.name)
         {
             topics.push(topic);
         }
     }
-    let is_whole = |one: &PartitionInfo| {
-        one.replicas.iter().all(|node| matches!(mark(&facts, one, *node), 'L' | 'F'))
+    let is_fully_replicated = |partition: &PartitionInfo| {
+        partition.replicas.iter().all(|node| matches!(replica_symbol(&facts, partition, *node), 'L' | 'F'))
     };
-    topics.sort_by_cached_key(|topic| topic.partitions.iter().all(is_whole));
+    topics.sort_by_cached_key(|topic| topic.partitions.iter().all(is_fully_replicated));
     let nodes: Vec<NodeId> = facts.cluster.brokers.iter().map(|broker| broker.id).collect();
     let page = params.page(topics)?.map(|topic| {
-        let marks = |node: &NodeId| -> String {
-            topic.partitions.iter().map(|one| mark(&facts, one, *node)).collect()
+        let symbols = |node: &NodeId| -> String {
+            topic.partitions.iter().map(|partition| replica_symbol(&facts, partition, *node)).collect()
         };
-        json!({ "topic": topic.name, "replicas": nodes.iter().map(marks).collect::<Vec<_>>() })
+        json!({ "topic": topic.name, "replicas": nodes.iter().map(symbols).collect::<Vec<_>>() })
     });
     to_json(&json!({ "nodes": nodes, "topics": page }))
 }
 
 /// A replica's character in the map: `L` leader, `F` in-sync follower, `B` behind, `R` read-only
 /// leader, `O` offline, and `.` for no replica.
-fn mark(facts: &Facts, partition: &PartitionInfo, node: NodeId) -> char {
+fn replica_symbol(facts: &Facts, partition: &PartitionInfo, node: NodeId) -> char {
     let leads = partition.leader == Some(node);
     match () {
         () if !partition.replicas.contains(&node) => '.',

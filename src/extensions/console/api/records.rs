@@ -17,13 +17,13 @@ use crate::limits::console::{
     FIELD_BYTES_DEFAULT, FIELD_BYTES_MAX, RECORD_BYTES_MAX, RECORD_PARTITIONS_MAX,
     RECORD_READ_MS_MAX,
 };
-use decode::Decoding;
+use decode::RequestDecoder;
 use futures::future::join_all;
 use purlin_base::ordered::SortDyn as _;
 use purlin_base::types::NodeId;
 use purlin_client_core::consumer::Isolation;
 use purlin_security::access::{Operation, Resource};
-use read::{PartitionRecords, Plan};
+use read::{PartitionRecords, PageRead};
 use seek::{Seek, format_cursor};
 use serde_json::json;
 use std::collections::BTreeMap;
@@ -53,7 +53,7 @@ pub(super) async fn read(call: &Call<'_>, name: &str) -> Result<String, Error> {
     };
     let field_bytes = params.number("field_bytes", 1..=FIELD_BYTES_MAX)?;
     let (session, _, topic) = topics::find(call, name).await?;
-    call.may.require(Operation::Read, Resource::topic(name), "read this topic")?;
+    call.permissions.require(Operation::Read, Resource::topic(name), "read this topic")?;
     let count = topic.partitions.len();
     let chosen = match params.number("partition", 0..=count.saturating_sub(1))? {
         Some(partition) => partition..partition + 1,
@@ -67,9 +67,9 @@ pub(super) async fn read(call: &Call<'_>, name: &str) -> Result<String, Error> {
     };
     let budget_bytes = RECORD_BYTES_MAX / chosen.len().max(1);
     let field_bytes = field_bytes.unwrap_or(FIELD_BYTES_DEFAULT).min(budget_bytes / 3);
-    let decoding = &Decoding::new(&call.local, &session.registry, &call.may, formats);
+    let decoding = &RequestDecoder::new(&call.local, &session.registry, &call.permissions, formats);
     let plan =
-        Plan { topic: name, seek: &seek, limit, isolation, field_bytes, budget_bytes, decoding };
+        PageRead { topic: name, seek: &seek, limit, isolation, field_bytes, budget_bytes, decoding };
 
     let mut by_leader: BTreeMap<NodeId, Vec<i32>> = BTreeMap::new();
     let mut failed: BTreeMap<i32, String> = BTreeMap::new();

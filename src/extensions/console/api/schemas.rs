@@ -16,7 +16,7 @@ async fn detail<T>(call: impl Future<Output = Result<T, schemas::Error>>) -> Opt
 }
 
 async fn row(call: &Call<'_>, registry: &Registry, name: &str, is_deleted: bool) -> Value {
-    let latest = match !is_deleted && call.may.allows(Operation::Read, Resource::subject(name)) {
+    let latest = match !is_deleted && call.permissions.allows(Operation::Read, Resource::subject(name)) {
         true => detail(registry.version(name, Selector::Latest, false)).await,
         false => None,
     };
@@ -42,7 +42,7 @@ pub(super) async fn list(call: &Call<'_>) -> Result<String, Error> {
     };
     let matches = params.search();
     names.retain(|name| {
-        matches(name) && call.may.allows(Operation::Describe, Resource::subject(name))
+        matches(name) && call.permissions.allows(Operation::Describe, Resource::subject(name))
     });
     let page = params.page(names)?;
     let rows = page.items.iter().map(|name| {
@@ -63,7 +63,7 @@ pub(super) async fn show(call: &Call<'_>) -> Result<String, Error> {
     };
     let chosen = number("version")?;
     let compared = number("compare")?;
-    call.may.require(Operation::Read, Resource::subject(name), "read this subject")?;
+    call.permissions.require(Operation::Read, Resource::subject(name), "read this subject")?;
     let registry = &call.session().await?.registry;
     let numbers = registry.numbers(name).await?;
     let latest = numbers.iter().rfind(|(_, is_deleted)| !is_deleted).or(numbers.last());
@@ -75,7 +75,7 @@ pub(super) async fn show(call: &Call<'_>) -> Result<String, Error> {
         Some(number) => Some(registry.version(name, Selector::Number(number), true).await?.source),
         None => None,
     };
-    let (config, mode) = match call.may.allows(Operation::DescribeConfigs, Resource::subject(name))
+    let (config, mode) = match call.permissions.allows(Operation::DescribeConfigs, Resource::subject(name))
     {
         true => tokio::join!(
             detail(registry.effective_config(name)),

@@ -23,51 +23,51 @@ fn by_group<'a>(
     topic: Option<&str>,
 ) -> BTreeMap<&'a str, Vec<&'a QueueFigures>> {
     let mut all: BTreeMap<&str, Vec<&QueueFigures>> = BTreeMap::new();
-    for one in &queues.partitions {
-        if topic.is_none_or(|topic| topic == one.topic) && call.may.see_topic(&one.topic) {
-            all.entry(&one.group).or_default().push(one);
+    for partition in &queues.partitions {
+        if topic.is_none_or(|topic| topic == partition.topic) && call.permissions.can_see_topic(&partition.topic) {
+            all.entry(&partition.group).or_default().push(partition);
         }
     }
     for partitions in all.values_mut() {
-        partitions.sort_dyn_by_key(|one| (&one.topic, one.partition));
+        partitions.sort_dyn_by_key(|partition| (&partition.topic, partition.partition));
         // Two nodes may report one partition while its leader changes.
-        partitions.dedup_by_key(|one| (&one.topic, one.partition));
+        partitions.dedup_by_key(|partition| (&partition.topic, partition.partition));
     }
     all
 }
 
 fn backlog(partitions: &[&QueueFigures]) -> u64 {
-    partitions.iter().map(|one| one.backlog).sum()
+    partitions.iter().map(|partition| partition.backlog).sum()
 }
 
 fn oldest_age_ms(partitions: &[&QueueFigures]) -> Option<u64> {
-    partitions.iter().filter_map(|one| one.oldest_age_ms).max()
+    partitions.iter().filter_map(|partition| partition.oldest_age_ms).max()
 }
 
 /// A group's row. Its figures are null while no leader reports any.
 fn summary(group: &GroupListing, members: Option<usize>, partitions: &[&QueueFigures]) -> Value {
     let sum = |figure: fn(&QueueFigures) -> u64| {
-        (!partitions.is_empty()).then(|| partitions.iter().map(|one| figure(one)).sum::<u64>())
+        (!partitions.is_empty()).then(|| partitions.iter().map(|partition| figure(partition)).sum::<u64>())
     };
     json!({
         "id": group.group,
         "state": group.state,
         "coordinator": group.coordinator,
         "members": members,
-        "topics": partitions.iter().map(|one| &one.topic).collect_tree::<BTreeSet<_>>(),
-        "backlog": sum(|one| one.backlog),
-        "in_flight": sum(|one| one.in_flight),
-        "backing_off": sum(|one| one.backing_off),
-        "delayed": sum(|one| one.waits.delayed),
-        "behind_key": sum(|one| one.waits.behind_key),
-        "expired": sum(|one| one.waits.expired),
-        "retention_risk": partitions.iter().find_map(|one| one.waits.retention_risk.as_ref()),
-        "dead_letters_waiting": sum(|one| one.dead_letters_waiting),
+        "topics": partitions.iter().map(|partition| &partition.topic).collect_tree::<BTreeSet<_>>(),
+        "backlog": sum(|partition| partition.backlog),
+        "in_flight": sum(|partition| partition.in_flight),
+        "backing_off": sum(|partition| partition.backing_off),
+        "delayed": sum(|partition| partition.waits.delayed),
+        "behind_key": sum(|partition| partition.waits.behind_key),
+        "expired": sum(|partition| partition.waits.expired),
+        "retention_risk": partitions.iter().find_map(|partition| partition.waits.retention_risk.as_ref()),
+        "dead_letters_waiting": sum(|partition| partition.dead_letters_waiting),
         "oldest_age_ms": oldest_age_ms(partitions),
-        "accepted": sum(|one| one.accepted),
-        "redeliveries": sum(|one| one.redeliveries),
-        "dead_letters": sum(|one| one.dead_letters),
-        "problem": partitions.iter().find_map(|one| one.problem.as_ref()),
+        "accepted": sum(|partition| partition.accepted),
+        "redeliveries": sum(|partition| partition.redeliveries),
+        "dead_letters": sum(|partition| partition.dead_letters),
+        "problem": partitions.iter().find_map(|partition| partition.problem.as_ref()),
     })
 }
 
@@ -85,17 +85,17 @@ pub(super) async fn list(call: &Call<'_>) -> Result<String, Error> {
     let topic = params.text("topic");
     let matches = params.search();
     let figures = by_group(call, &queues, topic);
-    let of = |one: &GroupListing| figures.get(one.group.as_str()).map_or(&[][..], Vec::as_slice);
-    listed.retain(|one| matches(&one.group) && (topic.is_none() || !of(one).is_empty()));
+    let figures_of = |listed_group: &GroupListing| figures.get(listed_group.group.as_str()).map_or(&[][..], Vec::as_slice);
+    listed.retain(|listed_group| matches(&listed_group.group) && (topic.is_none() || !figures_of(listed_group).is_empty()));
     match sort {
-        "backlog" => listed.sort_by_cached_key(|one| Reverse(backlog(of(one)))),
-        "age" => listed.sort_by_cached_key(|one| Reverse(oldest_age_ms(of(one)))),
+        "backlog" => listed.sort_by_cached_key(|listed_group| Reverse(backlog(figures_of(listed_group)))),
+        "age" => listed.sort_by_cached_key(|listed_group| Reverse(oldest_age_ms(figures_of(listed_group)))),
         _ => {}
     }
     let page = params.page(listed)?;
-    let members = page.items.iter().map(|one| groups::member_count(&session, one, topic));
+    let members = page.items.iter().map(|listed_group| groups::member_count(&session, listed_group, topic));
     let mut members = join_all(members).await.into_iter();
-    let page = page.map(|one| summary(&one, members.next().flatten(), of(&one)));
+    let page = page.map(|listed_group| summary(&listed_group, members.next().flatten(), figures_of(&listed_group)));
     to_json(&json!({ "groups": page, "missing_nodes": missing_nodes(missing, &queues) }))
 }
 
@@ -103,51 +103,51 @@ pub(super) async fn show(call: &Call<'_>) -> Result<String, Error> {
     let params = call.params(&["id", "sort", "skip", "limit"])?;
     let id = params.text("id").ok_or_else(|| Error::BadRequest("id is required".to_owned()))?;
     let sort = params.choice("sort", &["partition", "backlog", "age"])?;
-    call.may.require(Operation::Describe, Resource::group(id), "describe this group")?;
+    call.permissions.require(Operation::Describe, Resource::group(id), "describe this group")?;
     let session = call.session().await?;
     let snapshot = session.topics().await?;
     let ((listed, missing), queues) =
         tokio::join!(groups::listing(call, &session, &snapshot, true), call.console.queues());
     let listed = groups::find(listed, &missing, id)?;
     let info = session.admin.describe_share_group(id).await?;
-    let configs = match call.may.allows(Operation::DescribeConfigs, Resource::group(id)) {
+    let configs = match call.permissions.allows(Operation::DescribeConfigs, Resource::group(id)) {
         true => fan_out::within_node_timeout(session.admin.describe_group_configs(id)).await,
         false => None,
     };
     let configs = configs.map(|all| {
-        let own = all.into_iter().filter(|one| one.source == "group");
-        own.map(|one| (one.name, one.value)).collect_tree::<BTreeMap<_, _>>()
+        let overrides = all.into_iter().filter(|entry| entry.source == "group");
+        overrides.map(|entry| (entry.name, entry.value)).collect_tree::<BTreeMap<_, _>>()
     });
     let mut partitions = by_group(call, &queues, None).remove(id).unwrap_or_default();
     let group = summary(&listed, Some(info.members.len()), &partitions);
     match sort {
-        "backlog" => partitions.sort_dyn_by_key(|one| Reverse(one.backlog)),
-        "age" => partitions.sort_dyn_by_key(|one| Reverse(one.oldest_age_ms)),
+        "backlog" => partitions.sort_dyn_by_key(|partition| Reverse(partition.backlog)),
+        "age" => partitions.sort_dyn_by_key(|partition| Reverse(partition.oldest_age_ms)),
         _ => {}
     }
-    let partitions = params.page(partitions)?.map(|one| {
+    let partitions = params.page(partitions)?.map(|partition| {
         json!({
-            "topic": one.topic,
-            "partition": one.partition,
-            "leader": one.leader,
-            "start_offset": one.start_offset,
-            "backlog": one.backlog,
-            "in_flight": one.in_flight,
-            "backing_off": one.backing_off,
-            "delayed": one.waits.delayed,
-            "behind_key": one.waits.behind_key,
-            "expired": one.waits.expired,
-            "retention_risk": one.waits.retention_risk,
-            "dead_letters_waiting": one.dead_letters_waiting,
-            "oldest_age_ms": one.oldest_age_ms,
-            "accepted": one.accepted,
-            "redeliveries": one.redeliveries,
-            "dead_letters": one.dead_letters,
-            "problem": one.problem,
+            "topic": partition.topic,
+            "partition": partition.partition,
+            "leader": partition.leader,
+            "start_offset": partition.start_offset,
+            "backlog": partition.backlog,
+            "in_flight": partition.in_flight,
+            "backing_off": partition.backing_off,
+            "delayed": partition.waits.delayed,
+            "behind_key": partition.waits.behind_key,
+            "expired": partition.waits.expired,
+            "retention_risk": partition.waits.retention_risk,
+            "dead_letters_waiting": partition.dead_letters_waiting,
+            "oldest_age_ms": partition.oldest_age_ms,
+            "accepted": partition.accepted,
+            "redeliveries": partition.redeliveries,
+            "dead_letters": partition.dead_letters,
+            "problem": partition.problem,
         })
     });
     let members = info.members.iter().map(|member| {
-        let visible = member.partitions.iter().filter(|(topic, _)| call.may.see_topic(topic));
+        let visible = member.partitions.iter().filter(|(topic, _)| call.permissions.can_see_topic(topic));
         groups::member_row(member, visible.count())
     });
     to_json(&json!({

@@ -2,7 +2,7 @@
 
 use super::call::{Call, to_json};
 use crate::error::Error;
-use crate::fan_out::{self, Bounds, ByPartition, Disks};
+use crate::fan_out::{self, Bounds, ByPartition, DiskUsage};
 use crate::session::Session;
 use purlin_admin_api::tier_usage::TierUsage;
 use purlin_base::ordered::SortDyn as _;
@@ -16,7 +16,7 @@ use serde_json::json;
 use std::cmp::Reverse;
 use std::sync::Arc;
 
-/// How a partition is doing, best first.
+/// The health of a partition, best first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
 enum State {
@@ -56,23 +56,23 @@ struct Summary<'a> {
 }
 
 impl<'a> Summary<'a> {
-    fn of(topic: &'a TopicInfo, replication: &[Replication], disks: &Disks) -> Self {
+    fn of(topic: &'a TopicInfo, replication: &[Replication], disks: &DiskUsage) -> Self {
         let states = || {
             let partitions = topic.partitions.iter().zip(replication);
             partitions.map(|(partition, replication)| State::of(partition, replication))
         };
         let total = |bytes: fn(&TierUsage) -> Option<u64>| {
-            disks.tiers.of_topic(&topic.name).map(bytes).reduce(|sum, one| Some(sum? + one?))?
+            disks.tiers.of_topic(&topic.name).map(bytes).reduce(|sum, size| Some(sum? + size?))?
         };
         Self {
             name: &topic.name,
             id: topic.id.to_string(),
             internal: topic.internal,
             partitions: topic.partitions.len(),
-            replication_factor: replication.iter().map(|one| one.replicas).min().unwrap_or(0),
+            replication_factor: replication.iter().map(|partition| partition.replicas).min().unwrap_or(0),
             state: states().max().unwrap_or(State::Offline),
             unhealthy_partitions: states().filter(|state| *state != State::Healthy).count(),
-            bytes: disks.partitions.of_topic(&topic.name).copied().reduce(|sum, one| sum + one),
+            bytes: disks.partitions.of_topic(&topic.name).copied().reduce(|sum, size| sum + size),
             remote_bytes: total(|usage| usage.remote_bytes),
             pending_bytes: total(|usage| usage.pending_bytes),
             records: None,
@@ -90,18 +90,18 @@ impl<'a> Summary<'a> {
     fn count(&mut self, bounds: &ByPartition<Bounds>) {
         let all =
             || self.topic_partitions().map(|(topic, number)| bounds.get(topic, number).copied());
-        let records = all().map(|one| one?.len()).sum();
-        let ends = all().map(|one| one?.end).sum();
+        let records = all().map(|partition_bounds| partition_bounds?.len()).sum();
+        let ends = all().map(|partition_bounds| partition_bounds?.end).sum();
         (self.records, self.end_offset_sum) = (records, ends);
     }
 }
 
 /// Replica sizes and moves need Describe on the cluster.
 fn may_see_replicas(call: &Call<'_>) -> bool {
-    call.may.allows(Operation::Describe, Resource::CLUSTER)
+    call.permissions.allows(Operation::Describe, Resource::CLUSTER)
 }
 
-async fn disks(call: &Call<'_>, session: &Session) -> Arc<Disks> {
+async fn disks(call: &Call<'_>, session: &Session) -> Arc<DiskUsage> {
     if may_see_replicas(call) { session.disks().await } else { Arc::default() }
 }
 
@@ -119,7 +119,7 @@ pub(super) async fn list(call: &Call<'_>) -> Result<String, Error> {
     let disks = disks(call, &session).await;
     let mut all = Vec::new();
     for topic in snapshot.topics.values() {
-        if (internal || !topic.internal) && matches(&topic.name) && call.may.see_topic(&topic.name)
+        if (internal || !topic.internal) && matches(&topic.name) && call.permissions.can_see_topic(&topic.name)
         {
             all.push(Summary::of(topic, &moves.replication(topic), &disks));
         }
@@ -143,7 +143,7 @@ pub(super) async fn find(
     name: &str,
 ) -> Result<(Arc<Session>, Snapshot, Arc<TopicInfo>), Error> {
     purlin_base::types::TopicName::new(name).map_err(|error| Error::NotFound(error.to_string()))?;
-    call.may.require(Operation::Describe, Resource::topic(name), "describe this topic")?;
+    call.permissions.require(Operation::Describe, Resource::topic(name), "describe this topic")?;
     let session = call.session().await?;
     let topic = session.cluster.require_topic(name).await?;
     let snapshot = session.cluster.snapshot();
@@ -165,19 +165,19 @@ pub(super) async fn show(call: &Call<'_>, name: &str) -> Result<String, Error> {
         fan_out::bounds(&session.cluster, &snapshot, summary.topic_partitions().collect()).await;
     summary.count(&bounds);
     let mut all: Vec<(i32, &PartitionInfo)> = (0..).zip(&topic.partitions).collect();
-    let state = |number: i32, one: &PartitionInfo| State::of(one, &replication[number as usize]);
-    all.retain(|&(number, one)| !only_unhealthy || state(number, one) != State::Healthy);
-    let partitions = params.page(all)?.map(|(number, one)| {
+    let state = |number: i32, partition: &PartitionInfo| State::of(partition, &replication[number as usize]);
+    all.retain(|&(number, partition)| !only_unhealthy || state(number, partition) != State::Healthy);
+    let partitions = params.page(all)?.map(|(number, partition)| {
         let bounds = bounds.get(name, number).copied().unwrap_or_default();
         let tiers = disks.tiers.get(name, number).copied().unwrap_or_default();
         json!({
             "partition": number,
-            "state": state(number, one),
-            "leader": one.leader,
-            "leader_epoch": one.leader_epoch.0,
-            "replicas": one.replicas,
-            "isr": one.isr,
-            "offline": one.offline,
+            "state": state(number, partition),
+            "leader": partition.leader,
+            "leader_epoch": partition.leader_epoch.0,
+            "replicas": partition.replicas,
+            "isr": partition.isr,
+            "offline": partition.offline,
             "start_offset": bounds.start,
             "end_offset": bounds.end,
             "bytes": disks.partitions.get(name, number),
@@ -193,7 +193,7 @@ pub(super) async fn show(call: &Call<'_>, name: &str) -> Result<String, Error> {
 pub(super) async fn configs(call: &Call<'_>, name: &str) -> Result<String, Error> {
     call.params(&[])?;
     let (session, ..) = find(call, name).await?;
-    call.may.require(
+    call.permissions.require(
         Operation::DescribeConfigs,
         Resource::topic(name),
         "describe this topic's configs",
@@ -209,14 +209,14 @@ pub(super) async fn risk(call: &Call<'_>, name: &str) -> Result<String, Error> {
     let (session, ..) = find(call, name).await?;
     let assessor = Assessor {
         admin: &session.admin,
-        may_read: call.may.allows(Operation::Read, Resource::topic(name)),
-        may_describe_cluster: call.may.allows(Operation::DescribeConfigs, Resource::CLUSTER),
+        may_read: call.permissions.allows(Operation::Read, Resource::topic(name)),
+        may_describe_cluster: call.permissions.allows(Operation::DescribeConfigs, Resource::CLUSTER),
     };
     let Some(config) = params.text("config") else {
         return to_json(&assessor.topic_deletion(name).await);
     };
     let what = "describe this topic's configs";
-    call.may.require(Operation::DescribeConfigs, Resource::topic(name), what)?;
+    call.permissions.require(Operation::DescribeConfigs, Resource::topic(name), what)?;
     let change = [config_change(config, params.text("value"))?];
     to_json(&assessor.config_change(&admin::Resource::Topic(name.to_owned()), &change).await?)
 }

@@ -36,24 +36,24 @@ pub(super) async fn list(call: &Call<'_>) -> Result<String, Error> {
     for (node, list) in nodes.iter().zip(join_all(lists).await) {
         match list {
             Some(list) => {
-                by_id.extend(list.into_iter().map(|one| (one.transactional_id.clone(), one)))
+                by_id.extend(list.into_iter().map(|transaction| (transaction.transactional_id.clone(), transaction)))
             }
             None => _ = missing.insert(*node),
         }
     }
-    by_id.retain(|id, one| {
+    by_id.retain(|id, transaction| {
         matches(id)
-            && (!only_open || is_open(one))
-            && call.may.allows(Operation::Describe, Resource::transactional_id(id))
+            && (!only_open || is_open(transaction))
+            && call.permissions.allows(Operation::Describe, Resource::transactional_id(id))
     });
     let mut all: Vec<TransactionListing> = by_id.into_values().collect();
-    all.sort_dyn_by_key(|one| !is_open(one));
+    all.sort_dyn_by_key(|transaction| !is_open(transaction));
     let page = params.page(all)?;
 
     let mut requests: BTreeMap<NodeId, DescribeTransactionsRequest> = BTreeMap::new();
-    for one in &page.items {
-        let request = requests.entry(one.coordinator).or_default();
-        request.transactional_ids.push(Str::from(one.transactional_id.as_str()));
+    for transaction in &page.items {
+        let request = requests.entry(transaction.coordinator).or_default();
+        request.transactional_ids.push(Str::from(transaction.transactional_id.as_str()));
     }
     let calls = requests
         .iter()
@@ -61,17 +61,17 @@ pub(super) async fn list(call: &Call<'_>) -> Result<String, Error> {
     let responses = join_all(calls).await;
     let states = responses.iter().flatten().flat_map(|response| &response.transaction_states);
     let states: BTreeMap<&str, &TransactionState> = states
-        .filter(|one| one.error_code.is_ok())
-        .map(|one| (&*one.transactional_id, one))
+        .filter(|transaction| transaction.error_code.is_ok())
+        .map(|transaction| (&*transaction.transactional_id, transaction))
         .collect_tree();
-    let page = page.map(|one| row(call, &one, states.get(one.transactional_id.as_str()).copied()));
+    let page = page.map(|transaction| row(call, &transaction, states.get(transaction.transactional_id.as_str()).copied()));
     to_json(&json!({ "transactions": page, "missing_nodes": missing }))
 }
 
 fn row(call: &Call<'_>, listing: &TransactionListing, state: Option<&TransactionState>) -> Value {
     let topics = state.iter().flat_map(|state| &state.topics);
-    let topics = topics.filter(|one| call.may.see_topic(&one.topic));
-    let topics = topics.map(|one| json!({ "topic": &*one.topic, "partitions": one.partitions }));
+    let topics = topics.filter(|topic| call.permissions.can_see_topic(&topic.topic));
+    let topics = topics.map(|topic| json!({ "topic": &*topic.topic, "partitions": topic.partitions }));
     json!({
         "id": listing.transactional_id,
         "state": state.map_or(listing.state.as_str(), |state| &*state.transaction_state),
@@ -89,14 +89,14 @@ fn row(call: &Call<'_>, listing: &TransactionListing, state: Option<&Transaction
 pub(super) async fn hanging(call: &Call<'_>) -> Result<String, Error> {
     let params = call.params(&["skip", "limit"])?;
     let mut all = call.session().await?.admin.hanging_transactions(None).await?;
-    all.retain(|one| call.may.allows(Operation::Read, Resource::topic(&one.topic)));
-    let page = params.page(all)?.map(|one| {
+    all.retain(|transaction| call.permissions.allows(Operation::Read, Resource::topic(&transaction.topic)));
+    let page = params.page(all)?.map(|transaction| {
         json!({
-            "topic": one.topic,
-            "partition": one.partition,
-            "start_offset": one.start_offset.0,
-            "producer_id": one.producer_id.0,
-            "last_timestamp_ms": one.last_timestamp.map(|time| time.0),
+            "topic": transaction.topic,
+            "partition": transaction.partition,
+            "start_offset": transaction.start_offset.0,
+            "producer_id": transaction.producer_id.0,
+            "last_timestamp_ms": transaction.last_timestamp.map(|time| time.0),
         })
     });
     to_json(&json!({ "hanging": page }))

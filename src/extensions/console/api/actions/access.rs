@@ -26,7 +26,7 @@ fn user(fields: Fields<'_>) -> Result<&str, Error> {
 
 async fn mechanisms(session: &Session, user: &str) -> Result<Vec<ScramMechanism>, Error> {
     let all = session.admin.users().list().await?;
-    Ok(all.iter().filter(|one| one.user == user).map(|one| one.mechanism).collect())
+    Ok(all.iter().filter(|credential| credential.user == user).map(|credential| credential.mechanism).collect())
 }
 
 fn unknown(user: &str) -> Error {
@@ -50,7 +50,7 @@ pub(super) async fn set_password(
         Some(text) => Secret::new(text),
         None => ScramCredential::random_password(),
     };
-    call.may.require(Operation::Alter, Resource::CLUSTER, "manage users")?;
+    call.permissions.require(Operation::Alter, Resource::CLUSTER, "manage users")?;
     let session = call.session().await?;
     let action = match (creates, mechanisms(&session, user).await?.is_empty()) {
         (true, true) => "create-user",
@@ -65,7 +65,7 @@ pub(super) async fn set_password(
 
 pub(super) async fn delete_user(call: &Call<'_>, body: &Value) -> Result<Value, Error> {
     let user = user(Fields::of(body, &["user"])?)?;
-    call.may.require(Operation::Alter, Resource::CLUSTER, "manage users")?;
+    call.permissions.require(Operation::Alter, Resource::CLUSTER, "manage users")?;
     // Callers cannot delete themselves, because they may be the only super user.
     if call.caller.login.as_ref().is_some_and(|login| login.user == user) {
         let cause = "you are logged in as this user; log in as another administrator to delete it";
@@ -111,7 +111,7 @@ pub(super) async fn change_acls(call: &Call<'_>, body: &Value, adds: bool) -> Re
     for acl in acls.iter().filter(|_| adds) {
         acl.check().and_then(|()| acl.check_effect()).map_err(Error::BadRequest)?;
     }
-    call.may.require(Operation::Alter, Resource::CLUSTER, "manage ACLs")?;
+    call.permissions.require(Operation::Alter, Resource::CLUSTER, "manage ACLs")?;
     let admin = &call.session().await?.admin;
     let subjects: Vec<String> = acls.iter().map(Acl::to_string).collect();
     if adds {

@@ -8,7 +8,7 @@ use purlin_base::protocol::ErrorCode;
 /// Audit lines with the browser's address, which the brokers do not see. They are written on drop,
 /// so that a caller cannot avoid them by disconnecting.
 struct AuditEntry<'a> {
-    may: &'a Permissions,
+    permissions: &'a Permissions,
     action: &'a str,
     subjects: &'a [String],
     outcome: &'a str,
@@ -17,7 +17,7 @@ struct AuditEntry<'a> {
 impl Drop for AuditEntry<'_> {
     fn drop(&mut self) {
         for subject in self.subjects {
-            self.may.audit(self.action, subject, self.outcome);
+            self.permissions.audit(self.action, subject, self.outcome);
         }
     }
 }
@@ -31,7 +31,7 @@ pub(super) async fn audited<T>(
     change: impl Future<Output = Result<T, purlin_client_core::Error>>,
 ) -> Result<T, Error> {
     let mut entry = AuditEntry {
-        may: &call.may,
+        permissions: &call.permissions,
         action,
         subjects,
         outcome: "unknown: the request ended first",

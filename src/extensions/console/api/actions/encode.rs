@@ -24,14 +24,15 @@ pub(super) const FIELDS: [&str; 8] = [
     "value_message",
 ];
 
-pub(super) struct Encoding<'a> {
+/// Encodes the key and the value of one record, and collects warnings.
+pub(super) struct PartEncoder<'a> {
     call: &'a Call<'a>,
     registry: &'a Registry,
     fields: Fields<'a>,
     warnings: Vec<String>,
 }
 
-impl<'a> Encoding<'a> {
+impl<'a> PartEncoder<'a> {
     pub(super) fn new(call: &'a Call<'a>, registry: &'a Registry, fields: Fields<'a>) -> Self {
         Self { call, registry, fields, warnings: Vec::new() }
     }
@@ -44,14 +45,14 @@ impl<'a> Encoding<'a> {
     pub(super) async fn encode(&mut self, part: Part, text: Bytes) -> Result<Option<Bytes>, Error> {
         let Some(encoder) = self.encoder(part).await? else { return Ok(None) };
         self.warnings.extend(encoder.warnings());
-        let turn = self.call.console.record_reads.take(self.call.user()).await;
+        let permit = self.call.console.record_reads.take(self.call.user()).await;
         let encode = move || {
-            let _turn = turn;
-            let begun = Instant::now();
+            let _permit = permit;
+            let started = Instant::now();
             encoder.encode(
                 part,
                 Input::Json(&text),
-                &WorkBudget::new(DECODING_BYTES_MAX, &|| begun.elapsed() > NODE_WAIT),
+                &WorkBudget::new(DECODING_BYTES_MAX, &|| started.elapsed() > NODE_WAIT),
             )
         };
         let encoded = spawn::blocking("encode record", encode).await.ok_or(Error::Internal)?;
@@ -88,9 +89,9 @@ impl<'a> Encoding<'a> {
                 )));
             }
         }
-        let usual = format!("{}-{name}", fields.required("topic")?);
-        let subject = subject.unwrap_or(&usual);
-        if !needs_schema && !self.call.may.allows(Operation::Describe, Resource::subject(subject)) {
+        let default_subject = format!("{}-{name}", fields.required("topic")?);
+        let subject = subject.unwrap_or(&default_subject);
+        if !needs_schema && !self.call.permissions.allows(Operation::Describe, Resource::subject(subject)) {
             self.warnings.push(format!(
                 "the {name} was sent as text: you may not see whether the subject {subject} exists"
             ));
@@ -104,7 +105,7 @@ impl<'a> Encoding<'a> {
             }
             result => result?,
         };
-        self.call.may.require(
+        self.call.permissions.require(
             Operation::Read,
             Resource::subject(subject),
             "encode with this subject",

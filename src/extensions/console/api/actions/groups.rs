@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 
 pub(super) async fn delete(call: &Call<'_>, body: &Value) -> Result<Value, Error> {
     let group = Fields::of(body, &["group"])?.required("group")?;
-    call.may.require(Operation::Delete, Resource::group(group), "delete this group")?;
+    call.permissions.require(Operation::Delete, Resource::group(group), "delete this group")?;
     let session = call.session().await?;
     audited(call, "delete-group", &[format!("group {group}")], session.admin.delete_group(group))
         .await?;
@@ -37,18 +37,18 @@ pub(super) async fn redrive(call: &Call<'_>, body: &Value) -> Result<Value, Erro
     let letters = dead_letters::open(call, group).await?;
     let letters =
         letters.ok_or_else(|| Error::BadRequest(format!("the group has no {TOPIC_CONFIG}")))?;
-    let what = "redrive these dead letters";
-    let ledger = format!("{REDRIVE_PREFIX}{group}");
-    call.may.require(Operation::Read, Resource::group(&ledger), what)?;
-    call.may.require(
+    let action = "redrive these dead letters";
+    let redrive_id = format!("{REDRIVE_PREFIX}{group}");
+    call.permissions.require(Operation::Read, Resource::group(&redrive_id), action)?;
+    call.permissions.require(
         Operation::Read,
         Resource::group(&format!("{RUNNING_PREFIX}{group}")),
-        what,
+        action,
     )?;
-    call.may.require(Operation::Write, Resource::transactional_id(&ledger), what)?;
+    call.permissions.require(Operation::Write, Resource::transactional_id(&redrive_id), action)?;
     for topic in letters.sources() {
-        call.may.require(Operation::Read, Resource::topic(topic), what)?;
-        call.may.require(Operation::Write, Resource::topic(topic), what)?;
+        call.permissions.require(Operation::Read, Resource::topic(topic), action)?;
+        call.permissions.require(Operation::Write, Resource::topic(topic), action)?;
     }
     let run = async { letters.redrive(options, &|_| ()).await.map_err(dead_letters::cause) };
     let report = audited(call, "redrive", &[format!("group {group}")], run).await?;

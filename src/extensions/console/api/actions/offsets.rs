@@ -63,42 +63,42 @@ pub(super) async fn preview(call: &Call<'_>, body: &Value) -> Result<Value, Erro
     let fields = Fields::of(body, &["group", "topic", "partitions", "to", "at"])?;
     let group = fields.required("group")?;
     let target = Target::parse(fields)?;
-    call.may.require(Operation::Describe, Resource::group(group), "describe this group")?;
+    call.permissions.require(Operation::Describe, Resource::group(group), "describe this group")?;
     let session = call.session().await?;
     let members = member_count(&session, group).await?;
     let committed = session.admin.committed(group).await?;
-    let chosen = match (fields.text("topic")?, fields.list("partitions")?) {
+    let selected_partitions = match (fields.text("topic")?, fields.list("partitions")?) {
         (Some(topic), given) => {
             let partitions = partitions_of(call, topic, given).await?;
             BTreeMap::of([(topic.to_owned(), partitions)])
         }
         (None, []) => {
             let existing = session.topics().await?;
-            let visible = committed.keys().filter(|(topic, _)| call.may.see_topic(topic));
+            let visible = committed.keys().filter(|(topic, _)| call.permissions.can_see_topic(topic));
             partitions_to_reset(&existing, visible)
         }
         (None, _) => return Err(Error::BadRequest("partitions need a topic".to_owned())),
     };
-    if chosen.is_empty() {
+    if selected_partitions.is_empty() {
         return Err(Error::BadRequest("the group has no offsets yet; name a topic".to_owned()));
     }
     let topic_partitions =
-        chosen.iter().flat_map(|(topic, all)| all.iter().map(|number| (topic.as_str(), *number)));
+        selected_partitions.iter().flat_map(|(topic, all)| all.iter().map(|number| (topic.as_str(), *number)));
     let bounds =
         fan_out::bounds(&session.cluster, &session.cluster.snapshot(), topic_partitions.collect())
             .await;
     let mut rows = Vec::new();
-    for (topic, partitions) in &chosen {
+    for (topic, partitions) in &selected_partitions {
         let start = if let Target::At(start) = target { start } else { StartAt::Latest };
-        let found = session.admin.find_offsets(topic, partitions, start).await.map_err(failure)?;
-        for (partition, Offset(mut offset)) in found {
-            let from = committed.get(&(topic.clone(), partition)).map(|one| one.offset.0);
+        let target_offsets = session.admin.find_offsets(topic, partitions, start).await.map_err(failure)?;
+        for (partition, Offset(mut offset)) in target_offsets {
+            let from = committed.get(&(topic.clone(), partition)).map(|committed_offset| committed_offset.offset.0);
             let bounds = bounds.get(topic, partition).copied().unwrap_or_default();
             if let Target::Skip(count) = target {
-                let none =
+                let no_offset_error =
                     || Error::BadRequest(format!("{topic}-{partition} has no committed offset"));
                 let range = (Offset(bounds.start.unwrap_or(0)), Offset(offset));
-                offset = skip_ahead(Offset(from.ok_or_else(none)?), count, range).0;
+                offset = skip_ahead(Offset(from.ok_or_else(no_offset_error)?), count, range).0;
             }
             rows.push(json!({
                 "topic": topic,
@@ -131,9 +131,9 @@ pub(super) async fn reset(call: &Call<'_>, body: &Value) -> Result<Value, Error>
     if offsets.is_empty() {
         return Err(incomplete());
     }
-    call.may.require(Operation::Read, Resource::group(group), "reset this group's offsets")?;
+    call.permissions.require(Operation::Read, Resource::group(group), "reset this group's offsets")?;
     for topic in by_topic.keys() {
-        call.may.require(
+        call.permissions.require(
             Operation::Read,
             Resource::topic(topic),
             &format!("read topic {topic:.249}"),
@@ -152,8 +152,8 @@ pub(super) async fn reset(call: &Call<'_>, body: &Value) -> Result<Value, Error>
     for ((topic, number), Offset(offset)) in &offsets {
         let end = bounds.get(topic, *number).and_then(|bounds| bounds.end);
         if let Some(end) = end.filter(|end| offset > end) {
-            let why = format!("offset {offset} is out of range: {topic}-{number} ends at {end}");
-            return Err(Error::BadRequest(why));
+            let message = format!("offset {offset} is out of range: {topic}-{number} ends at {end}");
+            return Err(Error::BadRequest(message));
         }
     }
     if member_count(&session, group).await? > 0 {

@@ -1,7 +1,7 @@
 //! Writes one record.
 
 use super::audit::audited;
-use super::encode::{self, Encoding};
+use super::encode::{self, PartEncoder};
 use crate::api::call::Call;
 use crate::api::topics;
 use crate::error::Error;
@@ -51,12 +51,12 @@ pub(super) async fn produce(call: &Call<'_>, body: &Value) -> Result<Value, Erro
         value: bytes(fields, "value")?,
         headers: fields.list("headers")?.iter().map(header).collect::<Result<_, _>>()?,
     };
-    call.may.require(Operation::Write, Resource::topic(topic), "write to this topic")?;
+    call.permissions.require(Operation::Write, Resource::topic(topic), "write to this topic")?;
     let (session, ..) = topics::find(call, topic).await?;
-    let mut encoding = Encoding::new(call, &session.registry, fields);
+    let mut encoder = PartEncoder::new(call, &session.registry, fields);
     for (part, bytes) in [(Part::Key, &mut record.key), (Part::Value, &mut record.value)] {
         if let Some(bytes) = bytes
-            && let Some(encoded) = encoding.encode(part, bytes.clone()).await?
+            && let Some(encoded) = encoder.encode(part, bytes.clone()).await?
         {
             *bytes = encoded;
             record.headers.retain(|header| !part.is_named_by(header));
@@ -73,7 +73,7 @@ pub(super) async fn produce(call: &Call<'_>, body: &Value) -> Result<Value, Erro
     let send = async { producer.send(record).await?.wait().await };
     let stored = audited(call, "produce", &[format!("topic {topic}: 1 {kind}")], send).await?;
     let mut result = json!({ "partition": stored.partition, "offset": stored.offset.0 });
-    let warnings = encoding.into_warnings();
+    let warnings = encoder.into_warnings();
     if !warnings.is_empty() {
         result["warnings"] = warnings.into();
     }

@@ -22,10 +22,10 @@ fn configs(fields: Fields<'_>) -> Result<Vec<ConfigChange>, Error> {
 
 /// Create and Delete on the cluster cover every topic.
 fn require(call: &Call<'_>, operation: Operation, topic: &str, action: &str) -> Result<(), Error> {
-    if call.may.allows(operation, Resource::CLUSTER) {
+    if call.permissions.allows(operation, Resource::CLUSTER) {
         return Ok(());
     }
-    call.may.require(operation, Resource::topic(topic), action)
+    call.permissions.require(operation, Resource::topic(topic), action)
 }
 
 pub(super) async fn create(call: &Call<'_>, body: &Value) -> Result<Value, Error> {
@@ -46,7 +46,7 @@ pub(super) async fn create(call: &Call<'_>, body: &Value) -> Result<Value, Error
     let session = call.session().await?;
     let create = session.admin.create_topic(&topic, false);
     let created = audited(call, "create-topic", &[format!("topic {name}")], create).await?;
-    session.forget_topics().await;
+    session.invalidate_topics().await;
     Ok(json!({
         "id": created.id.to_string(),
         "partitions": created.partitions,
@@ -63,14 +63,14 @@ pub(super) async fn alter(call: &Call<'_>, body: &Value) -> Result<Value, Error>
         return Err(Error::BadRequest("partitions or configs must be given".to_owned()));
     }
     if partitions.is_some() {
-        call.may.require(
+        call.permissions.require(
             Operation::Alter,
             Resource::topic(name),
             "add partitions to this topic",
         )?;
     }
     if !changes.is_empty() {
-        call.may.require(Operation::AlterConfigs, Resource::topic(name), "configure this topic")?;
+        call.permissions.require(Operation::AlterConfigs, Resource::topic(name), "configure this topic")?;
     }
     let session = call.session().await?;
     let resource = admin::Resource::Topic(name.to_owned());
@@ -81,7 +81,7 @@ pub(super) async fn alter(call: &Call<'_>, body: &Value) -> Result<Value, Error>
         }
         let add = session.admin.add_partitions(name, count);
         audited(call, "alter-topic", &[format!("topic {name}: {count} partitions")], add).await?;
-        session.forget_topics().await;
+        session.invalidate_topics().await;
     }
     if !changes.is_empty() {
         let keys = changes.iter().map(ConfigChange::name).collect::<Vec<_>>().join(", ");
@@ -102,6 +102,6 @@ pub(super) async fn delete(call: &Call<'_>, body: &Value) -> Result<Value, Error
     let session = call.session().await?;
     let delete = session.admin.delete_topic(name);
     audited(call, "delete-topic", &[format!("topic {name}")], delete).await?;
-    session.forget_topics().await;
+    session.invalidate_topics().await;
     Ok(json!({}))
 }

@@ -6,7 +6,7 @@ use crate::fan_out::NODE_WAIT;
 use crate::login::Permissions;
 use purlin_client_core::consumer::ConsumerRecord;
 use purlin_records::schema_client::{self as schemas, Registry};
-use purlin_records::typed::{Decoded, Decoder, NumberFormats, Numbers, Part, Written};
+use purlin_records::typed::{Decoded, Decoder, NumberFormats, Numbers, Part, WireFormat};
 use purlin_schema::{Format, SchemaId};
 use purlin_security::access::{Operation, Resource, ResourceType};
 
@@ -20,7 +20,7 @@ const DECODED_SCHEMAS_MAX: usize = 1_000;
 
 /// The schema of a decoded key or value.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub(super) struct Origin {
+pub(super) struct SchemaInfo {
     /// The schema's id. A record names either this or the `guid`.
     id: Option<i32>,
     guid: Option<String>,
@@ -31,16 +31,16 @@ pub(super) struct Origin {
 
 /// The result of decoding a key or value: `None` if it needs no decoding, and otherwise its JSON or
 /// the cause of the failure.
-pub(super) type Outcome = Option<Result<(Decoded, Option<Origin>), String>>;
+pub(super) type Outcome = Option<Result<(Decoded, Option<SchemaInfo>), String>>;
 
 /// The outcomes for a record's key and value.
 #[derive(Default)]
-pub(super) struct Parts {
+pub(super) struct DecodedParts {
     pub(super) key: Outcome,
     pub(super) value: Outcome,
 }
 
-impl Parts {
+impl DecodedParts {
     /// The record as criteria and filters see it.
     pub(super) fn apply(self, record: &ConsumerRecord) -> (ConsumerRecord, Numbers) {
         let mut record = record.clone();
@@ -72,71 +72,71 @@ pub(super) fn formats(key: Option<&str>, value: Option<&str>) -> Result<NumberFo
 }
 
 /// The decoder of one request.
-pub(super) struct Decoding<'a> {
+pub(super) struct RequestDecoder<'a> {
     registry: Registry,
     decoder: Decoder,
-    may: &'a Permissions,
+    permissions: &'a Permissions,
     state: Mutex<State>,
 }
 
 #[derive(Default)]
 struct State {
     /// `None` for a schema that the caller may not read.
-    origins: BTreeMap<(SchemaId, &'static str), Option<Origin>>,
+    schema_infos: BTreeMap<(SchemaId, &'static str), Option<SchemaInfo>>,
     /// Time spent on records that could not be decoded.
-    wasted: Duration,
+    failed_time: Duration,
 }
 
-impl<'a> Decoding<'a> {
+impl<'a> RequestDecoder<'a> {
     pub(super) fn new(
         local: &Local,
         registry: &Registry,
-        may: &'a Permissions,
+        permissions: &'a Permissions,
         formats: NumberFormats,
     ) -> Self {
         let decoder = Decoder::new(local.has_schemas.then(|| registry.clone()), formats)
             .within(crate::limits::console::DECODING_BYTES_MAX);
-        Self { registry: registry.clone(), decoder, may, state: Mutex::default() }
+        Self { registry: registry.clone(), decoder, permissions, state: Mutex::default() }
     }
 
     /// Whether the record's key or value may need decoding.
-    pub(super) fn has_work(&self, record: &ConsumerRecord) -> bool {
+    pub(super) fn needs_decoding(&self, record: &ConsumerRecord) -> bool {
         self.decoder.applies(record, Part::Key) || self.decoder.applies(record, Part::Value)
     }
 
     /// Decodes the key and the value. Fails if the registry is unavailable, since a search would
     /// then miss records.
-    pub(super) async fn decode_or_fail(&self, record: &ConsumerRecord) -> Result<Parts, Error> {
-        if !self.has_work(record) {
-            return Ok(Parts::default());
+    pub(super) async fn decode_or_fail(&self, record: &ConsumerRecord) -> Result<DecodedParts, Error> {
+        if !self.needs_decoding(record) {
+            return Ok(DecodedParts::default());
         }
         let key = self.part(record, Part::Key).await?;
-        Ok(Parts { key, value: self.part(record, Part::Value).await? })
+        Ok(DecodedParts { key, value: self.part(record, Part::Value).await? })
     }
 
     /// Decodes the key and the value, but gives up on a slow registry, so that a page still shows
     /// its records.
-    pub(super) async fn decode_with_timeout(&self, record: &ConsumerRecord) -> Parts {
+    pub(super) async fn decode_with_timeout(&self, record: &ConsumerRecord) -> DecodedParts {
         let key = self.part_with_timeout(record, Part::Key).await;
-        Parts { key, value: self.part_with_timeout(record, Part::Value).await }
+        DecodedParts { key, value: self.part_with_timeout(record, Part::Value).await }
     }
 
     async fn part_with_timeout(&self, record: &ConsumerRecord, part: Part) -> Outcome {
         if !self.decoder.applies(record, part) {
             return None;
         }
-        let late = || Some(Err("the schema registry did not respond in time".to_owned()));
-        let begun = Instant::now();
-        let left = NODE_WAIT.saturating_sub(self.state.lock().wasted);
-        if left.is_zero() {
-            return late();
+        let timed_out = || Some(Err("the schema registry did not respond in time".to_owned()));
+        let started = Instant::now();
+        let time_left = NODE_WAIT.saturating_sub(self.state.lock().failed_time);
+        if time_left.is_zero() {
+            return timed_out();
         }
-        let outcome = match tokio::time::timeout(left, self.part(record, part)).await {
+        let outcome = match tokio::time::timeout(time_left, self.part(record, part)).await {
             Ok(outcome) => outcome.unwrap_or_else(|error| Some(Err(error.to_string()))),
-            Err(_) => late(),
+            Err(_) => timed_out(),
         };
         if !matches!(outcome, Some(Ok(_))) {
-            self.state.lock().wasted += begun.elapsed();
+            self.state.lock().failed_time += started.elapsed();
         }
         outcome
     }
@@ -147,12 +147,12 @@ impl<'a> Decoding<'a> {
         }
         let decoded = async {
             let Some(decoded) = self.decoder.decode(record, part).await? else { return Ok(None) };
-            let Written::Schema(id, format) = decoded.written else {
+            let WireFormat::Schema(id, format) = decoded.written else {
                 return Ok(Some(Ok((decoded, None))));
             };
-            Ok(Some(match self.origin(&record.topic, part, id, format).await? {
+            Ok(Some(match self.schema_info(&record.topic, part, id, format).await? {
                 None => Err(format!("you may not read the schema with {id}")),
-                origin => Ok((decoded, origin)),
+                schema_info => Ok((decoded, schema_info)),
             }))
         };
         match decoded.await {
@@ -166,14 +166,14 @@ impl<'a> Decoding<'a> {
 
     /// The schema's subject and version, or `None` if the caller may not read it. This is looked up
     /// once in each request, because the session's cache outlives changes of ACLs.
-    async fn origin(
+    async fn schema_info(
         &self,
         topic: &str,
         part: Part,
         id: SchemaId,
         format: Format,
-    ) -> Result<Option<Origin>, schemas::Error> {
-        if let Some(known) = self.state.lock().origins.get(&(id, part.name())) {
+    ) -> Result<Option<SchemaInfo>, schemas::Error> {
+        if let Some(known) = self.state.lock().schema_infos.get(&(id, part.name())) {
             return Ok(known.clone());
         }
         let (subject_versions, is_allowed) = match self.registry.subject_versions(id).await {
@@ -181,20 +181,20 @@ impl<'a> Decoding<'a> {
             Err(error) if error.is_forbidden() => (Vec::new(), false),
             Ok(mut subject_versions) if !subject_versions.is_empty() => {
                 subject_versions
-                    .retain(|(name, _)| self.may.allows(Operation::Read, Resource::subject(name)));
+                    .retain(|(name, _)| self.permissions.allows(Operation::Read, Resource::subject(name)));
                 let is_allowed = !subject_versions.is_empty();
                 (subject_versions, is_allowed)
             }
-            _ => (Vec::new(), self.may.allows_any(Operation::Read, ResourceType::Subject)),
+            _ => (Vec::new(), self.permissions.allows_any(Operation::Read, ResourceType::Subject)),
         };
-        let usual = format!("{topic}-{}", part.name());
+        let default_subject = format!("{topic}-{}", part.name());
         let subject_version =
-            subject_versions.iter().rfind(|(name, _)| *name == usual).or(subject_versions.first());
+            subject_versions.iter().rfind(|(name, _)| *name == default_subject).or(subject_versions.first());
         let (number, guid) = match id {
             SchemaId::Id(number) => (Some(number), None),
             SchemaId::Guid(guid) => (None, Some(guid.to_string())),
         };
-        let origin = is_allowed.then(|| Origin {
+        let schema_info = is_allowed.then(|| SchemaInfo {
             id: number,
             guid,
             format,
@@ -202,10 +202,10 @@ impl<'a> Decoding<'a> {
             version: subject_version.map(|(_, version)| *version),
         });
         let mut state = self.state.lock();
-        if state.origins.len() >= DECODED_SCHEMAS_MAX {
-            state.origins.clear();
+        if state.schema_infos.len() >= DECODED_SCHEMAS_MAX {
+            state.schema_infos.clear();
         }
-        state.origins.insert((id, part.name()), origin.clone());
-        Ok(origin)
+        state.schema_infos.insert((id, part.name()), schema_info.clone());
+        Ok(schema_info)
     }
 }

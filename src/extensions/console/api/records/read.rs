@@ -1,6 +1,6 @@
 //! Reads the candidates for a page from the partitions of one leader.
 
-use super::decode::Decoding;
+use super::decode::RequestDecoder;
 use super::seek::{Cursor, Seek};
 use super::shown::Record;
 use crate::limits::console::NODE_WAIT_MS;
@@ -16,7 +16,7 @@ const FETCH_PARTITION_BYTES: usize = 128 * 1024;
 
 /// Compaction and aborted transactions leave gaps, so a backward read may have to look further.
 /// Each round looks this many times as far.
-const WIDENING: i64 = 8;
+const WIDENING_FACTOR: i64 = 8;
 const ROUNDS_MAX: u32 = 6;
 
 /// All records of one partition in the offsets `from..to`.
@@ -30,7 +30,8 @@ pub(super) struct PartitionRecords {
     pub(super) records: VecDeque<Record>,
 }
 
-pub(super) struct Plan<'a> {
+/// The parameters with which the records of a page are read.
+pub(super) struct PageRead<'a> {
     pub(super) topic: &'a str,
     pub(super) seek: &'a Seek,
     pub(super) limit: usize,
@@ -38,11 +39,11 @@ pub(super) struct Plan<'a> {
     pub(super) field_bytes: usize,
     /// The most bytes held for each partition. At least one record is always held.
     pub(super) budget_bytes: usize,
-    pub(super) decoding: &'a Decoding<'a>,
+    pub(super) decoding: &'a RequestDecoder<'a>,
 }
 
-/// A run that is being read.
-struct Reading {
+/// The state of the read of one partition.
+struct PartitionRead {
     run: PartitionRecords,
     bytes: usize,
     /// A backward read goes no further than this.
@@ -50,7 +51,7 @@ struct Reading {
     is_full: bool,
 }
 
-impl Plan<'_> {
+impl PageRead<'_> {
     pub(super) async fn read(
         &self,
         cluster: &Arc<Cluster>,
@@ -64,31 +65,31 @@ impl Plan<'_> {
             ..ConsumerOptions::default()
         };
         let mut consumer = Consumer::new(Arc::clone(cluster), options);
-        let mut all = self.locate(cluster, &mut consumer, partitions).await?;
+        let mut reads = self.locate(cluster, &mut consumer, partitions).await?;
         if !self.seek.is_backward() {
-            self.scan(&mut consumer, &mut all).await?;
-            return Ok(all.into_values().map(|one| one.run).collect());
+            self.scan(&mut consumer, &mut reads).await?;
+            return Ok(reads.into_values().map(|partition_read| partition_read.run).collect());
         }
         let mut span = self.limit as i64;
         for _ in 0..ROUNDS_MAX {
             let mut wider = BTreeMap::new();
-            for (partition, one) in std::mem::take(&mut all) {
-                if one.is_full || one.run.from <= one.min_offset {
-                    all.insert(partition, one);
+            for (partition, partition_read) in std::mem::take(&mut reads) {
+                if partition_read.is_full || partition_read.run.from <= partition_read.min_offset {
+                    reads.insert(partition, partition_read);
                 } else {
-                    let from = one.run.to.saturating_sub(span).max(one.min_offset);
-                    let run = PartitionRecords { from, records: VecDeque::new(), ..one.run };
-                    wider.insert(partition, Reading { run, bytes: 0, ..one });
+                    let from = partition_read.run.to.saturating_sub(span).max(partition_read.min_offset);
+                    let run = PartitionRecords { from, records: VecDeque::new(), ..partition_read.run };
+                    wider.insert(partition, PartitionRead { run, bytes: 0, ..partition_read });
                 }
             }
             if wider.is_empty() {
                 break;
             }
             self.scan(&mut consumer, &mut wider).await?;
-            all.append(&mut wider);
-            span = span.saturating_mul(WIDENING);
+            reads.append(&mut wider);
+            span = span.saturating_mul(WIDENING_FACTOR);
         }
-        Ok(all.into_values().map(|one| one.run).collect())
+        Ok(reads.into_values().map(|partition_read| partition_read.run).collect())
     }
 
     /// The offsets to read: up to the end for a forward read, and none yet for a backward one.
@@ -97,9 +98,9 @@ impl Plan<'_> {
         cluster: &Cluster,
         consumer: &mut Consumer,
         partitions: &[i32],
-    ) -> Result<BTreeMap<i32, Reading>, Error> {
+    ) -> Result<BTreeMap<i32, PartitionRead>, Error> {
         let starts = self.resolve(consumer, partitions, StartAt::Earliest).await?;
-        let timed = match self.seek {
+        let offsets_at_time = match self.seek {
             Seek::Time(ms) => {
                 self.resolve(consumer, partitions, StartAt::Timestamp(TimestampMs(*ms))).await?
             }
@@ -108,9 +109,9 @@ impl Plan<'_> {
         let topic = self.topic;
         let isolation = self.isolation;
         let ends = Lookup { cluster, topic, isolation, accepts_read_only: true }.ends(partitions);
-        let mut all = BTreeMap::new();
-        for (partition, found) in ends.await? {
-            let end = found.offset.0;
+        let mut reads = BTreeMap::new();
+        for (partition, log_end) in ends.await? {
+            let end = log_end.offset.0;
             let start = starts.get(&partition).map_or(end, |start| end.min(*start));
             let at = |cursor: &Cursor, default: i64| {
                 cursor.get(&partition).map_or(default, |offset| (*offset).clamp(start, end))
@@ -118,18 +119,18 @@ impl Plan<'_> {
             let (from, to, min_offset) = match self.seek {
                 Seek::Earliest => (start, end, start),
                 Seek::Offset(offset) => ((*offset).clamp(start, end), end, start),
-                Seek::Time(_) => (at(&timed, end), end, start),
+                Seek::Time(_) => (at(&offsets_at_time, end), end, start),
                 Seek::After(cursor) => (at(cursor, start), end, start),
                 Seek::Before(cursor) => (at(cursor, end), at(cursor, end), start),
                 Seek::Latest(since) => (end, end, at(since, start)),
             };
-            let is_read_only = found.is_provisional;
+            let is_read_only = log_end.is_provisional;
             let records = VecDeque::new();
             let run = PartitionRecords { partition, start, end, is_read_only, from, to, records };
             consumer.stop_at(topic, partition, Offset::ZERO);
-            all.insert(partition, Reading { run, bytes: 0, min_offset, is_full: false });
+            reads.insert(partition, PartitionRead { run, bytes: 0, min_offset, is_full: false });
         }
-        Ok(all)
+        Ok(reads)
     }
 
     async fn resolve(
@@ -139,29 +140,29 @@ impl Plan<'_> {
         start: StartAt,
     ) -> Result<Cursor, Error> {
         consumer.assign(self.topic, partitions, start).await?;
-        Ok(consumer.progress().iter().map(|one| (one.partition, one.position.0)).collect_tree())
+        Ok(consumer.progress().iter().map(|assigned| (assigned.partition, assigned.position.0)).collect_tree())
     }
 
     /// Reads `from..to` of each run, and narrows that range to the records that it keeps.
     async fn scan(
         &self,
         consumer: &mut Consumer,
-        all: &mut BTreeMap<i32, Reading>,
+        reads: &mut BTreeMap<i32, PartitionRead>,
     ) -> Result<(), Error> {
         let topic: Arc<str> = Arc::from(self.topic);
-        for (partition, one) in all.iter() {
-            consumer.seek(&topic, *partition, Offset(one.run.from));
-            consumer.stop_at(self.topic, *partition, Offset(one.run.to));
+        for (partition, partition_read) in reads.iter() {
+            consumer.seek(&topic, *partition, Offset(partition_read.run.from));
+            consumer.stop_at(self.topic, *partition, Offset(partition_read.run.to));
         }
         while !consumer.is_finished() {
             let Some(batch) = consumer.next().await? else { continue };
             let (_, partition) = batch.place();
-            let Some(one) = all.get_mut(&partition) else { continue };
+            let Some(partition_read) = reads.get_mut(&partition) else { continue };
             for record in batch {
                 let record = record?;
                 let parts = self.decoding.decode_with_timeout(&record).await;
-                if !self.keep(one, Record::of(&record, parts, self.field_bytes)) {
-                    consumer.stop_at(self.topic, partition, Offset(one.run.to));
+                if !self.add_record(partition_read, Record::of(&record, parts, self.field_bytes)) {
+                    consumer.stop_at(self.topic, partition, Offset(partition_read.run.to));
                     break;
                 }
             }
@@ -172,21 +173,21 @@ impl Plan<'_> {
     }
 
     /// Adds a record, and returns whether later ones are wanted.
-    fn keep(&self, one: &mut Reading, record: Record) -> bool {
-        let run = &mut one.run;
+    fn add_record(&self, partition_read: &mut PartitionRead, record: Record) -> bool {
+        let run = &mut partition_read.run;
         let next = record.offset + 1;
-        one.bytes += record.held_bytes();
+        partition_read.bytes += record.held_bytes();
         run.records.push_back(record);
-        one.is_full |= run.records.len() >= self.limit || one.bytes > self.budget_bytes;
+        partition_read.is_full |= run.records.len() >= self.limit || partition_read.bytes > self.budget_bytes;
         if !self.seek.is_backward() {
-            run.to = if one.is_full { next } else { run.to };
-            return !one.is_full;
+            run.to = if partition_read.is_full { next } else { run.to };
+            return !partition_read.is_full;
         }
         while run.records.len() > self.limit
-            || (one.bytes > self.budget_bytes && run.records.len() > 1)
+            || (partition_read.bytes > self.budget_bytes && run.records.len() > 1)
         {
             let Some(oldest) = run.records.pop_front() else { break };
-            one.bytes -= oldest.held_bytes();
+            partition_read.bytes -= oldest.held_bytes();
             run.from = oldest.offset + 1;
         }
         true

@@ -8,7 +8,7 @@ mod criteria;
 mod query;
 mod scan;
 
-use super::decode::Decoding;
+use super::decode::RequestDecoder;
 use crate::api::call::Call;
 use crate::api::topics;
 use crate::error::Error;
@@ -49,17 +49,17 @@ pub(in crate::api) async fn start(
 ) -> Result<Response, Error> {
     call.check_exposure()?;
     topics::find(call, topic).await?;
-    call.may.require(Operation::Read, Resource::topic(topic), "read this topic")?;
+    call.permissions.require(Operation::Read, Resource::topic(topic), "read this topic")?;
     let query = Query::parse(topic, &fields::read(body).await?)?;
     let (lines, mut received) = mpsc::channel(SEARCH_LINES_MAX);
     let local = call.local.clone();
     let caller = call.caller.clone();
-    let may = Permissions::of(&local, call.caller);
+    let permissions = Permissions::of(&local, call.caller);
     let host = Arc::clone(&call.console.host);
     let turn = call.console.searches.turn(call.user()).await?;
     let search = move || async move {
         tokio::select! {
-            () = run(&query, &local, &caller, &may, &lines, turn, &*host) => {}
+            () = run(&query, &local, &caller, &permissions, &lines, turn, &*host) => {}
             () = lines.closed() => {}
         }
     };
@@ -76,28 +76,28 @@ async fn run(
     query: &Query,
     local: &Local,
     caller: &AdminCaller,
-    may: &Permissions,
+    permissions: &Permissions,
     lines: &Lines,
     turn: Turn,
     host: &dyn Host,
 ) {
     let open = async {
         let cluster = login::connect(local, caller).await?;
-        let decoding = Decoding::new(local, &Registry::through(&cluster), may, query.formats);
+        let decoding = RequestDecoder::new(local, &Registry::through(&cluster), permissions, query.formats);
         Ok::<_, Error>((Scan::open(query, cluster).await?, decoding))
     };
-    let (mut scan, tally, decoding) = match open.await {
-        Ok(((scan, tally), decoding)) => (scan, RefCell::new(tally), decoding),
+    let (mut scan, search_progress, decoding) = match open.await {
+        Ok(((scan, search_progress), decoding)) => (scan, RefCell::new(search_progress), decoding),
         Err(error) => return drop(lines.try_send(Err(error))),
     };
     let report = async {
         loop {
-            let line = json!({ "progress": tally.borrow().to_json() });
+            let line = json!({ "progress": search_progress.borrow().to_json() });
             send(lines, line).await;
             sleep(Duration::from_millis(SEARCH_PROGRESS_MS)).await;
         }
     };
-    let wanted = async {
+    let preempted = async {
         loop {
             sleep(Duration::from_millis(SEARCH_TURN_MS)).await;
             if turn.is_wanted() {
@@ -108,13 +108,13 @@ async fn run(
     let outcome: Result<&str, Error> = tokio::select! {
         biased;
         () = report => return,
-        error = login::ended(host, local, caller) => Err(error),
-        _ = timeout(Duration::from_millis(SEARCH_MS_MAX), wanted) => Ok("time_limit"),
-        outcome = scan.read(query, &decoding, &tally, lines) => outcome,
+        error = login::user_deleted(host, local, caller) => Err(error),
+        _ = timeout(Duration::from_millis(SEARCH_MS_MAX), preempted) => Ok("time_limit"),
+        outcome = scan.read(query, &decoding, &search_progress, lines) => outcome,
     };
     drop((scan, turn));
     let last = json!({
-        "progress": tally.borrow().to_json(),
+        "progress": search_progress.borrow().to_json(),
         "end": outcome.as_ref().unwrap_or(&"failed"),
         "error": outcome.as_ref().err().map(Error::to_json),
     });

@@ -1,7 +1,7 @@
 //! The position of a page of records, and the cursors that lead to the pages beside it.
 
 use crate::error::Error;
-use crate::params::Form;
+use crate::params::QueryParams;
 use std::collections::BTreeMap;
 
 /// An offset per partition, written `0:17,1:5`.
@@ -24,7 +24,7 @@ pub(super) enum Seek {
 }
 
 impl Seek {
-    pub(super) fn parse(params: &Form) -> Result<Self, Error> {
+    pub(super) fn parse(params: &QueryParams) -> Result<Self, Error> {
         let names = ["offset", "time", "after", "before", "since"];
         let mut given = names.iter().filter_map(|name| Some((*name, params.text(name)?.trim())));
         let (name, text) = given.next().unwrap_or(("offset", "latest"));

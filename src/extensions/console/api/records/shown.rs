@@ -1,6 +1,6 @@
 //! A record as the API shows it. Fields are copied and truncated, so that it holds no batch.
 
-use super::decode::{Origin, Outcome, Parts};
+use super::decode::{SchemaInfo, Outcome, DecodedParts};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use purlin_client_core::consumer::ConsumerRecord;
@@ -39,7 +39,7 @@ struct Field {
     #[serde(skip_serializing_if = "Option::is_none")]
     decoded: Option<Box<Field>>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    schema: Option<Box<Origin>>,
+    schema: Option<Box<SchemaInfo>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     decode_error: Option<String>,
 }
@@ -65,9 +65,9 @@ impl Field {
 
     fn with(mut self, outcome: Outcome, bytes_max: usize) -> Self {
         match outcome {
-            Some(Ok((decoded, origin))) => {
+            Some(Ok((decoded, schema_info))) => {
                 self.decoded = Some(Box::new(Self::of(&decoded.json, bytes_max)));
-                self.schema = origin.map(Box::new);
+                self.schema = schema_info.map(Box::new);
             }
             Some(Err(cause)) => self.decode_error = Some(cause),
             None => {}
@@ -84,7 +84,7 @@ impl Field {
 
 impl Record {
     /// The key, the value, their decoded forms, and all headers together each get `field_bytes`.
-    pub(super) fn of(record: &ConsumerRecord, parts: Parts, field_bytes: usize) -> Self {
+    pub(super) fn of(record: &ConsumerRecord, parts: DecodedParts, field_bytes: usize) -> Self {
         let header_bytes = field_bytes / (2 * record.headers.len().clamp(1, HEADERS_MAX));
         let headers = record.headers.iter().take(HEADERS_MAX).map(|header| Header {
             key: Field::of(&header.key, header_bytes),
@@ -104,7 +104,7 @@ impl Record {
     }
 
     pub(super) fn held_bytes(&self) -> usize {
-        let of_headers = self.headers.iter().flat_map(|one| [Some(&one.key), one.value.as_ref()]);
+        let of_headers = self.headers.iter().flat_map(|header| [Some(&header.key), header.value.as_ref()]);
         let fields = [self.key.as_ref(), self.value.as_ref()].into_iter().chain(of_headers);
         fields.flatten().map(Field::held_bytes).sum()
     }

@@ -52,12 +52,12 @@ impl Criteria {
     /// Whether the record satisfies all conditions. A key that was decoded to a JSON string also
     /// matches without its quotes.
     pub(super) fn matches(&self, record: &ConsumerRecord, has_json_key: bool) -> bool {
-        let equals = |wanted: &Option<String>, field: Option<&[u8]>| {
-            wanted.as_ref().is_none_or(|wanted| field == Some(wanted.as_bytes()))
+        let equals = |preempted: &Option<String>, field: Option<&[u8]>| {
+            preempted.as_ref().is_none_or(|preempted| field == Some(preempted.as_bytes()))
         };
         let has_header = |(name, value): &(String, Option<String>)| {
             let mut headers = record.headers.iter();
-            headers.any(|one| one.key == name.as_bytes() && equals(value, one.value.as_deref()))
+            headers.any(|header| header.key == name.as_bytes() && equals(value, header.value.as_deref()))
         };
         let has_text = |text: &String| {
             let has = |field: Option<&[u8]>| {
@@ -68,11 +68,11 @@ impl Criteria {
             };
             has(record.value.as_deref())
                 || has(record.key.as_deref())
-                || record.headers.iter().any(|one| has(one.value.as_deref()))
+                || record.headers.iter().any(|header| has(header.value.as_deref()))
         };
         let has_key = |json: &[u8]| match &self.key_object {
-            Some(wanted) if json.starts_with(b"{") => {
-                serde_json::from_slice(json).is_ok_and(|key| is_same(&key, wanted))
+            Some(preempted) if json.starts_with(b"{") => {
+                serde_json::from_slice(json).is_ok_and(|key| is_same(&key, preempted))
             }
             _ => json.starts_with(b"\"") && serde_json::from_slice(json).ok() == self.key,
         };
@@ -85,18 +85,18 @@ impl Criteria {
 
 /// Compares two JSON values. A 64-bit Protobuf integer is decoded as a string, and may be asked for
 /// as a number.
-fn is_same(decoded: &Value, wanted: &Value) -> bool {
-    match (decoded, wanted) {
+fn is_same(decoded: &Value, preempted: &Value) -> bool {
+    match (decoded, preempted) {
         (Value::String(digits), Value::Number(number)) => {
             digits.parse::<serde_json::Number>().is_ok_and(|parsed| parsed == *number)
         }
-        (Value::Object(own), Value::Object(other)) => {
-            own.len() == other.len()
-                && own
+        (Value::Object(decoded_members), Value::Object(other)) => {
+            decoded_members.len() == other.len()
+                && decoded_members
                     .iter()
                     .all(|(name, value)| other.get(name).is_some_and(|other| is_same(value, other)))
         }
-        _ => decoded == wanted,
+        _ => decoded == preempted,
     }
 }
 

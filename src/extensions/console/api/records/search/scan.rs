@@ -2,7 +2,7 @@
 
 use super::criteria::Criteria;
 use super::query::Query;
-use crate::api::records::decode::Decoding;
+use crate::api::records::decode::RequestDecoder;
 use crate::api::records::seek::{Cursor, format_cursor};
 use crate::api::records::shown;
 use crate::error::Error;
@@ -42,7 +42,7 @@ struct Span {
 
 /// The progress of a search.
 #[derive(Default)]
-pub(super) struct Tally {
+pub(super) struct SearchProgress {
     spans: BTreeMap<i32, Span>,
     /// Partitions without a leader, with the offset at which a later search resumes.
     unavailable: Cursor,
@@ -56,8 +56,8 @@ pub(super) struct Tally {
     first_undecoded: Option<String>,
 }
 
-impl Tally {
-    fn pass(&mut self, partition: i32, offset: Offset) {
+impl SearchProgress {
+    fn advance_past(&mut self, partition: i32, offset: Offset) {
         if let Some(span) = self.spans.get_mut(&partition) {
             span.next = offset.0 + 1;
         }
@@ -89,7 +89,7 @@ pub(super) struct Scan {
 }
 
 impl Scan {
-    pub(super) async fn open(query: &Query, cluster: Arc<Cluster>) -> Result<(Self, Tally), Error> {
+    pub(super) async fn open(query: &Query, cluster: Arc<Cluster>) -> Result<(Self, SearchProgress), Error> {
         let filter = match &query.filter {
             Some(code) => Some(Filter::start(code).await?),
             None => None,
@@ -103,12 +103,12 @@ impl Scan {
             (None, None) => (0..).take(info.partitions.len()).collect(),
         };
         let resumed = |partition: i32| query.after.as_ref().map_or(0, |after| after[&partition]);
-        let mut tally = Tally::default();
-        let mut led = Vec::new();
+        let mut search_progress = SearchProgress::default();
+        let mut led_partitions = Vec::new();
         for partition in chosen {
-            match info.partition(partition).map(|one| one.leader) {
-                Some(Some(_)) => led.push(partition),
-                Some(None) => drop(tally.unavailable.insert(partition, resumed(partition))),
+            match info.partition(partition).map(|metadata| metadata.leader) {
+                Some(Some(_)) => led_partitions.push(partition),
+                Some(None) => drop(search_progress.unavailable.insert(partition, resumed(partition))),
                 None => {
                     return Err(Error::BadRequest(format!("there is no partition {partition}")));
                 }
@@ -123,38 +123,38 @@ impl Scan {
             ..ConsumerOptions::default()
         };
         let mut consumer = Consumer::new(Arc::clone(&cluster), options);
-        if led.is_empty() {
-            return Ok((Self { consumer, filter }, tally));
+        if led_partitions.is_empty() {
+            return Ok((Self { consumer, filter }, search_progress));
         }
         // An offset that some partitions lack is no error here.
-        let (start, least) = match query.from {
+        let (start, min_offset) = match query.from {
             StartAt::Offset(offset) => (StartAt::Earliest, offset.0),
             start => (start, 0),
         };
-        consumer.assign(topic, &led, start).await?;
+        consumer.assign(topic, &led_partitions, start).await?;
         let lookup = Lookup { cluster: &cluster, topic, isolation, accepts_read_only: true };
-        let ends = lookup.ends_before(&led, query.until).await?;
+        let ends = lookup.ends_before(&led_partitions, query.until).await?;
         for at in consumer.progress() {
             let Some(end) = ends.get(&at.partition) else { continue };
-            let from = at.position.0.max(least).max(resumed(at.partition)).min(end.offset.0);
+            let from = at.position.0.max(min_offset).max(resumed(at.partition)).min(end.offset.0);
             consumer.seek(&at.topic, at.partition, Offset(from));
             consumer.stop_at(topic, at.partition, end.offset);
-            tally.is_read_only |= end.is_provisional;
-            tally.spans.insert(at.partition, Span { from, next: from, end: end.offset.0 });
+            search_progress.is_read_only |= end.is_provisional;
+            search_progress.spans.insert(at.partition, Span { from, next: from, end: end.offset.0 });
         }
-        Ok((Self { consumer, filter }, tally))
+        Ok((Self { consumer, filter }, search_progress))
     }
 
     /// Searches the range, and returns why the search ended.
     pub(super) async fn read(
         &mut self,
         query: &Query,
-        decoding: &Decoding<'_>,
-        tally: &RefCell<Tally>,
+        decoding: &RequestDecoder<'_>,
+        search_progress: &RefCell<SearchProgress>,
         lines: &Lines,
     ) -> Result<&'static str, Error> {
-        let mut found =
-            Found { tally, lines, limit: query.limit, decoding, stored: BTreeMap::new() };
+        let mut sink =
+            MatchSink { search_progress, lines, limit: query.limit, decoding, original_records: BTreeMap::new() };
         while let Some(batch) = self.consumer.next().await? {
             let partition = batch.place().1;
             let mut last = None;
@@ -163,14 +163,14 @@ impl Scan {
                 let record = record?;
                 last = Some(record.offset);
                 bytes += 1 + jq::record_bytes(&record);
-                let is_done = if decoding.has_work(&record) {
-                    found.decode_and_test(record, &query.criteria, self.filter.as_mut()).await?
+                let is_done = if decoding.needs_decoding(&record) {
+                    sink.decode_and_test(record, &query.criteria, self.filter.as_mut()).await?
                 } else if !query.criteria.matches(&record, false) {
                     false
                 } else if let Some(filter) = &mut self.filter {
-                    filter.offer(record, Numbers::default()) && found.drain(filter).await?
+                    filter.offer(record, Numbers::default()) && sink.drain(filter).await?
                 } else {
-                    found.add(&record).await?
+                    sink.add(&record).await?
                 };
                 if is_done {
                     return Ok("limit");
@@ -182,30 +182,30 @@ impl Scan {
                 }
             }
             if let Some(filter) = &mut self.filter
-                && found.drain(filter).await?
+                && sink.drain(filter).await?
             {
                 return Ok("limit");
             }
-            last.into_iter().for_each(|offset| tally.borrow_mut().pass(partition, offset));
+            last.into_iter().for_each(|offset| search_progress.borrow_mut().advance_past(partition, offset));
             tokio::task::yield_now().await;
         }
         // The last offsets may be markers, or aborted.
-        tally.borrow_mut().spans.values_mut().for_each(|span| span.next = span.end);
+        search_progress.borrow_mut().spans.values_mut().for_each(|span| span.next = span.end);
         Ok("complete")
     }
 }
 
-/// Where matches go. Each method returns whether the limit is reached.
-struct Found<'a> {
-    tally: &'a RefCell<Tally>,
+/// Sends matches to the client. Each method returns whether the limit is reached.
+struct MatchSink<'a> {
+    search_progress: &'a RefCell<SearchProgress>,
     lines: &'a Lines,
     limit: usize,
-    decoding: &'a Decoding<'a>,
+    decoding: &'a RequestDecoder<'a>,
     /// The records whose decoded forms were offered to the filter.
-    stored: BTreeMap<Offset, ConsumerRecord>,
+    original_records: BTreeMap<Offset, ConsumerRecord>,
 }
 
-impl Found<'_> {
+impl MatchSink<'_> {
     async fn decode_and_test(
         &mut self,
         record: ConsumerRecord,
@@ -214,10 +214,10 @@ impl Found<'_> {
     ) -> Result<bool, Error> {
         let parts = self.decoding.decode_or_fail(&record).await?;
         if let Some((part, cause)) = parts.failure() {
-            let mut tally = self.tally.borrow_mut();
+            let mut search_progress = self.search_progress.borrow_mut();
             let ConsumerRecord { topic, partition, offset, .. } = &record;
-            tally.undecoded += 1;
-            tally.first_undecoded.get_or_insert_with(|| {
+            search_progress.undecoded += 1;
+            search_progress.first_undecoded.get_or_insert_with(|| {
                 format!("the {} of {topic}-{partition} at offset {offset}: {cause}", part.name())
             });
         }
@@ -227,7 +227,7 @@ impl Found<'_> {
             return Ok(false);
         }
         let Some(filter) = filter else { return self.add(&record).await };
-        self.stored.insert(record.offset, record);
+        self.original_records.insert(record.offset, record);
         Ok(filter.offer(decoded, numbers) && self.drain(filter).await?)
     }
 
@@ -235,29 +235,29 @@ impl Found<'_> {
         let parts = self.decoding.decode_or_fail(record).await?;
         let shown = shown::Record::of(record, parts, limits::FIELD_BYTES_DEFAULT);
         send(self.lines, json!({ "record": shown })).await;
-        let mut tally = self.tally.borrow_mut();
-        tally.pass(record.partition, record.offset);
-        tally.matched += 1;
-        Ok(tally.matched >= self.limit)
+        let mut search_progress = self.search_progress.borrow_mut();
+        search_progress.advance_past(record.partition, record.offset);
+        search_progress.matched += 1;
+        Ok(search_progress.matched >= self.limit)
     }
 
     async fn drain(&mut self, filter: &mut Filter) -> Result<bool, Error> {
         while let Some((record, is_match)) = filter.next().await? {
             if let Some(warning) = filter.warning() {
-                self.tally.borrow_mut().warning.get_or_insert_with(|| warning.to_owned());
+                self.search_progress.borrow_mut().warning.get_or_insert_with(|| warning.to_owned());
             }
-            let record = self.stored.remove(&record.offset).unwrap_or(record);
+            let record = self.original_records.remove(&record.offset).unwrap_or(record);
             if is_match && self.add(&record).await? {
                 return Ok(true);
             }
-            let mut tally = self.tally.borrow_mut();
-            tally.pass(record.partition, record.offset);
+            let mut search_progress = self.search_progress.borrow_mut();
+            search_progress.advance_past(record.partition, record.offset);
             if let Some((count, first)) = filter.failures() {
-                tally.failed = count;
-                tally.first_failure.get_or_insert_with(|| first.to_owned());
+                search_progress.failed = count;
+                search_progress.first_failure.get_or_insert_with(|| first.to_owned());
             }
         }
-        self.stored.clear();
+        self.original_records.clear();
         Ok(false)
     }
 }
