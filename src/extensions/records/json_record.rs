@@ -12,7 +12,7 @@
 
 use crate::spelling::{did_you_mean, nearest};
 use crate::time::absolute_time;
-use crate::typed::{NumberFormat, Part, Typed, Written};
+use crate::typed::{NumberFormat, Part, TypedParts, WireFormat};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
@@ -31,8 +31,8 @@ use std::io::{self, Write};
 /// The schemas or formats by which a record's key and value were decoded.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Schemas {
-    pub key: Option<Written>,
-    pub value: Option<Written>,
+    pub key: Option<WireFormat>,
+    pub value: Option<WireFormat>,
 }
 
 #[derive(Serialize)]
@@ -98,7 +98,7 @@ fn optional_text(bytes: Option<&Bytes>) -> (Option<Cow<'_, str>>, Option<&'stati
 
 fn content(
     bytes: Option<&Bytes>,
-    schema: Option<Written>,
+    schema: Option<WireFormat>,
 ) -> io::Result<(Option<Content<'_>>, Option<&'static str>)> {
     if let Some(json) = bytes.filter(|_| schema.is_some()) {
         return Ok((Some(Content::Decoded(serde_json::from_slice(json)?)), None));
@@ -130,18 +130,18 @@ pub fn write(record: &ConsumerRecord, schemas: Schemas, out: &mut impl Write) ->
         }
     };
     let id = |written| {
-        if let Some(Written::Schema(id, _)) = written { Some(id_value(id)) } else { None }
+        if let Some(WireFormat::Schema(id, _)) = written { Some(id_value(id)) } else { None }
     };
     let format = |written| {
-        if let Some(Written::Number(format)) = written { Some(format.name()) } else { None }
+        if let Some(WireFormat::Number(format)) = written { Some(format.name()) } else { None }
     };
-    let stamped = record.timestamp_kind == TimestampKind::LogAppendTime;
+    let has_append_time = record.timestamp_kind == TimestampKind::LogAppendTime;
     let json = JsonRecord {
         topic: &record.topic,
         partition: record.partition,
         offset: record.offset.0,
         timestamp: record.timestamp.0,
-        timestamp_type: stamped.then_some("log_append_time"),
+        timestamp_type: has_append_time.then_some("log_append_time"),
         key,
         key_encoding,
         key_schema_id: id(schemas.key),
@@ -157,7 +157,7 @@ pub fn write(record: &ConsumerRecord, schemas: Schemas, out: &mut impl Write) ->
 
 /// A record that was read from JSON.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Read {
+pub struct ParsedRecord {
     pub partition: Option<i32>,
     pub timestamp_ms: Option<i64>,
     pub key: Option<Bytes>,
@@ -211,12 +211,12 @@ const HEADER_FIELDS: [&str; 4] = ["key", "key_encoding", "value", "value_encodin
 ///
 /// # Errors
 /// Says what is wrong, in words that fit after "line 7: ".
-pub fn read(line: &[u8], typed: Typed) -> Result<Read, String> {
+pub fn read(line: &[u8], typed: TypedParts) -> Result<ParsedRecord, String> {
     read_within(line, typed, HEADERS_BYTES_MAX)
 }
 
 /// As [`read`], with a lower limit on the text of the headers.
-pub fn read_within(line: &[u8], typed: Typed, headers_bytes_max: usize) -> Result<Read, String> {
+pub fn read_within(line: &[u8], typed: TypedParts, headers_bytes_max: usize) -> Result<ParsedRecord, String> {
     let fields = fields(line)?;
     let partition = integer(&fields, "partition")?
         .map(|number| i32::try_from(number).map_err(|_| format!("partition {number} is too large")))
@@ -231,7 +231,7 @@ pub fn read_within(line: &[u8], typed: Typed, headers_bytes_max: usize) -> Resul
         !part.pick(typed.key, typed.value)
             && fields.contains_key(part.pick("key_schema_id", "value_schema_id"))
     });
-    Ok(Read {
+    Ok(ParsedRecord {
         unencoded,
         partition,
         timestamp_ms,
@@ -297,15 +297,15 @@ fn next_value(text: &str) -> Option<(&str, &str)> {
 
 fn unknown(field: &str) -> String {
     let field = excerpt(field);
-    let near = match field.to_lowercase().as_str() {
+    let suggestion = match field.to_lowercase().as_str() {
         // These are the field names that `kcat -J` prints.
         "payload" => Some("value"),
         "ts" => Some("timestamp"),
         lower => nearest(lower, FIELDS.into_iter()),
     };
-    let hint = near.map_or_else(
+    let hint = suggestion.map_or_else(
         || "to send whole lines as values, leave out -i jsonl".to_owned(),
-        |near| format!("did you mean '{near}'?"),
+        |suggestion| format!("did you mean '{suggestion}'?"),
     );
     format!("unknown field '{field}'; {hint}")
 }
@@ -428,7 +428,7 @@ mod tests {
         write(&record, Schemas::default(), &mut line).expect("to memory");
         let text = String::from_utf8(line.clone()).expect("JSON is UTF-8");
         assert!(text.contains(r#""key":"/wA=","key_encoding":"base64","value":"grün"#), "{text}");
-        let read = read(&line, Typed::default()).expect("valid");
+        let read = read(&line, TypedParts::default()).expect("valid");
         assert_eq!((read.key, read.value), (record.key, record.value));
         assert_eq!((read.partition, read.timestamp_ms), (Some(3), Some(1_700_000_000_000)));
         assert_eq!(read.headers, record.headers);
@@ -460,7 +460,7 @@ mod tests {
 
     #[test]
     fn what_is_no_record_is_refused_with_a_reason() {
-        let why = |text: &str| read(text.as_bytes(), Typed::default()).expect_err("not a record");
+        let why = |text: &str| read(text.as_bytes(), TypedParts::default()).expect_err("not a record");
         assert!(why(r#"{"vlaue":"x"}"#).contains("did you mean 'value'?"));
         assert!(why(r#"{"key":"x"}"#).contains("'value' is missing"));
         assert!(why(r#"{"value":7}"#).contains("neither a text nor null"));

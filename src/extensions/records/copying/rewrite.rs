@@ -28,7 +28,7 @@ pub struct Rewriter {
     start: Offset,
     /// The target's log end. Earlier batches are not output, except the last: sending that one
     /// again lets the broker check the partition.
-    restored: Offset,
+    target_end: Offset,
     /// The offset after the last batch.
     next: Offset,
     /// The epoch and last timestamp of each open transaction.
@@ -38,14 +38,14 @@ pub struct Rewriter {
 }
 
 impl Rewriter {
-    pub fn new(start: Offset, restored: Offset) -> Self {
-        Self { start, restored, ..Self::default() }
+    pub fn new(start: Offset, target_end: Offset) -> Self {
+        Self { start, target_end, ..Self::default() }
     }
 
     /// Creates a rewriter for a log whose records below `attached` are not copied. Only empty
-    /// batches cover those offsets, from the target's log end `restored` on.
-    pub fn attaching(restored: Offset, attached: Offset) -> Self {
-        Self { restored, next: restored.min(attached), ..Self::default() }
+    /// batches cover those offsets, from the target's log end `target_end` on.
+    pub fn attaching(target_end: Offset, attached: Offset) -> Self {
+        Self { target_end, next: target_end.min(attached), ..Self::default() }
     }
 
     /// Continues a log that ends at `end`, and has these open transactions.
@@ -78,9 +78,9 @@ impl Rewriter {
     /// Maps a producer id into the restored range. If the log has an open transaction under the
     /// original id, as after a failback, that id is used, so that the copied marker ends the
     /// transaction.
-    fn mapped(&self, id: ProducerId) -> ProducerId {
-        let own = ProducerId(id.0 & !RESTORED_PRODUCER_MIN.0);
-        if self.open.contains_key(&own) { own } else { ProducerId(id.0 | RESTORED_PRODUCER_MIN.0) }
+    fn map_producer_id(&self, id: ProducerId) -> ProducerId {
+        let original_id = ProducerId(id.0 & !RESTORED_PRODUCER_MIN.0);
+        if self.open.contains_key(&original_id) { original_id } else { ProducerId(id.0 | RESTORED_PRODUCER_MIN.0) }
     }
 
     /// Adds verified batches while the output stays within `bytes_max`, but always one if the
@@ -112,7 +112,7 @@ impl Rewriter {
         let mut header = header.clone();
         header.attributes &= !BatchHeader::DELETE_HORIZON_BIT;
         if in_transaction {
-            header.producer_id = self.mapped(header.producer_id);
+            header.producer_id = self.map_producer_id(header.producer_id);
             if header.is_control() {
                 self.open.remove(&header.producer_id);
             } else {
@@ -160,7 +160,7 @@ impl Rewriter {
         kind: ControlKind,
         timestamp: TimestampMs,
     ) {
-        let id = self.mapped(id);
+        let id = self.map_producer_id(id);
         self.open.remove(&id);
         let record = ControlRecord { kind, coordinator_epoch: 0 };
         let mut builder = BatchBuilder::new(Compression::None);
@@ -194,7 +194,7 @@ impl Rewriter {
 
     fn emit(&mut self, header: &BatchHeader, records: &[u8]) {
         self.next = header.next_offset();
-        if self.next < self.restored {
+        if self.next < self.target_end {
             return;
         }
         let crc = crc32c::crc32c(&header.encode()[BatchHeader::CRC_COVERS_FROM..]);

@@ -39,9 +39,9 @@ fn search(code: &str, tokens: &[Token<&str>]) -> Result<(), String> {
             continue;
         }
         if *text == "end"
-            && let Some(around) = outer.pop()
+            && let Some(enclosing) = outer.pop()
         {
-            check_expression(code, &std::mem::replace(&mut expression, around))?;
+            check_expression(code, &std::mem::replace(&mut expression, enclosing))?;
         }
         expression.push(*text);
         if *text == "if" {
@@ -70,9 +70,9 @@ fn check_expression(code: &str, tokens: &[&str]) -> Result<(), String> {
     let second = assignment.max(alternative);
     let right = format!("{} ({})", text(&tokens[..=first]), text(&tokens[first + 1..]));
     let left = format!("({}) {}", text(&tokens[..second]), text(&tokens[second..]));
-    let (other, jqs) = if assignment < alternative { (right, left) } else { (left, right) };
+    let (other, jq_reading) = if assignment < alternative { (right, left) } else { (left, right) };
     Err(format!(
-        "an assignment beside `//` needs parentheses; write `{other}`, or `{jqs}` for what jq does \
+        "an assignment beside `//` needs parentheses; write `{other}`, or `{jq_reading}` for what jq does \
          without them"
     ))
 }
@@ -83,7 +83,7 @@ mod tests {
 
     #[test]
     fn both_readings_are_named_and_compile() {
-        for (code, other, jqs) in [
+        for (code, other, jq_reading) in [
             (r#".c = .c // "x""#, r#".c = (.c // "x")"#, r#"(.c = .c) // "x""#),
             (".z | .a |= .//1 // 2, 3", ".a |= (.//1 // 2)", "(.a |= .) //1 // 2"),
             ("map(.a += .b // 0)", ".a += (.b // 0)", "(.a += .b) // 0"),
@@ -105,9 +105,9 @@ mod tests {
             ),
         ] {
             let cause = compile(code, &[]).err().expect(code);
-            assert!(cause.contains(&format!("write `{other}`, or `{jqs}` for")), "{cause}");
-            for reading in [other, jqs] {
-                assert_eq!(compile(reading, &[]).err(), None);
+            assert!(cause.contains(&format!("write `{other}`, or `{jq_reading}` for")), "{cause}");
+            for text_options in [other, jq_reading] {
+                assert_eq!(compile(text_options, &[]).err(), None);
             }
         }
     }

@@ -10,9 +10,9 @@ const JSON_DEPTH_MAX: usize = 256;
 
 /// The text without surrounding whitespace, if it is one JSON value.
 pub(super) fn valid(text: &[u8]) -> Option<&[u8]> {
-    let start = space(text, 0);
+    let start = skip_whitespace(text, 0);
     let end = value(text, start, 0)?;
-    (space(text, end) == text.len()).then(|| &text[start..end])
+    (skip_whitespace(text, end) == text.len()).then(|| &text[start..end])
 }
 
 /// The JSON of `.NAME`, if there is such a member. `None` if the text is not a JSON
@@ -20,13 +20,13 @@ pub(super) fn valid(text: &[u8]) -> Option<&[u8]> {
 pub(super) fn member<'a>(text: &'a [u8], name: &[u8]) -> Option<Option<&'a [u8]>> {
     let mut found = None;
     let mut is_certain = true;
-    let end = object(text, space(text, 0), 0, |key, value| {
+    let end = object(text, skip_whitespace(text, 0), 0, |key, value| {
         is_certain &= key.len() < name.len() || !key.contains(&b'\\');
         if key == name {
             found = Some(value);
         }
     })?;
-    (is_certain && space(text, end) == text.len()).then_some(found)
+    (is_certain && skip_whitespace(text, end) == text.len()).then_some(found)
 }
 
 /// Passes each element of a valid array to `each`, until that returns `None`.
@@ -42,7 +42,7 @@ pub(super) fn elements<'a>(
 }
 
 #[inline]
-fn space(text: &[u8], mut at: usize) -> usize {
+fn skip_whitespace(text: &[u8], mut at: usize) -> usize {
     // In JSON without whitespace, the first comparison already ends the loop.
     while text
         .get(at)
@@ -84,7 +84,7 @@ pub(super) fn object<'a>(
     expect(text, at, b'{')?;
     items(text, at, depth, b'}', |at| {
         let after_name = string(text, at)?;
-        let start = space(text, expect(text, space(text, after_name), b':')?);
+        let start = skip_whitespace(text, expect(text, skip_whitespace(text, after_name), b':')?);
         let end = value(text, start, depth + 1)?;
         each(&text[at + 1..after_name - 1], &text[start..end]);
         Some(end)
@@ -103,14 +103,14 @@ fn items(
     if depth >= JSON_DEPTH_MAX {
         return None;
     }
-    let mut at = space(text, open + 1);
+    let mut at = skip_whitespace(text, open + 1);
     if let Some(end) = expect(text, at, close) {
         return Some(end);
     }
     loop {
-        at = space(text, item(at)?);
+        at = skip_whitespace(text, item(at)?);
         match expect(text, at, b',') {
-            Some(next) => at = space(text, next),
+            Some(next) => at = skip_whitespace(text, next),
             None => return expect(text, at, close),
         }
     }

@@ -23,16 +23,16 @@ pub fn allow() {
 }
 
 /// Why the process is gone.
-pub enum Ended {
+pub enum ExitCause {
     /// The filter exceeded a limit.
-    ByFilter(String),
+    FilterLimit(String),
     /// The process ended for another reason, such as a signal from outside.
-    Otherwise(String),
+    Other(String),
 }
 
 /// A running jq process. Dropping it, also during an exchange, kills it.
 pub struct Process {
-    child: Killed,
+    child: KillOnDrop,
     stdin: pipe::Sender,
     stdout: pipe::Receiver,
     /// The first request, until it is sent.
@@ -41,7 +41,7 @@ pub struct Process {
 }
 
 /// A child process that is killed when it is dropped.
-struct Killed(Child);
+struct KillOnDrop(Child);
 
 impl Process {
     /// Starts `purlin connect COMMAND`, which allows itself `record_ms_max` for a record.
@@ -67,7 +67,7 @@ impl Process {
             .stdout(Stdio::piped())
             .stderr(Stdio::piped())
             .spawn()?;
-        let mut child = Killed(child);
+        let mut child = KillOnDrop(child);
         let (Some(stdin), Some(stdout)) = (child.0.stdin.take(), child.0.stdout.take()) else {
             return Err(io::ErrorKind::BrokenPipe.into());
         };
@@ -77,7 +77,7 @@ impl Process {
     }
 
     /// Sends a request, and waits for its response. The process limits its own time.
-    pub async fn exchange(mut self, request: &[u8]) -> Result<(Self, Bytes), Ended> {
+    pub async fn exchange(mut self, request: &[u8]) -> Result<(Self, Bytes), ExitCause> {
         let error = match self.try_exchange(request).await {
             Ok(response) => return Ok((self, response)),
             Err(error) => error,
@@ -86,8 +86,8 @@ impl Process {
         purlin_base::debug!(%error, "the jq process ended");
         // Closing the pipes ends the process if it is still running.
         drop((stdin, stdout));
-        let ended = spawn::blocking("jq exit", move || child.explain(record_ms_max)).await;
-        Err(ended.flatten().unwrap_or_else(|| Ended::Otherwise(error.to_string())))
+        let ended = spawn::blocking("jq exit", move || child.exit_cause(record_ms_max)).await;
+        Err(ended.flatten().unwrap_or_else(|| ExitCause::Other(error.to_string())))
     }
 
     async fn try_exchange(&mut self, request: &[u8]) -> io::Result<Bytes> {
@@ -104,36 +104,36 @@ impl Process {
     }
 }
 
-impl Killed {
-    fn explain(&mut self, record_ms_max: u64) -> Option<Ended> {
-        let mut said = Vec::new();
+impl KillOnDrop {
+    fn exit_cause(&mut self, record_ms_max: u64) -> Option<ExitCause> {
+        let mut stderr_output = Vec::new();
         if let Some(stderr) = self.0.stderr.take() {
             // If stderr cannot be read, the exit status alone gives the cause.
-            let _ = stderr.take(STDERR_BYTES_MAX).read_to_end(&mut said);
+            let _ = stderr.take(STDERR_BYTES_MAX).read_to_end(&mut stderr_output);
         }
-        let said = String::from_utf8_lossy(&said);
+        let stderr_output = String::from_utf8_lossy(&stderr_output);
         let status = self.0.wait().ok()?;
         let cause = if status.code() == Some(EXIT_TIMEOUT) {
             format!("ran for more than {} s on it", record_ms_max / 1000)
-        } else if said.contains("overflowed its stack") {
+        } else if stderr_output.contains("overflowed its stack") {
             "overflowed the stack: its recursion, or the record's nesting, is too deep".to_owned()
-        } else if said.contains("memory allocation of") || said.contains("capacity overflow") {
+        } else if stderr_output.contains("memory allocation of") || stderr_output.contains("capacity overflow") {
             "ran out of memory on it".to_owned()
-        } else if said.contains("panicked") {
-            format!("crashed on it: {}", said.trim())
+        } else if stderr_output.contains("panicked") {
+            format!("crashed on it: {}", stderr_output.trim())
         } else {
             // The output is only logged, because it may quote a record, and a connector's error is
             // stored in the cluster.
-            if !said.trim().is_empty() {
-                purlin_base::warn!("the jq process said: {:?}", said.trim());
+            if !stderr_output.trim().is_empty() {
+                purlin_base::warn!("the jq process said: {:?}", stderr_output.trim());
             }
-            return Some(Ended::Otherwise(status.to_string()));
+            return Some(ExitCause::Other(status.to_string()));
         };
-        Some(Ended::ByFilter(format!("the jq filter {cause}")))
+        Some(ExitCause::FilterLimit(format!("the jq filter {cause}")))
     }
 }
 
-impl Drop for Killed {
+impl Drop for KillOnDrop {
     fn drop(&mut self) {
         // Both fail only if the process has ended already.
         let _ = self.0.kill();

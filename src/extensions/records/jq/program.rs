@@ -1,6 +1,6 @@
 //! Compiles and evaluates jq programs with jaq, without any limits.
 
-use super::numbers::{self, FieldNames, Rules, Subject};
+use super::numbers::{self, FieldNames, NumberRules, Subject};
 use super::{ambiguity, members};
 use jaq_core::data::{DataT, HasLut};
 use jaq_core::load::parse::Def;
@@ -20,7 +20,7 @@ pub(super) struct Data;
 #[derive(Clone)]
 pub(super) struct Context<'a> {
     lut: &'a Lut<Data>,
-    pub(super) rules: Rules<'a>,
+    pub(super) rules: NumberRules<'a>,
 }
 
 impl DataT for Data {
@@ -37,7 +37,7 @@ impl<'a> HasLut<'a, Data> for Context<'a> {
 /// Compiles a program, or says what is wrong with it.
 pub fn compile(code: &str, variables: &[&'static str]) -> Result<Compiled, String> {
     // The program is first compiled without rewriting, so that errors refer to its author's text.
-    compile_after(Vec::new(), code, variables)?;
+    compile_with_definitions(Vec::new(), code, variables)?;
     ambiguity::refuse(code)?;
     let call = if variables.is_empty() {
         "_main".to_owned()
@@ -47,7 +47,7 @@ pub fn compile(code: &str, variables: &[&'static str]) -> Result<Compiled, Strin
     let (definitions, names) = bodies(code)
         .find_map(|body| numbers::definitions(body, variables))
         .ok_or("expected a term")?;
-    Ok(Compiled { filter: compile_after(definitions, &call, variables)?, names })
+    Ok(Compiled { filter: compile_with_definitions(definitions, &call, variables)?, names })
 }
 
 /// The parts of a program that may be its body. A module header changes nothing, and ends at a
@@ -66,14 +66,14 @@ pub fn member_names(code: &str) -> BTreeSet<String> {
     names
 }
 
-fn compile_after(
-    own: Vec<Def<&str>>,
+fn compile_with_definitions(
+    extra_definitions: Vec<Def<&str>>,
     code: &str,
     variables: &[&'static str],
 ) -> Result<Filter<Data>, String> {
     let mut definitions: Vec<Def<&str>> =
         jaq_core::defs().chain(jaq_std::defs()).chain(jaq_json::defs()).collect();
-    definitions.extend(own);
+    definitions.extend(extra_definitions);
     let functions =
         jaq_core::funs().chain(jaq_std::funs()).chain(jaq_json::funs()).chain(numbers::functions());
     let arena = Arena::default();
@@ -110,7 +110,7 @@ pub fn evaluate<'a>(
     variables: &[Val],
     subject: &'a Subject,
 ) -> impl Iterator<Item = Result<Val, String>> + use<'a> {
-    let rules = Rules::new(subject, &filter.names);
+    let rules = NumberRules::new(subject, &filter.names);
     let filter = &filter.filter;
     let context =
         Ctx::<Data>::new(Context { lut: &filter.lut, rules }, Vars::new(variables.to_vec()));

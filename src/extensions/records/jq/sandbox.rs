@@ -17,10 +17,10 @@ const TICK_MS: u64 = 100;
 
 /// The largest factor by which a lack of CPU can extend a record's time limit. A pipeline's
 /// transaction outlasts the extended limit.
-const STRETCH_MAX: u64 = 4;
+const TIME_EXTENSION_FACTOR_MAX: u64 = 4;
 
 /// The number of the record in progress, or 0 between requests.
-static CURRENT: AtomicU64 = AtomicU64::new(0);
+static CURRENT_RECORD: AtomicU64 = AtomicU64::new(0);
 
 pub struct Sandbox {
     stdin: File,
@@ -55,11 +55,11 @@ impl Sandbox {
     /// Starts the time limit again.
     pub fn begin_record(&mut self) {
         self.records += 1;
-        CURRENT.store(self.records, Ordering::Relaxed);
+        CURRENT_RECORD.store(self.records, Ordering::Relaxed);
     }
 
     pub fn respond(&mut self, response: &[u8]) -> io::Result<()> {
-        CURRENT.store(0, Ordering::Relaxed);
+        CURRENT_RECORD.store(0, Ordering::Relaxed);
         frame::send(&mut self.stdout, response)
     }
 }
@@ -72,7 +72,7 @@ fn watch(record_ms: u64, memory_bytes: Option<u64>) {
     let mut cpu_before_ms = 0;
     loop {
         std::thread::sleep(Duration::from_millis(TICK_MS));
-        let current = CURRENT.load(Ordering::Relaxed);
+        let current = CURRENT_RECORD.load(Ordering::Relaxed);
         let is_over = |limit| usage::of(None).is_some_and(|usage| usage.resident_bytes > limit);
         if current != 0 && memory_bytes.is_some_and(is_over) {
             // The parent then sees the same failure as on a system that enforces the limit itself.
@@ -96,7 +96,7 @@ fn cpu_ms() -> u64 {
 /// Whether a record has used up its time. On a busy machine the process may hardly have run, so the
 /// record then gets more time, up to a bound.
 fn is_overdue(limit_ms: u64, elapsed_ms: u64, cpu_ms: u64) -> bool {
-    elapsed_ms >= limit_ms * STRETCH_MAX || (elapsed_ms >= limit_ms && cpu_ms >= limit_ms / 2)
+    elapsed_ms >= limit_ms * TIME_EXTENSION_FACTOR_MAX || (elapsed_ms >= limit_ms && cpu_ms >= limit_ms / 2)
 }
 
 #[cfg(test)]

@@ -196,7 +196,7 @@ impl Registry {
 
     async fn remove(&self, path: String) -> Result<(), Error> {
         match self.send("DELETE", path, None).await? {
-            Outcome { body: Err(error), is_repeat: true } if error.is_not_found() => Ok(()),
+            Outcome { body: Err(error), may_be_duplicate: true } if error.is_not_found() => Ok(()),
             outcome => outcome.body.map(drop),
         }
     }
@@ -336,12 +336,12 @@ impl Registry {
 
     /// The highest id that was assigned in the context of `known`, if it is above that version's id
     /// and its schema is permanently deleted.
-    pub(super) async fn highest_lost_id(&self, known: &Version) -> Result<Option<i32>, Error> {
+    pub(super) async fn highest_deleted_id(&self, known: &Version) -> Result<Option<i32>, Error> {
         let read = async |id| {
             optional(
                 self.get::<Value>(format!(
                     "/schemas/ids/{id}?fetchMaxId=true&subject={}",
-                    encoded(&super::beside(&known.subject, ""))
+                    encoded(&super::resolve_subject(&known.subject, ""))
                 ))
                 .await,
             )

@@ -8,7 +8,7 @@ use purlin_schema::Guid;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The GUID of a reserved id whose schema is unknown.
-pub(super) const UNKNOWN: Guid = Guid([0; 16]);
+pub(super) const UNKNOWN_GUID: Guid = Guid([0; 16]);
 
 /// A context, and an id in it.
 pub(super) type Id = (String, i32);
@@ -56,9 +56,9 @@ impl Ids {
     }
 
     /// Whether `id` is retired in this registry, and had a different schema than it has in `other`.
-    pub(super) fn once_meant_another(&self, id: &Id, other: &Self) -> bool {
+    pub(super) fn had_different_schema(&self, id: &Id, other: &Self) -> bool {
         let former =
-            self.guids.get(id).filter(|guid| **guid != UNKNOWN && self.retired.contains(id));
+            self.guids.get(id).filter(|guid| **guid != UNKNOWN_GUID && self.retired.contains(id));
         former.zip(other.guids.get(id)).is_some_and(|(former, present)| former != present)
     }
 
@@ -70,21 +70,21 @@ impl Ids {
 
 /// The facts that decide whether a version of the target is deleted to match the source.
 #[derive(Clone, Copy)]
-struct Evidence {
+struct ReplacementFacts {
     /// The id and the soft deletion of the source's version with the same number.
-    theirs: Option<(i32, bool)>,
+    source_version: Option<(i32, bool)>,
     /// Whether the version's subject is a copy, and its id means the same schema at the source.
     is_shared: bool,
     /// Whether the source has permanently deleted the version's id, and still has the subject.
-    is_withdrawn: bool,
+    is_purged_at_source: bool,
 }
 
-fn is_replaced(id: i32, is_deleted: bool, evidence: Evidence) -> bool {
-    match evidence.theirs {
+fn is_replaced(id: i32, is_deleted: bool, facts: ReplacementFacts) -> bool {
+    match facts.source_version {
         // Only a new registration ends a soft deletion.
-        Some((their_id, is_deleted_there)) if their_id == id => is_deleted && !is_deleted_there,
-        Some(_) => evidence.is_shared,
-        None => evidence.is_shared && evidence.is_withdrawn,
+        Some((source_id, is_deleted_at_source)) if source_id == id => is_deleted && !is_deleted_at_source,
+        Some(_) => facts.is_shared,
+        None => facts.is_shared && facts.is_purged_at_source,
     }
 }
 
@@ -94,8 +94,8 @@ pub(super) fn copies(
     [source, target]: [&BTreeMap<SubjectVersion, Version>; 2],
     known: &BTreeSet<String>,
 ) -> BTreeSet<String> {
-    let differing = target.iter().filter(|(subject_version, held)| {
-        source.get(*subject_version).is_none_or(|version| version.id != held.id)
+    let differing = target.iter().filter(|(subject_version, target_version)| {
+        source.get(*subject_version).is_none_or(|version| version.id != target_version.id)
     });
     let differing = BTreeSet::of(differing.map(|((subject, _), _)| subject));
     let all = source.keys().chain(target.keys()).map(|(subject, _)| subject);
@@ -104,28 +104,28 @@ pub(super) fn copies(
         .collect_tree()
 }
 
-/// The target's versions that have to go before it can have the source's. A subject that the source
-/// lacks altogether stays, because copied records may need it.
+/// The target's versions that must be deleted before it can have the source's. A subject that the
+/// source lacks altogether stays, because copied records may need it.
 pub(super) fn replaced(
     [source, target]: [&BTreeMap<SubjectVersion, Version>; 2],
     [source_ids, target_ids]: [&Ids; 2],
     copies: &BTreeSet<String>,
 ) -> Vec<SubjectVersion> {
     let subjects = BTreeSet::of(source.keys().map(|(subject, _)| subject));
-    let goes = |(subject_version, held): &(&SubjectVersion, &Version)| {
-        let id = id_of(held);
-        let evidence = Evidence {
-            theirs: source.get(*subject_version).map(|version| (version.id, version.is_deleted)),
-            is_shared: copies.contains(&held.subject)
+    let must_delete = |(subject_version, target_version): &(&SubjectVersion, &Version)| {
+        let id = id_of(target_version);
+        let facts = ReplacementFacts {
+            source_version: source.get(*subject_version).map(|version| (version.id, version.is_deleted)),
+            is_shared: copies.contains(&target_version.subject)
                 && source_ids
                     .guids
                     .get(&id)
                     .is_some_and(|guid| target_ids.guids.get(&id) == Some(guid)),
-            is_withdrawn: source_ids.retired.contains(&id) && subjects.contains(&held.subject),
+            is_purged_at_source: source_ids.retired.contains(&id) && subjects.contains(&target_version.subject),
         };
-        is_replaced(held.id, held.is_deleted, evidence)
+        is_replaced(target_version.id, target_version.is_deleted, facts)
     };
-    target.iter().filter(goes).map(|(subject_version, _)| subject_version.clone()).collect()
+    target.iter().filter(must_delete).map(|(subject_version, _)| subject_version.clone()).collect()
 }
 
 impl Registry {
@@ -137,7 +137,7 @@ impl Registry {
         highest.entry("").or_default();
         for (context, id) in highest {
             let Some(last) = id.checked_add(count) else { continue };
-            self.import_entries(&[reservation(context, last, UNKNOWN)], false).await?;
+            self.import_entries(&[reservation(context, last, UNKNOWN_GUID)], false).await?;
         }
         Ok(())
     }
@@ -149,14 +149,14 @@ mod tests {
 
     #[test]
     fn only_a_version_that_came_from_the_source_makes_way() {
-        let goes = |theirs, is_shared, is_withdrawn| {
-            is_replaced(1, false, Evidence { theirs, is_shared, is_withdrawn })
+        let must_delete = |source_version, is_shared, is_purged_at_source| {
+            is_replaced(1, false, ReplacementFacts { source_version, is_shared, is_purged_at_source })
         };
-        assert!(goes(Some((2, false)), true, true) && goes(None, true, true));
-        assert!(!goes(Some((2, false)), false, true), "the target's own schema");
-        assert!(!goes(None, true, false), "a missing version is no evidence");
-        assert!(!goes(Some((1, true)), true, false), "a soft deletion is copied as such");
-        let revived = Evidence { theirs: Some((1, false)), is_shared: false, is_withdrawn: false };
+        assert!(must_delete(Some((2, false)), true, true) && must_delete(None, true, true));
+        assert!(!must_delete(Some((2, false)), false, true), "the target's own schema");
+        assert!(!must_delete(None, true, false), "a missing version is no evidence");
+        assert!(!must_delete(Some((1, true)), true, false), "a soft deletion is copied as such");
+        let revived = ReplacementFacts { source_version: Some((1, false)), is_shared: false, is_purged_at_source: false };
         assert!(is_replaced(1, true, revived));
     }
 }

@@ -1,7 +1,7 @@
 //! Requests to another registry, over HTTP or HTTPS.
 
-use super::transport::Failed;
-use super::{Error, Outside};
+use super::transport::AttemptError;
+use super::{Error, ExternalSettings};
 use crate::limits::schema_client::{ATTEMPT_MS_MAX, READS_MAX, RESPONSE_BYTES_MAX};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -28,7 +28,7 @@ pub(super) struct Http {
 }
 
 impl Http {
-    pub(super) fn new(settings: &Outside) -> Result<Self, Error> {
+    pub(super) fn new(settings: &ExternalSettings) -> Result<Self, Error> {
         let mut urls = Vec::new();
         let mut user_info = settings.user_info.clone();
         for text in settings.urls.split(',').map(str::trim).filter(|text| !text.is_empty()) {
@@ -68,7 +68,7 @@ impl Http {
         self.urls.clone()
     }
 
-    pub(super) async fn send(&self, url: &str, request: &Request) -> Result<Reply, Failed> {
+    pub(super) async fn send(&self, url: &str, request: &Request) -> Result<Reply, AttemptError> {
         let mut head = ureq::http::Request::builder()
             .method(request.method.as_str())
             .uri(format!("{url}{}", request.path))
@@ -89,27 +89,27 @@ impl Http {
         };
         match spawn::blocking("schema registry", exchange).await {
             Some(result) => result.map_err(|error| failure(url, error)),
-            None => Err(Failed::Interrupted("the request was cancelled".to_owned())),
+            None => Err(AttemptError::Interrupted("the request was cancelled".to_owned())),
         }
     }
 }
 
-fn failure(url: &str, error: ureq::Error) -> Failed {
-    let settings = |cause: String| Failed::Final(Error::Settings(format!("{url}: {cause}")));
+fn failure(url: &str, error: ureq::Error) -> AttemptError {
+    let settings = |cause: String| AttemptError::Final(Error::Settings(format!("{url}: {cause}")));
     match error {
         ureq::Error::Timeout(ureq::Timeout::Global) => {
-            Failed::Interrupted(format!("no response within {} s", ATTEMPT_MS_MAX / 1000))
+            AttemptError::Interrupted(format!("no response within {} s", ATTEMPT_MS_MAX / 1000))
         }
         ureq::Error::Timeout(_) | ureq::Error::HostNotFound | ureq::Error::ConnectionFailed => {
-            Failed::Unreachable(error.to_string())
+            AttemptError::Unreachable(error.to_string())
         }
         ureq::Error::Io(error) => match (tls::Failure::of(&error), error.kind()) {
             (Some(failure), _) => settings(format!("{failure} (see schema.registry.ssl.*)")),
             (
                 None,
                 ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset | ErrorKind::BrokenPipe,
-            ) => Failed::Dropped(format!("{error}; is it the registry's port and scheme?")),
-            _ => Failed::Unreachable(error.to_string()),
+            ) => AttemptError::Dropped(format!("{error}; is it the registry's port and scheme?")),
+            _ => AttemptError::Unreachable(error.to_string()),
         },
         ureq::Error::Protocol(_) => {
             settings("the response is not HTTP; check the port, and http:// or https://".to_owned())
@@ -144,13 +144,13 @@ fn split_url(text: &str) -> Result<(String, Option<Secret>), String> {
     Ok((url, login.map(Secret::new)))
 }
 
-fn tls_config(settings: &Outside, has_tls: bool) -> Result<TlsConfig, String> {
+fn tls_config(settings: &ExternalSettings, has_tls: bool) -> Result<TlsConfig, String> {
     let read = |path: &Path| tls::read_file(path).map_err(|error| error.to_string());
     let certificates = |path: &Path| {
         tls::certificates(&read(path)?, &path.display().to_string()).map_err(|e| e.to_string())
     };
     let owned = |all: Vec<rustls::pki_types::CertificateDer<'static>>| -> Vec<_> {
-        all.iter().map(|one| Certificate::from_der(one).to_owned()).collect()
+        all.iter().map(|der| Certificate::from_der(der).to_owned()).collect()
     };
     let roots = match &settings.ca {
         Some(path) => certificates(path)?,

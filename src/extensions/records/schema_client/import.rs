@@ -5,8 +5,8 @@
 //! client can take an id that is yet to come.
 
 use super::error::optional;
-use super::follow::{self, Ids, UNKNOWN, id_of};
-use super::{Config, Error, Mode, Registry, Version, beside, context};
+use super::follow::{self, Ids, UNKNOWN_GUID, id_of};
+use super::{Config, Error, Mode, Registry, Version, resolve_subject, context};
 use crate::limits::schema_client::READS_MAX;
 use futures::StreamExt as _;
 use futures::future::{join, try_join};
@@ -78,7 +78,7 @@ impl Contents {
     async fn read_allowed(registry: &Registry) -> Result<Self, Error> {
         let names = registry.subjects(true).await?;
         let mut contexts: BTreeSet<String> =
-            names.iter().map(|name| beside(name, "")).collect_tree();
+            names.iter().map(|name| resolve_subject(name, "")).collect_tree();
         contexts.remove("");
         let mut contents = Self {
             registry: registry.clone(),
@@ -99,7 +99,7 @@ impl Contents {
         let mut subjects = futures::stream::iter(names).map(read).buffer_unordered(READS_MAX);
         let mut bytes = 0;
         while let Some((scope, versions, config)) = subjects.next().await {
-            for version in contents.allowed(&scope, versions)?.flatten().unwrap_or_default() {
+            for version in contents.record_if_refused(&scope, versions)?.flatten().unwrap_or_default() {
                 bytes += version.source.text.len();
                 contents
                     .versions
@@ -114,7 +114,7 @@ impl Contents {
         Ok(contents)
     }
 
-    fn allowed<T>(
+    fn record_if_refused<T>(
         &mut self,
         scope: &Option<String>,
         read: Result<T, Error>,
@@ -133,7 +133,7 @@ impl Contents {
         scope: Option<String>,
         read: Result<Config, Error>,
     ) -> Result<(), Error> {
-        let config = self.allowed(&scope, read)?;
+        let config = self.record_if_refused(&scope, read)?;
         self.configs.extend(config.map(|config| (scope, config)));
         Ok(())
     }
@@ -152,29 +152,29 @@ impl Contents {
         for scope in scopes {
             let subject = scope.as_deref().unwrap_or("any-other-subject");
             let read = optional(self.registry.versions(subject, true).await);
-            self.allowed(&scope, read)?;
+            self.record_if_refused(&scope, read)?;
         }
         Ok(())
     }
 
     /// The highest id of each context, where it is above all listed ones and permanently deleted.
     /// Records may still name such ids.
-    async fn lost_ids(&self) -> Result<Vec<(String, i32)>, Error> {
+    async fn deleted_ids(&self) -> Result<Vec<(String, i32)>, Error> {
         let mut versions: Vec<_> = self.versions.values().collect();
         versions.sort_dyn_by_key(|version| version.id);
-        let mut lost = Vec::new();
+        let mut used_ids = Vec::new();
         for (name, highest) in versions
             .into_iter()
             .map(|version| (context(&version.subject), version))
             .collect_tree::<BTreeMap<_, _>>()
         {
-            lost.extend(
-                unless_refused(self.registry.highest_lost_id(highest).await)?
+            used_ids.extend(
+                unless_refused(self.registry.highest_deleted_id(highest).await)?
                     .flatten()
                     .map(|id| (name.to_owned(), id)),
             );
         }
-        Ok(lost)
+        Ok(used_ids)
     }
 
     pub fn subjects(&self) -> usize {
@@ -218,7 +218,7 @@ pub struct Plan {
     guids: Vec<Guid>,
 }
 
-/// `None` if a registry lacks the route, or the user the right.
+/// Returns `None` if the registry lacks the route, or the user lacks the right.
 pub(super) fn unless_refused<T>(result: Result<T, Error>) -> Result<Option<T>, Error> {
     match result {
         Err(Error::Refused { .. }) => Ok(None),
@@ -236,16 +236,16 @@ fn owner(scope: &Option<String>) -> String {
     scope.as_ref().map_or("the registry".to_owned(), |subject| format!("'{subject}'"))
 }
 
-fn named(version: &Version) -> String {
+fn describe_version(version: &Version) -> String {
     format!("'{}' version {}", version.subject, version.version)
 }
 
 impl Plan {
     /// Plans a one-time import, which removes no version from the target permanently.
     pub async fn new(source: Contents, target: &Registry) -> Result<Self, Error> {
-        let (held, ids) = try_join(Contents::read(target), Ids::read(target)).await?;
-        let lost = source.lost_ids().await?.into_iter().map(|id| (id, UNKNOWN)).collect_tree();
-        Self::between(source, held, &ids.unwrap_or_default(), lost).await
+        let (target_side, ids) = try_join(Contents::read(target), Ids::read(target)).await?;
+        let used_ids = source.deleted_ids().await?.into_iter().map(|id| (id, UNKNOWN_GUID)).collect_tree();
+        Self::between(source, target_side, &ids.unwrap_or_default(), used_ids).await
     }
 
     /// Plans an update of a target that keeps following the source. A problem affects only its own
@@ -256,72 +256,72 @@ impl Plan {
         target: &Registry,
         copies: &BTreeSet<String>,
     ) -> Result<Self, Error> {
-        let (mut source, their_ids) =
+        let (mut source, source_ids) =
             try_join(Contents::read_allowed(source), Ids::read(source)).await?;
-        source.find_hidden(their_ids.as_ref()).await?;
-        let (mut held, ids) = try_join(Contents::read(target), Ids::read(target)).await?;
-        let lost = match &their_ids {
-            Some(theirs) => theirs.guids.clone(),
-            None => source.lost_ids().await?.into_iter().map(|id| (id, UNKNOWN)).collect_tree(),
+        source.find_hidden(source_ids.as_ref()).await?;
+        let (mut target_side, ids) = try_join(Contents::read(target), Ids::read(target)).await?;
+        let used_ids = match &source_ids {
+            Some(at_source) => at_source.guids.clone(),
+            None => source.deleted_ids().await?.into_iter().map(|id| (id, UNKNOWN_GUID)).collect_tree(),
         };
-        let their_ids = their_ids.unwrap_or_default();
+        let source_ids = source_ids.unwrap_or_default();
         let mut ids = ids.unwrap_or_default();
-        let versions = [&source.versions, &held.versions];
+        let versions = [&source.versions, &target_side.versions];
         let copies = follow::copies(versions, copies);
-        let replaced = follow::replaced(versions, [&their_ids, &ids], &copies);
-        let mut removals = ordered(
-            replaced.iter().filter_map(|key| held.versions.remove_entry(key)).collect_tree(),
+        let replaced = follow::replaced(versions, [&source_ids, &ids], &copies);
+        let mut removals = in_dependency_order(
+            replaced.iter().filter_map(|key| target_side.versions.remove_entry(key)).collect_tree(),
         );
         removals.reverse();
         // An id that was reserved for the source's schema is free for that schema.
-        ids.retired.retain(|id| their_ids.guids.get(id) != ids.guids.get(id));
-        let reused = held
+        ids.retired.retain(|id| source_ids.guids.get(id) != ids.guids.get(id));
+        let reused = target_side
             .versions
             .values()
-            .filter(|version| their_ids.once_meant_another(&id_of(version), &ids));
+            .filter(|version| source_ids.had_different_schema(&id_of(version), &ids));
         let reused = Vec::from_iter(reused.map(|version| {
             Problem::of_id(
                 &version.subject,
                 format!(
                     "{} has id {} here, which once was another schema at the source",
-                    named(version),
+                    describe_version(version),
                     version.id
                 ),
             )
         }));
 
-        let has_more = |(scope, own): &(&Option<String>, &Config)| {
+        let has_extra_keys = |(scope, target_config): &(&Option<String>, &Config)| {
             source
                 .configs
                 .get(*scope)
-                .is_some_and(|theirs| own.keys().any(|key| !theirs.contains_key(key)))
+                .is_some_and(|at_source| target_config.keys().any(|key| !at_source.contains_key(key)))
         };
         let resets: Vec<_> =
-            held.configs.iter().filter(has_more).filter_map(|(scope, _)| scope.clone()).collect();
-        held.configs.retain(|scope, _| {
+            target_side.configs.iter().filter(has_extra_keys).filter_map(|(scope, _)| scope.clone()).collect();
+        target_side.configs.retain(|scope, _| {
             scope.as_ref().is_none_or(|subject| resets.binary_search(subject).is_err())
         });
         let mut plan =
-            Self { copies, removals, resets, ..Self::between(source, held, &ids, lost).await? };
+            Self { copies, removals, resets, ..Self::between(source, target_side, &ids, used_ids).await? };
         plan.conflicts.extend(reused);
-        plan.spare_conflicting();
+        plan.exclude_conflicting_subjects();
         Ok(plan)
     }
 
     /// Leaves the target's side of each conflict as it is. The source's ids are still kept from
     /// use.
-    fn spare_conflicting(&mut self) {
-        let spared =
+    fn exclude_conflicting_subjects(&mut self) {
+        let excluded =
             BTreeSet::of(self.conflicts.iter().filter_map(|conflict| conflict.subject.as_ref()));
-        self.deletions.retain(|deletion| !spared.contains(&deletion.subject));
-        self.removals.retain(|removal| !spared.contains(&removal.subject));
-        self.resets.retain(|subject| !spared.contains(subject));
+        self.deletions.retain(|deletion| !excluded.contains(&deletion.subject));
+        self.removals.retain(|removal| !excluded.contains(&removal.subject));
+        self.resets.retain(|subject| !excluded.contains(subject));
         self.configs
-            .retain(|(scope, _)| scope.as_ref().is_none_or(|subject| !spared.contains(subject)));
+            .retain(|(scope, _)| scope.as_ref().is_none_or(|subject| !excluded.contains(subject)));
         let planned =
             std::mem::take(&mut self.versions).into_iter().zip(std::mem::take(&mut self.guids));
         for (version, guid) in planned {
-            if spared.contains(&version.subject) {
+            if excluded.contains(&version.subject) {
                 self.reservations.push(reservation(context(&version.subject), version.id, guid));
             } else {
                 self.versions.push(version);
@@ -330,34 +330,34 @@ impl Plan {
         }
     }
 
-    /// Plans the difference between `source` and the target's contents `held`. Ids in `used` that
-    /// no version has are reserved, unless the target knows them already.
+    /// Plans the difference between `source` and the target's contents `target_side`. Ids in `used`
+    /// that no version has are reserved, unless the target knows them already.
     async fn between(
         source: Contents,
-        held: Contents,
+        target_side: Contents,
         ids: &Ids,
         mut used: BTreeMap<follow::Id, Guid>,
     ) -> Result<Self, Error> {
-        let target = &held.registry;
+        let target = &target_side.registry;
         let mut plan = Self::default();
         let mut missing = BTreeSet::new();
         let by_id: BTreeMap<_, _> =
-            held.versions.values().map(|one| (id_of(one), one)).collect_tree();
+            target_side.versions.values().map(|version| (id_of(version), version)).collect_tree();
         for (subject_version, version) in &source.versions {
-            let name = named(version);
+            let name = describe_version(version);
             let id = version.id;
             used.remove(&id_of(version));
             plan.subjects.insert(version.subject.clone());
-            match (held.versions.get(subject_version), by_id.get(&id_of(version))) {
-                (Some(there), holder) if there.id != id => {
-                    let text = format!("{name} has id {id}, but id {} here", there.id);
+            match (target_side.versions.get(subject_version), by_id.get(&id_of(version))) {
+                (Some(in_target), id_owner) if in_target.id != id => {
+                    let text = format!("{name} has id {id}, but id {} here", in_target.id);
                     plan.conflicts.push(Problem::of(&version.subject, text));
-                    missing.extend(holder.is_none().then(|| subject_version.clone()));
+                    missing.extend(id_owner.is_none().then(|| subject_version.clone()));
                 }
-                (_, Some(holder)) if !is_same(target, version, holder).await? => {
+                (_, Some(id_owner)) if !is_same(target, version, id_owner).await? => {
                     let text = format!(
                         "{name} has id {id}, which is another schema here, {}",
-                        named(holder)
+                        describe_version(id_owner)
                     );
                     plan.conflicts.push(Problem::of_id(&version.subject, text));
                 }
@@ -365,7 +365,7 @@ impl Plan {
                 (None, _) => drop(missing.insert(subject_version.clone())),
             }
         }
-        let live = held
+        let live = target_side
             .versions
             .values()
             .filter(|version| !version.is_deleted)
@@ -380,10 +380,10 @@ impl Plan {
             is_about_id: false,
             text: error.to_string(),
         }));
-        for version in ordered(source.versions) {
+        for version in in_dependency_order(source.versions) {
             let subject_version = (version.subject.clone(), version.version);
             if version.is_deleted
-                && held.versions.get(&subject_version).is_none_or(|one| !one.is_deleted)
+                && target_side.versions.get(&subject_version).is_none_or(|existing| !existing.is_deleted)
             {
                 plan.deletions.push(version.clone());
             }
@@ -398,8 +398,8 @@ impl Plan {
                 config.iter().filter(|(key, value)| !is_copied(key, value) && **value != false);
             plan.skipped.extend(others.map(|(key, _)| format!("{key} of {}", owner(&scope))));
             config.retain(|key, value| is_copied(key, value));
-            let there = held.configs.get(&scope);
-            config.retain(|key, value| there.and_then(|there| there.get(key)) != Some(&*value));
+            let in_target = target_side.configs.get(&scope);
+            config.retain(|key, value| in_target.and_then(|in_target| in_target.get(key)) != Some(&*value));
             if !config.is_empty() {
                 plan.configs.push((scope, config));
             }
@@ -416,7 +416,7 @@ impl Plan {
         source: &Registry,
         former: Option<&Guid>,
     ) -> Result<(), Error> {
-        let name = named(&version);
+        let name = describe_version(&version);
         let id = version.id;
         let mut guid = version.source.guid();
         let is_too_large = version.source.text.len() > TEXT_BYTES_MAX
@@ -460,7 +460,7 @@ impl Plan {
             .chain(self.versions.iter().map(|version| (&version.subject, true)));
         for (subject, gains_versions) in all.collect_tree::<BTreeMap<_, _>>() {
             for scope in
-                [subject.clone(), beside(subject, "")].iter().filter(|scope| !scope.is_empty())
+                [subject.clone(), resolve_subject(subject, "")].iter().filter(|scope| !scope.is_empty())
             {
                 let Some(mode) = unless_refused(target.mode(Some(scope)).await)?.flatten() else {
                     continue;
@@ -487,7 +487,7 @@ impl Plan {
     ) -> Result<Vec<Problem>, Error> {
         let mut refusals = self.refused.clone();
         let mut reservations = self.reservations.clone();
-        let mut note =
+        let mut record_refusal =
             |subject: Option<&String>, what: String, result: Result<(), Error>| match result {
                 Err(error @ Error::Refused { .. }) if !error.is_forbidden() => {
                     refusals.push(Problem {
@@ -506,15 +506,15 @@ impl Plan {
             for permanent in [false, true] {
                 let deleted =
                     target.delete(&version.subject, Some(version.version), permanent).await;
-                note(
+                record_refusal(
                     Some(&version.subject),
-                    format!("replacing {}", named(version)),
+                    format!("replacing {}", describe_version(version)),
                     optional(deleted).map(drop),
                 )?;
             }
         }
         for subject in &self.resets {
-            note(
+            record_refusal(
                 Some(subject),
                 format!("the config of '{subject}'"),
                 target.reset_config(Some(subject)).await,
@@ -523,8 +523,8 @@ impl Plan {
         for (done, version) in self.versions.iter().enumerate() {
             let registered = target.register_as_is(version).await.and_then(|id| {
                 let message = format!("it got id {id} instead of {}", version.id);
-                let moved = Error::Refused { code: Error::NOT_PERMITTED, message };
-                if id == version.id { Ok(()) } else { Err(moved) }
+                let id_mismatch = Error::Refused { code: Error::NOT_PERMITTED, message };
+                if id == version.id { Ok(()) } else { Err(id_mismatch) }
             });
             if registered.is_err() {
                 reservations.push(reservation(
@@ -533,20 +533,20 @@ impl Plan {
                     self.guids[done],
                 ));
             }
-            note(Some(&version.subject), named(version), registered)?;
+            record_refusal(Some(&version.subject), describe_version(version), registered)?;
             report(done + 1);
         }
         for version in &self.deletions {
             let deleted = target.delete(&version.subject, Some(version.version), false).await;
-            note(
+            record_refusal(
                 Some(&version.subject),
-                format!("deleting {}", named(version)),
+                format!("deleting {}", describe_version(version)),
                 optional(deleted).map(drop),
             )?;
         }
         for (scope, config) in &self.configs {
             let set = target.set_config(scope.as_deref(), config).await;
-            note(scope.as_ref(), format!("the config of {}", owner(scope)), set)?;
+            record_refusal(scope.as_ref(), format!("the config of {}", owner(scope)), set)?;
         }
         for entry in reservations {
             match target.import_entries(std::slice::from_ref(&entry), false).await {
@@ -560,9 +560,10 @@ impl Plan {
     }
 }
 
-/// Registries print a schema differently, so texts that differ are compared once parsed.
-async fn is_same(target: &Registry, new: &Version, held: &Version) -> Result<bool, Error> {
-    if new.source == held.source {
+/// Whether two versions have the same schema. Registries print a schema differently, so texts that
+/// differ are compared once parsed.
+async fn is_same(target: &Registry, new: &Version, target_side: &Version) -> Result<bool, Error> {
+    if new.source == target_side.source {
         return Ok(true);
     }
     let normal =
@@ -571,11 +572,11 @@ async fn is_same(target: &Registry, new: &Version, held: &Version) -> Result<boo
             Err(Error::Invalid(_)) => Ok(None),
             Err(error) => Err(error),
         };
-    Ok(normal(new).await?.zip(normal(held).await?).is_some_and(|(new, held)| new == held))
+    Ok(normal(new).await?.zip(normal(target_side).await?).is_some_and(|(new, target_side)| new == target_side))
 }
 
 /// Sorts versions so that each follows its references and the earlier versions of its subject.
-fn ordered(mut waiting: BTreeMap<SubjectVersion, Version>) -> Vec<Version> {
+fn in_dependency_order(mut waiting: BTreeMap<SubjectVersion, Version>) -> Vec<Version> {
     let mut order = Vec::with_capacity(waiting.len());
     // A stack instead of recursion: a subject may have many thousands of versions.
     let mut stack: Vec<Version> = Vec::new();
@@ -587,7 +588,7 @@ fn ordered(mut waiting: BTreeMap<SubjectVersion, Version>) -> Vec<Version> {
         let earlier =
             waiting.range(earlier).next().map(|(subject_version, _)| subject_version.clone());
         let references = version.source.references.iter();
-        let references = references.map(|one| (beside(subject, &one.subject), one.version));
+        let references = references.map(|reference| (resolve_subject(subject, &reference.subject), reference.version));
         let needed = earlier
             .into_iter()
             .chain(references)

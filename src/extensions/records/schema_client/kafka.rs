@@ -1,7 +1,7 @@
 //! Requests to the cluster's own registry, in a tagged field of DescribeCluster.
 
 use super::Error;
-use super::transport::Failed;
+use super::transport::AttemptError;
 use crate::limits::schema_client::ATTEMPT_MS_MAX;
 use purlin_admin_api::registry::{Reply, Request};
 use purlin_admin_api::tags::REGISTRY_TAG;
@@ -36,24 +36,24 @@ impl Kafka {
         let _ = self.cluster.refresh(Some(&[])).await;
     }
 
-    pub(super) async fn send(&self, node: &str, request: &Request) -> Result<Reply, Failed> {
+    pub(super) async fn send(&self, node: &str, request: &Request) -> Result<Reply, AttemptError> {
         let connection = self.connection(node).await?;
-        let carrier = requests::command(REGISTRY_TAG, request);
+        let describe_cluster = requests::command(REGISTRY_TAG, request);
         let limit = Duration::from_millis(ATTEMPT_MS_MAX);
-        let response = match connection.call_within(&carrier, limit, i16::MAX).await {
+        let response = match connection.call_within(&describe_cluster, limit, i16::MAX).await {
             Ok(response) => response,
             Err(purlin_client_core::Error::Unsupported { .. }) => {
-                return Err(Failed::Final(Error::Absent));
+                return Err(AttemptError::Final(Error::Absent));
             }
-            Err(error) => return Err(Failed::Interrupted(error.to_string())),
+            Err(error) => return Err(AttemptError::Interrupted(error.to_string())),
         };
         // Kafka and earlier releases ignore the field.
         let json = response.unknown_tagged_fields.get(REGISTRY_TAG);
-        serde_json::from_slice(json.ok_or(Failed::Final(Error::Absent))?)
-            .map_err(|error| Failed::Interrupted(format!("a malformed reply: {error}")))
+        serde_json::from_slice(json.ok_or(AttemptError::Final(Error::Absent))?)
+            .map_err(|error| AttemptError::Interrupted(format!("a malformed reply: {error}")))
     }
 
-    async fn connection(&self, node: &str) -> Result<Connection, Failed> {
+    async fn connection(&self, node: &str) -> Result<Connection, AttemptError> {
         // Within a node, brokers have addresses that a user could not type.
         let brokers = self.cluster.snapshot().brokers;
         let mut known =
@@ -61,7 +61,7 @@ impl Kafka {
         let known = known.find(|address| address.to_string() == node).cloned();
         let address = known
             .map_or_else(|| Address::parse(node), Ok)
-            .map_err(|error| Failed::Unreachable(error.to_string()))?;
+            .map_err(|error| AttemptError::Unreachable(error.to_string()))?;
         let mut slot = self.connection.lock().await;
         match &*slot {
             Some(open) if !open.is_closed() && *open.address() == address => Ok(open.clone()),
@@ -69,9 +69,9 @@ impl Kafka {
                 Ok(opened) => Ok(slot.insert(opened).clone()),
                 // Repeating a rejected login would get this address throttled.
                 Err(error @ purlin_client_core::Error::Refused { .. }) => {
-                    Err(Failed::Final(Error::Refused { code: 40101, message: error.to_string() }))
+                    Err(AttemptError::Final(Error::Refused { code: 40101, message: error.to_string() }))
                 }
-                Err(error) => Err(Failed::Unreachable(error.to_string())),
+                Err(error) => Err(AttemptError::Unreachable(error.to_string())),
             },
         }
     }

@@ -21,7 +21,7 @@ pub use api::Version;
 
 pub use error::Error;
 pub use error::optional;
-pub use outside::Outside;
+pub use outside::ExternalSettings;
 
 use cache::Cache;
 use purlin_base::env::spawn;
@@ -30,7 +30,7 @@ use purlin_schema::{Reference, Schema, SchemaId, Source};
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
-use transport::{Route, Transport};
+use transport::{Backend, Transport};
 
 /// The context of a subject, which has ids of its own; empty for the default one.
 fn context(subject: &str) -> &str {
@@ -39,10 +39,10 @@ fn context(subject: &str) -> &str {
 
 /// Resolves the subject `name` relative to the subject `owner`. A name without a context gets the
 /// owner's.
-pub fn beside(owner: &str, name: &str) -> String {
+pub fn resolve_subject(owner: &str, name: &str) -> String {
     match (context(owner), name.starts_with(":.")) {
         ("", _) | (_, true) => name.to_owned(),
-        (own, false) => format!(":.{own}:{name}"),
+        (context_name, false) => format!(":.{context_name}:{name}"),
     }
 }
 
@@ -75,68 +75,68 @@ impl Registry {
 
     /// As [`Self::of_cluster`], but only the first request finds out whether there is one.
     pub fn through(cluster: &Arc<Cluster>) -> Self {
-        Self::new(Route::Kafka(kafka::Kafka::new(Arc::clone(cluster))))
+        Self::new(Backend::Kafka(kafka::Kafka::new(Arc::clone(cluster))))
     }
 
     /// Another registry. Reads the files that the settings name, but does not connect.
-    pub fn outside(settings: &Outside) -> Result<Self, Error> {
-        Ok(Self::new(Route::Http(http::Http::new(settings)?)))
+    pub fn outside(settings: &ExternalSettings) -> Result<Self, Error> {
+        Ok(Self::new(Backend::Http(http::Http::new(settings)?)))
     }
 
     /// The registry of the node that this runs in.
     pub fn local(serve: transport::Local) -> Self {
-        Self::new(Route::Local(serve))
+        Self::new(Backend::Local(serve))
     }
 
-    fn new(route: Route) -> Self {
+    fn new(route: Backend) -> Self {
         Self { transport: Arc::new(Transport::new(route)), cache: Arc::default() }
     }
 
     /// Parses a schema of `subject`, with its references from this registry.
     pub async fn parse(&self, subject: &str, source: &Source) -> Result<Schema, Error> {
-        Ok(self.parse_weighed(subject, source, false).await?.0)
+        Ok(self.parse_with_size(subject, source, false).await?.0)
     }
 
     /// As `parse`, for a schema that is yet to be registered, for which the rules are stricter.
     pub async fn parse_new(&self, subject: &str, source: &Source) -> Result<Schema, Error> {
-        Ok(self.parse_weighed(subject, source, true).await?.0)
+        Ok(self.parse_with_size(subject, source, true).await?.0)
     }
 
     /// Fetches a schema's references and parses it. Also returns the total bytes of the texts.
-    async fn parse_weighed(
+    async fn parse_with_size(
         &self,
         owner: &str,
         source: &Source,
         is_new: bool,
     ) -> Result<(Schema, usize), Error> {
         let mut known: BTreeMap<Reference, Source> = BTreeMap::new();
-        let mut wanted = source.references.clone();
+        let mut missing_references = source.references.clone();
         // The parser runs after each round of fetches, because it bounds the number and size of
         // references.
         loop {
-            for reference in std::mem::take(&mut wanted) {
+            for reference in std::mem::take(&mut missing_references) {
                 let version = Selector::Number(reference.version);
-                let found = self.version(&beside(owner, &reference.subject), version, true).await;
-                let mut found = found.map_err(|error| match error.is_not_found() {
+                let referenced = self.version(&resolve_subject(owner, &reference.subject), version, true).await;
+                let mut referenced = referenced.map_err(|error| match error.is_not_found() {
                     true => Error::Invalid(
                         purlin_schema::Error::MissingReference(reference.clone()).to_string(),
                     ),
                     false => error,
                 })?;
                 // Its own references are relative to its own context.
-                for nested in &mut found.source.references {
+                for nested in &mut referenced.source.references {
                     if reference.subject.starts_with(":.") && !nested.subject.starts_with(":.") {
-                        let own = context(&reference.subject);
-                        nested.subject = format!(":.{own}:{}", nested.subject);
+                        let context_name = context(&reference.subject);
+                        nested.subject = format!(":.{context_name}:{}", nested.subject);
                     }
                 }
-                known.insert(reference, found.source);
+                known.insert(reference, referenced.source);
             }
             let source = source.clone();
             let sources = known.clone();
-            let bytes = sources.values().chain([&source]).map(|one| one.text.len()).sum();
+            let bytes = sources.values().chain([&source]).map(|source| source.text.len()).sum();
             let parse = move || {
-                let lookup = |one: &Reference| sources.get(one).cloned();
+                let lookup = |reference: &Reference| sources.get(reference).cloned();
                 match is_new {
                     true => Schema::parse(&source, &lookup),
                     false => Schema::parse_registered(&source, &lookup),
@@ -144,10 +144,10 @@ impl Registry {
             };
             match spawn::blocking("parse schema", parse).await {
                 Some(Ok(schema)) => return Ok((schema, bytes)),
-                Some(Err(purlin_schema::Error::MissingReference(one)))
-                    if !known.contains_key(&one) =>
+                Some(Err(purlin_schema::Error::MissingReference(reference)))
+                    if !known.contains_key(&reference) =>
                 {
-                    wanted.push(one);
+                    missing_references.push(reference);
                 }
                 Some(Err(error)) => return Err(Error::Invalid(error.to_string())),
                 None => return Err(Error::Invalid("the schema's parser failed".to_owned())),
@@ -160,7 +160,7 @@ impl Registry {
         if let Some(cached) = self.cache.get(id) {
             return cached;
         }
-        let loaded = async { self.parse_weighed("", &self.source(id).await?, false).await };
+        let loaded = async { self.parse_with_size("", &self.source(id).await?, false).await };
         match loaded.await {
             Ok((schema, bytes)) => {
                 self.cache.insert(id, schema.clone(), bytes);

@@ -8,7 +8,7 @@ use std::path::PathBuf;
 
 /// Where another registry is, and how to log in to it.
 #[derive(Clone, Default)]
-pub struct Outside {
+pub struct ExternalSettings {
     /// Its nodes, separated by commas: `http[s]://[USER:PASSWORD@]HOST[:PORT][/PATH]`.
     pub urls: String,
     /// The login for basic authentication, as `USER:PASSWORD`.
@@ -22,7 +22,7 @@ pub struct Outside {
 }
 
 /// Prints no field, because a URL may hold a password.
-impl fmt::Debug for Outside {
+impl fmt::Debug for ExternalSettings {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Outside").finish_non_exhaustive()
     }
@@ -34,7 +34,7 @@ enum Key {
     Token,
     Ca,
     Certificate,
-    Private,
+    PrivateKey,
     /// Tells Java where the login is; the other keys imply it.
     LoginSource,
 }
@@ -51,13 +51,13 @@ impl Key {
             ("url", true) => Self::Url,
             ("ssl.ca.location", true) => Self::Ca,
             ("ssl.certificate.location", true) => Self::Certificate,
-            ("ssl.key.location", true) => Self::Private,
+            ("ssl.key.location", true) => Self::PrivateKey,
             _ => return None,
         })
     }
 }
 
-impl Outside {
+impl ExternalSettings {
     pub fn is_key(key: &str) -> bool {
         Key::parse(key).is_some()
     }
@@ -76,7 +76,7 @@ impl Outside {
             Key::Token => self.token = value,
             Key::Ca => self.ca = path(),
             Key::Certificate => self.certificate = path(),
-            Key::Private => self.key = path(),
+            Key::PrivateKey => self.key = path(),
             Key::LoginSource => {}
         }
         Ok(true)

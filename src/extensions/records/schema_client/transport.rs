@@ -10,7 +10,7 @@ use serde::Deserialize;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
-pub(super) enum Route {
+pub(super) enum Backend {
     Kafka(Kafka),
     Http(Http),
     Local(Local),
@@ -21,18 +21,18 @@ pub(super) type Local =
     Box<dyn Fn(Request) -> futures::future::BoxFuture<'static, Reply> + Send + Sync>;
 
 /// Why one node gave no reply.
-pub(super) enum Failed {
+pub(super) enum AttemptError {
     Unreachable(String),
     /// The connection ended. The node may have executed the request, or may not be a registry.
     Dropped(String),
     /// The node is there, and may have executed the request.
     Interrupted(String),
-    /// Another attempt would fail alike.
+    /// Another attempt would fail in the same way.
     Final(Error),
 }
 
 pub(super) struct Transport {
-    route: Route,
+    route: Backend,
     /// The node that served last.
     preferred: AtomicUsize,
 }
@@ -41,9 +41,10 @@ pub(super) struct Transport {
 pub(super) struct Outcome {
     pub(super) body: Result<String, Error>,
     /// Whether an earlier attempt may have been executed too.
-    pub(super) is_repeat: bool,
+    pub(super) may_be_duplicate: bool,
 }
 
+/// The body of a registry's error response.
 #[derive(Deserialize)]
 struct Problem {
     error_code: u32,
@@ -52,20 +53,20 @@ struct Problem {
 }
 
 impl Transport {
-    pub(super) fn new(route: Route) -> Self {
+    pub(super) fn new(route: Backend) -> Self {
         Self { route, preferred: AtomicUsize::new(0) }
     }
 
     pub(super) async fn call(&self, request: &Request) -> Result<Outcome, Error> {
-        let begun = Instant::now();
+        let started = Instant::now();
         let mut backoff = Backoff::new(BACKOFF_MS);
-        let is_past = |ms| begun.elapsed() >= Duration::from_millis(ms);
-        let mut is_repeat = false;
+        let is_past = |ms| started.elapsed() >= Duration::from_millis(ms);
+        let mut may_be_duplicate = false;
         loop {
             let nodes = match &self.route {
-                Route::Kafka(kafka) => kafka.nodes(),
-                Route::Http(http) => http.nodes(),
-                Route::Local(_) => vec!["this node".to_owned()],
+                Backend::Kafka(kafka) => kafka.nodes(),
+                Backend::Http(http) => http.nodes(),
+                Backend::Local(_) => vec!["this node".to_owned()],
             };
             let first = self.preferred.load(Ordering::Relaxed);
             let mut causes = Vec::new();
@@ -74,24 +75,24 @@ impl Transport {
             for index in (0..nodes.len()).map(|step| (first + step) % nodes.len()) {
                 let node = &nodes[index];
                 let reply = match &self.route {
-                    Route::Kafka(kafka) => kafka.send(node, request).await,
-                    Route::Http(http) => http.send(node, request).await,
-                    Route::Local(serve) => Ok(serve(request.clone()).await),
+                    Backend::Kafka(kafka) => kafka.send(node, request).await,
+                    Backend::Http(http) => http.send(node, request).await,
+                    Backend::Local(serve) => Ok(serve(request.clone()).await),
                 };
                 match reply.and_then(|reply| interpret(node, reply)) {
                     Ok(body) => {
                         self.preferred.store(index, Ordering::Relaxed);
-                        return Ok(Outcome { body, is_repeat });
+                        return Ok(Outcome { body, may_be_duplicate });
                     }
-                    Err(Failed::Final(Error::Absent)) => is_absent = true,
-                    Err(Failed::Final(error)) => return Err(error),
-                    Err(Failed::Unreachable(cause)) => causes.push(format!("{node}: {cause}")),
-                    Err(Failed::Dropped(cause)) => {
-                        is_repeat = true;
+                    Err(AttemptError::Final(Error::Absent)) => is_absent = true,
+                    Err(AttemptError::Final(error)) => return Err(error),
+                    Err(AttemptError::Unreachable(cause)) => causes.push(format!("{node}: {cause}")),
+                    Err(AttemptError::Dropped(cause)) => {
+                        may_be_duplicate = true;
                         causes.push(format!("{node}: {cause}"));
                     }
-                    Err(Failed::Interrupted(cause)) => {
-                        (is_repeat, is_reached) = (true, true);
+                    Err(AttemptError::Interrupted(cause)) => {
+                        (may_be_duplicate, is_reached) = (true, true);
                         causes.push(format!("{node}: {cause}"));
                     }
                 }
@@ -106,7 +107,7 @@ impl Transport {
                 return Err(Error::Unavailable(causes.join("; ")));
             }
             backoff.wait().await;
-            if let Route::Kafka(kafka) = &self.route {
+            if let Backend::Kafka(kafka) = &self.route {
                 kafka.refresh().await;
             }
         }
@@ -114,7 +115,7 @@ impl Transport {
 }
 
 /// The body, or the registry's refusal.
-fn interpret(node: &str, reply: Reply) -> Result<Result<String, Error>, Failed> {
+fn interpret(node: &str, reply: Reply) -> Result<Result<String, Error>, AttemptError> {
     let status = u32::from(reply.status);
     if (200..300).contains(&status) {
         return Ok(Ok(reply.body));
@@ -130,14 +131,14 @@ fn interpret(node: &str, reply: Reply) -> Result<Result<String, Error>, Failed> 
             (status * 100 + 1, format!("HTTP status {status}"))
         }
         None => {
-            return Err(Failed::Final(Error::Settings(format!(
+            return Err(AttemptError::Final(Error::Settings(format!(
                 "{node} does not respond like a schema registry (HTTP status {status}); check the URL"
             ))));
         }
     };
     match status {
-        _ if code == NOT_ENABLED => Err(Failed::Final(Error::Absent)),
-        408 | 429 | 500 | 502..=504 => Err(Failed::Interrupted(message)),
+        _ if code == NOT_ENABLED => Err(AttemptError::Final(Error::Absent)),
+        408 | 429 | 500 | 502..=504 => Err(AttemptError::Interrupted(message)),
         _ => Ok(Err(Error::Refused { code, message })),
     }
 }

@@ -51,7 +51,7 @@ impl Part {
 
 /// How a key or value was written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Written {
+pub enum WireFormat {
     Schema(SchemaId, Format),
     Number(NumberFormat),
 }
@@ -62,11 +62,11 @@ pub struct Decoded {
     pub json: Bytes,
     /// See [`Json::numbers`].
     pub numbers: Vec<u32>,
-    pub written: Written,
+    pub written: WireFormat,
 }
 
 impl Decoded {
-    fn new(Json { text, numbers }: Json, written: Written) -> Self {
+    fn new(Json { text, numbers }: Json, written: WireFormat) -> Self {
         Self { json: text.into(), numbers, written }
     }
 
@@ -145,7 +145,7 @@ impl Decoder {
         if let Some(format) = self.formats.of(part) {
             return Ok(Some(Decoded::new(
                 format.decode(bytes).map_err(Error::Invalid)?,
-                Written::Number(format),
+                WireFormat::Number(format),
             )));
         }
         let Some(framed) = part.framed(bytes, headers).transpose()? else { return Ok(None) };
@@ -171,7 +171,7 @@ impl Decoder {
             }
             Error::Invalid(format!("it does not fit the schema with {id}: {error}"))
         })?;
-        Ok(Some(Decoded::new(json, Written::Schema(id, schema.format()))))
+        Ok(Some(Decoded::new(json, WireFormat::Schema(id, schema.format()))))
     }
 }
 

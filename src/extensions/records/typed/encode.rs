@@ -75,19 +75,19 @@ impl Encoder {
         input: Input<'_>,
         budget: &WorkBudget<'_>,
     ) -> Result<Encoded, String> {
-        let (cause, json) = match (self.exactly(input, budget), input) {
+        let (cause, json) = match (self.encode_as_is(input, budget), input) {
             (Err(cause), Input::Json(json)) if self.has_schema() => (cause, json),
             (result, _) => return result,
         };
-        let instead = |json: &str| self.exactly(Input::Json(json.as_bytes()), budget);
+        let encode_json = |json: &str| self.encode_as_is(Input::Json(json.as_bytes()), budget);
         match (serde_json::from_slice::<String>(json), str::from_utf8(json)) {
             // `consume -o jsonl` prints the JSON of a plain topic as a string.
-            (Ok(inner), _) if inner.starts_with(['{', '[']) => instead(&inner),
-            (Ok(inner), _) => instead(&inner).or(Err(cause)),
+            (Ok(inner), _) if inner.starts_with(['{', '[']) => encode_json(&inner),
+            (Ok(inner), _) => encode_json(&inner).or(Err(cause)),
             // Keys are usually written without quotes.
             (_, Ok(text)) if part == Part::Key && !text.trim_start().starts_with('{') => {
                 let is_json = serde_json::from_str::<serde::de::IgnoredAny>(text).is_ok();
-                instead(&serde_json::Value::from(text).to_string())
+                encode_json(&serde_json::Value::from(text).to_string())
                     .map_err(|as_text| if is_json { cause } else { as_text })
             }
             _ => Err(cause),
@@ -95,7 +95,7 @@ impl Encoder {
     }
 
     /// Encodes the input as it is, without trying other readings.
-    fn exactly(&self, input: Input<'_>, budget: &WorkBudget<'_>) -> Result<Encoded, String> {
+    fn encode_as_is(&self, input: Input<'_>, budget: &WorkBudget<'_>) -> Result<Encoded, String> {
         let bytes = match (&self.0, input) {
             (Target::Schema { schema, id, path }, _) => {
                 return schema

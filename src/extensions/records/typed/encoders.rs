@@ -7,7 +7,7 @@ use serde::de::IgnoredAny;
 
 /// Which parts are read as JSON text, to be encoded by a schema.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct Typed {
+pub struct TypedParts {
     pub key: bool,
     pub value: bool,
 }
@@ -28,8 +28,8 @@ impl Encoders {
         self.key.is_some() || self.has_value()
     }
 
-    pub fn typed(&self) -> Typed {
-        Typed { key: self.key.is_some(), value: self.value.is_some() }
+    pub fn typed(&self) -> TypedParts {
+        TypedParts { key: self.key.is_some(), value: self.value.is_some() }
     }
 
     /// The length of a JSON key at the start of a line, or 0 if there is none. Such a key may
@@ -82,21 +82,21 @@ fn encode(
     budget: &WorkBudget<'_>,
 ) -> Result<Encoded, String> {
     let target = if encoder.has_schema() { "schema" } else { "format" };
-    let unfit = |cause| format!("the {} does not fit the {target}: {cause}", part.name());
+    let mismatch_error = |cause| format!("the {} does not fit the {target}: {cause}", part.name());
     let (cause, json) = match (encoder.encode(part, input, budget), input) {
         (Err(cause), Input::Json(json))
             if encoder.has_schema() && (part == Part::Value || json.starts_with(b"{")) =>
         {
             (cause, json)
         }
-        (result, _) => return result.map_err(unfit),
+        (result, _) => return result.map_err(mismatch_error),
     };
     Err(match serde_json::from_slice::<IgnoredAny>(json) {
         Err(error) => format!("the {} is not JSON: {}", part.name(), syntax_error(json, &error)),
         Ok(_) if json.trim_ascii_start().starts_with(b"[") => {
-            format!("{}; for a list of records, try jq -c '.[]'", unfit(cause))
+            format!("{}; for a list of records, try jq -c '.[]'", mismatch_error(cause))
         }
-        Ok(_) => unfit(cause),
+        Ok(_) => mismatch_error(cause),
     })
 }
 

@@ -11,7 +11,7 @@ mod encoders;
 mod number;
 pub mod text;
 
-pub use decode::{Decoded, Decoder, Numbers, Part, Written};
+pub use decode::{Decoded, Decoder, Numbers, Part, WireFormat};
 pub use encode::Encoder;
-pub use encoders::{Encoders, Typed};
+pub use encoders::{Encoders, TypedParts};
 pub use number::{NumberFormat, NumberFormats};

@@ -50,16 +50,16 @@ impl NumberFormat {
     pub fn decode(self, bytes: &[u8]) -> Result<Json, String> {
         let mut json = Json::default();
         match self {
-            Self::Short => json.text = i16::from_be_bytes(self.exactly(bytes)?).to_string(),
-            Self::Int => json.text = i32::from_be_bytes(self.exactly(bytes)?).to_string(),
-            Self::Long => json.text = i64::from_be_bytes(self.exactly(bytes)?).to_string(),
-            Self::Float => json.push_float(f32::from_be_bytes(self.exactly(bytes)?)),
-            Self::Double => json.push_float(f64::from_be_bytes(self.exactly(bytes)?)),
+            Self::Short => json.text = i16::from_be_bytes(self.fixed_bytes(bytes)?).to_string(),
+            Self::Int => json.text = i32::from_be_bytes(self.fixed_bytes(bytes)?).to_string(),
+            Self::Long => json.text = i64::from_be_bytes(self.fixed_bytes(bytes)?).to_string(),
+            Self::Float => json.push_float(f32::from_be_bytes(self.fixed_bytes(bytes)?)),
+            Self::Double => json.push_float(f64::from_be_bytes(self.fixed_bytes(bytes)?)),
         }
         Ok(json)
     }
 
-    fn exactly<const N: usize>(self, bytes: &[u8]) -> Result<[u8; N], String> {
+    fn fixed_bytes<const N: usize>(self, bytes: &[u8]) -> Result<[u8; N], String> {
         bytes.try_into().map_err(|_| {
             format!("it has {} bytes, but the format {} has {N}", bytes.len(), self.name())
         })
@@ -69,22 +69,22 @@ impl NumberFormat {
     pub fn encode(self, text: &[u8]) -> Result<Vec<u8>, String> {
         let text = String::from_utf8_lossy(text.trim_ascii());
         let text = text.strip_prefix('"').and_then(|rest| rest.strip_suffix('"')).unwrap_or(&text);
-        let whole = |size: usize| {
-            let most = i64::MAX >> (64 - 8 * size);
+        let encode_integer = |size: usize| {
+            let max = i64::MAX >> (64 - 8 * size);
             let number = text
                 .strip_suffix(".0")
                 .unwrap_or(text)
                 .parse::<i64>()
                 .ok()
-                .filter(|number| (-most - 1..=most).contains(number));
+                .filter(|number| (-max - 1..=max).contains(number));
             let number =
-                number.ok_or_else(|| format!("a whole number from {} to {most}", -most - 1))?;
+                number.ok_or_else(|| format!("a whole number from {} to {max}", -max - 1))?;
             Ok(number.to_be_bytes()[8 - size..].to_vec())
         };
         match self {
-            Self::Short => whole(2),
-            Self::Int => whole(4),
-            Self::Long => whole(8),
+            Self::Short => encode_integer(2),
+            Self::Int => encode_integer(4),
+            Self::Long => encode_integer(8),
             Self::Float => parse_float::<f32>(text).map(|number| number.to_be_bytes().to_vec()),
             Self::Double => parse_float::<f64>(text).map(|number| number.to_be_bytes().to_vec()),
         }

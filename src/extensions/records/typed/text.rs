@@ -20,10 +20,10 @@ pub fn unescaped(text: &[u8], wanted: &str) -> impl Iterator<Item = Vec<u8>> {
 }
 
 fn unescape(json: &[u8], wanted: &str) -> Option<Vec<u8>> {
-    let matters = |letter| {
+    let is_relevant = |letter| {
         letter == '\\' || wanted.chars().any(|character| character.eq_ignore_ascii_case(&letter))
     };
-    if !escapes(json).any(|(_, letter)| matters(letter)) || !json.contains(&b'"') {
+    if !escapes(json).any(|(_, letter)| is_relevant(letter)) || !json.contains(&b'"') {
         return None;
     }
     let mut plain = Vec::with_capacity(json.len());

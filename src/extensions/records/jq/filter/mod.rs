@@ -9,13 +9,13 @@ mod worker;
 
 pub use worker::serve;
 
-use super::process::{Ended, Process};
+use super::process::{ExitCause, Process};
 use super::{frame, json};
 use crate::limits::jq as limits;
 use crate::typed::Numbers;
 use bytes::Bytes;
 use purlin_client_core::consumer::ConsumerRecord;
-use shortcut::Shortcut;
+use shortcut::Prefilter;
 use std::collections::VecDeque;
 
 /// Bytes of a filter's source.
@@ -42,14 +42,14 @@ enum FilterOutcome {
 
 pub struct Filter {
     code: String,
-    shortcut: Option<Shortcut>,
+    prefilter: Option<Prefilter>,
     process: Option<Process>,
     waiting: VecDeque<(ConsumerRecord, Numbers)>,
     waiting_bytes: usize,
     /// The outcomes of the first records in `waiting`, in the same order.
     outcomes: VecDeque<FilterOutcome>,
     /// How many of the next records are sent one at a time, to find the one that ended the process.
-    suspects: usize,
+    isolated_records: usize,
     failed: usize,
     first_failure: Option<String>,
     warning: Option<String>,
@@ -69,19 +69,19 @@ impl Filter {
         }
         let (process, response) =
             start_process(code)?.exchange(&[]).await.map_err(|ended| match ended {
-                Ended::ByFilter(_) => Error::Invalid("it is nested too deeply".to_owned()),
-                Ended::Otherwise(cause) => Error::Process(cause),
+                ExitCause::FilterLimit(_) => Error::Invalid("it is nested too deeply".to_owned()),
+                ExitCause::Other(cause) => Error::Process(cause),
             })?;
-        let compiled: Result<Option<Shortcut>, String> =
+        let compiled: Result<Option<Prefilter>, String> =
             serde_json::from_slice(&response).map_err(|_| malformed())?;
         Ok(Self {
             code: code.to_owned(),
-            shortcut: compiled.map_err(Error::Invalid)?,
+            prefilter: compiled.map_err(Error::Invalid)?,
             process: Some(process),
             waiting: VecDeque::new(),
             waiting_bytes: 0,
             outcomes: VecDeque::new(),
-            suspects: 0,
+            isolated_records: 0,
             failed: 0,
             first_failure: None,
             warning: None,
@@ -93,9 +93,9 @@ impl Filter {
     pub fn offer(&mut self, record: ConsumerRecord, numbers: Numbers) -> bool {
         let wants_warning = self.warning.is_none();
         if self
-            .shortcut
+            .prefilter
             .as_ref()
-            .is_some_and(|shortcut| shortcut.rejects(&record, &numbers, wants_warning))
+            .is_some_and(|prefilter| prefilter.rejects(&record, &numbers, wants_warning))
         {
             return false;
         }
@@ -116,7 +116,7 @@ impl Filter {
         self.waiting_bytes -= record_bytes(&record);
         if let FilterOutcome::Failed(cause) = &outcome {
             self.failed += 1;
-            self.first_failure.get_or_insert_with(|| located(&record, cause));
+            self.first_failure.get_or_insert_with(|| with_position(&record, cause));
         }
         Ok(Some((record, matches!(outcome, FilterOutcome::Match))))
     }
@@ -133,13 +133,13 @@ impl Filter {
 
     /// Adds results for the oldest records. It may add none, but repeated calls make progress.
     async fn evaluate(&mut self) -> Result<(), Error> {
-        let is_alone = self.suspects > 0;
+        let is_isolating = self.isolated_records > 0;
         let fits =
             |(record, _): &&(ConsumerRecord, _)| record_bytes(record) <= limits::RECORD_BYTES_MAX;
         let mut request = vec![u8::from(self.warning.is_none())];
         let mut sent = 0;
         for (record, numbers) in
-            self.waiting.iter().take(if is_alone { 1 } else { usize::MAX }).take_while(fits)
+            self.waiting.iter().take(if is_isolating { 1 } else { usize::MAX }).take_while(fits)
         {
             worker::encode(record, numbers, &mut request);
             sent += 1;
@@ -150,7 +150,7 @@ impl Filter {
             return Ok(());
         }
         let process = self.process.take().map_or_else(|| start_process(&self.code), Ok)?;
-        self.suspects = self.suspects.saturating_sub(1);
+        self.isolated_records = self.isolated_records.saturating_sub(1);
         match process.exchange(&request).await {
             Ok((process, response)) => {
                 self.process = Some(process);
@@ -160,20 +160,20 @@ impl Filter {
                 (self.outcomes, warning) = fit.ok_or_else(malformed)?;
                 if let Some((index, text)) = warning {
                     let (record, _) = self.waiting.get(index).ok_or_else(malformed)?;
-                    self.warning = Some(located(record, &text));
+                    self.warning = Some(with_position(record, &text));
                 }
             }
-            Err(Ended::ByFilter(cause)) if sent == 1 => {
+            Err(ExitCause::FilterLimit(cause)) if sent == 1 => {
                 self.outcomes.push_back(FilterOutcome::Failed(cause))
             }
-            Err(Ended::ByFilter(_)) => self.suspects = sent,
-            Err(Ended::Otherwise(cause)) => return Err(Error::Process(cause)),
+            Err(ExitCause::FilterLimit(_)) => self.isolated_records = sent,
+            Err(ExitCause::Other(cause)) => return Err(Error::Process(cause)),
         }
         Ok(())
     }
 }
 
-fn located(ConsumerRecord { topic, partition, offset, .. }: &ConsumerRecord, text: &str) -> String {
+fn with_position(ConsumerRecord { topic, partition, offset, .. }: &ConsumerRecord, text: &str) -> String {
     format!("{topic}-{partition} at offset {offset}: {text}")
 }
 

@@ -4,10 +4,10 @@
 //! other says whether a warning is wanted, and has records. Its response has a result for one or
 //! more of them, in order.
 
-use super::shortcut::Shortcut;
+use super::shortcut::Prefilter;
 use super::{FilterOutcome, json};
 use crate::jq::frame::{self, Fields};
-use crate::jq::numbers::{self, Reading, Subject};
+use crate::jq::numbers::{self, TextOptions, Subject};
 use crate::jq::program::{self, Compiled};
 use crate::jq::sandbox::Sandbox;
 use crate::limits::jq as limits;
@@ -41,7 +41,7 @@ pub fn serve() -> io::Result<()> {
     while let Some(request) = sandbox.receive()? {
         let response = match &compiled {
             Ok(filter) if !request.is_empty() => evaluate_all(filter, request, &mut sandbox),
-            _ => serde_json::to_vec(&compiled.as_ref().map(|_| Shortcut::of(&code)))?,
+            _ => serde_json::to_vec(&compiled.as_ref().map(|_| Prefilter::of(&code)))?,
         };
         sandbox.respond(&response)?;
     }
@@ -107,12 +107,12 @@ pub(super) fn encode(record: &ConsumerRecord, numbers: &Numbers, request: &mut V
 pub(super) fn input(request: &mut Fields, wants_warning: bool) -> Option<Subject> {
     let name = |name: &'static str| Val::utf8_str(name);
     let mut record = Map::with_capacity_and_hasher(6, Default::default());
-    let mut reading = Reading { wants_warning, ..Reading::default() };
+    let mut text_options = TextOptions { wants_warning, ..TextOptions::default() };
     for part in ["key", "value"] {
         let field = request.field()?;
         let offsets = request.offsets()?;
         let decoded = field.as_ref().and_then(|json| numbers::parse_declared(json, &offsets));
-        reading.has_declared |= decoded.is_some();
+        text_options.has_declared |= decoded.is_some();
         record.insert(name(part), decoded.unwrap_or_else(|| parsed(field)));
     }
     let mut headers = Map::default();
@@ -123,7 +123,7 @@ pub(super) fn input(request: &mut Fields, wants_warning: bool) -> Option<Subject
     for field in ["partition", "offset", "timestamp"] {
         record.insert(name(field), Val::from(request.number()? as isize));
     }
-    Some(Subject::new(Val::obj(record), reading))
+    Some(Subject::new(Val::obj(record), text_options))
 }
 
 /// Parses a key, value or header if it is valid JSON, and otherwise makes it a string. jaq alone

@@ -1,6 +1,6 @@
 //! Exposes the rules for numbers as jq functions, which rewritten programs call.
 
-use super::rules::Rules;
+use super::rules::NumberRules;
 use crate::jq::program::Data;
 use bigdecimal::RoundingMode;
 use jaq_core::native::{Fun, bome, run, v};
@@ -10,16 +10,16 @@ use jaq_json::{Val, ValR};
 
 type Call<'a> = Cv<'a, Data>;
 
-fn of_input<'a>(
+fn with_input<'a>(
     (context, input): Call<'a>,
-    work: impl FnOnce(Rules<'a>, Val) -> ValR,
+    work: impl FnOnce(NumberRules<'a>, Val) -> ValR,
 ) -> ValXs<'a, Val> {
     bome(work(context.data().rules, input))
 }
 
-fn of_operands<'a>(
+fn with_operands<'a>(
     (mut context, _): Call<'a>,
-    work: impl FnOnce(Rules<'a>, Val, Val) -> ValR,
+    work: impl FnOnce(NumberRules<'a>, Val, Val) -> ValR,
 ) -> ValXs<'a, Val> {
     let right = context.pop_var();
     let left = context.pop_var();
@@ -27,7 +27,7 @@ fn of_operands<'a>(
 }
 
 fn compare(call: Call<'_>, test: Cmp) -> ValXs<'_, Val> {
-    of_operands(call, |rules, left, right| {
+    with_operands(call, |rules, left, right| {
         Ok(Val::Bool(match test {
             Cmp::Eq | Cmp::Ne => test.run(&rules.equal(&left, &right), &true),
             _ => test.run(&(rules.order(&left, &right)? as i8), &0),
@@ -36,60 +36,60 @@ fn compare(call: Call<'_>, test: Cmp) -> ValXs<'_, Val> {
 }
 
 fn compare_text(call: Call<'_>, test: Cmp) -> ValXs<'_, Val> {
-    of_operands(call, |rules, left, right| {
+    with_operands(call, |rules, left, right| {
         Ok(Val::Bool(test.run(&(rules.order_text(&left, &right)? as i8), &0)))
     })
 }
 
 fn equal_items(call: Call<'_>) -> ValXs<'_, Val> {
-    of_operands(call, |rules, items, wanted| {
+    with_operands(call, |rules, items, wanted| {
         items.values().map(|item| Ok(Val::Bool(rules.equal(&item?, &wanted)))).collect()
     })
 }
 
 fn calculate(call: Call<'_>, operator: Math) -> ValXs<'_, Val> {
-    of_operands(call, |rules, left, right| rules.calculate(left, operator, right))
+    with_operands(call, |rules, left, right| rules.calculate(left, operator, right))
 }
 
 fn calculate_text(call: Call<'_>, operator: Math) -> ValXs<'_, Val> {
-    of_operands(call, |rules, left, right| rules.calculate_text(left, operator, right))
+    with_operands(call, |rules, left, right| rules.calculate_text(left, operator, right))
 }
 
 fn round(call: Call<'_>, mode: RoundingMode) -> ValXs<'_, Val> {
-    of_input(call, |rules, input| rules.round(input, mode))
+    with_input(call, |rules, input| rules.round(input, mode))
 }
 
 fn sorted(call: Call<'_>) -> ValXs<'_, Val> {
-    of_operands(call, |rules, items, keys| {
-        Ok(rules.runs(&items, keys, true)?.into_iter().flatten().collect())
+    with_operands(call, |rules, items, keys| {
+        Ok(rules.sorted_groups(&items, keys, true)?.into_iter().flatten().collect())
     })
 }
 
 fn grouped(call: Call<'_>) -> ValXs<'_, Val> {
-    of_operands(call, |rules, items, keys| {
-        Ok(rules.runs(&items, keys, false)?.into_iter().map(Val::from_iter).collect())
+    with_operands(call, |rules, items, keys| {
+        Ok(rules.sorted_groups(&items, keys, false)?.into_iter().map(Val::from_iter).collect())
     })
 }
 
 pub(in crate::jq) fn functions() -> impl Iterator<Item = Fun<Data>> {
-    let of_one: [(&str, RunPtr<Data>); 12] = [
-        ("_all_numeric", |call| of_input(call, |rules, value| Ok(rules.all_numeric(value)))),
-        ("_negated", |call| of_input(call, Rules::negate)),
-        ("_sum", |call| of_input(call, Rules::sum)),
-        ("_shown", |call| of_input(call, |rules, value| Ok(rules.shown(value)))),
-        ("_all_shown", |call| of_input(call, |rules, value| Ok(rules.all_shown(value)))),
-        ("_unquoted", |call| of_input(call, |rules, value| Ok(rules.unquoted(value)))),
-        ("_all_unquoted", |call| of_input(call, |rules, value| Ok(rules.all_unquoted(value)))),
+    let unary: [(&str, RunPtr<Data>); 12] = [
+        ("_all_numeric", |call| with_input(call, |rules, value| Ok(rules.all_numeric(value)))),
+        ("_negated", |call| with_input(call, NumberRules::negate)),
+        ("_sum", |call| with_input(call, NumberRules::sum)),
+        ("_shown", |call| with_input(call, |rules, value| Ok(rules.declared_as_text(value)))),
+        ("_all_shown", |call| with_input(call, |rules, value| Ok(rules.all_as_text(value)))),
+        ("_unquoted", |call| with_input(call, |rules, value| Ok(rules.declared_as_number(value)))),
+        ("_all_unquoted", |call| with_input(call, |rules, value| Ok(rules.all_as_numbers(value)))),
         ("_spelled", |call| {
-            of_input(call, |rules, value| Ok(rules.number(&value).map_or(value, Val::Num)))
+            with_input(call, |rules, value| Ok(rules.number(&value).map_or(value, Val::Num)))
         }),
-        ("_number", |call| of_input(call, Rules::for_arithmetic)),
+        ("_number", |call| with_input(call, NumberRules::for_arithmetic)),
         ("_down", |call| round(call, RoundingMode::Floor)),
         ("_up", |call| round(call, RoundingMode::Ceiling)),
         ("_nearest", |call| round(call, RoundingMode::HalfUp)),
     ];
-    let of_two: [(&str, RunPtr<Data>); 22] = [
-        ("_key", |call| of_operands(call, |rules, container, key| Ok(rules.key(&container, key)))),
+    let binary: [(&str, RunPtr<Data>); 22] = [
+        ("_key", |call| with_operands(call, |rules, container, key| Ok(rules.key(&container, key)))),
         ("_equal_items", |call| equal_items(call)),
         ("_sorted", |call| sorted(call)),
         ("_grouped", |call| grouped(call)),
@@ -113,5 +113,5 @@ pub(in crate::jq) fn functions() -> impl Iterator<Item = Fun<Data>> {
         ("text /", |call| calculate_text(call, Math::Div)),
     ];
     let with_arity = |arity| move |(name, work)| run::<Data>((name, v(arity), work));
-    of_one.into_iter().map(with_arity(0)).chain(of_two.into_iter().map(with_arity(2)))
+    unary.into_iter().map(with_arity(0)).chain(binary.into_iter().map(with_arity(2)))
 }

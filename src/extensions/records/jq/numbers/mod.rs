@@ -19,10 +19,10 @@ mod tests;
 
 pub(super) use fields::FieldNames;
 pub(super) use functions::functions;
-pub(super) use number::{is_spelled, may_order_wrongly};
+pub(super) use number::{is_numeric_text, text_order_may_differ};
 pub(super) use rewrite::{children, definitions};
-pub(super) use rules::Rules;
-pub use rules::{Reading, Subject};
+pub(super) use rules::NumberRules;
+pub use rules::{TextOptions, Subject};
 
 use super::json;
 use bytes::Bytes;

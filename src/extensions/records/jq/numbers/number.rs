@@ -11,7 +11,7 @@ const EXACT_SCALE_MAX: u64 = 20_000;
 
 /// Whether text spells a decimal number, such as `12.30`, `-.5`, `007` or `1e-05`. `5.` does not
 /// count, because programs join it to more digits.
-pub(in crate::jq) fn is_spelled(text: &[u8]) -> bool {
+pub(in crate::jq) fn is_numeric_text(text: &[u8]) -> bool {
     let count = |part: &[u8]| part.iter().take_while(|byte| byte.is_ascii_digit()).count();
     let whole = count(unsigned(text));
     let (digits, rest) = match &unsigned(text)[whole..] {
@@ -31,9 +31,9 @@ pub(in crate::jq) fn is_spelled(text: &[u8]) -> bool {
 
 /// Whether two texts spell numbers whose numeric order may differ from their order as text. Dates
 /// such as `20260301` have the same number of digits, so both orders agree.
-pub(in crate::jq) fn may_order_wrongly(one: &[u8], other: &[u8]) -> bool {
-    let are_alike = one.len() == other.len() && one.iter().chain(other).all(u8::is_ascii_digit);
-    !are_alike && is_spelled(one) && is_spelled(other)
+pub(in crate::jq) fn text_order_may_differ(first: &[u8], other: &[u8]) -> bool {
+    let are_alike = first.len() == other.len() && first.iter().chain(other).all(u8::is_ascii_digit);
+    !are_alike && is_numeric_text(first) && is_numeric_text(other)
 }
 
 fn unsigned(text: &[u8]) -> &[u8] {
@@ -42,13 +42,13 @@ fn unsigned(text: &[u8]) -> &[u8] {
 
 /// Whether digits have a leading zero, as in `007`, and so are more likely an identifier than an
 /// amount.
-pub(super) fn is_code(text: &[u8]) -> bool {
+pub(super) fn has_leading_zero(text: &[u8]) -> bool {
     matches!(unsigned(text), [b'0', b'0'..=b'9', ..])
 }
 
 /// The number that text spells. It prints as JSON.
-pub(super) fn spelled(text: &[u8]) -> Option<Num> {
-    let text = str::from_utf8(text).ok().filter(|_| is_spelled(text))?;
+pub(super) fn parse_number(text: &[u8]) -> Option<Num> {
+    let text = str::from_utf8(text).ok().filter(|_| is_numeric_text(text))?;
     Some(Num::from_str_radix(text, 10).unwrap_or_else(|| {
         let sign = if text.starts_with('-') { "-" } else { "" };
         let digits = text.trim_start_matches(['+', '-', '0']);
@@ -58,12 +58,12 @@ pub(super) fn spelled(text: &[u8]) -> Option<Num> {
 }
 
 /// The number for the printed form of a numeric field.
-pub(super) fn declared(text: &[u8]) -> Option<Num> {
+pub(super) fn parse_declared_number(text: &[u8]) -> Option<Num> {
     match text {
         b"NaN" => Some(Num::Float(f64::NAN)),
         b"Infinity" => Some(Num::Float(f64::INFINITY)),
         b"-Infinity" => Some(Num::Float(f64::NEG_INFINITY)),
-        _ => spelled(text),
+        _ => parse_number(text),
     }
 }
 
@@ -73,12 +73,12 @@ pub(super) fn order(left: &Num, right: &Num) -> Ordering {
         return left.cmp(right);
     }
     let float = |number: &Num| Val::Num(number.clone()).as_f64().unwrap_or(f64::NAN);
-    let one = float(left);
+    let first = float(left);
     let other = float(right);
-    match one.partial_cmp(&other) {
-        None => other.is_nan().cmp(&one.is_nan()),
+    match first.partial_cmp(&other) {
+        None => other.is_nan().cmp(&first.is_nan()),
         // Rounding keeps the order, but can make two numbers equal.
-        Some(Ordering::Equal) if one.is_finite() => decimal(left).cmp(&decimal(right)),
+        Some(Ordering::Equal) if first.is_finite() => decimal(left).cmp(&decimal(right)),
         Some(order) => order,
     }
 }
@@ -89,22 +89,22 @@ fn decimal(number: &Num) -> Option<BigDecimal> {
 }
 
 /// As [`decimal`], unless writing out its digits would take too much memory.
-fn bounded(number: &Num) -> Option<BigDecimal> {
+fn bounded_decimal(number: &Num) -> Option<BigDecimal> {
     decimal(number)
         .filter(|decimal| decimal.fractional_digit_count().unsigned_abs() <= EXACT_SCALE_MAX)
 }
 
 /// The exact sum, difference or product. `None` leaves the operation to jq.
-pub(super) fn exactly(left: &Num, operator: Math, right: &Num) -> Option<Num> {
+pub(super) fn calculate_exactly(left: &Num, operator: Math, right: &Num) -> Option<Num> {
     let result = match (left, operator, right) {
         (Num::Int(_), _, Num::Int(_)) | (_, Math::Div | Math::Rem, _) => return None,
-        (_, Math::Add, _) => bounded(left)? + bounded(right)?,
-        (_, Math::Sub, _) => bounded(left)? - bounded(right)?,
-        (_, Math::Mul, _) => bounded(left)? * bounded(right)?,
+        (_, Math::Add, _) => bounded_decimal(left)? + bounded_decimal(right)?,
+        (_, Math::Sub, _) => bounded_decimal(left)? - bounded_decimal(right)?,
+        (_, Math::Mul, _) => bounded_decimal(left)? * bounded_decimal(right)?,
     };
-    spelled(result.to_plain_string().as_bytes())
+    parse_number(result.to_plain_string().as_bytes())
 }
 
 pub(super) fn rounded(number: &Num, mode: RoundingMode) -> Option<Num> {
-    spelled(bounded(number)?.with_scale_round(0, mode).to_plain_string().as_bytes())
+    parse_number(bounded_decimal(number)?.with_scale_round(0, mode).to_plain_string().as_bytes())
 }

@@ -10,7 +10,7 @@ use jaq_core::path::{Opt, Part, Path};
 
 /// Each conversion, and the functions that need it for their input and arguments. A digit after a
 /// slash is a number of arguments.
-pub(super) const CONVERTED: [(&str, &str); 8] = [
+pub(super) const CONVERSIONS: [(&str, &str); 8] = [
     (
         "_shown",
         "length utf8bytelength explode ascii_downcase ascii_upcase trim ltrim rtrim fromjson \
@@ -81,11 +81,11 @@ pub(in crate::jq) fn definitions<'s>(
 ) -> Option<(Vec<Def<&'s str>>, FieldNames)> {
     let mut all: Vec<Def<&str>> = jaq_core::load::parse(FUNCTIONS, |parser| parser.defs())?;
     all.iter_mut().for_each(|definition| rewrite(&mut definition.body, &mut FieldNames::default()));
-    for (conversion, functions) in CONVERTED {
+    for (conversion, functions) in CONVERSIONS {
         for function in functions.split_whitespace() {
             let (name, arity) = function.split_once('/').unwrap_or((function, "0"));
             if code.contains(name) {
-                all.extend(converting(name, arity.parse().ok()?, conversion));
+                all.extend(wrap_with_conversion(name, arity.parse().ok()?, conversion));
             }
         }
     }
@@ -97,10 +97,10 @@ pub(in crate::jq) fn definitions<'s>(
 }
 
 /// Redefines a function, so that its input and arguments pass through `conversion`.
-fn converting<'s>(name: &'s str, arity: usize, conversion: &'s str) -> [Def<&'s str>; 2] {
+fn wrap_with_conversion<'s>(name: &'s str, arity: usize, conversion: &'s str) -> [Def<&'s str>; 2] {
     let parameters = &["a", "b", "c"][..arity];
-    let given = || parameters.iter().map(|parameter| Term::Call(*parameter, Vec::new()));
-    let call = Term::Call("saved ", given().map(|term| then(term, conversion)).collect());
+    let arguments = || parameters.iter().map(|parameter| Term::Call(*parameter, Vec::new()));
+    let call = Term::Call("saved ", arguments().map(|term| then(term, conversion)).collect());
     // A function such as `pow(.a; 2)` takes its numbers from the arguments alone.
     let body = if conversion == "_number" && arity > 0 {
         call
@@ -111,7 +111,7 @@ fn converting<'s>(name: &'s str, arity: usize, conversion: &'s str) -> [Def<&'s 
         Def {
             name: "saved ",
             args: parameters.to_vec(),
-            body: Term::Call(name, given().collect()),
+            body: Term::Call(name, arguments().collect()),
         },
         Def { name, args: parameters.to_vec(), body },
     ]
@@ -167,7 +167,7 @@ fn comparison(test: Cmp, has_text: bool) -> &'static str {
 }
 
 fn rewrite(term: &mut Term<&str>, names: &mut FieldNames) {
-    note_names(term, names);
+    collect_names(term, names);
     children(term).into_iter().for_each(|child| rewrite(child, names));
     *term = match std::mem::take(term) {
         Term::BinOp(left, BinaryOp::Cmp(test), right) => {
@@ -264,8 +264,8 @@ fn terms<'a, 's>(
     of_each.flatten()
 }
 
-fn note_names(term: &Term<&str>, names: &mut FieldNames) {
-    let mut note = |term: &Term<&str>, is_operand| {
+fn collect_names(term: &Term<&str>, names: &mut FieldNames) {
+    let mut add_name = |term: &Term<&str>, is_operand| {
         let Term::Path(_, Path(parts)) = term else { return };
         let name = parts.iter().rev().find_map(|(part, _)| match part {
             Part::Index(Term::Str(None, name)) => name.first(),
@@ -282,15 +282,15 @@ fn note_names(term: &Term<&str>, names: &mut FieldNames) {
             BinaryOp::Cmp(_) | BinaryOp::Math(_) | BinaryOp::UpdateMath(_),
             right,
         ) => {
-            note(left, true);
-            note(right, true);
+            add_name(left, true);
+            add_name(right, true);
         }
         Term::Str(None, parts) => match parts[..] {
             [] => names.add_string(""),
             [StrPart::Str(text)] => names.add_string(text),
             _ => {}
         },
-        _ => note(term, false),
+        _ => add_name(term, false),
     }
 }
 
@@ -314,13 +314,13 @@ pub(in crate::jq) fn children<'a, 's>(term: &'a mut Term<&'s str>) -> Vec<&'a mu
         | Term::Break(_)
         | Term::Var(_)
         | Term::Arr(None) => Vec::new(),
-        Term::Arr(Some(one)) | Term::Neg(one) | Term::Label(_, one) | Term::TryCatch(one, None) => {
-            vec![one]
+        Term::Arr(Some(child)) | Term::Neg(child) | Term::Label(_, child) | Term::TryCatch(child, None) => {
+            vec![child]
         }
-        Term::BinOp(one, BinaryOp::Pipe(Some(pattern)), other) => {
-            keys(pattern).into_iter().chain([&mut **one, &mut **other]).collect()
+        Term::BinOp(child, BinaryOp::Pipe(Some(pattern)), other) => {
+            keys(pattern).into_iter().chain([&mut **child, &mut **other]).collect()
         }
-        Term::BinOp(one, _, other) | Term::TryCatch(one, Some(other)) => vec![one, other],
+        Term::BinOp(child, _, other) | Term::TryCatch(child, Some(other)) => vec![child, other],
         Term::Str(_, parts) => parts
             .iter_mut()
             .filter_map(|part| if let StrPart::Term(term) = part { Some(term) } else { None })

@@ -10,16 +10,16 @@ use std::cell::{OnceCell, RefCell};
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 
-const ORDERED: &str = "and is ordered as text; to order numbers, use tonumber";
-const JOINED: &str = "and is joined as text; to add numbers, use tonumber";
-const APPENDED: &str = "so a numeric field is joined to it as text";
-const ADDED: &str = "and is added to a numeric field";
-const JOINING: &str = "to join them, use string interpolation";
-const UNEQUAL: &str = "and text never equals a number; use tonumber, or compare with a string";
+const ORDERED_WARNING: &str = "and is ordered as text; to order numbers, use tonumber";
+const JOINED_WARNING: &str = "and is joined as text; to add numbers, use tonumber";
+const APPENDED_WARNING: &str = "so a numeric field is joined to it as text";
+const ADDED_WARNING: &str = "and is added to a numeric field";
+const JOIN_ADVICE: &str = "to join them, use string interpolation";
+const UNEQUAL_WARNING: &str = "and text never equals a number; use tonumber, or compare with a string";
 
 /// How the text of a record is read.
 #[derive(Clone, Copy, Default)]
-pub struct Reading {
+pub struct TextOptions {
     pub has_declared: bool,
     /// Whether the record is a row of a CSV file source. Its numeric cells then also count as
     /// numbers when they are combined with one another, and in `==`.
@@ -30,15 +30,15 @@ pub struct Reading {
 /// The record that programs run on, with the state that they collect while they run.
 pub struct Subject {
     record: Val,
-    reading: Reading,
+    text_options: TextOptions,
     /// The fractions that exact arithmetic has given. They look like JSON's own, which are doubles.
     exact: RefCell<BTreeSet<Rc<String>>>,
     warning: OnceCell<String>,
 }
 
 impl Subject {
-    pub fn new(record: Val, reading: Reading) -> Self {
-        Self { record, reading, exact: RefCell::default(), warning: OnceCell::new() }
+    pub fn new(record: Val, text_options: TextOptions) -> Self {
+        Self { record, text_options, exact: RefCell::default(), warning: OnceCell::new() }
     }
 
     pub fn record(&self) -> Val {
@@ -53,7 +53,7 @@ impl Subject {
 
 /// The operators of one program on one record.
 #[derive(Clone, Copy)]
-pub(in crate::jq) struct Rules<'a> {
+pub(in crate::jq) struct NumberRules<'a> {
     subject: &'a Subject,
     names: &'a FieldNames,
 }
@@ -65,7 +65,7 @@ enum Operand<'a> {
     Other,
 }
 
-impl<'a> Rules<'a> {
+impl<'a> NumberRules<'a> {
     pub(in crate::jq) fn new(subject: &'a Subject, names: &'a FieldNames) -> Self {
         Self { subject, names }
     }
@@ -74,55 +74,55 @@ impl<'a> Rules<'a> {
         match value {
             Val::Num(number) => Operand::Plain(number),
             Val::TStr(text) => Operand::Text(text),
-            Val::BStr(text) if self.subject.reading.has_declared => {
-                number::declared(text).map_or(Operand::Other, Operand::Declared)
+            Val::BStr(text) if self.subject.text_options.has_declared => {
+                number::parse_declared_number(text).map_or(Operand::Other, Operand::Declared)
             }
             _ => Operand::Other,
         }
     }
 
-    /// A declared number as the text that it shows.
-    pub(super) fn shown(self, value: Val) -> Val {
+    /// Converts a declared number (a field that its schema declares numeric) to its text.
+    pub(super) fn declared_as_text(self, value: Val) -> Val {
         match value {
-            Val::BStr(text) if self.subject.reading.has_declared => Val::TStr(text),
+            Val::BStr(text) if self.subject.text_options.has_declared => Val::TStr(text),
             other => other,
         }
     }
 
-    /// A declared number as a plain one.
-    pub(super) fn unquoted(self, value: Val) -> Val {
+    /// Converts a declared number to a plain one.
+    pub(super) fn declared_as_number(self, value: Val) -> Val {
         if let Operand::Declared(number) = self.operand(&value) { Val::Num(number) } else { value }
     }
 
-    /// Applies [`Self::shown`] at every depth.
-    pub(super) fn all_shown(self, value: Val) -> Val {
-        self.deeply(value, Self::shown)
+    /// Applies [`Self::declared_as_text`] at every depth.
+    pub(super) fn all_as_text(self, value: Val) -> Val {
+        self.map_recursively(value, Self::declared_as_text)
     }
 
-    /// Applies [`Self::unquoted`] at every depth.
-    pub(super) fn all_unquoted(self, value: Val) -> Val {
-        self.deeply(value, Self::unquoted)
+    /// Applies [`Self::declared_as_number`] at every depth.
+    pub(super) fn all_as_numbers(self, value: Val) -> Val {
+        self.map_recursively(value, Self::declared_as_number)
     }
 
-    /// As [`Self::all_unquoted`], and also turns numeric CSV cells into numbers.
+    /// As [`Self::all_as_numbers`], and also turns numeric CSV cells into numbers.
     pub(super) fn all_numeric(self, value: Val) -> Val {
-        self.deeply(value, |rules, value| match &value {
+        self.map_recursively(value, |rules, value| match &value {
             Val::TStr(text) if rules.is_numeric_cell(text) => {
                 rules.number(&value).map_or(value, Val::Num)
             }
-            _ => rules.unquoted(value),
+            _ => rules.declared_as_number(value),
         })
     }
 
-    fn deeply(self, value: Val, change: fn(Self, Val) -> Val) -> Val {
-        let inner = |child: &Val| self.deeply(child.clone(), change);
+    fn map_recursively(self, value: Val, change: fn(Self, Val) -> Val) -> Val {
+        let inner = |child: &Val| self.map_recursively(child.clone(), change);
         match &value {
-            _ if !self.subject.reading.has_declared && !self.subject.reading.has_cells => value,
+            _ if !self.subject.text_options.has_declared && !self.subject.text_options.has_cells => value,
             Val::Arr(items) => items.iter().map(inner).collect(),
             Val::Obj(members) => Val::obj(
                 members
                     .iter()
-                    .map(|(name, member)| (self.shown(name.clone()), inner(member)))
+                    .map(|(name, member)| (self.declared_as_text(name.clone()), inner(member)))
                     .collect(),
             ),
             _ => change(self, value),
@@ -134,7 +134,7 @@ impl<'a> Rules<'a> {
         match self.operand(value) {
             Operand::Plain(number) => Some(number.clone()),
             Operand::Declared(number) => Some(number),
-            Operand::Text(text) => number::spelled(text),
+            Operand::Text(text) => number::parse_number(text),
             Operand::Other => None,
         }
     }
@@ -199,26 +199,26 @@ impl<'a> Rules<'a> {
     }
 
     fn warn(self, texts: &[&Val], warning: &str) {
-        if self.subject.reading.wants_warning {
+        if self.subject.text_options.wants_warning {
             self.subject.warning.get_or_init(|| format!("{}, {warning}", self.describe(texts)));
         }
     }
 
     fn is_numeric_cell(self, text: &[u8]) -> bool {
-        self.subject.reading.has_cells && number::is_spelled(text) && !number::is_code(text)
+        self.subject.text_options.has_cells && number::is_numeric_text(text) && !number::has_leading_zero(text)
     }
 
     pub(super) fn order(self, left: &Val, right: &Val) -> Result<Ordering, Error> {
         use Operand::{Other, Plain, Text};
         match (self.operand(left), self.operand(right)) {
-            (Plain(one), Plain(other)) if !self.is_exact(left) && !self.is_exact(right) => {
-                Ok(one.cmp(other))
+            (Plain(first), Plain(other)) if !self.is_exact(left) && !self.is_exact(right) => {
+                Ok(first.cmp(other))
             }
             (Other, _) | (_, Other) => {
-                order_parts(left, right, &|one, other| self.order(one, other))
+                order_parts(left, right, &|first, other| self.order(first, other))
             }
-            (Text(one), Text(other))
-                if !(self.is_numeric_cell(one) && self.is_numeric_cell(other)) =>
+            (Text(first), Text(other))
+                if !(self.is_numeric_cell(first) && self.is_numeric_cell(other)) =>
             {
                 self.order_text(left, right)
             }
@@ -231,35 +231,35 @@ impl<'a> Rules<'a> {
 
     /// As [`Self::order`], where the program asks for a string on one side.
     pub(super) fn order_text(self, left: &Val, right: &Val) -> Result<Ordering, Error> {
-        let (Val::TStr(one), Val::TStr(other)) = (left, right) else {
+        let (Val::TStr(first), Val::TStr(other)) = (left, right) else {
             return self.order(left, right);
         };
-        if number::may_order_wrongly(one, other) {
-            self.warn(&[left, right], ORDERED);
+        if number::text_order_may_differ(first, other) {
+            self.warn(&[left, right], ORDERED_WARNING);
         }
-        Ok(one.cmp(other))
+        Ok(first.cmp(other))
     }
 
     pub(super) fn equal(self, left: &Val, right: &Val) -> bool {
         use Operand::{Declared, Other, Plain, Text};
         let has_same_number = || {
             let both = self.number(left).zip(self.number(right));
-            both.is_some_and(|(one, other)| number::order(&one, &other).is_eq())
+            both.is_some_and(|(first, other)| number::order(&first, &other).is_eq())
         };
         match (self.operand(left), self.operand(right)) {
-            (Plain(one), Plain(other)) if !self.is_exact(left) && !self.is_exact(right) => {
-                one == other
+            (Plain(first), Plain(other)) if !self.is_exact(left) && !self.is_exact(right) => {
+                first == other
             }
             (Plain(_) | Declared(_), Plain(_) | Declared(_)) => has_same_number(),
             (Plain(_), Text(text)) | (Text(text), Plain(_)) => {
-                let is_same = !number::is_code(text) && has_same_number();
+                let is_same = !number::has_leading_zero(text) && has_same_number();
                 if is_same && !self.is_numeric_cell(text) {
-                    self.warn(&[if matches!(left, Val::Num(_)) { right } else { left }], UNEQUAL);
+                    self.warn(&[if matches!(left, Val::Num(_)) { right } else { left }], UNEQUAL_WARNING);
                 }
                 is_same && self.is_numeric_cell(text)
             }
             (Other, Other) => {
-                let unless_equal = |one: &Val, other: &Val| Ok(self.equal(one, other).cmp(&true));
+                let unless_equal = |first: &Val, other: &Val| Ok(self.equal(first, other).cmp(&true));
                 order_parts(left, right, &unless_equal).is_ok_and(Ordering::is_eq)
             }
             _ => left == right,
@@ -272,33 +272,33 @@ impl<'a> Rules<'a> {
             let stays = |item: &&Val| !unwanted.iter().any(|other| self.equal(item, other));
             return Ok(all.iter().filter(stays).cloned().collect());
         }
-        let is_jqs = match (self.operand(&left), operator, self.operand(&right)) {
+        let uses_jq_operator = match (self.operand(&left), operator, self.operand(&right)) {
             (Other, ..) | (.., Other) => return operator.run(left, right),
-            (Text(one), Math::Add, Text(other)) => {
+            (Text(first), Math::Add, Text(other)) => {
                 // Pipelines join ids into keys, so two cells without a fraction are joined as text.
-                let is_sum = self.is_numeric_cell(one)
+                let is_sum = self.is_numeric_cell(first)
                     && self.is_numeric_cell(other)
-                    && (one.contains(&b'.') || other.contains(&b'.'));
-                if !is_sum && number::is_spelled(one) && number::is_spelled(other) {
-                    self.warn(&[&left, &right], JOINED);
+                    && (first.contains(&b'.') || other.contains(&b'.'));
+                if !is_sum && number::is_numeric_text(first) && number::is_numeric_text(other) {
+                    self.warn(&[&left, &right], JOINED_WARNING);
                 }
                 !is_sum
             }
-            (Text(_), Math::Div, Text(text)) => !number::is_spelled(text),
+            (Text(_), Math::Div, Text(text)) => !number::is_numeric_text(text),
             (Declared(_), Math::Add, Text(_)) => self.is_joined(&right)?,
             (Text(_), Math::Add, Declared(_)) => self.is_joined(&left)?,
-            (Text(text), Math::Mul, Plain(_)) => self.is_own_text(text, &left),
-            (Plain(_), Math::Mul, Text(text)) => self.is_own_text(text, &right),
+            (Text(text), Math::Mul, Plain(_)) => self.is_program_literal(text, &left),
+            (Plain(_), Math::Mul, Text(text)) => self.is_program_literal(text, &right),
             _ => false,
         };
-        if is_jqs {
-            return operator.run(self.shown(left), self.shown(right));
+        if uses_jq_operator {
+            return operator.run(self.declared_as_text(left), self.declared_as_text(right));
         }
         let is_exact = self.is_exact(&left) || self.is_exact(&right);
         let left = self.for_arithmetic(left)?;
         let right = self.for_arithmetic(right)?;
-        if let (Val::Num(one), Val::Num(other), true) = (&left, &right, is_exact)
-            && let Some(result) = number::exactly(one, operator, other)
+        if let (Val::Num(first), Val::Num(other), true) = (&left, &right, is_exact)
+            && let Some(result) = number::calculate_exactly(first, operator, other)
         {
             return Ok(self.keep_exact(result));
         }
@@ -311,12 +311,12 @@ impl<'a> Rules<'a> {
         if !is_number && self.names.is_field(text, &self.subject.record) {
             let field = self.describe(&[text]);
             return Err(Error::str(format!(
-                "cannot calculate: {field}, which is not a number; {JOINING}"
+                "cannot calculate: {field}, which is not a number; {JOIN_ADVICE}"
             )));
         }
         self.warn(
             &[text],
-            &if is_number { format!("{ADDED}; {JOINING}") } else { APPENDED.into() },
+            &if is_number { format!("{ADDED_WARNING}; {JOIN_ADVICE}") } else { APPENDED_WARNING.into() },
         );
         Ok(!is_number)
     }
@@ -324,12 +324,12 @@ impl<'a> Rules<'a> {
     /// Turns a declared number into a plain one if it indexes an array. Any other key stays as it
     /// is.
     pub(super) fn key(self, container: &Val, key: Val) -> Val {
-        if matches!(container, Val::Arr(_)) { self.unquoted(key) } else { key }
+        if matches!(container, Val::Arr(_)) { self.declared_as_number(key) } else { key }
     }
 
     /// Whether text can only be a string of the program, such as the padding that a function
     /// repeats.
-    fn is_own_text(self, text: &[u8], value: &Val) -> bool {
+    fn is_program_literal(self, text: &[u8], value: &Val) -> bool {
         self.names.has_string(text) && self.names.path_of(value, &self.subject.record).is_none()
     }
 
@@ -337,11 +337,11 @@ impl<'a> Rules<'a> {
     /// splitting or repeating, as in `"0" * 3 + .id`.
     pub(super) fn calculate_text(self, left: Val, operator: Math, right: Val) -> ValR {
         let has_plain = matches!((&left, &right), (Val::Num(_), _) | (_, Val::Num(_)));
-        let has_numeric_text = matches!(&right, Val::TStr(text) if number::is_spelled(text));
+        let has_numeric_text = matches!(&right, Val::TStr(text) if number::is_numeric_text(text));
         match operator {
-            Math::Add if !has_plain => self.shown(left) + self.shown(right),
-            Math::Div if !has_plain && !has_numeric_text => self.shown(left) / self.shown(right),
-            Math::Mul => self.unquoted(left) * self.unquoted(right),
+            Math::Add if !has_plain => self.declared_as_text(left) + self.declared_as_text(right),
+            Math::Div if !has_plain && !has_numeric_text => self.declared_as_text(left) / self.declared_as_text(right),
+            Math::Mul => self.declared_as_number(left) * self.declared_as_number(right),
             _ => self.calculate(left, operator, right),
         }
     }
@@ -361,27 +361,27 @@ impl<'a> Rules<'a> {
 
     /// Sorts `items` by their `keys`, in runs of equal keys. Grouping is like `==`, and converts no
     /// text.
-    pub(super) fn runs(
+    pub(super) fn sorted_groups(
         self,
         items: &Val,
         keys: Val,
         is_ordering: bool,
     ) -> Result<Vec<Vec<Val>>, Error> {
-        let (Val::Arr(items), Val::Arr(mut keys)) = (items, self.all_unquoted(keys)) else {
+        let (Val::Arr(items), Val::Arr(mut keys)) = (items, self.all_as_numbers(keys)) else {
             return Err(Error::typ(items.clone(), "array"));
         };
         if is_ordering {
-            self.unify(Rc::make_mut(&mut keys).iter_mut().collect())?;
+            self.convert_sort_keys(Rc::make_mut(&mut keys).iter_mut().collect())?;
         }
         let mut pairs: Vec<(&Val, &Val)> = keys.iter().zip(items.iter()).collect();
-        pairs.sort_by(|(one, _), (other, _)| total_order(one, other));
-        let runs = pairs.chunk_by(|(one, _), (other, _)| total_order(one, other).is_eq());
-        Ok(runs.map(|run| run.iter().map(|(_, item)| (*item).clone()).collect()).collect())
+        pairs.sort_by(|(first, _), (other, _)| total_order(first, other));
+        let sorted_groups = pairs.chunk_by(|(first, _), (other, _)| total_order(first, other).is_eq());
+        Ok(sorted_groups.map(|run| run.iter().map(|(_, item)| (*item).clone()).collect()).collect())
     }
 
     /// Converts all texts among values that a sort compares, or none. Deciding pair by pair would
     /// give no total order.
-    fn unify(self, values: Vec<&mut Val>) -> Result<(), Error> {
+    fn convert_sort_keys(self, values: Vec<&mut Val>) -> Result<(), Error> {
         let has_number = values.iter().any(|value| matches!(value, Val::Num(_)));
         let mut texts = Vec::new();
         let mut parts = BTreeMap::<Val, Vec<&mut Val>>::new();
@@ -413,28 +413,29 @@ impl<'a> Rules<'a> {
                 self.order_text(pair[0], pair[1])?;
             }
         }
-        parts.into_values().try_for_each(|values| self.unify(values))
+        parts.into_values().try_for_each(|values| self.convert_sort_keys(values))
     }
 }
 
 type Order<'a> = &'a dyn Fn(&Val, &Val) -> Result<Ordering, Error>;
 
-/// jq's order of two values, with `order` for the parts of two arrays or of two like objects.
+/// jq's order of two values, with `order` for the parts of two arrays or of two objects with the
+/// same keys.
 fn order_parts(left: &Val, right: &Val, order: Order<'_>) -> Result<Ordering, Error> {
     let first_unequal = |pairs: &mut dyn Iterator<Item = (&Val, &Val)>, otherwise| {
-        let mut orders = pairs.map(|(one, other)| order(one, other));
+        let mut orders = pairs.map(|(first, other)| order(first, other));
         orders.find(|found| !matches!(found, Ok(Ordering::Equal))).unwrap_or(Ok(otherwise))
     };
     match (left, right) {
-        (Val::Arr(one), Val::Arr(other)) => {
-            first_unequal(&mut one.iter().zip(other.iter()), one.len().cmp(&other.len()))
+        (Val::Arr(first), Val::Arr(other)) => {
+            first_unequal(&mut first.iter().zip(other.iter()), first.len().cmp(&other.len()))
         }
-        (Val::Obj(one), Val::Obj(other))
-            if one.len() == other.len() && one.keys().all(|name| other.contains_key(name)) =>
+        (Val::Obj(first), Val::Obj(other))
+            if first.len() == other.len() && first.keys().all(|name| other.contains_key(name)) =>
         {
-            let mut names: Vec<&Val> = one.keys().collect();
+            let mut names: Vec<&Val> = first.keys().collect();
             names.sort();
-            let mut pairs = names.into_iter().map(|name| (&one[name], &other[name]));
+            let mut pairs = names.into_iter().map(|name| (&first[name], &other[name]));
             first_unequal(&mut pairs, Ordering::Equal)
         }
         _ => Ok(left.cmp(right)),
@@ -444,8 +445,8 @@ fn order_parts(left: &Val, right: &Val, order: Order<'_>) -> Result<Ordering, Er
 /// jq's order, with every digit of its numbers.
 fn total_order(left: &Val, right: &Val) -> Ordering {
     match (left, right) {
-        (Val::Num(one), Val::Num(other)) => number::order(one, other),
-        _ => order_parts(left, right, &|one, other| Ok(total_order(one, other)))
+        (Val::Num(first), Val::Num(other)) => number::order(first, other),
+        _ => order_parts(left, right, &|first, other| Ok(total_order(first, other)))
             .unwrap_or(Ordering::Equal),
     }
 }

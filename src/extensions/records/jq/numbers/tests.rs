@@ -1,6 +1,6 @@
 //! The rule for numbers, program by program.
 
-use super::{Reading, Subject, parse_declared};
+use super::{TextOptions, Subject, parse_declared};
 use crate::jq::program::{compile, evaluate};
 use bytes::Bytes;
 
@@ -13,7 +13,7 @@ fn run(code: &str, has_cells: bool) -> (String, Option<String>) {
         RECORD.match_indices(":\"").take(5).map(|(at, _)| at as u32 + 1).collect();
     let record = parse_declared(&Bytes::from(RECORD), &offsets).unwrap();
     let subject =
-        Subject::new(record, Reading { has_declared: true, has_cells, wants_warning: true });
+        Subject::new(record, TextOptions { has_declared: true, has_cells, wants_warning: true });
     let filter = compile(&format!("{code} | tojson"), &[]).expect(code);
     let results: Result<Vec<_>, _> = evaluate(&filter, subject.record(), &[], &subject).collect();
     let text = |value: &jaq_json::Val| serde_json::from_str::<String>(&value.to_string()).unwrap();
@@ -194,6 +194,6 @@ fn the_cells_of_a_file_source_keep_their_released_results() {
 
 #[test]
 fn every_converted_function_exists() {
-    let all: String = super::rewrite::CONVERTED.map(|(_, functions)| functions).join(" ");
+    let all: String = super::rewrite::CONVERSIONS.map(|(_, functions)| functions).join(" ");
     assert_eq!(compile(&format!(". # {all}"), &[]).err(), None);
 }

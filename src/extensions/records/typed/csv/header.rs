@@ -1,8 +1,8 @@
 //! Finds the delimiter and the columns at the start of a file.
 
 use super::r_table::{self, Detection};
-use super::sample::{Row, Sample, is_value};
-use super::table::{Column, Fault, Table};
+use super::sample::{Row, Sample, is_data_cell};
+use super::table::{Column, ParseError, Table};
 use super::{DELIMITERS, Options, line_ends};
 use crate::typed::text::quoted;
 use purlin_base::encoding::{is_wide, without_bom};
@@ -15,14 +15,14 @@ const ADVISED_NAMES_MAX: usize = 40;
 /// Names for a data frame's index column. The first that no other column has is used.
 const INDEX_FIELDS: [&str; 2] = ["index", "row_name"];
 
-/// What the start of a file says about its rows.
+/// The delimiter and the columns, as detected at the start of a file.
 pub(super) struct Header {
     pub(super) delimiter: u8,
     pub(super) escapes_only_quotes: bool,
     /// Whether the header has no delimiter, so that it may be a title.
     pub(super) may_lack_delimiter: bool,
     /// The names in the file. Empty if it has no header.
-    pub(super) written: Vec<String>,
+    pub(super) original_names: Vec<String>,
     pub(super) names: Vec<String>,
     pub(super) columns: Vec<Column>,
     pub(super) key: Option<usize>,
@@ -30,8 +30,8 @@ pub(super) struct Header {
     pub(super) warnings: Vec<String>,
     line: u64,
     /// Whether the header looks like data.
-    pub(super) has_value: bool,
-    is_assumed: bool,
+    pub(super) looks_like_data: bool,
+    is_line_assumed: bool,
 }
 
 /// Reads the header from the start of a file. `None` until the row after it is there too, and for
@@ -40,12 +40,12 @@ pub(super) fn open(
     text: &[u8],
     is_last: bool,
     options: &Options,
-) -> Result<Option<Table>, (Option<u64>, Fault)> {
-    let whole_file = |cause: String| (None, Fault::Other(cause));
+) -> Result<Option<Table>, (Option<u64>, ParseError)> {
+    let whole_file = |cause: String| (None, ParseError::Other(cause));
     let syntax = options.format.syntax;
-    check_kind(text).map_err(|cause| whole_file(cause.to_owned()))?;
+    check_file_type(text).map_err(|cause| whole_file(cause.to_owned()))?;
     if is_wide(without_bom(text)) {
-        return Err((None, Fault::NotText));
+        return Err((None, ParseError::InvalidEncoding));
     }
     let mut start = text.len() - without_bom(text).len();
     let mut given = options.delimiter;
@@ -64,10 +64,10 @@ pub(super) fn open(
         Detection::Table(sample) => {
             let header = Header::of(&sample, true, options);
             return Ok(Some(Table::new(
-                header.map_err(|fault| (Some(sample.rows[0].line), fault))?,
+                header.map_err(|parse_error| (Some(sample.rows[0].line), parse_error))?,
             )));
         }
-        Detection::TooEarly => return Ok(None),
+        Detection::Incomplete => return Ok(None),
         Detection::Other => {}
     }
     let delimiters = if given.is_some() { given.as_slice() } else { &DELIMITERS };
@@ -75,21 +75,21 @@ pub(super) fn open(
         .iter()
         .map(|delimiter| Sample::read(text, start, *delimiter, is_last, options))
         .collect();
-    let Some(fitting) = fitting(&samples, is_last, options) else { return Ok(None) };
-    let first = &fitting[0].rows[0];
-    let header = match fitting[..] {
-        [one, other, ..] => Err(Fault::Other(format!(
+    let Some(best_samples) = best_samples(&samples, is_last, options) else { return Ok(None) };
+    let first = &best_samples[0].rows[0];
+    let header = match best_samples[..] {
+        [left, other, ..] => Err(ParseError::Other(format!(
             "both {:?} and {:?} could be the delimiter; name it with {}",
-            char::from(one.delimiter),
+            char::from(left.delimiter),
             char::from(other.delimiter),
             syntax.name("delimiter")
         ))),
-        _ => Header::of(fitting[0], given.is_some(), options),
+        _ => Header::of(best_samples[0], given.is_some(), options),
     };
-    let later = below_title(&samples, first)
+    let likely_header = header_below_title(&samples, first)
         .filter(|_| options.header_line.is_none() && options.has_header());
-    let explain = |line, fault| match (fault, later) {
-        (Fault::Other(cause), Some(row)) => {
+    let explain = |line, parse_error| match (parse_error, likely_header) {
+        (ParseError::Other(cause), Some(row)) => {
             // The cause's own advice is cut off, because it takes the title for the header. It
             // stays if the first row may be a header with an unnamed index.
             let may_be_index = first.cells[0].is_empty() && first.cells.len() == row.cells.len();
@@ -98,24 +98,24 @@ pub(super) fn open(
             let option = syntax.bare("header_line", row.line);
             (
                 Some(line),
-                Fault::Other(format!("{cause}; if a title stands above the header, use {option}")),
+                ParseError::Other(format!("{cause}; if a title stands above the header, use {option}")),
             )
         }
-        (fault, _) => (Some(line), fault),
+        (parse_error, _) => (Some(line), parse_error),
     };
-    let table = Table::new(header.map_err(|fault| explain(first.line, fault))?);
-    if let Some(later) = later.filter(|_| !options.is_resumed) {
+    let table = Table::new(header.map_err(|parse_error| explain(first.line, parse_error))?);
+    if let Some(likely_header) = likely_header.filter(|_| !options.is_resumed) {
         // The rows up to the likely header are checked now, or the lines of a long title would
         // become records.
-        let rest = &text[table.start()..later.end.max(table.start())];
+        let rest = &text[table.start()..likely_header.end.max(table.start())];
         let mut rows = table.rows(rest, true, options);
         let mut is_next = true;
-        while let Some((span, quoting)) = rows.next().filter(|_| is_next || first.filled() == 1) {
+        while let Some((span, quoting)) = rows.next().filter(|_| is_next || first.filled_cells() == 1) {
             let raw = &rest[span.clone()];
             let json = &mut Default::default();
             let row = table.row(raw, &mut rows.cells, quoting, options, usize::MAX, json);
-            row.map_err(|fault| {
-                explain(1 + line_ends(&text[..table.start() + span.start]), fault)
+            row.map_err(|parse_error| {
+                explain(1 + line_ends(&text[..table.start() + span.start]), parse_error)
             })?;
             is_next = false;
         }
@@ -124,42 +124,42 @@ pub(super) fn open(
 }
 
 /// The samples whose delimiters suit best. `None` while they have too few rows to tell.
-fn fitting<'a>(samples: &'a [Sample], is_last: bool, options: &Options) -> Option<Vec<&'a Sample>> {
-    let mut fitting: Vec<_> = samples.iter().filter(|sample| sample.splits_header()).collect();
-    if fitting.is_empty() {
-        fitting.push(&samples[0]);
+fn best_samples<'a>(samples: &'a [Sample], is_last: bool, options: &Options) -> Option<Vec<&'a Sample>> {
+    let mut best_samples: Vec<_> = samples.iter().filter(|sample| sample.splits_header()).collect();
+    if best_samples.is_empty() {
+        best_samples.push(&samples[0]);
     }
     let rows_min = if is_last || !options.has_header() { 1 } else { 2 };
-    if fitting.iter().any(|sample| sample.rows.len() < rows_min) {
+    if best_samples.iter().any(|sample| sample.rows.len() < rows_min) {
         return None;
     }
     let has_columns = |sample: &Sample| sample.rows[0].cells.len() == options.columns.len();
     let fits_next_row = |sample: &Sample| !options.has_header() || sample.fits_next_row();
     for test in [&has_columns as &dyn Fn(&Sample) -> bool, &fits_next_row] {
-        if fitting.iter().any(|sample| test(sample)) {
-            fitting.retain(|sample| test(sample));
+        if best_samples.iter().any(|sample| test(sample)) {
+            best_samples.retain(|sample| test(sample));
         }
     }
-    Some(fitting)
+    Some(best_samples)
 }
 
 /// The row that is the header, if `first` is a title. A title has fewer cells.
-fn below_title<'a>(samples: &'a [Sample], first: &Row) -> Option<&'a Row> {
+fn header_below_title<'a>(samples: &'a [Sample], first: &Row) -> Option<&'a Row> {
     let rows = samples.iter().flat_map(|sample| &sample.rows);
-    rows.filter(|row| row.is_valid && row.line > first.line && row.filled() > first.filled())
-        .min_by_key(|row| (std::cmp::Reverse(row.filled()), row.line))
+    rows.filter(|row| row.is_valid && row.line > first.line && row.filled_cells() > first.filled_cells())
+        .min_by_key(|row| (std::cmp::Reverse(row.filled_cells()), row.line))
         .filter(|row| {
             // A row with values may be a header of years, but only below what is clearly a title.
             let is_title = first.cells.len() < row.cells.len()
                 || (!first.cells[0].is_empty()
-                    && !first.has_value()
-                    && 2 * first.filled() <= row.filled());
-            is_title || !row.has_value()
+                    && !first.looks_like_data()
+                    && 2 * first.filled_cells() <= row.filled_cells());
+            is_title || !row.looks_like_data()
         })
 }
 
 impl Header {
-    fn of(sample: &Sample, has_delimiter: bool, options: &Options) -> Result<Self, Fault> {
+    fn of(sample: &Sample, has_delimiter: bool, options: &Options) -> Result<Self, ParseError> {
         let first = &sample.rows[0];
         let cells: Vec<String> = first.cells.iter().map(|name| name.trim().to_owned()).collect();
         let mut header = Self {
@@ -167,7 +167,7 @@ impl Header {
             escapes_only_quotes: sample.escapes_only_quotes,
             may_lack_delimiter: !has_delimiter && cells.len() == 1,
             names: if options.columns.is_empty() { cells.clone() } else { options.columns.clone() },
-            written: if options.has_header() {
+            original_names: if options.has_header() {
                 cells[usize::from(sample.omits_row_names)..].to_vec()
             } else {
                 Vec::new()
@@ -180,23 +180,23 @@ impl Header {
                     .map(|warning| format!("line {}: {warning}", first.line)),
             ),
             line: first.line,
-            has_value: first.has_value(),
-            is_assumed: options.header_line.is_none(),
+            looks_like_data: first.looks_like_data(),
+            is_line_assumed: options.header_line.is_none(),
         };
         // SQL Server's tools underline the header.
-        let is_rule = |cell: &String| cell.len() > 1 && cell.bytes().all(|byte| byte == b'-');
-        if let Some(rule) =
-            sample.rows.get(1).filter(|row| options.has_header() && row.cells.iter().all(is_rule))
+        let is_underline = |cell: &String| cell.len() > 1 && cell.bytes().all(|byte| byte == b'-');
+        if let Some(underline) =
+            sample.rows.get(1).filter(|row| options.has_header() && row.cells.iter().all(is_underline))
         {
-            header.end = rule.end;
+            header.end = underline.end;
         }
         header.check(first, options)?;
-        refuse_data(sample, options)?;
+        reject_data_as_header(sample, options)?;
         header.name_index(sample, options);
         let position = |name: &String| {
-            header.names.iter().position(|own| own == name).ok_or_else(|| {
+            header.names.iter().position(|column_name| column_name == name).ok_or_else(|| {
                 let known: Vec<_> = header.names.iter().take(20).map(|name| quoted(name)).collect();
-                Fault::Other(format!(
+                ParseError::Other(format!(
                     "the header has no column {}, only {}",
                     quoted(name),
                     known.join(", ")
@@ -214,22 +214,22 @@ impl Header {
         Ok(Self { columns: header.names.iter().map(column).collect(), key, ..header })
     }
 
-    fn check(&self, first: &Row, options: &Options) -> Result<(), Fault> {
+    fn check(&self, first: &Row, options: &Options) -> Result<(), ParseError> {
         let syntax = options.format.syntax;
         let mut seen = BTreeSet::new();
         let is_kept = |name: &&String| !name.is_empty() && !options.skipped_columns.contains(name);
-        let twice = self.names.iter().filter(is_kept).find(|name| !seen.insert(*name));
+        let duplicate = self.names.iter().filter(is_kept).find(|name| !seen.insert(*name));
         let is_name =
             |(cell, name): (&String, &String)| !name.is_empty() && is_same_name(cell, name);
         let is_not_text = |name: &String| name.contains([char::REPLACEMENT_CHARACTER, '\0']);
         let has_quote =
-            !options.has_no_quoting && self.written.iter().any(|name| name.starts_with('"'));
-        Err(Fault::Other(match twice {
+            !options.has_no_quoting && self.original_names.iter().any(|name| name.starts_with('"'));
+        Err(ParseError::Other(match duplicate {
             _ if options.has_header() && (!first.is_valid || has_quote) => {
                 "the header has a misplaced quote, or a space before one".to_owned()
             }
             _ if options.columns.is_empty() && self.names.iter().any(is_not_text) => {
-                return Err(Fault::NotText);
+                return Err(ParseError::InvalidEncoding);
             }
             Some(name) if !options.columns.is_empty() => {
                 format!("{} has {} twice", syntax.name("columns"), quoted(name))
@@ -238,7 +238,7 @@ impl Header {
                 format!(
                     "the header has the column {} twice; {}",
                     quoted(name),
-                    self.advise_names(options)
+                    self.suggest_column_names(options)
                 )
             }
             None if first.is_valid
@@ -253,7 +253,7 @@ impl Header {
                 )
             }
             None if !options.has_header()
-                && !first.has_value()
+                && !first.looks_like_data()
                 && first.cells.iter().zip(&self.names).any(is_name) =>
             {
                 format!(
@@ -283,14 +283,14 @@ impl Header {
         let field = INDEX_FIELDS.into_iter().find(|field| !others.iter().any(|name| name == field));
         if let Some(field) = field
             && is_index
-            && (others.len() > 1 || row.has_value() || is_from_r)
+            && (others.len() > 1 || row.looks_like_data() || is_from_r)
         {
             self.names[0] = field.to_owned();
         }
     }
 
     /// Suggests the options that give each column a name of its own.
-    pub(super) fn advise_names(&self, options: &Options) -> String {
+    pub(super) fn suggest_column_names(&self, options: &Options) -> String {
         let syntax = options.format.syntax;
         let mut names: Vec<String> = Vec::new();
         for (index, name) in self.names.iter().enumerate().take(ADVISED_NAMES_MAX) {
@@ -315,7 +315,7 @@ impl Header {
         };
         let both = syntax.both(&syntax.bare("header_line", self.line), &columns);
         let advice = format!("name the columns with {both}");
-        if self.has_value && self.is_assumed {
+        if self.looks_like_data && self.is_line_assumed {
             format!("{}; otherwise {advice}", advise_no_header(options))
         } else {
             advice
@@ -324,11 +324,11 @@ impl Header {
 }
 
 /// Whether two cells differ only in their digits, as `A100` and `A101` do.
-fn are_alike(one: &str, other: &str) -> bool {
+fn differ_only_in_digits(left: &str, other: &str) -> bool {
     let shape = |cell: &str| cell.replace(|character: char| character.is_ascii_digit(), "");
-    one.contains(|character: char| character.is_ascii_digit())
+    left.contains(|character: char| character.is_ascii_digit())
         && other != shape(other)
-        && shape(one) == shape(other)
+        && shape(left) == shape(other)
 }
 
 fn advise_no_header(options: &Options) -> String {
@@ -339,17 +339,17 @@ fn advise_no_header(options: &Options) -> String {
 }
 
 /// Fails if the first row may be data, which would be lost as a header.
-fn refuse_data(sample: &Sample, options: &Options) -> Result<(), Fault> {
+fn reject_data_as_header(sample: &Sample, options: &Options) -> Result<(), ParseError> {
     if !options.has_header() || options.header_line.is_some() {
         return Ok(());
     }
     let header = &sample.rows[0];
     let is_data = |(index, name): &(usize, &String)| {
         let below = sample.rows.get(1).and_then(|row| row.cells.get(*index));
-        is_value(name) || below.is_some_and(|cell| are_alike(name, cell))
+        is_data_cell(name) || below.is_some_and(|cell| differ_only_in_digits(name, cell))
     };
     let Some((_, name)) = header.cells.iter().enumerate().find(is_data) else { return Ok(()) };
-    Err(Fault::Other(format!(
+    Err(ParseError::Other(format!(
         "{} looks like a value, not like a name; {}; if this line is the header, add {}",
         quoted(name),
         advise_no_header(options),
@@ -360,18 +360,18 @@ fn refuse_data(sample: &Sample, options: &Options) -> Result<(), Fault> {
 /// Returns a warning if the first row can be read, but perhaps not as the user meant.
 fn first_row_warning(sample: &Sample, options: &Options) -> Option<String> {
     let header = &sample.rows[0];
-    let is_assumed = options.header_line.is_none();
+    let is_line_assumed = options.header_line.is_none();
     let below = sample.rows.get(1);
     let syntax = options.format.syntax;
     if !options.has_header() {
-        return (!header.has_value() && below?.has_value()).then(|| {
+        return (!header.looks_like_data() && below?.looks_like_data()).then(|| {
             format!(
                 "it is read as a row; if it is a header, add {}",
                 syntax.bare("header_line", header.line)
             )
         });
     }
-    if sample.omits_row_names && sample.delimiter != b' ' && is_assumed {
+    if sample.omits_row_names && sample.delimiter != b' ' && is_line_assumed {
         return Some(format!(
             "it has one cell less than the next row, whose first cell is read as its name; if it is a title, use {}; if it lacks a name, give all with {}",
             syntax.bare("header_line", below?.line),
@@ -384,7 +384,7 @@ fn first_row_warning(sample: &Sample, options: &Options) -> Option<String> {
         );
     }
     let [_, first, second, ..] = &sample.rows[..] else { return None };
-    (is_assumed && first.line > header.line + 1 && second.line == first.line + 1).then(|| {
+    (is_line_assumed && first.line > header.line + 1 && second.line == first.line + 1).then(|| {
         format!(
             "it is read as the header; if it is a title, use {}",
             syntax.bare("header_line", first.line)
@@ -392,7 +392,7 @@ fn first_row_warning(sample: &Sample, options: &Options) -> Option<String> {
     })
 }
 
-fn check_kind(start: &[u8]) -> Result<(), &'static str> {
+fn check_file_type(start: &[u8]) -> Result<(), &'static str> {
     match without_bom(start) {
         [0x1f, 0x8b, ..] => Err("it is gzip-compressed; decompress it first"),
         [b'P', b'K', 3, 4, ..] | [0xd0, 0xcf, 0x11, 0xe0, ..] => {

@@ -68,7 +68,7 @@ pub struct Reader {
     json_bytes_min: usize,
     warnings: Warnings,
     /// The error message for a row that is not valid in the file's encoding.
-    not_text: String,
+    encoding_error: String,
     /// Rows share an allocation, because another thread frees them.
     buffer: BytesMut,
 }
@@ -77,7 +77,7 @@ pub struct Reader {
 struct Warnings {
     pending: Vec<String>,
     /// Whether each [`WarningKind`] has been raised.
-    given: [bool; 3],
+    raised: [bool; 3],
 }
 
 enum WarningKind {
@@ -89,9 +89,9 @@ enum WarningKind {
 impl Warnings {
     /// Raises the warning that `find` returns, at most once for each kind and file.
     fn check(&mut self, kind: WarningKind, find: impl FnOnce() -> Option<String>) {
-        let is_given = &mut self.given[kind as usize];
-        if !*is_given && let Some(warning) = find() {
-            *is_given = true;
+        let is_raised = &mut self.raised[kind as usize];
+        if !*is_raised && let Some(warning) = find() {
+            *is_raised = true;
             self.pending.push(warning);
         }
     }
@@ -108,7 +108,7 @@ impl Reader {
             is_after_cr: false,
             json_bytes_min: 0,
             warnings: Warnings::default(),
-            not_text: String::new(),
+            encoding_error: String::new(),
             buffer: BytesMut::new(),
         }
     }
@@ -138,8 +138,8 @@ impl Reader {
 
     /// Whether a line end stands before or after the point where `before` meets `after`.
     pub fn is_between_lines(&self, before: &[u8], after: &[u8]) -> bool {
-        let width = piece::width(self.encoding);
-        let units = [before.rchunks(width).next(), after.chunks(width).next()];
+        let line_end_width = piece::line_end_width(self.encoding);
+        let units = [before.rchunks(line_end_width).next(), after.chunks(line_end_width).next()];
         units
             .into_iter()
             .any(|unit| unit.is_none_or(|unit| piece::is_line_end(unit, self.encoding)))
@@ -151,12 +151,12 @@ impl Reader {
         let is_first = self.table.is_none();
         if is_first {
             self.encoding = piece::encoding_of(raw, self.options.encoding);
-            self.not_text = piece::explain(raw, self.encoding, self.options.format.syntax);
+            self.encoding_error = piece::explain(raw, self.encoding, self.options.format.syntax);
         }
         let text = piece::decode(raw, self.encoding, is_last);
         if is_first {
-            self.table = header::open(&text, is_last, &self.options).map_err(|(line, fault)| {
-                let cause = fault.cause(&self.not_text);
+            self.table = header::open(&text, is_last, &self.options).map_err(|(line, parse_error)| {
+                let cause = parse_error.cause(&self.encoding_error);
                 line.map_or(cause.clone(), |line| format!("line {line}: {cause}"))
             })?;
         }
@@ -181,7 +181,7 @@ impl Reader {
             let json = &mut self.buffer;
             let row = table
                 .row(&text[from..to], &mut rows.cells, quoting, options, self.json_bytes_min, json)
-                .map_err(|fault| fault.cause(&self.not_text));
+                .map_err(|parse_error| parse_error.cause(&self.encoding_error));
             let is_open = quoting == Quoting::Unclosed || to == text.len();
             let offset = self.offset + bytes.start as u64;
             if !each(RowSpan { bytes: bytes.clone(), offset, line: self.line, is_open }, row) {
@@ -232,13 +232,13 @@ impl Reader {
                     Ok(count) => raw.extend_from_slice(&buffer[..count]),
                 }
             }
-            let mut goes_on = true;
+            let mut should_continue = true;
             let end = self.read(&raw, is_last, &mut |span, row| {
-                goes_on = each(span, row);
-                goes_on
+                should_continue = each(span, row);
+                should_continue
             })?;
             raw.drain(..end);
-            if !pause(self.take_warnings()) || !goes_on {
+            if !pause(self.take_warnings()) || !should_continue {
                 break;
             }
         }

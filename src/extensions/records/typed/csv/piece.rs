@@ -17,7 +17,7 @@ fn is_wide(encoding: &'static Encoding) -> bool {
 }
 
 /// The size of a CR or LF in this encoding, in bytes.
-pub(super) fn width(encoding: &'static Encoding) -> usize {
+pub(super) fn line_end_width(encoding: &'static Encoding) -> usize {
     if is_wide(encoding) { 2 } else { 1 }
 }
 
@@ -90,7 +90,7 @@ impl<'a> Offsets<'a> {
             return at;
         }
         for _ in memchr::memchr2_iter(b'\r', b'\n', &self.text[self.text_at..at]) {
-            self.line_start = self.line_end() + width(self.encoding);
+            self.line_start = self.line_end() + line_end_width(self.encoding);
         }
         self.text_at = at;
         match &self.text[..at] {
@@ -100,9 +100,9 @@ impl<'a> Offsets<'a> {
     }
 
     fn line_end(&self) -> usize {
-        let width = width(self.encoding);
-        let mut units = self.raw[self.line_start..].chunks(width);
-        let found = units.position(|unit| unit.len() == width && is_line_end(unit, self.encoding));
-        found.map_or(self.raw.len(), |count| self.line_start + count * width)
+        let line_end_width = line_end_width(self.encoding);
+        let mut units = self.raw[self.line_start..].chunks(line_end_width);
+        let found = units.position(|unit| unit.len() == line_end_width && is_line_end(unit, self.encoding));
+        found.map_or(self.raw.len(), |count| self.line_start + count * line_end_width)
     }
 }

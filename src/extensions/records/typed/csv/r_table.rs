@@ -16,7 +16,7 @@ use super::{DELIMITERS, Options};
 pub(super) enum Detection {
     Table(Sample),
     /// The row after the header is not complete.
-    TooEarly,
+    Incomplete,
     Other,
 }
 
@@ -51,7 +51,7 @@ pub(super) fn recognise(
         let mut sample =
             Sample::read_as(text, start, delimiter, is_last, options, escapes_only_quotes);
         match sample.rows.get(1) {
-            None if !is_last => return Detection::TooEarly,
+            None if !is_last => return Detection::Incomplete,
             Some(row) if row.cells.len() == names + 1 && has_row_name(text, row, delimiter) => {
                 sample.rows[0].cells.insert(0, String::new());
                 sample.omits_row_names = true;
@@ -70,6 +70,6 @@ fn is_all_quoted(text: &[u8], row: &Row, delimiter: u8) -> bool {
 
 /// Tells a row with a name from one that ends with a delimiter, and from the header below a title.
 fn has_row_name(text: &[u8], row: &Row, delimiter: u8) -> bool {
-    let may_be_header = delimiter != b' ' && row.cells.len() == 2 && !row.has_value();
+    let may_be_header = delimiter != b' ' && row.cells.len() == 2 && !row.looks_like_data();
     row.is_valid && row.starts_with_quote && text[row.end - 1] != delimiter && !may_be_header
 }

@@ -27,13 +27,13 @@ pub(super) struct Row {
 
 impl Row {
     /// The number of cells that are not blank.
-    pub(super) fn filled(&self) -> usize {
+    pub(super) fn filled_cells(&self) -> usize {
         self.cells.iter().filter(|cell| !cell.trim().is_empty()).count()
     }
 
     /// Whether any cell looks like data rather than a column's name.
-    pub(super) fn has_value(&self) -> bool {
-        self.cells.iter().any(|cell| is_value(cell))
+    pub(super) fn looks_like_data(&self) -> bool {
+        self.cells.iter().any(|cell| is_data_cell(cell))
     }
 }
 
@@ -87,7 +87,7 @@ impl Sample {
 }
 
 /// Whether a cell is more likely data than a name: a number, a time or a mail address.
-pub(super) fn is_value(cell: &str) -> bool {
+pub(super) fn is_data_cell(cell: &str) -> bool {
     let cell = cell.trim();
     let digits = cell.bytes().filter(u8::is_ascii_digit).count();
     (digits > 0 && !cell.contains(char::is_alphabetic))

@@ -24,15 +24,15 @@ pub struct Row {
 }
 
 /// Why a row or a header cannot be read.
-pub(super) enum Fault {
+pub(super) enum ParseError {
     /// The bytes are not valid in the encoding that the file is read with.
-    NotText,
+    InvalidEncoding,
     Other(String),
 }
 
-impl Fault {
-    pub(super) fn cause(self, not_text: &str) -> String {
-        if let Self::Other(cause) = self { cause } else { not_text.to_owned() }
+impl ParseError {
+    pub(super) fn cause(self, encoding_error: &str) -> String {
+        if let Self::Other(cause) = self { cause } else { encoding_error.to_owned() }
     }
 }
 
@@ -78,8 +78,8 @@ impl Table {
         cells: &mut ByteRecord,
         quoting: Quoting,
         options: &Options,
-    ) -> Result<(), Fault> {
-        let Header { written, delimiter, columns, .. } = &self.header;
+    ) -> Result<(), ParseError> {
+        let Header { original_names, delimiter, columns, .. } = &self.header;
         let syntax = options.format.syntax;
         while options.pads_rows && cells.len() < columns.len() {
             cells.push_field(b"");
@@ -87,9 +87,9 @@ impl Table {
         let is_header = || {
             let has = |name: &String| cells.iter().any(|cell| cell.trim_ascii() == name.as_bytes());
             cells.len() > 1
-                && !written.is_empty()
-                && !written.iter().all(|cell| is_row_number(cell))
-                && written.iter().all(has)
+                && !original_names.is_empty()
+                && !original_names.iter().all(|cell| is_row_number(cell))
+                && original_names.iter().all(has)
         };
         let unquoted =
             if self.header.may_lack_delimiter && !raw.starts_with(b"\"") { raw } else { &[] };
@@ -146,7 +146,7 @@ impl Table {
             _ => return Ok(()),
         };
         // In some encodings, half of a character looks like a delimiter or a backslash.
-        Err(if str::from_utf8(raw).is_ok() { Fault::Other(cause) } else { Fault::NotText })
+        Err(if str::from_utf8(raw).is_ok() { ParseError::Other(cause) } else { ParseError::InvalidEncoding })
     }
 
     /// Checks a row and converts it to JSON. The JSON stays empty if it would certainly be shorter
@@ -159,17 +159,17 @@ impl Table {
         options: &Options,
         bytes_min: usize,
         json: &mut BytesMut,
-    ) -> Result<Row, Fault> {
+    ) -> Result<Row, ParseError> {
         self.check(raw, cells, quoting, options)?;
-        let text = str::from_utf8(cells.as_slice()).map_err(|_| Fault::NotText)?;
+        let text = str::from_utf8(cells.as_slice()).map_err(|_| ParseError::InvalidEncoding)?;
         let cell =
-            |index| cells.range(index).and_then(|range| text.get(range)).ok_or(Fault::NotText);
+            |index| cells.range(index).and_then(|range| text.get(range)).ok_or(ParseError::InvalidEncoding);
         // An ambiguous number is an error here, because an encoder has to choose one reading. As a
         // string, it would keep its text.
         if options.is_typed_later
             && let Some(warning) = self.number_warning(cells, options)
         {
-            return Err(Fault::Other(warning));
+            return Err(ParseError::Other(warning));
         }
         let format = &options.format;
         // If only some cells are quoted, a quoted null marker is text, like R's "NA" for Namibia.
@@ -214,11 +214,11 @@ impl Table {
                 Column::Kept(_) | Column::Skipped => {}
                 Column::Unnamed if cell.trim().is_empty() => {}
                 Column::Unnamed => {
-                    return Err(Fault::Other(format!(
+                    return Err(ParseError::Other(format!(
                         "column {} holds {}, but has no name in the header; {}",
                         index + 1,
                         quoted(cell),
-                        self.header.advise_names(options)
+                        self.header.suggest_column_names(options)
                     )));
                 }
             }

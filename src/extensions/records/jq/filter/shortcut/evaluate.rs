@@ -1,4 +1,4 @@
-//! Evaluates an expression on one record. `None` means that only jq can tell.
+//! Evaluates an expression on one record. `None` means that only jq itself can compute the result.
 //!
 //! It runs outside the jq process, so its work is bounded by a multiple of the record's size. It
 //! evaluates at least what jq would, and thus misses none of its errors.
@@ -6,19 +6,19 @@
 use super::expression::{Expression, Needle, Step};
 use super::value::{Kind, Value};
 use crate::jq::filter::json;
-use crate::jq::numbers::may_order_wrongly;
+use crate::jq::numbers::text_order_may_differ;
 use crate::typed::Numbers;
 use purlin_base::encoding::without_bom;
 use purlin_client_core::consumer::ConsumerRecord;
 use std::cell::Cell;
 use std::cmp::Ordering;
 
-/// The most work that a shortcut may do, counted in scans of the whole record.
-const SHORTCUT_SCANS_MAX: usize = 128;
+/// The most work that a prefilter may do, counted in scans of the whole record.
+const PREFILTER_SCANS_MAX: usize = 128;
 /// The bytes that each evaluation step is charged, besides those that it scans.
-const SHORTCUT_STEP_BYTES: usize = 32;
+const PREFILTER_STEP_BYTES: usize = 32;
 /// The deepest nesting of evaluation steps, which bounds the stack.
-const SHORTCUT_DEPTH_MAX: usize = 96;
+const PREFILTER_DEPTH_MAX: usize = 96;
 
 /// A callback that receives each result of an expression.
 type Emit<'a> = &'a mut dyn FnMut(Value<'_>) -> Option<()>;
@@ -38,11 +38,12 @@ impl<'a> Evaluation<'a> {
         bytes: usize,
         wants_warning: bool,
     ) -> Self {
-        let bytes_left = Cell::new(SHORTCUT_SCANS_MAX * (bytes + 4 * SHORTCUT_STEP_BYTES));
+        let bytes_left = Cell::new(PREFILTER_SCANS_MAX * (bytes + 4 * PREFILTER_STEP_BYTES));
         Self { record, numbers, wants_warning, bytes_left, depth: Cell::new(0) }
     }
 
-    /// Whether a declared number begins at this part of the key or the value.
+    /// Whether a field that its schema declares numeric begins at this part of the key or the
+    /// value.
     fn is_declared(&self, part: &[u8]) -> bool {
         [(&self.record.key, &self.numbers.key), (&self.record.value, &self.numbers.value)]
             .into_iter()
@@ -62,16 +63,16 @@ impl<'a> Evaluation<'a> {
         use Value::{Declared, Float, Integer, Text};
         // Rounding keeps the order, but can make two numbers equal.
         let as_numbers =
-            || left.spelled()?.partial_cmp(&right.spelled()?).filter(|ordering| ordering.is_ne());
-        let may_warn = || self.wants_warning && left.spelled().and(right.spelled()).is_some();
+            || left.parse_number()?.partial_cmp(&right.parse_number()?).filter(|ordering| ordering.is_ne());
+        let may_warn = || self.wants_warning && left.parse_number().and(right.parse_number()).is_some();
         match (left, right) {
-            (Text(one) | Declared(one), Text(other)) | (Text(one), Declared(other))
+            (Text(first) | Declared(first), Text(other)) | (Text(first), Declared(other))
                 if is_equality =>
             {
-                Some(one.cmp(other))
+                Some(first.cmp(other))
             }
-            (Text(one), Text(other)) => {
-                (!self.wants_warning || !may_order_wrongly(one, other)).then(|| one.cmp(other))
+            (Text(first), Text(other)) => {
+                (!self.wants_warning || !text_order_may_differ(first, other)).then(|| first.cmp(other))
             }
             (Text(_), Integer(_) | Float(_)) | (Integer(_) | Float(_), Text(_)) => {
                 if is_equality && !may_warn() { Some(Ordering::Less) } else { as_numbers() }
@@ -83,14 +84,14 @@ impl<'a> Evaluation<'a> {
     }
 
     fn charge(&self, bytes: usize) -> Option<()> {
-        self.bytes_left.set(self.bytes_left.get().checked_sub(SHORTCUT_STEP_BYTES + bytes)?);
+        self.bytes_left.set(self.bytes_left.get().checked_sub(PREFILTER_STEP_BYTES + bytes)?);
         Some(())
     }
 
     #[inline]
     fn nested(&self, input: Value<'_>, work: impl FnOnce() -> Option<()>) -> Option<()> {
         let depth = self.depth.replace(self.depth.get() + 1);
-        self.charge(input.size()).filter(|()| depth < SHORTCUT_DEPTH_MAX)?;
+        self.charge(input.size()).filter(|()| depth < PREFILTER_DEPTH_MAX)?;
         work().map(|()| self.depth.set(depth))
     }
 
@@ -102,8 +103,8 @@ impl<'a> Evaluation<'a> {
     ) -> Option<()> {
         self.nested(input, || match expression {
             Expression::Path(steps) => self.walk(steps, input, emit),
-            Expression::Pipe(both) => {
-                self.run(&both[0], input, &mut |value| self.run(&both[1], value, emit))
+            Expression::Pipe(operands) => {
+                self.run(&operands[0], input, &mut |value| self.run(&operands[1], value, emit))
             }
             Expression::Sequence(terms) => {
                 terms.iter().try_for_each(|term| self.run(term, input, emit))
@@ -111,23 +112,23 @@ impl<'a> Evaluation<'a> {
             Expression::If(parts) => self.run(&parts[0], input, &mut |test| {
                 self.run(&parts[if test.is_true() { 1 } else { 2 }], input, emit)
             }),
-            Expression::Compare(both, outcomes) => self.run(&both[0], input, &mut |left| {
-                self.run(&both[1], input, &mut |right| {
+            Expression::Compare(operands, outcomes) => self.run(&operands[0], input, &mut |left| {
+                self.run(&operands[1], input, &mut |right| {
                     self.charge(right.size())?;
                     let order = self.compare(left, right, outcomes[0] == outcomes[2])?;
                     emit(Value::Bool(outcomes[(order as isize + 1) as usize]))
                 })
             }),
-            Expression::Calculate(both, operator) => self.run(&both[0], input, &mut |left| {
-                self.run(&both[1], input, &mut |right| emit(left.calculate(*operator, right)?))
+            Expression::Calculate(operands, operator) => self.run(&operands[0], input, &mut |left| {
+                self.run(&operands[1], input, &mut |right| emit(left.calculate(*operator, right)?))
             }),
-            Expression::Alternative(both) => {
+            Expression::Alternative(operands) => {
                 let mut has_result = false;
-                self.run(&both[0], input, &mut |value| {
+                self.run(&operands[0], input, &mut |value| {
                     has_result |= value.is_true();
                     if value.is_true() { emit(value) } else { Some(()) }
                 })?;
-                if has_result { Some(()) } else { self.run(&both[1], input, emit) }
+                if has_result { Some(()) } else { self.run(&operands[1], input, emit) }
             }
             Expression::Logic { stop, terms } => self.logic(*stop, terms, input, emit),
             Expression::Quantifier { stop, results } => {
@@ -204,7 +205,7 @@ impl<'a> Evaluation<'a> {
 
     fn find(&self, needles: &[Needle], text: &[u8]) -> Option<bool> {
         let text = str::from_utf8(text).ok()?;
-        self.charge((text.len() + SHORTCUT_STEP_BYTES).saturating_mul(needles.len()))?;
+        self.charge((text.len() + PREFILTER_STEP_BYTES).saturating_mul(needles.len()))?;
         Some(needles.iter().any(|needle| match (needle.at_start, needle.at_end) {
             (true, true) => text == needle.text,
             (true, false) => text.starts_with(&needle.text),
@@ -217,8 +218,8 @@ impl<'a> Evaluation<'a> {
     fn header(&self, name: &str) -> Option<Option<&[u8]>> {
         let headers = &self.record.headers;
         self.charge(headers.len() * (1 + name.len()))?;
-        let found = headers.iter().rfind(|header| header.key == name.as_bytes());
-        Some(found.map(|header| header.value.as_deref().unwrap_or(b"null")))
+        let matching = headers.iter().rfind(|header| header.key == name.as_bytes());
+        Some(matching.map(|header| header.value.as_deref().unwrap_or(b"null")))
     }
 
     fn walk(&self, steps: &[(Step, bool)], input: Value<'_>, emit: Emit<'_>) -> Option<()> {
@@ -243,12 +244,12 @@ impl<'a> Evaluation<'a> {
             }
             (Step::Index(index), Value::Array(text)) => {
                 let mut positions = 0..;
-                let mut found = None;
+                let mut matching = None;
                 json::elements(text, |element| {
-                    found = found.or((positions.next()? == *index).then_some(element));
+                    matching = matching.or((positions.next()? == *index).then_some(element));
                     Some(())
                 })?;
-                self.walk_json(rest, found, emit)
+                self.walk_json(rest, matching, emit)
             }
             (Step::Name(_) | Step::Index(_), Value::Null) => self.walk(rest, input, emit),
             (_, Value::Declared(_)) => None,

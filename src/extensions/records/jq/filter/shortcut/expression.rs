@@ -1,4 +1,4 @@
-//! The part of jq that a shortcut understands. It has no definitions, so every name is jq's own.
+//! The part of jq that a prefilter understands. It has no definitions, so every name is jq's own.
 
 use super::value::{Arithmetic, Kind, Value};
 use jaq_core::load::lex::StrPart;
@@ -7,9 +7,9 @@ use jaq_core::ops::{Cmp, Math};
 use jaq_core::path::{Opt, Part};
 use serde::{Deserialize, Serialize};
 
-/// The deepest nesting of a shortcut's expression. It is sent as JSON, where each level takes up to
-/// four of the 128 that serde_json parses.
-const SHORTCUT_NESTING_MAX: usize = 24;
+/// The deepest nesting of a prefilter's expression. It is sent as JSON, where each level takes up
+/// to four of the 128 that serde_json parses.
+const PREFILTER_NESTING_MAX: usize = 24;
 
 #[derive(Serialize, Deserialize)]
 pub(super) enum Expression {
@@ -44,6 +44,7 @@ pub(super) enum Expression {
     /// Tests whether a string matches any of these needles.
     Find(Vec<Needle>),
     Has(String),
+    /// Passes on only values of this type, as `numbers` and `strings` do.
     Only(Kind),
     Type,
     Length,
@@ -61,6 +62,7 @@ pub(super) enum Step {
     Each,
 }
 
+/// A text to find in a string, optionally anchored at its start or end.
 #[derive(Serialize, Deserialize)]
 pub(super) struct Needle {
     pub(super) text: String,
@@ -73,9 +75,9 @@ impl Expression {
     const EMPTY: Self = Self::Sequence(Vec::new());
 
     pub(super) fn of(term: &Term<&str>, depth: usize) -> Option<Self> {
-        let inner = |term| Self::within(term, depth);
+        let inner = |term| Self::of_child(term, depth);
         Some(match term {
-            _ if depth > SHORTCUT_NESTING_MAX => return None,
+            _ if depth > PREFILTER_NESTING_MAX => return None,
             Term::Id => Self::IDENTITY,
             Term::Num(digits) => match Value::number(digits.as_bytes())? {
                 Value::Integer(number) => Self::Integer(number),
@@ -101,7 +103,7 @@ impl Expression {
         })
     }
 
-    fn within(term: &Term<&str>, depth: usize) -> Self {
+    fn of_child(term: &Term<&str>, depth: usize) -> Self {
         Self::of(term, depth + 1).unwrap_or(Self::Unknown)
     }
 
@@ -111,27 +113,27 @@ impl Expression {
         right: &Term<&'s str>,
         depth: usize,
     ) -> Option<Self> {
-        let inner = |term| Self::within(term, depth);
-        let both = || Box::new([inner(left), inner(right)]);
+        let inner = |term| Self::of_child(term, depth);
+        let both_sides = || Box::new([inner(left), inner(right)]);
         let chain = || operands(vec![right, left], operator).into_iter().map(inner).collect();
         Some(match operator {
             BinaryOp::Pipe(None) => inner(left).pipe(inner(right)),
             BinaryOp::Comma => Self::Sequence(chain()),
-            BinaryOp::Alt => Self::Alternative(both()),
+            BinaryOp::Alt => Self::Alternative(both_sides()),
             BinaryOp::Or => Self::Logic { stop: true, terms: chain() },
             BinaryOp::And => Self::Logic { stop: false, terms: chain() },
-            BinaryOp::Cmp(operator) => Self::Compare(both(), outcomes(*operator)),
-            BinaryOp::Math(Math::Add) => Self::Calculate(both(), Arithmetic::Add),
-            BinaryOp::Math(Math::Sub) => Self::Calculate(both(), Arithmetic::Subtract),
-            BinaryOp::Math(Math::Mul) => Self::Calculate(both(), Arithmetic::Multiply),
-            BinaryOp::Math(Math::Div) => Self::Calculate(both(), Arithmetic::Divide),
-            BinaryOp::Math(Math::Rem) => Self::Calculate(both(), Arithmetic::Remainder),
+            BinaryOp::Cmp(operator) => Self::Compare(both_sides(), outcomes(*operator)),
+            BinaryOp::Math(Math::Add) => Self::Calculate(both_sides(), Arithmetic::Add),
+            BinaryOp::Math(Math::Sub) => Self::Calculate(both_sides(), Arithmetic::Subtract),
+            BinaryOp::Math(Math::Mul) => Self::Calculate(both_sides(), Arithmetic::Multiply),
+            BinaryOp::Math(Math::Div) => Self::Calculate(both_sides(), Arithmetic::Divide),
+            BinaryOp::Math(Math::Rem) => Self::Calculate(both_sides(), Arithmetic::Remainder),
             _ => return None,
         })
     }
 
     fn call(name: &str, arguments: &[Term<&str>], depth: usize) -> Option<Self> {
-        let inner = |term| Self::within(term, depth);
+        let inner = |term| Self::of_child(term, depth);
         let find = |term, at_start, at_end| {
             Some(Self::Find(vec![Needle { text: constant(term)?, at_start, at_end }]))
         };

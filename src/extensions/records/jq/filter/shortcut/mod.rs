@@ -1,6 +1,6 @@
 //! Rejects records without running jq.
 //!
-//! jaq spends most of its time building values. A shortcut evaluates the common part of the
+//! jaq spends most of its time building values. A prefilter evaluates the common part of the
 //! language on the record's own bytes, and rejects a record only where jq would not match it, fail
 //! on it or warn of it. All other records go to jq, so only jq ever reports anything.
 
@@ -18,16 +18,16 @@ use purlin_client_core::consumer::ConsumerRecord;
 use serde::{Deserialize, Serialize};
 use value::Value;
 
-/// Bytes of the largest record that a shortcut rejects. On a larger one, jq might exceed its
+/// Bytes of the largest record that a prefilter rejects. On a larger one, jq might exceed its
 /// limits.
-const SHORTCUT_RECORD_BYTES_MAX: usize = 1024 * 1024;
+const PREFILTER_RECORD_BYTES_MAX: usize = 1024 * 1024;
 
 #[derive(Serialize, Deserialize)]
-pub(super) struct Shortcut(Expression);
+pub(super) struct Prefilter(Expression);
 
-impl Shortcut {
-    /// Builds the shortcut for a filter. Parsing has no limit on recursion, so this must run in the
-    /// jq process.
+impl Prefilter {
+    /// Builds the prefilter for a filter. Parsing has no limit on recursion, so this must run in
+    /// the jq process.
     pub(super) fn of(code: &str) -> Option<Self> {
         let term = jaq_core::load::parse(code, |parser| parser.term())?;
         Expression::of(&term, 0).map(Self)
@@ -41,7 +41,7 @@ impl Shortcut {
     ) -> bool {
         let bytes = record_bytes(record);
         let mut is_false = |result: Value<'_>| (!result.is_true()).then_some(());
-        bytes <= SHORTCUT_RECORD_BYTES_MAX
+        bytes <= PREFILTER_RECORD_BYTES_MAX
             && Evaluation::new(record, numbers, bytes, wants_warning)
                 .run(&self.0, Value::Record, &mut is_false)
                 .is_some()

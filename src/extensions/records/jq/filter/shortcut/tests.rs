@@ -1,6 +1,6 @@
-//! The shortcut against the plain evaluation of the same filters.
+//! Tests the prefilter against the plain evaluation of the same filters.
 
-use super::Shortcut;
+use super::Prefilter;
 use crate::jq::filter::worker;
 use crate::jq::{frame, program};
 use crate::typed::Numbers;
@@ -44,8 +44,8 @@ fn record(value: &[u8], other: Option<&[u8]>) -> ConsumerRecord {
 }
 
 /// As the parent process gets it.
-fn shortcut(code: &str) -> Option<Shortcut> {
-    serde_json::from_slice(&serde_json::to_vec(&Shortcut::of(code)).unwrap()).unwrap()
+fn shortcut(code: &str) -> Option<Prefilter> {
+    serde_json::from_slice(&serde_json::to_vec(&Prefilter::of(code)).unwrap()).unwrap()
 }
 
 fn pick<'a>(random: &mut Seeded, choices: impl Iterator<Item = &'a str>) -> &'a str {

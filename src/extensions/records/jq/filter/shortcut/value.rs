@@ -1,6 +1,7 @@
-//! jq's values, borrowed from a record. `None` always means that only jq can tell.
+//! jq's values, borrowed from a record. `None` always means that only jq itself can compute the
+//! result.
 
-use crate::jq::numbers::is_spelled;
+use crate::jq::numbers::is_numeric_text;
 use serde::{Deserialize, Serialize};
 use std::cmp::Ordering;
 
@@ -97,9 +98,9 @@ impl Value<'_> {
     }
 
     /// The nearest double of a number, or of text that spells one.
-    pub(super) fn spelled(self) -> Option<f64> {
+    pub(super) fn parse_number(self) -> Option<f64> {
         match self {
-            Self::Text(text) | Self::Declared(text) if is_spelled(text) => {
+            Self::Text(text) | Self::Declared(text) if is_numeric_text(text) => {
                 str::from_utf8(text).ok()?.parse().ok()
             }
             _ => self.float(),
