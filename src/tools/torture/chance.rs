@@ -3,6 +3,6 @@
 use purlin_base::env::rng::Seeded;
 
 /// Removes a random element from a list that is not empty.
-pub(super) fn take<T>(from: &mut Vec<T>, chance: &mut Seeded) -> T {
-    from.swap_remove(usize::try_from(chance.below(from.len() as u64)).unwrap_or_default())
+pub(super) fn remove_random<T>(from: &mut Vec<T>, rng: &mut Seeded) -> T {
+    from.swap_remove(usize::try_from(rng.below(from.len() as u64)).unwrap_or_default())
 }

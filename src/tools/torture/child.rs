@@ -4,9 +4,9 @@ use std::process::Child;
 
 /// A command that is killed when its caller gives up or is cancelled.
 #[derive(Debug)]
-pub(super) struct Running(pub(super) Child);
+pub(super) struct ChildGuard(pub(super) Child);
 
-impl Drop for Running {
+impl Drop for ChildGuard {
     fn drop(&mut self) {
         // It may have exited already.
         let _ = self.0.kill();

@@ -1,7 +1,7 @@
 //! This crate tests a cluster under faults, in the style of Jepsen.
 //!
-//! [`run`] starts the cluster, drives it, breaks and mends it, reads everything back, checks and
-//! writes the report.
+//! [`run`] starts the cluster, drives it, injects and heals faults, reads everything back, checks
+//! and writes the report.
 //!
 //! | where | what |
 //! |---|---|
@@ -11,7 +11,7 @@
 //! | `workload` | what clients do |
 //! | `nemesis` | what goes wrong, and how it is healed |
 //! | `routine` | planned work, in which nothing goes wrong |
-//! | `site` | the processes; [`network`] or `relay` between them, [`disk`] below them |
+//! | `test_cluster` | the processes; [`network`] or `relay` between them, [`disk`] below them |
 //! | `s3` | the bucket of a run with tiered storage |
 //! | `cpu_probe` | how long the run waits for a CPU |
 //! | `recorder` | the history, while it is written |
@@ -51,7 +51,7 @@ pub use nemesis::Scenario;
 pub use nemesis::{FaultKind, Who};
 pub use page::page;
 pub use routine::{Chore, Routine};
-pub use site::{Error as SiteError, Own, ProxyKind};
+pub use site::{Error as ClusterError, Own, ProxyKind};
 pub use workload::Workload;
 
 use clap::ValueEnum as _;
@@ -66,8 +66,8 @@ use purlin_base::types::NodeId;
 use purlin_client_core::{Address, Error as ClientError};
 use purlin_settings::broker::DEFAULT_REPLICATION_FACTOR;
 use recorder::Recorder;
-use results::{EDN, HISTORY, MARK, MARK_LINE, PAGE, RESULTS};
-use site::{Site, clock_library};
+use results::{EDN, HISTORY, RUN_FILE, RUN_FILE_FIRST_LINE, PAGE, RESULTS};
+use site::{TestCluster, clock_library};
 use std::fs::File;
 use std::io::{self, BufWriter, Write as _};
 use std::path::{Path, PathBuf};
@@ -75,7 +75,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use workload::http::{self, Http};
 use workload::share::{self, Share};
-use workload::state::{self, State, Swarm, Tools};
+use workload::state::{self, State, Swarm, CommandRunner};
 use workload::tier::Tiering;
 use workload::{Load, REPLICAS, World};
 
@@ -84,7 +84,7 @@ use workload::{Load, REPLICAS, World};
 pub enum Error {
     /// The machine failed, or a node did not start.
     #[error(transparent)]
-    Site(#[from] SiteError),
+    TestCluster(#[from] ClusterError),
     /// The cluster does not answer while nothing is broken yet.
     #[error(transparent)]
     Client(#[from] ClientError),
@@ -94,7 +94,7 @@ pub enum Error {
     /// The folder for the results cannot be used.
     #[error("no results can be written to {0}: {1}")]
     Folder(PathBuf, io::Error),
-    /// The folder for the results has something else in it.
+    /// The folder for the results holds files that no run wrote.
     #[error("{0} is not empty, and no run has made it; results go into a directory of their own")]
     Occupied(PathBuf),
 }
@@ -167,7 +167,7 @@ pub struct Options {
 
 /// Node settings that shorten timers, so that a short run sees group sessions expire, logs
 /// compacted and the write-ahead log reused.
-const IMPATIENT: [&str; 4] = [
+const SHORT_TIMER_SETTINGS: [&str; 4] = [
     "group.consumer.session.timeout.ms=6000",
     "group.consumer.heartbeat.interval.ms=1000",
     "log.cleaner.backoff.ms=500",
@@ -195,39 +195,39 @@ async fn run_unboxed(
 ) -> Result<(CheckResults, String), Error> {
     check_results_folder(&options.folder)?;
     let recorder = Arc::new(Recorder::new());
-    let cpu_probe = CpuProbe::start(Arc::clone(&recorder)).map_err(SiteError::from)?;
-    let mut site = None;
+    let cpu_probe = CpuProbe::start(Arc::clone(&recorder)).map_err(ClusterError::from)?;
+    let mut test_cluster = None;
     let mut security = options.security.clone();
     let bootstrap = match &options.target {
-        Target::Own(own) => {
+        Target::Own(local_cluster) => {
             prepare_results_folder(options)?;
-            progress(&format!("starting {} nodes", own.nodes));
-            let started = Site::start(site_plan(options, own, &recorder)?).await?;
+            progress(&format!("starting {} nodes", local_cluster.nodes));
+            let started = TestCluster::start(cluster_plan(options, local_cluster, &recorder)?).await?;
             let addresses = started.addresses();
-            security = started.prepare_clients().map_err(SiteError::from)?;
-            site = Some(started);
+            security = started.prepare_clients().map_err(ClusterError::from)?;
+            test_cluster = Some(started);
             addresses.iter().filter_map(|address| Address::parse(address).ok()).collect()
         }
         Target::External(addresses) => addresses.clone(),
     };
-    let state = site.as_ref().filter(|_| options.has_state).map(|site| {
+    let state = test_cluster.as_ref().filter(|_| options.has_state).map(|test_cluster| {
         let swarm = Swarm::draw(options.seed);
         progress(&swarm.describe());
-        State::new(swarm, tools(options, site, options.is_mirrored))
+        State::new(swarm, tools(options, test_cluster, options.is_mirrored))
     });
     let share = options.has_share.then(|| Share::draw(options.seed));
     share.iter().flat_map(|share| share.describe()).for_each(|line| progress(&line));
     let tiering = options.is_tiered.then(|| Tiering::draw(options.seed));
     tiering.iter().for_each(|tiering| progress(&format!("{tiering:?}")));
-    let client = |site: &Site| http::Client::new(site.http_urls(), site.proxy_url(), &security);
+    let client = |test_cluster: &TestCluster| http::Client::new(test_cluster.http_urls(), test_cluster.proxy_url(), &security);
     let load = Load {
-        http: site.as_ref().filter(|_| options.has_http).map(client).map(Http::new),
+        http: test_cluster.as_ref().filter(|_| options.has_http).map(client).map(Http::new),
         tiering,
         state,
         share,
         workloads: options.workloads.clone(),
         is_routine: options.routine.is_some(),
-        has_unchosen_factor: options.routine.is_some() && !sets_default_factor(&options.target),
+        has_default_factor_topic: options.routine.is_some() && !sets_default_factor(&options.target),
         has_txn: options.has_txn,
         corrupts_last_replica: options.scenarios.contains(&Scenario::TailCorrupt),
         has_pipelined: options.has_pipelined,
@@ -237,18 +237,18 @@ async fn run_unboxed(
         topics: 2,
         partitions: 4,
         replicas: match &options.target {
-            Target::Own(own) => i16::try_from(own.nodes.min(REPLICAS)).ok(),
+            Target::Own(local_cluster) => i16::try_from(local_cluster.nodes.min(REPLICAS)).ok(),
             Target::External(_) => None,
         },
     };
     let world =
         World::prepare(bootstrap, security, load, options.seed, Arc::clone(&recorder)).await?;
-    let is_standing = site.is_none();
+    let is_standing = test_cluster.is_none();
     if is_standing {
         progress(&format!("topics and groups of this run are called {}-…", world.name()));
     }
     if let Err(error) =
-        check_support(options, &world, &mut progress).and_then(|()| match is_standing {
+        check_workload_support(options, &world, &mut progress).and_then(|()| match is_standing {
             // An earlier run's results are cleared only now that the cluster has responded.
             true => prepare_results_folder(options),
             false => Ok(()),
@@ -259,16 +259,16 @@ async fn run_unboxed(
         }
         return Err(error);
     }
-    let mut nemesis = site.map(|site| {
+    let mut nemesis = test_cluster.map(|test_cluster| {
         let plan = nemesis::Plan {
             kinds: options.faults.clone(),
             scenarios: options.scenarios.clone(),
-            routine: options.routine.clone().map(|routine| (routine, tools(options, &site, false))),
+            routine: options.routine.clone().map(|routine| (routine, tools(options, &test_cluster, false))),
             whom: options.whom.clone(),
             interval: options.interval,
             stop: stop.clone(),
         };
-        Nemesis::new(site, world.clone(), options.seed, plan)
+        Nemesis::new(test_cluster, world.clone(), options.seed, plan)
     });
     recorder.annotate(&Note::Setup(setup(options, &world)));
     let note = |name, begins| recorder.fault(name, format!("seed {}", options.seed), begins);
@@ -276,7 +276,7 @@ async fn run_unboxed(
     if !is_standing {
         recorder.fault(check::WATCHED, "the processes of all nodes", true);
     }
-    match drive(options, &world, &mut nemesis, stop, &mut progress).await {
+    match run_load_and_faults(options, &world, &mut nemesis, stop, &mut progress).await {
         Ok(()) => note(check::RUN, false),
         // The history up to the error is still checked.
         Err(error) => recorder.fault(check::CAVEAT, format!("the run broke off: {error}"), true),
@@ -294,8 +294,8 @@ async fn run_unboxed(
     }
     match nemesis {
         Some(nemesis) => {
-            let site = nemesis.testbed.site;
-            let done = if results.is_good() { site.discard() } else { site.export_files() };
+            let test_cluster = nemesis.testbed.test_cluster;
+            let done = if results.is_good() { test_cluster.discard() } else { test_cluster.export_files() };
             if let Err(error) = done {
                 progress(&format!("what the nodes stored could not be put away: {error}"));
             }
@@ -309,37 +309,37 @@ async fn run_unboxed(
 
 fn sets_default_factor(target: &Target) -> bool {
     let sets = |setting: &String| setting.starts_with(DEFAULT_REPLICATION_FACTOR.name);
-    matches!(target, Target::Own(own) if own.settings.iter().any(sets))
+    matches!(target, Target::Own(local_cluster) if local_cluster.settings.iter().any(sets))
 }
 
-fn tools(options: &Options, site: &Site, is_mirrored: bool) -> Tools {
-    let nodes: Vec<NodeId> = site.nodes.iter().map(|node| NodeId(node.id)).collect();
-    Tools {
-        binary: site.binary().to_owned(),
+fn tools(options: &Options, test_cluster: &TestCluster, is_mirrored: bool) -> CommandRunner {
+    let nodes: Vec<NodeId> = test_cluster.nodes.iter().map(|node| NodeId(node.id)).collect();
+    CommandRunner {
+        binary: test_cluster.binary().to_owned(),
         folder: options.folder.clone(),
-        bootstrap: site.addresses().join(","),
-        command_config: site.command_config(),
+        bootstrap: test_cluster.addresses().join(","),
+        command_config: test_cluster.command_config(),
         mutant: match &options.target {
-            Target::Own(own) => own.mutant.clone(),
+            Target::Own(local_cluster) => local_cluster.mutant.clone(),
             Target::External(_) => None,
         },
         is_mirrored,
-        bucket: site.bucket.clone(),
+        bucket: test_cluster.bucket.clone(),
         victim: nodes[nemesis::victim_index(options.seed, nodes.len())],
         nodes,
     }
 }
 
 /// Reports the workloads that the brokers do not support, and fails if none is left.
-fn check_support(
+fn check_workload_support(
     options: &Options,
     world: &World,
     progress: &mut impl FnMut(&str),
 ) -> Result<(), Error> {
-    let missing = options.workloads.iter().filter(|one| !world.workloads().contains(one));
+    let missing = options.workloads.iter().filter(|workload| !world.workloads().contains(workload));
     let missing =
-        missing.map(|one| format!("{one:?}: these brokers lack the group protocol of KIP-848"));
-    for what in missing.chain(world.txn_refusal.iter().map(|error| format!("Txn: {error}"))) {
+        missing.map(|workload| format!("{workload:?}: these brokers lack the group protocol of KIP-848"));
+    for what in missing.chain(world.txn_unsupported_error.iter().map(|error| format!("Txn: {error}"))) {
         progress(&format!("left out: {what}"));
         if world.workload_names().is_empty() {
             return Err(Error::Unsupported(what));
@@ -350,8 +350,8 @@ fn check_support(
 
 /// Fails unless the folder is missing, is empty, or holds the results of an earlier run.
 fn check_results_folder(folder: &Path) -> Result<(), Error> {
-    let first = std::fs::read_to_string(folder.join(MARK)).unwrap_or_default();
-    let is_free = first.starts_with(MARK_LINE)
+    let first = std::fs::read_to_string(folder.join(RUN_FILE)).unwrap_or_default();
+    let is_free = first.starts_with(RUN_FILE_FIRST_LINE)
         || !folder.exists()
         || std::fs::read_dir(folder).is_ok_and(|mut entries| entries.next().is_none());
     if is_free { Ok(()) } else { Err(Error::Occupied(folder.to_owned())) }
@@ -367,33 +367,33 @@ fn prepare_results_folder(options: &Options) -> Result<(), Error> {
     for name in RESULTS.iter().map(|name| folder.join(name)).filter(|name| name.exists()) {
         std::fs::remove_file(name).map_err(failed)?;
     }
-    std::fs::write(folder.join(MARK), format!("{MARK_LINE}\n{}\n", options.again)).map_err(failed)
+    std::fs::write(folder.join(RUN_FILE), format!("{RUN_FILE_FIRST_LINE}\n{}\n", options.again)).map_err(failed)
 }
 
-fn site_plan(
+fn cluster_plan(
     options: &Options,
-    own: &Own,
+    local_cluster: &Own,
     recorder: &Arc<Recorder>,
-) -> Result<site::Plan, SiteError> {
+) -> Result<site::Plan, ClusterError> {
     let needs_clocks = options.faults.iter().any(|fault| fault.needs_clocks())
         || options.scenarios.iter().any(|scenario| scenario.needs_clocks());
     let clock_library = clock_library().filter(|_| needs_clocks);
-    let usual =
-        IMPATIENT.iter().filter(|_| options.routine.is_none()).map(|setting| (*setting).to_owned());
-    let of_state = options.has_state.then(|| Swarm::draw(options.seed).node_settings());
-    let of_share = share::NODE_SETTINGS.iter().filter(|_| options.has_share);
-    let usual = usual.chain(of_share.map(|setting| (*setting).to_owned()));
+    let base_settings =
+        SHORT_TIMER_SETTINGS.iter().filter(|_| options.routine.is_none()).map(|setting| (*setting).to_owned());
+    let state_settings = options.has_state.then(|| Swarm::draw(options.seed).node_settings());
+    let share_settings = share::NODE_SETTINGS.iter().filter(|_| options.has_share);
+    let base_settings = base_settings.chain(share_settings.map(|setting| (*setting).to_owned()));
     let has_canary = options.scenarios.iter().any(|scenario| scenario.has_canary());
-    let of_canary = workload::canary::NODE_SETTINGS.iter().filter(|_| has_canary);
-    let usual = usual.chain(of_canary.map(|setting| (*setting).to_owned()));
-    let of_tiers = options.is_tiered.then(|| Tiering::draw(options.seed).node_settings());
-    let usual = usual.chain(of_tiers.into_iter().flatten());
-    let settings = usual.chain(of_state.into_iter().flatten()).chain(own.settings.iter().cloned());
-    let mutant = own.mutant.iter().flat_map(|name| purlin_base::development::bug_variables(name));
+    let canary_settings = workload::canary::NODE_SETTINGS.iter().filter(|_| has_canary);
+    let base_settings = base_settings.chain(canary_settings.map(|setting| (*setting).to_owned()));
+    let tier_settings = options.is_tiered.then(|| Tiering::draw(options.seed).node_settings());
+    let base_settings = base_settings.chain(tier_settings.into_iter().flatten());
+    let settings = base_settings.chain(state_settings.into_iter().flatten()).chain(local_cluster.settings.iter().cloned());
+    let mutant = local_cluster.mutant.iter().flat_map(|name| purlin_base::development::bug_variables(name));
     // The workloads are too light to count as streams. Another binary may not know the variable.
-    let alternates = options.seed % 2 == 1 && own.mutant.is_none() && options.binary.is_none();
+    let alternates = options.seed % 2 == 1 && local_cluster.mutant.is_none() && options.binary.is_none();
     let variable = purlin_base::development::ALTERNATE_FLUSHES_VARIABLE;
-    let routes = alternates.then(|| (variable.to_owned(), "1".to_owned()));
+    let flush_variable = alternates.then(|| (variable.to_owned(), "1".to_owned()));
     Ok(site::Plan {
         binary: options.binary.clone().map_or_else(std::env::current_exe, Ok)?,
         is_direct: options.routine.is_some(),
@@ -403,26 +403,26 @@ fn site_plan(
         has_bucket: options.is_tiered,
         has_delays: options.scenarios.contains(&Scenario::Latency),
         folder: options.folder.clone(),
-        nodes: own.nodes,
-        settings: settings.flat_map(|one| ["--set".to_owned(), one]).collect(),
-        variables: mutant.chain(routes).collect(),
+        nodes: local_cluster.nodes,
+        settings: settings.flat_map(|setting| ["--set".to_owned(), setting]).collect(),
+        variables: mutant.chain(flush_variable).collect(),
         secrets: options.is_secure.then(site::Secrets::generate),
-        uses_namespaces: own.uses_namespaces,
+        uses_namespaces: local_cluster.uses_namespaces,
         // Disks are mounted only in namespaces, where a mount cannot outlive a killed run.
-        has_disks: own.uses_namespaces
-            && (own.file_system.is_some()
+        has_disks: local_cluster.uses_namespaces
+            && (local_cluster.file_system.is_some()
                 || options.scenarios.iter().any(|scenario| scenario.needs_disks())
                 || options.faults.iter().any(|fault| fault.needs_disks())),
-        file_system: own.file_system,
+        file_system: local_cluster.file_system,
         clock_library,
         recorder: Arc::clone(recorder),
     })
 }
 
 /// Records a node's failure as a finding, so that the run continues. Other errors are returned.
-fn record_node_failure(world: &World, result: Result<(), SiteError>) -> Result<(), Error> {
+fn record_node_failure(world: &World, result: Result<(), ClusterError>) -> Result<(), Error> {
     match result {
-        Err(error @ SiteError::Node { .. }) => {
+        Err(error @ ClusterError::Node { .. }) => {
             world.recorder.fault(check::DOWN, error.to_string(), true);
             Ok(())
         }
@@ -430,8 +430,8 @@ fn record_node_failure(world: &World, result: Result<(), SiteError>) -> Result<(
     }
 }
 
-/// The run itself: load and faults, then the end without faults.
-async fn drive(
+/// Runs the load and the faults, then heals the cluster and reads everything back.
+async fn run_load_and_faults(
     options: &Options,
     world: &Arc<World>,
     nemesis: &mut Option<Nemesis>,
@@ -444,7 +444,7 @@ async fn drive(
     match nemesis {
         Some(nemesis) if nemesis.has_faults() => {
             record_node_failure(world, nemesis.run(until, progress).await)?;
-            if !world.recorder.look(|ops| ops.iter().any(|op| check::injection(op).is_some())) {
+            if !world.recorder.with_ops(|ops| ops.iter().any(|op| check::injection(op).is_some())) {
                 let what = "no fault was injected: there was no time";
                 world.recorder.fault(check::CAVEAT, what, true);
             }
@@ -490,7 +490,7 @@ async fn drive(
         let _ = process.await;
     }
     progress("reading everything back");
-    // Somebody else's cluster may still be broken.
+    // An external cluster may still have faults, so a failed read is only a caveat there.
     let (unread, unknown, timeout) = match nemesis {
         Some(_) => (check::UNREADABLE, check::UNREADABLE, READ_MAX),
         None => (check::UNREAD, check::CAVEAT, timeout),
@@ -498,7 +498,7 @@ async fn drive(
     if let Err(error) = workload::read_all(world, timeout).await {
         let what = format!("not everything could be read back: {error}");
         world.recorder.fault(unread, what, true);
-    } else if let Err(error) = workload::last_values(world, timeout).await {
+    } else if let Err(error) = workload::read_last_values(world, timeout).await {
         let what = format!("not every last value could be read: {error}");
         world.recorder.fault(unknown, what, true);
     }
@@ -518,17 +518,17 @@ async fn drive(
 const READ_MAX: Duration = Duration::from_secs(120);
 
 /// The interval between progress messages.
-const SIGN_EVERY: Duration = Duration::from_secs(10);
+const PROGRESS_EVERY: Duration = Duration::from_secs(10);
 
 /// Waits for the end of a run that injects no faults, and reports progress.
 async fn wait(world: &World, until: Instant, mut stop: Shutdown, progress: &mut impl FnMut(&str)) {
     while Instant::now() < until && !stop.has_begun() && !world.recorder.is_full() {
         let left = until.saturating_duration_since(Instant::now());
         tokio::select! {
-            () = tokio::time::sleep(left.min(SIGN_EVERY)) => {}
+            () = tokio::time::sleep(left.min(PROGRESS_EVERY)) => {}
             () = stop.wait() => {}
         }
-        progress(&format!("{} entries so far", world.recorder.look(<[Op]>::len)));
+        progress(&format!("{} entries so far", world.recorder.with_ops(<[Op]>::len)));
     }
 }
 
@@ -558,13 +558,13 @@ fn setup(options: &Options, world: &World) -> Setup {
         selected: faults.map(str::to_owned).chain(chores.map(|chore| chore.name())).collect(),
         ..Setup::default()
     };
-    if let Target::Own(own) = &options.target
+    if let Target::Own(local_cluster) = &options.target
         && !setup.is_routine
     {
-        let kinds = FaultKind::ALL.iter().map(|kind| (kind.name(), kind.lacks(own)));
+        let kinds = FaultKind::ALL.iter().map(|kind| (kind.name(), kind.lacks(local_cluster)));
         let scenarios = Scenario::value_variants().iter().map(|scenario| {
             let flag = scenario.missing_flag(options.is_tiered, options.has_state);
-            (scenario.name(), scenario.lacks(own).or(flag))
+            (scenario.name(), scenario.lacks(local_cluster).or(flag))
         });
         let all = kinds.chain(scenarios);
         setup.lacks.extend(all.filter_map(|(name, lacks)| Some((name.to_owned(), lacks?))));

@@ -15,7 +15,7 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
 /// The required programs, each with its Debian package.
-const NEEDS: [(&str, &str); 4] =
+const REQUIRED_PROGRAMS: [(&str, &str); 4] =
     [("unshare", "util-linux"), ("nsenter", "util-linux"), ("ip", "iproute2"), ("nft", "nftables")];
 
 /// Names a requirement for a private network that this machine lacks, if there is one.
@@ -27,40 +27,40 @@ pub fn missing() -> Option<String> {
     if !rustix::process::geteuid().is_root() {
         return Some("root".to_owned());
     }
-    let there = |program: &str| {
+    let is_installed = |program: &str| {
         let mut run = Command::new(program);
         run.arg("--version").stdout(Stdio::null()).stderr(Stdio::null()).status().is_ok()
     };
-    let absent = NEEDS.iter().find(|(program, _)| !there(program));
+    let absent = REQUIRED_PROGRAMS.iter().find(|(program, _)| !is_installed(program));
     if let Some((program, package)) = absent {
         return Some(format!("`{program}` (apt-get install {package})"));
     }
     // Even root may be unable to create namespaces in a container.
-    let mut try_it = Command::new("unshare");
-    try_it.args(NAMESPACES).args(["mount", "-t", "tmpfs", "none", "/run"]);
-    let tried = try_it.stdin(Stdio::null()).stderr(Stdio::null()).status();
-    let can = tried.is_ok_and(|status| status.success());
-    (!can).then(|| "the right to make namespaces (a container needs --privileged)".to_owned())
+    let mut trial = Command::new("unshare");
+    trial.args(NAMESPACES).args(["mount", "-t", "tmpfs", "none", "/run"]);
+    let status_result = trial.stdin(Stdio::null()).stderr(Stdio::null()).status();
+    let is_permitted = status_result.is_ok_and(|status| status.success());
+    (!is_permitted).then(|| "the right to make namespaces (a container needs --privileged)".to_owned())
 }
 
 /// The command prefix that kills a program when this process dies. It is empty if `setpriv` does
 /// not work here.
 #[must_use]
 pub fn die_with_parent() -> Vec<String> {
-    let words = ["setpriv", "--pdeathsig", "KILL"];
-    let mut try_it = Command::new(words[0]);
-    try_it.args(&words[1..]).arg("true").stdin(Stdio::null()).stderr(Stdio::null());
-    match try_it.status() {
-        Ok(status) if status.success() => words.map(str::to_owned).to_vec(),
+    let arguments = ["setpriv", "--pdeathsig", "KILL"];
+    let mut trial = Command::new(arguments[0]);
+    trial.args(&arguments[1..]).arg("true").stdin(Stdio::null()).stderr(Stdio::null());
+    match trial.status() {
+        Ok(status) if status.success() => arguments.map(str::to_owned).to_vec(),
         _ => Vec::new(),
     }
 }
 
 /// A command for `binary`, with the prefix from [`die_with_parent`] or [`Network::within`].
-pub(super) fn wrapped(around: &[String], binary: &Path) -> Command {
-    let Some((program, words)) = around.split_first() else { return Command::new(binary) };
+pub(super) fn wrapped(prefix: &[String], binary: &Path) -> Command {
+    let Some((program, arguments)) = prefix.split_first() else { return Command::new(binary) };
     let mut command = Command::new(program);
-    command.args(words).arg(binary);
+    command.args(arguments).arg(binary);
     command
 }
 
@@ -68,17 +68,17 @@ pub(super) fn wrapped(around: &[String], binary: &Path) -> Command {
 const NAMESPACES: [&str; 6] =
     ["--net", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc"];
 
-/// Runs this program again with the arguments `words`, in new network, mount and process
+/// Runs this program again with the arguments `arguments`, in new network, mount and process
 /// namespaces. Killing the returned child kills everything in them. Closing its stdin asks it to
 /// stop. Signals from the terminal do not reach it.
 ///
 /// # Errors
 /// When it cannot be started.
-pub fn enter(words: impl Iterator<Item = OsString>) -> io::Result<Child> {
+pub fn enter(arguments: impl Iterator<Item = OsString>) -> io::Result<Child> {
     Command::new("unshare")
         .args(NAMESPACES)
         .arg(std::env::current_exe()?)
-        .args(words)
+        .args(arguments)
         .stdin(Stdio::piped())
         .process_group(0)
         .spawn()
@@ -90,17 +90,17 @@ pub struct Network {
     count: usize,
 }
 
-fn run(program: &str, words: &str) -> io::Result<()> {
-    let output = Command::new(program).args(words.split(' ')).stdin(Stdio::null()).output()?;
+fn run(program: &str, arguments: &str) -> io::Result<()> {
+    let output = Command::new(program).args(arguments.split(' ')).stdin(Stdio::null()).output()?;
     if output.status.success() {
         return Ok(());
     }
-    let said = String::from_utf8_lossy(&output.stderr).trim().to_owned();
-    Err(io::Error::other(format!("`{program} {words}` failed: {said}")))
+    let stderr = String::from_utf8_lossy(&output.stderr).trim().to_owned();
+    Err(io::Error::other(format!("`{program} {arguments}` failed: {stderr}")))
 }
 
-fn ip(words: &str) -> io::Result<()> {
-    run("ip", words)
+fn ip(arguments: &str) -> io::Result<()> {
+    run("ip", arguments)
 }
 
 /// Brings up the loopback of a new namespace.
@@ -109,20 +109,20 @@ pub(super) fn enable_loopback() -> io::Result<()> {
 }
 
 /// The last byte of this process's address on the bridge.
-const OWN: usize = 254;
+const RUNNER_HOST_BYTE: usize = 254;
 
 impl Network {
     /// Makes the bridge and the namespaces, each with an empty list of packets to drop. Call it once,
     /// inside of [`enter`].
     ///
     /// # Errors
-    /// What a program said.
+    /// When a command fails. The error has its output.
     pub fn new(count: usize) -> io::Result<Self> {
         // `ip netns` keeps its names here, and the machine has names of its own.
         run("mount", "-t tmpfs none /run")?;
         enable_loopback()?;
         ip("link add hub type bridge")?;
-        ip(&format!("addr add {}/24 dev hub", Self::address(OWN)))?;
+        ip(&format!("addr add {}/24 dev hub", Self::address(RUNNER_HOST_BYTE)))?;
         ip("link set hub up")?;
         let network = Self { count };
         for node in 1..=count {
@@ -153,8 +153,8 @@ impl Network {
         ["nsenter".to_owned(), format!("--net=/run/netns/n{node}")].to_vec()
     }
 
-    fn nft(&self, node: usize, words: &str) -> io::Result<()> {
-        ip(&format!("netns exec n{node} nft {words}"))
+    fn nft(&self, node: usize, arguments: &str) -> io::Result<()> {
+        ip(&format!("netns exec n{node} nft {arguments}"))
     }
 
     fn rule(&self, to: usize, rule: &str) -> io::Result<()> {
@@ -174,9 +174,9 @@ impl Network {
     ///
     /// # Errors
     /// As above.
-    pub fn cut(&self, one: usize, other: usize) -> io::Result<()> {
-        self.drop_packets(one, other)?;
-        self.drop_packets(other, one)
+    pub fn cut(&self, first_node: usize, other: usize) -> io::Result<()> {
+        self.drop_packets(first_node, other)?;
+        self.drop_packets(other, first_node)
     }
 
     /// From now on no packet of this process reaches the node.
@@ -184,7 +184,7 @@ impl Network {
     /// # Errors
     /// As above.
     pub fn drop_packets_of_clients(&self, to: usize) -> io::Result<()> {
-        self.rule(to, &format!("ip saddr {} drop", Self::address(OWN)))
+        self.rule(to, &format!("ip saddr {} drop", Self::address(RUNNER_HOST_BYTE)))
     }
 
     /// Drops `percent` percent of the packets to the node.

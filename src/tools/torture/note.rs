@@ -35,9 +35,9 @@ pub(super) enum Note {
 pub(super) enum State {
     /// It runs.
     Up,
-    /// It is stopped in the middle of whatever it did.
+    /// It is suspended by SIGSTOP.
     Paused,
-    /// We ended it.
+    /// The run has stopped or killed it.
     Down,
 }
 
@@ -51,7 +51,7 @@ pub(super) struct Setup {
     pub(super) started_ms: i64,
     pub(super) workloads: Vec<String>,
     pub(super) topics: String,
-    /// Whether somebody else started the cluster, and injected its faults.
+    /// Whether the cluster is external (`--cluster`), so that the run injected no faults.
     pub(super) is_standing: bool,
     pub(super) is_routine: bool,
     /// The faults or chores from which the run drew.

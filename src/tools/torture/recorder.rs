@@ -39,7 +39,7 @@ impl Recorder {
     }
 
     /// Appends an entry.
-    pub(crate) fn note(&self, process: Process, kind: Kind, action: Action, error: Option<String>) {
+    pub(crate) fn record_entry(&self, process: Process, kind: Kind, action: Action, error: Option<String>) {
         let records: usize = match &action {
             Action::Steps(steps) | Action::Txn(steps) => steps.iter().map(records_of).sum(),
             // A record of a reading takes about 16 bytes of text.
@@ -56,13 +56,13 @@ impl Recorder {
 
     /// Notes the end of an operation. After an error, its outcome is unknown.
     pub(crate) fn end(&self, process: Process, action: Action, error: Option<String>) {
-        self.note(process, if error.is_none() { Kind::Ok } else { Kind::Info }, action, error);
+        self.record_entry(process, if error.is_none() { Kind::Ok } else { Kind::Info }, action, error);
     }
 
-    /// Notes both ends of an operation that has succeeded already.
-    pub(crate) fn done(&self, process: Process, action: Action) {
-        self.note(process, Kind::Invoke, action.clone(), None);
-        self.note(process, Kind::Ok, action, None);
+    /// Records both ends of an operation that has succeeded already.
+    pub(crate) fn record_completed(&self, process: Process, action: Action) {
+        self.record_entry(process, Kind::Invoke, action.clone(), None);
+        self.record_entry(process, Kind::Ok, action, None);
     }
 
     /// Notes a query and its response. It changes nothing, so an error is a definite failure.
@@ -72,25 +72,25 @@ impl Recorder {
         action: impl Fn(Option<T>) -> Action,
         querying: impl Future<Output = Result<T, Error>>,
     ) -> Result<T, Error> {
-        self.note(process, Kind::Invoke, action(None), None);
+        self.record_entry(process, Kind::Invoke, action(None), None);
         let result = querying.await;
         match &result {
-            Ok(response) => self.note(process, Kind::Ok, action(Some(response.clone())), None),
-            Err(error) => self.note(process, Kind::Fail, action(None), Some(error.to_string())),
+            Ok(response) => self.record_entry(process, Kind::Ok, action(Some(response.clone())), None),
+            Err(error) => self.record_entry(process, Kind::Fail, action(None), Some(error.to_string())),
         }
         result
     }
 
     /// Records a completed read of a register.
     pub(crate) fn read(&self, process: Process, register: Register, value: Option<u64>) {
-        self.note(process, Kind::Invoke, Action::Read(register.clone(), None), None);
-        self.note(process, Kind::Ok, Action::Read(register, value), None);
+        self.record_entry(process, Kind::Invoke, Action::Read(register.clone(), None), None);
+        self.record_entry(process, Kind::Ok, Action::Read(register, value), None);
     }
 
     /// Records the beginning or end of a fault, or a mark, which is an entry of the same form.
     pub(crate) fn fault(&self, name: &str, what: impl Into<String>, begins: bool) {
         let fault = Fault { name: name.to_owned(), what: what.into(), begins };
-        self.note(Process::Nemesis, Kind::Info, Action::Fault(fault), None);
+        self.record_entry(Process::Nemesis, Kind::Info, Action::Fault(fault), None);
     }
 
     /// Notes an event for the checker that reads the mark `name`.
@@ -119,9 +119,9 @@ impl Recorder {
         self.bytes.load(Ordering::Relaxed) > self.bytes_max
     }
 
-    /// Calls `look` with the entries so far.
-    pub(crate) fn look<T>(&self, look: impl FnOnce(&[Op]) -> T) -> T {
-        look(&self.ops.lock())
+    /// Calls `inspect` with the entries so far.
+    pub(crate) fn with_ops<T>(&self, inspect: impl FnOnce(&[Op]) -> T) -> T {
+        inspect(&self.ops.lock())
     }
 
     /// Removes and returns all entries.

@@ -32,12 +32,12 @@ const BUFFER_BYTES: usize = 16 * 1024;
 const BUFFERS_MAX: usize = 64;
 
 /// The delay that simulates the retransmission of a lost packet.
-const RESEND: Duration = Duration::from_millis(200);
+const RETRANSMISSION_DELAY: Duration = Duration::from_millis(200);
 
 /// How often a relay checks whether its node is back.
-const LOOK_EVERY: Duration = Duration::from_millis(20);
+const POLL_EVERY: Duration = Duration::from_millis(20);
 
-/// How many blocks of addresses are tried: other runs may have some.
+/// How many address blocks are tried, because other runs may use some.
 const BLOCKS_TRIED: u8 = 20;
 
 /// The number that stands for all clients in a link. Nodes are numbered from 1.
@@ -61,11 +61,11 @@ struct Links {
 impl Links {
     /// Bytes a second that a connection carries now, if that is limited.
     fn rate(&self, from: usize, to: usize) -> Option<u32> {
-        let of_peers = self
+        let peer_limit = self
             .slow_peers
             .get(&to)
             .filter(|(_, until)| from != CLIENTS && Instant::now() < *until);
-        self.slow.get(&to).or(of_peers.map(|(rate, _)| rate)).copied()
+        self.slow.get(&to).or(peer_limit.map(|(rate, _)| rate)).copied()
     }
 }
 
@@ -111,7 +111,7 @@ impl Relays {
     }
 
     /// The host that a node listens on.
-    pub(super) fn home(&self, node: usize) -> String {
+    pub(super) fn listen_host(&self, node: usize) -> String {
         format!("127.77.{}.{node}", self.block)
     }
 
@@ -136,8 +136,8 @@ impl Relays {
             }
         }
         for (node, port, number, listener) in listeners {
-            let home = self.home(node);
-            let relay = Relay { to: node, port, number, home, block: self.block };
+            let listen_host = self.listen_host(node);
+            let relay = Relay { to: node, port, number, listen_host, block: self.block };
             let links = self.links.subscribe();
             // The task ends when the sender of `links` is dropped.
             drop(spawn::spawn("torture relay", relay.serve(listener, links)));
@@ -168,14 +168,14 @@ impl Relays {
         });
     }
 
-    /// Each connection to the node carries no more than so many kB a second.
+    /// Each connection to the node carries at most `kbytes_per_second`.
     pub(super) fn slow_down(&self, to: usize, kbytes_per_second: u32) {
         self.change(|links| {
             links.slow.insert(to, kbytes_per_second.saturating_mul(1000));
         });
     }
 
-    /// Until then, each connection from another node carries no more than so many bytes a second.
+    /// Before `until`, each connection from another node carries at most `bytes_per_second`.
     pub(super) fn slow_peers(&self, to: usize, bytes_per_second: u32, until: Instant) {
         self.change(|links| {
             links.slow_peers.insert(to, (bytes_per_second, until));
@@ -187,7 +187,7 @@ impl Relays {
         self.change(|links| links.latency = round_trip / 2);
     }
 
-    /// Everything passes again.
+    /// Removes all network faults.
     pub(super) fn heal(&self) {
         self.change(|links| *links = Links::default());
     }
@@ -199,7 +199,7 @@ struct Relay {
     to: usize,
     port: Port,
     number: u16,
-    home: String,
+    listen_host: String,
     block: u8,
 }
 
@@ -210,7 +210,7 @@ impl Relay {
         loop {
             let Some(open) = &listener else {
                 // As long as the node is down, nobody can connect here either.
-                tokio::time::sleep(LOOK_EVERY).await;
+                tokio::time::sleep(POLL_EVERY).await;
                 if links.has_changed().is_err() {
                     return;
                 }
@@ -225,10 +225,10 @@ impl Relay {
                     listener = None;
                     continue;
                 }
-                () = is_over(&mut links) => return,
+                () = wait_until_dropped(&mut links) => return,
             };
             let Ok((socket, _)) = accepted else {
-                tokio::time::sleep(LOOK_EVERY).await;
+                tokio::time::sleep(POLL_EVERY).await;
                 continue;
             };
             let relay = self.clone();
@@ -250,7 +250,7 @@ impl Relay {
     }
 
     async fn connect(&self) -> io::Result<TcpStream> {
-        TcpStream::connect((self.home.as_str(), self.number)).await
+        TcpStream::connect((self.listen_host.as_str(), self.number)).await
     }
 
     /// Identifies the caller, connects to the node, and copies bytes in both directions.
@@ -258,11 +258,11 @@ impl Relay {
         caller.set_nodelay(true)?;
         let (from, first) = match self.port {
             Port::Clients => (CLIENTS, Vec::new()),
-            Port::Rpc if begins(&caller, is_relayed).await? => {
+            Port::Rpc if first_byte_matches(&caller, is_relayed).await? => {
                 let (ticket, rpc) = read_preface(&mut caller).await?;
                 (self.caller(&rpc), preface(&ticket, &rpc))
             }
-            Port::Rpc if begins(&caller, is_tls).await? => {
+            Port::Rpc if first_byte_matches(&caller, is_tls).await? => {
                 let (rpc, first) = read_client_hello(&mut caller).await?;
                 (self.caller(&rpc), first)
             }
@@ -271,7 +271,7 @@ impl Relay {
                 (self.caller(&hello.rpc), hello_bytes(class, &hello))
             }
         };
-        if !passes(&mut links.clone(), from, self.to).await {
+        if !wait_until_link_open(&mut links.clone(), from, self.to).await {
             return Ok(());
         }
         let mut node = self.connect().await?;
@@ -279,9 +279,9 @@ impl Relay {
         node.write_all(&first).await?;
         let (caller_reads, caller_writes) = caller.into_split();
         let (node_reads, node_writes) = node.into_split();
-        let there = forward(caller_reads, node_writes, (from, self.to), links.clone());
-        let back = forward(node_reads, caller_writes, (self.to, from), links);
-        tokio::try_join!(there, back).map(drop)
+        let to_node = forward(caller_reads, node_writes, (from, self.to), links.clone());
+        let to_caller = forward(node_reads, caller_writes, (self.to, from), links);
+        tokio::try_join!(to_node, to_caller).map(drop)
     }
 
     /// The number of the node that advertises `rpc`. Other callers, such as commands, count as
@@ -293,7 +293,7 @@ impl Relay {
     }
 }
 
-async fn begins(caller: &TcpStream, is_wanted: fn(u8) -> bool) -> io::Result<bool> {
+async fn first_byte_matches(caller: &TcpStream, is_wanted: fn(u8) -> bool) -> io::Result<bool> {
     let mut first = [0];
     Ok(caller.peek(&mut first).await? > 0 && is_wanted(first[0]))
 }
@@ -318,16 +318,16 @@ async fn read_client_hello(caller: &mut TcpStream) -> io::Result<(String, Vec<u8
 }
 
 /// Waits until the relays are gone.
-async fn is_over(links: &mut watch::Receiver<Links>) {
+async fn wait_until_dropped(links: &mut watch::Receiver<Links>) {
     while links.changed().await.is_ok() {}
 }
 
 /// Waits until the link lets something through. False when the relays are gone.
-async fn passes(links: &mut watch::Receiver<Links>, from: usize, to: usize) -> bool {
+async fn wait_until_link_open(links: &mut watch::Receiver<Links>, from: usize, to: usize) -> bool {
     links.wait_for(|links| !links.cut.contains(&(from, to))).await.is_ok()
 }
 
-/// Carries bytes one way until there are no more.
+/// Copies bytes in one direction until the stream ends.
 async fn forward(
     mut source: OwnedReadHalf,
     target: OwnedWriteHalf,
@@ -341,7 +341,7 @@ async fn forward(
         loop {
             let count = tokio::select! {
                 count = source.read(&mut buffer) => count,
-                () = is_over(&mut end) => return Ok(()),
+                () = wait_until_dropped(&mut end) => return Ok(()),
             };
             let is_last = !matches!(count, Ok(1..));
             let bytes = count.map(|count| buffer[..count].to_vec());
@@ -366,7 +366,7 @@ async fn deliver(
             tokio::time::sleep_until(read_at + latency).await;
         }
         // A cut link delays a close or an error as it delays data.
-        if !passes(&mut links, from, to).await {
+        if !wait_until_link_open(&mut links, from, to).await {
             return Ok(());
         }
         let bytes = bytes?;
@@ -382,7 +382,7 @@ async fn deliver(
             tokio::time::sleep(Duration::from_secs_f64(seconds)).await;
         }
         if lossy.is_some_and(|percent| rng::positive_i32() % 100 < i32::from(percent)) {
-            tokio::time::sleep(RESEND).await;
+            tokio::time::sleep(RETRANSMISSION_DELAY).await;
         }
         target.write_all(&bytes).await?;
     }
@@ -399,7 +399,7 @@ mod tests {
     /// A client of node 1, which answers with what it hears.
     async fn client(relays: &Relays) -> TcpStream {
         let [port, ..] = relays.ports();
-        let listener = TcpListener::bind((relays.home(1), port)).await.expect("bound");
+        let listener = TcpListener::bind((relays.listen_host(1), port)).await.expect("bound");
         drop(spawn::spawn("echo", async move {
             while let Ok((socket, _)) = listener.accept().await {
                 let (mut reads, mut writes) = socket.into_split();

@@ -1,6 +1,6 @@
 //! The text summary that a run prints at its end.
 //!
-//! The report never says "good" of what was not checked.
+//! The summary never reports an unchecked property as passed.
 
 use super::check::CheckResults;
 use std::fmt::Write as _;

@@ -1,11 +1,11 @@
 //! The names of what a run leaves in its folder of results.
 
 /// The file that says how to repeat a run, and its first line, which tells a folder of results from others.
-pub(crate) const MARK: &str = "run.txt";
-pub(crate) const MARK_LINE: &str = "results of purlin torture; the next run here removes them";
+pub(crate) const RUN_FILE: &str = "run.txt";
+pub(crate) const RUN_FILE_FIRST_LINE: &str = "results of purlin torture; the next run here removes them";
 
 /// The files that a run writes, apart from the nodes' data and logs.
-pub(crate) const RESULTS: [&str; 5] = [MARK, HISTORY, EDN, PAGE, HEALTH_FILE];
+pub(crate) const RESULTS: [&str; 5] = [RUN_FILE, HISTORY, EDN, PAGE, HEALTH_FILE];
 pub(crate) const HEALTH_FILE: &str = "health.json";
 pub(crate) const HISTORY: &str = "history.jsonl";
 pub(crate) const EDN: &str = "history.edn";

@@ -34,7 +34,7 @@ pub struct Request {
     pub is_bulk: bool,
 }
 
-/// What becomes of a request.
+/// How the server treats a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Action {
     Serve,
@@ -184,7 +184,7 @@ impl Shared {
         }
     }
 
-    /// Asks the rule, and waits for as long as it says.
+    /// Gets the request's action from the rule, and performs any delay or hang.
     fn decide(&self, request: &Request) -> Action {
         let mut state = self.state.lock();
         *state.counts.requests.entry(request.method).or_default() += 1;
@@ -206,12 +206,12 @@ impl Shared {
     fn serve(&self, mut stream: &TcpStream) -> io::Result<()> {
         stream.set_nodelay(true)?;
         let mut reader = BufReader::new(stream);
-        while let Some(call) = Call::read(&mut reader) {
-            let action = self.decide(&call.request);
+        while let Some(http_request) = HttpRequest::read(&mut reader) {
+            let action = self.decide(&http_request.request);
             let Response { status, headers, body } = match action {
                 Action::Status(status) => Response::error(status),
                 Action::DemandChecksum => Response::xml(400, "Error", NO_CHECKSUM),
-                _ => self.state.lock().apply(&call),
+                _ => self.state.lock().apply(&http_request),
             };
             if action == Action::LoseResponse {
                 break;
@@ -219,7 +219,7 @@ impl Shared {
             let length = body.len();
             let head = format!("HTTP/1.1 {status} S3\r\ncontent-length: {length}\r\n{headers}\r\n");
             stream.write_all(head.as_bytes())?;
-            match (call.request.method, action) {
+            match (http_request.request.method, action) {
                 ("HEAD", _) => {}
                 ("GET", Action::Truncate) => return stream.write_all(&body[..length / 2]),
                 ("GET", Action::FlipBit) if length > 0 => {
@@ -236,14 +236,14 @@ impl Shared {
 }
 
 /// A whole request.
-struct Call {
+struct HttpRequest {
     request: Request,
     query: BTreeMap<String, String>,
     headers: BTreeMap<String, String>,
     body: Bytes,
 }
 
-impl Call {
+impl HttpRequest {
     /// `None` at the end of the stream, or for a request that this server does not know.
     fn read(reader: &mut impl BufRead) -> Option<Self> {
         let mut lines = reader.take(HEAD_BYTES_MAX).lines();
@@ -316,36 +316,36 @@ fn etag_header(object: &[u8]) -> String {
 }
 
 impl State {
-    fn apply(&mut self, call: &Call) -> Response {
-        let key = &call.request.key;
-        match call.request.method {
-            "PUT" if call.headers.keys().any(|name| name.starts_with("if-")) => {
+    fn apply(&mut self, http_request: &HttpRequest) -> Response {
+        let key = &http_request.request.key;
+        match http_request.request.method {
+            "PUT" if http_request.headers.keys().any(|name| name.starts_with("if-")) => {
                 Response::error(501)
             }
             "PUT" => {
-                self.counts.uploaded_bytes += call.body.len() as u64;
-                self.objects.insert(key.clone(), call.body.clone());
-                Response { status: 200, headers: etag_header(&call.body), body: Bytes::new() }
+                self.counts.uploaded_bytes += http_request.body.len() as u64;
+                self.objects.insert(key.clone(), http_request.body.clone());
+                Response { status: 200, headers: etag_header(&http_request.body), body: Bytes::new() }
             }
             "DELETE" => {
                 let mut content = String::new();
-                for key in listed_keys(&call.body).skip(1).chain([key.clone()]) {
+                for key in listed_keys(&http_request.body).skip(1).chain([key.clone()]) {
                     self.objects.remove(&key);
                     content += &format!("<Deleted><Key>{key}</Key></Deleted>");
                 }
                 Response::xml(200, "DeleteResult", &content)
             }
-            "LIST" => self.list(key, &call.query),
-            _ => self.get(call),
+            "LIST" => self.list(key, &http_request.query),
+            _ => self.get(http_request),
         }
     }
 
-    fn get(&mut self, call: &Call) -> Response {
-        let Some(object) = self.objects.get(&call.request.key) else { return Response::error(404) };
-        let mut found =
+    fn get(&mut self, http_request: &HttpRequest) -> Response {
+        let Some(object) = self.objects.get(&http_request.request.key) else { return Response::error(404) };
+        let mut response =
             Response { status: 200, headers: etag_header(object), body: object.clone() };
-        found.headers += "last-modified: Thu, 01 Jan 1970 00:00:00 GMT\r\n";
-        let range = call.headers.get("range");
+        response.headers += "last-modified: Thu, 01 Jan 1970 00:00:00 GMT\r\n";
+        let range = http_request.headers.get("range");
         if let Some((first, last)) =
             range.and_then(|range| range.strip_prefix("bytes=")?.split_once('-'))
         {
@@ -354,14 +354,14 @@ impl State {
             let Some(start) = first.parse().ok().filter(|start: &usize| *start < end) else {
                 return Response::error(416);
             };
-            found.status = 206;
-            found.headers += &format!("content-range: bytes {start}-{}/{size}\r\n", end - 1);
-            found.body = object.slice(start..end);
+            response.status = 206;
+            response.headers += &format!("content-range: bytes {start}-{}/{size}\r\n", end - 1);
+            response.body = object.slice(start..end);
         }
-        if call.request.method == "GET" {
-            self.counts.downloaded_bytes += found.body.len() as u64;
+        if http_request.request.method == "GET" {
+            self.counts.downloaded_bytes += response.body.len() as u64;
         }
-        found
+        response
     }
 
     fn list(&self, prefix: &str, query: &BTreeMap<String, String>) -> Response {
@@ -369,11 +369,11 @@ impl State {
         // A name with a size is an object, and one without is a common prefix.
         let entries = self.objects.iter().filter_map(|(key, object)| {
             let rest = key.strip_prefix(prefix)?;
-            let cut = query
+            let prefix_end = query
                 .get("delimiter")
                 .and_then(|delimiter| Some(rest.find(delimiter)? + delimiter.len()));
             let whole = (key.as_str(), Some(object.len()));
-            Some(cut.map_or(whole, |cut| (&key[..prefix.len() + cut], None)))
+            Some(prefix_end.map_or(whole, |prefix_end| (&key[..prefix.len() + prefix_end], None)))
         });
         let entries: BTreeSet<_> = entries
             .filter(|(name, _)| after.is_none_or(|after| *name > after.as_str()))

@@ -2,7 +2,7 @@
 //! agrees with what the clients saw.
 
 use super::results::{Anomaly, CheckResults};
-use super::starvation::{Overdue, Starvation};
+use super::starvation::{OverdueWait, Starvation};
 use crate::history::{Action, Key, Kind, Op, Step};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -31,7 +31,7 @@ pub(crate) struct HealthSample {
     pub(crate) healthy: bool,
     /// Keys that were reported to reject `acks=all` writes.
     pub(crate) unwritable: Vec<u32>,
-    /// How long before the entry the command started.
+    /// How long the command had run when the entry was recorded.
     pub(crate) took_ms: u64,
 }
 
@@ -95,22 +95,22 @@ fn check_gap(
         return;
     }
     let what = format!("key {key} accepted no writes for {} ms during {fault}", gap.as_millis());
-    if starvation.explains(&Overdue::between(from, to, STALL_MAX), &what, results) {
+    if starvation.explains(&OverdueWait::between(from, to, STALL_MAX), &what, results) {
         return;
     }
-    results.found(Anomaly::Unavailable, &[from.index, to.index], || what);
+    results.add_finding(Anomaly::Unavailable, &[from.index, to.index], || what);
     let missed = samples.iter().find(|(op, sample)| {
         let requested_at = time(op).saturating_sub(Duration::from_millis(sample.took_ms));
         sample.healthy && requested_at >= time(from) + REACTION && time(op) + CLIENT_LAG <= time(to)
     });
     if let Some((op, _)) = missed {
-        results.found(Anomaly::Unavailable, &[from.index, op.index, to.index], || {
+        results.add_finding(Anomaly::Unavailable, &[from.index, op.index, to.index], || {
             format!("cluster health reported healthy while key {key} accepted no writes")
         });
     }
 }
 
-/// Finds a run of reports that call a key unwritable while it keeps acknowledging writes.
+/// Finds consecutive reports that call a key unwritable while it keeps acknowledging writes.
 fn check_false_alarms(
     key: Key,
     acks: &[&Op],
@@ -126,9 +126,9 @@ fn check_false_alarms(
         if let Some(ack) = acks.iter().find(|ack| span.contains(&time(ack))) {
             let what =
                 format!("cluster health reported key {key} unwritable while it accepted writes");
-            let wait = Overdue::between(from, to, CLIENT_LAG + REPORT_LAG);
+            let wait = OverdueWait::between(from, to, CLIENT_LAG + REPORT_LAG);
             if !starvation.explains(&wait, &what, results) {
-                results.found(Anomaly::Unavailable, &[from.index, ack.index, to.index], || what);
+                results.add_finding(Anomaly::Unavailable, &[from.index, ack.index, to.index], || what);
             }
         }
     }

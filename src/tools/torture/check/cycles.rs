@@ -13,7 +13,7 @@ struct Node {
     is_atomic: bool,
 }
 
-/// The operations, and which one each entry belongs to.
+/// The operations of a history. `of` maps each entry's index to its operation.
 struct Nodes {
     all: Vec<Node>,
     of: BTreeMap<u64, usize>,
@@ -56,13 +56,13 @@ pub(super) fn check(ops: &[Op], records: &Records, results: &mut CheckResults) {
         short_cycles(&graph, nodes.all.len())
     };
     let mut report = |anomaly, cycles: Vec<Vec<usize>>| {
-        for circle in cycles {
-            let entries: Vec<u64> = circle
+        for cycle in cycles {
+            let entries: Vec<u64> = cycle
                 .iter()
                 .filter_map(|node| nodes.all.get(*node))
                 .map(|node| ops[node.invoked].index)
                 .collect();
-            results.found(anomaly, &entries, || {
+            results.add_finding(anomaly, &entries, || {
                 format!(
                     "{} operations each come before the next, and the last before the first",
                     entries.len()
@@ -76,7 +76,7 @@ pub(super) fn check(ops: &[Op], records: &Records, results: &mut CheckResults) {
         report(Anomaly::G0, find(&[&writes]));
         report(Anomaly::G1cWithWrites, find(&[&writes, &reads]));
     }
-    report(Anomaly::G1cRealtime, against_time(ops, &nodes, &reads));
+    report(Anomaly::G1cRealtime, real_time_cycles(ops, &nodes, &reads));
     check_log_against_time(records, results);
 }
 
@@ -86,8 +86,8 @@ fn check_log_against_time(records: &Records, results: &mut CheckResults) {
         // Among the lower offsets, the record that was sent last.
         let mut latest: Option<(u64, i64, u64)> = None;
         let at: Vec<_> = versions.at.keys().collect();
-        for same in at.chunk_by(|one, other| one.0 == other.0) {
-            for (offset, value) in same {
+        for same_offset in at.chunk_by(|left, other| left.0 == other.0) {
+            for (offset, value) in same_offset {
                 let sent = records.sent.get(&(*key, *value));
                 let acknowledged = sent.filter(|sent| sent.outcome == Kind::Ok);
                 let read = records.readers.get(&(*key, *value)).copied();
@@ -95,7 +95,7 @@ fn check_log_against_time(records: &Records, results: &mut CheckResults) {
                 if let (Some(known), Some((invoked, before, other))) = (known, latest)
                     && invoked > known
                 {
-                    results.found(Anomaly::G1cRealtime, &[known, invoked], || {
+                    results.add_finding(Anomaly::G1cRealtime, &[known, invoked], || {
                         format!(
                             "value {value} of key {key} was stored at offset {offset} before value \
                              {other} was sent, which is at offset {before}"
@@ -103,7 +103,7 @@ fn check_log_against_time(records: &Records, results: &mut CheckResults) {
                     });
                 }
             }
-            for (offset, value) in same {
+            for (offset, value) in same_offset {
                 let sent = records.sent.get(&(*key, *value));
                 latest = latest.max(sent.map(|sent| (sent.invoked, *offset, *value)));
             }
@@ -132,7 +132,7 @@ fn writes_of_transactions(records: &Records, nodes: &Nodes) -> Vec<(usize, usize
 /// The edges from each record's writer to its readers. An indeterminate write counts too, because
 /// the read proves that it took effect.
 fn reads(records: &Records, nodes: &Nodes) -> Vec<(usize, usize)> {
-    let edge = |seen: &super::records::Seen| {
+    let edge = |seen: &super::records::ReadRecord| {
         let sent = records.sent.get(&(seen.key, seen.value))?;
         Some((*nodes.of.get(&sent.invoked)?, *nodes.of.get(&seen.op)?))
     };
@@ -143,7 +143,7 @@ fn reads(records: &Records, nodes: &Nodes) -> Vec<(usize, usize)> {
 ///
 /// Time is a chain of moments, one for each end: an operation leads to the moment of its end, and the
 /// last moment before its beginning leads to it.
-fn against_time(ops: &[Op], nodes: &Nodes, reads: &[(usize, usize)]) -> Vec<Vec<usize>> {
+fn real_time_cycles(ops: &[Op], nodes: &Nodes, reads: &[(usize, usize)]) -> Vec<Vec<usize>> {
     let count = nodes.all.len();
     let ends = nodes.all.iter().filter(|node| node.ended.is_some()).count();
     let mut graph = Graph::new(count + ends);

@@ -12,7 +12,7 @@ pub(crate) const REACHED: &str = "reached";
 /// The rare state that every run with a bucket reaches.
 pub(crate) const TIERED: &str = "tiered topic created";
 
-/// A partition of one incarnation of a topic.
+/// A partition of one incarnation of a topic. Stored events have it in a field called `place`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct PartitionIncarnation {
     pub(crate) topic: String,
@@ -125,7 +125,8 @@ pub(crate) enum Event {
     Read(Reading),
     ReadUncommitted(Reading),
     Tier(TierOffsets),
-    /// A look-up by time, with the offsets and timestamps of records to check it by.
+    /// A look-up by timestamp that returned the offset `found`. It is checked against `records`,
+    /// which are offsets with their timestamps.
     Sought {
         place: PartitionIncarnation,
         timestamp: i64,

@@ -42,16 +42,16 @@ pub(super) fn short_cycles(graph: &Graph, count: usize) -> Vec<Vec<usize>> {
 
 /// A short cycle within a component, through an edge between two operations.
 fn cycle_of(graph: &Graph, component: &[usize], count: usize) -> Vec<usize> {
-    let inside: BTreeSet<usize> = component.iter().copied().collect_tree();
+    let members: BTreeSet<usize> = component.iter().copied().collect_tree();
     let mut operations = component.iter().copied().filter(|node| *node < count);
     let edge = operations.find_map(|from| {
         let mut next = graph.0.neighbors(from.into()).map(NodeIndex::index);
-        next.find(|to| *to < count && inside.contains(to)).map(|to| (from, to))
+        next.find(|to| *to < count && members.contains(to)).map(|to| (from, to))
     });
     let Some((last, first)) = edge else { return component.to_vec() };
-    let within = NodeFiltered::from_fn(&graph.0, |node| inside.contains(&node.index()));
-    let back = astar(&within, first.into(), |node| node.index() == last, |_| 1, |_| 0);
-    back.map_or_else(|| component.to_vec(), |(_, path)| path.iter().map(|at| at.index()).collect())
+    let within = NodeFiltered::from_fn(&graph.0, |node| members.contains(&node.index()));
+    let return_path = astar(&within, first.into(), |node| node.index() == last, |_| 1, |_| 0);
+    return_path.map_or_else(|| component.to_vec(), |(_, path)| path.iter().map(|at| at.index()).collect())
 }
 
 /// The strongly connected components with more than one node.

@@ -29,7 +29,7 @@ pub(crate) struct Row {
     pub(crate) value: u64,
 }
 
-/// What a client has learnt.
+/// An observation of an HTTP client.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Event {
@@ -43,7 +43,7 @@ pub(crate) enum Event {
     Committed(Offsets),
 }
 
-/// Each fact has the index of the entry that first showed it.
+/// Collects what the HTTP clients saw, with the index of the entry that first showed each record.
 #[derive(Default)]
 struct HttpChecker {
     values: BTreeMap<(i32, i64), (u64, u64)>,
@@ -67,7 +67,7 @@ impl HttpChecker {
                 results.totals.read += rows.len() as u64;
                 for row in &rows {
                     self.compare(entry, row, results);
-                    self.follow(entry, reader, row, results);
+                    self.advance_cursor(entry, reader, row, results);
                 }
             }
             Event::Delivered(rows) => {
@@ -90,27 +90,27 @@ impl HttpChecker {
             self.covered.extend([Anomaly::InconsistentOffsets, Anomaly::Duplicate]);
         }
         if other != value {
-            results.found(Anomaly::InconsistentOffsets, &[first, entry], || {
+            results.add_finding(Anomaly::InconsistentOffsets, &[first, entry], || {
                 format!("{} had the values {other} and {value}", name(partition, offset))
             });
         }
         let (position, first) =
             *self.positions.entry(value).or_insert(((partition, offset), entry));
         if position != (partition, offset) {
-            results.found(Anomaly::Duplicate, &[first, entry], || {
+            results.add_finding(Anomaly::Duplicate, &[first, entry], || {
                 let other = name(position.0, position.1);
                 format!("value {value} is at {other}, and at {}", name(partition, offset))
             });
         }
     }
 
-    fn follow(&mut self, entry: u64, reader: u32, row: &Row, results: &mut CheckResults) {
+    fn advance_cursor(&mut self, entry: u64, reader: u32, row: &Row, results: &mut CheckResults) {
         self.covered.extend([Anomaly::PollSkip, Anomaly::NonmonotonicPoll]);
         let next = self.cursors.insert((reader, row.partition), row.offset + 1).unwrap_or(0);
         if row.offset != next {
             let anomaly =
                 if row.offset > next { Anomaly::PollSkip } else { Anomaly::NonmonotonicPoll };
-            results.found(anomaly, &[entry], || {
+            results.add_finding(anomaly, &[entry], || {
                 let position = name(row.partition, row.offset);
                 format!("reader {reader} got {position}, where its next offset was {next}")
             });
@@ -123,7 +123,7 @@ impl HttpChecker {
             let next = self.undelivered.entry(partition).or_default();
             if committed > *next {
                 let missed = name(partition, std::mem::replace(next, committed));
-                results.found(Anomaly::Unhandled, &[entry], || {
+                results.add_finding(Anomaly::Unhandled, &[entry], || {
                     format!("the v2 consumer committed {committed}, but never got {missed}")
                 });
             }
@@ -157,7 +157,7 @@ mod tests {
         offsets.iter().map(row).collect()
     }
 
-    fn found(events: impl IntoIterator<Item = Event>) -> Vec<Anomaly> {
+    fn add_finding(events: impl IntoIterator<Item = Event>) -> Vec<Anomaly> {
         let mut checker = HttpChecker::default();
         let mut results = CheckResults::default();
         events.into_iter().for_each(|event| checker.observe(0, event, &mut results));

@@ -11,14 +11,14 @@ pub(super) fn check(records: &Records, was_all_read: bool, results: &mut CheckRe
     let visible = visible_transactions(records);
     for ((key, value), reader) in &records.readers {
         if !records.sent.contains_key(&(*key, *value)) {
-            results.found(Anomaly::PhantomRead, &[*reader], || {
+            results.add_finding(Anomaly::PhantomRead, &[*reader], || {
                 format!("value {value} of key {key} was read, but never sent")
             });
         }
     }
-    // Only the first few findings are shown, and a torn transaction says the most.
-    let sends = records.sent.iter().map(|(of, sent)| {
-        (of, sent, !records.readers.contains_key(of) && visible.contains(&sent.invoked))
+    // Only the first few findings are shown, and a torn transaction is the most informative.
+    let sends = records.sent.iter().map(|(record, sent)| {
+        (record, sent, !records.readers.contains_key(record) && visible.contains(&sent.invoked))
     });
     let torn_first = sends.clone().filter(|send| send.2).chain(sends.filter(|send| !send.2));
     for ((key, value), sent, is_torn) in torn_first {
@@ -26,24 +26,24 @@ pub(super) fn check(records: &Records, was_all_read: bool, results: &mut CheckRe
         let torn = if is_torn { "torn transaction: " } else { "" };
         match (sent.outcome, reader) {
             (Kind::Fail, Some(reader)) => {
-                results.found(Anomaly::AbortedRead, &[sent.ended, *reader], || {
+                results.add_finding(Anomaly::AbortedRead, &[sent.ended, *reader], || {
                     format!("value {value} of key {key} was read, though sending it had failed")
                 });
             }
             (Kind::Ok, None) => {
                 let rank = sent.offset.map(|offset| records.versions[key].rank(offset));
-                let passed = rank.zip(bounds.get(key)).filter(|(rank, (bound, _))| rank <= bound);
+                let read_beyond = rank.zip(bounds.get(key)).filter(|(rank, (bound, _))| rank <= bound);
                 let at =
                     sent.offset.map_or_else(String::new, |offset| format!(" at offset {offset}"));
-                if let Some((_, (_, reader))) = passed {
-                    results.found(Anomaly::LostWrite, &[sent.ended, *reader], || {
+                if let Some((_, (_, reader))) = read_beyond {
+                    results.add_finding(Anomaly::LostWrite, &[sent.ended, *reader], || {
                         format!(
                             "{torn}value {value} of key {key} was acknowledged{at} and never read, though \
                              later ones were"
                         )
                     });
                 } else if was_all_read {
-                    results.found(Anomaly::Unseen, &[sent.ended], || {
+                    results.add_finding(Anomaly::Unseen, &[sent.ended], || {
                         format!(
                             "{torn}value {value} of key {key} was acknowledged{at}, but never read"
                         )
@@ -52,7 +52,7 @@ pub(super) fn check(records: &Records, was_all_read: bool, results: &mut CheckRe
             }
             // Another record of this indeterminate transaction was read, so it has committed.
             (Kind::Info, None) if was_all_read && is_torn => {
-                results.found(Anomaly::LostWrite, &[sent.invoked], || {
+                results.add_finding(Anomaly::LostWrite, &[sent.invoked], || {
                     format!(
                         "{torn}value {value} of key {key} is not there, and others of its transaction are"
                     )
@@ -64,21 +64,21 @@ pub(super) fn check(records: &Records, was_all_read: bool, results: &mut CheckRe
 }
 
 /// Checks that the final read, which the entry `last` began, has every value that was ever read.
-pub(super) fn check_gone(records: &Records, last: &Op, results: &mut CheckResults) {
+pub(super) fn check_final_read(records: &Records, last: &Op, results: &mut CheckResults) {
     let Action::Assign(assign) = &last.action else { return };
     let seen = records.seen.iter().filter(|seen| seen.process == last.process);
-    let there: BTreeSet<(Key, Value)> = seen.map(|seen| (seen.key, seen.value)).collect_tree();
+    let finally_read: BTreeSet<(Key, Value)> = seen.map(|seen| (seen.key, seen.value)).collect_tree();
     for ((key, value), reader) in &records.readers {
-        if assign.keys.contains(key) && !there.contains(&(*key, *value)) {
-            results.found(Anomaly::LostWrite, &[*reader, last.index], || {
+        if assign.keys.contains(key) && !finally_read.contains(&(*key, *value)) {
+            results.add_finding(Anomaly::LostWrite, &[*reader, last.index], || {
                 format!("value {value} of key {key} was read, and is gone in the end")
             });
         }
     }
 }
 
-/// For each key the highest rank of which something was read, and who read it. A value counts with the
-/// first of its offsets.
+/// Returns the highest rank that was read of each key, and the entry that read it. A value with
+/// several offsets counts at the first.
 fn read_bounds(records: &Records) -> BTreeMap<Key, (usize, u64)> {
     let mut bounds: BTreeMap<Key, (usize, u64)> = BTreeMap::new();
     for ((key, value), reader) in &records.readers {
@@ -93,10 +93,11 @@ fn read_bounds(records: &Records) -> BTreeMap<Key, (usize, u64)> {
     bounds
 }
 
-/// Transactions of which something was read, by their first entry: they took effect.
+/// Returns the first entry of each transaction that took effect, because one of its records was
+/// read.
 fn visible_transactions(records: &Records) -> BTreeSet<u64> {
     let sent = records.sent.iter();
-    sent.filter(|(of, sent)| sent.is_atomic && records.readers.contains_key(of))
+    sent.filter(|(record, sent)| sent.is_atomic && records.readers.contains_key(record))
         .map(|(_, sent)| sent.invoked)
         .collect_tree()
 }

@@ -6,12 +6,12 @@
 //!
 //! Invariants:
 //! - A finding names the entries of the history that contradict one another.
-//! - What a history does not say is not held against the cluster: an operation that may or may not have
-//!   taken effect fits with both.
+//! - An operation with an unknown outcome causes no finding, whether or not it has
+//!   taken effect.
 //! - A deadline that was missed on a starved machine is a caveat. Nothing excuses any other
 //!   finding.
 //!
-//! The checks never know how the history came about.
+//! The checks do not depend on how the history was produced.
 
 mod availability;
 mod cycles;
@@ -41,7 +41,7 @@ pub use results::{Anomaly, Bounds, CheckResults, Finding, Totals};
 pub(super) use service::{
     ALL, AUDIT_ALARM, BAD_BACKUP, BAD_MIRROR, CAVEAT, CORRUPT_READ, DOWN, EXPIRED, NOT_READY,
     NOT_STOPPED, NOTE, RESET, RUN, STRANDED, UNFENCED, UNHEALTHY, UNREAD, UNREADABLE, UNSYNCED,
-    WATCHED, injection, is_done,
+    WATCHED, injection, is_cluster_action,
 };
 pub(super) use starvation::{CPU_WAIT, CpuWait, Starvation};
 pub use state::rare_states;
@@ -49,10 +49,10 @@ pub use state::rare_states;
 use super::history::Op;
 use records::Records;
 
-/// Entries of a finding that are shown.
+/// How many of a finding's entries are shown.
 const ENTRIES_SHOWN: usize = 4;
 
-/// Checks a history. Entries have to stand in their order.
+/// Checks a history. Its entries must be in index order.
 #[must_use]
 pub fn check(ops: &[Op], bounds: Bounds) -> CheckResults {
     let records = Records::of(ops);
@@ -67,7 +67,7 @@ pub fn check(ops: &[Op], bounds: Bounds) -> CheckResults {
     log::check(&records, &mut results);
     lost::check(&records, was_all_read, &mut results);
     if was_all_read && let Some(last) = service::last_reader(ops) {
-        lost::check_gone(&records, last, &mut results);
+        lost::check_final_read(&records, last, &mut results);
     }
     order::check(ops, &records, &mut results);
     cycles::check(ops, &records, &mut results);

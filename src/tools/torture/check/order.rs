@@ -1,26 +1,26 @@
 //! Checks that records are read and stored in order, within an operation and between operations.
 
-use super::records::{Records, Versions};
+use super::records::{Records, KeyLog};
 use super::results::{Anomaly, CheckResults};
 use crate::history::{Action, Key, Kind, LogOffset, Op, Process, Step, Value};
 use purlin_base::ordered::CollectTree as _;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The rank that a reader should see next, and the entry that says so.
-type Next = (usize, u64);
+type ExpectedRank = (usize, u64);
 
 pub(super) fn check(ops: &[Op], records: &Records, results: &mut CheckResults) {
-    let mut next: BTreeMap<(Process, Key), Next> = BTreeMap::new();
+    let mut next: BTreeMap<(Process, Key), ExpectedRank> = BTreeMap::new();
     let mut last_sent: BTreeMap<(Process, Key), (LogOffset, u64)> = BTreeMap::new();
     // The members whose assignment is unknown, as after Jepsen's `subscribe`.
-    let mut vague = BTreeSet::new();
+    let mut unknown_assignment = BTreeSet::new();
     for op in ops {
         match &op.action {
             // A reader continues from its position in each key that it keeps.
             Action::Assign(assign) if matches!(op.kind, Kind::Ok | Kind::Info) => {
-                vague.remove(&op.process);
-                let stays = |key: Key| !assign.from_start && assign.keys.contains(&key);
-                next.retain(|(process, key), _| *process != op.process || stays(*key));
+                unknown_assignment.remove(&op.process);
+                let keeps_position = |key: Key| !assign.from_start && assign.keys.contains(&key);
+                next.retain(|(process, key), _| *process != op.process || keeps_position(*key));
                 if assign.from_start && op.kind == Kind::Ok {
                     let first = assign.keys.iter().map(|key| ((op.process, *key), (0, op.index)));
                     next.extend(first);
@@ -29,8 +29,8 @@ pub(super) fn check(ops: &[Op], records: &Records, results: &mut CheckResults) {
             Action::Crash | Action::Subscribe(_) | Action::Own(_) => {
                 next.retain(|(process, _), _| *process != op.process);
                 match &op.action {
-                    Action::Subscribe(_) => vague.insert(op.process),
-                    _ => vague.remove(&op.process),
+                    Action::Subscribe(_) => unknown_assignment.insert(op.process),
+                    _ => unknown_assignment.remove(&op.process),
                 };
                 let Action::Own(own) = &op.action else { continue };
                 for (key, from) in &own.from {
@@ -41,19 +41,19 @@ pub(super) fn check(ops: &[Op], records: &Records, results: &mut CheckResults) {
             Action::Steps(steps) | Action::Txn(steps) if op.kind != Kind::Invoke => {
                 check_own_writes(op, steps, results);
                 check_sends(op, steps, records, &mut last_sent, results);
-                let mut within = BTreeMap::new();
+                let mut expected_within_op = BTreeMap::new();
                 for step in steps {
                     let Step::Poll(rows) = step else { continue };
                     for (key, rows) in rows {
                         let Some(versions) = records.versions.get(key) else { continue };
                         let before = next.get(&(op.process, *key)).copied();
-                        let before = before.filter(|_| !vague.contains(&op.process));
-                        check_rows(op, *key, rows, versions, before, &mut within, results);
+                        let before = before.filter(|_| !unknown_assignment.contains(&op.process));
+                        check_rows(op, *key, rows, versions, before, &mut expected_within_op, results);
                     }
                 }
                 // After a failed or indeterminate read, the reader fetches the same records again.
                 if op.kind == Kind::Ok {
-                    next.extend(within.into_iter().map(|(key, at)| ((op.process, key), at)));
+                    next.extend(expected_within_op.into_iter().map(|(key, at)| ((op.process, key), at)));
                 }
             }
             _ => {}
@@ -62,21 +62,21 @@ pub(super) fn check(ops: &[Op], records: &Records, results: &mut CheckResults) {
 }
 
 /// Checks that the rows skip and repeat nothing. `before` is the rank that earlier operations
-/// expect next, and `within` the rank that this operation's earlier rows expect.
+/// expect next, and `expected_within_op` the rank that this operation's earlier rows expect.
 fn check_rows(
     op: &Op,
     key: Key,
     rows: &[(LogOffset, Value)],
-    versions: &Versions,
-    before: Option<Next>,
-    within: &mut BTreeMap<Key, Next>,
+    versions: &KeyLog,
+    before: Option<ExpectedRank>,
+    expected_within_op: &mut BTreeMap<Key, ExpectedRank>,
     results: &mut CheckResults,
 ) {
     for (offset, value) in rows {
         let rank = versions.rank(*offset);
-        let last = within.insert(key, (rank + 1, op.index));
+        let last = expected_within_op.insert(key, (rank + 1, op.index));
         let is_first = last.is_none();
-        let Some((expected, since)) = last.or(before) else { continue };
+        let Some((expected, evidence_entry)) = last.or(before) else { continue };
         let anomaly = match (rank.cmp(&expected), is_first) {
             (std::cmp::Ordering::Equal, _) => continue,
             (std::cmp::Ordering::Greater, true) => Anomaly::PollSkip,
@@ -84,13 +84,13 @@ fn check_rows(
             (std::cmp::Ordering::Less, true) => Anomaly::NonmonotonicPoll,
             (std::cmp::Ordering::Less, false) => Anomaly::IntNonmonotonicPoll,
         };
-        results.found(anomaly, &[since, op.index], || {
-            let due = versions.offset(expected).map_or_else(
+        results.add_finding(anomaly, &[evidence_entry, op.index], || {
+            let expected_text = versions.offset(expected).map_or_else(
                 || "nothing that is known".to_owned(),
                 |offset| format!("offset {offset}"),
             );
             format!(
-                "a reader of key {key} was shown value {value} at offset {offset}; {due} was next"
+                "a reader of key {key} was shown value {value} at offset {offset}; {expected_text} was next"
             )
         });
     }
@@ -117,12 +117,12 @@ fn check_sends(
         let read = || records.versions.get(&key)?.value_offsets(value).next();
         let Some(offset) = offset.or_else(read) else { continue };
         let before = last_sent.insert((op.process, key), (offset, op.index));
-        if let Some((before, since)) = before.filter(|(before, _)| *before >= offset) {
-            let anomaly = match since == op.index {
+        if let Some((before, evidence_entry)) = before.filter(|(before, _)| *before >= offset) {
+            let anomaly = match evidence_entry == op.index {
                 true => Anomaly::IntNonmonotonicSend,
                 false => Anomaly::NonmonotonicSend,
             };
-            results.found(anomaly, &[since, op.index], || {
+            results.add_finding(anomaly, &[evidence_entry, op.index], || {
                 format!("value {value} of key {key} is at offset {offset}, and what the same process sent before at {before}")
             });
         }
@@ -140,7 +140,7 @@ fn check_own_writes(op: &Op, steps: &[Step], results: &mut CheckResults) {
         let Step::Poll(rows) = step else { continue };
         let rows = rows.iter().flat_map(|(key, rows)| rows.iter().map(|(_, value)| (*key, *value)));
         for (key, value) in rows.filter(|read| own.contains(read)) {
-            results.found(Anomaly::PrecommittedRead, &[op.index], || {
+            results.add_finding(Anomaly::PrecommittedRead, &[op.index], || {
                 format!("a transaction read value {value} of key {key}, which it wrote itself")
             });
         }

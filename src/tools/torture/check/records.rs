@@ -7,11 +7,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// A record that was sent.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Sent {
+pub(super) struct SentRecord {
     /// The index of the entry that invoked the send. `ended` is the operation's last entry.
     pub(super) invoked: u64,
     pub(super) ended: u64,
-    /// What became of the operation; [`Kind::Info`] if it never ended.
+    /// The outcome of the operation, or [`Kind::Info`] if it never ended.
     pub(super) outcome: Kind,
     pub(super) offset: Option<LogOffset>,
     /// Whether the operation took effect as a whole or not at all.
@@ -20,7 +20,7 @@ pub(super) struct Sent {
 
 /// A record that was read.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Seen {
+pub(super) struct ReadRecord {
     pub(super) op: u64,
     pub(super) process: Process,
     pub(super) key: Key,
@@ -32,22 +32,23 @@ pub(super) struct Seen {
 
 /// What is known of one key's log.
 #[derive(Debug, Default)]
-pub(super) struct Versions {
-    /// What is at each offset, with an entry that says so. Two values at one offset are a fault.
+pub(super) struct KeyLog {
+    /// Each observed offset and value, with an entry that shows it. Two values at one offset are an
+    /// anomaly.
     pub(super) at: BTreeMap<(LogOffset, Value), u64>,
-    /// The same the other way round. Two offsets of one value are a fault.
+    /// The same pairs, ordered by value. One value at two offsets is an anomaly.
     pub(super) value_offsets: BTreeSet<(Value, LogOffset)>,
-    /// Every offset, in order: an index into this list is a rank. Offsets that nobody heard of,
-    /// such as those of markers, have none.
+    /// Every offset, in order: an index into this list is a rank. Offsets that no client saw, such
+    /// as those of transaction markers, have no rank.
     ranks: Vec<LogOffset>,
 }
 
 /// All records of a history.
 #[derive(Debug, Default)]
 pub(super) struct Records {
-    pub(super) sent: BTreeMap<(Key, Value), Sent>,
-    pub(super) seen: Vec<Seen>,
-    pub(super) versions: BTreeMap<Key, Versions>,
+    pub(super) sent: BTreeMap<(Key, Value), SentRecord>,
+    pub(super) seen: Vec<ReadRecord>,
+    pub(super) versions: BTreeMap<Key, KeyLog>,
     /// The first entry that read each value.
     pub(super) readers: BTreeMap<(Key, Value), u64>,
 }
@@ -59,19 +60,19 @@ impl Records {
             for step in op.steps() {
                 match step {
                     Step::Send { key, value, offset } => {
-                        records.note_send(op, *key, *value, *offset)
+                        records.add_send(op, *key, *value, *offset)
                     }
-                    Step::Poll(rows) => records.note_poll(op, rows),
+                    Step::Poll(rows) => records.add_poll(op, rows),
                 }
             }
         }
         for ((key, value), sent) in &records.sent {
             if let (Kind::Ok, Some(offset)) = (sent.outcome, sent.offset) {
-                records.versions.entry(*key).or_default().note(offset, *value, sent.ended);
+                records.versions.entry(*key).or_default().add(offset, *value, sent.ended);
             }
         }
         for seen in &records.seen {
-            records.versions.entry(seen.key).or_default().note(seen.offset, seen.value, seen.op);
+            records.versions.entry(seen.key).or_default().add(seen.offset, seen.value, seen.op);
             records.readers.entry((seen.key, seen.value)).or_insert(seen.op);
         }
         for versions in records.versions.values_mut() {
@@ -81,8 +82,8 @@ impl Records {
         records
     }
 
-    fn note_send(&mut self, op: &Op, key: Key, value: Value, offset: Option<LogOffset>) {
-        let first = Sent {
+    fn add_send(&mut self, op: &Op, key: Key, value: Value, offset: Option<LogOffset>) {
+        let first = SentRecord {
             invoked: op.index,
             ended: op.index,
             outcome: Kind::Info,
@@ -96,13 +97,13 @@ impl Records {
         }
     }
 
-    fn note_poll(&mut self, op: &Op, rows: &BTreeMap<Key, Vec<(LogOffset, Value)>>) {
+    fn add_poll(&mut self, op: &Op, rows: &BTreeMap<Key, Vec<(LogOffset, Value)>>) {
         for (key, row) in rows {
             let has_failed = op.kind == Kind::Fail;
             let process = op.process;
             let op = op.index;
             let key = *key;
-            self.seen.extend(row.iter().map(|(offset, value)| Seen {
+            self.seen.extend(row.iter().map(|(offset, value)| ReadRecord {
                 op,
                 process,
                 key,
@@ -128,8 +129,8 @@ impl Records {
     }
 }
 
-impl Versions {
-    fn note(&mut self, offset: LogOffset, value: Value, op: u64) {
+impl KeyLog {
+    fn add(&mut self, offset: LogOffset, value: Value, op: u64) {
         self.at.entry((offset, value)).or_insert(op);
         self.value_offsets.insert((value, offset));
     }

@@ -1,9 +1,9 @@
 //! Checks registers (settings, topics, the last value of a compacted key) and high watermarks.
 //!
-//! No value is written twice to one register. So its values stand in one order, and two of them cannot each
-//! come before the other. One comes before another if anything of it (its write, or a read) had ended before
-//! anything of the other began. That is linearizability, for as many writers as there are. A node that may be
-//! behind is held to less: what it shows may be old, and follows what it showed before.
+//! No value is written twice to one register. Value A precedes value B if a write or read of A
+//! ended before a write or read of B began. The register is linearizable if this order has no
+//! cycle. A read from a node that may lag has a weaker rule: it may be stale, but must not precede
+//! that node's earlier reads.
 
 use super::graph::{Graph, cyclic_components};
 use super::results::{Anomaly, CheckResults};
@@ -11,10 +11,10 @@ use crate::history::{Action, Key, Kind, LogOffset, Op, Process};
 use purlin_base::ordered::SortDyn as _;
 use std::collections::BTreeMap;
 
-/// Epochs of a key's leaders that are told apart; older ones count as one.
+/// How many leader epochs of a key are tracked separately. Older ones are merged.
 const EPOCHS_KEPT: usize = 8;
 
-/// Values of a register that a finding names.
+/// The most values of a register that a finding names.
 const VALUES_SHOWN: usize = 5;
 
 pub(super) fn check(ops: &[Op], results: &mut CheckResults) {
@@ -22,7 +22,7 @@ pub(super) fn check(ops: &[Op], results: &mut CheckResults) {
     check_watermarks(ops, results);
 }
 
-/// A write: the entries where it begins and ends, and what became of it.
+/// A write: the entries where it begins and ends, and its outcome.
 #[derive(Clone, Copy)]
 struct Write {
     begun: u64,
@@ -49,7 +49,7 @@ fn writes(ops: &[Op]) -> BTreeMap<&str, BTreeMap<u64, Write>> {
 struct ValueOrder {
     values: Vec<Option<u64>>,
     /// For each value the entries that show it: its write, the first read, the last.
-    shown: Vec<Vec<u64>>,
+    evidence: Vec<Vec<u64>>,
     graph: Graph,
     /// The moment at which the latest operation ended.
     now: usize,
@@ -60,12 +60,12 @@ struct ValueOrder {
 impl ValueOrder {
     fn new(writes: &BTreeMap<u64, Write>) -> Self {
         let written = writes.iter().map(|(value, write)| (Some(*value), vec![write.begun]));
-        let (values, shown): (Vec<_>, Vec<_>) =
+        let (values, evidence): (Vec<_>, Vec<_>) =
             std::iter::once((None, Vec::new())).chain(written).unzip();
         let mut graph = Graph::new(values.len());
         let now = graph.node();
         graph.add(0, now);
-        Self { values, shown, graph, now, on_node: BTreeMap::new() }
+        Self { values, evidence, graph, now, on_node: BTreeMap::new() }
     }
 
     /// The graph's node of a value.
@@ -73,15 +73,15 @@ impl ValueOrder {
         self.values.binary_search(&value).ok()
     }
 
-    /// Records that an operation on `value` began after the moment `since`.
-    fn begins(&mut self, value: Option<u64>, since: Option<usize>) {
-        if let (Some(graph_node), Some(since)) = (self.graph_node(value), since) {
-            self.graph.add(since, graph_node);
+    /// Records that an operation on `value` began after the moment `predecessor`.
+    fn record_begin(&mut self, value: Option<u64>, predecessor: Option<usize>) {
+        if let (Some(graph_node), Some(predecessor)) = (self.graph_node(value), predecessor) {
+            self.graph.add(predecessor, graph_node);
         }
     }
 
     /// Records that a write or read of `value` ended. `node` is the broker that was read, if any.
-    fn ends(&mut self, value: Option<u64>, node: Option<i32>) {
+    fn record_end(&mut self, value: Option<u64>, node: Option<i32>) {
         let Some(graph_node) = self.graph_node(value) else { return };
         let moment = self.graph.node();
         self.graph.add(graph_node, moment);
@@ -96,47 +96,47 @@ impl ValueOrder {
         }
     }
 
-    fn show(&mut self, value: Option<u64>, op: u64) {
-        let Some(shown) =
-            self.graph_node(value).and_then(|graph_node| self.shown.get_mut(graph_node))
+    fn add_evidence(&mut self, value: Option<u64>, op: u64) {
+        let Some(evidence) =
+            self.graph_node(value).and_then(|graph_node| self.evidence.get_mut(graph_node))
         else {
             return;
         };
-        if shown.len() > 2 {
-            shown.pop();
+        if evidence.len() > 2 {
+            evidence.pop();
         }
-        shown.push(op);
+        evidence.push(op);
     }
 
     /// Reports cycles of two or more values. A cycle of one value is only a read after its write.
     fn validate(&self, name: &str, results: &mut CheckResults) {
-        for circle in cyclic_components(&self.graph) {
+        for cycle in cyclic_components(&self.graph) {
             let mut graph_nodes: Vec<usize> =
-                circle.into_iter().filter(|node| *node < self.values.len()).collect();
+                cycle.into_iter().filter(|node| *node < self.values.len()).collect();
             if graph_nodes.len() < 2 {
                 continue;
             }
             graph_nodes
-                .sort_dyn_by_key(|graph_node| std::cmp::Reverse(self.shown[*graph_node].last()));
+                .sort_dyn_by_key(|graph_node| std::cmp::Reverse(self.evidence[*graph_node].last()));
             let ops: Vec<u64> = graph_nodes
                 .iter()
-                .flat_map(|graph_node| self.shown[*graph_node].iter().rev())
+                .flat_map(|graph_node| self.evidence[*graph_node].iter().rev())
                 .copied()
                 .collect();
-            results.found(Anomaly::StaleRead, &ops, || {
-                let words = graph_nodes.iter().take(VALUES_SHOWN).map(|graph_node| {
+            results.add_finding(Anomaly::StaleRead, &ops, || {
+                let value_names = graph_nodes.iter().take(VALUES_SHOWN).map(|graph_node| {
                     match self.values[*graph_node] {
                         Some(value) => value.to_string(),
                         None => "nothing".to_owned(),
                     }
                 });
-                match words.collect::<Vec<_>>().as_slice() {
+                match value_names.collect::<Vec<_>>().as_slice() {
                     [last, other] => {
                         format!("{name} was read as {last}, though {other} had followed")
                     }
-                    words => format!(
+                    value_names => format!(
                         "no order of its writes explains what was read of {name}: {}",
-                        words.join(", ")
+                        value_names.join(", ")
                     ),
                 }
             });
@@ -146,29 +146,29 @@ impl ValueOrder {
 
 fn check_registers(ops: &[Op], results: &mut CheckResults) {
     let writes = writes(ops);
-    let mut stories: BTreeMap<&str, ValueOrder> = BTreeMap::new();
+    let mut value_orders: BTreeMap<&str, ValueOrder> = BTreeMap::new();
     // The moment at which each open read began.
     let mut requested: BTreeMap<Process, Option<usize>> = BTreeMap::new();
-    let none = BTreeMap::new();
+    let no_writes = BTreeMap::new();
     for op in ops {
         let (Action::Write(register, _) | Action::Read(register, _)) = &op.action else { continue };
         let name = register.name.as_str();
-        let writes = writes.get(name).unwrap_or(&none);
-        let story = stories.entry(name).or_insert_with(|| ValueOrder::new(writes));
+        let writes = writes.get(name).unwrap_or(&no_writes);
+        let value_order = value_orders.entry(name).or_insert_with(|| ValueOrder::new(writes));
         match (&op.action, op.kind) {
             (Action::Write(_, value), Kind::Invoke) => {
-                story.begins(Some(*value), Some(story.now));
+                value_order.record_begin(Some(*value), Some(value_order.now));
             }
-            (Action::Write(_, value), Kind::Ok) => story.ends(Some(*value), None),
+            (Action::Write(_, value), Kind::Ok) => value_order.record_end(Some(*value), None),
             (Action::Read(..), Kind::Invoke) => {
-                let since = match register.node {
-                    None => Some(story.now),
-                    Some(node) => story.on_node.get(&node).copied(),
+                let predecessor = match register.node {
+                    None => Some(value_order.now),
+                    Some(node) => value_order.on_node.get(&node).copied(),
                 };
-                requested.insert(op.process, since);
+                requested.insert(op.process, predecessor);
             }
             (Action::Read(_, value), Kind::Ok) => {
-                let since = requested.remove(&op.process).flatten();
+                let predecessor = requested.remove(&op.process).flatten();
                 if let Some(value) = value {
                     let write = writes.get(value).filter(|write| write.begun < op.index);
                     let (why, entries) = match write {
@@ -179,21 +179,21 @@ fn check_registers(ops: &[Op], results: &mut CheckResults) {
                         Some(_) => ("", Vec::new()),
                     };
                     if !entries.is_empty() {
-                        results.found(Anomaly::PhantomRead, &entries, || {
+                        results.add_finding(Anomaly::PhantomRead, &entries, || {
                             format!("{name} was read as {value}, {why}")
                         });
                         continue;
                     }
                 }
-                story.begins(*value, since);
-                story.ends(*value, register.node);
-                story.show(*value, op.index);
+                value_order.record_begin(*value, predecessor);
+                value_order.record_end(*value, register.node);
+                value_order.add_evidence(*value, op.index);
             }
             _ => {}
         }
     }
-    for (name, story) in stories {
-        story.validate(name, results);
+    for (name, value_order) in value_orders {
+        value_order.validate(name, results);
     }
 }
 
@@ -212,8 +212,8 @@ fn check_watermarks(ops: &[Op], results: &mut CheckResults) {
             (Kind::Ok, Some((epoch, offset))) => {
                 let before = requested.remove(&op.process).unwrap_or_default();
                 let highest = before.range(..=epoch).map(|(_, at)| *at).max();
-                if let Some((before, since)) = highest.filter(|(before, _)| *before > offset) {
-                    results.found(Anomaly::WatermarkBack, &[since, op.index], || {
+                if let Some((before, predecessor)) = highest.filter(|(before, _)| *before > offset) {
+                    results.add_finding(Anomaly::WatermarkBack, &[predecessor, op.index], || {
                         format!(
                             "the high watermark of key {} went back from {before} to {offset}",
                             mark.key

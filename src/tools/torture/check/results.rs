@@ -4,14 +4,14 @@ use std::collections::BTreeMap;
 
 macro_rules! anomalies {
     ($($(#[$doc:meta])* $variant:ident $name:literal $fails:literal,)*) => {
-        /// Something that must not be in a history, or that people should know of.
+        /// A kind of violation in a history, or of allowed behaviour that is worth reporting.
         #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
         pub enum Anomaly {
             $($(#[$doc])* $variant,)*
         }
 
         impl Anomaly {
-            /// All of them.
+            /// Every anomaly.
             pub const ALL: &'static [Self] = &[$(Self::$variant,)*];
 
             /// Its name: Jepsen's, where it has one.
@@ -22,7 +22,7 @@ macro_rules! anomalies {
                 }
             }
 
-            /// Whether it is a fault. The others are allowed, and told.
+            /// Whether the anomaly fails the run. The others are allowed, and only reported.
             #[must_use]
             pub fn is_fault(self) -> bool {
                 match self {
@@ -34,54 +34,57 @@ macro_rules! anomalies {
 }
 
 anomalies! {
-    /// Acknowledged, never read, though somebody read beyond it; or read once, and gone in the end.
+    /// An acknowledged record was never read although later ones were, or a record that was read is
+    /// missing from the final read.
     LostWrite "lost-write" true,
-    /// Acknowledged, and read by nobody in the end, though all was read back.
+    /// An acknowledged record was never read, although the final read was complete.
     Unseen "unseen" true,
     /// An offset that was shown with two values.
     InconsistentOffsets "inconsistent-offsets" true,
     /// A value at two offsets of its key.
     Duplicate "duplicate" true,
-    /// Read, though its writer was told that it failed.
+    /// A record was read although its write had definitely failed.
     AbortedRead "G1a" true,
     /// A transaction read what it wrote itself.
     PrecommittedRead "precommitted-read" true,
     /// Within one read, a value was left out.
     IntPollSkip "int-poll-skip" true,
-    /// Within one read, a value came after one that stands behind it.
+    /// Within one read, a value came after one with a later offset.
     IntNonmonotonicPoll "int-nonmonotonic-poll" true,
     /// From one read to the next, a value was left out.
     PollSkip "poll-skip" true,
     /// From one read to the next, a reader went back.
     NonmonotonicPoll "nonmonotonic-poll" true,
-    /// Sends of one operation stand in another order.
+    /// The sends of one operation are stored out of order.
     IntNonmonotonicSend "int-nonmonotonic-send" true,
-    /// Sends of one process stand in another order.
+    /// The sends of one process are stored out of order.
     NonmonotonicSend "nonmonotonic-send" true,
-    /// Writes of two transactions lie across one another: Kafka allows it.
+    /// The writes of two transactions are interleaved, which Kafka allows.
     G0 "G0" false,
-    /// The same, with reads in the circle.
+    /// A dependency cycle has both write-write and write-read edges, which Kafka allows.
     G1cWithWrites "G1c-ww" false,
-    /// Each of some operations read what the next wrote.
+    /// Operations form a cycle in which each read what another wrote.
     G1c "G1c" true,
-    /// Operations stand in an order that contradicts time.
+    /// The order of operations contradicts real time.
     G1cRealtime "G1c-realtime" true,
-    /// A group's committed offset was lower than one that was acknowledged or seen before, as told to
-    /// whoever asked or joined.
+    /// An offset fetch or a new owner saw a committed offset below one that was acknowledged or
+    /// seen before.
     CommitRegress "commit-regress" true,
-    /// Two members had a partition in one epoch of their group, or one committed what another had.
+    /// Two members had a partition in one epoch of their group, or one committed a partition that
+    /// another owned.
     OwnedTwice "owned-twice" true,
     /// A group went past a value that none of its members was shown.
     Unhandled "unhandled" true,
-    /// A record that nobody sent, or a register with what nobody wrote or what failed.
+    /// A read returned a record that nobody sent, or a register value whose write failed or never
+    /// happened.
     PhantomRead "phantom-read" true,
-    /// A register went back, asked of the same node, or of one that must not be behind.
+    /// A register returned an older value, on the same node or in a read that must be up to date.
     StaleRead "stale-read" true,
     /// A high watermark went back in one leader epoch or from one to the next.
     WatermarkBack "watermark-back" true,
-    /// After everything was mended, a partition took no writes for too long, could not be read, or lacked
-    /// in-sync replicas. Or it stalled during a minority fault, or health misreported its state.
-    /// Or routine work caused an error, a stall or an alarm.
+    /// After all faults were healed, a partition took no writes for too long, could not be read, or
+    /// lacked in-sync replicas. Or it stalled during a minority fault, or health misreported its
+    /// state. Or routine work caused an error, a stall or an alarm.
     Unavailable "unavailable" true,
     /// A process ended by itself.
     NodeDown "node-down" true,
@@ -92,11 +95,11 @@ anomalies! {
 pub struct Finding {
     /// The kind of anomaly.
     pub anomaly: Anomaly,
-    /// The contradiction, for people.
+    /// A readable description of the contradiction.
     pub what: String,
     /// Indexes of the entries that show it.
     pub ops: Vec<u64>,
-    /// The first few of these entries, for people.
+    /// The first few of these entries, as text.
     pub shown: Vec<String>,
     /// The time of the last of these entries.
     pub time_ns: u64,
@@ -143,13 +146,13 @@ pub struct Totals {
     pub failed: u64,
     /// Records whose write has an unknown outcome.
     pub unknown: u64,
-    /// Records that were read, each as often as it was.
+    /// Records that were read, including repeated reads.
     pub read: u64,
     /// Faults that were injected.
     pub faults: u64,
 }
 
-/// Findings of one anomaly that are kept with their text.
+/// How many findings of each anomaly are kept with their text.
 pub(super) const FINDINGS_KEPT: usize = 5;
 
 impl CheckResults {
@@ -166,7 +169,7 @@ impl CheckResults {
         faults.map(|(_, count)| count).sum()
     }
 
-    pub(super) fn found(&mut self, anomaly: Anomaly, ops: &[u64], what: impl FnOnce() -> String) {
+    pub(super) fn add_finding(&mut self, anomaly: Anomaly, ops: &[u64], what: impl FnOnce() -> String) {
         let count = self.counts.entry(anomaly).or_default();
         *count += 1;
         if *count <= FINDINGS_KEPT {

@@ -2,7 +2,7 @@
 
 use super::injection;
 use super::results::{Anomaly, CheckResults, FINDINGS_KEPT, Finding};
-use super::starvation::{Overdue, Starvation};
+use super::starvation::{OverdueWait, Starvation};
 use crate::history::{Action, Key, Kind, Op, Step};
 use purlin_admin_api::findings::Code;
 use purlin_base::ordered::CollectTree as _;
@@ -16,7 +16,7 @@ pub(crate) const ROUTINE: &str = "routine";
 /// How much longer a group may stall than a writer: the three heartbeats of a rebalance.
 pub(crate) const REBALANCE_MAX: Duration = Duration::from_secs(15);
 
-/// The cause of a stall of the group.
+/// The `cause` of a finding in which the consumer group stalled.
 const READERS: &str = "readers";
 
 /// The words by which a warning in a log speaks of loss, corruption, a bad disk or a wrong clock.
@@ -92,13 +92,13 @@ impl Flow {
 }
 
 /// Whether these entries show every partition written and read, a transaction and a commit.
-pub(crate) fn is_all_served(ops: &[Op], keys: u32) -> bool {
+pub(crate) fn are_all_flows_served(ops: &[Op], keys: u32) -> bool {
     let served: BTreeSet<Flow> = ops.iter().flat_map(Flow::advanced_by).collect_tree();
     Flow::all(keys).all(|flow| served.contains(&flow))
 }
 
 /// Whether these entries show a write to each of these keys.
-pub(crate) fn is_all_written(ops: &[Op], keys: &[Key]) -> bool {
+pub(crate) fn are_all_keys_written(ops: &[Op], keys: &[Key]) -> bool {
     let served: BTreeSet<Flow> = ops.iter().flat_map(Flow::advanced_by).collect_tree();
     keys.iter().all(|key| served.contains(&Flow::Writes(*key)))
 }
@@ -120,11 +120,11 @@ struct RoutineChecker<'a> {
     stall_max: Duration,
     /// The time of the last [`Event::Open`].
     opened_ns: u64,
-    /// When each flow last advanced. Empty while none has to.
+    /// When each flow last advanced. It is empty while no progress is required.
     latest: BTreeMap<Flow, &'a Op>,
     /// The same for the writes that [`Event::Owed`] names.
-    owed: BTreeMap<Flow, &'a Op>,
-    complaints: Vec<PendingFinding<'a>>,
+    required_writes: BTreeMap<Flow, &'a Op>,
+    pending_findings: Vec<PendingFinding<'a>>,
 }
 
 /// A finding, unless starvation explains it or it repeats another.
@@ -135,25 +135,25 @@ struct PendingFinding<'a> {
     ops: Vec<u64>,
     text: String,
     /// Set if a timeout may be all that went wrong.
-    wait: Option<Overdue>,
+    wait: Option<OverdueWait>,
 }
 
 /// Whether an alarm is one that a node raises by a timer, and so also when it gets no CPU.
-fn is_timed(alarm: &str) -> bool {
+fn is_timer_alarm(alarm: &str) -> bool {
     ["disk_hung", "disk_slow", "the disk cannot take writes"].contains(&alarm)
 }
 
 impl<'a> RoutineChecker<'a> {
     fn report(&mut self, kind: &'static str, cause: &str, ops: &[&Op], text: &str) {
         let wait = match ops {
-            _ if ["alarm", "warning"].contains(&kind) && !is_timed(cause) => None,
+            _ if ["alarm", "warning"].contains(&kind) && !is_timer_alarm(cause) => None,
             [from, to] if cause == READERS => {
-                Some(Overdue::between(from, to, self.stall_max + REBALANCE_MAX))
+                Some(OverdueWait::between(from, to, self.stall_max + REBALANCE_MAX))
             }
-            [from, to] => Some(Overdue::between(from, to, self.stall_max)),
-            _ => ops.last().map(|op| Overdue::until(op)),
+            [from, to] => Some(OverdueWait::between(from, to, self.stall_max)),
+            _ => ops.last().map(|op| OverdueWait::until(op)),
         };
-        self.complaints.push(PendingFinding {
+        self.pending_findings.push(PendingFinding {
             chore: self.chore,
             kind,
             cause: cause.to_owned(),
@@ -171,7 +171,7 @@ impl<'a> RoutineChecker<'a> {
 
     fn check_gap(&mut self, flow: Flow, from: &Op, to: &Op) {
         let gap = Duration::from_nanos(to.time_ns.saturating_sub(from.time_ns));
-        let (who, grace) = match flow {
+        let (subject, grace) = match flow {
             Flow::Writes(_) | Flow::Transactions => ("writers", Duration::ZERO),
             Flow::Reads(_) | Flow::Commits => (READERS, REBALANCE_MAX),
         };
@@ -185,7 +185,7 @@ impl<'a> RoutineChecker<'a> {
             Flow::Commits => "the group committed no offset".to_owned(),
         };
         let text = format!("{what} for {} ms while a majority ran", gap.as_millis());
-        self.report("stall", who, &[from, to], &text);
+        self.report("stall", subject, &[from, to], &text);
     }
 
     fn observe(&mut self, op: &'a Op, event: Event) {
@@ -203,9 +203,9 @@ impl<'a> RoutineChecker<'a> {
             }
             Event::Owed { keys, stall_ms_max } => {
                 self.stall_max = Duration::from_millis(stall_ms_max);
-                let mut before = std::mem::take(&mut self.owed);
+                let mut before = std::mem::take(&mut self.required_writes);
                 for flow in keys.into_iter().map(Key).map(Flow::Writes) {
-                    self.owed.insert(flow, before.remove(&flow).unwrap_or(op));
+                    self.required_writes.insert(flow, before.remove(&flow).unwrap_or(op));
                 }
                 for (flow, from) in before {
                     self.check_gap(flow, from, op);
@@ -235,9 +235,9 @@ impl<'a> RoutineChecker<'a> {
                 }
             }
             Event::Factor { topic, is_chosen, found, due } => {
-                let who = if is_chosen { "the operator" } else { "nobody" };
+                let subject = if is_chosen { "the operator" } else { "nobody" };
                 let text =
-                    format!("{topic}, whose factor {who} chose, has {found} replicas, not {due}");
+                    format!("{topic}, whose factor {subject} chose, has {found} replicas, not {due}");
                 self.report("factor", &topic, ops, &text);
             }
             Event::Stuck(text) => self.report("stuck", &text, ops, &text),
@@ -258,9 +258,9 @@ pub(super) fn check(ops: &[Op], starvation: &Starvation, results: &mut CheckResu
                 Ok(event) => checker.observe(op, event),
                 Err(error) => results.caveats.push(format!("entry {}: {error}", op.index)),
             }
-        } else if !checker.latest.is_empty() || !checker.owed.is_empty() {
+        } else if !checker.latest.is_empty() || !checker.required_writes.is_empty() {
             for flow in Flow::advanced_by(op) {
-                if let Some(latest) = checker.latest.get_mut(&flow).or(checker.owed.get_mut(&flow))
+                if let Some(latest) = checker.latest.get_mut(&flow).or(checker.required_writes.get_mut(&flow))
                 {
                     let from = std::mem::replace(latest, op);
                     checker.check_gap(flow, from, op);
@@ -271,7 +271,7 @@ pub(super) fn check(ops: &[Op], starvation: &Starvation, results: &mut CheckResu
     // Each cause is reported once for each chore, and by kind, so that many of one kind hide no other.
     let mut reported = BTreeSet::new();
     let mut by_kind: BTreeMap<&str, Vec<Finding>> = BTreeMap::new();
-    for PendingFinding { chore, kind, cause, ops, text: what, wait } in checker.complaints {
+    for PendingFinding { chore, kind, cause, ops, text: what, wait } in checker.pending_findings {
         let is_excused = wait.is_some_and(|wait| starvation.explains(&wait, &what, results));
         if !is_excused && reported.insert((chore, kind, cause)) {
             let anomaly = Anomaly::Unavailable;
@@ -361,16 +361,16 @@ mod tests {
 
     #[test]
     fn a_key_stalls_only_while_it_is_owed() {
-        let owed = |keys: &[u32]| mark(&Event::Owed { keys: keys.to_vec(), stall_ms_max: 10_000 });
+        let required_writes = |keys: &[u32]| mark(&Event::Owed { keys: keys.to_vec(), stall_ms_max: 10_000 });
         let stalls = |mut entries: Vec<(u64, Action)>| {
-            entries.extend([(0, owed(&[8])), (20, action(Flow::Writes(Key(8)))), (21, owed(&[]))]);
+            entries.extend([(0, required_writes(&[8])), (20, action(Flow::Writes(Key(8)))), (21, required_writes(&[]))]);
             !findings(entries).is_empty()
         };
         assert!(stalls(Vec::new()));
-        assert!(stalls(vec![(10, owed(&[8]))]), "naming it again gives no more time");
-        assert!(stalls(vec![(11, owed(&[]))]));
+        assert!(stalls(vec![(10, required_writes(&[8]))]), "naming it again gives no more time");
+        assert!(stalls(vec![(11, required_writes(&[]))]));
         assert!(!stalls(vec![(10, action(Flow::Writes(Key(8))))]));
-        assert!(!stalls(vec![(10, owed(&[])), (12, owed(&[8]))]));
+        assert!(!stalls(vec![(10, required_writes(&[])), (12, required_writes(&[8]))]));
     }
 
     #[test]
@@ -387,12 +387,12 @@ mod tests {
     #[test]
     fn failures_and_empty_reads_are_no_service() {
         let ops = history(Flow::all(1).map(|flow| (0, action(flow))).collect());
-        assert!(is_all_served(&ops, 1) && !is_all_served(&ops, 2));
+        assert!(are_all_flows_served(&ops, 1) && !are_all_flows_served(&ops, 2));
         let mut failed = ops.clone();
         let mut empty = ops;
         failed[0].kind = Kind::Info;
         empty[1].action = Action::Steps(vec![Step::Poll([(Key(0), Vec::new())].into())]);
-        assert!(!is_all_served(&failed, 1) && !is_all_served(&empty, 1));
+        assert!(!are_all_flows_served(&failed, 1) && !are_all_flows_served(&empty, 1));
     }
 
     #[test]

@@ -4,9 +4,9 @@ use super::results::Anomaly;
 use super::{ALL, WATCHED};
 use crate::history::{Action, Kind, Op, Step};
 
-/// What a history holds, as far as a check needs it.
+/// The kinds of operation that a history contains, which decide what it can reveal.
 #[derive(Debug, Default)]
-struct Scope {
+struct HistoryContents {
     has_sends: bool,
     has_failed_sends: bool,
     has_reads: bool,
@@ -17,13 +17,13 @@ struct Scope {
     has_commits: bool,
     has_registers: bool,
     has_watermarks: bool,
-    is_mended: bool,
+    is_healed: bool,
     is_watched: bool,
     /// Whether everything was read back in the end.
     was_all_read: bool,
 }
 
-impl Scope {
+impl HistoryContents {
     fn of(ops: &[Op]) -> Self {
         let mut scope = Self::default();
         for op in ops {
@@ -36,7 +36,7 @@ impl Scope {
                     scope.has_failed_sends |= has_sends && op.kind == Kind::Fail;
                     let has_reads = op.steps().iter().any(is_read);
                     scope.has_reads |= has_reads;
-                    scope.has_polls |= has_reads && !scope.is_mended;
+                    scope.has_polls |= has_reads && !scope.is_healed;
                     scope.has_transactions |= matches!(op.action, Action::Txn(_));
                 }
                 Action::Own(_) => scope.has_owners = true,
@@ -44,7 +44,7 @@ impl Scope {
                 Action::Read(..) => scope.has_registers |= op.kind == Kind::Ok,
                 Action::Watermark(_) => scope.has_watermarks |= op.kind == Kind::Ok,
                 Action::Fault(fault) => {
-                    scope.is_mended |= fault.name == ALL;
+                    scope.is_healed |= fault.name == ALL;
                     scope.is_watched |= fault.name == WATCHED;
                 }
                 _ => {}
@@ -53,7 +53,7 @@ impl Scope {
         scope
     }
 
-    fn has(&self, anomaly: Anomaly) -> bool {
+    fn can_reveal(&self, anomaly: Anomaly) -> bool {
         match anomaly {
             Anomaly::LostWrite | Anomaly::Unseen => {
                 self.has_sends && self.has_reads && self.was_all_read
@@ -76,14 +76,14 @@ impl Scope {
             Anomaly::PhantomRead => self.has_reads || self.has_registers,
             Anomaly::StaleRead => self.has_registers,
             Anomaly::WatermarkBack => self.has_watermarks,
-            Anomaly::Unavailable => self.is_mended,
-            Anomaly::NodeDown => self.is_mended && self.is_watched,
+            Anomaly::Unavailable => self.is_healed,
+            Anomaly::NodeDown => self.is_healed && self.is_watched,
         }
     }
 }
 
 /// The anomalies that the history could not have revealed, or only in part.
 pub(super) fn unchecked(ops: &[Op], was_all_read: bool) -> Vec<Anomaly> {
-    let scope = Scope { was_all_read, ..Scope::of(ops) };
-    Anomaly::ALL.iter().copied().filter(|anomaly| !scope.has(*anomaly)).collect()
+    let scope = HistoryContents { was_all_read, ..HistoryContents::of(ops) };
+    Anomaly::ALL.iter().copied().filter(|anomaly| !scope.can_reveal(*anomaly)).collect()
 }

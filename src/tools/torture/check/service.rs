@@ -5,7 +5,7 @@ use super::http::HTTP;
 use super::results::{Anomaly, Bounds, CheckResults, Totals};
 use super::routine::ROUTINE;
 use super::share::SHARE;
-use super::starvation::{Overdue, Starvation};
+use super::starvation::{OverdueWait, Starvation};
 use super::{CPU_WAIT, HEALTH, REACHED, SERVING, STATE};
 use crate::history::{Action, Fault, Key, Kind, Op, Step};
 use std::collections::BTreeMap;
@@ -69,7 +69,7 @@ fn observed(fault: &Fault) -> Option<Anomaly> {
     OBSERVED.iter().find(|(name, _)| *name == fault.name).map(|(_, anomaly)| *anomaly)
 }
 
-/// What a [`DOWN`] says of a node that was only late.
+/// The texts of a [`DOWN`] mark for a node that only missed a deadline.
 pub(crate) const NOT_READY: &str = "was not ready in time";
 pub(crate) const NOT_STOPPED: &str = "did not stop in time after SIGTERM";
 
@@ -100,7 +100,7 @@ pub(crate) const RUN: &str = "run";
 pub(crate) const WATCHED: &str = "watched";
 
 /// Whether the entry is an action on the cluster, and not a mark.
-pub(crate) fn is_done(fault: &Fault) -> bool {
+pub(crate) fn is_cluster_action(fault: &Fault) -> bool {
     observed(fault).is_none()
         && ![
             UNREAD, CAVEAT, RUN, WATCHED, SERVING, HEALTH, STATE, SHARE, REACHED, ROUTINE, NOTE,
@@ -112,13 +112,13 @@ pub(crate) fn is_done(fault: &Fault) -> bool {
 /// The fault that this entry injects, if any.
 pub(crate) fn injection(op: &Op) -> Option<&Fault> {
     match &op.action {
-        Action::Fault(fault) if fault.begins && is_done(fault) => Some(fault),
+        Action::Fault(fault) if fault.begins && is_cluster_action(fault) => Some(fault),
         _ => None,
     }
 }
 
 /// Whether the history ends before the run did.
-fn is_cut_off(ops: &[Op]) -> bool {
+fn is_truncated(ops: &[Op]) -> bool {
     let begins = |op: &Op| match &op.action {
         Action::Fault(fault) if fault.name == RUN => Some(fault.begins),
         _ => None,
@@ -129,7 +129,7 @@ fn is_cut_off(ops: &[Op]) -> bool {
 /// Collects the caveats of the history. Returns whether everything was read back.
 pub(super) fn check_caveats(ops: &[Op], results: &mut CheckResults) -> bool {
     let mut was_all_read = true;
-    let is_open = is_cut_off(ops);
+    let is_unfinished = is_truncated(ops);
     for op in ops {
         let Action::Fault(fault) = &op.action else { continue };
         if [UNREAD, CAVEAT].contains(&fault.name.as_str()) {
@@ -137,7 +137,7 @@ pub(super) fn check_caveats(ops: &[Op], results: &mut CheckResults) -> bool {
         }
         was_all_read &= ![UNREAD, UNREADABLE].contains(&fault.name.as_str());
     }
-    if is_open {
+    if is_unfinished {
         results.caveats.push("the history ends before the run did".to_owned());
     }
     if results.totals.ops == 0 {
@@ -147,17 +147,17 @@ pub(super) fn check_caveats(ops: &[Op], results: &mut CheckResults) -> bool {
     if unknown > 0 && acknowledged + read == 0 {
         results.caveats.push("no record was acknowledged, and none was read".to_owned());
     }
-    was_all_read && !is_open
+    was_all_read && !is_unfinished
 }
 
 /// The entry that began the final read of a finished run: the last assignment from the start.
 pub(super) fn last_reader(ops: &[Op]) -> Option<&Op> {
     let is_ended =
         |op: &Op| matches!(&op.action, Action::Fault(fault) if fault.name == RUN && !fault.begins);
-    let is_it = |op: &&Op| {
+    let is_full_read = |op: &&Op| {
         op.kind == Kind::Ok && matches!(&op.action, Action::Assign(assign) if assign.from_start)
     };
-    ops.iter().any(is_ended).then(|| ops.iter().rev().find(is_it)).flatten()
+    ops.iter().any(is_ended).then(|| ops.iter().rev().find(is_full_read)).flatten()
 }
 
 pub(super) fn check(
@@ -166,26 +166,26 @@ pub(super) fn check(
     starvation: &Starvation,
     results: &mut CheckResults,
 ) {
-    let mut mended: Option<&Op> = None;
+    let mut healed: Option<&Op> = None;
     // Every key that was written to, with its first write after the end of all faults.
-    let mut served: BTreeMap<Key, Option<&Op>> = BTreeMap::new();
+    let mut first_writes: BTreeMap<Key, Option<&Op>> = BTreeMap::new();
     for op in ops {
         match &op.action {
             Action::Fault(fault) if fault.name == ALL && !fault.begins => {
-                mended = Some(op);
-                served.values_mut().for_each(|first| *first = None);
+                healed = Some(op);
+                first_writes.values_mut().for_each(|first| *first = None);
             }
             Action::Fault(fault) => {
                 if let Some(anomaly) = observed(fault)
                     && !(is_timeout(fault)
-                        && starvation.explains(&Overdue::until(op), &fault.what, results))
+                        && starvation.explains(&OverdueWait::until(op), &fault.what, results))
                 {
-                    results.found(anomaly, &[op.index], || fault.what.clone());
+                    results.add_finding(anomaly, &[op.index], || fault.what.clone());
                 }
             }
             Action::Steps(steps) | Action::Txn(steps) => {
                 for (key, _, _) in steps.iter().filter_map(Step::sent) {
-                    let first = served.entry(key).or_default();
+                    let first = first_writes.entry(key).or_default();
                     if op.kind == Kind::Ok {
                         first.get_or_insert(op);
                     }
@@ -194,16 +194,16 @@ pub(super) fn check(
             _ => {}
         }
     }
-    let Some(mended) = mended else { return };
-    // A history that was cut off before the time is up says nothing of writes that did not come yet.
-    let lasted_ms = ops.last().map_or(0, |last| (last.time_ns - mended.time_ns) / 1_000_000);
-    if is_cut_off(ops) && lasted_ms <= bounds.recovery_ms_max {
+    let Some(healed) = healed else { return };
+    // A history that ends before the recovery deadline cannot prove that a key missed it.
+    let lasted_ms = ops.last().map_or(0, |last| (last.time_ns - healed.time_ns) / 1_000_000);
+    if is_truncated(ops) && lasted_ms <= bounds.recovery_ms_max {
         return;
     }
-    for (key, first) in served {
-        let took_ms = first.map(|first| first.time_ns.saturating_sub(mended.time_ns) / 1_000_000);
+    for (key, first) in first_writes {
+        let took_ms = first.map(|first| first.time_ns.saturating_sub(healed.time_ns) / 1_000_000);
         if took_ms.is_none_or(|took_ms| took_ms > bounds.recovery_ms_max) {
-            let ops: Vec<u64> = [Some(mended), first].iter().flatten().map(|op| op.index).collect();
+            let ops: Vec<u64> = [Some(healed), first].iter().flatten().map(|op| op.index).collect();
             let what = match took_ms {
                 Some(took_ms) => {
                     format!("key {key} took no writes for {took_ms} ms after the last fault")
@@ -212,11 +212,11 @@ pub(super) fn check(
             };
             let bound = Duration::from_millis(bounds.recovery_ms_max);
             let wait = match first {
-                Some(first) => Overdue::between(mended, first, bound),
-                None => Overdue::after(mended, bound),
+                Some(first) => OverdueWait::between(healed, first, bound),
+                None => OverdueWait::after(healed, bound),
             };
             if !starvation.explains(&wait, &what, results) {
-                results.found(Anomaly::Unavailable, &ops, || what);
+                results.add_finding(Anomaly::Unavailable, &ops, || what);
             }
         }
     }

@@ -33,12 +33,12 @@ pub(crate) struct CpuWait {
 
 /// A wait that was longer than its bound.
 #[derive(Debug, Clone)]
-pub(super) struct Overdue {
+pub(super) struct OverdueWait {
     span_ns: Range<u64>,
     bound: Duration,
 }
 
-impl Overdue {
+impl OverdueWait {
     pub(super) fn between(from: &Op, to: &Op, bound: Duration) -> Self {
         Self { span_ns: from.time_ns..to.time_ns, bound }
     }
@@ -94,7 +94,7 @@ impl Starvation {
     }
 
     /// Whether starvation explains the wait. If it does, `results` gets a caveat that says `what`.
-    pub(super) fn explains(&self, wait: &Overdue, what: &str, results: &mut CheckResults) -> bool {
+    pub(super) fn explains(&self, wait: &OverdueWait, what: &str, results: &mut CheckResults) -> bool {
         let length = Duration::from_nanos(wait.span_ns.end.saturating_sub(wait.span_ns.start));
         let starved = self.within(&wait.span_ns);
         let unstarved = length.saturating_sub(starved);

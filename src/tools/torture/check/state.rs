@@ -101,21 +101,22 @@ pub(super) fn marks<'a>(ops: &'a [Op], name: &'a str) -> impl Iterator<Item = (&
     })
 }
 
-fn partition(place: &PartitionIncarnation) -> Partition {
-    Partition { topic: place.topic.clone(), incarnation: place.incarnation, index: place.index }
+fn partition(topic_partition: &PartitionIncarnation) -> Partition {
+    Partition { topic: topic_partition.topic.clone(), incarnation: topic_partition.incarnation, index: topic_partition.index }
 }
 
-/// A write, as far as the checks beside the model need it.
-struct Written {
-    place: PartitionIncarnation,
+/// The facts about a write that the totals and the check for torn transactions need.
+struct WriteInfo {
+    topic_partition: PartitionIncarnation,
     transaction: Option<u64>,
     offset: Option<i64>,
 }
 
+/// Feeds events into the model, and holds the observations that are checked at the end.
 #[derive(Default)]
 struct Replay {
     model: Model,
-    writes: BTreeMap<u64, Written>,
+    writes: BTreeMap<u64, WriteInfo>,
     views: Vec<View>,
     offset_reads: Vec<OffsetRead>,
     uncommitted: Vec<View>,
@@ -152,14 +153,14 @@ impl Replay {
         let now = i64::try_from(op.time_ns / 1_000_000).unwrap_or(i64::MAX);
         let model = &mut self.model;
         match event {
-            Event::Created { place, delete_retention_ms: compaction, retention_ms: retention } => {
+            Event::Created { place: topic_partition, delete_retention_ms: compaction, retention_ms: retention } => {
                 let policy = Policy { compaction, retention, ..Policy::default() };
-                model.create(&partition(&place), policy);
+                model.create(&partition(&topic_partition), policy);
             }
-            Event::Sent { place, id, key, tombstone, transaction } => {
+            Event::Sent { place: topic_partition, id, key, tombstone, transaction } => {
                 let write = Write { id, key, tombstone, transaction, sent: now, timestamp: now };
-                model.sent(&partition(&place), write);
-                self.writes.insert(id, Written { place, transaction, offset: None });
+                model.sent(&partition(&topic_partition), write);
+                self.writes.insert(id, WriteInfo { topic_partition, transaction, offset: None });
             }
             Event::Acknowledged { id, offset } => {
                 model.acknowledged(id, offset, now);
@@ -168,15 +169,15 @@ impl Replay {
             Event::Committing(transaction) => model.commit_sent(transaction, now),
             Event::Committed(transaction) => model.committed(transaction, now),
             Event::Aborted(transaction) => model.aborted(transaction),
-            Event::Deleting { place, offset } => {
-                model.deletion_sent(&partition(&place), offset, now);
+            Event::Deleting { place: topic_partition, offset } => {
+                model.deletion_sent(&partition(&topic_partition), offset, now);
             }
-            Event::Starts { place, offset } => {
-                model.start_reported(&partition(&place), offset, now);
+            Event::Starts { place: topic_partition, offset } => {
+                model.start_reported(&partition(&topic_partition), offset, now);
             }
             Event::CopyStarts {
                 observer,
-                place,
+                place: topic_partition,
                 offset,
                 follows_until,
                 retention_ms,
@@ -186,7 +187,7 @@ impl Replay {
                 let observer = self.observer(op, &observer, Source::Backup);
                 self.copies.push(CopyStart {
                     observer,
-                    partition: partition(&place),
+                    partition: partition(&topic_partition),
                     start: offset,
                     at: now,
                     follows_until,
@@ -194,14 +195,14 @@ impl Replay {
                     paused: paused_ms,
                 });
             }
-            Event::OffsetSent { id, group, place, offset, transaction } => {
-                let partition = partition(&place);
+            Event::OffsetSent { id, group, place: topic_partition, offset, transaction } => {
+                let partition = partition(&topic_partition);
                 model.offset_sent(id, Commit { group, partition, offset, transaction, sent: now });
             }
             Event::OffsetAcknowledged(id) => model.offset_outcome(id, Outcome::Acknowledged(now)),
-            Event::OffsetRead { observer, group, place, began, ended, offset } => {
+            Event::OffsetRead { observer, group, place: topic_partition, began, ended, offset } => {
                 let observer = self.observer(op, &observer, Source::Leader);
-                let partition = partition(&place);
+                let partition = partition(&topic_partition);
                 let read = OffsetRead { observer, group, partition, began, ended, offset };
                 self.offset_reads.push(read);
             }
@@ -226,9 +227,9 @@ impl Replay {
                 };
                 self.tier_reads.push(read);
             }
-            Event::Sought { place, timestamp, found, records } => {
+            Event::Sought { place: topic_partition, timestamp, found, records } => {
                 let observer = self.observer(op, "the leader", Source::Leader);
-                let partition = partition(&place);
+                let partition = partition(&topic_partition);
                 self.seeks.push(Seek { observer, partition, timestamp, found, records });
             }
             Event::Restored { atomic, readings, later } => {
@@ -238,7 +239,7 @@ impl Replay {
         }
     }
 
-    /// A name that leads from the model's findings back to the entry.
+    /// Registers a unique observer name, which maps the model's findings back to this entry.
     fn observer(&mut self, op: &Op, name: &str, source: Source) -> String {
         let name = format!("{name} in entry {}", op.index);
         self.observers.insert(name.clone(), (op.index, source));
@@ -274,8 +275,8 @@ impl Replay {
 
     fn validate(mut self, results: &mut CheckResults) {
         for (entry, readings, later) in &self.atomic {
-            if let Some(what) = self.torn(readings, later) {
-                results.found(Anomaly::LostWrite, &[*entry], || what);
+            if let Some(what) = self.find_torn_transaction(readings, later) {
+                results.add_finding(Anomaly::LostWrite, &[*entry], || what);
             }
         }
         // `check_all` validates each of these again, against what all the others showed.
@@ -301,13 +302,13 @@ impl Replay {
             let is_backup = observer.is_some_and(|(_, source)| *source == Source::Backup);
             if reported.insert((found.kind, found.partition.topic.clone(), is_backup)) {
                 let entries: Vec<u64> = observer.iter().map(|(entry, _)| *entry).collect();
-                results.found(anomaly_of(found.kind), &entries, || found.to_string());
+                results.add_finding(anomaly_of(found.kind), &entries, || found.to_string());
             }
         }
     }
 
     /// Finds a transaction of which a snapshot shows one record, and lacks one after a reading's end.
-    fn torn(&self, readings: &[Reading], later: &[u64]) -> Option<String> {
+    fn find_torn_transaction(&self, readings: &[Reading], later: &[u64]) -> Option<String> {
         let rows = readings.iter().flat_map(|reading| &reading.records);
         let ids = rows.map(|row| row.1).chain(later.iter().copied());
         let shown: BTreeSet<u64> =
@@ -315,10 +316,10 @@ impl Replay {
         self.writes.iter().find_map(|(id, write)| {
             let transaction =
                 write.transaction.filter(|transaction| shown.contains(transaction))?;
-            let reading = readings.iter().find(|reading| reading.place == write.place)?;
+            let reading = readings.iter().find(|reading| reading.place == write.topic_partition)?;
             let offset = write.offset.filter(|at| *at >= reading.end && !later.contains(id))?;
             let observer = &reading.observer;
-            let PartitionIncarnation { topic, index, .. } = &write.place;
+            let PartitionIncarnation { topic, index, .. } = &write.topic_partition;
             Some(format!(
                 "TornTransaction: {observer} is atomic, and shows transaction {transaction} \
                  without its record at offset {offset} of {topic}-{index}"
@@ -327,7 +328,7 @@ impl Replay {
     }
 }
 
-/// How often the run reached each rare state, for people. Empty if it counts none.
+/// Lists how often the run reached each rare state. The text is empty if no workload counts them.
 pub fn rare_states(ops: &[Op]) -> String {
     let workloads = [
         (STATE, &EXPECTED[..]),
@@ -354,21 +355,21 @@ mod tests {
     use crate::check::{self, Bounds};
     use crate::history::{self, Fault, Process};
 
-    fn place(index: i32) -> PartitionIncarnation {
+    fn topic_partition(index: i32) -> PartitionIncarnation {
         PartitionIncarnation { topic: "t".to_owned(), incarnation: u64::MAX, index }
     }
 
     /// Write `id` of key 7, acknowledged at `offset` of the partition.
     fn written(id: u64, at: (i32, i64), tombstone: bool, transaction: Option<u64>) -> [Event; 2] {
-        let sent = Event::Sent { place: place(at.0), id, key: 7, tombstone, transaction };
+        let sent = Event::Sent { place: topic_partition(at.0), id, key: 7, tombstone, transaction };
         [sent, Event::Acknowledged { id, offset: at.1 }]
     }
 
     fn reading(source: Source, index: i32, end: i64, records: &[Row]) -> Reading {
         let observer = "reader".to_owned();
-        let place = place(index);
+        let topic_partition = topic_partition(index);
         let records = records.to_vec();
-        Reading { observer, source, place, began: 9_000, ended: 9_000, start: 0, end, records }
+        Reading { observer, source, place: topic_partition, began: 9_000, ended: 9_000, start: 0, end, records }
     }
 
     /// The findings in a history that was saved and loaded.
@@ -393,7 +394,7 @@ mod tests {
             let delete_retention_ms = Some(100);
             let retention_ms = None;
             let mut events =
-                vec![Event::Created { place: place(0), delete_retention_ms, retention_ms }];
+                vec![Event::Created { place: topic_partition(0), delete_retention_ms, retention_ms }];
             events.extend(written(1, (0, 0), false, None));
             events.extend(written(2, (0, 1), true, None));
             events.extend(vec![Event::Read(reading(Source::Follower, 0, 2, records)); 2]);

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-/// The size of the device. What is not written takes no space.
+/// The size of the device. Its image is a sparse file.
 const DEVICE_BYTES: u64 = 4 << 30;
 
 /// A file system of the machine's kernel.
@@ -30,7 +30,7 @@ impl FileSystem {
     }
 
     /// The requirement to report for a fault that cannot run under this file system.
-    pub(crate) fn absence(self) -> String {
+    pub(crate) fn requirement_text(self) -> String {
         format!("a disk without {}", self.name())
     }
 
@@ -45,7 +45,7 @@ impl FileSystem {
         }
     }
 
-    /// Debian's package with the program that makes one.
+    /// The Debian package that has the `mkfs` program.
     fn package(self) -> &'static str {
         match self {
             Self::Ext4 => "e2fsprogs",
@@ -54,56 +54,56 @@ impl FileSystem {
     }
 }
 
-/// A file system that lies in a file.
+/// A real file system in an image file, mounted through a loop device.
 #[derive(Debug)]
-pub(super) struct Above {
+pub(super) struct LoopFileSystem {
     kind: FileSystem,
     image: PathBuf,
-    at: PathBuf,
+    mount_point: PathBuf,
 }
 
-/// Runs a program, with what it says as the error.
+/// Runs a program. If it fails, the error has its standard error output.
 fn run(command: &mut Command) -> io::Result<()> {
     // Callers match the error text, so the locale is fixed.
     let output = command.env("LC_ALL", "C").stdin(Stdio::null()).output()?;
     if output.status.success() {
         return Ok(());
     }
-    let said = String::from_utf8_lossy(&output.stderr).trim().to_owned();
+    let stderr = String::from_utf8_lossy(&output.stderr).trim().to_owned();
     let program = command.get_program().to_string_lossy().into_owned();
-    Err(io::Error::other(format!("{program}: {said}")))
+    Err(io::Error::other(format!("{program}: {stderr}")))
 }
 
-impl Above {
-    /// Creates the file system's image in the directory `below`, and mounts it at `at`.
-    pub(super) fn make(kind: FileSystem, below: &Path, at: &Path) -> io::Result<Self> {
-        let above = Self { kind, image: below.join("image"), at: at.to_owned() };
+impl LoopFileSystem {
+    /// Creates the file system's image in the directory `image_dir`, and mounts it at `mount_point`.
+    pub(super) fn make(kind: FileSystem, image_dir: &Path, mount_point: &Path) -> io::Result<Self> {
+        let above = Self { kind, image: image_dir.join("image"), mount_point: mount_point.to_owned() };
         File::create_new(&above.image)?.set_len(DEVICE_BYTES)?;
-        let (program, words) = kind.mkfs_command();
-        run(Command::new(program).args(words).arg(&above.image)).map_err(|error| {
+        let (program, args) = kind.mkfs_command();
+        run(Command::new(program).args(args).arg(&above.image)).map_err(|error| {
             let package = kind.package();
-            let needs = format!("{program} makes the file system (apt-get install {package})");
-            io::Error::new(error.kind(), format!("{error}; {needs}"))
+            let hint = format!("{program} makes the file system (apt-get install {package})");
+            io::Error::new(error.kind(), format!("{error}; {hint}"))
         })?;
         // The image and its name must survive the first power cut.
         File::open(&above.image)?.sync_all()?;
-        File::open(below)?.sync_all()?;
+        File::open(image_dir)?.sync_all()?;
         above.mount()?;
         Ok(above)
     }
 
-    /// Mounts it: what a cut has left is recovered by the kernel.
+    /// Mounts the file system. After a power cut, the kernel recovers it.
     pub(super) fn mount(&self) -> io::Result<()> {
         let mut mount = Command::new("mount");
         mount.args(["-t", self.kind.name(), "-o", "loop,noatime"]);
-        run(mount.arg(&self.image).arg(&self.at))
+        run(mount.arg(&self.image).arg(&self.mount_point))
     }
 
     /// Unmounts it once nobody uses it. The device below may fail meanwhile.
     pub(super) fn unmount(&self) -> io::Result<()> {
         let deadline = Instant::now() + BUSY_MAX;
         loop {
-            match run(Command::new("umount").arg(&self.at)) {
+            match run(Command::new("umount").arg(&self.mount_point)) {
                 Err(error) if error.to_string().contains("busy") && Instant::now() < deadline => {
                     std::thread::sleep(Duration::from_millis(20));
                 }

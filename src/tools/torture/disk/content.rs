@@ -2,7 +2,7 @@
 //! the last sync.
 //!
 //! Each unsynced change keeps what it replaced. A power cut undoes all of them, last first, learns
-//! the new bytes on the way, and does again those that survive.
+//! the new bytes on the way, and redoes those that survive.
 
 use super::volume::SECTOR_BYTES;
 use purlin_base::env::rng::Seeded;
@@ -14,20 +14,20 @@ use std::os::unix::fs::FileExt as _;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum ChangeOutcome {
     /// The change is not synced, so it survives or not at random.
-    Open,
-    /// The change is synced. It stays in the undo log because an earlier one is doomed.
-    Kept,
+    Unsynced,
+    /// The change is synced. It stays in the undo log because the sync of an earlier one failed.
+    Synced,
     /// The change is lost, because the sync that covered it failed.
-    Doomed,
+    SyncFailed,
 }
 
 #[derive(Debug)]
 enum Change {
     Write { position: u64, count: usize, old: Vec<u8>, length_before: u64 },
-    Length { length_before: u64, cut_off: Vec<u8> },
+    Length { length_before: u64, truncated_bytes: Vec<u8> },
 }
 
-/// A change with its new bytes, to be done again.
+/// A change with its new bytes, ready to be redone.
 enum Redo {
     Write { position: u64, bytes: Vec<u8> },
     Length(u64),
@@ -42,7 +42,7 @@ pub(super) struct Content {
 }
 
 impl Content {
-    /// An empty file, on top of an empty file of the store.
+    /// Creates empty content, backed by the empty `file`.
     pub(super) fn new(file: File) -> Self {
         Self { file, length: 0, unsynced: Vec::new() }
     }
@@ -52,15 +52,15 @@ impl Content {
         self.length
     }
 
-    /// Changes that a power cut may take.
+    /// The number of changes that a power cut may lose.
     pub(super) fn unsynced(&self) -> usize {
-        self.unsynced.iter().filter(|(_, fate)| *fate != ChangeOutcome::Kept).count()
+        self.unsynced.iter().filter(|(_, outcome)| *outcome != ChangeOutcome::Synced).count()
     }
 
-    /// Up to `count` bytes from `position`; fewer at the end only.
+    /// Reads `count` bytes from `position`, or fewer at the end of the file.
     ///
     /// # Errors
-    /// Those of the store.
+    /// When I/O on the backing file fails.
     pub(super) fn read(&self, position: u64, count: usize) -> io::Result<Vec<u8>> {
         let left = usize::try_from(self.length.saturating_sub(position)).unwrap_or(usize::MAX);
         let mut bytes = vec![0; count.min(left)];
@@ -71,7 +71,7 @@ impl Content {
     /// Writes all of `bytes`.
     ///
     /// # Errors
-    /// Those of the store.
+    /// When I/O on the backing file fails.
     pub(super) fn write(&mut self, position: u64, bytes: &[u8]) -> io::Result<()> {
         let old = self.read(position, bytes.len())?;
         let count = bytes.len();
@@ -79,21 +79,21 @@ impl Content {
         self.file.write_all_at(bytes, position)?;
         self.length = self.length.max(position + bytes.len() as u64);
         self.unsynced
-            .push((Change::Write { position, count, old, length_before }, ChangeOutcome::Open));
+            .push((Change::Write { position, count, old, length_before }, ChangeOutcome::Unsynced));
         Ok(())
     }
 
     /// Truncates the file, or lets it grow with zeros.
     ///
     /// # Errors
-    /// Those of the store.
+    /// When I/O on the backing file fails.
     pub(super) fn set_len(&mut self, length: u64) -> io::Result<()> {
         let length_before = self.length;
         let cut = usize::try_from(length_before.saturating_sub(length))
             .expect("invariant: what a test writes fits in memory");
-        let cut_off = self.read(length, cut)?;
+        let truncated_bytes = self.read(length, cut)?;
         self.resize(length)?;
-        self.unsynced.push((Change::Length { length_before, cut_off }, ChangeOutcome::Open));
+        self.unsynced.push((Change::Length { length_before, truncated_bytes }, ChangeOutcome::Unsynced));
         Ok(())
     }
 
@@ -103,46 +103,45 @@ impl Content {
         Ok(())
     }
 
-    /// Makes all that is there durable, except what a failed sync has doomed.
+    /// Makes all changes durable, except those whose sync has failed.
     pub(super) fn sync(&mut self) {
-        if self.unsynced.iter().all(|(_, fate)| *fate != ChangeOutcome::Doomed) {
+        if self.unsynced.iter().all(|(_, outcome)| *outcome != ChangeOutcome::SyncFailed) {
             self.unsynced.clear();
         }
-        for (_, fate) in self.unsynced.iter_mut().filter(|(_, fate)| *fate == ChangeOutcome::Open) {
-            *fate = ChangeOutcome::Kept;
+        for (_, outcome) in self.unsynced.iter_mut().filter(|(_, outcome)| *outcome == ChangeOutcome::Unsynced) {
+            *outcome = ChangeOutcome::Synced;
         }
     }
 
-    /// A sync failed: what it should have kept is lost at the next power cut, whatever is synced
-    /// later.
+    /// Records a failed sync. Its changes are lost at the next power cut, even after a later sync.
     pub(super) fn fail_sync(&mut self) {
-        for (_, fate) in self.unsynced.iter_mut().filter(|(_, fate)| *fate == ChangeOutcome::Open) {
-            *fate = ChangeOutcome::Doomed;
+        for (_, outcome) in self.unsynced.iter_mut().filter(|(_, outcome)| *outcome == ChangeOutcome::Unsynced) {
+            *outcome = ChangeOutcome::SyncFailed;
         }
     }
 
     /// Simulates a power cut on a disk with sectors of `sector` bytes. What survives is durable.
-    /// Without `chance`, every unsynced change is lost. Returns how many changes were lost, whole
+    /// Without `rng`, every unsynced change is lost. Returns how many changes were lost, whole
     /// or in part.
     ///
     /// # Errors
-    /// Those of the store.
-    pub(super) fn crash(&mut self, chance: Option<&mut Seeded>, sector: u64) -> io::Result<u64> {
-        let fates: Vec<ChangeOutcome> = self.unsynced.iter().map(|(_, fate)| *fate).collect();
-        let again = self.undo()?;
-        let open = fates.iter().filter(|fate| **fate == ChangeOutcome::Open).count();
-        let mut survival = Survival::new(chance, open);
+    /// When I/O on the backing file fails.
+    pub(super) fn crash(&mut self, rng: Option<&mut Seeded>, sector: u64) -> io::Result<u64> {
+        let outcomes: Vec<ChangeOutcome> = self.unsynced.iter().map(|(_, outcome)| *outcome).collect();
+        let redos = self.undo()?;
+        let unsynced_count = outcomes.iter().filter(|outcome| **outcome == ChangeOutcome::Unsynced).count();
+        let mut survival = SurvivalPicker::new(rng, unsynced_count);
         let mut lost = 0;
-        for (change, fate) in again.into_iter().zip(fates) {
-            let whole = match fate {
-                ChangeOutcome::Kept => self.redo(change, None, sector)?,
-                ChangeOutcome::Doomed => false,
-                ChangeOutcome::Open if survival.next() => {
-                    self.redo(change, survival.chance(), sector)?
+        for (change, outcome) in redos.into_iter().zip(outcomes) {
+            let is_intact = match outcome {
+                ChangeOutcome::Synced => self.redo(change, None, sector)?,
+                ChangeOutcome::SyncFailed => false,
+                ChangeOutcome::Unsynced if survival.next() => {
+                    self.redo(change, survival.tearing_rng(), sector)?
                 }
-                ChangeOutcome::Open => false,
+                ChangeOutcome::Unsynced => false,
             };
-            lost += u64::from(!whole);
+            lost += u64::from(!is_intact);
         }
         self.unsynced.clear();
         Ok(lost)
@@ -150,30 +149,30 @@ impl Content {
 
     /// Reverts to the synced state. Returns the undone changes with their new bytes, oldest first.
     fn undo(&mut self) -> io::Result<Vec<Redo>> {
-        let mut again = Vec::new();
+        let mut redos = Vec::new();
         for (change, _) in std::mem::take(&mut self.unsynced).into_iter().rev() {
             match change {
                 Change::Write { position, count, old, length_before } => {
-                    again.push(Redo::Write { position, bytes: self.read(position, count)? });
+                    redos.push(Redo::Write { position, bytes: self.read(position, count)? });
                     self.resize(length_before)?;
                     self.file.write_all_at(&old, position)?;
                 }
-                Change::Length { length_before, cut_off } => {
+                Change::Length { length_before, truncated_bytes } => {
                     let length = self.length;
-                    again.push(Redo::Length(length));
+                    redos.push(Redo::Length(length));
                     self.resize(length_before)?;
-                    if !cut_off.is_empty() {
-                        self.file.write_all_at(&cut_off, length)?;
+                    if !truncated_bytes.is_empty() {
+                        self.file.write_all_at(&truncated_bytes, length)?;
                     }
                 }
             }
         }
-        again.reverse();
-        Ok(again)
+        redos.reverse();
+        Ok(redos)
     }
 
-    /// Does a change again: whole, or with chance perhaps torn. Says whether it is whole.
-    fn redo(&mut self, change: Redo, chance: Option<&mut Seeded>, sector: u64) -> io::Result<bool> {
+    /// Redoes a change. With `rng`, a write may be torn. Returns whether the change is intact.
+    fn redo(&mut self, change: Redo, rng: Option<&mut Seeded>, sector: u64) -> io::Result<bool> {
         let (position, bytes) = match change {
             Redo::Length(length) => {
                 self.resize(length)?;
@@ -181,54 +180,54 @@ impl Content {
             }
             Redo::Write { position, bytes } => (position, bytes),
         };
-        let Some(chance) = chance.filter(|_| bytes.len() as u64 > 1) else {
-            self.put(position, &bytes)?;
+        let Some(rng) = rng.filter(|_| bytes.len() as u64 > 1) else {
+            self.write_raw(position, &bytes)?;
             return Ok(true);
         };
-        match chance.below(3) {
+        match rng.below(3) {
             0 => {
-                self.put(position, &bytes)?;
+                self.write_raw(position, &bytes)?;
                 Ok(true)
             }
             1 => {
-                let kept = chance.below(bytes.len() as u64);
+                let kept = rng.below(bytes.len() as u64);
                 // A disk with large blocks tears a write only after a whole number of blocks.
                 let kept = if sector > SECTOR_BYTES { kept - kept % sector } else { kept };
-                self.put(
+                self.write_raw(
                     position,
                     &bytes[..usize::try_from(kept).expect("invariant: below a length")],
                 )?;
                 Ok(false)
             }
-            _ => self.put_sectors(position, &bytes, chance, sector),
+            _ => self.write_random_sectors(position, &bytes, rng, sector),
         }
     }
 
-    fn put_sectors(
+    fn write_random_sectors(
         &mut self,
         at: u64,
         bytes: &[u8],
-        chance: &mut Seeded,
+        rng: &mut Seeded,
         sector: u64,
     ) -> io::Result<bool> {
-        let mut whole = true;
+        let mut is_intact = true;
         let mut done = 0;
         while done < bytes.len() {
             let position = at + done as u64;
             let sector_left =
                 usize::try_from(sector - position % sector).expect("invariant: at most a sector");
             let until = bytes.len().min(done + sector_left);
-            if chance.chance(50) {
-                self.put(position, &bytes[done..until])?;
+            if rng.chance(50) {
+                self.write_raw(position, &bytes[done..until])?;
             } else {
-                whole = false;
+                is_intact = false;
             }
             done = until;
         }
-        Ok(whole)
+        Ok(is_intact)
     }
 
-    fn put(&mut self, position: u64, bytes: &[u8]) -> io::Result<()> {
+    fn write_raw(&mut self, position: u64, bytes: &[u8]) -> io::Result<()> {
         if !bytes.is_empty() {
             self.file.write_all_at(bytes, position)?;
             self.length = self.length.max(position + bytes.len() as u64);
@@ -237,42 +236,42 @@ impl Content {
     }
 }
 
-/// Decides which unsynced changes survive: none, all, a prefix, or a random subset (`loose`).
-pub(super) struct Survival<'a> {
-    chance: Option<&'a mut Seeded>,
-    first: usize,
-    loose: bool,
-    seen: usize,
+/// Decides which unsynced changes survive: none, all, a prefix, or a random subset (`is_random_subset`).
+pub(super) struct SurvivalPicker<'a> {
+    rng: Option<&'a mut Seeded>,
+    prefix_len: usize,
+    is_random_subset: bool,
+    decided_count: usize,
 }
 
-impl<'a> Survival<'a> {
-    /// For `count` changes; without chance none survives.
-    pub(super) fn new(mut chance: Option<&'a mut Seeded>, count: usize) -> Self {
-        let (first, loose) = match chance.as_mut().map(|chance| (chance.below(4), chance)) {
+impl<'a> SurvivalPicker<'a> {
+    /// Draws the pattern for `count` changes. Without `rng`, none survives.
+    pub(super) fn new(mut rng: Option<&'a mut Seeded>, count: usize) -> Self {
+        let (prefix_len, is_random_subset) = match rng.as_mut().map(|rng| (rng.below(4), rng)) {
             None | Some((0, _)) => (0, false),
             Some((1, _)) => (count, false),
-            Some((2, chance)) => (
-                usize::try_from(chance.below(count as u64 + 1))
+            Some((2, rng)) => (
+                usize::try_from(rng.below(count as u64 + 1))
                     .expect("invariant: at most a count"),
                 false,
             ),
             Some(_) => (0, true),
         };
-        Self { chance, first, loose, seen: 0 }
+        Self { rng, prefix_len, is_random_subset, decided_count: 0 }
     }
 
     /// Whether the next change survives.
     pub(super) fn next(&mut self) -> bool {
-        self.seen += 1;
-        if self.loose {
-            return self.chance.as_mut().is_some_and(|chance| chance.chance(50));
+        self.decided_count += 1;
+        if self.is_random_subset {
+            return self.rng.as_mut().is_some_and(|rng| rng.chance(50));
         }
-        self.seen <= self.first
+        self.decided_count <= self.prefix_len
     }
 
     /// The random source for tearing the current change, or `None` if it must stay whole.
-    pub(super) fn chance(&mut self) -> Option<&mut Seeded> {
+    pub(super) fn tearing_rng(&mut self) -> Option<&mut Seeded> {
         // Any change of a random subset may be torn, but only the last change of a prefix.
-        if self.loose || self.seen == self.first { self.chance.as_deref_mut() } else { None }
+        if self.is_random_subset || self.decided_count == self.prefix_len { self.rng.as_deref_mut() } else { None }
     }
 }

@@ -1,17 +1,16 @@
-//! A real file system whose power can be cut: a FUSE mount that keeps what was synced and, when
-//! told so, drops the rest. The machine's kernel and the binary under test see an ordinary
-//! directory.
+//! A real file system whose power can be cut: a FUSE mount that keeps synced data and drops the
+//! rest on request. The machine's kernel and the binary under test see an ordinary directory.
 //!
-//! What it promises is what `env/disk.rs` asks of a disk, and no more:
+//! It guarantees what `env/disk.rs` asks of a disk, and no more:
 //! - A file's bytes and length are durable after fsync or fdatasync of that file. A name that was
 //!   made, moved or removed is durable after fsync of its directory; syncing a new file does not
-//!   keep its name. A directory that is not durable takes all in it along.
+//!   keep its name. A directory that is not durable is lost with all its contents.
 //! - A rename is one step, also from one directory to another: the cut leaves both names or neither
 //!   changed.
 //! - [`PowerDisk::power_cycle`] decides by seed what becomes of the rest: of each file's unsynced
-//!   writes none, all, the first ones, or loose ones, and of each of those the whole, the beginning
-//!   or loose 512-byte sectors; of each directory's unsynced names none, all, the first ones, or
-//!   loose ones.
+//!   writes none, all, a prefix, or a random subset, and of each of those the whole, the beginning
+//!   or random 512-byte sectors; of each directory's unsynced names none, all, a prefix, or a
+//!   random subset.
 //! - A sync that was made to fail loses what it should have kept, for good; later syncs of the file
 //!   keep only what was written after it.
 //!
@@ -20,14 +19,14 @@
 //! that serves the mount. It needs root and /dev/fuse, and no helper program: it mounts by itself.
 //!
 //! `volume` is what is on the disk (plain code, no FUSE); `content` is one file of it;
-//! `mount` hands the kernel's requests over; `above` puts a real file system on the disk.
+//! `mount` serves the FUSE requests; `loop_file_system` puts a real file system on the disk.
 
 mod above;
 mod content;
 mod mount;
 mod volume;
 
-use mount::Served;
+use mount::FuseAdapter;
 use purlin_base::env::sync::{Mutex, MutexGuard};
 use std::io;
 use std::path::{Path, PathBuf};
@@ -48,18 +47,18 @@ pub enum Cut {
     Seeded(u64),
 }
 
-/// A mounted disk. Dropping it unmounts it; its bytes lie in the store until somebody removes that.
+/// A mounted disk. Dropping it unmounts it; its backing files stay in the store directory.
 pub struct PowerDisk {
-    volume: Shared,
+    volume: SharedVolume,
     at: PathBuf,
     session: Option<fuser::BackgroundSession>,
-    above: Option<above::Above>,
+    above: Option<above::LoopFileSystem>,
 }
 
-/// The volume, for the mount and for the test.
-type Shared = Arc<Mutex<Volume>>;
+/// The volume, shared by the FUSE session and the test.
+type SharedVolume = Arc<Mutex<Volume>>;
 
-fn lock(volume: &Shared) -> MutexGuard<'_, Volume> {
+fn lock(volume: &SharedVolume) -> MutexGuard<'_, Volume> {
     // A panic elsewhere has failed the test; the volume itself is never half changed.
     volume.lock()
 }
@@ -93,11 +92,11 @@ impl PowerDisk {
     /// with the disk, and recovers by itself.
     ///
     /// # Errors
-    /// When the programs for that are missing, and those of mounting.
+    /// When the programs for that are missing, or mounting fails.
     pub fn format(&mut self, kind: FileSystem, at: &Path) -> io::Result<()> {
         // The file system's superblock must not be torn, which no current disk would do.
         lock(&self.volume).sector_bytes = BLOCK_BYTES;
-        self.above = Some(above::Above::make(kind, &self.at, at)?);
+        self.above = Some(above::LoopFileSystem::make(kind, &self.at, at)?);
         Ok(())
     }
 
@@ -107,10 +106,10 @@ impl PowerDisk {
             fuser::MountOption::FSName("purlin-power".to_owned()),
             fuser::MountOption::NoAtime,
         ];
-        let served = Served::new(Arc::clone(&self.volume));
-        fuser::spawn_mount(served, &self.at, &config).map_err(|error| {
-            let needs = "mounting a FUSE file system needs root and /dev/fuse (`modprobe fuse`)";
-            io::Error::new(error.kind(), format!("{}: {error}; {needs}", self.at.display()))
+        let adapter = FuseAdapter::new(Arc::clone(&self.volume));
+        fuser::spawn_mount(adapter, &self.at, &config).map_err(|error| {
+            let hint = "mounting a FUSE file system needs root and /dev/fuse (`modprobe fuse`)";
+            io::Error::new(error.kind(), format!("{}: {error}; {hint}", self.at.display()))
         })
     }
 
@@ -125,8 +124,8 @@ impl PowerDisk {
         lock(&self.volume).power_off();
     }
 
-    /// Cuts the power, drops what the cut takes, and mounts what is left. No process may have a
-    /// file open.
+    /// Cuts the power, drops unsynced data as `cut` says, and mounts what is left. No process may
+    /// have a file open.
     ///
     /// # Errors
     /// When it is still in use, or cannot be mounted.
@@ -144,7 +143,7 @@ impl PowerDisk {
     /// Unmounts the disk, and moves its files to the mount point as plain files, for inspection.
     ///
     /// # Errors
-    /// When it is still in use, and those of the store.
+    /// When it is still in use, or I/O in the store directory fails.
     pub fn export_files(mut self) -> io::Result<()> {
         self.unmount()?;
         lock(&self.volume).export_files(&self.at)
@@ -156,8 +155,8 @@ impl PowerDisk {
             above.unmount()?;
         }
         let Some(session) = self.session.take() else { return Ok(()) };
-        let is_off = self.umount_when_idle()?;
-        match if is_off { session.join() } else { session.umount_and_join() } {
+        let is_unmounted = self.umount_when_idle()?;
+        match if is_unmounted { session.join() } else { session.umount_and_join() } {
             // The kernel reports this if the unmount came while the session waited for a request.
             Err(error) if error.kind() == io::ErrorKind::ConnectionAborted => Ok(()),
             result => result,
@@ -170,21 +169,21 @@ impl PowerDisk {
     fn umount_when_idle(&self) -> io::Result<bool> {
         let deadline = Instant::now() + BUSY_MAX;
         loop {
-            let tried = Command::new("umount").arg(&self.at).env("LC_ALL", "C").output()?;
-            let is_busy = String::from_utf8_lossy(&tried.stderr).contains("busy");
+            let output = Command::new("umount").arg(&self.at).env("LC_ALL", "C").output()?;
+            let is_busy = String::from_utf8_lossy(&output.stderr).contains("busy");
             if !is_busy || Instant::now() >= deadline {
-                return Ok(tried.status.success());
+                return Ok(output.status.success());
             }
             std::thread::sleep(Duration::from_millis(20));
         }
     }
 
-    /// With `true`, syncs answer with success and keep nothing: a device that lies.
+    /// With `true`, syncs report success but make nothing durable.
     pub fn ignore_syncs(&self, ignore: bool) {
         lock(&self.volume).ignore_syncs = ignore;
     }
 
-    /// From now on each sync takes so long, while other requests go on.
+    /// From now on each sync takes `delay`, while other requests are served.
     pub fn slow_syncs(&self, delay: Duration) {
         lock(&self.volume).sync_delay = delay;
     }
@@ -205,7 +204,8 @@ impl PowerDisk {
         lock(&self.volume).faults.clear();
     }
 
-    /// Limits the bytes of all files together; writes that need more get ENOSPC. None lifts it.
+    /// Limits the bytes of all files together; writes that need more get ENOSPC. `None` removes the
+    /// limit.
     pub fn set_capacity(&self, bytes_max: Option<u64>) {
         lock(&self.volume).bytes_max = bytes_max;
     }

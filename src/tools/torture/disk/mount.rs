@@ -1,7 +1,7 @@
 //! The FUSE adapter, which passes the kernel's requests to the volume.
 
 use super::volume::{Attributes, ROOT};
-use super::{Shared, lock};
+use super::{SharedVolume, lock};
 use fuser::{
     Errno, FallocateFlags, FileAttr, FileHandle, FileType, Filesystem, FopenFlags, Generation,
     INodeNo, LockOwner, Mode, OpenFlags, Owner, RenameFlags, ReplyAttr, ReplyCreate, ReplyData,
@@ -17,7 +17,7 @@ use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
 /// How long the kernel may cache entries and attributes. All changes go through it.
-const KEEP: Duration = Duration::from_secs(3600);
+const CACHE_TTL: Duration = Duration::from_secs(3600);
 
 /// How often a hung sync checks whether it was released.
 const HANG_POLL: Duration = Duration::from_millis(10);
@@ -28,24 +28,24 @@ const BLOCK: u64 = 4096;
 /// The capacity that a disk without a limit says it has.
 const UNLIMITED_DISK_BYTES: u64 = 1 << 40;
 
-/// A volume that answers the kernel.
-pub(super) struct Served {
-    volume: Shared,
-    /// What a directory held when it was opened: names that go away while it is read must not move
+/// Serves the kernel's FUSE requests from a volume.
+pub(super) struct FuseAdapter {
+    volume: SharedVolume,
+    /// Each open directory's entries as of its opening, so that removals during a read do not shift
     /// the others.
-    lists: Mutex<Lists>,
+    listings: Mutex<DirectoryListings>,
 }
 
 #[derive(Default)]
-struct Lists {
+struct DirectoryListings {
     next: u64,
     open: HashMap<u64, Vec<(OsString, u64, bool)>>,
 }
 
-impl Served {
-    /// Answers for this volume.
-    pub(super) fn new(volume: Shared) -> Self {
-        Self { volume, lists: Mutex::default() }
+impl FuseAdapter {
+    /// Creates the adapter for this volume.
+    pub(super) fn new(volume: SharedVolume) -> Self {
+        Self { volume, listings: Mutex::default() }
     }
 
     /// Runs `sync` after any injected delay or hang. Other requests are served meanwhile.
@@ -55,7 +55,7 @@ impl Served {
             return sync();
         }
         let volume = Arc::clone(&self.volume);
-        let slowly = move || {
+        let delayed_sync = move || {
             std::thread::sleep(delay);
             while lock(&volume).syncs_hang {
                 std::thread::sleep(HANG_POLL);
@@ -63,24 +63,24 @@ impl Served {
             sync();
         };
         // Without a thread the request is dropped, and answered with an error.
-        let _ = spawn::thread("slow-sync", slowly);
+        let _ = spawn::thread("slow-sync", delayed_sync);
     }
 }
 
-fn attributes(found: &Attributes) -> FileAttr {
+fn attributes(inode_attributes: &Attributes) -> FileAttr {
     let changed =
-        UNIX_EPOCH + Duration::from_millis(u64::try_from(found.changed_ms).unwrap_or_default());
+        UNIX_EPOCH + Duration::from_millis(u64::try_from(inode_attributes.changed_ms).unwrap_or_default());
     FileAttr {
-        ino: INodeNo(found.ino),
-        size: found.length,
-        blocks: found.length.div_ceil(512),
+        ino: INodeNo(inode_attributes.ino),
+        size: inode_attributes.length,
+        blocks: inode_attributes.length.div_ceil(512),
         atime: changed,
         mtime: changed,
         ctime: changed,
         crtime: changed,
-        kind: kind(found.is_dir),
-        perm: found.mode,
-        nlink: if found.is_dir { 2 } else { 1 },
+        kind: kind(inode_attributes.is_dir),
+        perm: inode_attributes.mode,
+        nlink: if inode_attributes.is_dir { 2 } else { 1 },
         uid: 0,
         gid: 0,
         rdev: 0,
@@ -94,33 +94,33 @@ fn kind(is_dir: bool) -> FileType {
 }
 
 /// Converts an error to an `errno`, by its kind if it has no OS code.
-fn number(error: io::Error) -> Errno {
+fn to_errno(error: io::Error) -> Errno {
     Errno::from(error)
 }
 
 fn reply_empty(result: io::Result<()>, reply: ReplyEmpty) {
     match result {
         Ok(()) => reply.ok(),
-        Err(error) => reply.error(number(error)),
+        Err(error) => reply.error(to_errno(error)),
     }
 }
 
 fn reply_entry(result: io::Result<Attributes>, reply: ReplyEntry) {
     match result {
-        Ok(found) => reply.entry(&KEEP, &attributes(&found), Generation(0)),
-        Err(error) => reply.error(number(error)),
+        Ok(inode_attributes) => reply.entry(&CACHE_TTL, &attributes(&inode_attributes), Generation(0)),
+        Err(error) => reply.error(to_errno(error)),
     }
 }
 
-impl Filesystem for Served {
+impl Filesystem for FuseAdapter {
     fn lookup(&self, _: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
         reply_entry(lock(&self.volume).lookup(parent.0, name), reply);
     }
 
     fn getattr(&self, _: &Request, ino: INodeNo, _: Option<FileHandle>, reply: ReplyAttr) {
         match lock(&self.volume).attributes(ino.0) {
-            Ok(found) => reply.attr(&KEEP, &attributes(&found)),
-            Err(error) => reply.error(number(error)),
+            Ok(inode_attributes) => reply.attr(&CACHE_TTL, &attributes(&inode_attributes)),
+            Err(error) => reply.error(to_errno(error)),
         }
     }
 
@@ -142,8 +142,8 @@ impl Filesystem for Served {
             result = result.and_then(|()| volume.set_mode(ino.0, mode.bits()));
         }
         match result.and_then(|()| volume.attributes(ino.0)) {
-            Ok(found) => reply.attr(&KEEP, &attributes(&found)),
-            Err(error) => reply.error(number(error)),
+            Ok(inode_attributes) => reply.attr(&CACHE_TTL, &attributes(&inode_attributes)),
+            Err(error) => reply.error(to_errno(error)),
         }
     }
 
@@ -158,8 +158,8 @@ impl Filesystem for Served {
         _: &[SecurityContext<'_>],
         reply: ReplyEntry,
     ) {
-        let made = lock(&self.volume).make(parent.0, name, (mode - umask).bits(), true);
-        reply_entry(made, reply);
+        let created = lock(&self.volume).make(parent.0, name, (mode - umask).bits(), true);
+        reply_entry(created, reply);
     }
 
     fn unlink(&self, _: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
@@ -202,24 +202,24 @@ impl Filesystem for Served {
         reply: ReplyCreate,
     ) {
         let mut volume = lock(&self.volume);
-        let made = volume.make(parent.0, name, (mode - umask).bits(), false);
-        let opened = made.and_then(|found| volume.open(found.ino).map(|()| found));
+        let created = volume.make(parent.0, name, (mode - umask).bits(), false);
+        let opened = created.and_then(|inode_attributes| volume.open(inode_attributes.ino).map(|()| inode_attributes));
         match opened {
-            Ok(found) => reply.created(
-                &KEEP,
-                &attributes(&found),
+            Ok(inode_attributes) => reply.created(
+                &CACHE_TTL,
+                &attributes(&inode_attributes),
                 Generation(0),
                 FileHandle(0),
                 FopenFlags::empty(),
             ),
-            Err(error) => reply.error(number(error)),
+            Err(error) => reply.error(to_errno(error)),
         }
     }
 
     fn open(&self, _: &Request, ino: INodeNo, _: OpenFlags, _: bool, reply: ReplyOpen) {
         match lock(&self.volume).open(ino.0) {
             Ok(()) => reply.opened(FileHandle(0), FopenFlags::empty()),
-            Err(error) => reply.error(number(error)),
+            Err(error) => reply.error(to_errno(error)),
         }
     }
 
@@ -251,7 +251,7 @@ impl Filesystem for Served {
         let count = usize::try_from(size).unwrap_or(usize::MAX);
         match lock(&self.volume).read(ino.0, offset, count) {
             Ok(bytes) => reply.data(&bytes),
-            Err(error) => reply.error(number(error)),
+            Err(error) => reply.error(to_errno(error)),
         }
     }
 
@@ -269,7 +269,7 @@ impl Filesystem for Served {
     ) {
         match lock(&self.volume).write(ino.0, offset, data) {
             Ok(()) => reply.written(u32::try_from(data.len()).unwrap_or(u32::MAX)),
-            Err(error) => reply.error(number(error)),
+            Err(error) => reply.error(to_errno(error)),
         }
     }
 
@@ -308,13 +308,13 @@ impl Filesystem for Served {
     fn opendir(&self, _: &Request, ino: INodeNo, _: OpenFlags, reply: ReplyOpen) {
         match lock(&self.volume).list(ino.0) {
             Ok(names) => {
-                let mut lists = self.lists.lock();
-                lists.next += 1;
-                let handle = lists.next;
-                lists.open.insert(handle, names);
+                let mut listings = self.listings.lock();
+                listings.next += 1;
+                let handle = listings.next;
+                listings.open.insert(handle, names);
                 reply.opened(FileHandle(handle), FopenFlags::empty());
             }
-            Err(error) => reply.error(number(error)),
+            Err(error) => reply.error(to_errno(error)),
         }
     }
 
@@ -326,8 +326,8 @@ impl Filesystem for Served {
         offset: u64,
         mut reply: ReplyDirectory,
     ) {
-        let lists = self.lists.lock();
-        let Some(names) = lists.open.get(&fh.0) else { return reply.error(Errno::EBADF) };
+        let listings = self.listings.lock();
+        let Some(names) = listings.open.get(&fh.0) else { return reply.error(Errno::EBADF) };
         // No caller uses the parent's inode number, so the root stands in for it.
         let dots = [(OsString::from("."), ino.0, true), (OsString::from(".."), ROOT, true)];
         let all = dots.iter().chain(names).zip(1..);
@@ -340,7 +340,7 @@ impl Filesystem for Served {
     }
 
     fn releasedir(&self, _: &Request, _: INodeNo, fh: FileHandle, _: OpenFlags, reply: ReplyEmpty) {
-        self.lists.lock().open.remove(&fh.0);
+        self.listings.lock().open.remove(&fh.0);
         reply.ok();
     }
 

@@ -1,11 +1,11 @@
 //! The state of the simulated disk: its files, and its directories' current and durable names.
 //!
-//! A directory has two lists of names: the one that everybody sees, and the one that a power cut
-//! goes back to, with the changes that lead from the second to the first. A file or directory
-//! lives as long as one of the two lists, or an open handle, leads to it.
+//! A directory has two lists of names: the current one, and the durable one that a power cut
+//! restores, with the changes that lead from the second to the first. A file or directory lives as
+//! long as one of the two lists, or an open handle, leads to it.
 
 use super::Cut;
-use super::content::{Content, Survival};
+use super::content::{Content, SurvivalPicker};
 use purlin_base::env::clock::{Clock as _, SystemClock};
 use purlin_base::env::rng::Seeded;
 use purlin_base::ordered::Tree as _;
@@ -19,17 +19,17 @@ use std::time::Duration;
 /// `errno` values that this disk answers with.
 pub(super) mod errno {
     /// No such file or directory.
-    pub(super) const NOT_THERE: i32 = 2;
+    pub(super) const NOT_FOUND: i32 = 2;
     /// Input/output error.
     pub(super) const IO: i32 = 5;
-    /// It is there already.
-    pub(super) const THERE: i32 = 17;
+    /// The name exists already.
+    pub(super) const ALREADY_EXISTS: i32 = 17;
     /// Not a directory.
     pub(super) const NOT_A_DIRECTORY: i32 = 20;
     /// Is a directory.
-    pub(super) const A_DIRECTORY: i32 = 21;
+    pub(super) const IS_A_DIRECTORY: i32 = 21;
     /// No space left.
-    pub(super) const FULL: i32 = 28;
+    pub(super) const NO_SPACE: i32 = 28;
     /// The directory is not empty.
     pub(super) const NOT_EMPTY: i32 = 39;
 }
@@ -58,28 +58,28 @@ pub enum On {
 /// Requests that are to fail.
 #[derive(Debug, Clone)]
 pub struct Fault {
-    /// Which kind.
+    /// The kind of request that fails.
     pub on: On,
     /// Part of the path below the mount; empty for every path.
     pub path_part: String,
-    /// How many pass before the first one fails.
+    /// How many matching requests succeed before the first one fails.
     pub skip: u64,
-    /// How many fail.
+    /// How many requests fail.
     pub times: u64,
     /// The `errno` that they fail with, such as 5 (EIO) or 28 (ENOSPC).
     pub errno: i32,
 }
 
-/// What a power cut took.
+/// Counts what a power cut lost.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Losses {
     /// Unsynced writes and changes of length that were lost, whole or in part.
     pub writes: u64,
-    /// Unsynced writes and changes of length that there were.
+    /// All writes and changes of length that were unsynced at the cut.
     pub writes_open: u64,
     /// Unsynced names that were lost.
     pub names: u64,
-    /// Unsynced names that there were.
+    /// All changes of names that were unsynced at the cut.
     pub names_open: u64,
 }
 
@@ -116,7 +116,7 @@ enum Change {
 
 #[derive(Debug, Default)]
 struct Dir {
-    now: BTreeMap<OsString, Ino>,
+    current_names: BTreeMap<OsString, Ino>,
     durable: BTreeMap<OsString, Ino>,
     unsynced: Vec<Change>,
 }
@@ -140,7 +140,7 @@ struct Inode {
     reserved: u64,
 }
 
-/// What the kernel wants to know of a file or directory.
+/// The attributes of a file or directory, as reported to the kernel.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Attributes {
     /// Its number.
@@ -165,8 +165,8 @@ pub(super) struct Volume {
     inodes: BTreeMap<Ino, Inode>,
     next: Ino,
     moves: u64,
-    off: bool,
-    /// Syncs answer with success and keep nothing.
+    is_powered_off: bool,
+    /// Whether syncs report success but make nothing durable.
     pub(super) ignore_syncs: bool,
     /// How long each sync takes.
     pub(super) sync_delay: Duration,
@@ -200,7 +200,7 @@ impl Volume {
             inodes: BTreeMap::new(),
             next: ROOT,
             moves: 0,
-            off: false,
+            is_powered_off: false,
             ignore_syncs: false,
             sync_delay: Duration::ZERO,
             syncs_hang: false,
@@ -226,10 +226,10 @@ impl Volume {
     }
 
     fn inode(&mut self, ino: Ino) -> io::Result<&mut Inode> {
-        if self.off {
+        if self.is_powered_off {
             return failed(errno::IO);
         }
-        self.inodes.get_mut(&ino).ok_or_else(|| io::Error::from_raw_os_error(errno::NOT_THERE))
+        self.inodes.get_mut(&ino).ok_or_else(|| io::Error::from_raw_os_error(errno::NOT_FOUND))
     }
 
     fn dir(&mut self, ino: Ino) -> io::Result<&mut Dir> {
@@ -242,7 +242,7 @@ impl Volume {
     fn content(&mut self, ino: Ino) -> io::Result<&mut Content> {
         match &mut self.inode(ino)?.kind {
             Kind::File(content) => Ok(content),
-            Kind::Dir(_) => failed(errno::A_DIRECTORY),
+            Kind::Dir(_) => failed(errno::IS_A_DIRECTORY),
         }
     }
 
@@ -278,7 +278,7 @@ impl Volume {
 
     /// From now on every request fails.
     pub(super) fn power_off(&mut self) {
-        self.off = true;
+        self.is_powered_off = true;
         self.syncs_hang = false;
     }
 
@@ -300,8 +300,8 @@ impl Volume {
     /// # Errors
     /// `ENOENT`, and as above.
     pub(super) fn lookup(&mut self, parent: Ino, name: &OsStr) -> io::Result<Attributes> {
-        let found = self.dir(parent)?.now.get(name).copied();
-        self.attributes(found.ok_or_else(|| io::Error::from_raw_os_error(errno::NOT_THERE))?)
+        let found = self.dir(parent)?.current_names.get(name).copied();
+        self.attributes(found.ok_or_else(|| io::Error::from_raw_os_error(errno::NOT_FOUND))?)
     }
 
     /// The names in a directory, each with its number and whether it is a directory.
@@ -309,16 +309,16 @@ impl Volume {
     /// # Errors
     /// As above.
     pub(super) fn list(&mut self, ino: Ino) -> io::Result<Vec<(OsString, Ino, bool)>> {
-        let names = self.dir(ino)?.now.clone();
+        let names = self.dir(ino)?.current_names.clone();
         let is_dir =
-            |ino| self.inodes.get(&ino).is_some_and(|one| matches!(one.kind, Kind::Dir(_)));
+            |ino| self.inodes.get(&ino).is_some_and(|inode| matches!(inode.kind, Kind::Dir(_)));
         Ok(names.into_iter().map(|(name, ino)| (name, ino, is_dir(ino))).collect())
     }
 
     /// Makes a file or directory.
     ///
     /// # Errors
-    /// `EEXIST`, those of the store, and as above.
+    /// `EEXIST`, I/O errors of the backing files, and as above.
     pub(super) fn make(
         &mut self,
         parent: Ino,
@@ -326,8 +326,8 @@ impl Volume {
         mode: u16,
         is_dir: bool,
     ) -> io::Result<Attributes> {
-        if self.dir(parent)?.now.contains_key(name) {
-            return failed(errno::THERE);
+        if self.dir(parent)?.current_names.contains_key(name) {
+            return failed(errno::ALREADY_EXISTS);
         }
         self.check_injected_fault(On::Name, parent)?;
         let kind = if is_dir {
@@ -341,7 +341,7 @@ impl Volume {
         let ino = self.add_inode(kind, mode);
         self.set_parent(ino, parent, name);
         let dir = self.dir(parent)?;
-        dir.now.insert(name.to_owned(), ino);
+        dir.current_names.insert(name.to_owned(), ino);
         dir.unsynced.push(Change::Add { name: name.to_owned(), ino });
         self.attributes(ino)
     }
@@ -360,29 +360,29 @@ impl Volume {
     pub(super) fn remove(&mut self, parent: Ino, name: &OsStr, is_dir: bool) -> io::Result<()> {
         let ino = self.lookup(parent, name)?.ino;
         match &self.inode(ino)?.kind {
-            Kind::Dir(_) if !is_dir => return failed(errno::A_DIRECTORY),
+            Kind::Dir(_) if !is_dir => return failed(errno::IS_A_DIRECTORY),
             Kind::File(_) if is_dir => return failed(errno::NOT_A_DIRECTORY),
-            Kind::Dir(dir) if !dir.now.is_empty() => return failed(errno::NOT_EMPTY),
+            Kind::Dir(dir) if !dir.current_names.is_empty() => return failed(errno::NOT_EMPTY),
             _ => {}
         }
         self.check_injected_fault(On::Name, ino)?;
         let dir = self.dir(parent)?;
-        dir.now.remove(name);
+        dir.current_names.remove(name);
         dir.unsynced.push(Change::Remove { name: name.to_owned(), ino });
         Ok(())
     }
 
-    /// Moves a name, over one that may be there.
+    /// Renames an entry, and replaces any entry with the new name.
     ///
     /// # Errors
     /// `ENOENT`, `ENOTEMPTY` and the like, and as above.
     pub(super) fn rename(&mut self, from: (Ino, &OsStr), to: (Ino, &OsStr)) -> io::Result<()> {
         let ino = self.lookup(from.0, from.1)?.ino;
-        if let Some(target) = self.dir(to.0)?.now.get(to.1).copied() {
+        if let Some(target) = self.dir(to.0)?.current_names.get(to.1).copied() {
             if target == ino {
                 return Ok(());
             }
-            if matches!(&self.inode(target)?.kind, Kind::Dir(dir) if !dir.now.is_empty()) {
+            if matches!(&self.inode(target)?.kind, Kind::Dir(dir) if !dir.current_names.is_empty()) {
                 return failed(errno::NOT_EMPTY);
             }
         }
@@ -391,24 +391,24 @@ impl Volume {
         let name_to = to.1.to_owned();
         if from.0 == to.0 {
             let dir = self.dir(from.0)?;
-            dir.now.remove(from.1);
-            dir.now.insert(to.1.to_owned(), ino);
+            dir.current_names.remove(from.1);
+            dir.current_names.insert(to.1.to_owned(), ino);
             dir.unsynced.push(Change::Rename { from: name_from, to: name_to, ino });
         } else {
             self.moves += 1;
             let id = self.moves;
             let source = self.dir(from.0)?;
-            source.now.remove(from.1);
+            source.current_names.remove(from.1);
             source.unsynced.push(Change::MoveOut { name: name_from, ino, other: to.0, id });
             let target = self.dir(to.0)?;
-            target.now.insert(to.1.to_owned(), ino);
+            target.current_names.insert(to.1.to_owned(), ino);
             target.unsynced.push(Change::MoveIn { name: name_to, ino, other: from.0, id });
         }
         self.set_parent(ino, to.0, to.1);
         Ok(())
     }
 
-    /// Takes note of an open handle.
+    /// Counts an open handle.
     ///
     /// # Errors
     /// As above.
@@ -417,7 +417,7 @@ impl Volume {
         Ok(())
     }
 
-    /// Takes note of a handle that was closed.
+    /// Releases an open handle.
     pub(super) fn close(&mut self, ino: Ino) {
         if let Some(inode) = self.inodes.get_mut(&ino) {
             inode.open = inode.open.saturating_sub(1);
@@ -442,7 +442,7 @@ impl Volume {
         let is_reserved = end <= self.inode(ino)?.reserved;
         match self.check_injected_fault(On::Write, ino) {
             Err(error) if is_reserved && error.kind() == io::ErrorKind::StorageFull => {}
-            met => met?,
+            result => result?,
         }
         self.reserve_space(ino, end)?;
         self.content(ino)?.write(position, bytes)?;
@@ -487,7 +487,7 @@ impl Volume {
     fn reserve_space(&mut self, ino: Ino, end: u64) -> io::Result<()> {
         let Some(bytes_max) = self.bytes_max else { return Ok(()) };
         let more = end.saturating_sub(self.content(ino)?.len().max(self.inode(ino)?.reserved));
-        if more > 0 && self.bytes_used() + more > bytes_max { failed(errno::FULL) } else { Ok(()) }
+        if more > 0 && self.bytes_used() + more > bytes_max { failed(errno::NO_SPACE) } else { Ok(()) }
     }
 
     /// Bytes in all files together.
@@ -540,20 +540,21 @@ impl Volume {
     /// Makes the other half of a move durable.
     fn finish_move(&mut self, other: Ino, wanted: u64) {
         let Ok(dir) = self.dir(other) else { return };
-        let is_it = |change: &Change| matches!(change, Change::MoveOut { id, .. } | Change::MoveIn { id, .. } if *id == wanted);
-        if let Some(index) = dir.unsynced.iter().position(is_it) {
+        let is_other_half = |change: &Change| matches!(change, Change::MoveOut { id, .. } | Change::MoveIn { id, .. } if *id == wanted);
+        if let Some(index) = dir.unsynced.iter().position(is_other_half) {
             let change = dir.unsynced.remove(index);
             dir.apply(&change);
         }
     }
 
-    /// The next boot: what the cut takes is gone, the rest is durable, nothing is open.
+    /// Powers the disk on. Unsynced changes are lost as `cut` says, the rest become durable, and
+    /// all handles are closed.
     ///
     /// # Errors
-    /// Those of the store.
+    /// When I/O on the backing files fails.
     pub(super) fn boot(&mut self, cut: Cut) -> io::Result<Losses> {
-        self.off = false;
-        let mut chance = match cut {
+        self.is_powered_off = false;
+        let mut rng = match cut {
             Cut::Everything => None,
             Cut::Seeded(seed) => Some(Seeded::new(seed)),
         };
@@ -564,30 +565,30 @@ impl Volume {
             match &mut inode.kind {
                 Kind::File(content) => {
                     losses.writes_open += content.unsynced() as u64;
-                    losses.writes += content.crash(chance.as_mut(), self.sector_bytes)?;
+                    losses.writes += content.crash(rng.as_mut(), self.sector_bytes)?;
                 }
                 Kind::Dir(dir) => {
                     losses.names_open += dir.unsynced.len() as u64;
-                    losses.names += dir.crash(chance.as_mut(), &mut moves);
+                    losses.names += dir.crash(rng.as_mut(), &mut moves);
                 }
             }
         }
         self.forget_unreachable()?;
-        self.settle_parents();
+        self.recompute_parents();
         Ok(losses)
     }
 
-    /// Moves everything out of the store, to where its names say, below `at`.
+    /// Moves each backing file out of the store, to its path below `at`.
     ///
     /// # Errors
-    /// Those of the store.
+    /// When I/O on the backing files fails.
     pub(super) fn export_files(&self, at: &Path) -> io::Result<()> {
         let mut open = vec![(ROOT, at.to_owned())];
         while let Some((ino, path)) = open.pop() {
             match self.inodes.get(&ino).map(|inode| &inode.kind) {
                 Some(Kind::Dir(dir)) => {
                     std::fs::create_dir_all(&path)?;
-                    open.extend(dir.now.iter().map(|(name, ino)| (*ino, path.join(name))));
+                    open.extend(dir.current_names.iter().map(|(name, ino)| (*ino, path.join(name))));
                 }
                 Some(Kind::File(_)) => std::fs::rename(self.store.join(ino.to_string()), path)?,
                 None => {}
@@ -596,7 +597,7 @@ impl Volume {
         std::fs::remove_dir_all(&self.store)
     }
 
-    /// Drops what no list of names and no open handle leads to.
+    /// Drops the inodes that no name and no open handle refers to.
     fn forget_unreachable(&mut self) -> io::Result<()> {
         let mut found = BTreeSet::of([ROOT]);
         let mut open: Vec<Ino> = vec![ROOT];
@@ -609,17 +610,17 @@ impl Volume {
             let Some(Kind::Dir(dir)) = self.inodes.get(&ino).map(|inode| &inode.kind) else {
                 continue;
             };
-            // Also what an unsynced change may bring back.
+            // An inode that an unsynced change refers to may come back, so it stays too.
             let pending = dir.unsynced.iter().map(Change::ino);
-            for below in dir.now.values().chain(dir.durable.values()).copied().chain(pending) {
-                if found.insert(below) {
-                    open.push(below);
+            for child in dir.current_names.values().chain(dir.durable.values()).copied().chain(pending) {
+                if found.insert(child) {
+                    open.push(child);
                 }
             }
         }
-        let gone: Vec<Ino> =
+        let unreachable_inodes: Vec<Ino> =
             self.inodes.keys().filter(|ino| !found.contains(ino)).copied().collect();
-        for ino in gone {
+        for ino in unreachable_inodes {
             if let Some(Inode { kind: Kind::File(_), .. }) = self.inodes.remove(&ino) {
                 std::fs::remove_file(self.store.join(ino.to_string()))?;
             }
@@ -628,11 +629,11 @@ impl Volume {
     }
 
     /// Recomputes each inode's name and parent after a power cut has undone changes.
-    fn settle_parents(&mut self) {
+    fn recompute_parents(&mut self) {
         let mut links = Vec::new();
         for (parent, inode) in &self.inodes {
             if let Kind::Dir(dir) = &inode.kind {
-                links.extend(dir.now.iter().map(|(name, ino)| (*ino, *parent, name.clone())));
+                links.extend(dir.current_names.iter().map(|(name, ino)| (*ino, *parent, name.clone())));
             }
         }
         for (ino, parent, name) in links {
@@ -654,7 +655,7 @@ impl Change {
 }
 
 impl Dir {
-    /// Takes a change over into the durable names.
+    /// Applies a change to the durable names.
     fn apply(&mut self, change: &Change) {
         let mut drop_name = |name: &OsString, ino: Ino| {
             if self.durable.get(name) == Some(&ino) {
@@ -677,9 +678,9 @@ impl Dir {
 
     /// Applies a power cut, and returns the number of lost changes. `moves` records whether each
     /// move survived, so that both of its halves agree.
-    fn crash(&mut self, chance: Option<&mut Seeded>, moves: &mut BTreeMap<u64, bool>) -> u64 {
+    fn crash(&mut self, rng: Option<&mut Seeded>, moves: &mut BTreeMap<u64, bool>) -> u64 {
         let changes = std::mem::take(&mut self.unsynced);
-        let mut survival = Survival::new(chance, changes.len());
+        let mut survival = SurvivalPicker::new(rng, changes.len());
         let mut lost = 0;
         for change in &changes {
             let mut survives = survival.next();
@@ -692,7 +693,7 @@ impl Dir {
                 lost += 1;
             }
         }
-        self.now = self.durable.clone();
+        self.current_names = self.durable.clone();
         lost
     }
 }

@@ -14,7 +14,7 @@ use std::io::{self, Write};
 /// Writes a history, one operation a line.
 ///
 /// # Errors
-/// Those of `out`.
+/// When writing to `out` fails.
 pub fn write(ops: &[Op], out: &mut impl Write) -> io::Result<()> {
     let clients = ops.iter().filter_map(|op| match op.process {
         Process::Client(number) => Some(number),
@@ -23,7 +23,7 @@ pub fn write(ops: &[Op], out: &mut impl Write) -> io::Result<()> {
     let mut writer = Writer {
         out,
         index: 0,
-        loose: clients.max().map_or(0, |most| most + 1),
+        next_unused_process: clients.max().map_or(0, |most| most + 1),
         owned: BTreeMap::new(),
         moved: BTreeMap::new(),
     };
@@ -58,14 +58,14 @@ struct Writer<'a, Out> {
     out: &'a mut Out,
     index: u64,
     /// The next unused process number, for an indeterminate record.
-    loose: u32,
+    next_unused_process: u32,
     owned: BTreeMap<Process, (i32, BTreeSet<Key>)>,
     moved: BTreeMap<Process, BTreeSet<Key>>,
 }
 
 impl<Out: Write> Writer<'_, Out> {
     fn op(&mut self, op: &Op, outcome: Option<&Op>) -> io::Result<()> {
-        let mut more = String::new();
+        let mut extra_fields = String::new();
         let value = match &op.action {
             Action::Steps(steps) if steps.len() > 1 => return self.burst(op, steps, outcome),
             Action::Steps(steps) | Action::Txn(steps) => {
@@ -74,13 +74,13 @@ impl<Out: Write> Writer<'_, Out> {
                     && op.kind != Kind::Invoke
                     && let Some(keys) = self.moved.remove(&op.process)
                 {
-                    more = format!(", :rebalance-log [{{:keys {}}}]", set(&keys));
+                    extra_fields = format!(", :rebalance-log [{{:keys {}}}]", set(&keys));
                 }
                 vector(steps.iter().map(|step| self::step(step, op.kind)))
             }
             Action::Assign(Assign { keys, from_start }) => {
                 if *from_start {
-                    more.push_str(", :seek-to-beginning? true");
+                    extra_fields.push_str(", :seek-to-beginning? true");
                 }
                 vector(keys.iter().map(Key::to_string))
             }
@@ -102,12 +102,12 @@ impl<Out: Write> Writer<'_, Out> {
         };
         // In Jepsen, every entry of the nemesis has the type `info`.
         let kind = if op.process == Process::Nemesis { Kind::Info } else { op.kind };
-        self.line(op, op.process, kind, &value, &more)
+        self.line(op, op.process, kind, &value, &extra_fields)
     }
 
     /// Writes a burst of sends. The records with a definite outcome stay in one operation.
     fn burst(&mut self, op: &Op, steps: &[Step], outcome: Option<&Op>) -> io::Result<()> {
-        let all = |steps: &[Step], kind| vector(steps.iter().map(|one| step(one, kind)));
+        let all = |steps: &[Step], kind| vector(steps.iter().map(|send| step(send, kind)));
         if op.kind != Kind::Invoke {
             // Indeterminate records were already written with the invocation.
             let is_reported = op.kind == Kind::Info;
@@ -126,13 +126,13 @@ impl<Out: Write> Writer<'_, Out> {
         let is_certain = |step: &&Step| {
             step.sent().is_some_and(|(key, value, _)| certain.contains(&(key, value)))
         };
-        let together: Vec<Step> = steps.iter().filter(is_certain).cloned().collect();
-        if !together.is_empty() {
-            self.line(op, op.process, Kind::Invoke, &all(&together, Kind::Invoke), "")?;
+        let definite_steps: Vec<Step> = steps.iter().filter(is_certain).cloned().collect();
+        if !definite_steps.is_empty() {
+            self.line(op, op.process, Kind::Invoke, &all(&definite_steps, Kind::Invoke), "")?;
         }
         for step in steps.iter().filter(|step| !is_certain(step)) {
-            let process = Process::Client(self.loose);
-            self.loose += 1;
+            let process = Process::Client(self.next_unused_process);
+            self.next_unused_process += 1;
             let value = all(std::slice::from_ref(step), Kind::Invoke);
             self.line(op, process, Kind::Invoke, &value, "")?;
             self.line(op, process, Kind::Info, &value, "")?;
@@ -146,7 +146,7 @@ impl<Out: Write> Writer<'_, Out> {
         process: Process,
         kind: Kind,
         value: &str,
-        more: &str,
+        extra_fields: &str,
     ) -> io::Result<()> {
         let process = match process {
             Process::Client(number) => number.to_string(),
@@ -159,7 +159,7 @@ impl<Out: Write> Writer<'_, Out> {
         }
         writeln!(
             self.out,
-            "{{:index {}, :time {}, :process {process}, :type :{}, :f :{}, :value {value}{more}{error}}}",
+            "{{:index {}, :time {}, :process {process}, :type :{}, :f :{}, :value {value}{extra_fields}{error}}}",
             self.index,
             op.time_ns,
             kind.name(),

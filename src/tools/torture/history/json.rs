@@ -18,7 +18,7 @@ pub enum Error {
     /// A line is not an operation.
     #[error("line {line} is not an operation of a history: {why}")]
     Line {
-        /// Counted from 1.
+        /// The line number, from 1.
         line: usize,
         /// What is wrong.
         why: String,
@@ -26,11 +26,11 @@ pub enum Error {
     /// An entry is missing or out of order.
     #[error("the history is corrupt: line {line} has entry {found}, where {expected} should be")]
     Corrupt {
-        /// Counted from 1.
+        /// The line number, from 1.
         line: usize,
-        /// The entry that would be next.
+        /// The index that the entry should have.
         expected: u64,
-        /// The one that is there.
+        /// The index that it has.
         found: u64,
     },
 }
@@ -38,7 +38,7 @@ pub enum Error {
 /// Writes a history.
 ///
 /// # Errors
-/// Those of `out`.
+/// When writing to `out` fails.
 pub fn write(ops: &[Op], out: &mut impl Write) -> io::Result<()> {
     for op in ops {
         serde_json::to_writer(&mut *out, &Line::from(op))?;
@@ -53,18 +53,18 @@ const LINE_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// Reads a history. Empty lines are left out.
 ///
 /// # Errors
-/// The first line that is not an operation, or not the next one; and those of `input`.
+/// When a line is not an operation or is out of order, or reading `input` fails.
 pub fn parse(mut input: impl BufRead) -> Result<Vec<Op>, Error> {
     let mut ops = Vec::new();
     let mut sent = BTreeSet::new();
     let mut bytes = Vec::new();
     for number in 0.. {
-        let wrong = |why| Error::Line { line: number + 1, why };
+        let line_error = |why| Error::Line { line: number + 1, why };
         bytes.clear();
         match io::Read::take(&mut input, LINE_BYTES_MAX as u64).read_until(b'\n', &mut bytes)? {
             0 => break,
             LINE_BYTES_MAX => {
-                return Err(wrong(format!("it is longer than {LINE_BYTES_MAX} bytes")));
+                return Err(line_error(format!("it is longer than {LINE_BYTES_MAX} bytes")));
             }
             _ => {}
         }
@@ -73,18 +73,18 @@ pub fn parse(mut input: impl BufRead) -> Result<Vec<Op>, Error> {
             continue;
         }
         let read = serde_json::from_slice::<Line>(line).and_then(Op::try_from);
-        let op = read.map_err(|error| wrong(error.to_string()))?;
+        let op = read.map_err(|error| line_error(error.to_string()))?;
         let expected = ops.last().map_or(0, |last: &Op| last.index + 1);
         if op.index != expected {
             return Err(Error::Corrupt { line: number + 1, expected, found: op.index });
         }
         if ops.last().is_some_and(|last| last.time_ns > op.time_ns) {
-            return Err(wrong("its time is before that of the line above".to_owned()));
+            return Err(line_error("its time is before that of the line above".to_owned()));
         }
         let begun = op.steps().iter().filter(|_| op.kind == Kind::Invoke);
         for (key, value, _) in begun.filter_map(Step::sent) {
             if !sent.insert((key, value)) {
-                return Err(wrong(format!("value {value} was sent to key {key} before")));
+                return Err(line_error(format!("value {value} was sent to key {key} before")));
             }
         }
         ops.push(op);
@@ -93,7 +93,7 @@ pub fn parse(mut input: impl BufRead) -> Result<Vec<Op>, Error> {
 }
 
 impl Kind {
-    /// Jepsen's word.
+    /// Jepsen's name for this kind.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -106,7 +106,7 @@ impl Kind {
 }
 
 impl Action {
-    /// Jepsen's word where it has one; a fault's own name.
+    /// The action's name, which is Jepsen's if it has one. A fault has its own name.
     #[must_use]
     pub fn name(&self) -> &str {
         match self {

@@ -36,6 +36,7 @@ enum KindName {
     Info,
 }
 
+/// The `process` field of a line.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(
     rename_all = "lowercase",

@@ -79,7 +79,8 @@ pub enum Step {
 /// What an operation does.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Action {
-    /// Records that are sent together, each with a fate of its own, or a read (Jepsen's `send` and `poll`).
+    /// Records that are sent together, each with its own outcome, or a read (Jepsen's `send` and
+    /// `poll`).
     Steps(Vec<Step>),
     /// Sends and reads of a transaction: all of it takes effect, or nothing (Jepsen's `txn`).
     Txn(Vec<Step>),
@@ -101,11 +102,11 @@ pub enum Action {
     Read(Register, Option<u64>),
     /// The high watermark of a key is asked for.
     Watermark(Watermark),
-    /// Something is broken, or mended.
+    /// A fault begins or ends, or the run records an observation in the same form.
     Fault(Fault),
 }
 
-/// What a process reads.
+/// The partitions that a process assigns to itself.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Assign {
     /// The keys.
@@ -159,7 +160,7 @@ pub struct Watermark {
 pub struct Fault {
     /// Its kind, such as `kill`.
     pub name: String,
-    /// To whom, and how, for people.
+    /// A readable description of the fault and its targets.
     pub what: String,
     /// Whether the entry is the fault's beginning, and not its end.
     pub begins: bool,
@@ -178,12 +179,12 @@ pub struct Op {
     pub kind: Kind,
     /// What the operation does.
     pub action: Action,
-    /// Why it did not end well.
+    /// The error, if the operation had one.
     pub error: Option<String>,
 }
 
 impl Step {
-    /// The record that is sent, if it is one.
+    /// The key, value and offset of a send, or `None` for a poll.
     #[must_use]
     pub fn sent(&self) -> Option<(Key, Value, Option<LogOffset>)> {
         match self {

@@ -76,14 +76,14 @@ fn steps(steps: &[Step]) -> String {
     let mut words = Vec::new();
     let sent: Vec<String> = steps.iter().filter_map(Step::sent).map(record).collect();
     if !sent.is_empty() {
-        words.push(format!("send {}", some(&sent)));
+        words.push(format!("send {}", abbreviate(&sent)));
     }
     for step in steps {
         let Step::Poll(rows) = step else { continue };
         let row = |(key, rows): (&Key, &Vec<(LogOffset, Value)>)| {
             let shown: Vec<String> =
                 rows.iter().map(|(at, value)| record((*key, *value, Some(*at)))).collect();
-            some(&shown)
+            abbreviate(&shown)
         };
         let rows: Vec<String> = rows.iter().map(row).collect();
         words.push(format!("poll {}", rows.join(" ")).trim_end().to_owned());
@@ -99,7 +99,7 @@ fn record((key, value, offset): (Key, Value, Option<LogOffset>)) -> String {
 }
 
 /// Joins a short list. Of a long one it shows the first item, the last and the count.
-fn some(all: &[String]) -> String {
+fn abbreviate(all: &[String]) -> String {
     match all {
         [first, .., last] if all.len() > RECORDS_SHOWN => {
             format!("{first} … {last} ({} records)", all.len())

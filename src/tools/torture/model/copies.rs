@@ -1,4 +1,5 @@
-//! The rule for copies that delete by themselves: a restored topic, and a mirror's protected copy.
+//! The rule for copies that apply their own retention: a restored topic, and a mirror's protected
+//! copy.
 //!
 //! Neither follows what clients delete at the source, so only a record's age lets the log start pass
 //! it. This is checked once all facts and views are known.
@@ -25,10 +26,10 @@ pub struct CopyStart {
 impl Model {
     /// Finds a committed record that the copy has deleted before it expired.
     pub fn validate_copy(&self, copy: &CopyStart) -> Option<Anomaly> {
-        let ledger = self.partitions.get(&copy.partition)?;
-        let deleted = ledger.deleted_below(copy.follows_until).min(copy.start);
-        ledger.offsets.range(deleted..copy.start).find_map(|(offset, id)| {
-            let write = ledger.writes.get(id)?.write;
+        let partition_facts = self.partitions.get(&copy.partition)?;
+        let deleted = partition_facts.deleted_below(copy.follows_until).min(copy.start);
+        partition_facts.offsets.range(deleted..copy.start).find_map(|(offset, id)| {
+            let write = partition_facts.writes.get(id)?.write;
             self.committed_since(write.transaction)?;
             let age = copy.at - write.timestamp - copy.paused;
             let kept = match copy.retention {

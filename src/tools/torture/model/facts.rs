@@ -42,7 +42,7 @@ pub struct Write {
     pub timestamp: Time,
 }
 
-/// What a client was told about a request.
+/// The outcome of a request, as its client saw it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Outcome {
     /// It may take effect at any later time, or never.

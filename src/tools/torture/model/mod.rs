@@ -30,7 +30,7 @@ pub struct Model {
     views: Vec<View>,
     offset_reads: Vec<OffsetRead>,
     /// The partition of each write.
-    homes: BTreeMap<u64, Partition>,
+    write_partitions: BTreeMap<u64, Partition>,
 }
 
 /// The facts about one partition.
@@ -75,24 +75,24 @@ struct Transaction {
 impl Model {
     /// Declares a partition. An undeclared one keeps every record.
     pub fn create(&mut self, partition: &Partition, policy: Policy) {
-        self.ledger(partition).policy = policy;
+        self.partition_facts(partition).policy = policy;
     }
 
     /// A write was sent. It is indeterminate until it is acknowledged or rejected. A retry with
     /// the same sequence number is the same write.
     pub fn sent(&mut self, partition: &Partition, write: Write) {
-        self.homes.insert(write.id, partition.clone());
+        self.write_partitions.insert(write.id, partition.clone());
         let entry = Entry { write, outcome: Outcome::Unknown, offset: None };
-        self.ledger(partition).writes.entry(write.id).or_insert(entry);
+        self.partition_facts(partition).writes.entry(write.id).or_insert(entry);
     }
 
     /// The write was acknowledged as durable at `offset`.
     pub fn acknowledged(&mut self, id: u64, offset: i64, at: Time) {
-        let Some(ledger) = self.home(id) else { return };
-        let Some(entry) = ledger.writes.get_mut(&id) else { return };
-        if let Some(other) = ledger.offsets.insert(offset, id).filter(|other| *other != id) {
+        let Some(partition_facts) = self.facts_of_write(id) else { return };
+        let Some(entry) = partition_facts.writes.get_mut(&id) else { return };
+        if let Some(other) = partition_facts.offsets.insert(offset, id).filter(|other| *other != id) {
             let conflict = format!("write {id} was acknowledged at offset {offset} of {other}");
-            ledger.conflicts.push(conflict);
+            partition_facts.conflicts.push(conflict);
         }
         if !matches!(entry.outcome, Outcome::Acknowledged(_)) {
             entry.outcome = Outcome::Acknowledged(at);
@@ -102,7 +102,7 @@ impl Model {
 
     /// Every attempt at the write failed with an error that rules out an append.
     pub fn rejected(&mut self, id: u64) {
-        if let Some(entry) = self.home(id).and_then(|ledger| ledger.writes.get_mut(&id)) {
+        if let Some(entry) = self.facts_of_write(id).and_then(|partition_facts| partition_facts.writes.get_mut(&id)) {
             entry.outcome = Outcome::Rejected;
         }
     }
@@ -125,12 +125,12 @@ impl Model {
 
     /// A client asked to delete the records below `offset`, whatever the response.
     pub fn deletion_sent(&mut self, partition: &Partition, offset: i64, at: Time) {
-        self.ledger(partition).deletions.push((offset, at));
+        self.partition_facts(partition).deletions.push((offset, at));
     }
 
     /// A client was told this log start offset, for example by DeleteRecords or ListOffsets.
     pub fn start_reported(&mut self, partition: &Partition, offset: i64, at: Time) {
-        self.ledger(partition).starts.push((offset, at));
+        self.partition_facts(partition).starts.push((offset, at));
     }
 
     /// An offset commit was sent. It is indeterminate until [`Model::offset_outcome`].
@@ -172,8 +172,8 @@ impl Model {
     /// Checks every view and offset fetch again, by all the facts. A later view can prove an
     /// earlier one wrong.
     pub fn check_all(&self) -> Vec<Anomaly> {
-        let conflicts = self.partitions.iter().flat_map(|(partition, ledger)| {
-            ledger.conflicts.iter().map(|detail| Anomaly {
+        let conflicts = self.partitions.iter().flat_map(|(partition, partition_facts)| {
+            partition_facts.conflicts.iter().map(|detail| Anomaly {
                 kind: Kind::Diverged,
                 observer: "a producer".to_owned(),
                 partition: partition.clone(),
@@ -190,9 +190,9 @@ impl Model {
     /// Whether the view spans an acknowledged tombstone, and shows nothing of its key. Runs count
     /// this, to prove that tombstones did expire.
     pub fn lacks_a_tombstone(&self, view: &View) -> bool {
-        let Some(ledger) = self.partitions.get(&view.partition) else { return false };
-        let spanned = ledger.offsets.range(view.start..view.end.max(view.start));
-        spanned.filter_map(|(_, id)| ledger.writes.get(id)).any(|Entry { write, .. }| {
+        let Some(partition_facts) = self.partitions.get(&view.partition) else { return false };
+        let spanned = partition_facts.offsets.range(view.start..view.end.max(view.start));
+        spanned.filter_map(|(_, id)| partition_facts.writes.get(id)).any(|Entry { write, .. }| {
             write.tombstone
                 && self.committed_since(write.transaction).is_some()
                 && view.records.iter().all(|seen| seen.key != write.key)
@@ -201,9 +201,9 @@ impl Model {
 
     /// Resolves the indeterminate writes and transactions that the view shows.
     fn resolve_indeterminate(&mut self, view: &View) {
-        let ledger = self.partitions.entry(view.partition.clone()).or_default();
+        let partition_facts = self.partitions.entry(view.partition.clone()).or_default();
         for seen in &view.records {
-            let Some(entry) = ledger.writes.get_mut(&seen.id) else { continue };
+            let Some(entry) = partition_facts.writes.get_mut(&seen.id) else { continue };
             if entry.outcome == Outcome::Rejected {
                 continue;
             }
@@ -215,7 +215,7 @@ impl Model {
                 earliest(&mut transaction.committed, view.ended);
             }
             entry.offset.get_or_insert(seen.offset);
-            ledger.offsets.entry(seen.offset).or_insert(seen.id);
+            partition_facts.offsets.entry(seen.offset).or_insert(seen.id);
         }
     }
 
@@ -238,12 +238,12 @@ impl Model {
         }
     }
 
-    fn ledger(&mut self, partition: &Partition) -> &mut PartitionFacts {
+    fn partition_facts(&mut self, partition: &Partition) -> &mut PartitionFacts {
         self.partitions.entry(partition.clone()).or_default()
     }
 
-    fn home(&mut self, id: u64) -> Option<&mut PartitionFacts> {
-        self.partitions.get_mut(self.homes.get(&id)?)
+    fn facts_of_write(&mut self, id: u64) -> Option<&mut PartitionFacts> {
+        self.partitions.get_mut(self.write_partitions.get(&id)?)
     }
 }
 

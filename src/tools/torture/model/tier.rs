@@ -81,9 +81,9 @@ impl Model {
 
     /// An uploaded offset whose transaction went on to commit after the read.
     fn uploaded_while_open(&self, read: &TierRead) -> Option<i64> {
-        let ledger = self.partitions.get(&read.partition)?;
-        ledger.offsets.range(..=read.tiered).find_map(|(offset, id)| {
-            let transaction = ledger.writes.get(id)?.write.transaction;
+        let partition_facts = self.partitions.get(&read.partition)?;
+        partition_facts.offsets.range(..=read.tiered).find_map(|(offset, id)| {
+            let transaction = partition_facts.writes.get(id)?.write.transaction;
             self.committed_since(transaction)?;
             (!self.may_be_committed(transaction, read.ended)).then_some(*offset)
         })
@@ -91,16 +91,16 @@ impl Model {
 
     /// Checks what a `read_uncommitted` reader saw of a partition that is not compacted.
     pub fn validate_uncommitted(&self, view: &View) -> Option<Anomaly> {
-        let finding = uncommitted_fault(self.partitions.get(&view.partition)?, view)?;
+        let finding = uncommitted_violation(self.partitions.get(&view.partition)?, view)?;
         Some(anomaly(&view.observer, &view.partition, finding))
     }
 }
 
-fn uncommitted_fault(ledger: &PartitionFacts, view: &View) -> Option<(Kind, String)> {
+fn uncommitted_violation(partition_facts: &PartitionFacts, view: &View) -> Option<(Kind, String)> {
     let mut shown = BTreeMap::new();
     for seen in &view.records {
         let fault = |kind| Some((kind, format!("write {} is at offset {}", seen.id, seen.offset)));
-        let Some(entry) = ledger.writes.get(&seen.id).filter(|entry| entry.write.key == seen.key)
+        let Some(entry) = partition_facts.writes.get(&seen.id).filter(|entry| entry.write.key == seen.key)
         else {
             return fault(Kind::Phantom);
         };
@@ -112,7 +112,7 @@ fn uncommitted_fault(ledger: &PartitionFacts, view: &View) -> Option<(Kind, Stri
         }
         shown.insert(seen.offset, seen.id);
     }
-    let mut known = ledger.offsets.range(view.start..view.end.max(view.start));
+    let mut known = partition_facts.offsets.range(view.start..view.end.max(view.start));
     let (offset, id) = known.find(|(offset, id)| shown.get(*offset) != Some(*id))?;
     Some((Kind::Lost, format!("an uncommitted read lacks write {id} at offset {offset}")))
 }

@@ -10,12 +10,12 @@ type Findings = BTreeMap<Kind, String>;
 impl Model {
     /// Checks `view`, also against the `earlier` views.
     pub(super) fn validate(&self, view: &View, earlier: &[View]) -> Vec<Anomaly> {
-        let Some(ledger) = self.partitions.get(&view.partition) else { return Vec::new() };
+        let Some(partition_facts) = self.partitions.get(&view.partition) else { return Vec::new() };
         let mut findings = Findings::new();
-        let all = (self.wrong_records(ledger, view).into_iter())
-            .chain(self.missing_records(ledger, view))
-            .chain(regressed_start(ledger, view))
-            .chain(self.stale_end(ledger, view))
+        let all = (self.wrong_records(partition_facts, view).into_iter())
+            .chain(self.missing_records(partition_facts, view))
+            .chain(regressed_start(partition_facts, view))
+            .chain(self.stale_end(partition_facts, view))
             .chain(earlier.iter().find_map(|other| disagreement(view, other)));
         for (kind, detail) in all {
             findings.entry(kind).or_insert(detail);
@@ -25,17 +25,17 @@ impl Model {
 
     /// Finds transactions that one of the views shows, and that another ends before.
     pub(super) fn validate_atomicity(&self, views: &[View]) -> Vec<Anomaly> {
-        let ledgers =
+        let views_with_facts =
             || views.iter().filter_map(|view| Some((view, self.partitions.get(&view.partition)?)));
-        let shown: BTreeSet<u64> = ledgers()
-            .flat_map(|(view, ledger)| {
-                let entries = view.records.iter().filter_map(|seen| ledger.writes.get(&seen.id));
+        let shown: BTreeSet<u64> = views_with_facts()
+            .flat_map(|(view, partition_facts)| {
+                let entries = view.records.iter().filter_map(|seen| partition_facts.writes.get(&seen.id));
                 entries.filter_map(|entry| entry.write.transaction)
             })
             .collect_tree();
-        let torn = ledgers().filter_map(|(view, ledger)| {
-            ledger.offsets.range(view.end..).find_map(|(offset, id)| {
-                let transaction = ledger.writes.get(id)?.write.transaction?;
+        let torn = views_with_facts().filter_map(|(view, partition_facts)| {
+            partition_facts.offsets.range(view.end..).find_map(|(offset, id)| {
+                let transaction = partition_facts.writes.get(id)?.write.transaction?;
                 shown.contains(&transaction).then(|| {
                     let detail = format!("it ends before {offset}, of transaction {transaction}");
                     anomaly(view, Kind::TornTransaction, detail)
@@ -45,7 +45,7 @@ impl Model {
         torn.collect()
     }
 
-    fn wrong_records(&self, ledger: &PartitionFacts, view: &View) -> Vec<(Kind, String)> {
+    fn wrong_records(&self, partition_facts: &PartitionFacts, view: &View) -> Vec<(Kind, String)> {
         let mut next = view.start;
         let mut shown = BTreeSet::new();
         let mut validate = |seen: &Seen| {
@@ -54,12 +54,12 @@ impl Model {
             if !ordered {
                 return Some((Kind::Disordered, format!("in {}..{}", view.start, view.end)));
             }
-            let Some(Entry { write, outcome, offset }) = ledger.writes.get(&seen.id) else {
-                let home = self.homes.get(&seen.id);
-                return Some((Kind::Phantom, format!("was written to {home:?}")));
+            let Some(Entry { write, outcome, offset }) = partition_facts.writes.get(&seen.id) else {
+                let facts_of_write = self.write_partitions.get(&seen.id);
+                return Some((Kind::Phantom, format!("was written to {facts_of_write:?}")));
             };
             let repeated = !shown.insert(seen.id);
-            let holder = ledger.offsets.get(&seen.offset).filter(|id| **id != seen.id);
+            let holder = partition_facts.offsets.get(&seen.offset).filter(|id| **id != seen.id);
             if (write.key, write.tombstone) != (seen.key, seen.tombstone) || write.sent > view.ended
             {
                 Some((Kind::Phantom, format!("was sent as {write:?}")))
@@ -69,7 +69,7 @@ impl Model {
                 Some((Kind::AbortedRead, format!("is of transaction {:?}", write.transaction)))
             } else if let Some(other) = holder {
                 Some((Kind::Diverged, format!("is in the place of write {other}")))
-            } else if ledger.policy.duplicates {
+            } else if partition_facts.policy.duplicates {
                 None
             } else if repeated {
                 Some((Kind::Duplicate, "appears twice".to_owned()))
@@ -85,22 +85,22 @@ impl Model {
         findings.collect()
     }
 
-    fn missing_records(&self, ledger: &PartitionFacts, view: &View) -> Vec<(Kind, String)> {
+    fn missing_records(&self, partition_facts: &PartitionFacts, view: &View) -> Vec<(Kind, String)> {
         let present: BTreeSet<i64> = view.records.iter().map(|seen| seen.offset).collect_tree();
         let latest = latest_by_key(&view.records);
-        let excused = self.compactable(ledger, view);
-        let deleted = ledger.deleted_below(view.ended);
+        let superseding = self.compactable(partition_facts, view);
+        let deleted = partition_facts.deleted_below(view.ended);
         let validate = |offset: i64, entry: &Entry| {
             let write = &entry.write;
             let aged_from =
-                write.timestamp.max(ledger.policy.paused_until.unwrap_or(write.timestamp));
+                write.timestamp.max(partition_facts.policy.paused_until.unwrap_or(write.timestamp));
             let age = view.ended.saturating_sub(aged_from);
-            let expired = ledger.policy.retention.is_some_and(|retention| age >= retention);
+            let expired = partition_facts.policy.retention.is_some_and(|retention| age >= retention);
             if offset < view.start && (offset < deleted || expired || view.reach == Reach::Local) {
                 return None;
             }
             let kind = if offset < view.start { Kind::DeletedEarly } else { Kind::Lost };
-            let Some(tombstone_life) = ledger.policy.compaction else { return Some(kind) };
+            let Some(tombstone_life) = partition_facts.policy.compaction else { return Some(kind) };
             let shown = latest.get(&write.key);
             if shown.is_some_and(|shown| shown.offset > offset) {
                 return None;
@@ -109,22 +109,22 @@ impl Model {
             // replica that copied a compacted range and does not yet serve all of it.
             if shown.is_some_and(|shown| !shown.tombstone) {
                 let slow = view.ended.saturating_sub(view.began) >= tombstone_life;
-                let overtaken = excused.get(&write.key).is_some_and(|by| {
-                    (by.beyond_end > offset && !is_whole(view))
+                let overtaken = superseding.get(&write.key).is_some_and(|by| {
+                    (by.beyond_end > offset && !must_hold_all_live_keys(view))
                         || (slow && !view.snapshot && by.expired_tombstone >= offset)
                 });
                 let kind = if write.tombstone { Kind::Resurrected } else { kind };
                 return (!overtaken).then_some(kind);
             }
-            let removable = excused.get(&write.key).is_some_and(|by| {
-                by.expired_tombstone >= offset || (by.beyond_end > offset && !is_whole(view))
+            let removable = superseding.get(&write.key).is_some_and(|by| {
+                by.expired_tombstone >= offset || (by.beyond_end > offset && !must_hold_all_live_keys(view))
             });
             (!removable).then_some(kind)
         };
-        let missing = ledger.offsets.range(..view.end.max(view.start));
+        let missing = partition_facts.offsets.range(..view.end.max(view.start));
         let missing = missing.filter(|(offset, _)| !present.contains(offset));
         let findings = missing.filter_map(|(offset, id)| {
-            let entry = ledger.writes.get(id)?;
+            let entry = partition_facts.writes.get(id)?;
             self.committed_since(entry.write.transaction)?;
             let kind = validate(*offset, entry)?;
             let start = view.start;
@@ -143,23 +143,23 @@ impl Model {
     }
 
     /// For each key, the writes that could have made compaction remove records from the view.
-    fn compactable(&self, ledger: &PartitionFacts, view: &View) -> BTreeMap<u64, Superseders> {
+    fn compactable(&self, partition_facts: &PartitionFacts, view: &View) -> BTreeMap<u64, SupersedingOffsets> {
         let mut keys = BTreeMap::new();
-        let Some(tombstone_life) = ledger.policy.compaction else { return keys };
-        for Entry { write, outcome, offset } in ledger.writes.values() {
+        let Some(tombstone_life) = partition_facts.policy.compaction else { return keys };
+        for Entry { write, outcome, offset } in partition_facts.writes.values() {
             let possible = *outcome != Outcome::Rejected && write.sent <= view.ended;
             if !possible || !self.may_be_committed(write.transaction, view.ended) {
                 continue;
             }
             // An unlocated write, or a second copy of one, may be at any offset.
-            let offset = offset.filter(|_| !ledger.policy.duplicates).unwrap_or(i64::MAX);
-            let none = Superseders { beyond_end: -1, expired_tombstone: -1 };
-            let key: &mut Superseders = keys.entry(write.key).or_insert(none);
+            let offset = offset.filter(|_| !partition_facts.policy.duplicates).unwrap_or(i64::MAX);
+            let none = SupersedingOffsets { beyond_end: -1, expired_tombstone: -1 };
+            let key: &mut SupersedingOffsets = keys.entry(write.key).or_insert(none);
             if offset >= view.end {
                 key.beyond_end = key.beyond_end.max(offset);
             }
             let expired = view.ended.saturating_sub(write.sent) >= tombstone_life;
-            let in_reach = offset < view.end || offset == i64::MAX || !is_whole(view);
+            let in_reach = offset < view.end || offset == i64::MAX || !must_hold_all_live_keys(view);
             if write.tombstone && expired && in_reach {
                 key.expired_tombstone = key.expired_tombstone.max(offset);
             }
@@ -167,8 +167,8 @@ impl Model {
         keys
     }
 
-    fn stale_end(&self, ledger: &PartitionFacts, view: &View) -> Option<(Kind, String)> {
-        let transactional = ledger.writes.values().filter(|entry| {
+    fn stale_end(&self, partition_facts: &PartitionFacts, view: &View) -> Option<(Kind, String)> {
+        let transactional = partition_facts.writes.values().filter(|entry| {
             let write = &entry.write;
             write.transaction.is_some() && write.sent <= view.ended
         });
@@ -181,8 +181,8 @@ impl Model {
             Reach::Stable => open.min().unwrap_or(i64::MAX).max(view.end),
             Reach::Final => i64::MAX,
         };
-        ledger.offsets.range(view.end..limit).find_map(|(offset, id)| {
-            let entry = ledger.writes.get(id)?;
+        partition_facts.offsets.range(view.end..limit).find_map(|(offset, id)| {
+            let entry = partition_facts.writes.get(id)?;
             let Outcome::Acknowledged(at) = entry.outcome else { return None };
             let since = self.committed_since(entry.write.transaction)?.max(at);
             let detail = format!("it ends at {}, before write {id} at offset {offset}", view.end);
@@ -193,18 +193,18 @@ impl Model {
 
 /// The highest offsets at which writes of one key may be; -1 for none.
 #[derive(Clone, Copy)]
-struct Superseders {
+struct SupersedingOffsets {
     beyond_end: i64,
     expired_tombstone: i64,
 }
 
 /// Whether the view must hold every key that is live at its end.
-fn is_whole(view: &View) -> bool {
+fn must_hold_all_live_keys(view: &View) -> bool {
     view.snapshot && matches!(view.reach, Reach::Stable | Reach::Final)
 }
 
-fn regressed_start(ledger: &PartitionFacts, view: &View) -> Option<(Kind, String)> {
-    let before = ledger.starts.iter().filter(|(_, at)| *at < view.began);
+fn regressed_start(partition_facts: &PartitionFacts, view: &View) -> Option<(Kind, String)> {
+    let before = partition_facts.starts.iter().filter(|(_, at)| *at < view.began);
     let reported = before.map(|(offset, _)| *offset).max()?;
     let detail = format!("it starts at {}, but a client was told {reported}", view.start);
     (!matches!(view.reach, Reach::Lagging | Reach::Local) && view.start < reported)
@@ -214,7 +214,7 @@ fn regressed_start(ledger: &PartitionFacts, view: &View) -> Option<(Kind, String
 /// Two whole views with the same end have the same live keys, however far each is compacted.
 fn disagreement(view: &View, other: &View) -> Option<(Kind, String)> {
     let comparable = view.partition == other.partition && view.end == other.end;
-    if !comparable || !is_whole(view) || !is_whole(other) || view.records == other.records {
+    if !comparable || !must_hold_all_live_keys(view) || !must_hold_all_live_keys(other) || view.records == other.records {
         return None;
     }
     let start = view.start.max(other.start);

@@ -1,4 +1,4 @@
-//! Composed faults in which the node that holds the evidence is absent for a long time.
+//! Composed faults in which the node that could reveal a loss is absent for a long time.
 //!
 //! Invariants:
 //! - Every acknowledged record stays intact on a node other than the victim.
@@ -7,10 +7,10 @@
 
 use super::death::TIMEOUT_MS;
 use super::health::ADVICE_EVERY;
-use super::testbed::{HOLD_MIN, Testbed};
+use super::testbed::{FAULT_DURATION_MIN, Testbed};
 use super::victim::Victim;
 use super::{corrupt, rollback};
-use crate::chance::take;
+use crate::chance::remove_random;
 use crate::check::STALL_MAX;
 use crate::disk::Cut;
 use crate::site::Error;
@@ -25,7 +25,7 @@ const LATE_SECONDS_MIN: u64 = 30;
 const LATE_SECONDS_MAX: u64 = 120;
 
 /// How long the outdated voters run alone.
-const HEAD_START: Duration = Duration::from_secs(10);
+const OLD_QUORUM_ALONE: Duration = Duration::from_secs(10);
 
 /// What happens to the victim while the complete replica is away.
 #[derive(Debug, Clone, Copy)]
@@ -42,13 +42,13 @@ enum VictimFault {
 
 /// Injects the scenarios in which a node is absent for a long time.
 #[derive(Debug)]
-pub(super) struct Absences {
+pub(super) struct AbsenceScenarios {
     victim: Victim,
     /// Records that must outlive the current scenario.
     canary: Option<Canary>,
 }
 
-impl Absences {
+impl AbsenceScenarios {
     pub(super) fn new(seed: u64) -> Self {
         Self { victim: Victim::new(seed), canary: None }
     }
@@ -58,21 +58,22 @@ impl Absences {
         self.canary.take()
     }
 
-    /// One node falls behind, all crash, the victim is harmed, and all but a third node start.
+    /// One node falls behind, all crash, the victim's data is corrupted or rolled back, and all but
+    /// a third node start.
     pub(super) async fn withhold_replica(
         &self,
         testbed: &mut Testbed,
     ) -> Result<Option<String>, Error> {
         use VictimFault::{AnyFiles, EpochStarts, PartitionRollback, Rollback, WalTail};
         let (victim, data) = self.victim.locate(testbed);
-        let all = testbed.site.numbers();
-        let copy = testbed.site.copy_folder(victim);
+        let all = testbed.test_cluster.numbers();
+        let copy = testbed.test_cluster.copy_folder(victim);
         let mut peers = self.victim.peers(testbed);
-        let behind = take(&mut peers, &mut testbed.chance);
-        let late = take(&mut peers, &mut testbed.chance);
-        let mut harms = vec![EpochStarts, WalTail, AnyFiles, PartitionRollback, Rollback];
-        let harm = take(&mut harms, &mut testbed.chance);
-        match harm {
+        let behind = remove_random(&mut peers, &mut testbed.rng);
+        let late = remove_random(&mut peers, &mut testbed.rng);
+        let mut victim_faults = vec![EpochStarts, WalTail, AnyFiles, PartitionRollback, Rollback];
+        let victim_fault = remove_random(&mut victim_faults, &mut testbed.rng);
+        match victim_fault {
             PartitionRollback => self.victim.snapshot_data(testbed).await?,
             Rollback => self.victim.copy_data(testbed).await.map(drop)?,
             _ => {}
@@ -81,35 +82,35 @@ impl Absences {
             return Ok(None);
         }
         // Clients still reach the isolated node, and leave uncommitted records where it leads.
-        for other in testbed.all_but(behind) {
-            testbed.site.links.cut(behind, other)?;
+        for other in testbed.nodes_except(behind) {
+            testbed.test_cluster.links.cut(behind, other)?;
         }
         sleep(Duration::from_secs(1)).await;
         testbed.crash(&[behind]).await?;
-        testbed.site.links.heal()?;
+        testbed.test_cluster.links.heal()?;
         workload::write_all(&testbed.world, STALL_MAX).await;
         sleep(testbed.plan.interval).await;
         if !testbed.has_isr_outside(&[victim, behind]).await {
             return Ok(None);
         }
         testbed.restart_exited_nodes().await?;
-        match harm {
-            WalTail => testbed.site.cut_power(&all, |_| Cut::Everything).await?,
+        match victim_fault {
+            WalTail => testbed.test_cluster.cut_power(&all, |_| Cut::Everything).await?,
             _ => testbed.crash(&all).await?,
         }
-        let what = match harm {
+        let what = match victim_fault {
             EpochStarts => corrupt::flip_epoch_starts(&data)?,
             WalTail => corrupt::flip_wal_tails(&data)?,
-            AnyFiles => corrupt::inject_any(&data, &mut testbed.chance)?,
+            AnyFiles => corrupt::inject_any(&data, &mut testbed.rng)?,
             PartitionRollback | Rollback => {
-                if matches!(harm, PartitionRollback) {
+                if matches!(victim_fault, PartitionRollback) {
                     rollback::replace(&copy.join("metadata"), &data.join("metadata"))?;
                 }
                 rollback::replace(&data, &copy)?;
-                format!("{harm:?}")
+                format!("{victim_fault:?}")
             }
         };
-        testbed.launch(&testbed.all_but(late)).await?;
+        testbed.launch(&testbed.nodes_except(late)).await?;
         Ok(Some(format!("node {behind} is behind, node {late} is late, node {victim}: {what}")))
     }
 
@@ -120,7 +121,7 @@ impl Absences {
         until: Instant,
     ) -> Result<(), Error> {
         let drawn =
-            LATE_SECONDS_MIN + testbed.chance.below(LATE_SECONDS_MAX - LATE_SECONDS_MIN + 1);
+            LATE_SECONDS_MIN + testbed.rng.below(LATE_SECONDS_MAX - LATE_SECONDS_MIN + 1);
         let left = until.saturating_duration_since(Instant::now()).as_secs();
         testbed
             .follow_advice_for(Duration::from_secs(drawn.min(left).max(LATE_SECONDS_MIN)))
@@ -136,13 +137,13 @@ impl Absences {
     ) -> Result<Option<String>, Error> {
         let (victim, data) = self.victim.locate(testbed);
         let mut voters = testbed.voters().await;
-        let has_learner = voters.len() < testbed.site.nodes.len();
+        let has_learner = voters.len() < testbed.test_cluster.nodes.len();
         voters.retain(|voter| *voter != victim);
         if voters.len() < 2 || !has_learner {
             return Ok(None);
         }
-        let dead = take(&mut voters, &mut testbed.chance);
-        let id = NodeId(testbed.site.node(dead).map_or(0, |node| node.id));
+        let dead = remove_random(&mut voters, &mut testbed.rng);
+        let id = NodeId(testbed.test_cluster.node(dead).map_or(0, |node| node.id));
         testbed.unpin_all().await;
         if !testbed.set_node_timeout(dead, TIMEOUT_MS).await? {
             return Ok(None);
@@ -156,13 +157,13 @@ impl Absences {
             testbed.restore_node_timeouts().await?;
             return Ok(None);
         }
-        rollback::replace(&data, &testbed.site.copy_folder(victim))?;
+        rollback::replace(&data, &testbed.test_cluster.copy_folder(victim))?;
         testbed.launch(&[dead, victim]).await?;
         Ok(Some(format!("replaced node {dead} and an older copy of node {victim} start first")))
     }
 
     pub(super) async fn return_new_quorum(&self, testbed: &mut Testbed) -> Result<(), Error> {
-        sleep(HEAD_START).await;
+        sleep(OLD_QUORUM_ALONE).await;
         testbed.restore_node_timeouts().await
     }
 
@@ -172,17 +173,17 @@ impl Absences {
         testbed: &mut Testbed,
     ) -> Result<Option<String>, Error> {
         let (victim, _) = self.victim.locate(testbed);
-        let down = take(&mut self.victim.peers(testbed), &mut testbed.chance);
-        let sign: i64 = if testbed.chance.chance(70) { -1 } else { 1 };
+        let down = remove_random(&mut self.victim.peers(testbed), &mut testbed.rng);
+        let sign: i64 = if testbed.rng.chance(70) { -1 } else { 1 };
         // The clock is off by more than the retention of group offsets.
-        let days = sign * (8 + testbed.chance.below(23).cast_signed());
+        let days = sign * (8 + testbed.rng.below(23).cast_signed());
         let created = Canary::create(&testbed.world, "LogAppendTime", Some("86400000")).await;
         let Ok(canary) = created else { return Ok(None) };
         if testbed.wait_settled().await.is_err() || !testbed.outage().await? {
             return Ok(None);
         }
-        testbed.site.set_clock(victim, days * 86_400)?;
-        testbed.launch(&testbed.all_but(down)).await?;
+        testbed.test_cluster.set_clock(victim, days * 86_400)?;
+        testbed.launch(&testbed.nodes_except(down)).await?;
         canary.write(&testbed.world).await;
         self.canary = Some(canary);
         Ok(Some(format!("node {victim}: {days:+} days, while node {down} is down")))
@@ -194,14 +195,14 @@ impl Absences {
         testbed: &mut Testbed,
         fault: &str,
     ) -> Result<(), Error> {
-        testbed.follow_advice_for(HOLD_MIN).await?;
+        testbed.follow_advice_for(FAULT_DURATION_MIN).await?;
         testbed.expect_finding("clock", fault).await;
-        if testbed.chance.chance(50) {
-            testbed.site.set_clock(self.victim.locate(testbed).0, 0)?;
+        if testbed.rng.chance(50) {
+            testbed.test_cluster.set_clock(self.victim.locate(testbed).0, 0)?;
         } else {
-            testbed.launch(&testbed.site.numbers()).await?;
+            testbed.launch(&testbed.test_cluster.numbers()).await?;
         }
-        testbed.follow_advice_for(HOLD_MIN).await?;
+        testbed.follow_advice_for(FAULT_DURATION_MIN).await?;
         testbed.heal_and_follow_advice().await
     }
 
@@ -213,11 +214,11 @@ impl Absences {
         const SETTING: &str = "log.retention.ms=-1";
         let (victim, _) = self.victim.locate(testbed);
         self.victim.restart(testbed, Some(SETTING)).await?;
-        if let Some(node) = testbed.site.node(victim) {
+        if let Some(node) = testbed.test_cluster.node(victim) {
             // Its successor has the usual settings.
             node.override_setting(None);
         }
-        testbed.site.all_ready().await?;
+        testbed.test_cluster.all_ready().await?;
         if testbed.wait_settled().await.is_err() {
             return Ok(None);
         }

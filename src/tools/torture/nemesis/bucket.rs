@@ -3,11 +3,11 @@
 //! Invariant: the bucket keeps what it has stored. Only requests and responses go wrong.
 
 use super::Scenario;
-use crate::chance::take;
+use crate::chance::remove_random;
 use crate::check::REACHED;
 use crate::recorder::Recorder;
 use crate::s3::Action;
-use crate::site::{Site, access_key};
+use crate::site::{TestCluster, access_key};
 use purlin_base::env::rng::Seeded;
 use purlin_base::env::sync::Mutex;
 use std::collections::BTreeSet;
@@ -28,7 +28,7 @@ const ACTIONS: [(&str, Action); 7] = [
 #[derive(Debug, Default)]
 pub(super) struct BucketFaults {
     /// Each action is drawn once before any is repeated.
-    deck: Vec<(&'static str, Action)>,
+    undrawn: Vec<(&'static str, Action)>,
     /// The description of the bucket fault that accompanies another fault, if any.
     overlapping: Option<String>,
     /// Whether the last bucket fault failed every upload.
@@ -39,34 +39,34 @@ impl BucketFaults {
     /// Starts a fault and describes it.
     pub(super) fn start(
         &mut self,
-        site: &Site,
+        test_cluster: &TestCluster,
         recorder: &Arc<Recorder>,
-        chance: &mut Seeded,
+        rng: &mut Seeded,
     ) -> String {
-        if self.deck.is_empty() {
-            self.deck = ACTIONS.to_vec();
+        if self.undrawn.is_empty() {
+            self.undrawn = ACTIONS.to_vec();
         }
-        let (name, action) = take(&mut self.deck, chance);
-        let node = chance.chance(30).then(|| take(&mut site.numbers(), chance));
-        let percent = if chance.chance(65) { 100 } else { 30 };
+        let (name, action) = remove_random(&mut self.undrawn, rng);
+        let node = rng.chance(30).then(|| remove_random(&mut test_cluster.numbers(), rng));
+        let percent = if rng.chance(65) { 100 } else { 30 };
         let is_download = matches!(action, Action::Truncate | Action::FlipBit);
         // Failing one kind of object stops an upload after a particular step.
-        let part = match chance.chance(40) && !is_download {
-            true => take(&mut vec![".data", ".index", "/heads/"], chance),
+        let part = match rng.chance(40) && !is_download {
+            true => remove_random(&mut vec![".data", ".index", "/heads/"], rng),
             false => "",
         };
         self.is_outage = matches!(action, Action::Status(_)) && node.is_none() && percent == 100;
 
         let key = node.map(access_key);
         let recorder = Arc::clone(recorder);
-        let state = Mutex::new((Seeded::new(chance.next_u64()), BTreeSet::new()));
-        let bucket = site.bucket.as_ref().expect("invariant: this fault needs a bucket");
+        let state = Mutex::new((Seeded::new(rng.next_u64()), BTreeSet::new()));
+        let bucket = test_cluster.bucket.as_ref().expect("invariant: this fault needs a bucket");
         bucket.set_rule(move |request| {
-            let (chance, methods) = &mut *state.lock();
+            let (rng, methods) = &mut *state.lock();
             let is_hit = key.as_ref().is_none_or(|key| *key == request.access_key)
                 && request.key.contains(part)
                 && (!is_download || request.method == "GET")
-                && chance.chance(percent);
+                && rng.chance(percent);
             if is_hit && methods.is_empty() {
                 recorder.fault(REACHED, format!("bucket request met {name}"), true);
             }
@@ -81,8 +81,8 @@ impl BucketFaults {
     }
 
     /// Ends the bucket fault. Requests that hung take effect now, even those of former leaders.
-    pub(super) fn heal(&mut self, site: &Site, recorder: &Recorder) {
-        if let Some(bucket) = &site.bucket {
+    pub(super) fn heal(&mut self, test_cluster: &TestCluster, recorder: &Recorder) {
+        if let Some(bucket) = &test_cluster.bucket {
             bucket.set_rule(|_| Action::Serve);
         }
         if let Some(what) = self.overlapping.take() {

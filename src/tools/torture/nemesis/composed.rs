@@ -6,10 +6,10 @@
 //! - A scenario starts on a healthy cluster, and only a fault of the bucket overlaps it.
 //! - Stored data is lost only if another replica was in sync when the outage began.
 
-use super::absence::Absences;
+use super::absence::AbsenceScenarios;
 use super::links::{self, LinkFaults};
-use super::minority::Isolated;
-use super::testbed::{FULL_DISK_BYTES, HOLD_MIN, SYNC_MAX, Testbed};
+use super::minority::IsolatedMinority;
+use super::testbed::{FULL_DISK_BYTES, FAULT_DURATION_MIN, SYNC_MAX, Testbed};
 use super::victim::Victim;
 use super::{FaultKind, Scenario, corrupt};
 use crate::check::UNHEALTHY;
@@ -22,7 +22,7 @@ use tokio::time::sleep;
 #[derive(Debug)]
 pub(super) struct Scenarios {
     victim: Victim,
-    absences: Absences,
+    absences: AbsenceScenarios,
     links: LinkFaults,
 }
 
@@ -30,13 +30,13 @@ impl Scenarios {
     pub(super) fn new(seed: u64) -> Self {
         Self {
             victim: Victim::new(seed),
-            absences: Absences::new(seed),
+            absences: AbsenceScenarios::new(seed),
             links: LinkFaults::default(),
         }
     }
 
     /// Runs one scenario from a healthy cluster to a healthy cluster. The run ends at `until`.
-    pub(super) async fn compose(
+    pub(super) async fn run_scenario(
         &mut self,
         testbed: &mut Testbed,
         scenario: Scenario,
@@ -58,18 +58,18 @@ impl Scenarios {
         let Some(what) = self.inject(testbed, scenario, &mut isolated, &mut cut).await? else {
             progress(&format!("{name}: left out: replicas are missing"));
             testbed.heal_all().await?;
-            return testbed.site.all_ready().await;
+            return testbed.test_cluster.all_ready().await;
         };
         testbed.recorder.fault(name, &what, true);
         progress(&format!("{name}: {what}"));
         let fault = format!("{name} ({what})");
         match scenario {
             Scenario::OutageCorrupt | Scenario::OutageRollback => {
-                let crashes = testbed.chance.below(2);
+                let crashes = testbed.rng.below(2);
                 self.victim.boot(testbed, crashes).await?;
             }
             Scenario::BootKill => {
-                let crashes = 1 + testbed.chance.below(4);
+                let crashes = 1 + testbed.rng.below(4);
                 self.victim.boot(testbed, crashes).await?;
             }
             Scenario::OutageDelete => self.victim.boot(testbed, 0).await?,
@@ -79,8 +79,8 @@ impl Scenarios {
                 }
             }
             Scenario::TailCorrupt => {
-                testbed.launch(&testbed.site.numbers()).await?;
-                testbed.site.all_ready().await?;
+                testbed.launch(&testbed.test_cluster.numbers()).await?;
+                testbed.test_cluster.all_ready().await?;
                 testbed.expect_service(&fault).await;
             }
             Scenario::LiveRollback => {
@@ -102,7 +102,7 @@ impl Scenarios {
                 let lost = testbed.replace_node(&fault).await?;
                 // Otherwise the dead node stays registered, which must do no harm either.
                 if let Some(id) = lost
-                    && testbed.chance.chance(70)
+                    && testbed.rng.chance(70)
                 {
                     testbed.run_command(&["node", "remove", &id.to_string()]).await?;
                 }
@@ -138,7 +138,7 @@ impl Scenarios {
             },
         }
         testbed.heal_all().await?;
-        testbed.site.all_ready().await?;
+        testbed.test_cluster.all_ready().await?;
         testbed.recorder.fault(name, &what, false);
         if let Err(reason) = testbed.wait_settled().await {
             let what = format!("no recovery within {SYNC_MAX:?} of {fault}: {reason}");
@@ -151,10 +151,10 @@ impl Scenarios {
         }
         if let Some(canary) = self.absences.take_canary() {
             // Retention needs time to act.
-            sleep(HOLD_MIN).await;
+            sleep(FAULT_DURATION_MIN).await;
             canary.check(&testbed.world, &fault).await;
         }
-        workload::query_settled(&testbed.world).await;
+        workload::check_settings_propagated(&testbed.world).await;
         Ok(())
     }
 
@@ -163,8 +163,8 @@ impl Scenarios {
         &mut self,
         testbed: &mut Testbed,
         scenario: Scenario,
-        isolated: &mut Option<Isolated>,
-        cut: &mut Option<links::Cut>,
+        isolated: &mut Option<IsolatedMinority>,
+        cut: &mut Option<links::ActivePattern>,
     ) -> Result<Option<String>, Error> {
         let (victim, data) = self.victim.locate(testbed);
         if let Some(admin) = testbed.admin().await {
@@ -176,11 +176,11 @@ impl Scenarios {
                 if !testbed.outage().await? {
                     return Ok(None);
                 }
-                format!("node {victim}: {}", corrupt::inject_any(&data, &mut testbed.chance)?)
+                format!("node {victim}: {}", corrupt::inject_any(&data, &mut testbed.rng)?)
             }
             Scenario::OutageRollback => return self.victim.roll_back(testbed).await,
             Scenario::BootKill => {
-                testbed.crash(&testbed.site.numbers()).await?;
+                testbed.crash(&testbed.test_cluster.numbers()).await?;
                 "all nodes".to_owned()
             }
             Scenario::DiskHang => self.victim.on_disk(testbed, |disk| disk.hang_syncs(true)),
@@ -188,7 +188,7 @@ impl Scenarios {
                 self.victim.on_disk(testbed, |disk| disk.set_capacity(Some(FULL_DISK_BYTES)))
             }
             Scenario::DiskCrawl => {
-                let delay = Duration::from_millis(250 << testbed.chance.below(4));
+                let delay = Duration::from_millis(250 << testbed.rng.below(4));
                 format!(
                     "{}: {delay:?} per sync",
                     self.victim.on_disk(testbed, |disk| disk.slow_syncs(delay))
@@ -203,7 +203,7 @@ impl Scenarios {
             Scenario::WrongClock => self.victim.skew_clock(testbed)?,
             Scenario::WrongSettings => self.victim.misconfigure(testbed).await?,
             Scenario::Bucket => {
-                testbed.bucket.start(&testbed.site, &testbed.recorder, &mut testbed.chance)
+                testbed.bucket.start(&testbed.test_cluster, &testbed.recorder, &mut testbed.rng)
             }
             Scenario::NodeDeath => return testbed.destroy_node().await,
             Scenario::NodeRemoval => {
@@ -220,7 +220,7 @@ impl Scenarios {
             }
             Scenario::NodeLoss => self.lose_node(testbed).await?,
             Scenario::IsolatedMinority => {
-                format!("nodes {:?}", isolated.insert(Isolated::start(testbed).await?).nodes)
+                format!("nodes {:?}", isolated.insert(IsolatedMinority::start(testbed).await?).nodes)
             }
             Scenario::Links => {
                 let (what, pattern) = self.links.cut_links(testbed).await?;
@@ -228,8 +228,8 @@ impl Scenarios {
                 what
             }
             Scenario::Latency => {
-                let round_trip = Duration::from_millis(70 + testbed.chance.below(131));
-                testbed.site.links.delay(round_trip)?;
+                let round_trip = Duration::from_millis(70 + testbed.rng.below(131));
+                testbed.test_cluster.links.delay(round_trip)?;
                 format!("{round_trip:?} per round trip")
             }
         }))
@@ -237,17 +237,17 @@ impl Scenarios {
 
     async fn lose_node(&self, testbed: &mut Testbed) -> Result<String, Error> {
         let (nodes, who) = testbed.targets(FaultKind::PartitionOne).await;
-        let one = nodes.first().copied().unwrap_or(1);
-        let kind = match testbed.chance.below(3) {
+        let target_node = nodes.first().copied().unwrap_or(1);
+        let kind = match testbed.rng.below(3) {
             0 => FaultKind::Kill,
             1 => FaultKind::Pause,
             _ => FaultKind::PartitionOne,
         };
         if kind.splits() {
-            testbed.split(kind, one).await?;
+            testbed.split(kind, target_node).await?;
         } else {
-            testbed.signal(kind, &[one]).await?;
+            testbed.signal(kind, &[target_node]).await?;
         }
-        Ok(format!("{} of {who}: {one}", kind.name()))
+        Ok(format!("{} of {who}: {target_node}", kind.name()))
     }
 }

@@ -1,6 +1,6 @@
 //! Corrupts the files of a node. If it runs, files may vanish meanwhile.
 
-use super::take;
+use crate::chance::remove_random;
 use purlin_base::env::rng::Seeded;
 use purlin_base::limits::SEGMENT_PREALLOCATION_BYTES_MAX;
 use purlin_base::ordered::SortDyn as _;
@@ -20,7 +20,7 @@ const TAIL_BYTES: u64 = 250;
 const BLOCK_BYTES: u64 = 4096;
 
 /// A node that loses its identity or settings needs an operator, so these stay intact.
-const SPARED: [&str; 4] = ["lock", "meta.properties", "node.toml", "trust/ca.json"];
+const NEVER_CORRUPTED: [&str; 4] = ["lock", "meta.properties", "node.toml", "trust/ca.json"];
 
 #[derive(Debug, Clone, Copy)]
 enum Corruption {
@@ -33,19 +33,19 @@ enum Corruption {
 }
 
 /// Corrupts a few of the segments of the run's topics.
-pub(super) fn inject(data: &Path, chance: &mut Seeded) -> io::Result<()> {
+pub(super) fn inject(data: &Path, rng: &mut Seeded) -> io::Result<()> {
     let mut segments = segments(data)?;
     for _ in 0..FILES.min(segments.len() as u64) {
-        let how = if chance.chance(30) { Corruption::Truncation } else { Corruption::BitFlip };
-        apply(how, &data.join(take(&mut segments, chance)), chance)?;
+        let corruption = if rng.chance(30) { Corruption::Truncation } else { Corruption::BitFlip };
+        apply(corruption, &data.join(remove_random(&mut segments, rng)), rng)?;
     }
     Ok(())
 }
 
 /// Corrupts every segment of the run's topics, or a few files of any kind. Describes the
 /// corruption.
-pub(super) fn inject_any(data: &Path, chance: &mut Seeded) -> io::Result<String> {
-    let any = || {
+pub(super) fn inject_any(data: &Path, rng: &mut Seeded) -> io::Result<String> {
+    let all_corruptions = || {
         vec![
             Corruption::BitFlip,
             Corruption::ZeroedBlock,
@@ -53,13 +53,13 @@ pub(super) fn inject_any(data: &Path, chance: &mut Seeded) -> io::Result<String>
             Corruption::Deletion,
         ]
     };
-    if chance.chance(40) {
-        let how = if chance.chance(50) { Corruption::BitFlip } else { take(&mut any(), chance) };
+    if rng.chance(40) {
+        let corruption = if rng.chance(50) { Corruption::BitFlip } else { remove_random(&mut all_corruptions(), rng) };
         let segments = segments(data)?;
         for segment in &segments {
-            apply(how, &data.join(segment), chance)?;
+            apply(corruption, &data.join(segment), rng)?;
         }
-        return Ok(format!("{how:?} in each of {} topic segments", segments.len()));
+        return Ok(format!("{corruption:?} in each of {} topic segments", segments.len()));
     }
     // The kind is drawn first, or the one vote file would rarely be picked among many indexes.
     let mut kinds: BTreeMap<_, Vec<PathBuf>> = BTreeMap::new();
@@ -70,35 +70,35 @@ pub(super) fn inject_any(data: &Path, chance: &mut Seeded) -> io::Result<String>
     let mut kinds: Vec<_> = kinds.into_values().collect();
     let mut done = Vec::new();
     for _ in 0..FILES.min(kinds.len() as u64) {
-        let file = take(&mut take(&mut kinds, chance), chance);
-        let how = take(&mut any(), chance);
-        apply(how, &data.join(&file), chance)?;
-        done.push(format!("{how:?} {}", file.display()));
+        let file = remove_random(&mut remove_random(&mut kinds, rng), rng);
+        let corruption = remove_random(&mut all_corruptions(), rng);
+        apply(corruption, &data.join(&file), rng)?;
+        done.push(format!("{corruption:?} {}", file.display()));
     }
     Ok(done.join(", "))
 }
 
 /// Flips a bit in each file of the run's topics that has this extension.
-pub(super) fn flip_each(data: &Path, extension: &str, chance: &mut Seeded) -> io::Result<String> {
+pub(super) fn flip_each(data: &Path, extension: &str, rng: &mut Seeded) -> io::Result<String> {
     let files = topic_files(data, extension)?;
-    files.iter().try_for_each(|file| apply(Corruption::BitFlip, &data.join(file), chance))?;
+    files.iter().try_for_each(|file| apply(Corruption::BitFlip, &data.join(file), rng))?;
     Ok(format!("BitFlip in each of {} .{extension} files", files.len()))
 }
 
 /// Flips a bit in the first segment of each of the run's partitions.
-pub(super) fn flip_oldest(data: &Path, chance: &mut Seeded) -> io::Result<String> {
+pub(super) fn flip_oldest(data: &Path, rng: &mut Seeded) -> io::Result<String> {
     let mut oldest = segments(data)?;
     oldest.dedup_by(|later, earlier| later.parent() == earlier.parent());
-    oldest.iter().try_for_each(|file| apply(Corruption::BitFlip, &data.join(file), chance))?;
+    oldest.iter().try_for_each(|file| apply(Corruption::BitFlip, &data.join(file), rng))?;
     Ok(format!("BitFlip in the first segment of {} partitions", oldest.len()))
 }
 
 /// Flips a bit in the last batches of each of the run's partitions.
-pub(super) fn flip_tails(data: &Path, chance: &mut Seeded) -> io::Result<String> {
+pub(super) fn flip_tails(data: &Path, rng: &mut Seeded) -> io::Result<String> {
     let mut newest = segments(data)?;
     newest.reverse();
     newest.dedup_by(|earlier, later| earlier.parent() == later.parent());
-    newest.iter().try_for_each(|file| apply(Corruption::TailFlip, &data.join(file), chance))?;
+    newest.iter().try_for_each(|file| apply(Corruption::TailFlip, &data.join(file), rng))?;
     Ok(format!("BitFlip in the last batches of {} partitions", newest.len()))
 }
 
@@ -148,15 +148,15 @@ fn flip_at(path: &Path, at: usize) -> io::Result<()> {
 }
 
 /// Picks a few files of partitions, and drops their cached pages, so that reads reach the disk.
-pub(super) fn uncached_files(data: &Path, chance: &mut Seeded) -> io::Result<Vec<PathBuf>> {
+pub(super) fn uncached_files(data: &Path, rng: &mut Seeded) -> io::Result<Vec<PathBuf>> {
     let mut picked = Vec::new();
     for extension in ["log", "log", "log", "index", "txnindex"] {
         let mut files = topic_files(data, extension)?;
-        picked.extend((!files.is_empty()).then(|| take(&mut files, chance)));
+        picked.extend((!files.is_empty()).then(|| remove_random(&mut files, rng)));
     }
     for file in &picked {
         // The FUSE disk keeps no pages across an open.
-        unless_gone(File::open(data.join(file)))?;
+        unless_vanished(File::open(data.join(file)))?;
     }
     Ok(picked)
 }
@@ -166,16 +166,16 @@ fn segments(data: &Path) -> io::Result<Vec<PathBuf>> {
 }
 
 fn topic_files(data: &Path, extension: &str) -> io::Result<Vec<PathBuf>> {
-    let mut found = files(data, Path::new("logs"))?;
-    found.retain(|path| {
+    let mut paths = files(data, Path::new("logs"))?;
+    paths.retain(|path| {
         path.to_string_lossy().starts_with("logs/torture-")
             && path.extension().is_some_and(|suffix| suffix == extension)
     });
-    Ok(found)
+    Ok(paths)
 }
 
-/// `None` if a running node has removed or shortened the file.
-fn unless_gone<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+/// Returns `None` if a running node has removed or shortened the file.
+fn unless_vanished<T>(result: io::Result<T>) -> io::Result<Option<T>> {
     match result {
         Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::UnexpectedEof) => {
             Ok(None)
@@ -186,23 +186,23 @@ fn unless_gone<T>(result: io::Result<T>) -> io::Result<Option<T>> {
 
 /// The non-empty files below `folder`, relative to `data`, sorted.
 fn files(data: &Path, folder: &Path) -> io::Result<Vec<PathBuf>> {
-    let mut found = Vec::new();
-    for entry in unless_gone(fs::read_dir(data.join(folder)))?.into_iter().flatten() {
-        let Some(entry) = unless_gone(entry)? else { break };
-        let Some(metadata) = unless_gone(entry.metadata())? else { continue };
+    let mut paths = Vec::new();
+    for entry in unless_vanished(fs::read_dir(data.join(folder)))?.into_iter().flatten() {
+        let Some(entry) = unless_vanished(entry)? else { break };
+        let Some(metadata) = unless_vanished(entry.metadata())? else { continue };
         let path = folder.join(entry.file_name());
         if metadata.is_dir() {
-            found.extend(files(data, &path)?);
-        } else if metadata.len() > 0 && !SPARED.iter().any(|name| path == Path::new(name)) {
-            found.push(path);
+            paths.extend(files(data, &path)?);
+        } else if metadata.len() > 0 && !NEVER_CORRUPTED.iter().any(|name| path == Path::new(name)) {
+            paths.push(path);
         }
     }
-    found.sort_dyn();
-    Ok(found)
+    paths.sort_dyn();
+    Ok(paths)
 }
 
 /// The length of the file without its preallocated zeros. It is at least one.
-fn used(file: &File) -> io::Result<u64> {
+fn used_length(file: &File) -> io::Result<u64> {
     let length = file.metadata()?.len();
     let from = length.saturating_sub(SEGMENT_PREALLOCATION_BYTES_MAX);
     let mut tail = vec![0; usize::try_from(length - from).unwrap_or(0)];
@@ -211,22 +211,22 @@ fn used(file: &File) -> io::Result<u64> {
     Ok(from + last as u64 + 1)
 }
 
-fn apply(corruption: Corruption, path: &Path, chance: &mut Seeded) -> io::Result<()> {
-    unless_gone(try_apply(corruption, path, chance)).map(drop)
+fn apply(corruption: Corruption, path: &Path, rng: &mut Seeded) -> io::Result<()> {
+    unless_vanished(try_apply(corruption, path, rng)).map(drop)
 }
 
-fn try_apply(corruption: Corruption, path: &Path, chance: &mut Seeded) -> io::Result<()> {
+fn try_apply(corruption: Corruption, path: &Path, rng: &mut Seeded) -> io::Result<()> {
     let file = OpenOptions::new().read(true).write(true).open(path)?;
-    let used = used(&file)?;
+    let used_length = used_length(&file)?;
     let at = match corruption {
-        Corruption::TailFlip => used - 1 - chance.below(used.min(TAIL_BYTES)),
-        _ => chance.below(used),
+        Corruption::TailFlip => used_length - 1 - rng.below(used_length.min(TAIL_BYTES)),
+        _ => rng.below(used_length),
     };
     match corruption {
         Corruption::BitFlip | Corruption::TailFlip => {
             let mut byte = [0];
             file.read_exact_at(&mut byte, at)?;
-            byte[0] ^= 1 << chance.below(8);
+            byte[0] ^= 1 << rng.below(8);
             file.write_all_at(&byte, at)?;
         }
         Corruption::ZeroedBlock => {
@@ -260,7 +260,7 @@ mod tests {
         let mut hit = BTreeSet::new();
         for seed in purlin_base::testing::seed::range(0..40) {
             let data = tempfile::tempdir().unwrap();
-            for name in targets.iter().chain(&SPARED) {
+            for name in targets.iter().chain(&NEVER_CORRUPTED) {
                 let path = data.path().join(name);
                 fs::create_dir_all(path.parent().unwrap()).unwrap();
                 fs::write(path, &intact).unwrap();
@@ -268,7 +268,7 @@ mod tests {
             inject_any(data.path(), &mut Seeded::new(seed)).unwrap();
             let differs =
                 |name: &&str| fs::read(data.path().join(name)).unwrap_or_default() != intact;
-            hit.extend(targets.into_iter().chain(SPARED).filter(differs));
+            hit.extend(targets.into_iter().chain(NEVER_CORRUPTED).filter(differs));
         }
         assert_eq!(hit, BTreeSet::from(targets));
     }

@@ -51,8 +51,8 @@ impl Testbed {
         {
             return Ok(None);
         }
-        self.site.kill(&[number]).await?;
-        if let Some(node) = self.site.node(number) {
+        self.test_cluster.kill(&[number]).await?;
+        if let Some(node) = self.test_cluster.node(number) {
             std::fs::remove_dir_all(&node.data)?;
         }
         Ok(Some(format!("{who}: {number}, with id {id}")))
@@ -61,18 +61,18 @@ impl Testbed {
     /// A new node joins at the lost one's address, before or after the others have taken over.
     /// Returns the lost node's id.
     pub(super) async fn replace_node(&mut self, fault: &str) -> Result<Option<NodeId>, Error> {
-        let lost = self.site.nodes.iter().find(|node| node.state == State::Down);
+        let lost = self.test_cluster.nodes.iter().find(|node| node.state == State::Down);
         let Some((number, id)) = lost.map(|node| (node.number, NodeId(node.id))) else {
             return Ok(None);
         };
-        let joins_first = self.site.nodes.len() <= REPLICAS || self.chance.chance(40);
+        let joins_first = self.test_cluster.nodes.len() <= REPLICAS || self.rng.chance(40);
         if joins_first {
             self.pause(Instant::now() + SYNC_MAX, 50).await;
-            self.site.replace(number).await?;
+            self.test_cluster.replace(number).await?;
         }
         self.expect_replacement(id, fault).await;
         if !joins_first {
-            self.site.replace(number).await?;
+            self.test_cluster.replace(number).await?;
         }
         Ok(Some(id))
     }
@@ -96,7 +96,7 @@ impl Testbed {
         let Some(admin) = self.admin().await else { return false };
         let quorum = admin.describe_quorum().await;
         quorum.is_ok_and(|quorum| quorum.voters.iter().all(|voter| voter.id != id))
-            && self.every_partition(|one: &PartitionInfo| !one.replicas.contains(&id)).await
+            && self.every_partition(|partition: &PartitionInfo| !partition.replicas.contains(&id)).await
     }
 
     /// Unpins all topics. The fault `moves` pins partitions, and those would not be rebuilt.
@@ -115,7 +115,7 @@ impl Testbed {
     /// Starts all nodes, and keeps later faults from causing a replacement.
     pub(super) async fn restore_node_timeouts(&mut self) -> Result<(), Error> {
         self.heal_and_follow_advice().await?;
-        for number in self.site.numbers() {
+        for number in self.test_cluster.numbers() {
             self.set_node_timeout(number, USUAL_TIMEOUT_MS).await?;
         }
         Ok(())
@@ -140,15 +140,15 @@ impl Testbed {
         Ok(())
     }
 
-    /// Takes the node that joined last out again.
+    /// Removes the node that joined last.
     pub(super) async fn remove_last(&mut self) -> Result<(), Error> {
-        let Some(last) = self.site.nodes.last() else { return Ok(()) };
+        let Some(last) = self.test_cluster.nodes.last() else { return Ok(()) };
         let number = last.number;
         let data = last.data.clone();
         self.run_forced(&["node", "remove", &self.id_of(number)]).await?;
         // The node is killed even if its removal failed, and the others must cope.
-        self.site.kill(&[number]).await?;
-        self.site.nodes.retain(|node| node.number != number);
+        self.test_cluster.kill(&[number]).await?;
+        self.test_cluster.nodes.retain(|node| node.number != number);
         // The next node with this number must start with an empty directory.
         Ok(std::fs::remove_dir_all(data)?)
     }

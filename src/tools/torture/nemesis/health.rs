@@ -1,6 +1,6 @@
 //! Runs `purlin cluster health` as an operator would, with the binary that the nodes run.
 
-use super::testbed::{HOLD_MIN, SYNC_MAX, Testbed};
+use super::testbed::{FAULT_DURATION_MIN, SYNC_MAX, Testbed};
 use crate::check::{HEALTH, HealthSample, REACHED, SERVING, STALL_MAX, UNHEALTHY};
 use crate::note::State;
 use crate::site::Error;
@@ -17,7 +17,7 @@ const SAMPLE_EVERY: Duration = Duration::from_millis(500);
 const STALL_MARGIN: Duration = Duration::from_secs(5);
 
 /// How long the cluster may take to notice a crash, a wrong clock or a wrong setting.
-pub(super) const NOTICE_MAX: Duration = Duration::from_secs(30);
+pub(super) const DETECTION_MAX: Duration = Duration::from_secs(30);
 
 /// The pause between two checks of the health report's advice.
 pub(super) const ADVICE_EVERY: Duration = Duration::from_secs(3);
@@ -96,19 +96,19 @@ impl Testbed {
             let (what, has_succeeded) = match step {
                 Advice::Verify => ("verified", self.run_command(&["cluster", "verify"]).await?),
                 // The run still needs a node that is only late.
-                Advice::Remove(id) if self.site.number_of(id).is_some() => continue,
+                Advice::Remove(id) if self.test_cluster.number_of(id).is_some() => continue,
                 Advice::Remove(id) => (
                     "removed a node",
                     self.run_command(&["node", "remove", &id.to_string()]).await?,
                 ),
                 Advice::Restart(id) => {
                     let node = self
-                        .site
+                        .test_cluster
                         .nodes
                         .iter()
                         .find(|node| node.id == id && node.state == State::Up);
                     let Some(number) = node.map(|node| node.number) else { continue };
-                    self.site.kill(&[number]).await?;
+                    self.test_cluster.kill(&[number]).await?;
                     self.launch(&[number]).await?;
                     ("restarted", true)
                 }
@@ -120,7 +120,7 @@ impl Testbed {
     }
 
     async fn health(&self) -> Option<Report> {
-        let path = self.site.health_file();
+        let path = self.test_cluster.health_file();
         let output = File::create(&path).ok()?;
         self.run_command_into(&["cluster", "health", "-o", "json"], output.into()).await.ok()?;
         let report: Report = serde_json::from_slice(&fs::read(path).ok()?).ok()?;
@@ -167,7 +167,7 @@ impl Testbed {
                     // A new cluster is healthy a moment before the nodes that joined become voters.
                     Some(Report {
                         healthy: true, quorum: Some(Quorum { may_fail: 0 }), ..
-                    }) if self.site.nodes.len() >= 3 => Err("no voter may fail".to_owned()),
+                    }) if self.test_cluster.nodes.len() >= 3 => Err("no voter may fail".to_owned()),
                     Some(report) if report.healthy => Ok(()),
                     Some(report) => Err(report.reasons.join("; ")),
                     None => Err("no report".to_owned()),
@@ -190,7 +190,7 @@ impl Testbed {
     /// Holds the fault while writing to every partition and sampling health, for the checker.
     pub(super) async fn expect_service(&self, fault: &str) {
         self.recorder.fault(SERVING, fault, true);
-        let hold = self.plan.interval.max(HOLD_MIN);
+        let hold = self.plan.interval.max(FAULT_DURATION_MIN);
         tokio::select! {
             () = workload::probe(&self.world, hold, STALL_MAX + STALL_MARGIN) => {}
             () = self.sample_health() => {}
@@ -199,9 +199,9 @@ impl Testbed {
     }
 
     /// Waits for a finding whose code has this word.
-    pub(super) async fn expect_finding(&self, word: &str, fault: &str) {
-        let until = Instant::now() + NOTICE_MAX;
-        while !self.findings().await.iter().any(|code| code.contains(word)) {
+    pub(super) async fn expect_finding(&self, code_part: &str, fault: &str) {
+        let until = Instant::now() + DETECTION_MAX;
+        while !self.findings().await.iter().any(|code| code.contains(code_part)) {
             if Instant::now() >= until {
                 let what = format!("cluster health does not report {fault}");
                 return self.recorder.fault(UNHEALTHY, what, true);
@@ -226,7 +226,7 @@ impl Testbed {
     /// Heals all faults, and follows the advice that remains.
     pub(super) async fn heal_and_follow_advice(&mut self) -> Result<(), Error> {
         self.heal_all().await?;
-        self.site.all_ready().await?;
+        self.test_cluster.all_ready().await?;
         sleep(ADVICE_EVERY).await;
         self.apply_current_advice().await.map(drop)
     }

@@ -57,9 +57,10 @@ pub enum FaultKind {
     Moves,
 }
 
-/// How many nodes a fault can hit at one time, so that all that was acknowledged is still somewhere.
+/// How many nodes a fault can hit at one time, so that every acknowledged record survives on some
+/// node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Reach {
+enum MaxTargets {
     /// The fault targets the cluster as a whole, and no particular node.
     Whole,
     One,
@@ -69,7 +70,7 @@ enum Reach {
 
 /// What a fault needs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Need {
+enum Requirement {
     Nothing,
     Network,
     Disks,
@@ -77,7 +78,7 @@ enum Need {
 }
 
 impl FaultKind {
-    /// All of them.
+    /// Every kind of fault.
     pub const ALL: [Self; 23] = [
         Self::Kill,
         Self::Stop,
@@ -134,26 +135,26 @@ impl FaultKind {
         }
     }
 
-    fn need(self) -> Need {
+    fn requirement(self) -> Requirement {
         match self {
-            kind if kind.splits() => Need::Network,
-            Self::OneWay | Self::Clients | Self::Slow | Self::Lossy => Need::Network,
-            Self::DiskFull | Self::DiskSlow | Self::SyncError | Self::Power => Need::Disks,
-            Self::Clock => Need::Clock,
-            _ => Need::Nothing,
+            kind if kind.splits() => Requirement::Network,
+            Self::OneWay | Self::Clients | Self::Slow | Self::Lossy => Requirement::Network,
+            Self::DiskFull | Self::DiskSlow | Self::SyncError | Self::Power => Requirement::Disks,
+            Self::Clock => Requirement::Clock,
+            _ => Requirement::Nothing,
         }
     }
 
     /// Whether it works on disks whose power can be cut.
     #[must_use]
     pub fn needs_disks(self) -> bool {
-        self.need() == Need::Disks
+        self.requirement() == Requirement::Disks
     }
 
     /// Whether it is a network fault.
     #[must_use]
     pub fn needs_network(self) -> bool {
-        self.need() == Need::Network
+        self.requirement() == Requirement::Network
     }
 
     /// Whether it partitions the network, in both directions.
@@ -180,7 +181,7 @@ impl FaultKind {
     /// Whether it needs clocks that can be set.
     #[must_use]
     pub fn needs_clocks(self) -> bool {
-        self.need() == Need::Clock
+        self.requirement() == Requirement::Clock
     }
 
     /// Whether it may destroy a replica, so that all others must be in sync until that is repaired.
@@ -188,30 +189,30 @@ impl FaultKind {
         matches!(self, Self::Corrupt | Self::SyncError | Self::Membership | Self::Wipe)
     }
 
-    fn reach(self) -> Reach {
+    fn max_targets(self) -> MaxTargets {
         match self {
-            Self::Membership | Self::Moves => Reach::Whole,
-            kind if kind.splits() => Reach::One,
-            Self::OneWay | Self::Drain | Self::Wipe | Self::Clock => Reach::One,
-            Self::Corrupt | Self::DiskFull => Reach::Minority,
-            _ => Reach::All,
+            Self::Membership | Self::Moves => MaxTargets::Whole,
+            kind if kind.splits() => MaxTargets::One,
+            Self::OneWay | Self::Drain | Self::Wipe | Self::Clock => MaxTargets::One,
+            Self::Corrupt | Self::DiskFull => MaxTargets::Minority,
+            _ => MaxTargets::All,
         }
     }
 
     /// Whether it may target the nodes that `who` selects.
     #[must_use]
     pub fn can_hit(self, who: Who) -> bool {
-        let reach = self.reach();
+        let max_targets = self.max_targets();
         match who {
-            Who::One | Who::Leader | Who::Controller => reach >= Reach::One,
-            Who::Minority => reach >= Reach::Minority,
-            Who::Majority | Who::All => reach >= Reach::All,
+            Who::One | Who::Leader | Who::Controller => max_targets >= MaxTargets::One,
+            Who::Minority => max_targets >= MaxTargets::Minority,
+            Who::Majority | Who::All => max_targets >= MaxTargets::All,
         }
     }
 
     /// The requirement that this cluster does not meet, if any.
     #[must_use]
-    pub fn lacks(self, own: &Own) -> Option<String> {
+    pub fn lacks(self, local_cluster: &Own) -> Option<String> {
         let nodes = match self {
             Self::PartitionMinority => 5,
             Self::PartitionRing => 4,
@@ -220,20 +221,20 @@ impl FaultKind {
             Self::OneWay | Self::Corrupt | Self::Drain | Self::Moves => 2,
             _ => 1,
         };
-        if own.nodes < nodes {
+        if local_cluster.nodes < nodes {
             return Some(format!("{nodes} nodes"));
         }
-        let is_fine_above = matches!(self, Self::Power | Self::DiskSlow);
-        match self.need() {
-            Need::Disks if !own.uses_namespaces => {
-                let apart = || "a run without --unprivileged".to_owned();
-                Some(network::missing().unwrap_or_else(apart))
+        let works_under_file_system = matches!(self, Self::Power | Self::DiskSlow);
+        match self.requirement() {
+            Requirement::Disks if !local_cluster.uses_namespaces => {
+                let needs_namespaces = || "a run without --unprivileged".to_owned();
+                Some(network::missing().unwrap_or_else(needs_namespaces))
             }
-            Need::Disks if !Path::new(FUSE).exists() => Some(format!("{FUSE} (modprobe fuse)")),
+            Requirement::Disks if !Path::new(FUSE).exists() => Some(format!("{FUSE} (modprobe fuse)")),
             // A real file system that runs out of blocks or cannot flush fails as a whole,
             // including the node's metadata.
-            Need::Disks if !is_fine_above => own.file_system.map(FileSystem::absence),
-            Need::Clock if clock_library().is_none() => {
+            Requirement::Disks if !works_under_file_system => local_cluster.file_system.map(FileSystem::requirement_text),
+            Requirement::Clock if clock_library().is_none() => {
                 Some("a clock that can be set (apt-get install libfaketime)".to_owned())
             }
             _ => None,
@@ -250,16 +251,16 @@ mod tests {
 
     #[test]
     fn what_cannot_happen_says_what_it_lacks() {
-        let own = |nodes| Own {
+        let local_cluster = |nodes| Own {
             nodes,
             settings: Vec::new(),
             mutant: None,
             uses_namespaces: false,
             file_system: None,
         };
-        assert!(FaultKind::Power.lacks(&own(3)).is_some());
-        assert_eq!(FaultKind::Wipe.lacks(&own(2)).as_deref(), Some("3 nodes"));
-        assert_eq!(FaultKind::Wipe.lacks(&own(3)), None);
-        assert_eq!(FaultKind::Kill.lacks(&own(1)), None);
+        assert!(FaultKind::Power.lacks(&local_cluster(3)).is_some());
+        assert_eq!(FaultKind::Wipe.lacks(&local_cluster(2)).as_deref(), Some("3 nodes"));
+        assert_eq!(FaultKind::Wipe.lacks(&local_cluster(3)), None);
+        assert_eq!(FaultKind::Kill.lacks(&local_cluster(1)), None);
     }
 }

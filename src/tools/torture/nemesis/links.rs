@@ -1,7 +1,7 @@
 //! Cuts one pattern of links after another, and checks what each leaves writable.
 
 use super::testbed::Testbed;
-use crate::chance::take;
+use crate::chance::remove_random;
 use crate::check::{STALL_MAX, UNHEALTHY};
 use crate::site::Error;
 use crate::workload;
@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 use tokio::time::sleep;
 
 /// The time after the first writes in which leaders may still move to better links.
-const SETTLE: Duration = Duration::from_millis(1_500);
+const LEADER_SETTLE_TIME: Duration = Duration::from_millis(1_500);
 
 /// Leader changes that one pattern may cause: to a peer, to nobody, back, and to a better link.
 const CHANGES_MAX: i32 = 4;
@@ -23,31 +23,31 @@ pub(super) type Pattern = Vec<(usize, usize)>;
 
 /// Every pattern among three nodes. Among four or five, every shape, with random nodes and
 /// directions. Among more, a random one.
-fn patterns(count: usize, chance: &mut Seeded) -> Vec<Pattern> {
+fn patterns(count: usize, rng: &mut Seeded) -> Vec<Pattern> {
     let mut links = Vec::new();
-    for one in 0..count {
-        links.extend((0..count).filter(|other| count <= 3 || one < *other).map(|to| (one, to)));
+    for first_node in 0..count {
+        links.extend((0..count).filter(|other| count <= 3 || first_node < *other).map(|to| (first_node, to)));
     }
-    links.retain(|(one, other)| one != other);
+    links.retain(|(first_node, other)| first_node != other);
     let subset = |bits: u32| -> Pattern {
         links.iter().zip(0..).filter(|(_, at)| bits >> at & 1 == 1).map(|(link, _)| *link).collect()
     };
     let mut all = match count {
         ..=3 => (1..1 << links.len()).map(subset).collect(),
         4 | 5 => shapes(count, (1..1 << links.len()).map(subset).collect()),
-        _ => vec![links.iter().copied().filter(|_| chance.chance(40)).collect()],
+        _ => vec![links.iter().copied().filter(|_| rng.chance(40)).collect()],
     };
     for pattern in &mut all {
         let mut numbers: Vec<usize> = (1..=count).collect();
         if count > 3 {
-            numbers = (0..count).map(|_| take(&mut numbers, chance)).collect();
+            numbers = (0..count).map(|_| remove_random(&mut numbers, rng)).collect();
         }
-        for (one, other) in std::mem::take(pattern) {
-            let one = numbers[one];
+        for (first_node, other) in std::mem::take(pattern) {
+            let first_node = numbers[first_node];
             let other = numbers[other];
-            let direction = if count > 3 { chance.below(3) } else { 0 };
-            pattern.extend((direction != 1).then_some((one, other)));
-            pattern.extend((direction != 0).then_some((other, one)));
+            let direction = if count > 3 { rng.below(3) } else { 0 };
+            pattern.extend((direction != 1).then_some((first_node, other)));
+            pattern.extend((direction != 0).then_some((other, first_node)));
         }
     }
     all
@@ -60,8 +60,8 @@ fn shapes(count: usize, mut graphs: Vec<Pattern>) -> Vec<Pattern> {
         // Up to five nodes, the degrees at the ends of the links tell all shapes apart.
         let degree = |node| graph.iter().filter(|(a, b)| *a == node || *b == node).count();
         let mut shape = vec![0; count * count];
-        for (one, other) in graph {
-            let a = degree(*one);
+        for (first_node, other) in graph {
+            let a = degree(*first_node);
             let b = degree(*other);
             shape[a.min(b) * count + a.max(b)] += 1;
         }
@@ -94,8 +94,8 @@ fn majority(count: usize, voters: &[usize], cut: &Pattern) -> Vec<usize> {
     Vec::new()
 }
 
-/// A pattern in force.
-pub(super) struct Cut {
+/// A pattern of cut links that is in effect, with the state from before the cut.
+pub(super) struct ActivePattern {
     pattern: Pattern,
     majority: Vec<usize>,
     keys: Vec<crate::history::Key>,
@@ -114,29 +114,29 @@ impl LinkFaults {
     pub(super) async fn cut_links(
         &mut self,
         testbed: &mut Testbed,
-    ) -> Result<(String, Cut), Error> {
-        let count = testbed.site.nodes.len();
+    ) -> Result<(String, ActivePattern), Error> {
+        let count = testbed.test_cluster.nodes.len();
         if self.patterns.is_empty() {
-            self.patterns = patterns(count, &mut testbed.chance);
+            self.patterns = patterns(count, &mut testbed.rng);
         }
-        let pattern = take(&mut self.patterns, &mut testbed.chance);
+        let pattern = remove_random(&mut self.patterns, &mut testbed.rng);
         let majority = majority(count, &testbed.voters().await, &pattern);
-        let lost = testbed.site.nodes.iter().filter(|node| !majority.contains(&node.number));
+        let lost = testbed.test_cluster.nodes.iter().filter(|node| !majority.contains(&node.number));
         let lost: Vec<NodeId> = lost.map(|node| NodeId(node.id)).collect();
         let keys = writable_keys(&testbed.world, &lost).await.unwrap_or_default();
         let epochs = testbed.leader_epochs().await;
-        pattern.iter().try_for_each(|(from, to)| testbed.site.links.drop_packets(*from, *to))?;
+        pattern.iter().try_for_each(|(from, to)| testbed.test_cluster.links.drop_packets(*from, *to))?;
         let names: Vec<String> = pattern.iter().map(|(from, to)| format!("{from}>{to}")).collect();
         let what = format!("{}; {} patterns to go", names.join(" "), self.patterns.len());
-        Ok((what, Cut { pattern, majority, keys, epochs }))
+        Ok((what, ActivePattern { pattern, majority, keys, epochs }))
     }
 }
 
-impl Cut {
+impl ActivePattern {
     /// Checks that writes resume, that leaders then stay, and that health names a broken link.
-    /// Returns what it saw.
+    /// Returns a summary for the progress output.
     pub(super) async fn watch(self, testbed: &Testbed, fault: &str) -> String {
-        let violated = |what: String| {
+        let report_violation = |what: String| {
             testbed.recorder.fault(UNHEALTHY, format!("{what} during {fault}"), true)
         };
         if self.majority.is_empty() {
@@ -146,22 +146,22 @@ impl Cut {
         let began = Instant::now();
         let unwritten = workload::unwritable(&testbed.world, &self.keys, STALL_MAX).await;
         let resumed = began.elapsed();
-        sleep(SETTLE).await;
+        sleep(LEADER_SETTLE_TIME).await;
         let settled = testbed.leader_epochs().await;
         sleep(testbed.plan.interval).await;
         let later = workload::unwritable(&testbed.world, &self.keys, STALL_MAX).await;
         if let Some(key) = unwritten.first().or(later.first()) {
-            violated(format!("key {key} accepted no writes for {STALL_MAX:?}"));
+            report_violation(format!("key {key} accepted no writes for {STALL_MAX:?}"));
         }
         let mut changes_max = 0;
         for (name, epoch) in testbed.leader_epochs().await {
-            let since = |then: &BTreeMap<String, i32>| then.get(&name).map_or(0, |was| epoch - was);
+            let since = |earlier_epochs: &BTreeMap<String, i32>| earlier_epochs.get(&name).map_or(0, |earlier_epoch| epoch - earlier_epoch);
             let changes = since(&self.epochs);
             let late = since(&settled);
             changes_max = changes_max.max(changes);
             // One late change may be the periodic election of preferred leaders.
             if changes > CHANGES_MAX || late > 1 {
-                violated(format!(
+                report_violation(format!(
                     "the leader of {name} changed {changes} times, {late} of them late,"
                 ));
             }
@@ -171,7 +171,7 @@ impl Cut {
         if self.pattern.iter().any(is_inside)
             && !testbed.findings().await.contains(&"link_broken".into())
         {
-            violated("cluster health named no broken link".to_owned());
+            report_violation("cluster health named no broken link".to_owned());
         }
         let keys = self.keys.len();
         let resumed_ms = resumed.as_millis();

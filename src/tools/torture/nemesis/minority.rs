@@ -2,10 +2,10 @@
 
 use super::FaultKind;
 use super::testbed::Testbed;
-use crate::chance::take;
+use crate::chance::remove_random;
 use crate::check::CAVEAT;
 use crate::site::Error;
-use crate::workload::minority::{ESCAPE_MAX, Goal, PinnedClient, Probe, join_late};
+use crate::workload::minority::{REACH_MAJORITY_MAX, ClientGoal, PinnedClient, Probe, join_late};
 use futures::future::join_all;
 use purlin_base::types::NodeId;
 use purlin_client_core::Address;
@@ -16,18 +16,18 @@ use tokio::time::sleep;
 const READ_ONLY_AFTER: Duration = Duration::from_secs(6);
 
 /// The isolated nodes, and the clients that began on them.
-pub(super) struct Isolated {
+pub(super) struct IsolatedMinority {
     pub(super) nodes: Vec<usize>,
     addresses: Vec<Address>,
-    goal: Goal,
+    goal: ClientGoal,
     clients: Vec<PinnedClient>,
     probes: Vec<Probe>,
 }
 
-impl Isolated {
+impl IsolatedMinority {
     /// Connects clients to the largest possible minority, and cuts it off from the other nodes.
     pub(super) async fn start(testbed: &mut Testbed) -> Result<Self, Error> {
-        let mut majority = testbed.site.numbers();
+        let mut majority = testbed.test_cluster.numbers();
         let count = (majority.len() - 1) / 2;
         let (first, _) = testbed.targets(FaultKind::PartitionOne).await;
         let mut nodes: Vec<usize> = first.into_iter().take(1).collect();
@@ -36,18 +36,18 @@ impl Isolated {
         let voters = testbed.voters().await;
         let mut learners = majority.clone();
         learners.retain(|node| !voters.is_empty() && !voters.contains(node));
-        let mut spare =
-            if voters.len() == testbed.site.nodes.len() { majority.clone() } else { learners };
-        while nodes.len() < count && !spare.is_empty() {
-            nodes.push(take(&mut spare, &mut testbed.chance));
+        let mut candidates =
+            if voters.len() == testbed.test_cluster.nodes.len() { majority.clone() } else { learners };
+        while nodes.len() < count && !candidates.is_empty() {
+            nodes.push(remove_random(&mut candidates, &mut testbed.rng));
         }
         majority.retain(|node| !nodes.contains(node));
 
-        let isolated = testbed.site.nodes.iter().filter(|node| nodes.contains(&node.number));
+        let isolated = testbed.test_cluster.nodes.iter().filter(|node| nodes.contains(&node.number));
         let addresses: Vec<Address> =
             isolated.clone().filter_map(|node| Address::parse(node.kafka()).ok()).collect();
         let ids: Vec<NodeId> = isolated.map(|node| NodeId(node.id)).collect();
-        let goal = Goal::new(&testbed.world, &ids).await;
+        let goal = ClientGoal::new(&testbed.world, &ids).await;
         let mut clients = Vec::new();
         for address in &addresses {
             match PinnedClient::connect(&testbed.world, address, &goal).await {
@@ -58,9 +58,9 @@ impl Isolated {
                 }
             }
         }
-        let probes = addresses.iter().map(|one| Probe::new(&testbed.world, one.clone())).collect();
+        let probes = addresses.iter().map(|address| Probe::new(&testbed.world, address.clone())).collect();
         for node in &nodes {
-            majority.iter().try_for_each(|other| testbed.site.links.cut(*node, *other))?;
+            majority.iter().try_for_each(|other| testbed.test_cluster.links.cut(*node, *other))?;
         }
         Ok(Self { nodes, addresses, goal, clients, probes })
     }
@@ -70,22 +70,22 @@ impl Isolated {
     pub(super) async fn watch(self, testbed: &mut Testbed) -> Result<u64, Error> {
         let Self { nodes, addresses, goal, clients, mut probes } = self;
         let world = testbed.world.clone();
-        let restarted = nodes.first().copied().filter(|_| testbed.chance.chance(50));
-        let until = Instant::now() + ESCAPE_MAX;
+        let restarted = nodes.first().copied().filter(|_| testbed.rng.chance(50));
+        let until = Instant::now() + REACH_MAJORITY_MAX;
         let late_clients = || {
-            let until = Instant::now() + ESCAPE_MAX;
+            let until = Instant::now() + REACH_MAJORITY_MAX;
             let world = &world;
             let goal = &goal;
             join_all(addresses.iter().map(move |address| join_late(world, address, goal, until)))
         };
         let watching = async {
-            let early = join_all(clients.into_iter().map(|client| client.escape(&world, until)));
+            let early = join_all(clients.into_iter().map(|client| client.reach_majority(&world, until)));
             tokio::join!(early, async {
                 sleep(READ_ONLY_AFTER).await;
                 late_clients().await
             });
             if let Some(node) = restarted {
-                testbed.site.kill(&[node]).await?;
+                testbed.test_cluster.kill(&[node]).await?;
                 testbed.launch(&[node]).await?;
                 sleep(READ_ONLY_AFTER).await;
                 late_clients().await;

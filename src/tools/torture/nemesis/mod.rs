@@ -6,13 +6,13 @@
 //! another course does not change the later ones.
 //!
 //! `Testbed` has the cluster and the operations on it. Each family of faults keeps its own state and
-//! acts on the testbed: `SingleFaults`, and through `Scenarios` also `Victim`, `Absences`,
-//! `LinkFaults` and `Isolated`.
+//! acts on the testbed: `SingleFaults`, and through `Scenarios` also `Victim`, `AbsenceScenarios`,
+//! `LinkFaults` and `IsolatedMinority`.
 //!
 //! Invariants:
 //! - Each fault is in the history with its beginning and its end.
-//! - A fault that may cost a replica its records for good comes alone, while all others are in sync; a
-//!   cluster is not held to keep what it was left no copy of.
+//! - A fault that may destroy a replica runs alone, while all other replicas are in sync, so that
+//!   the cluster always keeps a copy of each record.
 //! - After [`Nemesis::end_faults`] nothing is broken any more.
 //!
 //! The nemesis never breaks what is not part of the run.
@@ -40,10 +40,10 @@ pub use targets::Who;
 pub(super) use testbed::Plan;
 pub(super) use victim::victim_index;
 
-use crate::chance::take;
+use crate::chance::remove_random;
 use crate::check::{ALL, UNSYNCED};
 use crate::routine::Operator;
-use crate::site::{Error, Site};
+use crate::site::{Error, TestCluster};
 use crate::workload::{self, World};
 use composed::Scenarios;
 use purlin_base::env::rng::Seeded;
@@ -62,9 +62,9 @@ pub(super) struct Nemesis {
 }
 
 impl Nemesis {
-    pub(super) fn new(site: Site, world: Arc<World>, seed: u64, plan: Plan) -> Self {
+    pub(super) fn new(test_cluster: TestCluster, world: Arc<World>, seed: u64, plan: Plan) -> Self {
         Self {
-            testbed: Testbed::new(site, world, seed, plan),
+            testbed: Testbed::new(test_cluster, world, seed, plan),
             seed,
             single_faults: SingleFaults::default(),
             scenarios: Scenarios::new(seed),
@@ -85,7 +85,7 @@ impl Nemesis {
     ) -> Result<(), Error> {
         if let Some(routine) = &self.testbed.plan.routine {
             let operator = Operator::new(
-                &mut self.testbed.site,
+                &mut self.testbed.test_cluster,
                 self.testbed.world.clone(),
                 routine,
                 self.seed,
@@ -97,54 +97,54 @@ impl Nemesis {
             // A node that joins is wiped even if its removal fails, so it must not be given replicas.
             self.testbed.run_command(&["cluster", "rebalance", "--auto", "off"]).await?;
         }
-        let mut deck = Vec::new();
+        let mut undrawn = Vec::new();
         for round in 0_u64.. {
             if Instant::now() >= until || self.testbed.is_over() {
                 break;
             }
-            self.testbed.chance = self.generator_for(round, 0);
-            let count = if self.testbed.chance.chance(35) { 2 } else { 1 };
+            self.testbed.rng = self.generator_for(round, 0);
+            let count = if self.testbed.rng.chance(35) { 2 } else { 1 };
             self.testbed.pause(until, 30).await;
-            if let Some(scenario) = self.pick_scenario(&mut deck) {
-                self.scenarios.compose(&mut self.testbed, scenario, until, progress).await?;
+            if let Some(scenario) = self.pick_scenario(&mut undrawn) {
+                self.scenarios.run_scenario(&mut self.testbed, scenario, until, progress).await?;
                 continue;
             }
             self.testbed.overlap_bucket_fault(progress);
-            let mut broken = Vec::new();
+            let mut active = Vec::new();
             for index in 0..count {
-                self.testbed.chance = self.generator_for(round, 1 + index);
-                let Some(kind) = self.single_faults.pick(&mut self.testbed, &broken) else { break };
+                self.testbed.rng = self.generator_for(round, 1 + index);
+                let Some(kind) = self.single_faults.pick(&mut self.testbed, &active) else { break };
                 if Instant::now() >= until || self.testbed.is_over() {
                     break;
                 }
-                if !broken.is_empty() {
+                if !active.is_empty() {
                     // The first fault gets time to take effect before the second begins.
                     self.testbed.pause(until, 50).await;
                 }
                 let begun = self.single_faults.begin(&mut self.testbed, kind).await?;
                 progress(&format!("{}: {}", kind.name(), begun.what));
-                broken.push(begun);
+                active.push(begun);
             }
             self.testbed.pause(until, 100).await;
             let mut ended = Vec::new();
-            for one in broken {
+            for active_fault in active {
                 if !ended.is_empty() {
                     self.testbed.pause(until, 30).await;
                 }
-                self.single_faults.end(&mut self.testbed, &one).await?;
-                ended.push(one);
+                self.single_faults.end(&mut self.testbed, &active_fault).await?;
+                ended.push(active_fault);
             }
             self.testbed.restart_exited_nodes().await?;
             // A node may become ready only after all faults of the round have ended.
-            self.testbed.site.all_ready().await?;
-            self.testbed.bucket.heal(&self.testbed.site, &self.testbed.recorder);
+            self.testbed.test_cluster.all_ready().await?;
+            self.testbed.bucket.heal(&self.testbed.test_cluster, &self.testbed.recorder);
             self.single_faults.undo_drains(&mut self.testbed).await?;
-            workload::query_settled(&self.testbed.world).await;
-            for one in ended {
-                if one.kind.may_destroy_replica() {
+            workload::check_settings_propagated(&self.testbed.world).await;
+            for active_fault in ended {
+                if active_fault.kind.may_destroy_replica() {
                     self.testbed.wait_in_sync().await;
                 }
-                self.testbed.recorder.fault(one.kind.name(), one.what, false);
+                self.testbed.recorder.fault(active_fault.kind.name(), active_fault.what, false);
             }
         }
         Ok(())
@@ -157,16 +157,16 @@ impl Nemesis {
     }
 
     /// The scenario of this round, if it has one. Each is drawn once before any is repeated.
-    fn pick_scenario(&mut self, deck: &mut Vec<Scenario>) -> Option<Scenario> {
+    fn pick_scenario(&mut self, undrawn: &mut Vec<Scenario>) -> Option<Scenario> {
         let scenarios = self.testbed.plan.scenarios.len() as u64;
-        if self.testbed.chance.below(scenarios + self.testbed.plan.kinds.len() as u64) >= scenarios
+        if self.testbed.rng.below(scenarios + self.testbed.plan.kinds.len() as u64) >= scenarios
         {
             return None;
         }
-        if deck.is_empty() {
-            deck.clone_from(&self.testbed.plan.scenarios);
+        if undrawn.is_empty() {
+            undrawn.clone_from(&self.testbed.plan.scenarios);
         }
-        Some(take(deck, &mut self.testbed.chance))
+        Some(remove_random(undrawn, &mut self.testbed.rng))
     }
 
     /// Heals the network, the disks, the clocks and the processes.
@@ -178,7 +178,7 @@ impl Nemesis {
 
     /// Waits until every process is ready again and every replica in sync, after [`Self::end_faults`].
     pub(super) async fn all_ready(&mut self) -> Result<(), Error> {
-        self.testbed.site.all_ready().await?;
+        self.testbed.test_cluster.all_ready().await?;
         self.single_faults.undo_drains(&mut self.testbed).await?;
         if !self.testbed.wait_in_sync().await {
             let what =
@@ -191,6 +191,6 @@ impl Nemesis {
     /// Looks for processes that ended by themselves.
     pub(super) async fn check_processes(&mut self) -> Result<(), Error> {
         self.testbed.restart_exited_nodes().await?;
-        self.testbed.site.all_ready().await
+        self.testbed.test_cluster.all_ready().await
     }
 }

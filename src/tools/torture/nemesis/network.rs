@@ -10,8 +10,8 @@ use std::io;
 const LEADERS_TRIED: usize = 10;
 
 /// Draws a form of partition that `count` nodes allow. The commonest isolates one node.
-fn any(count: usize, chance: &mut Seeded) -> FaultKind {
-    match chance.below(100) {
+fn random_partition_kind(count: usize, rng: &mut Seeded) -> FaultKind {
+    match rng.below(100) {
         0..20 => FaultKind::PartitionController,
         20..36 if count > 4 => FaultKind::PartitionMinority,
         36..52 if count > 3 => FaultKind::PartitionRing,
@@ -21,27 +21,27 @@ fn any(count: usize, chance: &mut Seeded) -> FaultKind {
 }
 
 impl Testbed {
-    /// Splits the network around node `one`, and describes the split. Returns `None` if it needs a
+    /// Splits the network around node `target_node`, and describes the split. Returns `None` if it needs a
     /// leader other than the controller and finds none.
     pub(super) async fn split(
         &mut self,
         kind: FaultKind,
-        one: usize,
+        target_node: usize,
     ) -> Result<Option<String>, Error> {
-        let count = self.site.nodes.len();
-        let way = match kind {
-            FaultKind::Partition => any(count, &mut self.chance),
+        let count = self.test_cluster.nodes.len();
+        let partition_kind = match kind {
+            FaultKind::Partition => random_partition_kind(count, &mut self.rng),
             kind => kind,
         };
-        if way != FaultKind::PartitionController {
-            return Ok(Some(split(&self.site.links, count, one, way, &mut self.chance)?));
+        if partition_kind != FaultKind::PartitionController {
+            return Ok(Some(split(&self.test_cluster.links, count, target_node, partition_kind, &mut self.rng)?));
         }
         let controller = self.find(Who::Controller).await;
         for _ in 0..LEADERS_TRIED {
             let leader = self.find(Who::Leader).await;
-            let apart = leader.zip(controller).filter(|(leader, controller)| leader != controller);
-            if let Some((leader, controller)) = apart {
-                self.site.links.cut(leader, controller)?;
+            let distinct_nodes = leader.zip(controller).filter(|(leader, controller)| leader != controller);
+            if let Some((leader, controller)) = distinct_nodes {
+                self.test_cluster.links.cut(leader, controller)?;
                 let what =
                     format!("node {leader}, which leads, from the controller, node {controller}");
                 return Ok(Some(what));
@@ -51,32 +51,32 @@ impl Testbed {
     }
 }
 
-/// Splits the network of `count` nodes around node `one`, and says how.
+/// Splits the network of `count` nodes around node `target_node`, and says how.
 fn split(
     links: &Links,
     count: usize,
-    one: usize,
-    way: FaultKind,
-    chance: &mut Seeded,
+    target_node: usize,
+    partition_kind: FaultKind,
+    rng: &mut Seeded,
 ) -> io::Result<String> {
-    let others: Vec<usize> = (1..=count).filter(|other| *other != one).collect();
-    match way {
+    let others: Vec<usize> = (1..=count).filter(|other| *other != target_node).collect();
+    match partition_kind {
         FaultKind::OneWay => {
-            let from = chance.chance(50);
+            let from = rng.chance(50);
             for other in &others {
-                let (from, to) = if from { (one, *other) } else { (*other, one) };
+                let (from, to) = if from { (target_node, *other) } else { (*other, target_node) };
                 links.drop_packets(from, to)?;
             }
-            let which = if from { "nobody hears" } else { "nothing reaches" };
-            Ok(format!("{which} node {one}"))
+            let direction_text = if from { "nobody hears" } else { "nothing reaches" };
+            Ok(format!("{direction_text} node {target_node}"))
         }
         FaultKind::PartitionMinority => {
-            let (few, most) = others.split_at((count - 1) / 2 - 1);
-            let few: Vec<usize> = few.iter().copied().chain([one]).collect();
-            for node in &few {
-                most.iter().try_for_each(|other| links.cut(*node, *other))?;
+            let (minority, majority) = others.split_at((count - 1) / 2 - 1);
+            let minority: Vec<usize> = minority.iter().copied().chain([target_node]).collect();
+            for node in &minority {
+                majority.iter().try_for_each(|other| links.cut(*node, *other))?;
             }
-            let names: Vec<String> = few.iter().map(usize::to_string).collect();
+            let names: Vec<String> = minority.iter().map(usize::to_string).collect();
             Ok(format!("nodes {} from the others", names.join(", ")))
         }
         FaultKind::PartitionRing => {
@@ -96,11 +96,11 @@ fn split(
             for node in left {
                 right.iter().try_for_each(|other| links.cut(*node, *other))?;
             }
-            Ok(format!("two halves that only node {one} sees"))
+            Ok(format!("two halves that only node {target_node} sees"))
         }
         _ => {
-            others.iter().try_for_each(|other| links.cut(one, *other))?;
-            Ok(format!("node {one} alone"))
+            others.iter().try_for_each(|other| links.cut(target_node, *other))?;
+            Ok(format!("node {target_node} alone"))
         }
     }
 }

@@ -88,7 +88,7 @@ impl Scenario {
     }
 
     /// The single fault that has the same requirements.
-    fn basis(self) -> FaultKind {
+    fn equivalent_fault(self) -> FaultKind {
         match self {
             Self::DiskHang | Self::DiskCrawl => FaultKind::DiskSlow,
             Self::DiskFill => FaultKind::DiskFull,
@@ -101,12 +101,12 @@ impl Scenario {
 
     /// Whether it needs the FUSE disks.
     pub(crate) fn needs_disks(self) -> bool {
-        self.basis().needs_disks()
+        self.equivalent_fault().needs_disks()
     }
 
     /// Whether it needs clocks that can be set.
     pub(crate) fn needs_clocks(self) -> bool {
-        self.basis().needs_clocks()
+        self.equivalent_fault().needs_clocks()
     }
 
     /// Whether it checks expiry with a topic of its own.
@@ -151,13 +151,13 @@ impl Scenario {
     }
 
     /// The requirement that this cluster does not meet, if any.
-    pub fn lacks(self, own: &Own) -> Option<String> {
-        if own.nodes < 4 && self == Self::ReplacedVoter {
+    pub fn lacks(self, local_cluster: &Own) -> Option<String> {
+        if local_cluster.nodes < 4 && self == Self::ReplacedVoter {
             return Some("4 nodes".to_owned());
         }
-        if own.nodes < 3 && !matches!(self, Self::BootKill | Self::Bucket) {
+        if local_cluster.nodes < 3 && !matches!(self, Self::BootKill | Self::Bucket) {
             return Some("3 nodes".to_owned());
         }
-        self.basis().lacks(own)
+        self.equivalent_fault().lacks(local_cluster)
     }
 }

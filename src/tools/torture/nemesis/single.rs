@@ -29,21 +29,21 @@ pub(super) struct SingleFaults {
 }
 
 impl SingleFaults {
-    pub(super) fn pick(&self, testbed: &mut Testbed, broken: &[ActiveFault]) -> Option<FaultKind> {
-        let is_alone = |kind: &FaultKind| kind.may_destroy_replica();
-        if broken.iter().any(|one| is_alone(&one.kind)) {
+    pub(super) fn pick(&self, testbed: &mut Testbed, active: &[ActiveFault]) -> Option<FaultKind> {
+        let must_run_alone = |kind: &FaultKind| kind.may_destroy_replica();
+        if active.iter().any(|fault| must_run_alone(&fault.kind)) {
             return None;
         }
-        let free = testbed.plan.kinds.iter().copied().filter(|kind| {
-            let is_new = broken.iter().all(|one| one.kind != *kind);
+        let candidates = testbed.plan.kinds.iter().copied().filter(|kind| {
+            let is_new = active.iter().all(|fault| fault.kind != *kind);
             // Two network faults would share one set of rules, so they never overlap.
             let is_compatible =
-                !kind.needs_network() || broken.iter().all(|one| !one.kind.needs_network());
-            is_new && is_compatible && (broken.is_empty() || !is_alone(kind))
+                !kind.needs_network() || active.iter().all(|fault| !fault.kind.needs_network());
+            is_new && is_compatible && (active.is_empty() || !must_run_alone(kind))
         });
-        let free: Vec<FaultKind> = free.collect();
-        let index = usize::try_from(testbed.chance.below(free.len() as u64)).ok()?;
-        free.get(index).copied()
+        let candidates: Vec<FaultKind> = candidates.collect();
+        let index = usize::try_from(testbed.rng.below(candidates.len() as u64)).ok()?;
+        candidates.get(index).copied()
     }
 
     pub(super) async fn begin(
@@ -63,31 +63,31 @@ impl SingleFaults {
         if nodes.is_empty() {
             return Ok(ActiveFault { kind, what: "left out: no node runs".to_owned(), nodes });
         }
-        let one = nodes.first().copied().unwrap_or(1);
+        let target_node = nodes.first().copied().unwrap_or(1);
         let names =
             |nodes: &[usize]| nodes.iter().map(usize::to_string).collect::<Vec<_>>().join(", ");
         let what = match kind {
             kind if kind.splits() || kind == FaultKind::OneWay => {
-                let Some(what) = testbed.split(kind, one).await? else {
+                let Some(what) = testbed.split(kind, target_node).await? else {
                     let what = "left out: whoever leads is the controller".to_owned();
                     return Ok(ActiveFault { kind, what, nodes });
                 };
                 what
             }
-            FaultKind::Membership => format!("node {} joins", testbed.site.nodes.len() + 1),
+            FaultKind::Membership => format!("node {} joins", testbed.test_cluster.nodes.len() + 1),
             FaultKind::Moves => "leaders and replicas".to_owned(),
             _ => format!("{who}: {}", names(&nodes)),
         };
         // These may be refused or reduced to a kill, so they are recorded only afterwards.
-        let is_sure = !matches!(kind, FaultKind::Corrupt | FaultKind::Drain | FaultKind::Wipe);
-        if is_sure {
+        let cannot_be_refused = !matches!(kind, FaultKind::Corrupt | FaultKind::Drain | FaultKind::Wipe);
+        if cannot_be_refused {
             testbed.recorder.fault(kind.name(), &what, true);
         }
         let done = self.inject(testbed, kind, &nodes).await?;
         let Some(kind) = done else {
             return Ok(ActiveFault { kind, what: "left out: it was refused".to_owned(), nodes });
         };
-        if !is_sure {
+        if !cannot_be_refused {
             testbed.recorder.fault(kind.name(), &what, true);
         }
         Ok(ActiveFault { kind, what, nodes })
@@ -101,24 +101,24 @@ impl SingleFaults {
         kind: FaultKind,
         nodes: &[usize],
     ) -> Result<Option<FaultKind>, Error> {
-        let one = nodes.first().copied().unwrap_or(1);
+        let target_node = nodes.first().copied().unwrap_or(1);
         match kind {
             FaultKind::Kill | FaultKind::Stop | FaultKind::Pause => {
                 testbed.signal(kind, nodes).await?
             }
             FaultKind::Clients => {
                 for number in nodes {
-                    testbed.site.links.drop_packets_of_clients(*number)?;
+                    testbed.test_cluster.links.drop_packets_of_clients(*number)?;
                 }
             }
             FaultKind::Slow => {
-                nodes.iter().try_for_each(|node| testbed.site.links.slow_down(*node, 200))?;
+                nodes.iter().try_for_each(|node| testbed.test_cluster.links.slow_down(*node, 200))?;
             }
             FaultKind::Lossy => {
-                nodes.iter().try_for_each(|node| testbed.site.links.lose_packets(*node, 20))?;
+                nodes.iter().try_for_each(|node| testbed.test_cluster.links.lose_packets(*node, 20))?;
             }
             FaultKind::DiskFull => {
-                testbed.site.on_disks(nodes, |disk| disk.set_capacity(Some(FULL_DISK_BYTES)))
+                testbed.test_cluster.on_disks(nodes, |disk| disk.set_capacity(Some(FULL_DISK_BYTES)))
             }
             FaultKind::DiskSlow => testbed.slow_disks(nodes, SLOW_SYNC),
             FaultKind::SyncError => {
@@ -127,7 +127,7 @@ impl SingleFaults {
                 let skip = 0;
                 let times = u64::MAX;
                 let errno = IO_ERROR;
-                testbed.site.on_disks(nodes, |disk| {
+                testbed.test_cluster.on_disks(nodes, |disk| {
                     for path_part in ["logs/torture-", ".wal"].map(str::to_owned) {
                         disk.inject(DiskFault { on, path_part, skip, times, errno });
                     }
@@ -136,51 +136,51 @@ impl SingleFaults {
             FaultKind::Power => {
                 // Slow syncs leave more unsynced data at the cut, on some disks more than on
                 // others.
-                let alone = testbed.chance.chance(60);
+                let slows_one_disk = testbed.rng.chance(60);
                 let is_slow =
-                    |number: &usize| if alone { *number == one } else { testbed.chance.chance(50) };
+                    |number: &usize| if slows_one_disk { *number == target_node } else { testbed.rng.chance(50) };
                 let slow: Vec<usize> = nodes.iter().copied().filter(is_slow).collect();
                 testbed.slow_disks(&slow, SLOW_SYNC);
                 tokio::time::sleep(4 * SLOW_SYNC).await;
-                let seed = testbed.chance.next_u64();
+                let seed = testbed.rng.next_u64();
                 let cut = |number: usize| match seed % 3 {
                     0 => Cut::Everything,
                     _ => Cut::Seeded(seed.wrapping_add(number as u64)),
                 };
-                testbed.site.cut_power(nodes, cut).await?;
+                testbed.test_cluster.cut_power(nodes, cut).await?;
                 testbed.slow_disks(nodes, Duration::ZERO);
             }
             FaultKind::Corrupt => {
-                testbed.site.kill(nodes).await?;
+                testbed.test_cluster.kill(nodes).await?;
                 // A replica may have fallen behind in the last moment.
                 if !testbed.has_isr_outside(nodes).await {
                     return Ok(Some(FaultKind::Kill));
                 }
                 for number in nodes {
-                    if let Some(node) = testbed.site.node(*number) {
-                        corrupt::inject(&node.data, &mut testbed.chance)?;
+                    if let Some(node) = testbed.test_cluster.node(*number) {
+                        corrupt::inject(&node.data, &mut testbed.rng)?;
                     }
                 }
             }
             FaultKind::Clock => {
-                let most = 3_600;
-                let seconds = i64::try_from(testbed.chance.below(2 * most)).unwrap_or_default();
-                testbed.site.set_clock(one, seconds - i64::try_from(most).unwrap_or_default())?;
+                let skew_seconds_max = 3_600;
+                let seconds = i64::try_from(testbed.rng.below(2 * skew_seconds_max)).unwrap_or_default();
+                testbed.test_cluster.set_clock(target_node, seconds - i64::try_from(skew_seconds_max).unwrap_or_default())?;
             }
-            FaultKind::Membership => testbed.site.add(testbed.site.nodes.len() + 1).await?,
+            FaultKind::Membership => testbed.test_cluster.add(testbed.test_cluster.nodes.len() + 1).await?,
             FaultKind::Drain => {
-                self.drained.push(one);
-                if !testbed.run_forced(&["node", "drain", &testbed.id_of(one)]).await? {
+                self.drained.push(target_node);
+                if !testbed.run_forced(&["node", "drain", &testbed.id_of(target_node)]).await? {
                     return Ok(None);
                 }
             }
             FaultKind::Wipe => {
-                let is_survived = testbed.quorum_survives_without(one).await;
-                testbed.site.kill(&[one]).await?;
-                if !is_survived {
+                let quorum_survives = testbed.quorum_survives_without(target_node).await;
+                testbed.test_cluster.kill(&[target_node]).await?;
+                if !quorum_survives {
                     return Ok(Some(FaultKind::Kill));
                 }
-                if let Some(node) = testbed.site.node(one) {
+                if let Some(node) = testbed.test_cluster.node(target_node) {
                     std::fs::remove_dir_all(&node.data)?;
                 }
             }
@@ -194,32 +194,32 @@ impl SingleFaults {
     pub(super) async fn end(
         &self,
         testbed: &mut Testbed,
-        broken: &ActiveFault,
+        active: &ActiveFault,
     ) -> Result<(), Error> {
-        let ActiveFault { kind, what, nodes } = broken;
+        let ActiveFault { kind, what, nodes } = active;
         match *kind {
             FaultKind::Kill | FaultKind::Stop | FaultKind::Power | FaultKind::Corrupt => {
                 testbed.launch(nodes).await?;
             }
-            FaultKind::Pause => testbed.site.on_nodes(nodes, |node| {
+            FaultKind::Pause => testbed.test_cluster.on_nodes(nodes, |node| {
                 if node.state == State::Paused { node.resume() } else { Ok(()) }
             })?,
             FaultKind::SyncError => {
                 // What was never synced is gone with the page cache, as after a real failure.
-                testbed.site.cut_power(nodes, |_| Cut::Everything).await?;
+                testbed.test_cluster.cut_power(nodes, |_| Cut::Everything).await?;
                 testbed.launch(nodes).await?;
             }
-            FaultKind::DiskFull => testbed.site.on_disks(nodes, |disk| disk.set_capacity(None)),
+            FaultKind::DiskFull => testbed.test_cluster.on_disks(nodes, |disk| disk.set_capacity(None)),
             FaultKind::DiskSlow => testbed.slow_disks(nodes, Duration::ZERO),
             FaultKind::Clock => {
                 for number in nodes {
-                    testbed.site.set_clock(*number, 0)?;
+                    testbed.test_cluster.set_clock(*number, 0)?;
                 }
             }
             FaultKind::Wipe => {
                 for number in nodes {
                     let old = testbed.node_id(*number);
-                    testbed.site.replace(*number).await?;
+                    testbed.test_cluster.replace(*number).await?;
                     if let Some(run) = workload::state::StateWorkload::of(&testbed.world) {
                         run.operator().replace_node(old, testbed.node_id(*number));
                     }
@@ -227,7 +227,7 @@ impl SingleFaults {
                 }
             }
             FaultKind::Membership if what.ends_with("joins") => testbed.remove_last().await?,
-            kind if kind.needs_network() => testbed.site.links.heal()?,
+            kind if kind.needs_network() => testbed.test_cluster.links.heal()?,
             _ => {}
         }
         Ok(())
@@ -245,15 +245,15 @@ impl SingleFaults {
     async fn move_replicas(&self, testbed: &mut Testbed) {
         let Some(admin) = testbed.admin().await else { return };
         let Ok(topics) = admin.all_topics().await else { return };
-        let ids: Vec<NodeId> = testbed.site.nodes.iter().map(|node| NodeId(node.id)).collect();
+        let ids: Vec<NodeId> = testbed.test_cluster.nodes.iter().map(|node| NodeId(node.id)).collect();
         let mut moves = Vec::new();
         for (name, topic) in topics.topics.iter().filter(|(name, _)| name.starts_with("torture-")) {
             for (number, partition) in (0..).zip(&topic.partitions) {
-                if !testbed.chance.chance(30) {
+                if !testbed.rng.chance(30) {
                     continue;
                 }
                 let first =
-                    usize::try_from(testbed.chance.below(ids.len() as u64)).unwrap_or_default();
+                    usize::try_from(testbed.rng.below(ids.len() as u64)).unwrap_or_default();
                 let replicas = ids.iter().cycle().skip(first).take(partition.replicas.len());
                 moves.push(Move {
                     topic: name.to_string(),

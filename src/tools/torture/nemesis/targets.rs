@@ -24,7 +24,7 @@ pub enum Who {
 }
 
 impl Who {
-    /// All of them.
+    /// Every kind of target.
     pub const ALL: [Self; 6] =
         [Self::One, Self::Leader, Self::Controller, Self::Minority, Self::Majority, Self::All];
 
@@ -41,27 +41,27 @@ impl Who {
 }
 
 /// Picks the target of a fault. A power cut hits all nodes at least half of the time, if allowed.
-fn pick(whom: &[Who], kind: FaultKind, chance: &mut Seeded) -> Who {
-    if kind == FaultKind::Power && whom.contains(&Who::All) && chance.chance(50) {
+fn pick(whom: &[Who], kind: FaultKind, rng: &mut Seeded) -> Who {
+    if kind == FaultKind::Power && whom.contains(&Who::All) && rng.chance(50) {
         return Who::All;
     }
-    let free = whom.iter().filter(|who| kind.can_hit(**who));
-    let free: Vec<Who> = free.copied().collect();
-    let index = usize::try_from(chance.below(free.len() as u64)).unwrap_or_default();
-    free.get(index).copied().unwrap_or(Who::One)
+    let candidates = whom.iter().filter(|who| kind.can_hit(**who));
+    let candidates: Vec<Who> = candidates.copied().collect();
+    let index = usize::try_from(rng.below(candidates.len() as u64)).unwrap_or_default();
+    candidates.get(index).copied().unwrap_or(Who::One)
 }
 
 impl Testbed {
     /// Picks running nodes for the fault. Returns their numbers and a description.
     pub(super) async fn targets(&mut self, kind: FaultKind) -> (Vec<usize>, &'static str) {
-        let who = pick(&self.plan.whom, kind, &mut self.chance);
-        let up = self.site.nodes.iter().filter(|node| node.state == State::Up);
+        let who = pick(&self.plan.whom, kind, &mut self.rng);
+        let up = self.test_cluster.nodes.iter().filter(|node| node.state == State::Up);
         let mut up: Vec<usize> = up.map(|node| node.number).collect();
         for index in (1..up.len()).rev() {
-            let other = usize::try_from(self.chance.below(index as u64 + 1)).unwrap_or_default();
+            let other = usize::try_from(self.rng.below(index as u64 + 1)).unwrap_or_default();
             up.swap(index, other);
         }
-        let nodes = self.site.nodes.len();
+        let nodes = self.test_cluster.nodes.len();
         let minority = ((nodes - 1) / 2).max(1);
         let count = match who {
             Who::One => 1,
@@ -89,12 +89,12 @@ impl Testbed {
         } else {
             let topics = admin.all_topics().await.ok()?;
             let leaders = topics.topics.values().flat_map(|topic| &topic.partitions);
-            let leaders: Vec<NodeId> = leaders.filter_map(|one| one.leader).collect();
-            let index = usize::try_from(self.chance.below(leaders.len() as u64)).ok()?;
+            let leaders: Vec<NodeId> = leaders.filter_map(|partition| partition.leader).collect();
+            let index = usize::try_from(self.rng.below(leaders.len() as u64)).ok()?;
             *leaders.get(index)?
         };
-        let number = self.site.number_of(id.0)?;
-        self.site.node(number).is_some_and(|node| node.state == State::Up).then_some(number)
+        let number = self.test_cluster.number_of(id.0)?;
+        self.test_cluster.node(number).is_some_and(|node| node.state == State::Up).then_some(number)
     }
 }
 
@@ -104,14 +104,14 @@ mod tests {
 
     #[test]
     fn most_nodes_are_hit_only_by_what_they_come_back_from() {
-        let mut chance = Seeded::new(1);
+        let mut rng = Seeded::new(1);
         for _ in 0..100 {
-            let who = pick(&Who::ALL, FaultKind::Corrupt, &mut chance);
+            let who = pick(&Who::ALL, FaultKind::Corrupt, &mut rng);
             assert!(!matches!(who, Who::Majority | Who::All));
-            assert_eq!(pick(&[Who::All], FaultKind::Power, &mut chance), Who::All);
+            assert_eq!(pick(&[Who::All], FaultKind::Power, &mut rng), Who::All);
         }
-        assert_eq!(pick(&[Who::All], FaultKind::Wipe, &mut chance), Who::One);
-        let seen = (0..100).map(|_| pick(&Who::ALL, FaultKind::Kill, &mut chance));
+        assert_eq!(pick(&[Who::All], FaultKind::Wipe, &mut rng), Who::One);
+        let seen = (0..100).map(|_| pick(&Who::ALL, FaultKind::Kill, &mut rng));
         assert_eq!(seen.collect::<std::collections::BTreeSet<_>>().len(), Who::ALL.len());
     }
 }

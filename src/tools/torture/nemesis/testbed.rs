@@ -3,13 +3,13 @@
 use super::bucket::BucketFaults;
 use super::{FaultKind, Scenario, Who};
 use crate::check::DOWN;
-use crate::child::Running;
+use crate::child::ChildGuard;
 use crate::disk::Cut;
 use crate::note::State;
 use crate::recorder::Recorder;
 use crate::routine::Routine;
-use crate::site::{Error, Node, Site};
-use crate::workload::state::Tools;
+use crate::site::{Error, Node, TestCluster};
+use crate::workload::state::CommandRunner;
 use crate::workload::{self, World};
 use purlin_base::env::rng::Seeded;
 use purlin_base::env::shutdown::Shutdown;
@@ -31,9 +31,9 @@ pub(super) const FULL_DISK_BYTES: u64 = 1;
 pub(super) const IO_ERROR: i32 = 5;
 
 /// A minority fault lasts at least this long, so that the cluster has to react to it.
-pub(super) const HOLD_MIN: Duration = Duration::from_secs(10);
+pub(super) const FAULT_DURATION_MIN: Duration = Duration::from_secs(10);
 
-/// The chance that another fault comes with one of the bucket, in percent.
+/// The chance that a bucket fault overlaps another fault, in percent.
 const OVERLAP_CHANCE: u64 = 50;
 
 /// The faults that a run may inject.
@@ -42,8 +42,8 @@ pub(crate) struct Plan {
     /// The single faults. [`FaultKind::lacks`] must report no missing requirement for them.
     pub(crate) kinds: Vec<FaultKind>,
     pub(crate) scenarios: Vec<Scenario>,
-    /// Planned work instead of faults, and what runs its commands.
-    pub(crate) routine: Option<(Routine, Tools)>,
+    /// Planned work instead of faults, and the runner for its commands.
+    pub(crate) routine: Option<(Routine, CommandRunner)>,
     pub(crate) whom: Vec<Who>,
     /// How long a fault lasts, about.
     pub(crate) interval: Duration,
@@ -54,30 +54,30 @@ pub(crate) struct Plan {
 /// The nodes of a run, its history, and the plan and random generator of its faults.
 #[derive(Debug)]
 pub(crate) struct Testbed {
-    pub(crate) site: Site,
+    pub(crate) test_cluster: TestCluster,
     pub(super) world: Arc<World>,
     pub(super) recorder: Arc<Recorder>,
     /// The random generator of the next or current fault.
-    pub(super) chance: Seeded,
+    pub(super) rng: Seeded,
     pub(super) plan: Plan,
     /// A bucket fault may overlap a fault of any other family.
     pub(super) bucket: BucketFaults,
 }
 
 impl Testbed {
-    pub(super) fn new(site: Site, world: Arc<World>, seed: u64, plan: Plan) -> Self {
+    pub(super) fn new(test_cluster: TestCluster, world: Arc<World>, seed: u64, plan: Plan) -> Self {
         let recorder = Arc::clone(&world.recorder);
         Self {
-            site,
+            test_cluster,
             world,
             recorder,
-            chance: Seeded::new(seed),
+            rng: Seeded::new(seed),
             plan,
             bucket: BucketFaults::default(),
         }
     }
 
-    /// Whether the run ends before its time.
+    /// Whether the run must end early, because it was stopped or its history is full.
     pub(super) fn is_over(&self) -> bool {
         self.plan.stop.has_begun() || self.recorder.is_full()
     }
@@ -86,7 +86,7 @@ impl Testbed {
     pub(super) async fn pause(&mut self, until: Instant, percent: u64) {
         let interval = self.plan.interval;
         let most_ms = u64::try_from(interval.as_millis()).unwrap_or(u64::MAX) * percent / 100;
-        let wait = Duration::from_millis(most_ms / 2 + self.chance.below(most_ms + 1));
+        let wait = Duration::from_millis(most_ms / 2 + self.rng.below(most_ms + 1));
         let wait = wait.min(until.saturating_duration_since(Instant::now()));
         tokio::select! {
             () = tokio::time::sleep(wait) => {}
@@ -96,49 +96,50 @@ impl Testbed {
 
     /// Starts nodes that are down, and records a finding for any that had not stopped in time.
     pub(super) async fn launch(&mut self, numbers: &[usize]) -> Result<(), Error> {
-        for stuck in self.site.launch(numbers).await? {
-            self.recorder.fault(DOWN, stuck, true);
+        for stop_failure in self.test_cluster.launch(numbers).await? {
+            self.recorder.fault(DOWN, stop_failure, true);
         }
         Ok(())
     }
 
     pub(super) fn slow_disks(&mut self, nodes: &[usize], delay: Duration) {
-        self.site.on_disks(nodes, |disk| disk.slow_syncs(delay));
+        self.test_cluster.on_disks(nodes, |disk| disk.slow_syncs(delay));
     }
 
     /// Kills the nodes. Half of the time they also lose unsynced writes, if their disks can.
     pub(super) async fn crash(&mut self, nodes: &[usize]) -> Result<(), Error> {
         self.restart_exited_nodes().await?;
-        if self.chance.chance(50) {
-            return self.site.kill(nodes).await;
+        if self.rng.chance(50) {
+            return self.test_cluster.kill(nodes).await;
         }
-        let seed = self.chance.next_u64();
-        self.site.cut_power(nodes, |node| Cut::Seeded(seed.wrapping_add(node as u64))).await
+        let seed = self.rng.next_u64();
+        self.test_cluster.cut_power(nodes, |node| Cut::Seeded(seed.wrapping_add(node as u64))).await
     }
 
-    /// Crashes all nodes at a moment when every replica is in sync. False if none comes.
+    /// Crashes all nodes at a moment when every replica is in sync. Returns false if no such moment
+    /// comes.
     pub(super) async fn outage(&mut self) -> Result<bool, Error> {
         if !workload::write_all(&self.world, SYNC_MAX).await || !self.wait_in_sync().await {
             return Ok(false);
         }
-        self.crash(&self.site.numbers()).await?;
+        self.crash(&self.test_cluster.numbers()).await?;
         Ok(true)
     }
 
     pub(super) async fn heal_all(&mut self) -> Result<(), Error> {
         self.restart_exited_nodes().await?;
-        self.bucket.heal(&self.site, &self.recorder);
-        self.site.links.heal()?;
-        let numbers = self.site.numbers();
+        self.bucket.heal(&self.test_cluster, &self.recorder);
+        self.test_cluster.links.heal()?;
+        let numbers = self.test_cluster.numbers();
         for number in &numbers {
-            self.site.set_clock(*number, 0)?;
-            if let Some(disk) = self.site.disk(*number) {
+            self.test_cluster.set_clock(*number, 0)?;
+            if let Some(disk) = self.test_cluster.disk(*number) {
                 disk.set_capacity(None);
                 disk.slow_syncs(Duration::ZERO);
                 disk.hang_syncs(false);
                 disk.lift_faults();
             }
-            if let Some(node) = self.site.node(*number).filter(|node| node.state == State::Paused) {
+            if let Some(node) = self.test_cluster.node(*number).filter(|node| node.state == State::Paused) {
                 node.resume()?;
             }
         }
@@ -148,7 +149,7 @@ impl Testbed {
     /// Records a finding for each node that exited by itself, and restarts it.
     pub(super) async fn restart_exited_nodes(&mut self) -> Result<(), Error> {
         let mut exited = Vec::new();
-        for node in &mut self.site.nodes {
+        for node in &mut self.test_cluster.nodes {
             if node.state != State::Down && !node.runs()? {
                 self.recorder.fault(DOWN, node.describe_exit("ended by itself"), true);
                 node.kill()?;
@@ -160,9 +161,9 @@ impl Testbed {
 
     /// In a run with bucket faults, may start one that lasts until [`BucketFaults::heal`].
     pub(super) fn overlap_bucket_fault(&mut self, progress: &mut impl FnMut(&str)) {
-        if self.plan.scenarios.contains(&Scenario::Bucket) && self.chance.chance(OVERLAP_CHANCE) {
+        if self.plan.scenarios.contains(&Scenario::Bucket) && self.rng.chance(OVERLAP_CHANCE) {
             let name = Scenario::Bucket.name();
-            let what = self.bucket.start(&self.site, &self.recorder, &mut self.chance);
+            let what = self.bucket.start(&self.test_cluster, &self.recorder, &mut self.rng);
             self.recorder.fault(name, &what, true);
             progress(&format!("{name}, during the next fault: {what}"));
             self.bucket.set_overlapping(what);
@@ -174,12 +175,12 @@ impl Testbed {
     }
 
     pub(super) fn node_id(&self, number: usize) -> NodeId {
-        let node = self.site.nodes.iter().find(|node| node.number == number);
+        let node = self.test_cluster.nodes.iter().find(|node| node.number == number);
         NodeId(node.map_or(0, |node| node.id))
     }
 
-    pub(super) fn all_but(&self, number: usize) -> Vec<usize> {
-        self.site.numbers().into_iter().filter(|node| *node != number).collect()
+    pub(super) fn nodes_except(&self, number: usize) -> Vec<usize> {
+        self.test_cluster.numbers().into_iter().filter(|node| *node != number).collect()
     }
 
     pub(super) async fn admin(&self) -> Option<Admin> {
@@ -207,11 +208,11 @@ impl Testbed {
         words: &[&str],
         stdout: Stdio,
     ) -> Result<bool, Error> {
-        let mut command = Command::new(self.site.binary());
-        command.args(words).args(["-b", &self.site.addresses().join(",")]);
-        command.envs(self.site.command_config().map(|path| ("PURLIN_COMMAND_CONFIG", path)));
+        let mut command = Command::new(self.test_cluster.binary());
+        command.args(words).args(["-b", &self.test_cluster.addresses().join(",")]);
+        command.envs(self.test_cluster.command_config().map(|path| ("PURLIN_COMMAND_CONFIG", path)));
         command.stdin(Stdio::null()).stdout(stdout).stderr(Stdio::null());
-        let mut running = Running(command.spawn()?);
+        let mut running = ChildGuard(command.spawn()?);
         let begun = Instant::now();
         while begun.elapsed() < SYNC_MAX {
             if let Some(status) = running.0.try_wait()? {
@@ -227,7 +228,7 @@ impl Testbed {
         let Some(admin) = self.admin().await else { return Vec::new() };
         let quorum = admin.describe_quorum().await;
         let voters = quorum.map(|quorum| quorum.voters).unwrap_or_default();
-        voters.iter().filter_map(|voter| self.site.number_of(voter.id.0)).collect()
+        voters.iter().filter_map(|voter| self.test_cluster.number_of(voter.id.0)).collect()
     }
 
     /// The leader epoch of each main partition, by name. It is empty if no node responds.
@@ -239,10 +240,10 @@ impl Testbed {
             topics.topics.iter().filter(|(name, _)| self.world.key(name, 0).is_some())
         {
             // A node without a quorum shows old epochs.
-            for (index, one) in
+            for (index, partition) in
                 topic.partitions.iter().enumerate().filter(|(_, p)| !p.is_read_only())
             {
-                epochs.insert(format!("{name}-{index}"), one.leader_epoch.0);
+                epochs.insert(format!("{name}-{index}"), partition.leader_epoch.0);
             }
         }
         epochs.retain(|_, epoch| *epoch >= 0);
@@ -253,9 +254,9 @@ impl Testbed {
     pub(super) async fn wait_in_sync(&self) -> bool {
         let until = Instant::now() + SYNC_MAX;
         while Instant::now() < until {
-            let is_whole =
-                |one: &PartitionInfo| one.leader.is_some() && one.isr.len() == one.replicas.len();
-            if self.every_partition(is_whole).await {
+            let is_fully_in_sync =
+                |partition: &PartitionInfo| partition.leader.is_some() && partition.isr.len() == partition.replicas.len();
+            if self.every_partition(is_fully_in_sync).await {
                 return true;
             }
             tokio::time::sleep(Duration::from_millis(100)).await;
@@ -265,14 +266,14 @@ impl Testbed {
 
     /// Whether each partition has an in-sync replica outside these nodes, which are down.
     pub(super) async fn has_isr_outside(&self, numbers: &[usize]) -> bool {
-        let hit: Vec<NodeId> = self
-            .site
+        let down_ids: Vec<NodeId> = self
+            .test_cluster
             .nodes
             .iter()
             .filter(|node| numbers.contains(&node.number))
             .map(|node| NodeId(node.id))
             .collect();
-        self.every_partition(|one| one.isr.iter().any(|node| !hit.contains(node))).await
+        self.every_partition(|partition| partition.isr.iter().any(|node| !down_ids.contains(node))).await
     }
 
     /// Whether a majority of the metadata voters still runs if this node never returns. A node that
@@ -281,7 +282,7 @@ impl Testbed {
         let Some(admin) = self.admin().await else { return false };
         let Ok(quorum) = admin.describe_quorum().await else { return false };
         let stays = |id: NodeId| {
-            let mut nodes = self.site.nodes.iter();
+            let mut nodes = self.test_cluster.nodes.iter();
             nodes.any(|node| node.id == id.0 && node.number != number && node.state == State::Up)
         };
         let staying = quorum.voters.iter().filter(|voter| stays(voter.id)).count();
@@ -298,9 +299,9 @@ impl Testbed {
     /// Kills, stops or pauses the nodes. Other kinds of fault send no signal.
     pub(super) async fn signal(&mut self, kind: FaultKind, nodes: &[usize]) -> Result<(), Error> {
         match kind {
-            FaultKind::Kill => self.site.kill(nodes).await?,
-            FaultKind::Stop => self.site.on_nodes(nodes, Node::terminate)?,
-            FaultKind::Pause => self.site.on_nodes(nodes, Node::pause)?,
+            FaultKind::Kill => self.test_cluster.kill(nodes).await?,
+            FaultKind::Stop => self.test_cluster.on_nodes(nodes, Node::terminate)?,
+            FaultKind::Pause => self.test_cluster.on_nodes(nodes, Node::pause)?,
             _ => {}
         }
         Ok(())

@@ -2,10 +2,10 @@
 //!
 //! Invariant: only the victim's storage, clock and settings go wrong. Other nodes only crash or lag.
 
-use super::health::NOTICE_MAX;
-use super::testbed::{HOLD_MIN, IO_ERROR, SYNC_MAX, Testbed};
+use super::health::DETECTION_MAX;
+use super::testbed::{FAULT_DURATION_MIN, IO_ERROR, SYNC_MAX, Testbed};
 use super::{FaultKind, corrupt, rollback};
-use crate::chance::take;
+use crate::chance::remove_random;
 use crate::check::REACHED;
 use crate::disk::{Fault, On, PowerDisk};
 use crate::site::Error;
@@ -44,39 +44,39 @@ impl Victim {
 
     /// The node with faulty storage, and its data directory.
     pub(super) fn locate(&self, testbed: &Testbed) -> (usize, PathBuf) {
-        let node = &testbed.site.nodes[victim_index(self.seed, testbed.site.nodes.len())];
+        let node = &testbed.test_cluster.nodes[victim_index(self.seed, testbed.test_cluster.nodes.len())];
         (node.number, node.data.clone())
     }
 
-    /// Damages the running victim's files.
+    /// Corrupts the running victim's files.
     pub(super) fn corrupt_live(&self, testbed: &mut Testbed) -> Result<String, Error> {
         let (victim, data) = self.locate(testbed);
-        let what = match testbed.chance.below(3) {
-            0 => corrupt::flip_each(&data, "txnindex", &mut testbed.chance)?,
-            _ => corrupt::inject_any(&data, &mut testbed.chance)?,
+        let what = match testbed.rng.below(3) {
+            0 => corrupt::flip_each(&data, "txnindex", &mut testbed.rng)?,
+            _ => corrupt::inject_any(&data, &mut testbed.rng)?,
         };
         Ok(format!("node {victim}: {what}"))
     }
 
-    /// Lets the victim compact further than its peers, and then damages its oldest segments.
+    /// Lets the victim compact further than its peers, and then corrupts its oldest segments.
     pub(super) async fn corrupt_compacted(&self, testbed: &mut Testbed) -> Result<String, Error> {
         let (victim, data) = self.locate(testbed);
         self.delay_peer_compaction(testbed, true).await;
         sleep(state_workload(&testbed.world).expiry()).await;
-        Ok(format!("node {victim}: {}", corrupt::flip_oldest(&data, &mut testbed.chance)?))
+        Ok(format!("node {victim}: {}", corrupt::flip_oldest(&data, &mut testbed.rng)?))
     }
 
     /// Sets or removes the cleaner's back-off on every node but the victim, with retries.
     pub(super) async fn delay_peer_compaction(&self, testbed: &Testbed, is_delayed: bool) {
         let (victim, _) = self.locate(testbed);
         // A cleaner notices the removal only after its pause.
-        let pause_ms = (state_workload(&testbed.world).expiry() + HOLD_MIN).as_millis();
+        let pause_ms = (state_workload(&testbed.world).expiry() + FAULT_DURATION_MIN).as_millis();
         let change = [match is_delayed {
             true => ConfigChange::Set(CLEANER_BACKOFF.to_owned(), pause_ms.to_string()),
             false => ConfigChange::Delete(CLEANER_BACKOFF.to_owned()),
         }];
         let until = Instant::now() + SYNC_MAX;
-        for node in testbed.site.nodes.iter().filter(|node| node.number != victim) {
+        for node in testbed.test_cluster.nodes.iter().filter(|node| node.number != victim) {
             let broker = Resource::Broker(Some(NodeId(node.id)));
             while Instant::now() < until {
                 if let Some(admin) = testbed.admin().await
@@ -92,10 +92,10 @@ impl Victim {
     /// Makes reads of a few of the victim's files fail.
     pub(super) fn fail_reads(&self, testbed: &mut Testbed) -> Result<String, Error> {
         let (victim, data) = self.locate(testbed);
-        let files = corrupt::uncached_files(&data, &mut testbed.chance)?;
-        let times = 1 << testbed.chance.below(6);
+        let files = corrupt::uncached_files(&data, &mut testbed.rng)?;
+        let times = 1 << testbed.rng.below(6);
         let names: Vec<String> = files.iter().map(|file| file.display().to_string()).collect();
-        if let Some(disk) = testbed.site.disk(victim) {
+        if let Some(disk) = testbed.test_cluster.disk(victim) {
             for path_part in names.clone() {
                 disk.inject(Fault { on: On::Read, path_part, skip: 0, times, errno: IO_ERROR });
             }
@@ -116,8 +116,8 @@ impl Victim {
         }
         sleep(state_workload(&testbed.world).expiry()).await;
         testbed.restart_exited_nodes().await?;
-        testbed.site.kill(&[victim]).await?;
-        rollback::replace(&data, &testbed.site.copy_folder(victim))?;
+        testbed.test_cluster.kill(&[victim]).await?;
+        rollback::replace(&data, &testbed.test_cluster.copy_folder(victim))?;
         Ok(Some(format!("node {victim}: restored from a copy taken after a {}", stop.name())))
     }
 
@@ -133,10 +133,10 @@ impl Victim {
             run.writer().write_without_waiting(producer).await;
         }
         testbed.signal(FaultKind::Stop, &[victim]).await?;
-        if let Some(node) = testbed.site.node(victim) {
+        if let Some(node) = testbed.test_cluster.node(victim) {
             node.wait().await?;
         }
-        Ok(format!("node {victim}: {}", corrupt::flip_tails(&data, &mut testbed.chance)?))
+        Ok(format!("node {victim}: {}", corrupt::flip_tails(&data, &mut testbed.rng)?))
     }
 
     /// Deletes records while the victim is down, and then crashes the others.
@@ -150,8 +150,8 @@ impl Victim {
         run.writer().pause_writers(60_000);
         sleep(Duration::from_secs(3)).await;
         testbed.crash(&[victim]).await?;
-        let until = Instant::now() + NOTICE_MAX;
-        while !run.operator().delete_records(&mut testbed.chance).await && Instant::now() < until {
+        let until = Instant::now() + DETECTION_MAX;
+        while !run.operator().delete_records(&mut testbed.rng).await && Instant::now() < until {
             sleep(Duration::from_millis(200)).await;
         }
         testbed.crash(&self.peers(testbed)).await?;
@@ -161,30 +161,30 @@ impl Victim {
 
     pub(super) fn skew_clock(&self, testbed: &mut Testbed) -> Result<String, Error> {
         let (victim, _) = self.locate(testbed);
-        let sign = if testbed.chance.chance(70) { 1 } else { -1 };
-        let seconds = sign * (600_i64 << testbed.chance.below(8));
-        testbed.site.set_clock(victim, seconds)?;
+        let sign = if testbed.rng.chance(70) { 1 } else { -1 };
+        let seconds = sign * (600_i64 << testbed.rng.below(8));
+        testbed.test_cluster.set_clock(victim, seconds)?;
         Ok(format!("node {victim}: {seconds:+} s"))
     }
 
     pub(super) async fn misconfigure(&self, testbed: &mut Testbed) -> Result<String, Error> {
         let (victim, _) = self.locate(testbed);
-        let setting = take(&mut WRONG_SETTINGS.to_vec(), &mut testbed.chance);
+        let setting = remove_random(&mut WRONG_SETTINGS.to_vec(), &mut testbed.rng);
         self.restart(testbed, Some(setting)).await?;
-        testbed.site.all_ready().await?;
+        testbed.test_cluster.all_ready().await?;
         Ok(format!("node {victim}: {setting}"))
     }
 
-    /// Kills the victim, which may have ended over its damaged files, and starts it with `setting`
-    /// instead of the usual value.
+    /// Kills the victim, which may have exited because of its corrupt files, and starts it with
+    /// `setting` instead of the usual value.
     pub(super) async fn restart(
         &self,
         testbed: &mut Testbed,
         setting: Option<&str>,
     ) -> Result<(), Error> {
         let (victim, _) = self.locate(testbed);
-        testbed.site.kill(&[victim]).await?;
-        if let Some(node) = testbed.site.node(victim) {
+        testbed.test_cluster.kill(&[victim]).await?;
+        if let Some(node) = testbed.test_cluster.node(victim) {
             node.override_setting(setting);
         }
         testbed.launch(&[victim]).await
@@ -192,9 +192,9 @@ impl Victim {
 
     /// In half of the cases, kills the victim while it recovers, repairs or copies its logs.
     pub(super) async fn maybe_interrupt(&self, testbed: &mut Testbed) -> Result<(), Error> {
-        if testbed.chance.chance(50) {
-            let span_ms = 250 << testbed.chance.below(5);
-            sleep(Duration::from_millis(testbed.chance.below(span_ms))).await;
+        if testbed.rng.chance(50) {
+            let span_ms = 250 << testbed.rng.below(5);
+            sleep(Duration::from_millis(testbed.rng.below(span_ms))).await;
             self.restart(testbed, None).await?;
             testbed.recorder.fault(REACHED, "killed during a recovery or repair", true);
         }
@@ -204,8 +204,8 @@ impl Victim {
     /// Restarts the victim if it has ended, and does what health advises.
     pub(super) async fn follow_advice(&self, testbed: &mut Testbed) -> Result<(), Error> {
         let (victim, _) = self.locate(testbed);
-        testbed.site.on_disks(&[victim], |disk| disk.lift_faults());
-        let runs = testbed.site.node(victim).map(|node| node.runs()).transpose()?;
+        testbed.test_cluster.on_disks(&[victim], |disk| disk.lift_faults());
+        let runs = testbed.test_cluster.node(victim).map(|node| node.runs()).transpose()?;
         if runs == Some(false) {
             testbed.recorder.fault(REACHED, "restarted after it exited", true);
             self.restart(testbed, None).await?;
@@ -215,21 +215,21 @@ impl Victim {
 
     pub(super) fn on_disk(&self, testbed: &mut Testbed, fault: impl FnOnce(&PowerDisk)) -> String {
         let (victim, _) = self.locate(testbed);
-        fault(testbed.site.disk(victim).expect("invariant: a run with disk faults has disks"));
+        fault(testbed.test_cluster.disk(victim).expect("invariant: a run with disk faults has disks"));
         format!("node {victim}")
     }
 
     /// Copies the stopped victim, and lets it run on. Returns how it was stopped.
     pub(super) async fn copy_data(&self, testbed: &mut Testbed) -> Result<FaultKind, Error> {
         let (victim, data) = self.locate(testbed);
-        let stop = if testbed.chance.chance(50) { FaultKind::Stop } else { FaultKind::Kill };
+        let stop = if testbed.rng.chance(50) { FaultKind::Stop } else { FaultKind::Kill };
         testbed.signal(stop, &[victim]).await?;
-        if let Some(node) = testbed.site.node(victim) {
+        if let Some(node) = testbed.test_cluster.node(victim) {
             node.wait().await?;
         }
-        rollback::replace(&testbed.site.copy_folder(victim), &data)?;
+        rollback::replace(&testbed.test_cluster.copy_folder(victim), &data)?;
         testbed.launch(&[victim]).await?;
-        testbed.site.all_ready().await?;
+        testbed.test_cluster.all_ready().await?;
         Ok(stop)
     }
 
@@ -239,15 +239,15 @@ impl Victim {
         testbed.signal(FaultKind::Pause, &[victim]).await?;
         // System calls in flight still complete.
         sleep(Duration::from_millis(500)).await;
-        rollback::replace(&testbed.site.copy_folder(victim), &data)?;
-        testbed.site.node(victim).map_or(Ok(()), |node| node.resume())
+        rollback::replace(&testbed.test_cluster.copy_folder(victim), &data)?;
+        testbed.test_cluster.node(victim).map_or(Ok(()), |node| node.resume())
     }
 
     /// Restores a copy of the victim during an outage.
     pub(super) async fn roll_back(&self, testbed: &mut Testbed) -> Result<Option<String>, Error> {
         let (victim, data) = self.locate(testbed);
         let stop = self.copy_data(testbed).await?;
-        let copy = testbed.site.copy_folder(victim);
+        let copy = testbed.test_cluster.copy_folder(victim);
         sleep(testbed.plan.interval).await;
         if !testbed.outage().await? {
             return Ok(None);
@@ -259,17 +259,17 @@ impl Victim {
     /// Starts the nodes after an outage, interrupted `crashes` times. One may be left for later.
     pub(super) async fn boot(&self, testbed: &mut Testbed, crashes: u64) -> Result<(), Error> {
         let (victim, _) = self.locate(testbed);
-        let all = testbed.site.numbers();
+        let all = testbed.test_cluster.numbers();
         for _ in 0..crashes {
             testbed.launch(&all).await?;
             // The crash may hit anything from log recovery to the elections a second or two later.
-            let span_ms = 50 << testbed.chance.below(6);
-            sleep(Duration::from_millis(testbed.chance.below(span_ms))).await;
+            let span_ms = 50 << testbed.rng.below(6);
+            sleep(Duration::from_millis(testbed.rng.below(span_ms))).await;
             let mut hit = all.clone();
-            hit.retain(|node| *node == victim || testbed.chance.chance(50));
+            hit.retain(|node| *node == victim || testbed.rng.chance(50));
             testbed.crash(&hit).await?;
         }
-        let late = testbed.chance.below(2 * all.len() as u64) + 1;
+        let late = testbed.rng.below(2 * all.len() as u64) + 1;
         let early: Vec<usize> = all.iter().copied().filter(|node| *node as u64 != late).collect();
         testbed.launch(&early).await?;
         if early.len() < all.len() {
@@ -279,7 +279,7 @@ impl Victim {
     }
 
     pub(super) fn peers(&self, testbed: &Testbed) -> Vec<usize> {
-        testbed.all_but(self.locate(testbed).0)
+        testbed.nodes_except(self.locate(testbed).0)
     }
 }
 

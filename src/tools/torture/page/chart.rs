@@ -3,7 +3,7 @@
 //! Invariant: a row holds at most one bar for every two pixels, so a chart's size is bounded.
 
 use super::SHORT_RUN_S;
-use super::timeline::{Ack, Injected, Lane, Span, Timeline, seconds};
+use super::timeline::{Ack, InjectedFault, Lane, Span, Timeline, seconds};
 use super::words::{clipped, count, counted};
 use crate::check::CheckResults;
 use crate::note::State;
@@ -82,7 +82,7 @@ impl<'a> Chart<'a> {
         if drawn > 0 && drawn as u64 >= results.totals.acknowledged / 10 {
             chart.curves();
         }
-        chart.moments(results);
+        chart.event_markers(results);
         let axis = chart.axis();
         format!(
             "<div class=\"scroll\"><svg class=\"timeline\" viewBox=\"0 0 {WIDTH} {}\">\n{axis}{}</svg></div>",
@@ -135,10 +135,10 @@ impl<'a> Chart<'a> {
     }
 
     /// Draws faults in as few rows as keep them and their labels apart.
-    fn faults(&mut self, is_here: impl Fn(&Injected) -> bool) {
+    fn faults(&mut self, belongs_to_lane: impl Fn(&InjectedFault) -> bool) {
         let has_all_labels = self.window.length_s() <= SHORT_RUN_S;
         let mut rows: Vec<(f64, Vec<Bar>)> = Vec::new();
-        for fault in self.timeline.faults_in(self.window).filter(|fault| is_here(fault)) {
+        for fault in self.timeline.faults_in(self.window).filter(|fault| belongs_to_lane(fault)) {
             let x = self.x(fault.span.from_s);
             let label_end = if has_all_labels { x + label_width(&fault.name) } else { x };
             let free = rows.iter().position(|(end_x, _)| *end_x <= x);
@@ -190,7 +190,7 @@ impl<'a> Chart<'a> {
         });
         self.row(leads, BAR_HEIGHT, false);
         self.y += BAR_HEIGHT;
-        let controls = lane.is_controller.spans(end_s).filter(|(_, is_so)| *is_so);
+        let controls = lane.is_controller.spans(end_s).filter(|(_, is_active)| *is_active);
         let controls = controls.map(|(span, _)| bar("stand-in", span, "", "the controller"));
         self.row(controls, CONTROLLER_HEIGHT, false);
         self.y -= BAR_HEIGHT;
@@ -252,7 +252,8 @@ impl<'a> Chart<'a> {
         self.y += CURVE_HEIGHT + PADDING;
     }
 
-    /// Begins a lane for curves, shaded during faults. Heights are shares of the plot's own.
+    /// Begins a lane for curves, shaded during faults. The heights in `scale` are fractions of the
+    /// plot's height.
     fn begin_plot(&mut self, title: &str, scale: &[(f64, &str)]) {
         self.begin_lane(title);
         let mut shaded_x = LEFT;
@@ -292,7 +293,7 @@ impl<'a> Chart<'a> {
     }
 
     /// Marks the findings, and the end of the faults, across all lanes.
-    fn moments(&mut self, results: &CheckResults) {
+    fn event_markers(&mut self, results: &CheckResults) {
         let window = self.window.from_s..=self.window.to_s;
         let bottom = self.y;
         if let Some(healed_s) = self.timeline.healed_s.filter(|second| window.contains(second)) {

@@ -1,7 +1,7 @@
 //! What a run did not test: the faults that it did not inject, and the anomalies that it could not show.
 
 use super::words::{count, meaning, text};
-use super::{card, folded, table};
+use super::{card, details_element, table};
 use crate::check::{Anomaly, CheckResults};
 use crate::note::Setup;
 use crate::{Chore, FaultKind, Scenario};
@@ -42,7 +42,7 @@ pub(super) fn faults_not_run(setup: Option<&Setup>, results: &CheckResults) -> S
     }
     let was_injected = |value: &PossibleValue| results.injected.contains_key(value.get_name());
     let is_selected =
-        |name: &str| setup.is_some_and(|setup| setup.selected.iter().any(|one| one == name));
+        |name: &str| setup.is_some_and(|setup| setup.selected.iter().any(|selected_name| selected_name == name));
     let chores: Vec<PossibleValue> = values(Chore::value_variants()).collect();
     // `drain` and `moves` are both faults and chores.
     let is_only_chore = |name: &str| FaultKind::from_str(name, false).is_err();
@@ -90,7 +90,7 @@ fn group(reason: &Reason, flag: &str, faults: &[PossibleValue]) -> String {
         tags += &format!(" <span class=\"tag plain\">{name}</span>");
         rows += &format!("<tr><td>{name}</td><td class=\"wrap\">{}</td></tr>", text(&help(fault)));
     }
-    folded(&format!("<strong>{reason}</strong>{tags}"), &table(&["Fault", "What it does"], &rows))
+    details_element(&format!("<strong>{reason}</strong>{tags}"), &table(&["Fault", "What it does"], &rows))
 }
 
 /// Every anomaly, with its meaning and what the run found of it.

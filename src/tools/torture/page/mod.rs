@@ -9,7 +9,7 @@
 //! - Whatever a history says is shown as text.
 //! - The size of the page is bounded, however long the run was.
 //!
-//! The page never calls something good that was not checked.
+//! The page never reports an unchecked property as passed.
 
 mod chart;
 mod coverage;
@@ -52,7 +52,7 @@ pub fn page(ops: &[Op], results: &CheckResults) -> String {
         ("faults", "Faults", faults(&timeline)),
         ("not-run", "Faults not run", coverage::faults_not_run(timeline.setup.as_ref(), results)),
         ("checks", "Checks", coverage::checks(results)),
-        ("run", "This run", about(ops, timeline.setup.as_ref())),
+        ("run", "This run", run_details(ops, timeline.setup.as_ref())),
     ];
     let mut links = String::from("<a href=\"#verdict\">Verdict</a>");
     let mut body = String::new();
@@ -103,12 +103,12 @@ impl Outcome {
                 detail: detail.into(),
             };
         }
-        let promises = [
+        let guarantees = [
             (Anomaly::LostWrite, "lost"),
             (Anomaly::Duplicate, "duplicated"),
             (Anomaly::NonmonotonicSend, "reordered"),
         ];
-        let kept = promises.iter().filter(|(anomaly, _)| !results.unchecked.contains(anomaly));
+        let kept = guarantees.iter().filter(|(anomaly, _)| !results.unchecked.contains(anomaly));
         let kept: Vec<&str> = kept.map(|(_, word)| *word).collect();
         let mut detail = format!(
             "The cluster acknowledged {} in a run with {}.",
@@ -201,7 +201,7 @@ fn table(headings: &[&str], rows: &str) -> String {
 }
 
 /// HTML that opens on a click on `summary`.
-fn folded(summary: &str, body: &str) -> String {
+fn details_element(summary: &str, body: &str) -> String {
     format!("<details><summary>{summary}</summary>{body}</details>\n")
 }
 
@@ -221,7 +221,7 @@ fn charts(timeline: &Timeline, results: &CheckResults) -> String {
                 part.to_s.min(timeline.end_s),
                 text(&names.join(", "))
             );
-            html += &folded(&summary, &Chart::draw(timeline, results, part));
+            html += &details_element(&summary, &Chart::draw(timeline, results, part));
         }
     }
     card("Timeline", &chart::legend(timeline, results), &html)
@@ -250,12 +250,12 @@ fn faults(timeline: &Timeline) -> String {
             &format!("<footer>These are the first {FAULTS_SHOWN}. The history has all.</footer>");
     }
     if timeline.end_s > SHORT_RUN_S {
-        html = folded(&format!("{all}, in order"), &html);
+        html = details_element(&format!("{all}, in order"), &html);
     }
     card("Faults", "", &html)
 }
 
-fn about(ops: &[Op], setup: Option<&Setup>) -> String {
+fn run_details(ops: &[Op], setup: Option<&Setup>) -> String {
     let mut facts = Vec::new();
     if let Some(setup) = setup {
         facts.push(("Repeat with", setup.command.clone()));
@@ -270,7 +270,7 @@ fn about(ops: &[Op], setup: Option<&Setup>) -> String {
     let mut html = format!("<table>{}</table>", facts.iter().map(row).collect::<String>());
     if let Some((_, states)) = check::rare_states(ops).split_once('\n') {
         html +=
-            &folded("Rare states that the run reached", &format!("<pre>{}</pre>", text(states)));
+            &details_element("Rare states that the run reached", &format!("<pre>{}</pre>", text(states)));
     }
     card("This run", "", &html)
 }

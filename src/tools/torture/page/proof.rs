@@ -2,7 +2,7 @@
 
 use super::timeline::{Span, Timeline, seconds};
 use super::words::{count, counted, meaning, numbers_after, text};
-use super::{card, folded, table};
+use super::{card, details_element, table};
 use crate::check::{Anomaly, CheckResults, Finding};
 use crate::history::{self, Action, Key, Kind, LogOffset, Op, Process, Step, Value};
 use purlin_base::ordered::SortDyn as _;
@@ -26,7 +26,7 @@ pub(super) fn findings(ops: &[Op], timeline: &Timeline, results: &CheckResults) 
     let mut cards = String::new();
     for (anomaly, found) in results.counts.iter().filter(|(anomaly, _)| anomaly.is_fault()) {
         let kept = results.findings.iter().filter(|finding| finding.anomaly == *anomaly);
-        let kept: Vec<String> = kept.map(|finding| prove(finding, ops, timeline)).collect();
+        let kept: Vec<String> = kept.map(|finding| finding_html(finding, ops, timeline)).collect();
         let Some((first, others)) = kept.split_first() else { continue };
         let mut body = first.clone();
         if !others.is_empty() {
@@ -34,7 +34,7 @@ pub(super) fn findings(ops: &[Op], timeline: &Timeline, results: &CheckResults) 
                 true => counted(others.len() as u64, "more finding"),
                 false => format!("The next {} of {} findings", others.len(), count(*found as u64)),
             };
-            body += &folded(&summary, &others.concat());
+            body += &details_element(&summary, &others.concat());
         }
         let name = anomaly.name();
         let title = format!("{}<span class=\"tag bad\">{name}</span>", meaning(*anomaly));
@@ -45,7 +45,7 @@ pub(super) fn findings(ops: &[Op], timeline: &Timeline, results: &CheckResults) 
     cards
 }
 
-fn prove(finding: &Finding, ops: &[Op], timeline: &Timeline) -> String {
+fn finding_html(finding: &Finding, ops: &[Op], timeline: &Timeline) -> String {
     let entries = finding.ops.iter().filter_map(|index| ops.get(usize::try_from(*index).ok()?));
     let mut entries: Vec<&Op> = entries.collect();
     entries.sort_dyn_by_key(|op| op.index);
@@ -61,7 +61,7 @@ fn prove(finding: &Finding, ops: &[Op], timeline: &Timeline) -> String {
     if !log.is_empty() {
         html += &format!("<pre>{}</pre>", text(log));
     }
-    let subject = Subject::of(claim);
+    let subject = FindingSubject::of(claim);
     // No entry shows an absence, but the last read of the key shows where its log ended.
     if finding.anomaly == Anomaly::Unseen && entries.iter().any(|op| !op.steps().is_empty()) {
         entries.extend(ops.iter().rfind(|op| subject.is_read_by(op)));
@@ -127,13 +127,13 @@ fn row(op: &Op, operation: &str) -> String {
 }
 
 /// The records that a finding is about. A poll may hold thousands of others.
-struct Subject {
+struct FindingSubject {
     keys: Vec<u64>,
     values: Vec<u64>,
     offsets: Vec<u64>,
 }
 
-impl Subject {
+impl FindingSubject {
     fn of(claim: &str) -> Self {
         Self {
             keys: numbers_after(claim, "key"),

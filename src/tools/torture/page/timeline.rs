@@ -1,7 +1,7 @@
 //! What happened when, and to which node, as a history tells it.
 
 use super::words::{leading_numbers, numbers_after};
-use crate::check::{ALL, Starvation, is_done};
+use crate::check::{ALL, Starvation, is_cluster_action};
 use crate::history::{Action, Fault, Kind, Op, Process, Step};
 use crate::note::{Note, Setup, State};
 use std::collections::BTreeMap;
@@ -28,15 +28,15 @@ impl Span {
 
 /// A value that changes over time. Each entry holds from its second until the next entry.
 #[derive(Debug)]
-pub(super) struct Track<T>(Vec<(f64, T)>);
+pub(super) struct TimeSeries<T>(Vec<(f64, T)>);
 
-impl<T> Default for Track<T> {
+impl<T> Default for TimeSeries<T> {
     fn default() -> Self {
         Self(Vec::new())
     }
 }
 
-impl<T: Copy + PartialEq> Track<T> {
+impl<T: Copy + PartialEq> TimeSeries<T> {
     fn set(&mut self, second: f64, value: T) {
         if self.0.last().is_none_or(|(_, last)| *last != value) {
             self.0.push((second, value));
@@ -49,12 +49,13 @@ impl<T: Copy + PartialEq> Track<T> {
     }
 }
 
+/// One node's row in the timeline.
 #[derive(Debug, Default)]
 pub(super) struct Lane {
-    pub(super) process: Track<State>,
+    pub(super) process: TimeSeries<State>,
     /// How many of the main partitions the node leads.
-    pub(super) leads: Track<usize>,
-    pub(super) is_controller: Track<bool>,
+    pub(super) leads: TimeSeries<usize>,
+    pub(super) is_controller: TimeSeries<bool>,
     /// `leads` and `is_controller` as the metadata last reported them.
     reported: (usize, bool),
 }
@@ -71,7 +72,7 @@ impl Lane {
 
 /// A fault, until the cluster had recovered from it.
 #[derive(Debug)]
-pub(super) struct Injected {
+pub(super) struct InjectedFault {
     pub(super) name: String,
     pub(super) what: String,
     pub(super) span: Span,
@@ -95,7 +96,7 @@ pub(super) struct Timeline {
     /// The lane of each node, by the number in its log's name, or by its id in a `--cluster`.
     pub(super) lanes: BTreeMap<u64, Lane>,
     pub(super) has_leaders: bool,
-    pub(super) faults: Vec<Injected>,
+    pub(super) faults: Vec<InjectedFault>,
     pub(super) starved: Vec<Span>,
     /// The acknowledged writes, in the order of time.
     pub(super) acks: Vec<Ack>,
@@ -108,10 +109,10 @@ pub(super) fn seconds(time_ns: u64) -> f64 {
 impl Timeline {
     pub(super) fn of(ops: &[Op]) -> Self {
         let end_s = ops.last().map_or(0.0, |op| seconds(op.time_ns)).max(1.0);
-        let mut reader = Reader::default();
-        reader.timeline.end_s = end_s;
-        ops.iter().for_each(|op| reader.read(op));
-        let mut timeline = reader.timeline;
+        let mut builder = TimelineBuilder::default();
+        builder.timeline.end_s = end_s;
+        ops.iter().for_each(|op| builder.read(op));
+        let mut timeline = builder.timeline;
         for span in Starvation::of(ops).spans_ns() {
             let span = Span { from_s: seconds(span.start), to_s: seconds(span.end) };
             match timeline.starved.last_mut() {
@@ -123,7 +124,7 @@ impl Timeline {
         timeline
     }
 
-    pub(super) fn faults_in(&self, span: Span) -> impl Iterator<Item = &Injected> + Clone {
+    pub(super) fn faults_in(&self, span: Span) -> impl Iterator<Item = &InjectedFault> + Clone {
         self.faults.iter().filter(move |fault| fault.span.overlaps(span))
     }
 
@@ -140,7 +141,7 @@ impl Timeline {
 
 /// Builds a timeline, entry by entry.
 #[derive(Default)]
-struct Reader<'a> {
+struct TimelineBuilder<'a> {
     timeline: Timeline,
     /// When each client began its current operation.
     invoked_s: BTreeMap<Process, f64>,
@@ -149,11 +150,11 @@ struct Reader<'a> {
     nodes_by_id: BTreeMap<i32, u64>,
 }
 
-impl<'a> Reader<'a> {
+impl<'a> TimelineBuilder<'a> {
     fn read(&mut self, op: &'a Op) {
         let second = seconds(op.time_ns);
         match &op.action {
-            Action::Fault(fault) if is_done(fault) => self.fault(second, fault),
+            Action::Fault(fault) if is_cluster_action(fault) => self.fault(second, fault),
             Action::Fault(_) => Note::of(op).into_iter().for_each(|note| self.note(second, note)),
             Action::Steps(_) | Action::Txn(_) if op.kind == Kind::Invoke => {
                 self.invoked_s.insert(op.process, second);
@@ -181,7 +182,7 @@ impl<'a> Reader<'a> {
             let span = Span { from_s: second, to_s: timeline.end_s };
             let name = fault.name.clone();
             let what = fault.what.clone();
-            timeline.faults.push(Injected { name, what, span, nodes });
+            timeline.faults.push(InjectedFault { name, what, span, nodes });
         } else if fault.name == ALL {
             timeline.healed_s = Some(second);
             for index in std::mem::take(&mut self.open).into_values() {

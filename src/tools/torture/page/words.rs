@@ -1,4 +1,4 @@
-//! The page's wording, and how it reads the wording of a history.
+//! Formats text for the page, and parses numbers out of a history's texts.
 
 use crate::check::Anomaly;
 use purlin_base::plot::escaped;

@@ -1,7 +1,7 @@
 //! Reads the commands out of a refusal, as an operator would.
 
 /// Commands that run a node, or that give up records.
-const NOT_FOLLOWED: [&str; 6] =
+const IGNORED_COMMANDS: [&str; 6] =
     ["node init", "node join", "node start", "node recover", "--unclean", "acknowledge"];
 
 /// The advised commands, without `purlin`: those in backticks, and those that follow `try:`.
@@ -18,7 +18,7 @@ pub(super) fn commands(refusal: &str, replicas: usize) -> Vec<String> {
             text.split_whitespace().map(|word| if word == "N" { replicas.as_str() } else { word });
         let command = words.collect::<Vec<_>>().join(" ");
         if !commands.contains(&command)
-            && !NOT_FOLLOWED.iter().any(|phrase| command.contains(phrase))
+            && !IGNORED_COMMANDS.iter().any(|phrase| command.contains(phrase))
         {
             commands.push(command);
         }

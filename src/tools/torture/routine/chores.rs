@@ -1,7 +1,7 @@
 //! The operator's chores, each done as the manual describes it.
 
 use super::{Operator, Service, StopReason};
-use crate::chance::take;
+use crate::chance::remove_random;
 use crate::site::Node;
 use crate::workload::applications::Applications;
 use clap::ValueEnum;
@@ -85,9 +85,9 @@ impl Operator<'_> {
         chore: Chore,
         applications: &mut Applications,
     ) -> Result<(), StopReason> {
-        let pause = Duration::from_millis(self.chance.below(1_000));
+        let pause = Duration::from_millis(self.rng.below(1_000));
         // Not every chore redeploys the applications, so that long-lived clients are tested too.
-        let deploys = self.chance.chance(60);
+        let deploys = self.rng.chance(60);
         let deploy = async |applications: &mut Applications| {
             if deploys {
                 applications.deploy(pause).await;
@@ -118,16 +118,16 @@ impl Operator<'_> {
 
     /// The numbers of all nodes, in a random order.
     pub(super) fn shuffled(&mut self) -> Vec<usize> {
-        let mut numbers = self.site.numbers();
-        (0..numbers.len()).map(|_| take(&mut numbers, &mut self.chance)).collect()
+        let mut numbers = self.test_cluster.numbers();
+        (0..numbers.len()).map(|_| remove_random(&mut numbers, &mut self.rng)).collect()
     }
 
     pub(super) fn pick<T>(&mut self, mut from: Vec<T>) -> T {
-        take(&mut from, &mut self.chance)
+        remove_random(&mut from, &mut self.rng)
     }
 
     pub(super) fn id(&mut self, number: usize) -> i32 {
-        self.site.node(number).expect("invariant: the number of a member").id
+        self.test_cluster.node(number).expect("invariant: the number of a member").id
     }
 
     /// The ids of `count` random nodes, as `--to` takes them.
@@ -146,7 +146,7 @@ impl Operator<'_> {
         for number in self.shuffled() {
             self.stop(&[number]).await?;
             self.start(&[number]).await?;
-            self.site.all_ready().await?;
+            self.test_cluster.all_ready().await?;
             self.wait_healthy().await?;
         }
         Ok(())
@@ -154,25 +154,25 @@ impl Operator<'_> {
 
     async fn stop_cluster(
         &mut self,
-        how: Chore,
+        chore: Chore,
         applications: &mut Applications,
     ) -> Result<(), StopReason> {
-        self.expect(Service::None);
-        if how == Chore::StopIdle {
+        self.expect_service(Service::None);
+        if chore == Chore::StopIdle {
             applications.stop().await;
         }
         let order = self.shuffled();
-        for numbers in order.chunks(if how == Chore::StopAtOnce { order.len() } else { 1 }) {
+        for numbers in order.chunks(if chore == Chore::StopAtOnce { order.len() } else { 1 }) {
             self.stop(numbers).await?;
         }
         // With more than one node late, a partition could lack a majority of its replicas.
         let order = self.shuffled();
         let (late, early) = order.split_at(1);
         for number in early {
-            sleep(Duration::from_millis(self.chance.below(1_500))).await;
+            sleep(Duration::from_millis(self.rng.below(1_500))).await;
             self.start(&[*number]).await?;
         }
-        if how == Chore::StopIdle {
+        if chore == Chore::StopIdle {
             applications.start();
         }
         self.start_late(late).await
@@ -180,10 +180,10 @@ impl Operator<'_> {
 
     /// Waits until the majority that has just started serves, and then starts the `late` nodes.
     async fn start_late(&mut self, late: &[usize]) -> Result<(), StopReason> {
-        self.expect(Service::Full);
+        self.expect_service(Service::Full);
         self.wait_served().await;
         self.start(late).await?;
-        Ok(self.site.all_ready().await?)
+        Ok(self.test_cluster.all_ready().await?)
     }
 
     async fn maintain(&mut self) -> Result<(), StopReason> {
@@ -197,7 +197,7 @@ impl Operator<'_> {
         self.stop(&[away]).await?;
         self.command(&format!("topic delete {topic}")).await?;
         self.wait_served().await;
-        self.expect(Service::None);
+        self.expect_service(Service::None);
         self.stop(&[other]).await?;
         self.start(&[other]).await?;
         self.start_late(&[away]).await?;
@@ -205,16 +205,16 @@ impl Operator<'_> {
     }
 
     async fn suspend(&mut self) -> Result<(), StopReason> {
-        self.expect(Service::None);
-        self.site.nodes.iter_mut().try_for_each(Node::pause)?;
+        self.expect_service(Service::None);
+        self.test_cluster.nodes.iter_mut().try_for_each(Node::pause)?;
         sleep(SUSPEND).await;
-        self.site.nodes.iter_mut().try_for_each(Node::resume)?;
-        self.expect(Service::Full);
+        self.test_cluster.nodes.iter_mut().try_for_each(Node::resume)?;
+        self.expect_service(Service::Full);
         self.wait_healthy().await
     }
 
     async fn drain(&mut self) -> Result<(), StopReason> {
-        let number = self.pick(self.site.numbers());
+        let number = self.pick(self.test_cluster.numbers());
         let id = self.id(number);
         self.command(&format!("node drain {id}")).await?;
         self.wait_served().await;
@@ -223,12 +223,12 @@ impl Operator<'_> {
 
     /// Adds a node at the first free address.
     async fn add(&mut self) -> Result<(), StopReason> {
-        let taken = self.site.numbers();
+        let taken = self.test_cluster.numbers();
         let free = (1..=taken.len()).find(|number| !taken.contains(number));
         let number = free.unwrap_or(taken.len() + 1);
         (self.progress)(&format!("  join [{number}]"));
-        self.site.add(number).await?;
-        self.site.nodes.iter().for_each(|node| self.logs.follow(node.log()));
+        self.test_cluster.add(number).await?;
+        self.test_cluster.nodes.iter().for_each(|node| self.logs.follow(node.log()));
         self.wait_healthy().await
     }
 
@@ -240,16 +240,16 @@ impl Operator<'_> {
             return Ok(false);
         }
         self.wait_ended(&[number], "did not end after its removal").await?;
-        if let Some(node) = self.site.node(number) {
+        if let Some(node) = self.test_cluster.node(number) {
             std::fs::remove_dir_all(&node.data)?;
         }
-        self.site.nodes.retain(|node| node.number != number);
+        self.test_cluster.nodes.retain(|node| node.number != number);
         self.settle().await?;
         Ok(true)
     }
 
     async fn replace(&mut self) -> Result<(), StopReason> {
-        let old = self.pick(self.site.numbers());
+        let old = self.pick(self.test_cluster.numbers());
         self.add().await?;
         self.remove(old).await.map(drop)
     }
@@ -265,8 +265,8 @@ impl Operator<'_> {
                 break;
             }
         }
-        let fewest = self.site.nodes.len();
-        while self.site.nodes.len() < size {
+        let fewest = self.test_cluster.nodes.len();
+        while self.test_cluster.nodes.len() < size {
             self.add().await?;
         }
         self.expect_factors(fewest).await?;
@@ -291,19 +291,19 @@ impl Operator<'_> {
 
     async fn change_configs(&mut self) -> Result<(), StopReason> {
         let topic = self.pick(self.world.topics());
-        let (of_topic, value) = self.pick(TOPIC_CONFIGS.to_vec());
-        self.command(&format!("topic alter {topic} --config {of_topic}={value}")).await?;
-        let (of_cluster, value) = self.pick(CLUSTER_CONFIGS.to_vec());
-        self.command(&format!("cluster config set {of_cluster}={value}")).await?;
+        let (topic_config, value) = self.pick(TOPIC_CONFIGS.to_vec());
+        self.command(&format!("topic alter {topic} --config {topic_config}={value}")).await?;
+        let (cluster_config, value) = self.pick(CLUSTER_CONFIGS.to_vec());
+        self.command(&format!("cluster config set {cluster_config}={value}")).await?;
         self.wait_served().await;
-        self.command(&format!("topic alter {topic} --delete-config {of_topic}")).await?;
-        self.command(&format!("cluster config unset {of_cluster}")).await.map(drop)
+        self.command(&format!("topic alter {topic} --delete-config {topic_config}")).await?;
+        self.command(&format!("cluster config unset {cluster_config}")).await.map(drop)
     }
 
     async fn rotate_ca(&mut self, applications: &mut Applications) -> Result<(), StopReason> {
         self.command("node ca rotate").await?;
-        let Some(both) = self.command("node ca show --pem").await? else { return Ok(()) };
-        self.world.set_security(self.site.trust(both.as_bytes())?);
+        let Some(both_cas) = self.command("node ca show --pem").await? else { return Ok(()) };
+        self.world.set_security(self.test_cluster.trust(both_cas.as_bytes())?);
         applications.deploy(Duration::ZERO).await;
         self.wait_served().await;
         self.command("node ca rotate --finish").await.map(drop)

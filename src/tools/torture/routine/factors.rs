@@ -1,7 +1,7 @@
 //! Checks and restores replication factors. A default factor follows the size of the cluster, and
 //! an explicit one changes only when the operator changes it.
 
-use super::{HEALTHY_MAX, LOOK_EVERY, Operator, StopReason};
+use super::{HEALTHY_MAX, POLL_EVERY, Operator, StopReason};
 use crate::check::routine::Event;
 use crate::workload::pairs::PairPartition;
 use crate::workload::{REPLICAS, retry_until};
@@ -40,7 +40,7 @@ impl Operator<'_> {
                 });
                 return Ok(());
             }
-            sleep(LOOK_EVERY).await;
+            sleep(POLL_EVERY).await;
         }
     }
 
@@ -62,7 +62,7 @@ impl Operator<'_> {
     /// Raises the factors of the topics that have no pair. `--all` would choose one for every topic.
     pub(super) async fn raise_other_factors(&mut self) -> Result<(), StopReason> {
         let until = Instant::now() + HEALTHY_MAX;
-        let topics = retry_until(until, LOOK_EVERY, || self.world.other_topics()).await;
+        let topics = retry_until(until, POLL_EVERY, || self.world.other_topics()).await;
         for topic in topics.map_err(|error| StopReason::Unhealthy(error.to_string()))? {
             self.command(&format!("topic alter {topic} --replication-factor {REPLICAS}")).await?;
         }

@@ -11,7 +11,7 @@ use tokio::time::sleep_until;
 const BYTES_PER_SECOND: u32 = 25_000;
 
 /// However long the burst takes, followers must catch up before they leave the ISR, and before a
-/// stop gives up on them. Both happen after 30 s.
+/// stop stops waiting for them. Both happen after 30 s.
 const SLOW_MAX: Duration = Duration::from_secs(25);
 
 impl Operator<'_> {
@@ -24,7 +24,7 @@ impl Operator<'_> {
             self.reassign(&topic, REPLICAS).await?;
         }
         // A stopping leader must prefer a fast follower.
-        let has_fast_follower = chore == Chore::LaggingStop && self.chance.chance(50);
+        let has_fast_follower = chore == Chore::LaggingStop && self.rng.chance(50);
         let until = self.slow_down(if has_fast_follower { &order[1..2] } else { &order }).await?;
         match chore {
             Chore::LaggingElect => {
@@ -38,21 +38,21 @@ impl Operator<'_> {
             Chore::LaggingMove => self.move_with_lag(until).await?,
             _ => {
                 // A stopping leader acknowledges only what is committed.
-                self.expect(Service::None);
+                self.expect_service(Service::None);
                 self.stop(&order[..1]).await?;
                 self.start(&order[..1]).await?;
-                self.site.all_ready().await?;
+                self.test_cluster.all_ready().await?;
             }
         }
-        self.await_speed(until).await;
+        self.wait_for_slowdown_end(until).await;
         Ok(())
     }
 
     /// Waits until the followers are fast again, which restores the full service.
-    async fn await_speed(&mut self, until: Instant) {
+    async fn wait_for_slowdown_end(&mut self, until: Instant) {
         sleep_until(until.into()).await;
         if self.service != Service::Full {
-            self.expect(Service::Full);
+            self.expect_service(Service::Full);
         }
     }
 
@@ -61,7 +61,7 @@ impl Operator<'_> {
     async fn slow_down(&mut self, numbers: &[usize]) -> Result<Instant, StopReason> {
         let lag = self.routine.follower_lag;
         (self.progress)(&format!("  {numbers:?} copy slowly for {} s", lag.as_secs()));
-        self.expect(Service::Appends);
+        self.expect_service(Service::Appends);
         let latest = Instant::now() + SLOW_MAX;
         self.slow_until(numbers, latest)?;
         burst(&self.world, u64::from(BYTES_PER_SECOND) * lag.as_secs()).await;
@@ -71,7 +71,7 @@ impl Operator<'_> {
     }
 
     fn slow_until(&self, numbers: &[usize], until: Instant) -> io::Result<()> {
-        let slow = |number: &usize| self.site.links.slow_peers(*number, BYTES_PER_SECOND, until);
+        let slow = |number: &usize| self.test_cluster.links.slow_peers(*number, BYTES_PER_SECOND, until);
         numbers.iter().try_for_each(slow)
     }
 
@@ -79,7 +79,7 @@ impl Operator<'_> {
     async fn retry_command(&mut self, command: &str, until: Instant) -> Result<(), StopReason> {
         if let Err(refusal) = self.attempt(command).await {
             self.report_refusal(&refusal);
-            self.await_speed(until).await;
+            self.wait_for_slowdown_end(until).await;
             // Commits show that the followers have caught up.
             self.wait_served().await;
             self.command(command).await?;

@@ -2,7 +2,8 @@
 //!
 //! Invariants:
 //! - Each chore begins on a healthy cluster of the original size, with all applications served.
-//! - The history says when a majority and the applications ran, and which partitions owed writes.
+//! - The history says when a majority and the applications ran, and which partitions had to accept
+//!   writes.
 //!
 //! The operator never breaks anything, and never follows advice that gives up records.
 
@@ -15,15 +16,15 @@ mod watch;
 
 pub use chores::Chore;
 
-use super::chance::take;
-use super::check::routine::{Event, REBALANCE_MAX, is_all_served, is_all_written};
+use super::chance::remove_random;
+use super::check::routine::{Event, REBALANCE_MAX, are_all_flows_served, are_all_keys_written};
 use super::check::{DOWN, NOT_STOPPED};
 use super::history::{Key, Op};
-use super::site::{Error, Site};
+use super::site::{Error, TestCluster};
 use super::workload::applications::{Applications, leader_acks_keys};
-use super::workload::state::Tools;
+use super::workload::state::CommandRunner;
 use super::workload::{World, retry_until};
-use promises::Promises;
+use promises::WriteAvailability;
 use purlin_base::env::rng::Seeded;
 use purlin_base::env::shutdown::Shutdown;
 use std::collections::{BTreeMap, BTreeSet};
@@ -35,7 +36,7 @@ use watch::{Health, Logs};
 /// How long the cluster may take to be healthy after a step.
 const HEALTHY_MAX: Duration = Duration::from_secs(120);
 
-const LOOK_EVERY: Duration = Duration::from_millis(500);
+const POLL_EVERY: Duration = Duration::from_millis(500);
 
 /// How often a command is tried while its refusals give new advice.
 const ATTEMPTS_MAX: usize = 6;
@@ -59,66 +60,67 @@ impl Routine {
     }
 }
 
-/// What the cluster owes its clients.
+/// The level of service that the cluster must provide.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Service {
     None,
     /// Only writes with `acks=1`, because commits wait for slow followers.
     Appends,
-    /// Everything that each topic's replicas allow.
+    /// Every operation that each topic's running replicas allow.
     Full,
 }
 
+/// Performs the chores of a routine run.
 pub(super) struct Operator<'a> {
-    site: &'a mut Site,
+    test_cluster: &'a mut TestCluster,
     world: Arc<World>,
-    tools: Tools,
+    tools: CommandRunner,
     routine: &'a Routine,
-    chance: Seeded,
+    rng: Seeded,
     health: Health,
     logs: Logs,
     service: Service,
-    promises: Promises,
+    availability: WriteAvailability,
     progress: &'a mut dyn FnMut(&str),
 }
 
 /// Why the operator stops working.
 enum StopReason {
-    Site(Error),
+    TestCluster(Error),
     /// The cluster stays unhealthy, so further chores would not be routine work.
     Unhealthy(String),
 }
 
 impl<E: Into<Error>> From<E> for StopReason {
     fn from(error: E) -> Self {
-        Self::Site(error.into())
+        Self::TestCluster(error.into())
     }
 }
 
 impl<'a> Operator<'a> {
     pub(super) fn new(
-        site: &'a mut Site,
+        test_cluster: &'a mut TestCluster,
         world: Arc<World>,
-        (routine, tools): &'a (Routine, Tools),
+        (routine, tools): &'a (Routine, CommandRunner),
         seed: u64,
         progress: &'a mut dyn FnMut(&str),
     ) -> Self {
         let mut logs = Logs::default();
-        site.nodes.iter().for_each(|node| logs.follow(node.log()));
+        test_cluster.nodes.iter().for_each(|node| logs.follow(node.log()));
         let health = Health::new(world.clone(), tools.clone(), "health");
         let tools = tools.clone();
-        let chance = Seeded::new(seed);
-        let promises = Promises::default();
+        let rng = Seeded::new(seed);
+        let availability = WriteAvailability::default();
         Self {
-            site,
+            test_cluster,
             world,
             tools,
             routine,
-            chance,
+            rng,
             health,
             logs,
             service: Service::None,
-            promises,
+            availability,
             progress,
         }
     }
@@ -130,13 +132,13 @@ impl<'a> Operator<'a> {
             result = self.work(&mut applications, until, stop) => result,
             never = monitor.sample() => match never {},
         };
-        self.expect(Service::None);
+        self.expect_service(Service::None);
         applications.stop().await;
         self.logs.read(&self.world)?;
         match result {
-            Err(StopReason::Site(error)) => return Err(error),
+            Err(StopReason::TestCluster(error)) => return Err(error),
             Err(StopReason::Unhealthy(why)) => {
-                self.record_stall(format!("the cluster stays unhealthy: {why}"))
+                self.record_stuck(format!("the cluster stays unhealthy: {why}"))
             }
             Ok(()) => {}
         }
@@ -151,20 +153,20 @@ impl<'a> Operator<'a> {
     ) -> Result<(), StopReason> {
         self.wait_healthy().await?;
         applications.start();
-        self.expect(Service::Full);
+        self.expect_service(Service::Full);
         self.settle().await?;
-        self.expect_factors(self.site.nodes.len()).await?;
-        let mut deck = Vec::new();
+        self.expect_factors(self.test_cluster.nodes.len()).await?;
+        let mut undrawn = Vec::new();
         for round in 0_usize.. {
-            let must_accept_writes = self.routine.must_do_all && round < self.routine.chores.len();
-            let is_late = Instant::now() >= until && !must_accept_writes;
+            let has_chores_left = self.routine.must_do_all && round < self.routine.chores.len();
+            let is_late = Instant::now() >= until && !has_chores_left;
             if is_late || stop.has_begun() || self.world.recorder.is_full() {
                 break;
             }
-            if deck.is_empty() {
-                deck.clone_from(&self.routine.chores);
+            if undrawn.is_empty() {
+                undrawn.clone_from(&self.routine.chores);
             }
-            let chore = take(&mut deck, &mut self.chance);
+            let chore = remove_random(&mut undrawn, &mut self.rng);
             let name = chore.name();
             (self.progress)(&name);
             self.world.recorder.fault(&name, "a chore", true);
@@ -182,8 +184,9 @@ impl<'a> Operator<'a> {
         Ok(self.logs.read(&self.world)?)
     }
 
-    /// Records which service the cluster owes from now on, so that the checker counts its stalls.
-    fn expect(&mut self, service: Service) {
+    /// Records which service the cluster must provide from now on, so that the checker counts its
+    /// stalls.
+    fn expect_service(&mut self, service: Service) {
         self.service = service;
         self.world.observe(&match service {
             Service::Full => Event::Open { keys: self.keys(), stall_ms_max: self.stall_ms_max() },
@@ -193,19 +196,19 @@ impl<'a> Operator<'a> {
     }
 
     fn record_required_keys(&self) {
-        let keys = self.owed().iter().map(|key| key.0).collect();
+        let keys = self.required_keys().iter().map(|key| key.0).collect();
         self.world.observe(&Event::Owed { keys, stall_ms_max: self.stall_ms_max() });
     }
 
     /// The keys that must accept writes now, beside those of [`Event::Open`].
-    fn owed(&self) -> Vec<Key> {
+    fn required_keys(&self) -> Vec<Key> {
         match self.service {
             Service::None => Vec::new(),
             Service::Appends => leader_acks_keys(&self.world),
             Service::Full => {
                 let pair_partitions = self.world.pair_partitions().into_iter();
                 pair_partitions
-                    .filter(|partition| self.promises.must_accept_writes(partition))
+                    .filter(|partition| self.availability.must_accept_writes(partition))
                     .map(|partition| partition.key)
                     .collect()
             }
@@ -224,13 +227,13 @@ impl<'a> Operator<'a> {
     async fn wait_served(&self) {
         let recorder = &self.world.recorder;
         let begun = Instant::now();
-        let from = recorder.look(<[Op]>::len);
-        let owed = self.owed();
-        let is_served = |ops: &[Op]| is_all_served(ops, self.keys()) && is_all_written(ops, &owed);
+        let from = recorder.with_ops(<[Op]>::len);
+        let required_keys = self.required_keys();
+        let is_served = |ops: &[Op]| are_all_flows_served(ops, self.keys()) && are_all_keys_written(ops, &required_keys);
         while begun.elapsed() <= self.routine.stall_max + REBALANCE_MAX
-            && !recorder.look(|ops| is_served(&ops[from..]))
+            && !recorder.with_ops(|ops| is_served(&ops[from..]))
         {
-            sleep(LOOK_EVERY).await;
+            sleep(POLL_EVERY).await;
         }
     }
 
@@ -239,18 +242,18 @@ impl<'a> Operator<'a> {
         loop {
             let why = match self.health.query().await {
                 // A node that joins becomes a voter a moment later.
-                Ok(0) if self.site.nodes.len() >= 3 => "no voter may fail".to_owned(),
+                Ok(0) if self.test_cluster.nodes.len() >= 3 => "no voter may fail".to_owned(),
                 Ok(_) => return Ok(()),
                 Err(why) => why,
             };
             if begun.elapsed() > HEALTHY_MAX {
                 return Err(StopReason::Unhealthy(why));
             }
-            sleep(LOOK_EVERY).await;
+            sleep(POLL_EVERY).await;
         }
     }
 
-    fn record_stall(&mut self, what: String) {
+    fn record_stuck(&mut self, what: String) {
         (self.progress)(&format!("  stuck: {what}"));
         self.world.observe(&Event::Stuck(what));
     }
@@ -259,11 +262,11 @@ impl<'a> Operator<'a> {
     async fn attempt(&mut self, command: &str) -> Result<String, String> {
         (self.progress)(&format!("  purlin {command}"));
         let words: Vec<&str> = command.split(' ').collect();
-        let done = self.tools.on_cluster("command", &words, None).await;
-        match done.code {
-            Some(0) => Ok(done.stdout),
-            Some(_) => Err(done.stderr),
-            None => Err(format!("it did not finish\n{}", done.stderr)),
+        let command_output = self.tools.run_on_cluster("command", &words, None).await;
+        match command_output.code {
+            Some(0) => Ok(command_output.stdout),
+            Some(_) => Err(command_output.stderr),
+            None => Err(format!("it did not finish\n{}", command_output.stderr)),
         }
     }
 
@@ -279,7 +282,7 @@ impl<'a> Operator<'a> {
             };
             self.report_refusal(&refusal);
             // Only a removal asks for a replication factor.
-            let advice = advice::commands(&refusal, self.site.nodes.len() - 1);
+            let advice = advice::commands(&refusal, self.test_cluster.nodes.len() - 1);
             if advice.is_empty() || !followed.insert(advice.clone()) {
                 break;
             }
@@ -298,7 +301,7 @@ impl<'a> Operator<'a> {
                 }
             }
         }
-        self.record_stall(format!("no advice helps `purlin {command}`: {}", one_line(&refusal)));
+        self.record_stuck(format!("no advice helps `purlin {command}`: {}", one_line(&refusal)));
         Ok(None)
     }
 
@@ -308,24 +311,24 @@ impl<'a> Operator<'a> {
 
     /// Sends SIGTERM to these nodes at once, and waits for them.
     async fn stop(&mut self, numbers: &[usize]) -> Result<(), StopReason> {
-        if self.promises.is_whole() {
+        if self.availability.are_all_running() {
             let replicas = self.pair_replicas().await?;
-            self.promises.set_replicas(replicas, self.site.nodes.len());
+            self.availability.set_replicas(replicas, self.test_cluster.nodes.len());
         }
         let ids = self.ids(numbers);
-        self.promises.stop(&ids);
+        self.availability.stop(&ids);
         self.record_required_keys();
         (self.progress)(&format!("  stop {numbers:?}"));
-        for node in self.site.nodes.iter_mut().filter(|node| numbers.contains(&node.number)) {
+        for node in self.test_cluster.nodes.iter_mut().filter(|node| numbers.contains(&node.number)) {
             node.terminate()?;
         }
         Ok(self.wait_ended(numbers, NOT_STOPPED).await?)
     }
 
-    async fn wait_ended(&mut self, numbers: &[usize], otherwise: &str) -> Result<(), Error> {
-        for node in self.site.nodes.iter_mut().filter(|node| numbers.contains(&node.number)) {
+    async fn wait_ended(&mut self, numbers: &[usize], failure_text: &str) -> Result<(), Error> {
+        for node in self.test_cluster.nodes.iter_mut().filter(|node| numbers.contains(&node.number)) {
             if !node.wait().await? {
-                self.world.recorder.fault(DOWN, node.describe_exit(otherwise), true);
+                self.world.recorder.fault(DOWN, node.describe_exit(failure_text), true);
             }
         }
         Ok(())
@@ -333,16 +336,16 @@ impl<'a> Operator<'a> {
 
     async fn start(&mut self, numbers: &[usize]) -> Result<(), Error> {
         (self.progress)(&format!("  start {numbers:?}"));
-        self.site.launch(numbers).await?;
+        self.test_cluster.launch(numbers).await?;
         let ids = self.ids(numbers);
-        self.promises.start(&ids);
+        self.availability.start(&ids);
         self.record_required_keys();
         Ok(())
     }
 
     async fn pair_replicas(&self) -> Result<BTreeMap<Key, Vec<i32>>, StopReason> {
         let until = Instant::now() + HEALTHY_MAX;
-        let replicas = retry_until(until, LOOK_EVERY, || self.world.pair_replicas()).await;
+        let replicas = retry_until(until, POLL_EVERY, || self.world.pair_replicas()).await;
         replicas.map_err(|error| StopReason::Unhealthy(error.to_string()))
     }
 

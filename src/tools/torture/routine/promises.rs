@@ -11,17 +11,17 @@ const VOTERS: usize = 3;
 
 /// Where the replicas are, and which nodes the operator has stopped. Nodes are given by their ids.
 #[derive(Debug, Default)]
-pub(super) struct Promises {
+pub(super) struct WriteAvailability {
     replicas: BTreeMap<Key, Vec<i32>>,
     node_count: usize,
     /// Each stopped node, and the nodes that were not running when it stopped.
-    away: BTreeMap<i32, BTreeSet<i32>>,
+    stopped_nodes: BTreeMap<i32, BTreeSet<i32>>,
 }
 
-impl Promises {
+impl WriteAvailability {
     /// Whether no node is stopped.
-    pub(super) fn is_whole(&self) -> bool {
-        self.away.is_empty()
+    pub(super) fn are_all_running(&self) -> bool {
+        self.stopped_nodes.is_empty()
     }
 
     pub(super) fn set_replicas(&mut self, replicas: BTreeMap<Key, Vec<i32>>, node_count: usize) {
@@ -31,26 +31,26 @@ impl Promises {
 
     /// These nodes stop at once, so any of them may be the last.
     pub(super) fn stop(&mut self, ids: &[i32]) {
-        let stopped: BTreeSet<i32> = self.away.keys().chain(ids).copied().collect_tree();
-        self.away.extend(ids.iter().map(|id| (*id, stopped.clone())));
+        let stopped: BTreeSet<i32> = self.stopped_nodes.keys().chain(ids).copied().collect_tree();
+        self.stopped_nodes.extend(ids.iter().map(|id| (*id, stopped.clone())));
     }
 
     pub(super) fn start(&mut self, ids: &[i32]) {
-        self.away.retain(|id, _| !ids.contains(id));
+        self.stopped_nodes.retain(|id, _| !ids.contains(id));
     }
 
     /// Whether the partition must accept writes, given that a majority of the voters runs.
     pub(super) fn must_accept_writes(&self, partition: &PairPartition) -> bool {
         let replicas = self.replicas.get(&partition.key).map_or(&[][..], Vec::as_slice);
-        let absent: Vec<_> = replicas.iter().filter_map(|id| self.away.get(id)).collect();
+        let absent: Vec<_> = replicas.iter().filter_map(|id| self.stopped_nodes.get(id)).collect();
         let needed = match partition.acks {
             Acks::Leader => 1,
-            Acks::All => partition.pair.insync_min,
+            Acks::All => partition.pair.min_isr_size,
         };
         // A replica that stopped last may have acknowledged writes that the others lack. One of
         // three may do so only if it can commit alone, and if the quorum outlasts the other two.
         let may_serve_alone = partition.pair.factor == 2
-            || (partition.pair.insync_min == 1 && self.node_count > VOTERS);
+            || (partition.pair.min_isr_size == 1 && self.node_count > VOTERS);
         let stopped_last =
             |earlier: &&BTreeSet<i32>| replicas.iter().all(|id| earlier.contains(id));
         partition.pair.factor >= needed + absent.len()
@@ -61,21 +61,21 @@ impl Promises {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::workload::pairs::Pair;
+    use crate::workload::pairs::ReplicationSettings;
 
     const PAIRS: [(usize, usize); 6] = [(1, 1), (2, 1), (2, 2), (3, 1), (3, 2), (3, 3)];
 
     /// For each pair, what is owed after these stops and starts: `a` for `acks=all`, `1` for only
     /// `acks=1`, and `-` for nothing. The replicas are the first nodes.
     fn owed(node_count: usize, stops: &[&[i32]], starts: &[i32]) -> String {
-        let of_pair = |(factor, insync_min)| {
-            let mut promises = Promises::default();
-            promises.set_replicas([(Key(0), (1..).take(factor).collect())].into(), node_count);
-            stops.iter().for_each(|ids| promises.stop(ids));
-            promises.start(starts);
-            let pair = Pair { factor, insync_min };
+        let of_pair = |(factor, min_isr_size)| {
+            let mut availability = WriteAvailability::default();
+            availability.set_replicas([(Key(0), (1..).take(factor).collect())].into(), node_count);
+            stops.iter().for_each(|ids| availability.stop(ids));
+            availability.start(starts);
+            let pair = ReplicationSettings { factor, min_isr_size };
             let must_accept_writes =
-                |acks| promises.must_accept_writes(&PairPartition { key: Key(0), pair, acks });
+                |acks| availability.must_accept_writes(&PairPartition { key: Key(0), pair, acks });
             match (must_accept_writes(Acks::All), must_accept_writes(Acks::Leader)) {
                 (true, _) => 'a',
                 (false, true) => '1',

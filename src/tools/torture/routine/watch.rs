@@ -2,7 +2,7 @@
 
 use crate::check::routine::Event;
 use crate::workload::World;
-use crate::workload::state::Tools;
+use crate::workload::state::CommandRunner;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io::{self, BufRead as _, BufReader, Seek as _, SeekFrom};
@@ -16,23 +16,24 @@ const SAMPLE_EVERY: Duration = Duration::from_secs(3);
 /// Runs `purlin cluster health`.
 pub(super) struct Health {
     world: Arc<World>,
-    tools: Tools,
+    tools: CommandRunner,
     /// Names the files that take the command's output.
     name: &'static str,
-    /// The findings of the last report. One that lasts belongs to the chore that caused it.
+    /// The findings of the last report. A finding that persists is recorded once, during the chore
+    /// that caused it.
     last_findings: BTreeSet<(i64, String)>,
 }
 
 impl Health {
-    pub(super) fn new(world: Arc<World>, tools: Tools, name: &'static str) -> Self {
+    pub(super) fn new(world: Arc<World>, tools: CommandRunner, name: &'static str) -> Self {
         Self { world, tools, name, last_findings: BTreeSet::new() }
     }
 
     /// Returns how many voters may fail, or why the cluster is not healthy.
     pub(super) async fn query(&mut self) -> Result<u64, String> {
         let words = ["cluster", "health", "-o", "json"];
-        let done = self.tools.on_cluster(self.name, &words, None).await;
-        let report = done.json().ok_or_else(|| done.summary())?;
+        let command_output = self.tools.run_on_cluster(self.name, &words, None).await;
+        let report = command_output.json().ok_or_else(|| command_output.summary())?;
         let before = std::mem::take(&mut self.last_findings);
         for finding in report["findings"].as_array().into_iter().flatten() {
             let text = |key: &str| finding[key].as_str().unwrap_or_default().to_owned();

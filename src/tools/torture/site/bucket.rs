@@ -1,6 +1,6 @@
 //! The bucket of a run with tiered storage.
 
-use super::Site;
+use super::TestCluster;
 use std::{fs, io};
 
 /// The directory that gets the objects after a finding.
@@ -11,7 +11,7 @@ pub(crate) fn access_key(number: usize) -> String {
     format!("torture-node-{number}")
 }
 
-impl Site {
+impl TestCluster {
     pub(super) fn bucket_variables(&self, number: usize) -> Vec<(String, String)> {
         let variables = self.bucket.iter().flat_map(|bucket| bucket.variables(&access_key(number)));
         variables.map(|(name, value)| (name.to_owned(), value)).collect()

@@ -24,12 +24,12 @@ impl Links {
         match self {
             Self::Namespaces(_) => (Network::address(node), [9092, 9192, 9644, 8082], None),
             Self::Relayed(relays) => {
-                (relays.home(node), relays.ports(), (!is_direct).then(|| relays.address(node)))
+                (relays.listen_host(node), relays.ports(), (!is_direct).then(|| relays.address(node)))
             }
         }
     }
 
-    /// Nothing of `from` reaches `to` any more.
+    /// Drops all packets from `from` to `to`.
     pub(crate) fn drop_packets(&self, from: usize, to: usize) -> io::Result<()> {
         match self {
             Self::Namespaces(network) => network.drop_packets(from, to),
@@ -40,13 +40,13 @@ impl Links {
         }
     }
 
-    /// Nothing passes between the two, either way.
-    pub(crate) fn cut(&self, one: usize, other: usize) -> io::Result<()> {
-        self.drop_packets(one, other)?;
-        self.drop_packets(other, one)
+    /// Drops all packets between the two nodes, in both directions.
+    pub(crate) fn cut(&self, first_node: usize, other: usize) -> io::Result<()> {
+        self.drop_packets(first_node, other)?;
+        self.drop_packets(other, first_node)
     }
 
-    /// Nothing of the clients reaches the node any more.
+    /// Drops all packets from clients to the node.
     pub(crate) fn drop_packets_of_clients(&self, to: usize) -> io::Result<()> {
         match self {
             Self::Namespaces(network) => network.drop_packets_of_clients(to),
@@ -68,7 +68,7 @@ impl Links {
         }
     }
 
-    /// The node gets no more than so many kB a second.
+    /// Limits the node's incoming traffic to `kbytes_per_second`.
     pub(crate) fn slow_down(&self, to: usize, kbytes_per_second: u32) -> io::Result<()> {
         match self {
             Self::Namespaces(network) => network.slow_down(to, kbytes_per_second),
@@ -79,7 +79,7 @@ impl Links {
         }
     }
 
-    /// Until then, the node gets no more than so many bytes a second from each other node.
+    /// Limits the traffic from each other node to `bytes_per_second`, up to the time `until`.
     pub(crate) fn slow_peers(
         &self,
         to: usize,
@@ -106,7 +106,7 @@ impl Links {
         }
     }
 
-    /// Everything passes again.
+    /// Removes all network faults.
     pub(crate) fn heal(&self) -> io::Result<()> {
         match self {
             Self::Namespaces(network) => network.heal(),

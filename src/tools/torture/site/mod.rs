@@ -5,7 +5,7 @@
 //!
 //! Invariant: a node that the run has ended is marked as down. Any other exit is a finding.
 //!
-//! No process outlives the run: dropping the site kills every process that it started.
+//! No process outlives the run: dropping the cluster kills every process that it started.
 
 mod bucket;
 mod links;
@@ -35,13 +35,13 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// What keeps a cluster from being tested.
+/// An error that prevents testing a cluster.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// An operation on this machine failed.
     #[error(transparent)]
     Io(#[from] io::Error),
-    /// A node does not do what it should while nothing is broken.
+    /// A node failed while no fault was active.
     #[error("node {number} {what}; the end of its log:\n{log}")]
     Node {
         /// Its number.
@@ -92,7 +92,7 @@ pub(super) struct Plan {
 
 /// The cluster.
 #[derive(Debug)]
-pub(super) struct Site {
+pub(super) struct TestCluster {
     /// The nodes. They are dropped before the disks, which must have no open files by then.
     pub(super) nodes: Vec<Node>,
     pub(super) links: Links,
@@ -102,7 +102,7 @@ pub(super) struct Site {
     plan: Plan,
 }
 
-impl Site {
+impl TestCluster {
     /// Starts the nodes, one after the other, and waits until all serve.
     pub(super) async fn start(plan: Plan) -> Result<Self, Error> {
         if plan.uses_namespaces {
@@ -114,24 +114,24 @@ impl Site {
             false => Links::Relayed(Relays::new(plan.nodes + 1).await?),
         };
         let bucket = plan.has_bucket.then(s3::Server::start).transpose()?.map(Into::into);
-        let mut site =
+        let mut test_cluster =
             Self { nodes: Vec::new(), links, bucket, disks: Vec::new(), proxy: None, plan };
-        for number in 1..=site.plan.nodes {
-            site.add(number).await?;
+        for number in 1..=test_cluster.plan.nodes {
+            test_cluster.add(number).await?;
         }
-        if let Some(kind) = site.plan.proxy {
-            let nodes = Vec::from_iter((1..=site.plan.nodes).map(|at| site.http_address(at)));
-            let has_tls = site.plan.secrets.is_some();
-            site.proxy = Some(Proxy::start(kind, &site.plan.folder, &nodes, has_tls).await?);
+        if let Some(kind) = test_cluster.plan.proxy {
+            let nodes = Vec::from_iter((1..=test_cluster.plan.nodes).map(|at| test_cluster.http_address(at)));
+            let has_tls = test_cluster.plan.secrets.is_some();
+            test_cluster.proxy = Some(Proxy::start(kind, &test_cluster.plan.folder, &nodes, has_tls).await?);
         }
-        Ok(site)
+        Ok(test_cluster)
     }
 
-    /// Makes a node with an empty disk: the first begins the cluster, the others join it.
+    /// Starts a node with an empty disk. The first creates the cluster, and the others join it.
     pub(super) async fn add(&mut self, number: usize) -> Result<(), Error> {
         let data = self.prepare_data_dir(number)?;
         let seeds = self.seeds(number);
-        let how: Vec<&str> = match seeds.as_str() {
+        let subcommand: Vec<&str> = match seeds.as_str() {
             "" => vec!["init"],
             seeds => vec!["join", "--seed", seeds],
         };
@@ -141,7 +141,7 @@ impl Site {
         variables.extend(self.bucket_variables(number));
         let node = Node::new(number, &self.plan, data, &self.links);
         let mut node = node.with(&self.plan.settings, &variables);
-        node.launch(&how)?;
+        node.launch(&subcommand)?;
         node.wait_ready().await?;
         self.nodes.push(node);
         Ok(())
@@ -153,7 +153,7 @@ impl Site {
         others.map(Node::rpc).collect::<Vec<_>>().join(",")
     }
 
-    /// Puts a new node in the place of one that is down and has lost everything. It gets an id of its own.
+    /// Replaces a node that is down and has lost its data. The new node gets a new id.
     pub(super) async fn replace(&mut self, number: usize) -> Result<(), Error> {
         let seeds = self.seeds(number);
         if let Some(node) = self.node(number) {
@@ -210,9 +210,9 @@ impl Site {
         }
         // The file is replaced by a rename, so that a node never reads half of it.
         let file = self.clock_file(number);
-        let draft = self.plan.folder.join("clock-draft");
-        fs::write(&draft, format!("{seconds:+}\n"))?;
-        Ok(fs::rename(draft, file)?)
+        let temporary = self.plan.folder.join("clock-draft");
+        fs::write(&temporary, format!("{seconds:+}\n"))?;
+        Ok(fs::rename(temporary, file)?)
     }
 
     /// `HOST:PORT` of every node, for clients.
@@ -228,8 +228,8 @@ impl Site {
     }
 
     fn http_address(&self, number: usize) -> String {
-        let (home, [.., port], relay) = self.links.endpoints(number, self.plan.is_direct);
-        format!("{}:{port}", relay.unwrap_or(home))
+        let (listen_host, [.., port], relay) = self.links.endpoints(number, self.plan.is_direct);
+        format!("{}:{port}", relay.unwrap_or(listen_host))
     }
 
     pub(super) fn proxy_url(&self) -> Option<String> {
@@ -288,15 +288,15 @@ impl Site {
     /// Starts those of these nodes that are down, without waiting for [`Self::all_ready`]. Returns
     /// a message for each node whose previous process had not stopped in time.
     pub(super) async fn launch(&mut self, numbers: &[usize]) -> Result<Vec<String>, Error> {
-        let mut stuck = Vec::new();
+        let mut stop_failures = Vec::new();
         let down = |node: &&mut Node| numbers.contains(&node.number) && node.state == State::Down;
         for node in self.nodes.iter_mut().filter(down) {
             if !node.wait().await? {
-                stuck.push(node.describe_exit(NOT_STOPPED));
+                stop_failures.push(node.describe_exit(NOT_STOPPED));
             }
             node.launch(&["start"])?;
         }
-        Ok(stuck)
+        Ok(stop_failures)
     }
 
     /// Waits until every node that runs is ready.
@@ -318,11 +318,11 @@ impl Site {
 
     /// Sends SIGKILL to these nodes, without waiting for them.
     fn send_kill(&mut self, numbers: &[usize]) -> Result<(), Error> {
-        let mut hit = self.nodes.iter_mut().filter(|node| numbers.contains(&node.number));
-        hit.try_for_each(Node::kill)
+        let mut targets = self.nodes.iter_mut().filter(|node| numbers.contains(&node.number));
+        targets.try_for_each(Node::kill)
     }
 
-    /// Takes the power of nodes away and gives it back: what was not synced is lost, as `cut` says.
+    /// Kills the nodes and power-cycles their disks, which lose unsynced data as `cut` says.
     pub(super) async fn cut_power(
         &mut self,
         numbers: &[usize],
@@ -364,7 +364,7 @@ impl Site {
     }
 }
 
-impl Drop for Site {
+impl Drop for TestCluster {
     fn drop(&mut self) {
         self.end_nodes();
     }
@@ -386,7 +386,7 @@ pub(super) fn clear(folder: &Path) -> io::Result<()> {
             fs::remove_dir_all(entry.path())?;
             continue;
         }
-        match (kind_of(&entry.file_name().to_string_lossy()), entry.file_type()?.is_dir()) {
+        match (suffix_after_number(&entry.file_name().to_string_lossy()), entry.file_type()?.is_dir()) {
             (Some("" | "-mount" | "-copy"), true) => fs::remove_dir_all(entry.path())?,
             (Some(".clock" | ".out" | ".log"), false) => fs::remove_file(entry.path())?,
             _ => {}
@@ -396,7 +396,7 @@ pub(super) fn clear(folder: &Path) -> io::Result<()> {
 }
 
 /// What follows the number in names such as `node-3` and `node-3.out`.
-fn kind_of(name: &str) -> Option<&str> {
+fn suffix_after_number(name: &str) -> Option<&str> {
     let rest = name.strip_prefix("node-").or_else(|| name.strip_prefix("disk-"))?;
     let kind = rest.trim_start_matches(|letter: char| letter.is_ascii_digit());
     (kind.len() < rest.len()).then_some(kind)

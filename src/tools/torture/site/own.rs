@@ -1,4 +1,4 @@
-//! What a cluster that a run starts is made of, and what the machine offers it.
+//! The options of a cluster that the run starts itself, and the search for libfaketime.
 
 use crate::disk::FileSystem;
 use std::path::{Path, PathBuf};
@@ -18,7 +18,7 @@ pub struct Own {
     pub file_system: Option<FileSystem>,
 }
 
-/// Where the library that sets clocks lies, if it is installed (Debian's `libfaketime`).
+/// The path of the library that sets clocks, if it is installed (Debian's `libfaketime`).
 pub(crate) fn clock_library() -> Option<PathBuf> {
     let folders = ["/usr/lib/x86_64-linux-gnu/faketime", "/usr/lib/aarch64-linux-gnu/faketime"];
     let files = folders.iter().map(|folder| Path::new(folder).join("libfaketime.so.1"));

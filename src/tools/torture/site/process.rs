@@ -20,7 +20,7 @@ const READY_MAX: Duration = Duration::from_secs(60);
 const STOP_MAX: Duration = Duration::from_secs(30);
 
 /// How often the state of a process is polled.
-const LOOK_EVERY: Duration = Duration::from_millis(10);
+const POLL_EVERY: Duration = Duration::from_millis(10);
 
 /// Bytes of a node's log that an error shows.
 const LOG_SHOWN: usize = 2_000;
@@ -57,10 +57,10 @@ pub(crate) struct Node {
 
 impl Node {
     pub(super) fn new(number: usize, plan: &Plan, data: PathBuf, links: &Links) -> Self {
-        let (home, ports, relay) = links.endpoints(number, plan.is_direct);
+        let (listen_host, ports, relay) = links.endpoints(number, plan.is_direct);
         let (.., peer_relay) = links.endpoints(number, plan.are_peers_direct);
         let [kafka, rpc, ..] = ports;
-        let client_host = relay.as_ref().unwrap_or(&home);
+        let client_host = relay.as_ref().unwrap_or(&listen_host);
         Self {
             number,
             id: 0,
@@ -69,7 +69,7 @@ impl Node {
             uses_namespaces: matches!(links, Links::Namespaces(_)),
             has_bucket: plan.has_bucket,
             has_http: plan.has_http,
-            listeners: ports.map(|port| format!("{home}:{port}")),
+            listeners: ports.map(|port| format!("{listen_host}:{port}")),
             relays: peer_relay
                 .map(|host| [format!("{client_host}:{kafka}"), format!("{host}:{rpc}")]),
             folder: plan.folder.clone(),
@@ -112,14 +112,14 @@ impl Node {
         self.folder.join(format!("node-{}.out", self.number))
     }
 
-    /// Starts the process with `node HOW…`.
-    pub(super) fn launch(&mut self, how: &[&str]) -> Result<(), Error> {
-        let around = if self.uses_namespaces {
+    /// Starts the process with `node SUBCOMMAND…`.
+    pub(super) fn launch(&mut self, subcommand: &[&str]) -> Result<(), Error> {
+        let prefix = if self.uses_namespaces {
             Network::within(self.number)
         } else {
             network::die_with_parent()
         };
-        let mut command = network::wrapped(&around, &self.binary);
+        let mut command = network::wrapped(&prefix, &self.binary);
         // The nodes must not inherit the variables that configure this command.
         for (name, _) in std::env::vars_os() {
             let text = name.to_string_lossy();
@@ -133,7 +133,7 @@ impl Node {
         let [kafka, rpc, admin, http] = &self.listeners;
         command
             .arg("node")
-            .args(how)
+            .args(subcommand)
             .arg("--data-dir")
             .arg(&self.data)
             .args(["--kafka", kafka, "--rpc", rpc, "--admin", admin])
@@ -166,17 +166,17 @@ impl Node {
     pub(super) async fn wait_ready(&mut self) -> Result<(), Error> {
         let begun = Instant::now();
         loop {
-            let said = fs::read_to_string(self.stdout_file())?;
-            if let Some(line) = said.lines().next().filter(|line| line.starts_with("ready ")) {
+            let stdout_text = fs::read_to_string(self.stdout_file())?;
+            if let Some(line) = stdout_text.lines().next().filter(|line| line.starts_with("ready ")) {
                 return self.parse_ready_line(line);
             }
             if !self.runs()? {
-                return Err(self.failed("ended before it was ready"));
+                return Err(self.node_error("ended before it was ready"));
             }
             if begun.elapsed() > READY_MAX {
-                return Err(self.failed(NOT_READY));
+                return Err(self.node_error(NOT_READY));
             }
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_EVERY).await;
         }
     }
 
@@ -186,14 +186,14 @@ impl Node {
             fields.find(|(key, _)| *key == name).map(|(_, value)| value.to_owned())
         };
         let id = field("node").and_then(|id| id.parse().ok());
-        let id = id.ok_or_else(|| self.failed("said something else than ready"))?;
+        let id = id.ok_or_else(|| self.node_error("said something else than ready"))?;
         if std::mem::replace(&mut self.id, id) != id {
             self.recorder.annotate(&Note::Id { node: self.number, id });
         }
         Ok(())
     }
 
-    fn failed(&self, what: &str) -> Error {
+    fn node_error(&self, what: &str) -> Error {
         let log = fs::read_to_string(self.log()).unwrap_or_default();
         let from = (log.len().saturating_sub(LOG_SHOWN)..=log.len())
             .find(|at| log.is_char_boundary(*at))
@@ -211,7 +211,7 @@ impl Node {
 
     /// A message that says `what` the node did, with the end of its log.
     pub(crate) fn describe_exit(&self, what: &str) -> String {
-        self.failed(what).to_string()
+        self.node_error(what).to_string()
     }
 
     fn signal(&self, signal: Signal) -> Result<(), Error> {
@@ -261,7 +261,7 @@ impl Node {
                 self.kill()?;
                 was_killed = true;
             }
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_EVERY).await;
         }
         self.child = None;
         Ok(!was_killed)

@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 pub(super) const FOLDER: &str = "proxy";
 
 const START_MAX: Duration = Duration::from_secs(30);
-const LOOK_EVERY: Duration = Duration::from_millis(20);
+const POLL_EVERY: Duration = Duration::from_millis(20);
 
 /// A proxy that a run can start.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
@@ -82,10 +82,10 @@ impl Proxy {
         let deadline = Instant::now() + START_MAX;
         while tokio::net::TcpStream::connect(address).await.is_err() {
             if proxy.child.try_wait()?.is_some() || Instant::now() > deadline {
-                let said = fs::read_to_string(&log)?;
-                return Err(io::Error::other(format!("{} did not start: {said}", kind.name())));
+                let log_text = fs::read_to_string(&log)?;
+                return Err(io::Error::other(format!("{} did not start: {log_text}", kind.name())));
             }
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_EVERY).await;
         }
         Ok(proxy)
     }

@@ -1,6 +1,6 @@
 //! A secure cluster under test: its nodes share a secret, and clients log in as `admin`.
 
-use super::Site;
+use super::TestCluster;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use purlin_client_core::Security;
@@ -36,7 +36,7 @@ impl Secrets {
     }
 }
 
-impl Site {
+impl TestCluster {
     /// Writes the clients' files, and returns their settings. Call it before the first fault.
     pub(crate) fn prepare_clients(&self) -> io::Result<Security> {
         match self.nodes.first().filter(|_| self.plan.secrets.is_some()) {

@@ -107,14 +107,14 @@ impl Applications {
 
     pub(crate) async fn stop(&mut self) {
         self.instances.iter().for_each(|instance| instance.stop.begin());
-        while self.retire().await.is_some() {}
+        while self.stop_oldest().await.is_some() {}
     }
 
     /// Replaces one instance after the other, each after a pause.
     pub(crate) async fn deploy(&mut self, pause: Duration) {
         for _ in 0..self.instances.len() {
             sleep(pause).await;
-            if let Some(role) = self.retire().await {
+            if let Some(role) = self.stop_oldest().await {
                 self.launch(role);
             }
         }
@@ -127,7 +127,7 @@ impl Applications {
     }
 
     /// Lets the oldest instance finish its work. The client's timeouts bound that.
-    async fn retire(&mut self) -> Option<Role> {
+    async fn stop_oldest(&mut self) -> Option<Role> {
         let Instance { role, stop, task } = self.instances.pop_front()?;
         stop.begin();
         if !matches!(task.await, Ok(Some(()))) {
@@ -161,9 +161,9 @@ async fn work(world: &Arc<World>, role: Role, stop: &Shutdown) -> Result<(), Err
     let (writer, keys, percent) = match role {
         Role::Member => return groups::serve(world.clone(), cluster, stop).await,
         Role::Transactional => return transact(world, cluster, second, stop).await,
-        Role::LeaderAcks => (Writer::once(cluster, Acks::Leader), first.to_vec(), 90),
+        Role::LeaderAcks => (Writer::without_retries(cluster, Acks::Leader), first.to_vec(), 90),
         Role::PairWriter(acks) => {
-            (Writer::once(cluster, acks), world.pair_keys(acks), PAIR_WRITER_PERCENT)
+            (Writer::without_retries(cluster, acks), world.pair_keys(acks), PAIR_WRITER_PERCENT)
         }
         Role::Idempotent => {
             let producer = Producer::start(cluster, ProducerOptions::default()).await?;
@@ -197,7 +197,7 @@ pub(crate) async fn burst(world: &World, bytes: u64) {
             return world.recorder.fault(CAVEAT, what, true);
         }
     };
-    let writer = &Writer::Once(Sender { cluster, acks: Acks::Leader, width: BURST_RECORD_BYTES });
+    let writer = &Writer::NoRetry(Sender { cluster, acks: Acks::Leader, width: BURST_RECORD_BYTES });
     let mut writing = Vec::new();
     for key in leader_acks_keys(world) {
         writing.push(async move {
@@ -211,13 +211,13 @@ pub(crate) async fn burst(world: &World, bytes: u64) {
 }
 
 enum Writer {
-    Once(Sender),
+    NoRetry(Sender),
     Idempotent(Producer),
 }
 
 impl Writer {
-    fn once(cluster: Arc<Cluster>, acks: Acks) -> Self {
-        Self::Once(Sender { cluster, acks, width: 0 })
+    fn without_retries(cluster: Arc<Cluster>, acks: Acks) -> Self {
+        Self::NoRetry(Sender { cluster, acks, width: 0 })
     }
 
     async fn write(&self, world: &World, role: Role, key: Key, rate: u64, stop: &Shutdown) {
@@ -243,19 +243,19 @@ impl Writer {
         let values: Vec<Value> = (0..count).map(|_| world.next_value(key)).collect();
         let records: Vec<(Key, Value)> = values.iter().map(|value| (key, *value)).collect();
         let invoked = Action::Steps(steps(&records, &[]));
-        world.recorder.note(*process, Kind::Invoke, invoked.clone(), None);
+        world.recorder.record_entry(*process, Kind::Invoke, invoked.clone(), None);
         match self.send(world, key, &values).await {
             Ok(offsets) => {
                 let stored = Action::Steps(steps(&records, &offsets));
-                world.recorder.note(*process, Kind::Ok, stored, None);
+                world.recorder.record_entry(*process, Kind::Ok, stored, None);
             }
             Err(error) => {
                 let text = role.record_error(world, &error);
-                world.recorder.note(*process, Kind::Info, invoked, Some(text));
+                world.recorder.record_entry(*process, Kind::Info, invoked, Some(text));
                 // These records may yet be stored, behind later ones.
                 *process = world.new_process();
                 sleep(RETRY_BACKOFF).await;
-                if let Self::Once(sender) = self {
+                if let Self::NoRetry(sender) = self {
                     let (topic, _) = world.topic_partition(key);
                     // If this fails, so does the next write.
                     let _ = sender.cluster.refresh(Some(&[&topic])).await;
@@ -271,7 +271,7 @@ impl Writer {
         values: &[Value],
     ) -> Result<Vec<LogOffset>, Error> {
         match self {
-            Self::Once(sender) => {
+            Self::NoRetry(sender) => {
                 let first = sender.send(world, key, values).await?;
                 Ok((first..).take(values.len()).collect())
             }
@@ -304,12 +304,12 @@ impl Sender {
         let Self { ref cluster, acks, width } = *self;
         let (topic, partition) = world.topic_partition(key);
         let refused = |code| Error::refused(format!("{topic}-{partition}"), code, None);
-        let nobody = || refused(ErrorCode::LeaderNotAvailable);
+        let no_leader = || refused(ErrorCode::LeaderNotAvailable);
         if cluster.topic(&topic).is_none() {
             cluster.refresh(Some(&[&topic])).await?;
         }
-        let id = cluster.topic(&topic).ok_or_else(nobody)?.id;
-        let (leader, _) = cluster.leader(&topic, partition).ok_or_else(nobody)?;
+        let id = cluster.topic(&topic).ok_or_else(no_leader)?.id;
+        let (leader, _) = cluster.leader(&topic, partition).ok_or_else(no_leader)?;
         let mut batch = BatchBuilder::new(Compression::None);
         for value in values {
             let text = format!("{value:<width$}");
@@ -321,7 +321,7 @@ impl Sender {
             Acks::All => -1,
         };
         let response = cluster.broker(leader).await?.call(&request).await?;
-        match outcome(&response).ok_or_else(nobody)? {
+        match outcome(&response).ok_or_else(no_leader)? {
             (ErrorCode::None, offset) => Ok(offset),
             (code, _) => Err(refused(code)),
         }
@@ -343,12 +343,12 @@ async fn transact(
         }
         let records: Vec<_> = pair.iter().map(|key| (*key, world.next_value(*key))).collect();
         let action = Action::Txn(steps(&records, &[]));
-        world.recorder.note(process, Kind::Invoke, action.clone(), None);
+        world.recorder.record_entry(process, Kind::Invoke, action.clone(), None);
         if let Err(error) = commit(world, &mut producer, &records).await {
-            world.recorder.note(process, Kind::Info, action, Some(error.to_string()));
+            world.recorder.record_entry(process, Kind::Info, action, Some(error.to_string()));
             return Err(error.cause().cloned().unwrap_or(Error::Settings(error.to_string())));
         }
-        world.recorder.note(process, Kind::Ok, action, None);
+        world.recorder.record_entry(process, Kind::Ok, action, None);
         sleep(TRANSACT_EVERY).await;
     }
     Ok(())

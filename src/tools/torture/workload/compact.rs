@@ -1,5 +1,5 @@
-//! Writes the same few record keys again and again into a compacted topic, some for a while, then others,
-//! so that last values get compacted too. Each key is a register: in the end its last value must be there.
+//! Overwrites a few record keys in a compacted topic. The written keys rotate, so that last values
+//! get compacted too. Each key is a register: in the end its last value must be there.
 
 use super::options::{RETRY_BACKOFF, producer_options};
 use super::{Workload, World};
@@ -17,7 +17,7 @@ pub(super) const KEYS: u64 = 200;
 const BURST: u64 = 50;
 
 /// How long some keys are written before others are.
-const TURN: Duration = Duration::from_secs(3);
+const KEY_ROTATION_PERIOD: Duration = Duration::from_secs(3);
 
 /// Bytes of a record's value: segments should fill within a run.
 const VALUE_BYTES: usize = 2_000;
@@ -40,10 +40,10 @@ pub(super) async fn run(world: Arc<World>) {
         let Ok(producer) = Producer::start(cluster, producer_options(8_000)).await else {
             continue;
         };
-        let mut chance = world.chance(process);
+        let mut rng = world.new_rng(process);
         while !world.is_over() {
-            let turns = begun.elapsed().as_millis() / TURN.as_millis();
-            let first = u64::try_from(turns).unwrap_or_default() * BURST + chance.below(BURST);
+            let rotations = begun.elapsed().as_millis() / KEY_ROTATION_PERIOD.as_millis();
+            let first = u64::try_from(rotations).unwrap_or_default() * BURST + rng.below(BURST);
             let keys = (first..first + BURST).map(|key| key % KEYS);
             write(&world, process, &producer, keys, &mut written).await;
             tokio::time::sleep(Duration::from_millis(50)).await;
@@ -59,20 +59,20 @@ async fn write(
     written: &mut BTreeMap<u64, u64>,
 ) {
     let topic: Arc<str> = Arc::from(world.compact_topic());
-    let mut under_way = Vec::new();
+    let mut in_flight = Vec::new();
     for key in keys {
         let value = written.entry(key).or_default();
         *value += 1;
         let action = Action::Write(register(key), *value);
-        world.recorder.note(process, Kind::Invoke, action.clone(), None);
+        world.recorder.record_entry(process, Kind::Invoke, action.clone(), None);
         let record = ProducerRecord {
             partition: i32::try_from(key % u64::from(world.load.partitions)).ok(),
             key: Some(Bytes::from(key.to_string())),
             ..ProducerRecord::new(topic.clone(), format!("{value:<VALUE_BYTES$}"))
         };
-        under_way.push((action, producer.send(record).await));
+        in_flight.push((action, producer.send(record).await));
     }
-    for (action, sent) in under_way {
+    for (action, sent) in in_flight {
         let (kind, error) = match sent {
             Ok(delivery) => match delivery.wait().await {
                 Ok(_) => {
@@ -83,6 +83,6 @@ async fn write(
             },
             Err(error) => (Kind::Fail, Some(error)),
         };
-        world.recorder.note(process, kind, action, error.map(|error| error.to_string()));
+        world.recorder.record_entry(process, kind, action, error.map(|error| error.to_string()));
     }
 }

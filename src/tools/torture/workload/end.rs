@@ -2,7 +2,7 @@
 
 use super::driver::Sender;
 use super::options::{CLIENT_TIMEOUT_MS, RETRY_BACKOFF, producer_options};
-use super::queue::{consumer_options, send, take};
+use super::queue::{consumer_options, send, append_records};
 use super::{Workload, World, compact, metadata, retry_until, state, topics};
 use crate::history::{Action, Assign, Key, Kind, Process, Step};
 use purlin_client_core::consumer::{Isolation, OffsetQuery, list_offsets};
@@ -12,24 +12,24 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::time::timeout;
 
-/// How long reading everything back may stand still.
+/// How long reading everything back may make no progress.
 const STALL_MAX: Duration = Duration::from_secs(30);
 
 /// How long every node may take to learn the last value of a setting, or of a topic.
-pub(super) const LEARN_MAX: Duration = Duration::from_secs(30);
+pub(super) const PROPAGATION_MAX: Duration = Duration::from_secs(30);
 
 /// Writes to every key, with retries for up to `timeout`. Returns whether all accepted a write.
 pub(crate) async fn write_all(world: &Arc<World>, timeout: Duration) -> bool {
     let until = Instant::now() + timeout;
     let all = world.all_keys().into_iter().map(|key| write_one(world, key, until));
-    let beside = async {
+    let state_written = async {
         match state::StateWorkload::of(world) {
             Some(run) => run.writer().write_everywhere(until).await,
             None => true,
         }
     };
-    let (all, beside) = tokio::join!(futures::future::join_all(all), beside);
-    beside && all.into_iter().all(|written| written)
+    let (all, state_written) = tokio::join!(futures::future::join_all(all), state_written);
+    state_written && all.into_iter().all(|written| written)
 }
 
 /// Writes one record, with a new client for each attempt. True if one was acknowledged.
@@ -48,8 +48,8 @@ pub(super) async fn write_one(world: &World, key: Key, until: Instant) -> bool {
                 // The failed send is recorded, so that the checker knows that this key was tried.
                 let step = Step::Send { key, value, offset: None };
                 let action = Action::Steps(vec![step]);
-                world.recorder.note(process, Kind::Invoke, action.clone(), None);
-                world.recorder.note(process, Kind::Fail, action, Some(error.to_string()));
+                world.recorder.record_entry(process, Kind::Invoke, action.clone(), None);
+                world.recorder.record_entry(process, Kind::Fail, action, Some(error.to_string()));
             }
         }
         tokio::time::sleep(RETRY_BACKOFF).await;
@@ -61,7 +61,7 @@ pub(super) async fn write_one(world: &World, key: Key, until: Instant) -> bool {
 /// `timeout`.
 ///
 /// # Errors
-/// When that cannot be done.
+/// When the reads still fail after `timeout`.
 pub(crate) async fn read_all(world: &Arc<World>, timeout: Duration) -> Result<(), Error> {
     retry_until(Instant::now() + timeout, RETRY_BACKOFF, || read_all_once(world)).await
 }
@@ -70,12 +70,12 @@ async fn read_all_once(world: &Arc<World>) -> Result<(), Error> {
     let process = world.new_process();
     let keys = world.all_keys();
     let assign = Action::Assign(Assign { keys, from_start: true });
-    world.recorder.note(process, Kind::Invoke, assign.clone(), None);
-    let consumer = to_the_end(world, &world.all_topics()).await;
+    world.recorder.record_entry(process, Kind::Invoke, assign.clone(), None);
+    let consumer = consumer_to_current_end(world, &world.all_topics()).await;
     world.recorder.end(process, assign, consumer.as_ref().err().map(Error::to_string));
     let mut consumer = consumer?;
     loop {
-        world.recorder.note(process, Kind::Invoke, empty_poll(), None);
+        world.recorder.record_entry(process, Kind::Invoke, empty_poll(), None);
         let mut seen = BTreeMap::new();
         let result = read_some(world, &mut consumer, &mut seen).await;
         let error = result.as_ref().err().map(Error::to_string);
@@ -91,7 +91,7 @@ fn empty_poll() -> Action {
 }
 
 /// A reader of whole partitions, up to where they end now.
-async fn to_the_end(world: &World, topics: &[String]) -> Result<Consumer, Error> {
+async fn consumer_to_current_end(world: &World, topics: &[String]) -> Result<Consumer, Error> {
     let cluster = world.cluster("torture-end").await?;
     let mut consumer = Consumer::new(cluster.clone(), consumer_options());
     let partitions = &Vec::from_iter(0..i32::try_from(world.load.partitions).unwrap_or_default());
@@ -122,7 +122,7 @@ async fn read_some(
     loop {
         let stalled = || Error::Settings("reading everything back has stalled".to_owned());
         match timeout(STALL_MAX, consumer.next()).await.map_err(|_| stalled())?? {
-            Some(batch) => take(world, batch, seen)?,
+            Some(batch) => append_records(world, batch, seen)?,
             None => return Ok(false),
         };
         if !consumer.has_ready() {
@@ -135,8 +135,8 @@ async fn read_some(
 /// has them.
 ///
 /// # Errors
-/// When that cannot be done.
-pub(crate) async fn last_values(world: &Arc<World>, timeout: Duration) -> Result<(), Error> {
+/// When the reads still fail after `timeout`.
+pub(crate) async fn read_last_values(world: &Arc<World>, timeout: Duration) -> Result<(), Error> {
     let process = world.new_process();
     if world.load.workloads.contains(&Workload::Compact) {
         retry_until(Instant::now() + timeout, RETRY_BACKOFF, || read_compacted(world, process))
@@ -154,7 +154,7 @@ pub(crate) async fn last_values(world: &Arc<World>, timeout: Duration) -> Result
 }
 
 async fn read_compacted(world: &World, process: Process) -> Result<(), Error> {
-    let mut consumer = to_the_end(world, &[world.compact_topic()]).await?;
+    let mut consumer = consumer_to_current_end(world, &[world.compact_topic()]).await?;
     let mut last: BTreeMap<u64, u64> = BTreeMap::new();
     let stalled = || Error::Settings("reading the compacted topic has stalled".to_owned());
     while let Some(batch) = timeout(STALL_MAX, consumer.next()).await.map_err(|_| stalled())?? {

@@ -2,7 +2,7 @@
 
 use super::applications::Role;
 use super::options::RETRY_BACKOFF;
-use super::queue::take;
+use super::queue::append_records;
 use super::world::by_key;
 use super::{Workload, World, zombie};
 use crate::history::{Action, Key, Kind, LogOffset, Offsets, Own, Process, Step};
@@ -31,24 +31,24 @@ pub(super) async fn run(world: Arc<World>) {
     while !world.is_over() {
         let process = world.new_process();
         let action = Action::Subscribe(world.keys());
-        world.recorder.note(process, Kind::Invoke, action.clone(), None);
+        world.recorder.record_entry(process, Kind::Invoke, action.clone(), None);
         match join(&world).await {
             Ok(consumer) => {
-                world.recorder.note(process, Kind::Ok, action, None);
+                world.recorder.record_entry(process, Kind::Ok, action, None);
                 let member = Member::new(world.clone(), process, consumer);
-                if let Some(held) = member.run().await {
-                    zombie::commit(&world, process, held).await;
+                if let Some(membership_state) = member.run().await {
+                    zombie::commit(&world, process, membership_state).await;
                 }
             }
             Err(error) => {
-                world.recorder.note(process, Kind::Info, action, Some(error.to_string()));
+                world.recorder.record_entry(process, Kind::Info, action, Some(error.to_string()));
                 tokio::time::sleep(RETRY_BACKOFF).await;
             }
         }
     }
 }
 
-/// A member that behaves: it reads and commits until `stop` or an error, and then leaves.
+/// Runs a well-behaved member, which reads and commits until `stop` or an error, and then leaves.
 pub(super) async fn serve(
     world: Arc<World>,
     cluster: Arc<Cluster>,
@@ -61,7 +61,7 @@ pub(super) async fn serve(
     let consumer = GroupConsumer::join(cluster, options).await?;
     let process = world.new_process();
     let action = Action::Subscribe(world.keys());
-    world.recorder.done(process, action);
+    world.recorder.record_completed(process, action);
     let mut member = Member::new(world, process, consumer);
     let mut committed = Instant::now();
     while !stop.has_begun() && member.read().await {
@@ -71,7 +71,7 @@ pub(super) async fn serve(
         }
     }
     member.commit().await;
-    member.note(Kind::Invoke, Action::Crash, None);
+    member.record_entry(Kind::Invoke, Action::Crash, None);
     member.consumer.close().await
 }
 
@@ -108,23 +108,23 @@ impl Member {
     /// Reads and commits until the member ends. After some crashes it returns the membership, with
     /// which a zombie then tries to commit.
     async fn run(mut self) -> Option<Membership> {
-        let mut chance = self.world.chance(self.process);
+        let mut rng = self.world.new_rng(self.process);
         while !self.world.is_over() {
-            let went_well = self.read().await;
-            match chance.below(400) {
-                _ if !went_well => {
+            let succeeded = self.read().await;
+            match rng.below(400) {
+                _ if !succeeded => {
                     self.leave(false).await;
                     return None;
                 }
                 0 => {
-                    let held = self.consumer.membership().filter(|_| chance.chance(50));
-                    if let Some(held) = held.clone() {
+                    let membership_state = self.consumer.membership().filter(|_| rng.chance(50));
+                    if let Some(membership_state) = membership_state.clone() {
                         // The zombie may still own these keys, so the history must show the
                         // assignment.
-                        self.report(held, None);
+                        self.report(membership_state, None);
                     }
                     self.leave(false).await;
-                    return held;
+                    return membership_state;
                 }
                 1 => {
                     self.leave(true).await;
@@ -132,8 +132,8 @@ impl Member {
                 }
                 // The member stalls, sometimes for longer than its poll interval.
                 2 => {
-                    let away_ms = chance.below(2 * POLL_INTERVAL_MS_MAX);
-                    tokio::time::sleep(Duration::from_millis(away_ms)).await;
+                    let stall_ms = rng.below(2 * POLL_INTERVAL_MS_MAX);
+                    tokio::time::sleep(Duration::from_millis(stall_ms)).await;
                 }
                 3..=200 => {
                     self.commit().await;
@@ -146,8 +146,8 @@ impl Member {
         None
     }
 
-    fn note(&self, kind: Kind, action: Action, error: Option<String>) {
-        self.world.recorder.note(self.process, kind, action, error);
+    fn record_entry(&self, kind: Kind, action: Action, error: Option<String>) {
+        self.world.recorder.record_entry(self.process, kind, action, error);
     }
 
     /// Polls once. Returns whether the member can continue.
@@ -156,8 +156,8 @@ impl Member {
         let next = match timeout(POLL_MAX, self.consumer.next()).await {
             Ok(Ok(next)) => next,
             Ok(Err(error)) => {
-                self.note(Kind::Invoke, empty.clone(), None);
-                self.note(Kind::Info, empty, Some(Role::Member.record_error(&self.world, &error)));
+                self.record_entry(Kind::Invoke, empty.clone(), None);
+                self.record_entry(Kind::Info, empty, Some(Role::Member.record_error(&self.world, &error)));
                 return false;
             }
             Err(_) => return true,
@@ -167,13 +167,13 @@ impl Member {
                 let (topic, partition) = batch.place();
                 let from = self.world.key(&topic, partition).map(|key| (key, batch.from().0));
                 self.report_owned(from);
-                self.note(Kind::Invoke, empty, None);
+                self.record_entry(Kind::Invoke, empty, None);
                 let mut seen = BTreeMap::new();
-                let taken = take(&self.world, batch, &mut seen);
+                let taken = append_records(&self.world, batch, &mut seen);
                 let error = taken.err().map(|error| Role::Member.record_error(&self.world, &error));
-                let went_well = error.is_none();
+                let succeeded = error.is_none();
                 self.world.recorder.end(self.process, Action::Steps(vec![Step::Poll(seen)]), error);
-                went_well
+                succeeded
             }
             Next::Revoking => {
                 self.commit().await;
@@ -186,38 +186,38 @@ impl Member {
     /// Records the member's assignment if it has changed. `from` is a key's position before the
     /// batch that was just returned.
     fn report_owned(&mut self, from: Option<(Key, LogOffset)>) {
-        if let Some(held) = self.consumer.membership() {
-            self.report(held, from);
+        if let Some(membership_state) = self.consumer.membership() {
+            self.report(membership_state, from);
         }
     }
 
-    fn report(&mut self, held: Membership, from: Option<(Key, LogOffset)>) {
+    fn report(&mut self, membership_state: Membership, from: Option<(Key, LogOffset)>) {
         let partition_offsets =
-            held.positions.into_iter().map(|(topic_partition, offset)| (topic_partition, offset.0));
+            membership_state.positions.into_iter().map(|(topic_partition, offset)| (topic_partition, offset.0));
         let mut positions = by_key(&self.world, partition_offsets);
         positions.extend(from);
-        let now = (held.epoch, positions.keys().copied().collect());
+        let now = (membership_state.epoch, positions.keys().copied().collect());
         if self.reported.as_ref() == Some(&now) {
             return;
         }
         self.reported = Some(now);
         self.committed.clone_from(&positions);
-        let own = Own {
+        let ownership = Own {
             group: self.world.group(),
-            member: held.member,
-            epoch: held.epoch,
+            member: membership_state.member,
+            epoch: membership_state.epoch,
             from: positions,
         };
-        self.note(Kind::Ok, Action::Own(own), None);
+        self.record_entry(Kind::Ok, Action::Own(ownership), None);
     }
 
     /// Commits all that was read.
     async fn commit(&mut self) {
         // The history must show the current owner before the commit.
         self.report_owned(None);
-        let Some(held) = self.consumer.membership() else { return };
+        let Some(membership_state) = self.consumer.membership() else { return };
         let partition_offsets =
-            held.positions.into_iter().map(|(topic_partition, offset)| (topic_partition, offset.0));
+            membership_state.positions.into_iter().map(|(topic_partition, offset)| (topic_partition, offset.0));
         let offsets = by_key(&self.world, partition_offsets);
         // With nothing new the client sends no request, so its success would prove nothing.
         if offsets == self.committed {
@@ -225,7 +225,7 @@ impl Member {
         }
         let action =
             Action::Commit(Offsets { group: self.world.group(), offsets: offsets.clone() });
-        self.note(Kind::Invoke, action.clone(), None);
+        self.record_entry(Kind::Invoke, action.clone(), None);
         self.consumer.done();
         let result = timeout(Duration::from_secs(10), self.consumer.commit()).await;
         let error = match result {
@@ -240,10 +240,10 @@ impl Member {
         self.world.recorder.end(self.process, action, error);
     }
 
-    /// Ends the member. It leaves its group if `politely` is set, and otherwise just vanishes.
-    async fn leave(self, politely: bool) {
-        self.note(Kind::Invoke, Action::Crash, None);
-        if politely {
+    /// Ends the member. It leaves its group if `is_graceful` is set, and otherwise just vanishes.
+    async fn leave(self, is_graceful: bool) {
+        self.record_entry(Kind::Invoke, Action::Crash, None);
+        if is_graceful {
             // If the request to leave fails, the session expires instead.
             let _ = timeout(Duration::from_secs(5), self.consumer.close()).await;
         }

@@ -22,11 +22,11 @@ use std::time::{Duration, Instant};
 /// The number of producers in this workload.
 pub(super) const PROCESSES: usize = 6;
 
-/// Records of one batch, at most.
+/// The most records in one batch.
 const BATCH_MAX: u64 = 4;
 
 /// How many recent batches a broker deduplicates. Kafka's clients have no more in flight.
-pub(super) const REMEMBERED: usize = 5;
+pub(super) const DEDUPLICATION_WINDOW: usize = 5;
 
 /// How many sequence numbers a gap skips, and below, the percentage of batches with a gap.
 const GAP: i32 = 1_000;
@@ -44,13 +44,13 @@ enum SendResult {
     /// The batch is stored, at this offset if the broker returned one.
     Stored(Option<LogOffset>),
     /// The error is retriable, or no response arrived.
-    Again(Option<ErrorCode>),
+    Retriable(Option<ErrorCode>),
     /// The error is final for this producer.
     Refused(ErrorCode),
 }
 
 /// Whether this error proves that the batch was not stored. A deposed leader may have stored it.
-fn is_left_out(code: ErrorCode) -> bool {
+fn proves_not_stored(code: ErrorCode) -> bool {
     use ErrorCode as E;
     matches!(code, E::NotEnoughReplicas | E::OutOfOrderSequenceNumber | E::InvalidRecord)
 }
@@ -59,7 +59,7 @@ fn is_left_out(code: ErrorCode) -> bool {
 struct Stored {
     batch: Bytes,
     /// The base offset, if the broker returned it. Every later response must return the same.
-    place: Option<(Register, LogOffset)>,
+    base_register: Option<(Register, LogOffset)>,
     was_repeated: bool,
 }
 
@@ -67,7 +67,7 @@ struct Stored {
 struct Client {
     world: Arc<World>,
     process: Process,
-    chance: Seeded,
+    rng: Seeded,
     cluster: Arc<Cluster>,
     producer: (ProducerId, ProducerEpoch),
     sequences: BTreeMap<Key, i32>,
@@ -93,7 +93,7 @@ impl Client {
         let cluster = world.cluster("torture-idempotent").await?;
         let producer = new_producer(&cluster).await?;
         Ok(Self {
-            chance: world.chance(process),
+            rng: world.new_rng(process),
             world,
             process,
             cluster,
@@ -108,7 +108,7 @@ impl Client {
     async fn run(mut self) {
         let keys = self.world.keys();
         while !self.world.is_over() {
-            let index = usize::try_from(self.chance.below(keys.len() as u64)).unwrap_or_default();
+            let index = usize::try_from(self.rng.below(keys.len() as u64)).unwrap_or_default();
             let Some(key) = keys.get(index).copied() else { return };
             if !self.send(key).await {
                 return;
@@ -124,10 +124,10 @@ impl Client {
                 }
             }
             // Sometimes a random batch is repeated too, perhaps an old one of another key.
-            let index = usize::try_from(self.chance.below(keys.len() as u64)).unwrap_or_default();
-            if let Some(key) = keys.get(index).copied().filter(|_| self.chance.chance(50)) {
+            let index = usize::try_from(self.rng.below(keys.len() as u64)).unwrap_or_default();
+            if let Some(key) = keys.get(index).copied().filter(|_| self.rng.chance(50)) {
                 let stored = self.stored.get(&key).map_or(0, Vec::len) as u64;
-                let batch_index = usize::try_from(self.chance.below(stored)).unwrap_or_default();
+                let batch_index = usize::try_from(self.rng.below(stored)).unwrap_or_default();
                 self.repeat(key, batch_index).await;
             }
             tokio::time::sleep(PAUSE).await;
@@ -136,10 +136,10 @@ impl Client {
 
     /// Sends a new batch, with retries. Returns whether the producer can continue its sequence.
     async fn send(&mut self, key: Key) -> bool {
-        let count = 1 + self.chance.below(BATCH_MAX);
+        let count = 1 + self.rng.below(BATCH_MAX);
         let known = self.sequences.get(&key).copied();
         // A partition that does not know the producer accepts any first sequence.
-        let has_gap = known.is_some() && self.chance.chance(GAPS_PERCENT);
+        let has_gap = known.is_some() && self.rng.chance(GAPS_PERCENT);
         let sequence = known.unwrap_or_default().wrapping_add(if has_gap { GAP } else { 0 });
         let mut batch = BatchBuilder::new(Compression::None);
         batch.set_producer(self.producer.0, self.producer.1, Sequence(sequence));
@@ -158,72 +158,72 @@ impl Client {
             };
             Action::Steps((0..).zip(&steps).map(step).collect())
         };
-        self.note(Kind::Invoke, sends(None), None);
+        self.record_entry(Kind::Invoke, sends(None), None);
         let until = Instant::now() + DELIVERY_MAX;
         // Whether every attempt so far certainly did not store the batch.
-        let mut is_nowhere = true;
+        let mut is_certainly_unstored = true;
         loop {
             match self.produce(key, batch.clone()).await {
                 SendResult::Stored(base) => {
-                    self.note(Kind::Ok, sends(base), None);
+                    self.record_entry(Kind::Ok, sends(base), None);
                     let next = sequence.wrapping_add(i32::try_from(count).unwrap_or_default());
                     self.sequences.insert(key, next);
                     let stored = self.stored.entry(key).or_default();
                     let name = format!("batch {sequence} of {key} by {}", self.producer.0);
-                    let place = base.map(|base| (Register { name, node: None }, base));
-                    stored.push(Stored { batch, place, was_repeated: false });
-                    if stored.len() > REMEMBERED {
+                    let base_register = base.map(|base| (Register { name, node: None }, base));
+                    stored.push(Stored { batch, base_register, was_repeated: false });
+                    if stored.len() > DEDUPLICATION_WINDOW {
                         stored.remove(0);
                     }
                     return true;
                 }
-                SendResult::Again(code) => {
-                    is_nowhere &= code.is_some_and(is_left_out);
+                SendResult::Retriable(code) => {
+                    is_certainly_unstored &= code.is_some_and(proves_not_stored);
                     if Instant::now() >= until {
-                        let kind = if is_nowhere { Kind::Fail } else { Kind::Info };
-                        self.note(kind, sends(None), Some("never stored in time".to_owned()));
+                        let kind = if is_certainly_unstored { Kind::Fail } else { Kind::Info };
+                        self.record_entry(kind, sends(None), Some("never stored in time".to_owned()));
                         return false;
                     }
                     tokio::time::sleep(RETRY_BACKOFF).await;
                 }
                 SendResult::Refused(code) => {
-                    is_nowhere &= is_left_out(code);
-                    let kind = if is_nowhere { Kind::Fail } else { Kind::Info };
-                    self.note(kind, sends(None), Some(code.to_string()));
-                    return is_nowhere && has_gap;
+                    is_certainly_unstored &= proves_not_stored(code);
+                    let kind = if is_certainly_unstored { Kind::Fail } else { Kind::Info };
+                    self.record_entry(kind, sends(None), Some(code.to_string()));
+                    return is_certainly_unstored && has_gap;
                 }
             }
         }
     }
 
-    /// Sends a batch that is stored already. It has to be where it was; and when everything is read, its values
-    /// must not be there twice.
+    /// Resends a stored batch. The response must have the same offset, and the final read must not
+    /// show its values twice.
     async fn repeat(&mut self, key: Key, index: usize) {
         let Some(batch) =
-            self.stored.get(&key).and_then(|all| all.get(index)).map(|one| one.batch.clone())
+            self.stored.get(&key).and_then(|all| all.get(index)).map(|stored_batch| stored_batch.batch.clone())
         else {
             return;
         };
-        let SendResult::Stored(found) = self.produce(key, batch).await else { return };
+        let SendResult::Stored(repeated_base) = self.produce(key, batch).await else { return };
         self.world.mark_succeeded(Workload::Idempotent);
-        let Some(one) = self.stored.get_mut(&key).and_then(|all| all.get_mut(index)) else {
+        let Some(stored_batch) = self.stored.get_mut(&key).and_then(|all| all.get_mut(index)) else {
             return;
         };
-        let was_repeated = std::mem::replace(&mut one.was_repeated, true);
-        if let (Some((register, base)), Some(found)) = (one.place.clone(), found) {
+        let was_repeated = std::mem::replace(&mut stored_batch.was_repeated, true);
+        if let (Some((register, base)), Some(repeated_base)) = (stored_batch.base_register.clone(), repeated_base) {
             if !was_repeated {
                 let write = Action::Write(register.clone(), base.unsigned_abs());
-                self.world.recorder.done(self.process, write);
+                self.world.recorder.record_completed(self.process, write);
             }
-            self.world.recorder.read(self.process, register, Some(found.unsigned_abs()));
+            self.world.recorder.read(self.process, register, Some(repeated_base.unsigned_abs()));
         }
     }
 
-    fn note(&self, kind: Kind, action: Action, error: Option<String>) {
-        self.world.recorder.note(self.process, kind, action, error);
+    fn record_entry(&self, kind: Kind, action: Action, error: Option<String>) {
+        self.world.recorder.record_entry(self.process, kind, action, error);
     }
 
-    /// Hands a batch to the leader, once.
+    /// Sends a batch to the leader, once.
     async fn produce(&self, key: Key, batch: Bytes) -> SendResult {
         let (topic, partition) = self.world.topic_partition(key);
         match send_request(&self.cluster, &topic, partition, batch).await {
@@ -233,7 +233,7 @@ impl Client {
             other => {
                 // The leader may have changed. If the refresh fails, the next attempt repeats it.
                 let _ = self.cluster.refresh(Some(&[&topic])).await;
-                SendResult::Again(other.ok().map(|(code, _)| code))
+                SendResult::Retriable(other.ok().map(|(code, _)| code))
             }
         }
     }
@@ -257,11 +257,11 @@ pub(super) async fn send_request(
         Some(info) => info,
         None => cluster.require_topic(topic).await?,
     };
-    let nobody = || Error::refused("the leader", ErrorCode::LeaderNotAvailable, None);
-    let (leader, _) = cluster.leader(topic, partition).ok_or_else(nobody)?;
+    let no_leader = || Error::refused("the leader", ErrorCode::LeaderNotAvailable, None);
+    let (leader, _) = cluster.leader(topic, partition).ok_or_else(no_leader)?;
     let request = request(topic, info.id, partition, batch);
     let response = cluster.broker(leader).await?.call(&request).await?;
-    outcome(&response).ok_or_else(nobody)
+    outcome(&response).ok_or_else(no_leader)
 }
 
 pub(super) fn request(topic: &str, id: TopicId, partition: i32, batch: Bytes) -> ProduceRequest {

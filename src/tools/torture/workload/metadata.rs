@@ -1,11 +1,11 @@
-//! Writes a topic's setting again and again, and reads it from every node. On one node it must not go
-//! back; another may be a little behind. When nothing is broken the writer rests, and every node has to know
-//! what was written last: the next value would hide one that was lost.
+//! Writes a topic's setting again and again, and reads it from every node. Its value must not
+//! regress on any node, but nodes may lag. Between faults the writer pauses and every node must
+//! return the last value, because a later write would hide a lost one.
 //!
-//! With every other value a second setting is set to the same, and else deleted, in one request: both changes
-//! are there, or none.
+//! The same request sets a second setting for odd values and deletes it for even ones. Both changes
+//! must apply, or neither.
 
-use super::end::LEARN_MAX;
+use super::end::PROPAGATION_MAX;
 use super::options::RETRY_BACKOFF;
 use super::{Workload, World};
 use crate::history::{Action, Kind, Process, Register};
@@ -22,10 +22,10 @@ use std::time::{Duration, Instant};
 const SETTING: &str = "retention.ms";
 
 /// The setting that accompanies every other value. Its default is no value that a run writes.
-const EVERY_OTHER: &str = "max.compaction.lag.ms";
+const COMPANION_SETTING: &str = "max.compaction.lag.ms";
 
 /// Added to a value whose two settings disagree, so that the checker sees an unwritten value.
-const TORN: u64 = 1 << 40;
+const TORN_FLAG: u64 = 1 << 40;
 
 /// Added to each value, so that the retention is too long to delete anything.
 const BASE: u64 = 1_000_000_000_000;
@@ -52,11 +52,11 @@ pub(super) async fn write(world: Arc<World>) {
             }
             value += 1;
             let action = Action::Write(register(None), value);
-            world.recorder.note(process, Kind::Invoke, action.clone(), None);
+            world.recorder.record_entry(process, Kind::Invoke, action.clone(), None);
             let set = |name: &str| ConfigChange::Set(name.to_owned(), (BASE + value).to_string());
             let second = match value % 2 {
-                1 => set(EVERY_OTHER),
-                _ => ConfigChange::Delete(EVERY_OTHER.to_owned()),
+                1 => set(COMPANION_SETTING),
+                _ => ConfigChange::Delete(COMPANION_SETTING.to_owned()),
             };
             let result = admin.alter_configs(&resource, &[set(SETTING), second], false).await;
             error = result.err().map(|error| error.to_string());
@@ -89,11 +89,11 @@ pub(super) async fn read(world: Arc<World>) {
 }
 
 /// Asks every node for what was written last, while nobody writes. Call it when nothing is broken.
-pub(crate) async fn query_settled(world: &World) {
+pub(crate) async fn check_settings_propagated(world: &World) {
     if !world.load.workloads.contains(&Workload::Metadata) {
         return;
     }
-    let until = Instant::now() + LEARN_MAX;
+    let until = Instant::now() + PROPAGATION_MAX;
     world.write_gate.is_paused.store(true, Ordering::SeqCst);
     while world.write_gate.is_writing.load(Ordering::SeqCst) && Instant::now() < until {
         tokio::time::sleep(Duration::from_millis(5)).await;
@@ -110,15 +110,15 @@ pub(crate) async fn query_settled(world: &World) {
 pub(super) async fn read_back(world: &World, process: Process) -> Result<(), Error> {
     let cluster = world.cluster("torture-end").await?;
     let nodes: Vec<NodeId> = cluster.snapshot().brokers.keys().copied().collect();
-    let mut most =
-        Some(world.write_gate.acknowledged.load(Ordering::SeqCst)).filter(|most| *most > 0);
+    let mut newest_value =
+        Some(world.write_gate.acknowledged.load(Ordering::SeqCst)).filter(|newest_value| *newest_value > 0);
     for node in &nodes {
-        most = most.max(query(world, &cluster, *node).await?);
+        newest_value = newest_value.max(query(world, &cluster, *node).await?);
     }
-    let until = Instant::now() + LEARN_MAX;
+    let until = Instant::now() + PROPAGATION_MAX;
     for node in nodes {
         let mut value = query(world, &cluster, node).await?;
-        while value < most && Instant::now() < until {
+        while value < newest_value && Instant::now() < until {
             tokio::time::sleep(RETRY_BACKOFF).await;
             value = query(world, &cluster, node).await?;
         }
@@ -127,21 +127,21 @@ pub(super) async fn read_back(world: &World, process: Process) -> Result<(), Err
     Ok(())
 }
 
-/// The value as one node has it; nothing if it was never written.
+/// Reads the value from one node. Returns `None` if it was never written.
 async fn query(world: &World, cluster: &Cluster, node: NodeId) -> Result<Option<u64>, Error> {
     let topic = world.settings_topic();
-    let request = describe_configs(TOPIC_RESOURCE, &[&topic], Some(&[SETTING, EVERY_OTHER]));
+    let request = describe_configs(TOPIC_RESOURCE, &[&topic], Some(&[SETTING, COMPANION_SETTING]));
     let response = cluster.broker(node).await?.call(&request).await?;
-    let none = || Error::refused("the setting", ErrorCode::UnknownServerError, None);
-    let result = response.results.first().ok_or_else(none)?;
+    let missing = || Error::refused("the setting", ErrorCode::UnknownServerError, None);
+    let result = response.results.first().ok_or_else(missing)?;
     check(result.error_code, "the setting")?;
     let value_of = |name: &str| {
         let config = result.configs.iter().find(|config| &*config.name == name)?;
         let value = config.value.as_deref()?.parse::<u64>().ok()?.checked_sub(BASE)?;
-        Some(value).filter(|value| *value < TORN)
+        Some(value).filter(|value| *value < TORN_FLAG)
     };
     let first = value_of(SETTING);
-    let second = value_of(EVERY_OTHER);
-    let is_whole = |value: u64| second == (value % 2 == 1).then_some(value);
-    Ok(first.map(|value| if is_whole(value) { value } else { value + TORN }))
+    let second = value_of(COMPANION_SETTING);
+    let is_consistent = |value: u64| second == (value % 2 == 1).then_some(value);
+    Ok(first.map(|value| if is_consistent(value) { value } else { value + TORN_FLAG }))
 }

@@ -6,7 +6,7 @@
 
 use super::driver::{DELIVERY_MS_MAX, Seen, Sender};
 use super::options::{CLIENT_TIMEOUT_MS, RETRY_BACKOFF, producer_options};
-use super::queue::{consumer_options, send, take, value_of};
+use super::queue::{consumer_options, send, append_records, value_of};
 use super::{World, retry_until};
 use crate::check::{RESET, STRANDED};
 use crate::history::{Action, Assign, Key, Kind, LogOffset, Op, Process, Step, Value};
@@ -27,7 +27,7 @@ use tokio::time::{sleep, timeout};
 
 /// How long a client may need to write and read every key on the majority. The cluster has 10 s to
 /// react, a send may be stuck for 8 s, and an abandoned transaction may block readers.
-pub(crate) const ESCAPE_MAX: Duration = Duration::from_secs(40);
+pub(crate) const REACH_MAJORITY_MAX: Duration = Duration::from_secs(40);
 
 /// Pause between two rounds of the probe.
 const PROBE_EVERY: Duration = Duration::from_millis(250);
@@ -36,13 +36,13 @@ const PROBE_EVERY: Duration = Duration::from_millis(250);
 const POLL_MAX: Duration = Duration::from_millis(200);
 
 /// What clients must be able to do on the majority.
-pub(crate) struct Goal {
+pub(crate) struct ClientGoal {
     /// The keys to write and read.
     keys: Vec<Key>,
     isolation: Isolation,
 }
 
-impl Goal {
+impl ClientGoal {
     pub(crate) async fn new(world: &World, isolated: &[NodeId]) -> Self {
         let keys = writable_keys(world, isolated).await.unwrap_or_else(|_| world.keys());
         // Two isolated nodes take some transaction coordinators below their minimum ISR. Their open
@@ -86,9 +86,9 @@ impl PinnedClient {
     pub(crate) async fn connect(
         world: &World,
         address: &Address,
-        goal: &Goal,
+        goal: &ClientGoal,
     ) -> Result<Self, Error> {
-        let Goal { keys, isolation } = goal;
+        let ClientGoal { keys, isolation } = goal;
         let cluster = world.connect(vec![address.clone()], "torture-minority").await?;
         let options = producer_options(DELIVERY_MS_MAX);
         let sender = Sender::Native(Producer::start(cluster.clone(), options).await?);
@@ -100,8 +100,8 @@ impl PinnedClient {
             ..consumer_options()
         };
         // A separate client, so that the producer's errors do not refresh its metadata.
-        let own = world.connect(vec![address.clone()], "torture-minority").await?;
-        let mut consumer = Consumer::new(own, options);
+        let consumer_cluster = world.connect(vec![address.clone()], "torture-minority").await?;
+        let mut consumer = Consumer::new(consumer_cluster, options);
         let mut partitions: BTreeMap<String, Vec<i32>> = BTreeMap::new();
         for (topic, partition) in keys.iter().map(|key| world.topic_partition(*key)) {
             partitions.entry(topic).or_default().push(partition);
@@ -117,7 +117,7 @@ impl PinnedClient {
     }
 
     /// Writes and reads until it has read a new record of every key, which only the majority has.
-    pub(crate) async fn escape(mut self, world: &World, until: Instant) {
+    pub(crate) async fn reach_majority(mut self, world: &World, until: Instant) {
         let first_new: BTreeMap<Key, Value> =
             self.keys.iter().map(|&key| (key, world.next_value(key))).collect_tree();
         let sender = &self.sender;
@@ -160,9 +160,9 @@ impl PinnedClient {
 }
 
 /// Starts a client on a node that is already isolated, as an application would: until it works.
-pub(crate) async fn join_late(world: &World, address: &Address, goal: &Goal, until: Instant) {
+pub(crate) async fn join_late(world: &World, address: &Address, goal: &ClientGoal, until: Instant) {
     match retry_until(until, RETRY_BACKOFF, || PinnedClient::connect(world, address, goal)).await {
-        Ok(client) => client.escape(world, until).await,
+        Ok(client) => client.reach_majority(world, until).await,
         Err(error) => {
             let what = format!("no client could start at the isolated node {address}: {error}");
             world.recorder.fault(STRANDED, what, true);
@@ -171,11 +171,11 @@ pub(crate) async fn join_late(world: &World, address: &Address, goal: &Goal, unt
 }
 
 fn assign(world: &World, process: Process, keys: Vec<Key>) {
-    world.recorder.done(process, Action::Assign(Assign { keys, from_start: false }));
+    world.recorder.record_completed(process, Action::Assign(Assign { keys, from_start: false }));
 }
 
 fn note_poll(world: &World, process: Process, kind: Kind, seen: Seen, error: Option<String>) {
-    world.recorder.note(process, kind, Action::Steps(vec![Step::Poll(seen)]), error);
+    world.recorder.record_entry(process, kind, Action::Steps(vec![Step::Poll(seen)]), error);
 }
 
 async fn poll(world: &World, process: Option<Process>, consumer: &mut Consumer) -> Seen {
@@ -184,7 +184,7 @@ async fn poll(world: &World, process: Option<Process>, consumer: &mut Consumer) 
     }
     let mut seen = Seen::new();
     let error = match timeout(POLL_MAX, consumer.next()).await {
-        Ok(Ok(Some(batch))) => take(world, batch, &mut seen).err(),
+        Ok(Ok(Some(batch))) => append_records(world, batch, &mut seen).err(),
         Ok(Err(error)) => Some(error),
         Ok(Ok(None)) | Err(_) => None,
     };
@@ -225,7 +225,7 @@ impl Probe {
             reset: BTreeSet::new(),
             served: 0,
         };
-        world.recorder.look(|ops| probe.learn_ends(ops));
+        world.recorder.with_ops(|ops| probe.learn_ends(ops));
         probe.positions =
             probe.ends.iter().map(|(key, end)| (*key, (end - 20).max(0))).collect_tree();
         assign(world, probe.process, world.keys());
@@ -257,7 +257,7 @@ impl Probe {
             request_timeout_ms: CLIENT_TIMEOUT_MS,
         };
         let connection = Connection::open(&self.address, &options, &world.security()).await?;
-        world.recorder.look(|ops| self.learn_ends(ops));
+        world.recorder.with_ops(|ops| self.learn_ends(ops));
         for (key, end) in self.ends.clone() {
             let position = self.positions.get(&key).copied().unwrap_or_default();
             let data = fetch(world, &connection, key, position).await?;

@@ -21,12 +21,12 @@
 //! | `compact` | the last value of each key of a compacted topic |
 //! | `metadata`, `topics` | settings are written, topics made and deleted, and every node is asked |
 //! | `tier` | limits and offsets of tiered topics, for all workloads |
-//! | `watch` | questions beside: high watermarks, committed offsets, leaders |
+//! | `watch` | background polls of high watermarks, committed offsets, leaders |
 //! | `probe` | writes to every partition during a minority fault |
 //! | `minority` | clients and direct reads of nodes that are isolated from the majority |
-//! | `end` | after all faults: everything takes writes, and everything is read |
+//! | `final_phase` | after all faults: everything takes writes, and everything is read |
 //!
-//! Invariant: what a process does is in the history before it is done, and how it ended after.
+//! Invariant: an operation is recorded before it starts, and its outcome after it ends.
 //!
 //! A workload never retries by itself what may have taken effect; the client under it does that.
 
@@ -55,15 +55,15 @@ mod world;
 mod write_gate;
 mod zombie;
 
-pub(super) use end::{last_values, read_all, write_all};
-pub(super) use metadata::query_settled;
+pub(super) use end::{read_last_values, read_all, write_all};
+pub(super) use metadata::check_settings_propagated;
 pub(super) use options::retry_until;
 pub(super) use probe::{probe, unwritable};
 pub use world::Workload;
 pub(super) use world::{Load, REPLICAS, World};
 
 use crate::recorder::Recorder;
-use options::KEEPS_ALL;
+use options::RETAIN_ALL_CONFIGS;
 use purlin_base::env::spawn;
 use purlin_base::protocol::messages::consumer_group_heartbeat::ConsumerGroupHeartbeatRequest;
 use purlin_base::types::NodeId;
@@ -95,17 +95,17 @@ impl World {
             }
         }
         let admin = Admin::new(cluster);
-        if world.load.has_unchosen_factor {
+        if world.load.has_default_factor_topic {
             let version = admin.features().metadata_version().await?;
-            world.load.has_unchosen_factor = version.supports(Feature::GrowingReplication);
+            world.load.has_default_factor_topic = version.supports(Feature::GrowingReplication);
         }
         if let Err(error) = world.create_topics(&admin).await {
             world.delete_topics().await;
             return Err(error);
         }
         if world.load.has_txn {
-            world.txn_refusal = txn::warm_up(&world).await.err();
-            world.load.has_txn = world.txn_refusal.is_none();
+            world.txn_unsupported_error = txn::warm_up(&world).await.err();
+            world.load.has_txn = world.txn_unsupported_error.is_none();
         }
         let world = Arc::new(world);
         if let Some(run) = state::StateWorkload::of(&world) {
@@ -119,10 +119,10 @@ impl World {
 
     async fn create_topics(&self, admin: &Admin) -> Result<(), Error> {
         for number in 0..self.load.topics {
-            let least = self.min_isr(number).to_string();
-            let mut configs = KEEPS_ALL.to_vec();
+            let min_isr = self.min_isr(number).to_string();
+            let mut configs = RETAIN_ALL_CONFIGS.to_vec();
             configs.extend(self.tier_configs());
-            configs.extend(self.can_spare_one().then_some(("min.insync.replicas", least.as_str())));
+            configs.extend(self.tolerates_replica_loss().then_some(("min.insync.replicas", min_isr.as_str())));
             if self.load.is_routine {
                 configs.clear();
             }
@@ -130,8 +130,8 @@ impl World {
         }
         self.create_pair_topics(admin).await?;
         if self.load.http.is_some() {
-            let mut configs = KEEPS_ALL.to_vec();
-            configs.extend(self.can_spare_one().then_some(("min.insync.replicas", "2")));
+            let mut configs = RETAIN_ALL_CONFIGS.to_vec();
+            configs.extend(self.tolerates_replica_loss().then_some(("min.insync.replicas", "2")));
             self.create(admin, self.growing_topic(), 1, &configs).await?;
         }
         if self.load.workloads.contains(&Workload::Compact) {
@@ -154,7 +154,7 @@ impl World {
         spawn::spawn("torture leaders", watch::leaders(self.clone(), with_controller))
     }
 
-    /// Starts the processes. They end after [`Self::stop`], each after what it is doing.
+    /// Starts the processes. They end after [`Self::stop`], each after its current operation.
     pub(super) fn start(self: &Arc<Self>) -> Vec<JoinHandle<Option<()>>> {
         let mut running = Vec::new();
         for workload in &self.load.workloads {
@@ -212,10 +212,10 @@ impl World {
 /// A caveat for each workload in which nothing succeeded, and which therefore tested nothing.
 pub(super) fn idle(world: &Arc<World>) -> Vec<String> {
     let has_worked =
-        |workload: &&Workload| world.worked[**workload as usize].load(Ordering::Relaxed);
+        |workload: &&Workload| world.has_succeeded[**workload as usize].load(Ordering::Relaxed);
     let idle = world.load.workloads.iter().filter(|workload| !has_worked(workload));
     let is_txn_idle = world.load.has_txn && !world.has_committed.load(Ordering::Relaxed);
-    let names = idle.map(|one| format!("{one:?}")).chain(is_txn_idle.then(|| "Txn".to_owned()));
+    let names = idle.map(|workload| format!("{workload:?}")).chain(is_txn_idle.then(|| "Txn".to_owned()));
     let is_pipelined_idle =
         world.load.has_pipelined && !world.has_delivered_burst.load(Ordering::Relaxed);
     let names = names.chain(is_pipelined_idle.then(|| "Pipelined".to_owned()));

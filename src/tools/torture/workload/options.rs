@@ -10,7 +10,7 @@ pub(super) const CLIENT_TIMEOUT_MS: u64 = 3_000;
 pub(super) const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 
 /// Settings of topics whose records are all read back in the end, whatever the defaults of the cluster are.
-pub(super) const KEEPS_ALL: [(&str, &str); 3] =
+pub(super) const RETAIN_ALL_CONFIGS: [(&str, &str); 3] =
     [("cleanup.policy", "delete"), ("retention.ms", "-1"), ("retention.bytes", "-1")];
 
 pub(super) fn cluster_options(bootstrap: Vec<Address>, client_id: &str) -> ClusterOptions {

@@ -1,4 +1,5 @@
-//! The topics of a routine run that have another replication factor or minimum ISR than the default.
+//! The topics of a routine run that have another replication factor or minimum ISR than the
+//! default. Such a combination is called a pair.
 //!
 //! They follow the applications' topics. Even partitions are written with `acks=1`, and odd ones with
 //! `acks=all`.
@@ -11,22 +12,22 @@ use std::collections::BTreeMap;
 
 /// A replication factor and a minimum ISR.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Pair {
+pub(crate) struct ReplicationSettings {
     pub(crate) factor: usize,
-    pub(crate) insync_min: usize,
+    pub(crate) min_isr_size: usize,
 }
 
 /// Every pair up to three, except that of the applications' topics.
-const PAIRS: [Pair; 5] = [
-    Pair { factor: 1, insync_min: 1 },
-    Pair { factor: 2, insync_min: 1 },
-    Pair { factor: 2, insync_min: 2 },
-    Pair { factor: 3, insync_min: 1 },
-    UNCHOSEN,
+const PAIRS: [ReplicationSettings; 5] = [
+    ReplicationSettings { factor: 1, min_isr_size: 1 },
+    ReplicationSettings { factor: 2, min_isr_size: 1 },
+    ReplicationSettings { factor: 2, min_isr_size: 2 },
+    ReplicationSettings { factor: 3, min_isr_size: 1 },
+    DEFAULT_FACTOR_PAIR,
 ];
 
 /// The pair whose topic is created with the default replication factor, and never given another.
-const UNCHOSEN: Pair = Pair { factor: 3, insync_min: 3 };
+const DEFAULT_FACTOR_PAIR: ReplicationSettings = ReplicationSettings { factor: 3, min_isr_size: 3 };
 
 /// How many replicas a write waits for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -39,23 +40,23 @@ pub(crate) enum Acks {
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct PairPartition {
     pub(crate) key: Key,
-    pub(crate) pair: Pair,
+    pub(crate) pair: ReplicationSettings,
     pub(crate) acks: Acks,
 }
 
 impl World {
-    fn numbered_pairs(&self) -> impl Iterator<Item = (u32, Pair)> {
+    fn numbered_pairs(&self) -> impl Iterator<Item = (u32, ReplicationSettings)> {
         (self.load.topics..).zip(PAIRS).filter(|_| self.load.is_routine)
     }
 
     /// The name and the pair of each such topic.
-    pub(crate) fn pair_topics(&self) -> Vec<(String, Pair)> {
+    pub(crate) fn pair_topics(&self) -> Vec<(String, ReplicationSettings)> {
         self.numbered_pairs().map(|(number, pair)| (self.topic(number), pair)).collect()
     }
 
     /// Whether the topic of this pair keeps a lowered replication factor when nodes join.
-    pub(crate) fn is_chosen(&self, pair: Pair) -> bool {
-        pair != UNCHOSEN || !self.load.has_unchosen_factor
+    pub(crate) fn is_chosen(&self, pair: ReplicationSettings) -> bool {
+        pair != DEFAULT_FACTOR_PAIR || !self.load.has_default_factor_topic
     }
 
     /// The run's topics that have no pair, such as those of the applications and the queues.
@@ -70,7 +71,7 @@ impl World {
 
     pub(crate) fn pair_partitions(&self) -> Vec<PairPartition> {
         let partitions = self.load.partitions;
-        let of_topic = |(number, pair): (u32, Pair)| {
+        let of_topic = |(number, pair): (u32, ReplicationSettings)| {
             (0..partitions).map(move |partition| PairPartition {
                 key: Key(number * partitions + partition),
                 pair,
@@ -90,7 +91,7 @@ impl World {
 
     pub(super) async fn create_pair_topics(&self, admin: &Admin) -> Result<(), Error> {
         for (name, pair) in self.pair_topics() {
-            let config = ("min.insync.replicas".to_owned(), pair.insync_min.to_string());
+            let config = ("min.insync.replicas".to_owned(), pair.min_isr_size.to_string());
             let topic = NewTopic {
                 name,
                 partitions: i32::try_from(self.load.partitions).ok(),

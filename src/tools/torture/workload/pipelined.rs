@@ -7,9 +7,9 @@
 //! A burst is one operation, so the usual checks find its duplicated, lost and reordered records.
 
 use super::World;
-use super::idempotent::{DELIVERY_MAX, REMEMBERED, new_producer, outcome, request};
+use super::idempotent::{DELIVERY_MAX, DEDUPLICATION_WINDOW, new_producer, outcome, request};
 use super::options::{CLIENT_TIMEOUT_MS, RETRY_BACKOFF};
-use crate::chance::take;
+use crate::chance::remove_random;
 use crate::history::{Action, Key, Kind, LogOffset, Step, Value};
 use purlin_base::env::clock::{Clock as _, SystemClock};
 use purlin_base::env::rng::Seeded;
@@ -40,7 +40,7 @@ type Batch = (Value, Option<LogOffset>);
 struct Producer<'a> {
     world: &'a World,
     cluster: &'a Cluster,
-    chance: Seeded,
+    rng: Seeded,
     key: Key,
     id: ProducerId,
     epoch: ProducerEpoch,
@@ -61,20 +61,20 @@ async fn produce(world: &World) -> Result<(), Error> {
     let cluster = world.cluster("torture-pipelined").await?;
     let (id, epoch) = new_producer(&cluster).await?;
     let process = world.new_process();
-    let mut chance = world.chance(process);
-    let key = take(&mut world.keys(), &mut chance);
-    let mut producer = Producer { world, cluster: &cluster, chance, key, id, epoch, sequence: 0 };
+    let mut rng = world.new_rng(process);
+    let key = remove_random(&mut world.keys(), &mut rng);
+    let mut producer = Producer { world, cluster: &cluster, rng, key, id, epoch, sequence: 0 };
     loop {
-        let count = 2 + producer.chance.below(REMEMBERED as u64 - 1);
+        let count = 2 + producer.rng.below(DEDUPLICATION_WINDOW as u64 - 1);
         let mut burst: Vec<Batch> = (0..count).map(|_| (world.next_value(key), None)).collect();
-        world.recorder.note(process, Kind::Invoke, sends(key, &burst), None);
+        world.recorder.record_entry(process, Kind::Invoke, sends(key, &burst), None);
         if let Err(code) = producer.deliver(&mut burst).await {
-            world.recorder.note(process, Kind::Info, sends(key, &burst), Some(code.to_string()));
+            world.recorder.record_entry(process, Kind::Info, sends(key, &burst), Some(code.to_string()));
             return Ok(());
         }
-        world.recorder.note(process, Kind::Ok, sends(key, &burst), None);
+        world.recorder.record_entry(process, Kind::Ok, sends(key, &burst), None);
         world.has_delivered_burst.store(true, Ordering::Relaxed);
-        if world.is_over() || producer.chance.chance(END_PERCENT) {
+        if world.is_over() || producer.rng.chance(END_PERCENT) {
             return Ok(());
         }
     }
@@ -127,8 +127,8 @@ impl Producer<'_> {
             None => self.cluster.require_topic(&topic).await.ok()?,
         };
         let placement = info.partition(partition)?;
-        let node = if self.chance.chance(STALE_PERCENT) && !placement.replicas.is_empty() {
-            take(&mut placement.replicas.clone(), &mut self.chance)
+        let node = if self.rng.chance(STALE_PERCENT) && !placement.replicas.is_empty() {
+            remove_random(&mut placement.replicas.clone(), &mut self.rng)
         } else {
             placement.leader?
         };
@@ -142,7 +142,7 @@ impl Producer<'_> {
             let request = request(&topic, info.id, partition, batch.build());
             let Ok(pending) = connection.begin(&request, timeout, i16::MAX) else { break };
             in_flight.push(pending);
-            sleep(Duration::from_millis(self.chance.below(GAP_MS_MAX))).await;
+            sleep(Duration::from_millis(self.rng.below(GAP_MS_MAX))).await;
         }
         let mut responses = Vec::new();
         for pending in in_flight {

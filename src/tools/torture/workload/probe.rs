@@ -22,7 +22,7 @@ pub(crate) async fn probe(world: &World, hold: Duration, stall: Duration) {
     let until = Instant::now() + hold;
     let keys = world.keys();
     let pending = &AtomicUsize::new(keys.len());
-    let one = |key| async move {
+    let probe_key = |key| async move {
         while write_one(world, key, Instant::now() + stall).await && Instant::now() < until {
             tokio::time::sleep(PROBE_EVERY).await;
         }
@@ -32,5 +32,5 @@ pub(crate) async fn probe(world: &World, hold: Duration, stall: Duration) {
             tokio::time::sleep(PROBE_EVERY).await;
         }
     };
-    futures::future::join_all(keys.into_iter().map(one)).await;
+    futures::future::join_all(keys.into_iter().map(probe_key)).await;
 }

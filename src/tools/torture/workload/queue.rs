@@ -22,7 +22,7 @@ const BURSTS_PER_SECOND: u64 = 20;
 const SENDS_IN_A_ROW_MAX: u32 = 5;
 
 /// How long a process that is behind its rate waits for records.
-const GLANCE: Duration = Duration::from_millis(5);
+const POLL_MIN: Duration = Duration::from_millis(5);
 
 /// How long a process waits for records.
 const POLL_MAX: Duration = Duration::from_millis(300);
@@ -40,7 +40,7 @@ const VALUE_BYTES: usize = 100;
 struct Client {
     world: Arc<World>,
     process: Process,
-    chance: Seeded,
+    rng: Seeded,
     sender: Sender,
     reader: Reader,
 }
@@ -61,7 +61,7 @@ impl Client {
     async fn start(world: Arc<World>, process: Process) -> Result<Self, ClientError> {
         let sender = Sender::start(&world).await?;
         let reader = Reader::new(&world)?;
-        Ok(Self { chance: world.chance(process), world, process, sender, reader })
+        Ok(Self { rng: world.new_rng(process), world, process, sender, reader })
     }
 
     async fn run(mut self) {
@@ -72,15 +72,15 @@ impl Client {
         let mut sends_in_a_row = 0;
         self.assign().await;
         while !self.world.is_over() {
-            match self.chance.below(300) {
+            match self.rng.below(300) {
                 0 => {
-                    self.note(Kind::Invoke, Action::Crash, None);
+                    self.record_entry(Kind::Invoke, Action::Crash, None);
                     return;
                 }
                 1..=4 => self.assign().await,
                 _ => {
-                    let spare = send_at.saturating_duration_since(Instant::now());
-                    if spare.is_zero() && sends_in_a_row < SENDS_IN_A_ROW_MAX {
+                    let time_to_next_send = send_at.saturating_duration_since(Instant::now());
+                    if time_to_next_send.is_zero() && sends_in_a_row < SENDS_IN_A_ROW_MAX {
                         sends_in_a_row += 1;
                         let count = self.send(burst_max).await;
                         let due = send_at + Duration::from_micros(1_000_000 * count / per_second);
@@ -88,28 +88,28 @@ impl Client {
                         send_at = due.max(Instant::now() - CATCH_UP_MAX);
                     } else {
                         sends_in_a_row = 0;
-                        self.poll(spare.clamp(GLANCE, POLL_MAX)).await;
+                        self.poll(time_to_next_send.clamp(POLL_MIN, POLL_MAX)).await;
                     }
                 }
             }
         }
     }
 
-    fn note(&self, kind: Kind, action: Action, error: Option<String>) {
-        self.world.recorder.note(self.process, kind, action, error);
+    fn record_entry(&self, kind: Kind, action: Action, error: Option<String>) {
+        self.world.recorder.record_entry(self.process, kind, action, error);
     }
 
     /// Assigns a new random set of keys, usually starting near their ends.
     async fn assign(&mut self) {
-        let start = if self.chance.chance(10) { StartAt::Earliest } else { StartAt::Tail(500) };
+        let start = if self.rng.chance(10) { StartAt::Earliest } else { StartAt::Tail(500) };
         let keys = self.world.keys().into_iter();
-        let keys: Vec<Key> = keys.filter(|_| self.chance.chance(50)).collect();
+        let keys: Vec<Key> = keys.filter(|_| self.rng.chance(50)).collect();
         let from_start = start == StartAt::Earliest;
         // An empty assignment tells the checker that every key starts at a new position.
-        let none = Action::Assign(Assign { keys: Vec::new(), from_start: false });
-        self.world.recorder.done(self.process, none);
+        let empty_assignment = Action::Assign(Assign { keys: Vec::new(), from_start: false });
+        self.world.recorder.record_completed(self.process, empty_assignment);
         let action = Action::Assign(Assign { keys: keys.clone(), from_start });
-        self.note(Kind::Invoke, action.clone(), None);
+        self.record_entry(Kind::Invoke, action.clone(), None);
         let error = self.reader.assign(&self.world, &keys, start).await.err();
         self.world.recorder.end(self.process, action, error);
     }
@@ -118,12 +118,12 @@ impl Client {
     async fn send(&mut self, burst_max: u64) -> u64 {
         let all = self.world.keys().len() as u64;
         // A burst uses at most two keys, so that several records of one key are in flight together.
-        let some = [self.chance.below(all), self.chance.below(all)];
-        let count = 1 + self.chance.below(burst_max);
+        let chosen_keys = [self.rng.below(all), self.rng.below(all)];
+        let count = 1 + self.rng.below(burst_max);
         let records: Vec<(Key, Value)> = (0..count)
             .map(|_| {
-                let pick = usize::from(self.chance.chance(50));
-                let key = Key(u32::try_from(some[pick]).unwrap_or_default());
+                let pick = usize::from(self.rng.chance(50));
+                let key = Key(u32::try_from(chosen_keys[pick]).unwrap_or_default());
                 (key, self.world.next_value(key))
             })
             .collect();
@@ -135,7 +135,7 @@ impl Client {
 
     /// Reads the available records, and waits up to `timeout` for the first.
     async fn poll(&mut self, timeout: Duration) {
-        self.note(Kind::Invoke, Action::Steps(vec![Step::Poll(Seen::new())]), None);
+        self.record_entry(Kind::Invoke, Action::Steps(vec![Step::Poll(Seen::new())]), None);
         let mut seen = Seen::new();
         let mut error = None;
         let mut left = POLL_RECORDS_MAX;
@@ -178,35 +178,35 @@ pub(super) async fn send(
 ) -> bool {
     let step = |(key, value): &(Key, Value)| Step::Send { key: *key, value: *value, offset: None };
     let steps: Vec<Step> = records.iter().map(step).collect();
-    world.recorder.note(process, Kind::Invoke, Action::Steps(steps.clone()), None);
-    let mut under_way: Vec<((Key, Value), InFlight)> = Vec::new();
+    world.recorder.record_entry(process, Kind::Invoke, Action::Steps(steps.clone()), None);
+    let mut in_flight: Vec<((Key, Value), InFlight)> = Vec::new();
     let mut error: Option<ClientError> = None;
     for (key, value) in records {
         let (topic, partition) = world.topic_partition(key);
         match sender.send(topic, partition, format!("{value:<VALUE_BYTES$}")).await {
-            Ok(one) => under_way.push(((key, value), one)),
+            Ok(delivery) => in_flight.push(((key, value), delivery)),
             Err(why) => error = Some(why),
         }
     }
-    let was_taken = !under_way.is_empty();
+    let was_any_sent = !in_flight.is_empty();
     let mut stored = Vec::new();
-    for ((key, value), one) in under_way {
-        match one.wait().await {
+    for ((key, value), delivery) in in_flight {
+        match delivery.wait().await {
             Ok(offset) => stored.push(Step::Send { key, value, offset }),
             Err(why) => error = Some(why),
         }
     }
-    let (kind, steps) = match (stored.is_empty(), was_taken) {
+    let (kind, steps) = match (stored.is_empty(), was_any_sent) {
         (false, _) => (Kind::Ok, stored),
         (true, true) => (Kind::Info, steps),
         (true, false) => (Kind::Fail, steps),
     };
-    world.recorder.note(process, kind, Action::Steps(steps), error);
+    world.recorder.record_entry(process, kind, Action::Steps(steps), error);
     kind == Kind::Ok
 }
 
 /// Adds the records of a batch to `seen`, and returns their number.
-pub(super) fn take(world: &World, batch: Batch, seen: &mut Seen) -> Result<usize, Error> {
+pub(super) fn append_records(world: &World, batch: Batch, seen: &mut Seen) -> Result<usize, Error> {
     let (topic, partition) = batch.place();
     let Some(key) = world.key(&topic, partition) else { return Ok(0) };
     let rows = seen.entry(key).or_default();

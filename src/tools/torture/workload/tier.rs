@@ -35,17 +35,17 @@ pub(crate) struct Tiering {
 
 impl Tiering {
     pub(crate) fn draw(seed: u64) -> Self {
-        let mut chance = Seeded::new(seed.rotate_left(29));
+        let mut rng = Seeded::new(seed.rotate_left(29));
         Self {
-            local_retention: match chance.below(3) {
+            local_retention: match rng.below(3) {
                 0 => ("local.retention.bytes", "1"),
                 1 => ("local.retention.bytes", "2048"),
                 _ => ("local.retention.ms", "1000"),
             },
-            upload_interval_ms: 500 << chance.below(4),
-            sweep_interval_ms: 1_000 << chance.below(3),
-            is_enabled_late: chance.chance(50),
-            grace_ms: 4_000 * chance.below(3),
+            upload_interval_ms: 500 << rng.below(4),
+            sweep_interval_ms: 1_000 << rng.below(3),
+            is_enabled_late: rng.chance(50),
+            grace_ms: 4_000 * rng.below(3),
         }
     }
 

@@ -2,7 +2,7 @@
 //! appear once and disappear once.
 
 use super::World;
-use super::end::LEARN_MAX;
+use super::end::PROPAGATION_MAX;
 use super::options::RETRY_BACKOFF;
 use crate::history::{Action, Kind, Op, Process, Register};
 use purlin_base::ordered::CollectTree as _;
@@ -16,11 +16,11 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 /// The values of a topic's register.
-const MADE: u64 = 1;
+const CREATED: u64 = 1;
 const DELETED: u64 = 2;
 
 /// How many topics exist at one time.
-const KEPT: usize = 4;
+const LIVE_TOPICS: usize = 4;
 
 /// The pause between two changes, and between two rounds of reads.
 const PAUSE: Duration = Duration::from_millis(200);
@@ -43,26 +43,26 @@ fn register(number: u64, node: Option<i32>) -> Register {
 /// Creates and deletes topics until the run is over.
 pub(super) async fn write(world: Arc<World>) {
     let process = world.new_process();
-    let mut there = VecDeque::new();
+    let mut existing = VecDeque::new();
     while !world.is_over() {
         let Ok(admin) = world.admin("torture-topics").await else {
             tokio::time::sleep(RETRY_BACKOFF).await;
             continue;
         };
-        let mut went_well = true;
-        while went_well && !world.is_over() {
+        let mut succeeded = true;
+        while succeeded && !world.is_over() {
             // A topic whose creation is indeterminate may appear later, so it is never touched
             // again.
-            let number = world.topics_made.load(Ordering::Relaxed) + 1;
-            went_well = change(&world, process, &admin, number, MADE).await;
-            world.topics_made.store(number, Ordering::Relaxed);
-            there.extend(went_well.then_some(number));
-            if there.len() > KEPT
-                && went_well
-                && let Some(number) = there.pop_front()
+            let number = world.topics_created.load(Ordering::Relaxed) + 1;
+            succeeded = change(&world, process, &admin, number, CREATED).await;
+            world.topics_created.store(number, Ordering::Relaxed);
+            existing.extend(succeeded.then_some(number));
+            if existing.len() > LIVE_TOPICS
+                && succeeded
+                && let Some(number) = existing.pop_front()
             {
                 world.topics_deleted.store(number, Ordering::SeqCst);
-                went_well = change(&world, process, &admin, number, DELETED).await;
+                succeeded = change(&world, process, &admin, number, DELETED).await;
             }
             tokio::time::sleep(PAUSE).await;
         }
@@ -72,9 +72,9 @@ pub(super) async fn write(world: Arc<World>) {
 /// Creates or deletes a topic, and returns whether that was acknowledged.
 async fn change(world: &World, process: Process, admin: &Admin, number: u64, value: u64) -> bool {
     let action = Action::Write(register(number, None), value);
-    world.recorder.note(process, Kind::Invoke, action.clone(), None);
+    world.recorder.record_entry(process, Kind::Invoke, action.clone(), None);
     let name = name(world, number);
-    let result = if value == MADE {
+    let result = if value == CREATED {
         let replication_factor = world.load.replicas;
         let topic = NewTopic { name, partitions: Some(1), replication_factor, configs: Vec::new() };
         admin.create_topic(&topic, false).await.map(drop)
@@ -96,14 +96,14 @@ pub(super) async fn read(world: Arc<World>) {
             continue;
         };
         let nodes: Vec<NodeId> = cluster.snapshot().brokers.keys().copied().collect();
-        let newest = world.topics_made.load(Ordering::Relaxed);
-        let numbers = newest.saturating_sub(2 * KEPT as u64) + 1..=newest;
-        for (node, number) in nodes.iter().flat_map(|node| numbers.clone().map(|one| (*node, one)))
+        let newest = world.topics_created.load(Ordering::Relaxed);
+        let numbers = newest.saturating_sub(2 * LIVE_TOPICS as u64) + 1..=newest;
+        for (node, number) in nodes.iter().flat_map(|node| numbers.clone().map(|number| (*node, number)))
         {
             let querying = async {
                 if query(&world, &cluster, node, number).await? {
                     seen.insert((node, number));
-                    return Ok(Some(MADE));
+                    return Ok(Some(CREATED));
                 }
                 let may_be_deleted = number <= world.topics_deleted.load(Ordering::SeqCst);
                 Ok((may_be_deleted && seen.contains(&(node, number))).then_some(DELETED))
@@ -125,7 +125,7 @@ async fn query(world: &World, cluster: &Cluster, node: NodeId, number: u64) -> R
     // A node without a quorum has to list the topics of its last metadata, and marks them.
     let is_read_only = response.topics.iter().any(|topic| {
         (topic.error_code == ErrorCode::LeaderNotAvailable && topic.partitions.is_empty())
-            || topic.partitions.iter().any(|one| one.offline_replicas.contains(&one.leader_id))
+            || topic.partitions.iter().any(|partition| partition.offline_replicas.contains(&partition.leader_id))
     });
     match response.topics.first().map(|topic| topic.error_code) {
         _ if is_read_only => {
@@ -147,22 +147,22 @@ async fn query(world: &World, cluster: &Cluster, node: NodeId, number: u64) -> R
 /// # Errors
 /// When a node does not answer.
 pub(super) async fn read_back(world: &World, process: Process) -> Result<(), Error> {
-    let last_changes = world.recorder.look(last_changes);
+    let last_changes = world.recorder.with_ops(last_changes);
     let cluster = world.cluster("torture-topics").await?;
     let nodes: Vec<NodeId> = cluster.snapshot().brokers.keys().copied().collect();
     for node in nodes {
-        let until = Instant::now() + LEARN_MAX;
-        let mut there = all(world, &cluster, node).await?;
-        let is_wrong = |there: &BTreeSet<u64>| {
-            last_changes.iter().any(|(number, fate)| there.contains(number) != (*fate == MADE))
+        let until = Instant::now() + PROPAGATION_MAX;
+        let mut existing = all(world, &cluster, node).await?;
+        let is_wrong = |existing: &BTreeSet<u64>| {
+            last_changes.iter().any(|(number, last_change)| existing.contains(number) != (*last_change == CREATED))
         };
-        while is_wrong(&there) && Instant::now() < until {
+        while is_wrong(&existing) && Instant::now() < until {
             tokio::time::sleep(RETRY_BACKOFF).await;
-            there = all(world, &cluster, node).await?;
+            existing = all(world, &cluster, node).await?;
         }
-        for (number, fate) in &last_changes {
-            let value = match (there.contains(number), *fate) {
-                (true, _) => Some(MADE),
+        for (number, last_change) in &last_changes {
+            let value = match (existing.contains(number), *last_change) {
+                (true, _) => Some(CREATED),
                 (false, DELETED) => Some(DELETED),
                 (false, _) => None,
             };
@@ -172,7 +172,7 @@ pub(super) async fn read_back(world: &World, process: Process) -> Result<(), Err
     Ok(())
 }
 
-/// What was certainly done last to each topic.
+/// The last change of each topic, unless its outcome is unknown.
 fn last_changes(ops: &[Op]) -> BTreeMap<u64, u64> {
     let mut last_changes = BTreeMap::new();
     for op in ops.iter().filter(|op| op.kind != Kind::Invoke) {

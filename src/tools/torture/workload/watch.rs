@@ -24,7 +24,7 @@ const LEADERS_EVERY: Duration = Duration::from_millis(250);
 pub(super) async fn leaders(world: Arc<World>, with_controller: bool) {
     let mut client = None;
     let mut newest = BTreeMap::new();
-    let mut noted = None;
+    let mut last_note = None;
     while !world.is_over() {
         let note = match query_leaders(&world, &mut client, &mut newest).await {
             Ok(controller) => Note::Leaders {
@@ -33,8 +33,8 @@ pub(super) async fn leaders(world: Arc<World>, with_controller: bool) {
             },
             Err(_) => Note::Leaders { controller: None, leaders: Vec::new() },
         };
-        if noted.as_ref() != Some(&note) {
-            world.recorder.annotate(noted.insert(note));
+        if last_note.as_ref() != Some(&note) {
+            world.recorder.annotate(last_note.insert(note));
         }
         tokio::time::sleep(LEADERS_EVERY).await;
     }
@@ -78,7 +78,7 @@ pub(super) async fn watermarks(world: Arc<World>) {
         let client = match &cluster {
             Some(cluster) => Arc::clone(cluster),
             None => match world.cluster("torture-watch").await {
-                Ok(made) => Arc::clone(cluster.insert(made)),
+                Ok(connected) => Arc::clone(cluster.insert(connected)),
                 Err(_) => {
                     tokio::time::sleep(RETRY_BACKOFF).await;
                     continue;
@@ -98,12 +98,12 @@ pub(super) async fn watermarks(world: Arc<World>) {
 async fn query(world: &World, cluster: &Cluster, key: Key) -> Result<(i32, LogOffset), Error> {
     let (topic, partition) = world.topic_partition(key);
     cluster.require_topic(&topic).await?;
-    let closed = || Error::refused("the leader", ErrorCode::LeaderNotAvailable, None);
-    let (leader, _) = cluster.leader(&topic, partition).ok_or_else(closed)?;
+    let no_leader = || Error::refused("the leader", ErrorCode::LeaderNotAvailable, None);
+    let (leader, _) = cluster.leader(&topic, partition).ok_or_else(no_leader)?;
     let request = requests::list_offsets(&[(&topic, partition, LeaderEpoch::NONE)], LATEST, 0);
     let response = cluster.broker(leader).await?.call(&request).await?;
     let row =
-        response.topics.first().and_then(|topic| topic.partitions.first()).ok_or_else(closed)?;
+        response.topics.first().and_then(|topic| topic.partitions.first()).ok_or_else(no_leader)?;
     requests::check(row.error_code, "the high watermark")?;
     Ok((row.leader_epoch.0, row.offset.0))
 }

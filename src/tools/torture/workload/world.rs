@@ -13,7 +13,7 @@ use crate::recorder::Recorder;
 use purlin_base::env::rng::{self, Seeded};
 use purlin_base::env::sync::Mutex;
 use purlin_base::ordered::CollectTree as _;
-use purlin_client_core::admin::NewTopic;
+use purlin_client_core::admin::{NewTopic, TopicPartition};
 use purlin_client_core::{Address, Admin, Cluster, ClusterOptions, Error, Security};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -54,8 +54,8 @@ pub(crate) struct Load {
     /// Whether this is a routine run, whose topics keep their defaults.
     pub(crate) is_routine: bool,
     /// Whether one topic has the default replication factor, which follows the cluster's size.
-    pub(crate) has_unchosen_factor: bool,
-    /// Whether a fault damages the node that was in sync last.
+    pub(crate) has_default_factor_topic: bool,
+    /// Whether a fault corrupts the node that was in sync last.
     pub(crate) corrupts_last_replica: bool,
     /// Set if the workload `state` runs too.
     pub(crate) state: Option<Arc<State>>,
@@ -92,17 +92,17 @@ pub(crate) struct World {
     /// Pauses the writer of the workload `metadata` while every node is checked.
     pub(super) write_gate: WriteGate,
     /// The progress of the workload `metadata` in creating topics, and below in deleting them.
-    pub(super) topics_made: AtomicU64,
+    pub(super) topics_created: AtomicU64,
     pub(super) topics_deleted: AtomicU64,
     processes: AtomicU32,
-    /// By workload: whether anything of it succeeded.
-    pub(super) worked: [AtomicBool; Workload::ALL.len()],
+    /// Whether any operation of each workload has succeeded.
+    pub(super) has_succeeded: [AtomicBool; Workload::ALL.len()],
     /// Whether a transaction of the workload `txn` committed.
     pub(super) has_committed: AtomicBool,
     /// Whether a burst of the workload `pipelined` was acknowledged.
     pub(super) has_delivered_burst: AtomicBool,
     /// Why the workload `txn` was left out.
-    pub(crate) txn_refusal: Option<Error>,
+    pub(crate) txn_unsupported_error: Option<Error>,
     stopped: AtomicBool,
 }
 
@@ -123,13 +123,13 @@ impl World {
             seed,
             values: Vec::new(),
             write_gate: WriteGate::default(),
-            topics_made: AtomicU64::new(0),
+            topics_created: AtomicU64::new(0),
             topics_deleted: AtomicU64::new(0),
             processes: AtomicU32::new(0),
-            worked: Default::default(),
+            has_succeeded: Default::default(),
             has_committed: AtomicBool::new(false),
             has_delivered_burst: AtomicBool::new(false),
-            txn_refusal: None,
+            txn_unsupported_error: None,
             stopped: AtomicBool::new(false),
         };
         world.values = world.all_keys().iter().map(|_| AtomicU64::new(1)).collect();
@@ -156,9 +156,9 @@ impl World {
         &self.load.workloads
     }
 
-    /// The names of all workloads that run, for people.
+    /// The names of all workloads that run, for display.
     pub(crate) fn workload_names(&self) -> Vec<String> {
-        let names = self.load.workloads.iter().map(|one| format!("{one:?}"));
+        let names = self.load.workloads.iter().map(|workload| format!("{workload:?}"));
         let names = names.chain(self.load.has_txn.then(|| "Txn".to_owned()));
         let names = names.chain(self.load.has_pipelined.then(|| "Pipelined".to_owned()));
         let names = names.chain(self.load.share.is_some().then(|| "Share".to_owned()));
@@ -179,14 +179,14 @@ impl World {
     }
 
     /// Whether there are enough replicas for a minimum ISR of two to survive the loss of one.
-    pub(super) fn can_spare_one(&self) -> bool {
+    pub(super) fn tolerates_replica_loss(&self) -> bool {
         self.load.replicas.is_some_and(|replicas| replicas >= 3)
     }
 
     /// The minimum ISR of a topic. With 1 (Kafka's default) more can go wrong, but nothing that was
     /// acknowledged depends on the node that fails first, as long as it returns with its disk.
     pub(super) fn min_isr(&self, topic: u32) -> usize {
-        if self.can_spare_one() && (topic.is_multiple_of(2) || self.load.corrupts_last_replica) {
+        if self.tolerates_replica_loss() && (topic.is_multiple_of(2) || self.load.corrupts_last_replica) {
             2
         } else {
             1
@@ -210,9 +210,9 @@ impl World {
         admin.create_topic(&topic, false).await.map(drop)
     }
 
-    /// Takes note that something of a workload succeeded.
+    /// Records that an operation of the workload succeeded.
     pub(super) fn mark_succeeded(&self, workload: Workload) {
-        self.worked[workload as usize].store(true, Ordering::Relaxed);
+        self.has_succeeded[workload as usize].store(true, Ordering::Relaxed);
     }
 
     /// What the names of all topics of this run begin with.
@@ -220,7 +220,7 @@ impl World {
         &self.name
     }
 
-    /// Removes what this run has made, as far as that can be done.
+    /// Deletes this run's topics and groups, and ignores errors.
     pub(crate) async fn delete_topics(&self) {
         let Ok(admin) = self.admin("torture").await else { return };
         let Ok(topics) = admin.all_topics().await else { return };
@@ -234,7 +234,7 @@ impl World {
         }
     }
 
-    /// A client of its own, with connections of its own.
+    /// Connects a new client, which shares no connections.
     pub(crate) async fn cluster(&self, client_id: &str) -> Result<Arc<Cluster>, Error> {
         self.cluster_via(0, client_id).await
     }
@@ -321,7 +321,7 @@ impl World {
     }
 
     /// The topic and partition of a key.
-    pub(crate) fn topic_partition(&self, key: Key) -> (String, i32) {
+    pub(crate) fn topic_partition(&self, key: Key) -> TopicPartition {
         let partition = i32::try_from(key.0 % self.load.partitions);
         (self.topic(key.0 / self.load.partitions), partition.unwrap_or_default())
     }
@@ -344,12 +344,12 @@ impl World {
     }
 
     /// A random generator for this process, derived from the run's seed.
-    pub(super) fn chance(&self, process: Process) -> Seeded {
+    pub(super) fn new_rng(&self, process: Process) -> Seeded {
         let Process::Client(number) = process else { return Seeded::new(self.seed) };
         Seeded::new(self.seed.wrapping_add(u64::from(number).wrapping_mul(0x9e37_79b9)))
     }
 
-    /// Tells every process to come to its end.
+    /// Tells every process to stop.
     pub(crate) fn stop(&self) {
         self.stopped.store(true, Ordering::Relaxed);
     }
@@ -359,10 +359,10 @@ impl World {
     }
 }
 
-/// Rows by key, from partitions of which some belong to other workloads.
+/// Indexes rows by key, and drops those of other workloads' partitions.
 pub(super) fn by_key<T>(
     world: &World,
-    rows: impl Iterator<Item = ((String, i32), T)>,
+    rows: impl Iterator<Item = (TopicPartition, T)>,
 ) -> BTreeMap<Key, T> {
     rows.filter_map(|((topic, partition), row)| Some((world.key(&topic, partition)?, row)))
         .collect_tree()

@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-/// Lets `query_settled` pause the writer.
+/// Lets `check_settings_propagated` pause the writer.
 #[derive(Debug, Default)]
 pub(crate) struct WriteGate {
     pub(super) is_paused: AtomicBool,

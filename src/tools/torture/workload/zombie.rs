@@ -15,40 +15,40 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 /// How long the zombie is silent, which is longer than its session lasts.
-const AWAY: Duration = Duration::from_secs(8);
+const SILENCE: Duration = Duration::from_secs(8);
 
 /// How often it checks whether the run is over.
-const LOOK_EVERY: Duration = Duration::from_millis(200);
+const POLL_EVERY: Duration = Duration::from_millis(200);
 
-/// Waits, and commits what the member had, under its old name and epoch.
-pub(super) async fn commit(world: &World, process: Process, held: Membership) {
-    let back = Instant::now() + AWAY;
-    while Instant::now() < back {
+/// Waits, and commits the member's last positions, under its old name and epoch.
+pub(super) async fn commit(world: &World, process: Process, membership_state: Membership) {
+    let wake_at = Instant::now() + SILENCE;
+    while Instant::now() < wake_at {
         if world.is_over() {
             return;
         }
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_EVERY).await;
     }
     let partition_offsets =
-        held.positions.iter().map(|(topic_partition, offset)| (topic_partition.clone(), offset.0));
+        membership_state.positions.iter().map(|(topic_partition, offset)| (topic_partition.clone(), offset.0));
     let offsets: BTreeMap<Key, LogOffset> = by_key(world, partition_offsets);
     let Ok(cluster) = world.cluster("torture-zombie").await else { return };
     let action = Action::Commit(Offsets { group: world.group(), offsets });
-    world.recorder.note(process, Kind::Invoke, action.clone(), None);
-    let (kind, error) = match query(world, &cluster, &held).await {
+    world.recorder.record_entry(process, Kind::Invoke, action.clone(), None);
+    let (kind, error) = match send_commit(world, &cluster, &membership_state).await {
         Ok(ErrorCode::None) => (Kind::Ok, None),
         Ok(code) => (Kind::Fail, Some(code.name().to_owned())),
         Err(error) => (Kind::Info, Some(error.to_string())),
     };
-    world.recorder.note(process, kind, action, error);
+    world.recorder.record_entry(process, kind, action, error);
 }
 
-async fn query(world: &World, cluster: &Cluster, held: &Membership) -> Result<ErrorCode, Error> {
+async fn send_commit(world: &World, cluster: &Cluster, membership_state: &Membership) -> Result<ErrorCode, Error> {
     let group = Str::from(world.group());
-    let found = cluster.call_any(&requests::find_coordinator(&group, requests::GROUP_KEY)).await?;
-    let node = found.coordinators.first().map_or(found.node_id, |one| one.node_id);
+    let coordinator_response = cluster.call_any(&requests::find_coordinator(&group, requests::GROUP_KEY)).await?;
+    let node = coordinator_response.coordinators.first().map_or(coordinator_response.node_id, |coordinator| coordinator.node_id);
     let mut topics: Vec<OffsetCommitTopic> = Vec::new();
-    for ((topic, partition), offset) in &held.positions {
+    for ((topic, partition), offset) in &membership_state.positions {
         let partition = OffsetCommitPartition {
             partition_index: PartitionIndex(*partition),
             committed_offset: *offset,
@@ -66,12 +66,12 @@ async fn query(world: &World, cluster: &Cluster, held: &Membership) -> Result<Er
     }
     let request = OffsetCommitRequest {
         group_id: group,
-        generation_id_or_member_epoch: held.epoch,
-        member_id: Str::from(&held.member),
+        generation_id_or_member_epoch: membership_state.epoch,
+        member_id: Str::from(&membership_state.member),
         topics,
         ..Default::default()
     };
     let response = cluster.broker(node).await?.call(&request).await?;
     let mut codes = response.topics.iter().flat_map(|topic| &topic.partitions);
-    Ok(codes.find(|one| one.error_code.is_err()).map_or(ErrorCode::None, |one| one.error_code))
+    Ok(codes.find(|partition_result| partition_result.error_code.is_err()).map_or(ErrorCode::None, |partition_result| partition_result.error_code))
 }

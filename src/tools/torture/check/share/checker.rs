@@ -1,15 +1,15 @@
-//! What a share group promises, as pure rules over what its clients saw.
+//! Checks the guarantees of a share group against what its clients saw.
 //!
 //! Invariant: a rule fires only on certain knowledge. An acknowledgement without a definite outcome
 //! may have applied. A lock is known to be held only while its time has not run out, its session is
 //! known to live, and one leader epoch is known to last or the lock is stored. A receipt's lock
 //! needs only its time.
 
-use super::events::{Ack, At, Event, Job, Queue, Session};
+use super::events::{Ack, RecordPosition, Event, Job, Queue, Session};
 use purlin_base::ordered::CollectTree as _;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Allows for timers that round, in microseconds.
+/// The tolerance for the rounding of timers, in microseconds.
 const TIMER_SLACK: u64 = 50_000;
 
 /// A leader's delivery state may follow its epoch by this much.
@@ -23,10 +23,10 @@ pub(crate) enum Kind {
     TwoOwners,
     /// A receipt failed within the time of its lock.
     ReceiptLost,
-    /// Delivered after a confirmed accept or reject.
+    /// A record was delivered after a confirmed accept or reject.
     Returned,
     KeyOrder,
-    /// Delivered within its back-off, or beyond the limit.
+    /// A record was delivered within its back-off, or beyond the delivery limit.
     BadRetry,
     DeadLetterTwice,
     /// A dead letter has no cause, or carries another record's value.
@@ -34,7 +34,7 @@ pub(crate) enum Kind {
     AbortedDelivered,
     /// A delivered record is not the committed record at its offset.
     WrongRecord,
-    /// Delivered before its time.
+    /// A delayed record was delivered before it was due.
     Early,
     RedrivenTwice,
     NotRedriven,
@@ -73,14 +73,15 @@ struct Acknowledgement {
 struct Drained {
     entry: u64,
     ends: Vec<i64>,
-    records: BTreeMap<At, Job>,
-    dead_letters: BTreeMap<At, Vec<(i16, Option<u64>)>>,
+    records: BTreeMap<RecordPosition, Job>,
+    dead_letters: BTreeMap<RecordPosition, Vec<(i16, Option<u64>)>>,
 }
 
 impl Drained {
-    /// After a last redrive, a job is in its topic once, and once more for each of its letters.
-    fn check_redriven(&self, found: &mut impl FnMut(Kind, &[u64], String)) {
-        let mut jobs = BTreeMap::<u64, (At, usize, usize)>::new();
+    /// After a last redrive, a job is in its topic once, and once more for each of its dead
+    /// letters.
+    fn check_redriven(&self, report_violation: &mut impl FnMut(Kind, &[u64], String)) {
+        let mut jobs = BTreeMap::<u64, (RecordPosition, usize, usize)>::new();
         for &(at, id, _) in self.records.values() {
             let (_, records, letters) = jobs.entry(id).or_insert((at, 0, 0));
             *records += 1;
@@ -88,37 +89,38 @@ impl Drained {
         }
         for (at, records, letters) in jobs.into_values().filter(|job| job.1 != job.2 + 1) {
             let kind = if records > letters { Kind::RedrivenTwice } else { Kind::NotRedriven };
-            found(
+            report_violation(
                 kind,
                 &[self.entry],
-                format!("{} was redriven {} times for {letters} letters", shown(at), records - 1),
+                format!("{} was redriven {} times for {letters} letters", describe_position(at), records - 1),
             );
         }
     }
 }
 
 /// A queue and a partition.
-type Partition = (u8, i32);
+type QueuePartition = (u8, i32);
 
+/// The events of the workload `share`, indexed for the checks.
 #[derive(Default)]
 pub(crate) struct History {
     queues: BTreeMap<u8, Queue>,
-    written: BTreeMap<At, (u64, Job)>,
+    written: BTreeMap<RecordPosition, (u64, Job)>,
     aborted: BTreeSet<u64>,
     /// The delivery times, by id.
     delays: BTreeMap<u64, u64>,
-    deliveries: BTreeMap<At, Vec<Delivery>>,
-    acks: BTreeMap<At, Vec<Acknowledgement>>,
+    deliveries: BTreeMap<RecordPosition, Vec<Delivery>>,
+    acks: BTreeMap<RecordPosition, Vec<Acknowledgement>>,
     /// The latest time at which each session is known to have lived.
     alive: BTreeMap<Session, u64>,
-    /// By partition, node and epoch: a time span within that epoch.
-    terms: BTreeMap<(Partition, i32, i32), (u64, u64)>,
+    /// A time span in which a node certainly led a partition, by partition, node and epoch.
+    leader_epochs: BTreeMap<(QueuePartition, i32, i32), (u64, u64)>,
     /// The processes that use receipts.
-    receivers: BTreeSet<u32>,
+    receipt_users: BTreeSet<u32>,
     drained: BTreeMap<u8, Drained>,
 }
 
-fn shown((queue, partition, offset): At) -> String {
+fn describe_position((queue, partition, offset): RecordPosition) -> String {
     format!("offset {offset} of partition {partition} of queue {queue}")
 }
 
@@ -132,17 +134,17 @@ impl History {
             Event::Aborted(ids) => self.aborted.extend(ids),
             Event::Delayed { id, until } => drop(self.delays.insert(id, until)),
             Event::Acquired { session, node, requested, received, jobs } => {
-                self.lived(session, requested);
+                self.record_session_alive(session, requested);
                 for (job, count) in jobs {
-                    let one = Delivery { entry, job, count, session, node, requested, received };
-                    self.deliveries.entry(job.0).or_default().push(one);
+                    let current = Delivery { entry, job, count, session, node, requested, received };
+                    self.deliveries.entry(job.0).or_default().push(current);
                 }
             }
             Event::Acknowledging { session, sent, acks } => {
                 for (at, ack) in acks {
                     let confirmed = None;
                     let is_refused = false;
-                    let one = Acknowledgement {
+                    let current = Acknowledgement {
                         entry,
                         ack,
                         session,
@@ -151,7 +153,7 @@ impl History {
                         is_refused,
                         lost: None,
                     };
-                    self.acks.entry(at).or_default().push(one);
+                    self.acks.entry(at).or_default().push(current);
                 }
             }
             Event::Acknowledged { session, received, confirmed, refused } => {
@@ -162,11 +164,11 @@ impl History {
                     (ack.confirmed, ack.is_refused) = (confirmed, confirmed.is_none());
                     let sent = ack.sent;
                     if confirmed.is_some() {
-                        self.lived(session, sent);
+                        self.record_session_alive(session, sent);
                     }
                 }
             }
-            Event::UsesReceipts(process) => drop(self.receivers.insert(process)),
+            Event::UsesReceipts(process) => drop(self.receipt_users.insert(process)),
             Event::Lost { session, received, jobs } => {
                 for at in jobs {
                     let mut acks = self.acks.get_mut(&at).into_iter().flatten();
@@ -176,12 +178,12 @@ impl History {
                 }
             }
             Event::Led { queue, partition, node, epoch, asked, received } => {
-                let term = self.terms.entry(((queue, partition), node, epoch));
-                term.and_modify(|span| span.1 = asked).or_insert((received, asked));
+                let leader_epoch = self.leader_epochs.entry(((queue, partition), node, epoch));
+                leader_epoch.and_modify(|span| span.1 = asked).or_insert((received, asked));
             }
             Event::Drained { queue, ends, records, dead_letters: letters } => {
                 let records = records.into_iter().map(|job| (job.0, job)).collect_tree();
-                let mut dead_letters: BTreeMap<At, Vec<_>> = BTreeMap::new();
+                let mut dead_letters: BTreeMap<RecordPosition, Vec<_>> = BTreeMap::new();
                 for (at, count, copy) in letters {
                     dead_letters.entry(at).or_default().push((count, copy));
                 }
@@ -190,7 +192,7 @@ impl History {
         }
     }
 
-    fn lived(&mut self, session: Session, time: u64) {
+    fn record_session_alive(&mut self, session: Session, time: u64) {
         let last = self.alive.entry(session).or_default();
         *last = time.max(*last);
     }
@@ -202,39 +204,39 @@ impl History {
 
     pub(crate) fn violations(&self) -> Vec<Violation> {
         let mut all = Vec::new();
-        let mut found = |kind, entries: &[u64], what| {
+        let mut report_violation = |kind, entries: &[u64], what| {
             all.push(Violation { kind, entries: entries.to_vec(), what });
         };
         for (at, deliveries) in &self.deliveries {
             let Some(queue) = self.queues.get(&at.0) else { continue };
-            self.check_deliveries(queue, *at, deliveries, &mut found);
+            self.check_deliveries(queue, *at, deliveries, &mut report_violation);
         }
         for queue in self.queues.values() {
             let drained = self.drained.get(&queue.number);
             if let Some(drained) = drained {
-                self.check_finished(queue, drained, &mut found);
-                self.check_dead_letters(queue, drained, &mut found);
+                self.check_finished(queue, drained, &mut report_violation);
+                self.check_dead_letters(queue, drained, &mut report_violation);
                 if queue.has_waiting_jobs && !queue.is_compacted {
-                    drained.check_redriven(&mut found);
+                    drained.check_redriven(&mut report_violation);
                 }
             }
             if queue.is_ordered {
-                self.check_order(queue, drained, &mut found);
+                self.check_order(queue, drained, &mut report_violation);
             }
         }
         all
     }
 
-    fn acks_of(&self, at: At) -> impl Iterator<Item = &Acknowledgement> {
+    fn acks_of(&self, at: RecordPosition) -> impl Iterator<Item = &Acknowledgement> {
         self.acks.get(&at).into_iter().flatten()
     }
 
-    fn deliveries_of(&self, at: At) -> impl Iterator<Item = &Delivery> + Clone {
+    fn deliveries_of(&self, at: RecordPosition) -> impl Iterator<Item = &Delivery> + Clone {
         self.deliveries.get(&at).into_iter().flatten()
     }
 
     /// The earliest time at which such an acknowledgement may have applied.
-    fn possibly(&self, at: At, ack: Ack) -> Option<u64> {
+    fn earliest_possible_ack(&self, at: RecordPosition, ack: Ack) -> Option<u64> {
         self.acks_of(at)
             .filter(|acknowledgement| acknowledgement.ack == ack && !acknowledgement.is_refused)
             .map(|acknowledgement| acknowledgement.sent)
@@ -243,115 +245,115 @@ impl History {
 
     /// Whether `node` certainly led the partition in one epoch from `from` to `to`. A negative
     /// `node` stands for any.
-    fn has_one_leader(&self, at: At, node: i32, from: u64, to: u64) -> bool {
+    fn has_one_leader(&self, at: RecordPosition, node: i32, from: u64, to: u64) -> bool {
         let partition = (at.0, at.1);
         let last_node = if node < 0 { i32::MAX } else { node };
-        let mut terms =
-            self.terms.range((partition, node, i32::MIN)..=(partition, last_node, i32::MAX));
-        terms.any(|(_, (first, last))| first + EPOCH_SLACK <= from && to <= *last)
+        let mut leader_epochs =
+            self.leader_epochs.range((partition, node, i32::MIN)..=(partition, last_node, i32::MAX));
+        leader_epochs.any(|(_, (first, last))| first + EPOCH_SLACK <= from && to <= *last)
     }
 
-    fn has_receipt(&self, one: &Delivery) -> bool {
-        self.receivers.contains(&one.session.0)
+    fn has_receipt(&self, current: &Delivery) -> bool {
+        self.receipt_users.contains(&current.session.0)
     }
 
     /// Finds an accept or a renewal whose receipt was reported lost before its lock expired. That
     /// report is correct for a repeated release or reject, and for a renewal after an accept.
-    fn lost_early(&self, queue: &Queue, one: &Delivery) -> Option<&Acknowledgement> {
-        let at = one.job.0;
-        let expiry = one.requested + queue.lock_ms * 1_000;
-        self.acks_of(at).filter(|ack| ack.session == one.session).find(|ack| {
+    fn find_early_receipt_loss(&self, queue: &Queue, current: &Delivery) -> Option<&Acknowledgement> {
+        let at = current.job.0;
+        let expiry = current.requested + queue.lock_ms * 1_000;
+        self.acks_of(at).filter(|ack| ack.session == current.session).find(|ack| {
             let Some(lost) = ack.lost.filter(|lost| lost + TIMER_SLACK < expiry) else {
                 return false;
             };
             match ack.ack {
                 Ack::Accept => true,
-                Ack::Renew => self.possibly(at, Ack::Accept).is_none_or(|sent| sent > lost),
+                Ack::Renew => self.earliest_possible_ack(at, Ack::Accept).is_none_or(|sent| sent > lost),
                 Ack::Release | Ack::Reject => false,
             }
         })
     }
 
     /// Until when a delivery certainly kept its lock, if the leader stayed.
-    fn held_until(&self, queue: &Queue, one: &Delivery) -> u64 {
-        let expiry = (one.requested + queue.lock_ms * 1_000).saturating_sub(TIMER_SLACK);
-        let own = self.acks_of(one.job.0).filter(|ack| ack.session == one.session);
-        let ends = own.filter(|ack| ack.ack != Ack::Renew && ack.sent >= one.requested);
-        let alive = self.alive.get(&one.session).copied().unwrap_or_default();
-        let limit = if self.has_receipt(one) { expiry } else { expiry.min(alive) };
+    fn held_until(&self, queue: &Queue, current: &Delivery) -> u64 {
+        let expiry = (current.requested + queue.lock_ms * 1_000).saturating_sub(TIMER_SLACK);
+        let session_acks = self.acks_of(current.job.0).filter(|ack| ack.session == current.session);
+        let ends = session_acks.filter(|ack| ack.ack != Ack::Renew && ack.sent >= current.requested);
+        let alive = self.alive.get(&current.session).copied().unwrap_or_default();
+        let limit = if self.has_receipt(current) { expiry } else { expiry.min(alive) };
         ends.map(|ack| ack.sent).fold(limit, u64::min)
     }
 
     /// Whether two deliveries from one partition certainly held their locks at the same time.
     fn overlap(&self, queue: &Queue, a: &Delivery, b: &Delivery) -> bool {
-        let both = a.received.max(b.received);
+        let both_received = a.received.max(b.received);
         let is_stored = queue.has_waiting_jobs && queue.is_ordered && a.job.2.is_some();
         // A deposed leader may still serve a member's fetch that came before the receipt.
-        let binds = |first: &Delivery, second: &Delivery| {
+        let excludes = |first: &Delivery, second: &Delivery| {
             self.has_receipt(first)
                 && (self.has_receipt(second) || first.received < second.requested)
         };
         let may_share_node = a.node == b.node || self.has_receipt(a) || self.has_receipt(b);
-        both < self.held_until(queue, a).min(self.held_until(queue, b))
+        both_received < self.held_until(queue, a).min(self.held_until(queue, b))
             && (is_stored
-                || binds(a, b)
-                || binds(b, a)
+                || excludes(a, b)
+                || excludes(b, a)
                 || may_share_node
                     && self.has_one_leader(
                         a.job.0,
                         a.node.max(b.node),
                         a.requested.min(b.requested),
-                        both,
+                        both_received,
                     ))
     }
 
     fn check_deliveries(
         &self,
         queue: &Queue,
-        at: At,
+        at: RecordPosition,
         deliveries: &[Delivery],
-        found: &mut impl FnMut(Kind, &[u64], String),
+        report_violation: &mut impl FnMut(Kind, &[u64], String),
     ) {
         let drained = self.drained.get(&at.0);
         let stored = drained.and_then(|drained| drained.records.get(&at));
         let stored = stored.or(self.written.get(&at).map(|(_, job)| job));
         let end = drained.and_then(|drained| drained.ends.get(usize::try_from(at.1).ok()?));
         let must_be_stored = !queue.is_compacted && end.is_some_and(|end| at.2 < *end);
-        for (index, one) in deliveries.iter().enumerate() {
+        for (index, current) in deliveries.iter().enumerate() {
             let mut report = |kind, other: Option<u64>, what: &str| {
-                let entries: Vec<u64> = other.into_iter().chain([one.entry]).collect();
-                found(kind, &entries, format!("{} {what}", shown(at)));
+                let entries: Vec<u64> = other.into_iter().chain([current.entry]).collect();
+                report_violation(kind, &entries, format!("{} {what}", describe_position(at)));
             };
-            if self.aborted.contains(&one.job.1) {
+            if self.aborted.contains(&current.job.1) {
                 report(Kind::AbortedDelivered, None, "was delivered, but its transaction aborted");
-            } else if stored.map_or(must_be_stored, |job| *job != one.job) {
+            } else if stored.map_or(must_be_stored, |job| *job != current.job) {
                 report(Kind::WrongRecord, None, "was delivered as a record that is not there");
             }
             if queue.has_waiting_jobs
                 && self
                     .delays
-                    .get(&one.job.1)
-                    .is_some_and(|until| one.received + TIMER_SLACK < *until)
+                    .get(&current.job.1)
+                    .is_some_and(|until| current.received + TIMER_SLACK < *until)
             {
                 report(Kind::Early, None, "was delivered before its time");
             }
-            if one.count > queue.delivery_limit {
+            if current.count > queue.delivery_limit {
                 report(Kind::BadRetry, None, "was delivered more often than the limit");
             }
             if let Some(other) =
-                deliveries[..index].iter().find(|delivery| self.overlap(queue, delivery, one))
+                deliveries[..index].iter().find(|delivery| self.overlap(queue, delivery, current))
             {
                 report(Kind::TwoOwners, Some(other.entry), "was locked twice at once");
             }
-            if let Some(ack) = self.lost_early(queue, one) {
+            if let Some(ack) = self.find_early_receipt_loss(queue, current) {
                 report(Kind::ReceiptLost, Some(ack.entry), "lost its receipt within its lock");
             }
             for ack in self.acks_of(at) {
-                if ack.confirmed.is_none_or(|confirmed| confirmed >= one.requested) {
+                if ack.confirmed.is_none_or(|confirmed| confirmed >= current.requested) {
                     continue;
                 }
-                let is_early = one.received + TIMER_SLACK < ack.sent + queue.backoff_ms * 1_000
-                    && self.has_one_leader(at, one.node, ack.sent, one.received);
+                let is_early = current.received + TIMER_SLACK < ack.sent + queue.backoff_ms * 1_000
+                    && self.has_one_leader(at, current.node, ack.sent, current.received);
                 let (kind, what) = match ack.ack {
                     Ack::Accept => (Kind::Returned, "was delivered after a confirmed accept"),
                     Ack::Reject => (Kind::Returned, "was delivered after a confirmed reject"),
@@ -364,7 +366,7 @@ impl History {
     }
 
     /// The committed records of a queue that were written, or found below the final start offsets.
-    fn committed(&self, queue: &Queue, drained: Option<&Drained>) -> BTreeMap<At, (u64, Job)> {
+    fn committed(&self, queue: &Queue, drained: Option<&Drained>) -> BTreeMap<RecordPosition, (u64, Job)> {
         let mut all = self.written.clone();
         all.retain(|at, _| at.0 == queue.number);
         if let Some(drained) = drained {
@@ -379,7 +381,7 @@ impl History {
     }
 
     /// The jobs that some leader may have compacted away before their delivery.
-    fn replaced(&self, queue: &Queue, drained: &Drained) -> BTreeSet<At> {
+    fn replaced(&self, queue: &Queue, drained: &Drained) -> BTreeSet<RecordPosition> {
         let latest: BTreeMap<_, i64> =
             drained.records.values().map(|(at, _, key)| ((at.1, *key), at.2)).collect_tree();
         let mut all = self.committed(queue, Some(drained));
@@ -393,17 +395,17 @@ impl History {
         &self,
         queue: &Queue,
         drained: &Drained,
-        found: &mut impl FnMut(Kind, &[u64], String),
+        report_violation: &mut impl FnMut(Kind, &[u64], String),
     ) {
         let replaced = self.replaced(queue, drained);
         for (at, (entry, _)) in self.committed(queue, Some(drained)) {
             let is_finished =
-                self.possibly(at, Ack::Accept).is_some() || drained.dead_letters.contains_key(&at);
+                self.earliest_possible_ack(at, Ack::Accept).is_some() || drained.dead_letters.contains_key(&at);
             if !replaced.contains(&at) && !is_finished {
                 let last = self.deliveries_of(at).last().map(|delivery| delivery.entry);
                 let entries = [Some(entry), last, self.acks_of(at).last().map(|ack| ack.entry)];
-                let what = format!("{} was neither accepted nor dead-lettered", shown(at));
-                found(Kind::Unfinished, &entries.into_iter().flatten().collect::<Vec<_>>(), what);
+                let what = format!("{} was neither accepted nor dead-lettered", describe_position(at));
+                report_violation(Kind::Unfinished, &entries.into_iter().flatten().collect::<Vec<_>>(), what);
             }
         }
     }
@@ -412,14 +414,14 @@ impl History {
         &self,
         queue: &Queue,
         drained: &Drained,
-        found: &mut impl FnMut(Kind, &[u64], String),
+        report_violation: &mut impl FnMut(Kind, &[u64], String),
     ) {
         let replaced = self.replaced(queue, drained);
         for (at, letters) in &drained.dead_letters {
             let acks = self.acks_of(*at).map(|ack| ack.entry);
             let entries: Vec<u64> = acks.chain([drained.entry]).collect();
             let mut report =
-                |kind, what: &str| found(kind, &entries, format!("{} {what}", shown(*at)));
+                |kind, what: &str| report_violation(kind, &entries, format!("{} {what}", describe_position(*at)));
             let &[(count, copy)] = letters.as_slice() else {
                 report(Kind::DeadLetterTwice, &format!("has {} dead letters", letters.len()));
                 continue;
@@ -428,7 +430,7 @@ impl History {
             let is_removed =
                 replaced.contains(at) || (queue.is_compacted && !drained.records.contains_key(at));
             if count < queue.delivery_limit
-                && self.possibly(*at, Ack::Reject).is_none()
+                && self.earliest_possible_ack(*at, Ack::Reject).is_none()
                 && !is_removed
             {
                 report(
@@ -444,13 +446,13 @@ impl History {
             // A late accept is confirmed too, once the group has left the record behind.
             let is_in_time = |ack: &Acknowledgement| {
                 let Some(confirmed) = ack.confirmed else { return false };
-                self.deliveries_of(*at).any(|one| {
-                    one.session == ack.session
-                        && one.received <= ack.sent
-                        && self.held_until(queue, one) == ack.sent
-                        && confirmed + TIMER_SLACK < one.requested + queue.lock_ms * 1_000
-                        && (self.has_receipt(one)
-                            || self.has_one_leader(*at, one.node, one.requested, confirmed))
+                self.deliveries_of(*at).any(|current| {
+                    current.session == ack.session
+                        && current.received <= ack.sent
+                        && self.held_until(queue, current) == ack.sent
+                        && confirmed + TIMER_SLACK < current.requested + queue.lock_ms * 1_000
+                        && (self.has_receipt(current)
+                            || self.has_one_leader(*at, current.node, current.requested, confirmed))
                 })
             };
             if self.acks_of(*at).any(|ack| ack.ack == Ack::Accept && is_in_time(ack)) {
@@ -464,41 +466,41 @@ impl History {
         &self,
         queue: &Queue,
         drained: Option<&Drained>,
-        found: &mut impl FnMut(Kind, &[u64], String),
+        report_violation: &mut impl FnMut(Kind, &[u64], String),
     ) {
-        let mut keys: BTreeMap<At, Option<u64>> = self
+        let mut keys: BTreeMap<RecordPosition, Option<u64>> = self
             .committed(queue, drained)
             .into_iter()
             .map(|(at, (_, job))| (at, job.2))
             .collect_tree();
-        let delivered = self.deliveries.values().flatten().map(|one| (one.job.0, one.job.2));
+        let delivered = self.deliveries.values().flatten().map(|current| (current.job.0, current.job.2));
         keys.extend(delivered.filter(|(at, _)| at.0 == queue.number));
-        let mut previous: BTreeMap<(i32, u64), At> = BTreeMap::new();
+        let mut previous: BTreeMap<(i32, u64), RecordPosition> = BTreeMap::new();
         for (at, key) in keys {
             let Some(before) = key.and_then(|key| previous.insert((at.1, key), at)) else {
                 continue;
             };
             let mut earlier = self.deliveries_of(before);
             let mut report = |entries: &[u64], what: &str| {
-                let what = format!("{} {what} offset {}, which has its key", shown(at), before.2);
-                found(Kind::KeyOrder, entries, what);
+                let what = format!("{} {what} offset {}, which has its key", describe_position(at), before.2);
+                report_violation(Kind::KeyOrder, entries, what);
             };
-            let clash = self.deliveries_of(at).find_map(|one| {
+            let overlapping_entries = self.deliveries_of(at).find_map(|current| {
                 Some([
-                    earlier.clone().find(|delivery| self.overlap(queue, delivery, one))?.entry,
-                    one.entry,
+                    earlier.clone().find(|delivery| self.overlap(queue, delivery, current))?.entry,
+                    current.entry,
                 ])
             });
-            if let Some(entries) = clash {
+            if let Some(entries) = overlapping_entries {
                 report(&entries, "was in flight together with");
                 continue;
             }
             // One replica may have compacted the earlier record, and its successor not.
-            let first = self.deliveries_of(at).min_by_key(|one| one.received);
+            let first = self.deliveries_of(at).min_by_key(|current| current.received);
             let Some(first) = first.filter(|_| !queue.is_compacted) else { continue };
             let is_finished = drained
                 .is_none_or(|drained| drained.dead_letters.contains_key(&before))
-                || self.possibly(before, Ack::Accept).is_some_and(|sent| sent < first.received);
+                || self.earliest_possible_ack(before, Ack::Accept).is_some_and(|sent| sent < first.received);
             if let Some(late) = earlier.find(|delivery| delivery.requested > first.received) {
                 report(&[first.entry, late.entry], "was delivered before");
             } else if !is_finished {

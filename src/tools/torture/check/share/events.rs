@@ -4,13 +4,13 @@
 use serde::{Deserialize, Serialize};
 
 /// A queue, a partition and an offset.
-pub(crate) type At = (u8, i32, i64);
+pub(crate) type RecordPosition = (u8, i32, i64);
 
 /// A member's process, and one of its share sessions.
 pub(crate) type Session = (u32, u64);
 
 /// Where a record is, its unique id, and its key.
-pub(crate) type Job = (At, u64, Option<u64>);
+pub(crate) type Job = (RecordPosition, u64, Option<u64>);
 
 /// The configs of one queue: a topic, a share group and a dead-letter topic.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
@@ -62,14 +62,14 @@ pub(crate) enum Event {
     Acknowledging {
         session: Session,
         sent: u64,
-        acks: Vec<(At, Ack)>,
+        acks: Vec<(RecordPosition, Ack)>,
     },
     /// The definite outcomes of the session's last acknowledgements. The others may have applied.
     Acknowledged {
         session: Session,
         received: u64,
-        confirmed: Vec<At>,
-        refused: Vec<At>,
+        confirmed: Vec<RecordPosition>,
+        refused: Vec<RecordPosition>,
     },
     /// This process works over HTTP. Its locks are stored, and its fetches name no node.
     UsesReceipts(u32),
@@ -77,7 +77,7 @@ pub(crate) enum Event {
     Lost {
         session: Session,
         received: u64,
-        jobs: Vec<At>,
+        jobs: Vec<RecordPosition>,
     },
     /// A node led a partition in this epoch at some time between `asked` and `received`.
     Led {
@@ -94,6 +94,6 @@ pub(crate) enum Event {
         queue: u8,
         ends: Vec<i64>,
         records: Vec<Job>,
-        dead_letters: Vec<(At, i16, Option<u64>)>,
+        dead_letters: Vec<(RecordPosition, i16, Option<u64>)>,
     },
 }

@@ -61,9 +61,9 @@ pub(super) fn check(ops: &[Op], results: &mut CheckResults) -> &'static [Anomaly
     let (written, delivered) = history.totals();
     results.totals.acknowledged += written;
     results.totals.read += delivered;
-    for found in history.violations() {
-        let what = || format!("{:?}: {}", found.kind, found.what);
-        results.found(anomaly_of(found.kind), &found.entries, what);
+    for violation in history.violations() {
+        let what = || format!("{:?}: {}", violation.kind, violation.what);
+        results.add_finding(anomaly_of(violation.kind), &violation.entries, what);
     }
     if delivered == 0 { &[] } else { &COVERED }
 }

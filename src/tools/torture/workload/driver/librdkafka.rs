@@ -16,19 +16,19 @@ use rdkafka::{Offset, TopicPartitionList};
 use std::time::Duration;
 use tokio::time::timeout;
 
-/// Records of one read, at most.
+/// The most records in one read.
 const READ_MAX: usize = 500;
 
 /// Discards librdkafka's logs and errors, because failed connections are expected in a run.
 #[derive(Clone)]
-struct Silent;
+struct SilentContext;
 
-impl ClientContext for Silent {
+impl ClientContext for SilentContext {
     fn log(&self, _: RDKafkaLogLevel, _: &str, _: &str) {}
     fn error(&self, _: KafkaError, _: &str) {}
 }
 
-impl ConsumerContext for Silent {}
+impl ConsumerContext for SilentContext {}
 
 fn config(world: &World) -> ClientConfig {
     let addresses: Vec<String> = world.bootstrap.iter().map(ToString::to_string).collect();
@@ -44,14 +44,14 @@ fn config(world: &World) -> ClientConfig {
     config
 }
 
-pub(in crate::workload) struct Sender(FutureProducer<Silent>);
+pub(in crate::workload) struct Sender(FutureProducer<SilentContext>);
 
 impl Sender {
     pub(super) fn start(world: &World) -> Result<Self, ClientError> {
         let mut config = config(world);
         config.set("enable.idempotence", "true").set("linger.ms", "0");
         config.set("message.timeout.ms", DELIVERY_MS_MAX.to_string());
-        let producer = config.create_with_context(Silent);
+        let producer = config.create_with_context(SilentContext);
         producer.map(Self).map_err(|error| error.to_string())
     }
 
@@ -66,7 +66,7 @@ impl Sender {
     }
 }
 
-/// Where a record was stored; negative when the broker did not tell.
+/// Waits for the record's offset, which is negative if the broker returned none.
 pub(super) async fn outcome(delivery: DeliveryFuture) -> Result<LogOffset, ClientError> {
     match delivery.await {
         Ok(Ok(stored)) => Ok(stored.offset),
@@ -76,22 +76,22 @@ pub(super) async fn outcome(delivery: DeliveryFuture) -> Result<LogOffset, Clien
 }
 
 pub(in crate::workload) struct Reader {
-    consumer: Option<StreamConsumer<Silent>>,
-    /// Whether the last read brought something: there may be more.
-    flows: bool,
+    consumer: Option<StreamConsumer<SilentContext>>,
+    /// Whether the last read returned records, so that more may be ready.
+    may_have_more: bool,
 }
 
-fn consumer(world: &World) -> Result<StreamConsumer<Silent>, ClientError> {
+fn consumer(world: &World) -> Result<StreamConsumer<SilentContext>, ClientError> {
     let mut config = config(world);
     config.set("group.id", "torture-librdkafka").set("enable.auto.commit", "false");
     // An offset that is out of range must be an error, and not a silent reset.
     config.set("auto.offset.reset", "error").set("fetch.wait.max.ms", "200");
-    config.create_with_context(Silent).map_err(|error| error.to_string())
+    config.create_with_context(SilentContext).map_err(|error| error.to_string())
 }
 
 impl Reader {
     pub(super) fn new() -> Self {
-        Self { consumer: None, flows: false }
+        Self { consumer: None, may_have_more: false }
     }
 
     /// Drops the client on another thread, because it blocks until its own threads have ended.
@@ -118,7 +118,7 @@ impl Reader {
             list.add_partition_offset(&topic, partition, start)
                 .map_err(|error| error.to_string())?;
         }
-        self.flows = false;
+        self.may_have_more = false;
         self.drop_client();
         // Each assignment gets a new client. Reassigning one that is still stopping its partitions
         // fails an assertion (librdkafka 2.12, `rktp_started`).
@@ -152,12 +152,12 @@ impl Reader {
                 count += 1;
             }
         }
-        self.flows = count > 0;
+        self.may_have_more = count > 0;
         Ok(count)
     }
 
     pub(super) fn has_ready(&self) -> bool {
-        self.flows
+        self.may_have_more
     }
 }
 

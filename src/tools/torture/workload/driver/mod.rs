@@ -6,7 +6,7 @@ mod librdkafka;
 
 use super::World;
 use super::options::producer_options;
-use super::queue::{consumer_options, take};
+use super::queue::{consumer_options, append_records};
 use crate::history::{Key, LogOffset, Value};
 use purlin_client_core::producer::Delivery;
 use purlin_client_core::{Consumer, Producer, ProducerOptions, ProducerRecord, StartAt};
@@ -20,7 +20,7 @@ pub(super) const DELIVERY_MS_MAX: u64 = 8_000;
 
 /// The error for a run that asks for librdkafka in a build without it.
 #[cfg(not(feature = "librdkafka"))]
-const ABSENT: &str = "this build has no librdkafka";
+const NO_LIBRDKAFKA: &str = "this build has no librdkafka";
 
 /// The text of an error, as the history records it.
 pub(super) type ClientError = String;
@@ -49,7 +49,7 @@ impl Sender {
             #[cfg(feature = "librdkafka")]
             return librdkafka::Sender::start(world).map(Self::Librdkafka);
             #[cfg(not(feature = "librdkafka"))]
-            return Err(ABSENT.to_owned());
+            return Err(NO_LIBRDKAFKA.to_owned());
         }
         let cluster = world.cluster("torture-queue").await.map_err(|error| error.to_string())?;
         let options = ProducerOptions { linger_ms: 0, ..producer_options(DELIVERY_MS_MAX) };
@@ -57,7 +57,7 @@ impl Sender {
         producer.map(Self::Native).map_err(|error| error.to_string())
     }
 
-    /// Hands a record over. An error means that it was never sent.
+    /// Passes a record to the producer. An error means that it was never sent.
     pub(super) async fn send(
         &self,
         topic: String,
@@ -97,7 +97,7 @@ impl InFlight {
     }
 }
 
-/// Reads keys of its choice.
+/// A consumer whose partitions are assigned manually.
 pub(super) enum Reader {
     /// Purlin's consumer, which is created at the first assignment.
     Native(Option<Box<Consumer>>),
@@ -111,7 +111,7 @@ impl Reader {
             #[cfg(feature = "librdkafka")]
             return Ok(Self::Librdkafka(librdkafka::Reader::new()));
             #[cfg(not(feature = "librdkafka"))]
-            return Err(ABSENT.to_owned());
+            return Err(NO_LIBRDKAFKA.to_owned());
         }
         Ok(Self::Native(None))
     }
@@ -128,14 +128,14 @@ impl Reader {
                 let cluster = world.cluster("torture-queue").await;
                 let cluster = cluster.map_err(|_| "no broker responds".to_owned())?;
                 let mut new = Consumer::new(cluster, consumer_options());
-                let mut trouble = None;
+                let mut first_error = None;
                 for key in keys {
                     let (topic, partition) = world.topic_partition(*key);
                     let assigned = new.assign(&topic, &[partition], start).await;
-                    trouble = trouble.or(assigned.err());
+                    first_error = first_error.or(assigned.err());
                 }
                 *consumer = Some(Box::new(new));
-                trouble.map_or(Ok(()), |error| Err(error.to_string()))
+                first_error.map_or(Ok(()), |error| Err(error.to_string()))
             }
             #[cfg(feature = "librdkafka")]
             Self::Librdkafka(reader) => reader.assign(world, keys, start),
@@ -155,7 +155,7 @@ impl Reader {
                 Ok(0)
             }
             Self::Native(Some(consumer)) => match timeout(time_limit, consumer.next()).await {
-                Ok(Ok(Some(batch))) => take(world, batch, seen).map_err(|error| error.to_string()),
+                Ok(Ok(Some(batch))) => append_records(world, batch, seen).map_err(|error| error.to_string()),
                 Ok(Err(error)) => Err(error.to_string()),
                 Ok(Ok(None)) | Err(_) => Ok(0),
             },

@@ -74,9 +74,9 @@ impl Client {
         &self,
         method: Method,
         path: &str,
-        complete: &(dyn Fn(RequestBuilder) -> RequestBuilder + Sync),
+        customize: &(dyn Fn(RequestBuilder) -> RequestBuilder + Sync),
     ) -> Result<Response, Failure> {
-        self.send(method, &format!("v1/{path}"), complete).await
+        self.send(method, &format!("v1/{path}"), customize).await
     }
 
     /// As [`Self::open`], for `/PATH`.
@@ -84,7 +84,7 @@ impl Client {
         &self,
         method: Method,
         path: &str,
-        complete: &(dyn Fn(RequestBuilder) -> RequestBuilder + Sync),
+        customize: &(dyn Fn(RequestBuilder) -> RequestBuilder + Sync),
     ) -> Result<Response, Failure> {
         let first = self.turn.fetch_add(1, Ordering::Relaxed);
         for turn in first..first + self.urls.len() {
@@ -94,7 +94,7 @@ impl Client {
             if let Some((user, password)) = &self.login {
                 request = request.basic_auth(user, Some(password));
             }
-            let response = match complete(request).send().await {
+            let response = match customize(request).send().await {
                 Err(error) if error.is_connect() => continue,
                 result => result?,
             };
@@ -119,9 +119,9 @@ impl Client {
         &self,
         method: Method,
         path: &str,
-        complete: &(dyn Fn(RequestBuilder) -> RequestBuilder + Sync),
+        customize: &(dyn Fn(RequestBuilder) -> RequestBuilder + Sync),
     ) -> Result<Value, Failure> {
-        self.parse_body(&self.open(method, path, complete).await?.text().await?)
+        self.parse_body(&self.open(method, path, customize).await?.text().await?)
     }
 
     /// Parses a JSON body. Behind a proxy a truncated one counts as no response, because nginx uses
@@ -134,15 +134,15 @@ impl Client {
     }
 }
 
-/// Hangs up on a few requests, at any point of their way.
+/// Hangs up on a few requests, after a random delay.
 pub(super) async fn abandon_some<T>(
-    chance: &mut Seeded,
+    rng: &mut Seeded,
     request: impl Future<Output = Result<T, Failure>>,
 ) -> Result<T, Failure> {
-    if !chance.chance(8) {
+    if !rng.chance(8) {
         return request.await;
     }
-    let timeout = Duration::from_millis(chance.below(ABANDON_MS_MAX) >> chance.below(5));
+    let timeout = Duration::from_millis(rng.below(ABANDON_MS_MAX) >> rng.below(5));
     tokio::time::timeout(timeout, request).await.unwrap_or(Err(Failure::Abandoned))
 }
 

@@ -7,7 +7,7 @@
 //! - It abandons a poll and keeps the instance only while there is nothing to read. The next
 //!   record is written after a newer poll has begun.
 
-use super::growing::{Growing, Progress, advance, rows};
+use super::growing::{GrowingTopic, Progress, advance, rows};
 use super::{Failure, back_off_after};
 use crate::check::http::{Event, Offsets, Row};
 use crate::check::injection;
@@ -38,9 +38,9 @@ const ARRIVAL_MAX: Duration = Duration::from_millis(1_500);
 const CATCH_UP_MAX: Duration = Duration::from_secs(3);
 
 pub(super) struct Consumer {
-    run: Arc<Growing>,
+    run: Arc<GrowingTopic>,
     admin: Option<Admin>,
-    chance: Seeded,
+    rng: Seeded,
     steps: u64,
     /// The number of its group.
     group: u32,
@@ -48,7 +48,7 @@ pub(super) struct Consumer {
     instance: Option<String>,
     is_subscribed: bool,
     /// Whether the instance may count a response as delivered that never arrived.
-    is_in_doubt: bool,
+    may_have_lost_response: bool,
     /// The offset after the last received record of each partition.
     received: Offsets,
     /// The group's committed offsets, as last read.
@@ -57,16 +57,16 @@ pub(super) struct Consumer {
 }
 
 impl Consumer {
-    pub(super) fn new(run: Arc<Growing>) -> Self {
+    pub(super) fn new(run: Arc<GrowingTopic>) -> Self {
         Self {
-            chance: run.world.chance(run.world.new_process()),
+            rng: run.world.new_rng(run.world.new_process()),
             run,
             admin: None,
             steps: 0,
             group: 0,
             instance: None,
             is_subscribed: false,
-            is_in_doubt: false,
+            may_have_lost_response: false,
             received: Offsets::new(),
             committed: Offsets::new(),
             progress: Progress::default(),
@@ -84,11 +84,11 @@ impl Consumer {
             }
         }
         // The last response is committed by the next poll. A failure only leaves that unchecked.
-        if self.instance.is_some() && !self.is_in_doubt {
+        if self.instance.is_some() && !self.may_have_lost_response {
             let polled = self.poll(1).await;
-            let _ = self.take(polled);
+            let _ = self.handle_poll(polled);
         }
-        let _ = self.observe().await;
+        let _ = self.record_commits().await;
     }
 
     /// Whether every acknowledged record was received or committed. One that was committed without
@@ -103,16 +103,16 @@ impl Consumer {
     }
 
     async fn step(&mut self) -> Result<(), Failure> {
-        if self.is_in_doubt {
+        if self.may_have_lost_response {
             self.change_group().await?;
         }
         if !self.is_subscribed {
             self.subscribe().await?;
         }
-        let mut chance = Seeded::new(self.chance.below(u64::MAX));
-        let (polled, ()) = tokio::join!(self.poll(POLL_MS), self.run.write(&mut chance));
-        self.take(polled)?;
-        self.observe().await?;
+        let mut rng = Seeded::new(self.rng.below(u64::MAX));
+        let (polled, ()) = tokio::join!(self.poll(POLL_MS), self.run.write(&mut rng));
+        self.handle_poll(polled)?;
+        self.record_commits().await?;
         // The two ways to abandon a request take turns, so that even a short run has both.
         self.steps += 1;
         match self.steps {
@@ -130,10 +130,10 @@ impl Consumer {
     }
 
     async fn post(&self, path: &str, body: &Value) -> Result<Response, Failure> {
-        let complete = |request: RequestBuilder| {
+        let customize = |request: RequestBuilder| {
             request.header("Content-Type", "application/vnd.kafka.v2+json").body(body.to_string())
         };
-        self.run.http.client.send(Method::POST, path, &complete).await
+        self.run.http.client.send(Method::POST, path, &customize).await
     }
 
     async fn subscribe(&mut self) -> Result<(), Failure> {
@@ -179,12 +179,12 @@ impl Consumer {
         rows(records, |record| STANDARD.decode(record["value"].as_str()?).ok())
     }
 
-    fn take(&mut self, polled: Result<Vec<Row>, Failure>) -> Result<(), Failure> {
-        self.is_in_doubt |= matches!(polled, Err(Failure::NoResponse(_)));
+    fn handle_poll(&mut self, polled: Result<Vec<Row>, Failure>) -> Result<(), Failure> {
+        self.may_have_lost_response |= matches!(polled, Err(Failure::NoResponse(_)));
         let rows = polled.map_err(|failure| self.forget_if_gone(failure))?;
         if !rows.is_empty() {
             advance(&mut self.received, &rows);
-            self.run.note(&Event::Delivered(rows));
+            self.run.record_entry(&Event::Delivered(rows));
             self.progress = Progress::default();
         }
         Ok(())
@@ -199,18 +199,18 @@ impl Consumer {
     }
 
     /// Reads the group's commits, for the checker.
-    async fn observe(&mut self) -> Result<(), Failure> {
+    async fn record_commits(&mut self) -> Result<(), Failure> {
         let group = self.group_name(self.group);
         let committed = commits_of(self.admin().await?, &group).await?;
         if committed != self.committed {
-            self.run.note(&Event::Committed(committed.clone()));
+            self.run.record_entry(&Event::Committed(committed.clone()));
             self.committed = committed;
         }
         Ok(())
     }
 
     async fn change_group(&mut self) -> Result<(), Failure> {
-        self.observe().await?;
+        self.record_commits().await?;
         let topic = &self.run.topic;
         let offsets = self.committed.iter().map(|(at, next)| ((topic.clone(), *at), Offset(*next)));
         let offsets = offsets.collect_tree();
@@ -219,14 +219,14 @@ impl Consumer {
             self.admin().await?.commit(&successor, &offsets).await?;
         }
         self.group += 1;
-        (self.instance, self.is_subscribed, self.is_in_doubt) = (None, false, false);
+        (self.instance, self.is_subscribed, self.may_have_lost_response) = (None, false, false);
         Ok(())
     }
 
     /// Hangs up after the head of a response, none of whose records may be committed.
     async fn abandon_response(&mut self) -> Result<(), Failure> {
-        self.run.write(&mut self.chance).await;
-        self.is_in_doubt = true;
+        self.run.write(&mut self.rng).await;
+        self.may_have_lost_response = true;
         self.open_poll(POLL_MS).await.map_err(|failure| self.forget_if_gone(failure))?;
         self.run.reached("v2 response cut");
         Ok(())
@@ -236,9 +236,9 @@ impl Consumer {
         let deadline = Instant::now() + CATCH_UP_MAX;
         while !self.run.is_read(&self.received) && Instant::now() < deadline {
             let polled = self.poll(POLL_MS).await;
-            self.take(polled)?;
+            self.handle_poll(polled)?;
         }
-        self.observe().await
+        self.record_commits().await
     }
 
     /// Hangs up during a poll, and polls the same instance again.
@@ -248,7 +248,7 @@ impl Consumer {
             self.received.iter().any(|(partition, next)| committed.get(partition) < Some(next))
         };
         let Some(admin) = &self.admin else { return Ok(()) };
-        if !self.run.is_quiet(&self.received) || !is_behind(&self.committed) {
+        if !self.run.has_nothing_pending(&self.received) || !is_behind(&self.committed) {
             return Ok(());
         }
         // The poll commits the previous response, which shows that it has arrived.
@@ -268,32 +268,32 @@ impl Consumer {
             arrival = arrival => arrival.err().map(Err),
         };
         match ended {
-            Some(polled) => self.take(polled),
-            None => self.succeed_abandoned_poll().await,
+            Some(polled) => self.handle_poll(polled),
+            None => self.poll_after_abandoned().await,
         }
     }
 
-    async fn succeed_abandoned_poll(&mut self) -> Result<(), Failure> {
+    async fn poll_after_abandoned(&mut self) -> Result<(), Failure> {
         self.run.reached("v2 poll abandoned");
-        let mut chance = Seeded::new(self.chance.below(u64::MAX));
+        let mut rng = Seeded::new(self.rng.below(u64::MAX));
         let polled = {
             let mut newer = std::pin::pin!(self.poll(1));
             match timeout(ARRIVAL_MAX, &mut newer).await {
                 Ok(polled) => polled,
                 // Without faults the newer poll has arrived, and waits behind the abandoned one.
                 Err(_) if !self.has_seen_faults() => {
-                    tokio::join!(newer, self.run.write(&mut chance)).0
+                    tokio::join!(newer, self.run.write(&mut rng)).0
                 }
                 Err(_) => newer.await,
             }
         };
         // A refusal may have come from another node, so the abandoned poll may still wait.
-        self.is_in_doubt |= polled.is_err();
-        self.take(polled)
+        self.may_have_lost_response |= polled.is_err();
+        self.handle_poll(polled)
     }
 
     fn has_seen_faults(&self) -> bool {
-        self.run.world.recorder.look(|ops| ops.iter().any(|op| injection(op).is_some()))
+        self.run.world.recorder.with_ops(|ops| ops.iter().any(|op| injection(op).is_some()))
     }
 }
 

@@ -45,12 +45,12 @@ impl Cursor {
     pub(super) async fn read(
         &mut self,
         client: &Client,
-        chance: &mut Seeded,
+        rng: &mut Seeded,
     ) -> (Vec<Value>, Option<Failure>) {
-        let limit = 1 + chance.below(RECORDS_MAX);
+        let limit = 1 + rng.below(RECORDS_MAX);
         let result = match self.mode {
-            Mode::Pages => abandon_some(chance, self.read_page(client, limit)).await,
-            Mode::Events => abandon_some(chance, self.read_events(client, limit)).await,
+            Mode::Pages => abandon_some(rng, self.read_page(client, limit)).await,
+            Mode::Events => abandon_some(rng, self.read_events(client, limit)).await,
         };
         (std::mem::take(&mut self.records), result.err())
     }

@@ -33,7 +33,8 @@ const PACE_MIN: u32 = 50_000;
 /// How long a write is retried: half of the time for which nodes remember an `Idempotency-Key`.
 const RETRY_MAX: Duration = Duration::from_secs(300);
 
-pub(super) struct Growing {
+/// The state that the clients of the growing topic share.
+pub(super) struct GrowingTopic {
     pub(super) world: Arc<World>,
     pub(super) http: Arc<Http>,
     pub(super) topic: String,
@@ -44,7 +45,7 @@ pub(super) struct Growing {
     has_unknown_write: AtomicBool,
 }
 
-impl Growing {
+impl GrowingTopic {
     pub(super) fn new(world: Arc<World>, http: Arc<Http>) -> Arc<Self> {
         Arc::new(Self {
             topic: world.growing_topic(),
@@ -56,7 +57,7 @@ impl Growing {
         })
     }
 
-    pub(super) fn note(&self, event: &Event) {
+    pub(super) fn record_entry(&self, event: &Event) {
         self.world.recorder.background_event(HTTP, event);
     }
 
@@ -70,7 +71,7 @@ impl Growing {
     }
 
     /// Whether such a reader gets no record before the next write.
-    pub(super) fn is_quiet(&self, next: &Offsets) -> bool {
+    pub(super) fn has_nothing_pending(&self, next: &Offsets) -> bool {
         self.is_read(next) && !self.has_unknown_write.load(Ordering::Relaxed)
     }
 
@@ -95,25 +96,25 @@ impl Growing {
 
     /// Posts a few records until they are acknowledged. The node chooses their partitions, which
     /// must stay the same in a retry, even if the topic has grown.
-    pub(super) async fn write(&self, chance: &mut Seeded) {
-        let count = 1 + chance.below(RECORDS_MAX);
+    pub(super) async fn write(&self, rng: &mut Seeded) {
+        let count = 1 + rng.below(RECORDS_MAX);
         let first = self.next_value.fetch_add(count, Ordering::Relaxed);
         let line = |value: u64| {
-            let padding = " ".repeat(if chance.chance(4) { PADDING_BYTES } else { 0 });
-            let key = chance.chance(70).then(|| chance.below(1_000).to_string());
+            let padding = " ".repeat(if rng.chance(4) { PADDING_BYTES } else { 0 });
+            let key = rng.chance(70).then(|| rng.below(1_000).to_string());
             format!("{}\n", json!({ "key": key, "value": format!("{value}{padding}") }))
         };
         let body: String = (first..first + count).map(line).collect();
         let path = format!("topics/{}/records?input=jsonl", self.topic);
-        let complete =
+        let customize =
             |request: RequestBuilder| request.header("Idempotency-Key", first).body(body.clone());
         let begun = Instant::now();
         while !self.world.is_over() && begun.elapsed() < RETRY_MAX {
-            let call = self.http.client.call(Method::POST, &path, &complete);
-            match abandon_some(chance, call).await.and_then(|reply| written(&reply, first, count)) {
+            let call = self.http.client.call(Method::POST, &path, &customize);
+            match abandon_some(rng, call).await.and_then(|reply| written(&reply, first, count)) {
                 Ok(rows) => {
                     advance(&mut self.ends.lock(), &rows);
-                    return self.note(&Event::Written(rows));
+                    return self.record_entry(&Event::Written(rows));
                 }
                 Err(failure) => back_off_after(&self.world, WRITER, &failure).await,
             }
@@ -127,27 +128,27 @@ impl Growing {
         loop {
             let process = self.world.new_process();
             let Process::Client(reader) = process else { return };
-            if !self.follow(reader, mode, &mut self.world.chance(process)).await {
+            if !self.follow(reader, mode, &mut self.world.new_rng(process)).await {
                 return;
             }
         }
     }
 
     /// Reads the topic from its start as one reader. Returns whether to start again.
-    async fn follow(&self, reader: u32, mode: Mode, chance: &mut Seeded) -> bool {
+    async fn follow(&self, reader: u32, mode: Mode, rng: &mut Seeded) -> bool {
         let mut cursor = Cursor::new(&self.topic, mode);
         let mut next = Offsets::new();
         let mut progress = Progress::default();
         while !(self.world.is_over() && self.is_read(&next)) {
-            let pace = PACE_MIN * (1 + chance.below(8) as u32);
+            let pace = PACE_MIN * (1 + rng.below(8) as u32);
             cursor.set_pace((!self.world.is_over()).then_some(pace));
-            let (records, failure) = cursor.read(&self.http.client, chance).await;
+            let (records, failure) = cursor.read(&self.http.client, rng).await;
             let text_of = |record: &Value| record["value"].as_str().map(Vec::from);
             let failure = match rows(&records, text_of) {
                 Ok(rows) if rows.is_empty() => failure,
                 Ok(rows) => {
                     advance(&mut next, &rows);
-                    self.note(&Event::Read { reader, rows });
+                    self.record_entry(&Event::Read { reader, rows });
                     self.reached("read slowly");
                     progress = Progress::default();
                     failure
@@ -161,7 +162,7 @@ impl Growing {
             if progress.is_stalled(&self.world, READER, &next) {
                 break;
             }
-            if !self.world.is_over() && self.is_read(&next) && chance.chance(2) {
+            if !self.world.is_over() && self.is_read(&next) && rng.chance(2) {
                 return true;
             }
         }
@@ -169,14 +170,14 @@ impl Growing {
     }
 }
 
-/// Since when a reader has stood still, counted from the end of the last fault.
+/// Since when a reader has made no progress, counted from the end of the last fault.
 #[derive(Default)]
 pub(super) struct Progress {
     since: Option<Instant>,
 }
 
 impl Progress {
-    /// Reports a reader that has stood still for too long.
+    /// Reports a reader that has made no progress for too long.
     pub(super) fn is_stalled(&mut self, world: &World, role: &str, next: &Offsets) -> bool {
         let is_stalled =
             world.is_over() && self.since.get_or_insert_with(Instant::now).elapsed() > STALL_MAX;

@@ -18,7 +18,7 @@ use crate::check::REACHED;
 use crate::check::routine::Event;
 use consumer::Consumer;
 use cursor::Mode;
-use growing::Growing;
+use growing::GrowingTopic;
 use purlin_base::env::spawn;
 use reader::Reader;
 use std::sync::Arc;
@@ -26,9 +26,9 @@ use std::time::{Duration, Instant};
 use tokio::task::JoinHandle;
 
 /// Shorter waits are left out of the history.
-const WAIT_NOTED: Duration = Duration::from_secs(1);
+const RECORDED_WAIT_MIN: Duration = Duration::from_secs(1);
 
-/// How long a reader may stand still after the last fault.
+/// How long a reader may make no progress after the last fault.
 const STALL_MAX: Duration = Duration::from_secs(120);
 
 impl Http {
@@ -42,7 +42,7 @@ impl Http {
                 running.push(spawn::spawn("torture http reader", reader.run()));
             }
         }
-        let growing = Growing::new(world.clone(), self.clone());
+        let growing = GrowingTopic::new(world.clone(), self.clone());
         for mode in [Mode::Pages, Mode::Events] {
             running.push(spawn::spawn("torture slow reader", growing.clone().read(mode)));
         }
@@ -52,7 +52,7 @@ impl Http {
     }
 }
 
-/// Rests after a failure. Every request of a run is valid, so a refusal is an anomaly.
+/// Backs off after a failure. Every request of a run is valid, so a refusal is an anomaly.
 pub(super) async fn back_off_after(world: &World, role: &str, failure: &Failure) {
     match failure {
         Failure::Refused(..) => {
@@ -69,7 +69,7 @@ pub(super) async fn back_off_after(world: &World, role: &str, failure: &Failure)
 /// Tells the checker of a routine run how long a process has made no progress.
 pub(super) fn record_wait(world: &World, role: &str, since: Instant) {
     let waited = since.elapsed();
-    if world.load.is_routine && waited > WAIT_NOTED {
+    if world.load.is_routine && waited > RECORDED_WAIT_MIN {
         world.observe(&Event::Waited { role: role.to_owned(), waited });
     }
 }

@@ -38,15 +38,15 @@ impl Reader {
     pub(super) async fn run(mut self) {
         let world = self.world.clone();
         let process = world.new_process();
-        let mut chance = world.chance(process);
+        let mut rng = world.new_rng(process);
         let assign = Assign { keys: self.keys.clone(), from_start: true };
-        world.recorder.done(process, Action::Assign(assign));
+        world.recorder.record_completed(process, Action::Assign(assign));
         let poll = |seen| Action::Steps(vec![Step::Poll(seen)]);
         let mut healed = None;
         while !(world.is_over() && self.has_caught_up()) {
-            world.recorder.note(process, Kind::Invoke, poll(Seen::new()), None);
-            let (records, failure) = self.cursor.read(&self.http.client, &mut chance).await;
-            let failure = records.iter().try_for_each(|record| self.take(record)).err().or(failure);
+            world.recorder.record_entry(process, Kind::Invoke, poll(Seen::new()), None);
+            let (records, failure) = self.cursor.read(&self.http.client, &mut rng).await;
+            let failure = records.iter().try_for_each(|record| self.add_record(record)).err().or(failure);
             let seen = std::mem::take(&mut self.seen);
             let error = failure.as_ref().filter(|_| seen.is_empty()).map(Failure::to_string);
             world.recorder.end(process, poll(seen), error);
@@ -69,7 +69,7 @@ impl Reader {
         self.keys.iter().all(|key| self.last_offsets.get(key) >= written.get(key))
     }
 
-    fn take(&mut self, record: &Value) -> Result<(), Failure> {
+    fn add_record(&mut self, record: &Value) -> Result<(), Failure> {
         let key = record["partition"].as_u64().and_then(|index| self.keys.get(index as usize));
         let (Some(&key), Some(offset)) = (key, record["offset"].as_i64()) else {
             return Err(Failure::Refused(200, record.to_string()));

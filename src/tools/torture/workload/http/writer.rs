@@ -37,11 +37,11 @@ impl Post {
         let body = self.records.iter().map(line).collect::<Vec<_>>().join("\n");
         let (key, value) = self.records[0];
         let path = format!("topics/{}/records?input=jsonl", world.topic_partition(key).0);
-        let complete = |request: reqwest::RequestBuilder| match self.has_key {
+        let customize = |request: reqwest::RequestBuilder| match self.has_key {
             true => request.header("Idempotency-Key", format!("{key}-{value}")).body(body.clone()),
             false => request.body(body.clone()),
         };
-        let reply = http.client.call(Method::POST, &path, &complete).await?;
+        let reply = http.client.call(Method::POST, &path, &customize).await?;
         let offsets = (0..self.records.len()).map(|at| reply["offsets"][at]["offset"].as_i64());
         offsets.collect::<Option<_>>().ok_or_else(|| Failure::Refused(200, reply.to_string()))
     }
@@ -50,10 +50,10 @@ impl Post {
         &self,
         world: &World,
         http: &Http,
-        chance: &mut Seeded,
+        rng: &mut Seeded,
     ) -> Result<Vec<LogOffset>, Failure> {
         loop {
-            let result = abandon_some(chance, self.send(world, http)).await;
+            let result = abandon_some(rng, self.send(world, http)).await;
             record_wait(world, ROLE, self.begun);
             let Err(failure) = &result else { return result };
             back_off_after(world, ROLE, failure).await;
@@ -87,16 +87,16 @@ impl Post {
 
 pub(super) async fn run(world: Arc<World>, http: Arc<Http>, keys: Vec<Key>) {
     let process = world.new_process();
-    let mut chance = world.chance(process);
+    let mut rng = world.new_rng(process);
     // An acknowledged request is kept for a while, so that a failover can precede its repetition.
     let mut earlier: Option<(Post, Vec<LogOffset>)> = None;
     while !world.is_over() {
-        let count = 1 + chance.below(RECORDS_MAX);
-        let drawn = (0..count).map(|_| keys[chance.below(keys.len() as u64) as usize]);
+        let count = 1 + rng.below(RECORDS_MAX);
+        let drawn = (0..count).map(|_| keys[rng.below(keys.len() as u64) as usize]);
         let records = drawn.map(|key| (key, world.next_value(key))).collect();
-        let post = Post { records, has_key: chance.chance(70), begun: Instant::now() };
-        world.recorder.note(process, Kind::Invoke, post.action(&[]), None);
-        match post.deliver(&world, &http, &mut chance).await {
+        let post = Post { records, has_key: rng.chance(70), begun: Instant::now() };
+        world.recorder.record_entry(process, Kind::Invoke, post.action(&[]), None);
+        match post.deliver(&world, &http, &mut rng).await {
             Ok(offsets) => {
                 world.recorder.end(process, post.action(&offsets), None);
                 let mut written = http.written.lock();
@@ -111,7 +111,7 @@ pub(super) async fn run(world: Arc<World>, http: Arc<Http>, keys: Vec<Key>) {
             }
         }
         earlier.take_if(|(post, _)| !post.may_repeat());
-        if let Some((post, offsets)) = earlier.take_if(|_| chance.chance(10)) {
+        if let Some((post, offsets)) = earlier.take_if(|_| rng.chance(10)) {
             post.repeat(&world, &http, &offsets).await;
         }
         tokio::time::sleep(PAUSE).await;

@@ -2,7 +2,7 @@
 
 use super::{PARTITIONS, QueueWorkload, number};
 use crate::check::UNREADABLE;
-use crate::check::share::events::{At, Event};
+use crate::check::share::events::{RecordPosition, Event};
 use crate::workload::options::RETRY_BACKOFF;
 use crate::workload::retry_until;
 use futures::future::try_join;
@@ -21,7 +21,7 @@ impl QueueWorkload {
         };
         let finished = match drained {
             Ok(ends) => self.read_back(ends, timeout).await,
-            Err(stuck) => Err(stuck),
+            Err(stall) => Err(stall),
         };
         if let Err(what) = finished {
             let what = format!("queue {}: {what}", self.queue.number);
@@ -33,7 +33,7 @@ impl QueueWorkload {
 
     /// Waits until the group's lag is zero, and returns its start offsets.
     async fn drain(&self, timeout: Duration) -> Result<Vec<i64>, String> {
-        let mut least = i64::MAX;
+        let mut lowest_lag = i64::MAX;
         let mut since = Instant::now();
         loop {
             let query =
@@ -42,10 +42,10 @@ impl QueueWorkload {
             let known = offsets.iter().flatten().filter_map(|(_, at)| Some((at.start?.0, at.lag?)));
             let (starts, lags): (Vec<i64>, Vec<i64>) = known.unzip();
             let lag: i64 = lags.iter().sum();
-            if i32::try_from(starts.len()) == Ok(PARTITIONS) && lag < least {
-                (least, since) = (lag, Instant::now());
+            if i32::try_from(starts.len()) == Ok(PARTITIONS) && lag < lowest_lag {
+                (lowest_lag, since) = (lag, Instant::now());
             }
-            if least == 0 {
+            if lowest_lag == 0 {
                 return Ok(starts);
             }
             if since.elapsed() > timeout {
@@ -84,7 +84,7 @@ impl QueueWorkload {
     }
 
     /// Where a dead letter comes from, and its delivery count.
-    fn source(&self, letter: &ConsumerRecord) -> Option<(At, i16)> {
+    fn source(&self, letter: &ConsumerRecord) -> Option<(RecordPosition, i16)> {
         let header = |name: &str| {
             let key = format!("__dlq.errors.{name}");
             letter.headers.iter().find(|header| header.key == key)?.value.as_deref()

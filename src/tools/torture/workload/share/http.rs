@@ -1,7 +1,8 @@
-//! Workers on the HTTP port. They acknowledge at any node, repeat themselves, stall and hang up.
+//! Workers on the HTTP port. They acknowledge at any node, repeat acknowledgements, stall and
+//! disconnect.
 
 use super::QueueWorkload;
-use crate::check::share::events::{Ack, At, Event, Job, Session};
+use crate::check::share::events::{Ack, RecordPosition, Event, Job, Session};
 use crate::history::Process;
 use crate::workload::http::{Failure, Http, back_off_after, record_wait};
 use crate::workload::options::RETRY_BACKOFF;
@@ -18,11 +19,12 @@ const ROLE: &str = "http worker";
 struct Worker {
     run: QueueWorkload,
     http: Arc<Http>,
-    chance: Seeded,
+    rng: Seeded,
     /// Each response is a session of its own, as it has its own receipts.
     session: Session,
 }
 
+/// A job that an HTTP worker has received, with its receipt.
 struct Received {
     job: Job,
     deliveries: i16,
@@ -36,8 +38,8 @@ impl QueueWorkload {
         let Process::Client(process) = self.world.new_process() else { return };
         self.record(&Event::UsesReceipts(process));
         let world = self.world.clone();
-        let chance = self.chance();
-        let mut worker = Worker { run: self, http, chance, session: (process, 0) };
+        let rng = self.new_rng();
+        let mut worker = Worker { run: self, http, rng, session: (process, 0) };
         let mut since = Instant::now();
         while !world.is_over() {
             match worker.receive().await {
@@ -59,9 +61,9 @@ impl Worker {
     async fn receive(&mut self) -> Result<Vec<Received>, Failure> {
         let run = &self.run;
         let name = self.run.name();
-        let limit = 1_usize << self.chance.below(5);
+        let limit = 1_usize << self.rng.below(5);
         let path = format!("queues/{name}/receive?topic={name}&limit={limit}&wait=250ms");
-        let hangs_up_ms = if self.chance.chance(3) { self.chance.below(40) } else { 60_000 };
+        let hangs_up_ms = if self.rng.chance(3) { self.rng.below(40) } else { 60_000 };
         let requested = run.now();
         let call = self.http.client.call(Method::POST, &path, &|request| request);
         let Ok(body) = timeout(Duration::from_millis(hangs_up_ms), call).await else {
@@ -90,7 +92,7 @@ impl Worker {
 
     async fn work(&mut self, jobs: &[Received]) {
         let lock = Duration::from_millis(self.run.queue.lock_ms);
-        match self.chance.below(100) {
+        match self.rng.below(100) {
             0 => return,
             1 => sleep(lock + RETRY_BACKOFF).await,
             2..6 => {
@@ -99,15 +101,15 @@ impl Worker {
             }
             // This pause is long enough for a change of leader.
             6..16 => sleep(lock / 3).await,
-            _ => sleep(Duration::from_millis(self.chance.below(40))).await,
+            _ => sleep(Duration::from_millis(self.rng.below(40))).await,
         }
         let mut acks = Vec::new();
-        for one in jobs {
-            let by_chance = if self.chance.chance(6) { Ack::Release } else { Ack::Accept };
-            acks.push((one, super::fixed_failure(one.job, one.is_original).unwrap_or(by_chance)));
+        for received_job in jobs {
+            let by_chance = if self.rng.chance(6) { Ack::Release } else { Ack::Accept };
+            acks.push((received_job, super::fixed_failure(received_job.job, received_job.is_original).unwrap_or(by_chance)));
         }
         self.acknowledge(&acks).await;
-        if self.chance.chance(10) {
+        if self.rng.chance(10) {
             self.acknowledge(&acks).await;
         }
     }
@@ -118,13 +120,13 @@ impl Worker {
         let session = self.session;
         let since = Instant::now();
         let mut lists: BTreeMap<Ack, Vec<&str>> = BTreeMap::new();
-        for (one, ack) in acks {
-            lists.entry(*ack).or_default().push(&one.receipt);
+        for (received_job, ack) in acks {
+            lists.entry(*ack).or_default().push(&received_job.receipt);
         }
         let path = format!("queues/{}/ack", run.name());
         let body = json!(lists).to_string();
-        let noted = acks.iter().map(|(one, ack)| (one.job.0, *ack)).collect();
-        run.record(&Event::Acknowledging { session, sent: run.now(), acks: noted });
+        let recorded_acks = acks.iter().map(|(received_job, ack)| (received_job.job.0, *ack)).collect();
+        run.record(&Event::Acknowledging { session, sent: run.now(), acks: recorded_acks });
         let response: Value = loop {
             match self
                 .http
@@ -146,12 +148,12 @@ impl Worker {
         let mut confirmed = Vec::new();
         let mut lost = Vec::new();
         let received = run.now();
-        for (one, _) in acks {
+        for (received_job, _) in acks {
             let is_lost = response["lost"]
                 .as_array()
-                .is_none_or(|all| all.iter().any(|receipt| *receipt == one.receipt));
+                .is_none_or(|all| all.iter().any(|receipt| *receipt == received_job.receipt));
             let list = if is_lost { &mut lost } else { &mut confirmed };
-            list.push(one.job.0);
+            list.push(received_job.job.0);
         }
         run.record_reached(if lost.is_empty() { "receipt acknowledged" } else { "receipt lost" });
         run.record(&Event::Acknowledged { session, received, confirmed, refused: Vec::new() });
@@ -163,7 +165,7 @@ impl Worker {
 
 fn parse(queue: u8, record: &Value) -> Option<Received> {
     let number = |value: &Value| value.as_str()?.parse::<u64>().ok();
-    let at: At =
+    let at: RecordPosition =
         (queue, record["partition"].as_i64()?.try_into().ok()?, record["offset"].as_i64()?);
     Some(Received {
         job: (at, number(&record["value"]).unwrap_or_default(), number(&record["key"])),

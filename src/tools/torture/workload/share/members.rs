@@ -1,7 +1,7 @@
 //! Members that accept, release, reject, renew, forget, stall and crash.
 
 use super::QueueWorkload;
-use crate::check::share::events::{Ack, At, Event, Session};
+use crate::check::share::events::{Ack, RecordPosition, Event, Session};
 use crate::history::Process;
 use crate::workload::options::RETRY_BACKOFF;
 use purlin_base::env::rng::Seeded;
@@ -19,10 +19,10 @@ const POLL: Duration = Duration::from_millis(250);
 struct Member<'a> {
     run: &'a QueueWorkload,
     process: u32,
-    chance: Seeded,
+    rng: Seeded,
     consumer: ShareConsumer,
     /// Whether the member never misbehaves, as while the queue is drained.
-    is_calm: bool,
+    is_well_behaved: bool,
 }
 
 impl QueueWorkload {
@@ -31,7 +31,7 @@ impl QueueWorkload {
         while self.back_off().await {
             let Some(mut member) = self.join(false).await else { continue };
             while !self.world.is_over() && member.step().await {}
-            if member.chance.chance(30) || self.world.is_over() {
+            if member.rng.chance(30) || self.world.is_over() {
                 // Closing sends no acknowledgement that the history lacks.
                 drop(member.consumer.close().await);
             } else {
@@ -50,22 +50,22 @@ impl QueueWorkload {
         }
     }
 
-    async fn join(&self, is_calm: bool) -> Option<Member<'_>> {
+    async fn join(&self, is_well_behaved: bool) -> Option<Member<'_>> {
         let Process::Client(process) = self.world.new_process() else { return None };
-        let mut chance = self.world.chance(Process::Client(process));
+        let mut rng = self.world.new_rng(Process::Client(process));
         let mut options = ShareOptions::new(self.name(), vec![self.name()]);
-        options.records_max = if is_calm { 100 } else { 2 << chance.below(5) };
-        options.whole_batches = chance.chance(50);
+        options.records_max = if is_well_behaved { 100 } else { 2 << rng.below(5) };
+        options.whole_batches = rng.chance(50);
         (options.fetch_wait_ms_max, options.patience_ms) = (250, 5_000);
         let consumer = ShareConsumer::join(self.cluster().await.ok()?, options).await.ok()?;
-        Some(Member { run: self, process, chance, consumer, is_calm })
+        Some(Member { run: self, process, rng, consumer, is_well_behaved })
     }
 }
 
 impl Member<'_> {
     /// True in `per_thousand` of a thousand calls, unless the member is calm.
     fn misbehaves(&mut self, per_thousand: u64) -> bool {
-        !self.is_calm && self.chance.below(1_000) < per_thousand
+        !self.is_well_behaved && self.rng.below(1_000) < per_thousand
     }
 
     fn session(&self, record: &ShareRecord) -> Session {
@@ -101,15 +101,15 @@ impl Member<'_> {
         } else if self.misbehaves(15) {
             self.commit(records.iter().map(|record| (record, Ack::Renew)).collect()).await;
             tokio::time::sleep(lock / 4).await;
-        } else if !self.is_calm {
+        } else if !self.is_well_behaved {
             // A longer job gives the checker time to see a second owner.
-            let ms_max = if self.chance.chance(8) { 500 } else { 40 };
-            tokio::time::sleep(Duration::from_millis(self.chance.below(ms_max))).await;
+            let ms_max = if self.rng.chance(8) { 500 } else { 40 };
+            tokio::time::sleep(Duration::from_millis(self.rng.below(ms_max))).await;
         }
         let acks =
             records.iter().filter_map(|record| Some((record, self.decide(record)?))).collect();
         if self.misbehaves(4) {
-            let limit = Duration::from_millis(self.chance.below(5));
+            let limit = Duration::from_millis(self.rng.below(5));
             // It crashes while it commits.
             let _ = tokio::time::timeout(limit, self.commit(acks)).await;
             return false;
@@ -143,11 +143,11 @@ impl Member<'_> {
         }
         for (session, acks) in by_session {
             // A later acknowledgement of a record replaces an earlier one, as in the client.
-            let last: BTreeMap<At, Ack> =
+            let last: BTreeMap<RecordPosition, Ack> =
                 acks.iter().map(|(record, ack)| (run.job(record).0, *ack)).collect_tree();
             let sent = run.now();
-            let noted = last.into_iter().collect();
-            run.record(&Event::Acknowledging { session, sent, acks: noted });
+            let recorded_acks = last.into_iter().collect();
+            run.record(&Event::Acknowledging { session, sent, acks: recorded_acks });
             for (record, ack) in acks {
                 match ack {
                     Ack::Accept => self.consumer.accept(record),
@@ -178,7 +178,7 @@ impl Member<'_> {
             ];
             states
                 .iter()
-                .filter(|(is_so, _)| *is_so)
+                .filter(|(was_reached, _)| *was_reached)
                 .for_each(|(_, state)| run.record_reached(state));
         }
     }

@@ -12,7 +12,7 @@ mod writers;
 pub(crate) use queues::Share;
 
 use super::World;
-use super::options::{KEEPS_ALL, RETRY_BACKOFF};
+use super::options::{RETAIN_ALL_CONFIGS, RETRY_BACKOFF};
 use super::tier::{LATEST, LOCAL_START, Leader};
 use crate::check::REACHED;
 use crate::check::share::SHARE;
@@ -82,8 +82,8 @@ impl QueueWorkload {
         let world = &self.world;
         let queue = self.queue;
         let admin = Admin::new(world.setup_cluster().await?);
-        let mut jobs = KEEPS_ALL.to_vec();
-        jobs.extend(world.can_spare_one().then_some(("min.insync.replicas", "2")));
+        let mut jobs = RETAIN_ALL_CONFIGS.to_vec();
+        jobs.extend(world.tolerates_replica_loss().then_some(("min.insync.replicas", "2")));
         let mut dead = jobs.clone();
         dead.push(("errors.deadletterqueue.group.enable", "true"));
         dead.extend(world.tier_configs());
@@ -173,7 +173,7 @@ impl QueueWorkload {
         Some(offsets.values().next()?.start?.0 < local_start)
     }
 
-    /// Notes who leads a partition in which epoch, since a fetch does not tell.
+    /// Records each partition's leader and epoch, because a fetch response lacks the epoch.
     async fn watch(self, partition: i32) {
         while !self.world.is_over() {
             if let Ok(cluster) = self.cluster().await {
@@ -215,8 +215,8 @@ impl QueueWorkload {
         (at, number(record.value.as_deref()).unwrap_or_default(), number(record.key.as_deref()))
     }
 
-    fn chance(&self) -> Seeded {
-        self.world.chance(self.world.new_process())
+    fn new_rng(&self) -> Seeded {
+        self.world.new_rng(self.world.new_process())
     }
 
     fn time(&self, instant: Instant) -> u64 {

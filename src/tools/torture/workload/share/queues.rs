@@ -23,16 +23,16 @@ impl Share {
     /// Draws the features of the queues. The first always has key order, and the second never.
     /// Neither is compacted, because compaction would excuse missing records.
     pub(crate) fn draw(seed: u64) -> Arc<Self> {
-        let mut chance = Seeded::new(seed.rotate_left(17));
+        let mut rng = Seeded::new(seed.rotate_left(17));
         let queue = |number| Queue {
             number,
-            lock_ms: 2_000 << chance.below(2),
-            delivery_limit: 3 + i16::from(chance.chance(50)),
-            backoff_ms: if chance.chance(60) { 100 << chance.below(3) } else { 0 },
-            is_ordered: number == 0 || number > 1 && chance.chance(50),
-            is_compacted: number > 1 && chance.chance(75),
-            has_transactions: chance.chance(60),
-            copies_records: chance.chance(50),
+            lock_ms: 2_000 << rng.below(2),
+            delivery_limit: 3 + i16::from(rng.chance(50)),
+            backoff_ms: if rng.chance(60) { 100 << rng.below(3) } else { 0 },
+            is_ordered: number == 0 || number > 1 && rng.chance(50),
+            is_compacted: number > 1 && rng.chance(75),
+            has_transactions: rng.chance(60),
+            copies_records: rng.chance(50),
             has_waiting_jobs: true,
         };
         Arc::new(Self {

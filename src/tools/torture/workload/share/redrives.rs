@@ -10,11 +10,11 @@ const RUN_MS_MAX: u64 = 10_000;
 
 impl QueueWorkload {
     pub(super) async fn keep_redriving(self) {
-        let mut chance = self.chance();
+        let mut rng = self.new_rng();
         let mut usual_ms = 0;
         while self.back_off().await {
-            sleep(Duration::from_millis(chance.below(3_000))).await;
-            let limit_ms = if chance.chance(60) { chance.below(usual_ms + 1) } else { RUN_MS_MAX };
+            sleep(Duration::from_millis(rng.below(3_000))).await;
+            let limit_ms = if rng.chance(60) { rng.below(usual_ms + 1) } else { RUN_MS_MAX };
             let begun = Instant::now();
             match timeout(Duration::from_millis(limit_ms), self.redrive()).await {
                 Ok(Ok(())) => usual_ms = begun.elapsed().as_millis() as u64,

@@ -32,13 +32,13 @@ const KEYS: u64 = 24;
 const TRANSACTION_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The id and the key of a record.
-type Drawn = (u64, Option<u64>);
+type IdAndKey = (u64, Option<u64>);
 
 impl QueueWorkload {
-    fn draw(&self, chance: &mut Seeded) -> (Drawn, ProducerRecord) {
+    fn draw(&self, rng: &mut Seeded) -> (IdAndKey, ProducerRecord) {
         let id = self.share.ids.fetch_add(1, Ordering::Relaxed);
-        let has_key = self.queue.is_compacted || chance.chance(90);
-        let key = has_key.then(|| id / 20 + chance.below(KEYS));
+        let has_key = self.queue.is_compacted || rng.chance(90);
+        let key = has_key.then(|| id / 20 + rng.below(KEYS));
         let now = self.now();
         let time_ms = SystemClock.now().0;
         let header = |key: &'static str, ms: i64| Header {
@@ -47,15 +47,15 @@ impl QueueWorkload {
         };
         // A redriven record keeps this header, but not its timestamp.
         let mut headers = vec![header("written", time_ms)];
-        if self.has_delays() && chance.chance(15) {
-            let delay_ms = chance.below(3_000);
+        if self.has_delays() && rng.chance(15) {
+            let delay_ms = rng.below(3_000);
             self.record(&Event::Delayed { id, until: now + 1_000 * delay_ms });
             headers.push(header(DELIVER_AT, time_ms + delay_ms.cast_signed()));
         }
         let record = ProducerRecord {
             headers,
             timestamp_ms: Some(time_ms),
-            partition: i32::try_from(chance.below(PARTITIONS.unsigned_abs().into())).ok(),
+            partition: i32::try_from(rng.below(PARTITIONS.unsigned_abs().into())).ok(),
             key: key.map(|key| Bytes::from(key.to_string())),
             ..ProducerRecord::new(Arc::from(self.name()), id.to_string())
         };
@@ -63,15 +63,15 @@ impl QueueWorkload {
     }
 
     /// The records that were acknowledged, and whether all were.
-    async fn stored(&self, sent: Vec<(Drawn, Delivery)>) -> (Vec<Job>, bool) {
+    async fn stored(&self, sent: Vec<(IdAndKey, Delivery)>) -> (Vec<Job>, bool) {
         let mut jobs = Vec::new();
         for ((id, key), delivery) in &sent {
             if let Some(at) = delivery.wait().await.ok().filter(|at| at.offset.0 >= 0) {
                 jobs.push(((self.queue.number, at.partition, at.offset.0), *id, *key));
             }
         }
-        let are_all = jobs.len() == sent.len();
-        (jobs, are_all)
+        let are_all_stored = jobs.len() == sent.len();
+        (jobs, are_all_stored)
     }
 
     /// Waits for `turns` intervals between bursts, and while the group is far behind. Returns false
@@ -92,7 +92,7 @@ impl QueueWorkload {
     }
 
     pub(super) async fn write(self) {
-        let mut chance = self.chance();
+        let mut rng = self.new_rng();
         let mut checked = Instant::now();
         while self.back_off().await {
             let options = producer_options(DELIVERY_MS_MAX);
@@ -101,14 +101,14 @@ impl QueueWorkload {
             let Ok(producer) = Producer::start(cluster, options).await else { continue };
             while self.pace(1, &admin, &mut checked).await {
                 let mut sent = Vec::new();
-                for _ in 0..=chance.below(BURST_MAX) {
-                    let (drawn, record) = self.draw(&mut chance);
+                for _ in 0..=rng.below(BURST_MAX) {
+                    let (drawn, record) = self.draw(&mut rng);
                     let Ok(delivery) = producer.send(record).await else { break };
                     sent.push((drawn, delivery));
                 }
-                let (jobs, are_all) = self.stored(sent).await;
+                let (jobs, are_all_stored) = self.stored(sent).await;
                 self.record(&Event::Written(jobs));
-                if !are_all {
+                if !are_all_stored {
                     break;
                 }
             }
@@ -116,7 +116,7 @@ impl QueueWorkload {
     }
 
     pub(super) async fn transact(self) {
-        let mut chance = self.chance();
+        let mut rng = self.new_rng();
         let mut checked = Instant::now();
         let name = format!("share-{}", self.queue.number);
         loop {
@@ -131,7 +131,7 @@ impl QueueWorkload {
             };
             let admin = Admin::new(cluster);
             while self.pace(3, &admin, &mut checked).await {
-                if self.transaction(&mut producer, &mut chance).await.is_none() {
+                if self.transaction(&mut producer, &mut rng).await.is_none() {
                     break;
                 }
             }
@@ -142,21 +142,21 @@ impl QueueWorkload {
     async fn transaction(
         &self,
         producer: &mut TransactionalProducer,
-        chance: &mut Seeded,
+        rng: &mut Seeded,
     ) -> Option<()> {
         producer.begin().await.ok()?;
         let mut sent = Vec::new();
-        for _ in 0..=chance.below(BURST_MAX) {
-            let (drawn, record) = self.draw(chance);
+        for _ in 0..=rng.below(BURST_MAX) {
+            let (drawn, record) = self.draw(rng);
             sent.push((drawn, producer.send(record).await.ok()?));
         }
         let ids = sent.iter().map(|((id, _), _)| *id).collect();
-        let (jobs, are_all) = self.stored(sent).await;
-        if chance.chance(5) {
+        let (jobs, are_all_stored) = self.stored(sent).await;
+        if rng.chance(5) {
             // The open transaction holds back the records of the other writer.
-            tokio::time::sleep(Duration::from_millis(chance.below(1_500))).await;
+            tokio::time::sleep(Duration::from_millis(rng.below(1_500))).await;
         }
-        if !are_all || chance.chance(35) {
+        if !are_all_stored || rng.chance(35) {
             self.record(&Event::Aborted(ids));
             self.record_reached("transaction aborted");
             return producer.abort().await.ok();

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 /// How long the last audit may take to compare all replicas.
 const AUDIT_MAX: Duration = Duration::from_secs(90);
 
-/// What `purlin cluster verify` said.
+/// The result of `purlin cluster verify`.
 enum Audit {
     Passed,
     /// The binary has no such command.
@@ -30,12 +30,12 @@ impl Auditor {
 
     /// Audits the replicas regularly. Those in sync must never differ, even after corruption,
     /// because a reader could see the difference before an audit does.
-    pub(super) async fn audit_often(self) {
+    pub(super) async fn audit_periodically(self) {
         while self.context.sleep_unless_over(10_000).await {
             match self.audit().await {
                 Audit::Unsupported => return,
-                Audit::Alarm(said) => {
-                    let what = format!("`cluster verify` raised an alarm: {said}");
+                Audit::Alarm(output_text) => {
+                    let what = format!("`cluster verify` raised an alarm: {output_text}");
                     self.context.world.recorder.fault(AUDIT_ALARM, what, true);
                 }
                 _ => {}
@@ -50,12 +50,12 @@ impl Auditor {
             match self.audit().await {
                 Audit::Passed | Audit::Unsupported => return,
                 Audit::Incomplete(_) if Instant::now() < until => {}
-                Audit::Incomplete(said) => {
-                    let what = format!("`cluster verify` does not finish after all faults: {said}");
+                Audit::Incomplete(output_text) => {
+                    let what = format!("`cluster verify` does not finish after all faults: {output_text}");
                     return self.context.world.recorder.fault(UNHEALTHY, what, true);
                 }
-                Audit::Alarm(said) => {
-                    let what = format!("`cluster verify` fails after all faults: {said}");
+                Audit::Alarm(output_text) => {
+                    let what = format!("`cluster verify` fails after all faults: {output_text}");
                     return self.context.world.recorder.fault(AUDIT_ALARM, what, true);
                 }
             }
@@ -65,16 +65,16 @@ impl Auditor {
 
     async fn audit(&self) -> Audit {
         let tools = &self.context.state.tools;
-        let done = tools.on_cluster("audit", &["cluster", "verify", "-o", "json"], None).await;
+        let command_output = tools.run_on_cluster("audit", &["cluster", "verify", "-o", "json"], None).await;
         let differs = |report: serde_json::Value| {
             let mut rows = report.as_array().into_iter().flatten();
             rows.any(|row| row["status"] == "diverged" || row["status"] == "disputed")
         };
-        let (state, audit) = match done.code {
+        let (state, audit) = match command_output.code {
             Some(0) => ("audit passed", Audit::Passed),
             Some(2) => return Audit::Unsupported,
-            _ if done.json().is_some_and(differs) => ("audit alarm", Audit::Alarm(done.summary())),
-            _ => ("audit incomplete", Audit::Incomplete(done.summary())),
+            _ if command_output.json().is_some_and(differs) => ("audit alarm", Audit::Alarm(command_output.summary())),
+            _ => ("audit incomplete", Audit::Incomplete(command_output.summary())),
         };
         self.context.record_reached(state);
         audit

@@ -57,17 +57,17 @@ impl Backups {
         }
     }
 
-    pub(super) async fn back_up_often(self) {
-        let mut chance = self.context.chance();
+    pub(super) async fn back_up_periodically(self) {
+        let mut rng = self.context.new_rng();
         let has_little_data =
             self.context.world.load.workloads.is_empty() && !self.context.world.load.has_txn;
-        while self.context.sleep_unless_over(2_000 + chance.below(6_000)).await {
+        while self.context.sleep_unless_over(2_000 + rng.below(6_000)).await {
             let mut flags: Vec<&str> = Vec::new();
-            flags.extend(chance.chance(25).then_some("--full"));
-            if has_little_data && chance.chance(50) {
+            flags.extend(rng.chance(25).then_some("--full"));
+            if has_little_data && rng.chance(50) {
                 flags.extend(["--max-rate", SLOW_RATE]);
             }
-            let limit = chance.chance(10).then(|| Duration::from_millis(chance.below(3_000)));
+            let limit = rng.chance(10).then(|| Duration::from_millis(rng.below(3_000)));
             // Faults may keep a backup from finishing. The next one resumes it.
             if self.back_up(&flags, limit).await.is_err() {
                 self.context.record_reached("backup interrupted");
@@ -76,8 +76,8 @@ impl Backups {
     }
 
     pub(super) async fn back_up_finally(&self) {
-        if let Err(said) = self.back_up(&[], None).await {
-            let what = format!("a backup fails after all faults: {said}");
+        if let Err(output_text) = self.back_up(&[], None).await {
+            let what = format!("a backup fails after all faults: {output_text}");
             self.context.world.recorder.fault(BAD_BACKUP, what, true);
         }
     }
@@ -90,9 +90,9 @@ impl Backups {
         let mut words = vec!["cluster", "backup", &folder, "--without-access", "-o", "json"];
         words.extend(["--retry-timeout", "10", "--allow-partial-transactions"].iter().chain(flags));
         let began = self.context.now();
-        let done = tools.on_cluster("backup", &words, limit).await;
+        let command_output = tools.run_on_cluster("backup", &words, limit).await;
         let taken = began..self.context.now();
-        let report = done.json().filter(|_| done.code == Some(0)).ok_or_else(|| done.summary())?;
+        let report = command_output.json().filter(|_| command_output.code == Some(0)).ok_or_else(|| command_output.summary())?;
         if report["copied_bytes"].as_u64() < report["bytes"].as_u64() {
             self.context.record_reached("backup was incremental");
         }
@@ -116,11 +116,11 @@ impl Backups {
             words.extend(["-c", "remote.storage.enable=false"]);
         }
         let pause = self.expiry.wait_for_backup_age(taken.end).await;
-        let done = tools.run("restore", &words).await;
-        let result = match (done.code, connect_to_target(address).await) {
+        let command_output = tools.run("restore", &words).await;
+        let result = match (command_output.code, connect_to_target(address).await) {
             (Some(0), Ok(cluster)) => self.read_restored(cluster, number, &taken, &pause).await,
             (Some(0), Err(error)) => Err(error.into()),
-            _ => Err(done.summary().into()),
+            _ => Err(command_output.summary().into()),
         };
         match result {
             Ok(()) => self.context.record_reached("snapshot restored"),
@@ -178,8 +178,8 @@ impl Backups {
             let original = Topic { role, name, id, is_tiered: false };
             let topic = Topic { id: restored.id, ..original.clone() };
             for (index, partition) in (0..).zip(&saved.partitions) {
-                let place = original.partition(index);
-                let bounds = bounds(cluster, &place).await?;
+                let topic_partition = original.partition(index);
+                let bounds = bounds(cluster, &topic_partition).await?;
                 let node = cluster.leader(&topic.name, index).ok_or("it has no leader")?.0;
                 let scan = Replica::on(cluster, node, &topic, index).await?.scan(&bounds).await?;
                 if scan.end < partition.end {
@@ -203,7 +203,7 @@ impl Backups {
                 readings.push(Reading {
                     observer: observer.to_owned(),
                     source: Source::Backup,
-                    place,
+                    place: topic_partition,
                     began: taken.start,
                     ended: taken.end,
                     start: scan.start,

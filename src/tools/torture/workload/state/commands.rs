@@ -1,6 +1,6 @@
 //! Runs `purlin` commands, and the single node that backups are restored into.
 
-use crate::child::Running;
+use crate::child::ChildGuard;
 use crate::results::{BACKUP, WORK};
 use crate::{network, s3};
 use purlin_base::development::bug_variables;
@@ -16,14 +16,14 @@ use std::time::{Duration, Instant};
 /// How long a command, or the start of a node, may take.
 const COMMAND_MAX: Duration = Duration::from_secs(120);
 
-const LOOK_EVERY: Duration = Duration::from_millis(20);
+const POLL_EVERY: Duration = Duration::from_millis(20);
 
 /// Characters of a command's output that a finding shows.
 const SHOWN_MAX: usize = 1_500;
 
-/// What the workload needs to know of the site.
+/// Runs `purlin` commands, and holds the facts about the cluster under test that they need.
 #[derive(Debug, Clone)]
-pub(crate) struct Tools {
+pub(crate) struct CommandRunner {
     pub(crate) binary: PathBuf,
     pub(crate) folder: PathBuf,
     pub(crate) bootstrap: String,
@@ -56,7 +56,7 @@ impl CommandOutput {
     }
 }
 
-impl Tools {
+impl CommandRunner {
     pub(super) fn backup_folder(&self) -> PathBuf {
         self.folder.join(BACKUP)
     }
@@ -72,7 +72,7 @@ impl Tools {
 
     /// Starts a command whose output goes to files called `name`. With `is_source` it addresses the
     /// cluster under test.
-    fn spawn(&self, name: &str, words: &[&str], is_source: bool) -> io::Result<Running> {
+    fn spawn(&self, name: &str, words: &[&str], is_source: bool) -> io::Result<ChildGuard> {
         fs::create_dir_all(self.folder.join(WORK))?;
         let mut command = network::wrapped(&network::die_with_parent(), &self.binary);
         for (name, _) in std::env::vars_os() {
@@ -86,13 +86,13 @@ impl Tools {
             command.envs(self.command_config.iter().map(|path| ("PURLIN_COMMAND_CONFIG", path)));
         }
         command.stdin(Stdio::null()).stdout(File::create(self.file(name, "out"))?);
-        command.stderr(File::create(self.file(name, "err"))?).spawn().map(Running)
+        command.stderr(File::create(self.file(name, "err"))?).spawn().map(ChildGuard)
     }
 
     async fn finish(
         &self,
         name: &str,
-        running: io::Result<Running>,
+        running: io::Result<ChildGuard>,
         limit: Duration,
     ) -> CommandOutput {
         let mut running = match running {
@@ -104,7 +104,7 @@ impl Tools {
         let begun = Instant::now();
         let mut status = None;
         while status.is_none() && begun.elapsed() < limit {
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_EVERY).await;
             status = running.0.try_wait().ok().flatten();
         }
         let read = |extension| fs::read_to_string(self.file(name, extension)).unwrap_or_default();
@@ -116,7 +116,7 @@ impl Tools {
     }
 
     /// Runs a command against the cluster under test, and kills it after `limit`.
-    pub(crate) async fn on_cluster(
+    pub(crate) async fn run_on_cluster(
         &self,
         name: &str,
         words: &[&str],
@@ -131,7 +131,7 @@ impl Tools {
     }
 
     /// Starts a new cluster of one node, which does not compact: it shows a backup as it is.
-    pub(super) async fn start_target(&self, settings: &[&str]) -> io::Result<(Running, Address)> {
+    pub(super) async fn start_target(&self, settings: &[&str]) -> io::Result<(ChildGuard, Address)> {
         let data = self.folder.join(WORK).join("data");
         if data.exists() {
             fs::remove_dir_all(&data)?;
@@ -156,16 +156,16 @@ impl Tools {
         &self,
         name: &str,
         words: &[&str],
-    ) -> io::Result<(Running, [Address; 2])> {
+    ) -> io::Result<(ChildGuard, [Address; 2])> {
         let mut running = self.spawn(name, words, false)?;
         let begun = Instant::now();
         while begun.elapsed() < COMMAND_MAX && running.0.try_wait()?.is_none() {
-            let said = fs::read_to_string(self.file(name, "out"))?;
-            let address = |key| Address::parse(said.split_once(key)?.1.split_once(' ')?.0).ok();
+            let output_text = fs::read_to_string(self.file(name, "out"))?;
+            let address = |key| Address::parse(output_text.split_once(key)?.1.split_once(' ')?.0).ok();
             if let [Some(kafka), Some(rpc)] = ["ready kafka=", " rpc="].map(address) {
                 return Ok((running, [kafka, rpc]));
             }
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_EVERY).await;
         }
         let log = self.file(name, "err");
         Err(io::Error::other(format!("the node did not start; see {}", log.display())))

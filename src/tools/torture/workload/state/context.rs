@@ -39,7 +39,7 @@ impl Context {
             ("segment.ms", (swarm.segment_ms * scale).to_string()),
             ("min.cleanable.dirty.ratio", "0.01".to_owned()),
         ];
-        configs.extend(self.world.can_spare_one().then(|| ("min.insync.replicas", "2".to_owned())));
+        configs.extend(self.world.tolerates_replica_loss().then(|| ("min.insync.replicas", "2".to_owned())));
         configs.extend(match role {
             Role::Table | Role::Recreated => Some(("cleanup.policy", "compact".to_owned())),
             Role::Mixed => Some(("cleanup.policy", "compact,delete".to_owned())),
@@ -104,8 +104,8 @@ impl Context {
         self.state.ids.fetch_add(1, Ordering::Relaxed)
     }
 
-    pub(super) fn chance(&self) -> Seeded {
-        self.world.chance(self.world.new_process())
+    pub(super) fn new_rng(&self) -> Seeded {
+        self.world.new_rng(self.world.new_process())
     }
 
     pub(super) fn now(&self) -> i64 {

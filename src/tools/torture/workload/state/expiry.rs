@@ -59,12 +59,12 @@ impl ExpiryCheck {
             return Ok(());
         }
         let original = self.context.topic(Role::Log).ok_or("the unlimited topic does not exist")?;
-        let place = original.partition(0);
+        let topic_partition = original.partition(0);
         let id = cluster.require_topic(&original.name).await?.id;
         let topic = Topic { id, is_tiered: false, ..original };
         let node = cluster.leader(&topic.name, 0).ok_or("it has no leader")?.0;
-        let mut held = bounds(cluster, &place).await?;
-        let scan = Replica::on(cluster, node, &topic, 0).await?.scan(&held).await?;
+        let mut current_bounds = bounds(cluster, &topic_partition).await?;
+        let scan = Replica::on(cluster, node, &topic, 0).await?.scan(&current_bounds).await?;
         let Some(&(last, newest)) = scan.timestamps.last() else { return Ok(()) };
         let retention_ms = SystemClock.now().0 - newest;
         let change = ConfigChange::Set(RETENTION_MS.name.to_owned(), retention_ms.to_string());
@@ -72,20 +72,20 @@ impl ExpiryCheck {
         let until = Instant::now() + WATCH;
         while Instant::now() < until {
             sleep(RETRY_BACKOFF).await;
-            let before = std::mem::replace(&mut held, bounds(cluster, &place).await?);
-            if held.start > before.start {
+            let before = std::mem::replace(&mut current_bounds, bounds(cluster, &topic_partition).await?);
+            if current_bounds.start > before.start {
                 self.context.record_reached("restored records expired");
                 self.context.record(&Event::CopyStarts {
                     observer: observer.to_owned(),
-                    place: place.clone(),
-                    offset: held.start,
+                    place: topic_partition.clone(),
+                    offset: current_bounds.start,
                     follows_until: pause.start,
                     retention_ms: Some(retention_ms - ROUNDING_MS),
                     paused_ms: pause.end - pause.start,
                 });
             }
         }
-        if held.start <= last {
+        if current_bounds.start <= last {
             self.context.record_reached("restored records outlasted their retention");
         }
         Ok(())

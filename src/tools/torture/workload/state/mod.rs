@@ -21,7 +21,7 @@ mod target;
 mod tiers;
 mod writers;
 
-pub(crate) use commands::Tools;
+pub(crate) use commands::CommandRunner;
 pub(crate) use shared::State;
 pub(crate) use swarm::Swarm;
 
@@ -72,7 +72,7 @@ impl StateWorkload {
     pub(super) fn start(&self) -> Vec<JoinHandle<Option<()>>> {
         let mut running = vec![
             spawn::spawn("torture replicas", self.reader().read_replicas()),
-            spawn::spawn("torture audit", Auditor::new(&self.context).audit_often()),
+            spawn::spawn("torture audit", Auditor::new(&self.context).audit_periodically()),
         ];
         for topic in self.context.topics() {
             running.push(spawn::spawn("torture keys", self.writer().write(topic.role)));
@@ -81,29 +81,29 @@ impl StateWorkload {
             running.push(spawn::spawn("torture transactions", self.writer().transact(slot)));
         }
         if self.context.has(Feature::DeleteRecords) {
-            running.push(spawn::spawn("torture deletions", self.operator().delete_often()));
+            running.push(spawn::spawn("torture deletions", self.operator().delete_periodically()));
         }
         if self.context.state.tools.is_mirrored {
             running.push(spawn::spawn(
                 "torture standby",
-                StandbyDriver::new(&self.context).keep_standby(),
+                StandbyDriver::new(&self.context).run_standby(),
             ));
         }
         if self.context.has(Feature::Moves) {
-            running.push(spawn::spawn("torture moves", self.operator().move_often()));
+            running.push(spawn::spawn("torture moves", self.operator().move_periodically()));
         }
         if self.context.has(Feature::Backups) {
             running
-                .push(spawn::spawn("torture backups", Backups::new(&self.context).back_up_often()));
+                .push(spawn::spawn("torture backups", Backups::new(&self.context).back_up_periodically()));
         }
         if let Some(tiering) = self.context.world.load.tiering {
             running
                 .push(spawn::spawn("torture tiers", TierClient::new(&self.context).watch_tiers()));
             running
-                .push(spawn::spawn("torture seeks", TierClient::new(&self.context).seek_often()));
+                .push(spawn::spawn("torture seeks", TierClient::new(&self.context).seek_periodically()));
             running.push(spawn::spawn(
                 "torture points",
-                RestorePoints::new(&self.context).restore_points_often(),
+                RestorePoints::new(&self.context).restore_points_periodically(),
             ));
             if tiering.is_enabled_late {
                 running.push(spawn::spawn(

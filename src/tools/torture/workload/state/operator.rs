@@ -3,7 +3,7 @@
 use super::context::Context;
 use super::readers::{ReplicaReader, bounds};
 use super::shared::{PARTITIONS, Role, Topic};
-use crate::chance::take;
+use crate::chance::remove_random;
 use crate::check::Event;
 use purlin_base::env::rng::Seeded;
 use purlin_base::ordered::Tree as _;
@@ -25,21 +25,21 @@ impl TopicOperator {
         Self { context: context.clone(), reader: ReplicaReader::new(context) }
     }
 
-    pub(super) async fn delete_often(self) {
-        let mut chance = self.context.chance();
-        while self.context.sleep_unless_over(2_000 + chance.below(8_000)).await {
-            self.delete_records(&mut chance).await;
+    pub(super) async fn delete_periodically(self) {
+        let mut rng = self.context.new_rng();
+        while self.context.sleep_unless_over(2_000 + rng.below(8_000)).await {
+            self.delete_records(&mut rng).await;
         }
     }
 
     /// Deletes up to half of the first partition of two topics. The others keep their history.
     /// True if both deletions were acknowledged.
-    pub(crate) async fn delete_records(&self, chance: &mut Seeded) -> bool {
+    pub(crate) async fn delete_records(&self, rng: &mut Seeded) -> bool {
         let mut are_deleted = true;
         for topic in
             [Role::Log, Role::Mixed].into_iter().filter_map(|role| self.context.topic(role))
         {
-            let count = |held: u64| held / 2 - chance.below(held / 2 + 1);
+            let count = |offset_count: u64| offset_count / 2 - rng.below(offset_count / 2 + 1);
             are_deleted &= self.delete_from(&topic, count).await.is_ok();
         }
         are_deleted
@@ -53,15 +53,15 @@ impl TopicOperator {
         count: impl FnOnce(u64) -> u64,
     ) -> Result<(), Error> {
         let cluster = self.context.world.cluster("torture-state").await?;
-        let place = topic.partition(0);
-        let bounds = bounds(&cluster, &place).await?;
-        let held = (bounds.end - bounds.start).max(0).unsigned_abs();
-        let offset = bounds.start + count(held).cast_signed();
-        self.context.record(&Event::Deleting { place: place.clone(), offset });
-        let before = BTreeMap::of([(place.index, Offset(offset))]);
+        let topic_partition = topic.partition(0);
+        let bounds = bounds(&cluster, &topic_partition).await?;
+        let offset_count = (bounds.end - bounds.start).max(0).unsigned_abs();
+        let offset = bounds.start + count(offset_count).cast_signed();
+        self.context.record(&Event::Deleting { place: topic_partition.clone(), offset });
+        let before = BTreeMap::of([(topic_partition.index, Offset(offset))]);
         for outcome in Admin::new(cluster).deletions().delete_records(&topic.name, &before).await.into_values()
         {
-            self.context.record(&Event::Starts { place: place.clone(), offset: outcome?.0 });
+            self.context.record(&Event::Starts { place: topic_partition.clone(), offset: outcome?.0 });
             self.context.record_reached("records deleted");
         }
         Ok(())
@@ -100,19 +100,19 @@ impl TopicOperator {
         nodes.iter().map(|id| self.context.known().replaced.iter().fold(*id, follow)).collect()
     }
 
-    pub(super) async fn move_often(self) {
-        let mut chance = self.context.chance();
-        while self.context.sleep_unless_over(8_000 + chance.below(12_000)).await {
-            let topic = take(&mut self.context.permanent_topics(), &mut chance);
-            let index = take(&mut Vec::from_iter(0..PARTITIONS), &mut chance);
-            let Some((home, away)) = self.plan_move(&topic, index, &mut chance).await else {
+    pub(super) async fn move_periodically(self) {
+        let mut rng = self.context.new_rng();
+        while self.context.sleep_unless_over(8_000 + rng.below(12_000)).await {
+            let topic = remove_random(&mut self.context.permanent_topics(), &mut rng);
+            let index = remove_random(&mut Vec::from_iter(0..PARTITIONS), &mut rng);
+            let Some((original_replicas, new_replicas)) = self.plan_move(&topic, index, &mut rng).await else {
                 continue;
             };
-            let has_left = self.reassign(&topic, index, &away).await.is_some();
-            self.context.sleep_unless_over(chance.below(4_000)).await;
+            let has_left = self.reassign(&topic, index, &new_replicas).await.is_some();
+            self.context.sleep_unless_over(rng.below(4_000)).await;
             // The move is undone even if its request had no response, and is tried once after the
             // run.
-            while self.reassign(&topic, index, &home).await.is_none() {
+            while self.reassign(&topic, index, &original_replicas).await.is_none() {
                 if !self.context.sleep_unless_over(500).await {
                     return;
                 }
@@ -129,34 +129,34 @@ impl TopicOperator {
         &self,
         topic: &Topic,
         index: i32,
-        chance: &mut Seeded,
+        rng: &mut Seeded,
     ) -> Option<(Vec<NodeId>, Vec<NodeId>)> {
         let admin = self.context.admin().await.ok()?;
         let info = admin.topic(&topic.name).await.ok()?;
-        let home = self.current_ids(&info.partition(index)?.replicas);
-        let mut away = home.clone();
+        let original_replicas = self.current_ids(&info.partition(index)?.replicas);
+        let mut new_replicas = original_replicas.clone();
         let mut spare = self.current_ids(&self.context.state.tools.nodes);
-        spare.retain(|node| !home.contains(node));
+        spare.retain(|node| !original_replicas.contains(node));
         if spare.is_empty() {
             let victim = self.current_ids(&[self.context.state.tools.victim]);
-            away.retain(|node| !victim.contains(node));
+            new_replicas.retain(|node| !victim.contains(node));
         } else {
-            take(&mut away, chance);
-            away.push(take(&mut spare, chance));
+            remove_random(&mut new_replicas, rng);
+            new_replicas.push(remove_random(&mut spare, rng));
         }
         let is_settled = admin.moving().await.ok()?.is_empty();
-        (is_settled && away.len() >= 2 && away != home).then_some((home, away))
+        (is_settled && new_replicas.len() >= 2 && new_replicas != original_replicas).then_some((original_replicas, new_replicas))
     }
 
     /// Moves the partition to `replicas`. Returns `None` unless the move completes soon.
     async fn reassign(&self, topic: &Topic, partition: i32, replicas: &[NodeId]) -> Option<()> {
         let admin = self.context.admin().await.ok()?;
-        let one = Move {
+        let reassignment = Move {
             topic: topic.name.clone(),
             partition,
             replicas: Some(self.current_ids(replicas)),
         };
-        admin.reassign(&[one]).await.ok()?.pop()?.ok()?;
+        admin.reassign(&[reassignment]).await.ok()?.pop()?.ok()?;
         for _ in 0..20 {
             tokio::time::sleep(Duration::from_millis(250)).await;
             if !admin.moving().await.ok()?.contains_key(&(topic.name.clone(), partition)) {

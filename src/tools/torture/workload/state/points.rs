@@ -28,11 +28,11 @@ struct Point {
 #[derive(Deserialize)]
 struct PointTopic {
     name: String,
-    partitions: Vec<Saved>,
+    partitions: Vec<PointPartition>,
 }
 
 #[derive(Deserialize)]
-struct Saved {
+struct PointPartition {
     cut: SavedPartition,
 }
 
@@ -47,9 +47,9 @@ impl RestorePoints {
         Self { context: context.clone(), backups: Backups::new(context) }
     }
 
-    pub(super) async fn restore_points_often(self) {
-        let mut chance = self.context.chance();
-        while self.context.sleep_unless_over(5_000 + chance.below(20_000)).await {
+    pub(super) async fn restore_points_periodically(self) {
+        let mut rng = self.context.new_rng();
+        while self.context.sleep_unless_over(5_000 + rng.below(20_000)).await {
             let objects = self
                 .context
                 .state
@@ -81,12 +81,12 @@ impl RestorePoints {
         let Catalog { topics: current, point: Some(point) } = serde_json::from_str(json)? else {
             return Ok(None);
         };
-        let lasting =
+        let permanent_names =
             Vec::from_iter(self.context.permanent_topics().into_iter().map(|topic| topic.name));
         let mut topics = Vec::new();
         for (id, PointTopic { name, partitions }) in point.topics {
-            let is_own = lasting.contains(&name) || name == self.context.name(Role::Recreated);
-            if is_own && current.contains_key(&id) && !partitions.is_empty() {
+            let is_workload_topic = permanent_names.contains(&name) || name == self.context.name(Role::Recreated);
+            if is_workload_topic && current.contains_key(&id) && !partitions.is_empty() {
                 topics.push(SavedTopic {
                     name,
                     id,
@@ -94,8 +94,8 @@ impl RestorePoints {
                 });
             }
         }
-        let is_whole = lasting.iter().all(|name| topics.iter().any(|topic| topic.name == *name));
-        Ok(is_whole.then_some((point.id, Manifest { atomic: true, topics })))
+        let has_all_topics = permanent_names.iter().all(|name| topics.iter().any(|topic| topic.name == *name));
+        Ok(has_all_topics.then_some((point.id, Manifest { atomic: true, topics })))
     }
 
     async fn restore_point(&self, objects: &BTreeMap<String, Bytes>) -> Result<(), Failure> {
@@ -137,9 +137,9 @@ impl RestorePoints {
         // The checker validates what comes back.
         words.push("--allow-missing");
         words.extend(manifest.topics.iter().flat_map(|topic| ["--topic", &topic.name]));
-        let done = tools.run("restore", &words).await;
-        if done.code != Some(0) {
-            return Err(done.summary().into());
+        let command_output = tools.run("restore", &words).await;
+        if command_output.code != Some(0) {
+            return Err(command_output.summary().into());
         }
         let cluster = connect_to_target(address).await?;
         let observer = format!("restore point {id}");

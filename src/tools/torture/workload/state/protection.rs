@@ -47,7 +47,7 @@ impl Protection {
         if standby.protected_since.is_some() || !self.context.has(Feature::DeleteRecords) {
             return Ok(());
         }
-        let place = self.deleted_partition(Role::Log)?;
+        let topic_partition = self.deleted_partition(Role::Log)?;
         let attempt = || async {
             let cluster = standby.connect().await?;
             let admin = Admin::new(cluster.clone());
@@ -55,11 +55,11 @@ impl Protection {
                 return Ok(false);
             }
             // An empty copy begins wherever its source does.
-            if bounds(&cluster, &place).await?.is_empty() {
-                return Err(format!("the standby has no record of {}", place.topic).into());
+            if bounds(&cluster, &topic_partition).await?.is_empty() {
+                return Err(format!("the standby has no record of {}", topic_partition.topic).into());
             }
-            set_protection(&admin, &place.topic, true).await?;
-            expect_protection_everywhere(&cluster, &place.topic).await?;
+            set_protection(&admin, &topic_partition.topic, true).await?;
+            expect_protection_everywhere(&cluster, &topic_partition.topic).await?;
             Ok::<_, Failure>(true)
         };
         if retry_until(until, RETRY_BACKOFF, attempt).await? {
@@ -85,23 +85,24 @@ impl Protection {
     /// Gives the model the log start of the copy, if it is protected.
     pub(super) async fn read_protected(&self, standby: &Standby) -> Result<(), Failure> {
         let Some(follows_until) = standby.protected_since else { return Ok(()) };
-        let place = self.deleted_partition(Role::Log)?;
-        let start = bounds(&*standby.connect().await?, &place).await?.start;
+        let topic_partition = self.deleted_partition(Role::Log)?;
+        let start = bounds(&*standby.connect().await?, &topic_partition).await?.start;
         self.context.record(&Event::CopyStarts {
             observer: "the protected copy".to_owned(),
-            place: place.clone(),
+            place: topic_partition.clone(),
             offset: start,
             follows_until,
             retention_ms: None,
             paused_ms: 0,
         });
-        if start < self.source_start(&place).await? {
+        if start < self.source_start(&topic_partition).await? {
             self.context.record_reached("protected copy kept deleted records");
         }
         Ok(())
     }
 
-    /// After the load: deletes once more beside the protection, and lifts it for the promotion.
+    /// After the load: deletes once more while the copy is protected, and lifts it for the
+    /// promotion.
     pub(super) async fn end_protection(
         &self,
         standby: &mut Standby,
@@ -114,7 +115,7 @@ impl Protection {
         for topic in
             [Role::Log, Role::Mixed].map(|role| self.context.topic(role)).into_iter().flatten()
         {
-            retry_until(until, RETRY_BACKOFF, || self.operator.delete_from(&topic, third)).await?;
+            retry_until(until, RETRY_BACKOFF, || self.operator.delete_from(&topic, one_third)).await?;
         }
         // The other topic is not protected, so it shows when the standby has heard of the deletions.
         retry_until(until, RETRY_BACKOFF, || self.expect_followed(standby, Role::Mixed)).await?;
@@ -124,16 +125,16 @@ impl Protection {
         retry_until(until, RETRY_BACKOFF, || self.expect_followed(standby, Role::Log)).await
     }
 
-    async fn source_start(&self, place: &PartitionIncarnation) -> Result<i64, Failure> {
-        Ok(bounds(&*self.context.world.cluster("torture-state").await?, place).await?.start)
+    async fn source_start(&self, topic_partition: &PartitionIncarnation) -> Result<i64, Failure> {
+        Ok(bounds(&*self.context.world.cluster("torture-state").await?, topic_partition).await?.start)
     }
 
     async fn expect_followed(&self, standby: &Standby, role: Role) -> Result<(), Failure> {
-        let place = self.deleted_partition(role)?;
-        let wanted = self.source_start(&place).await?;
-        let start = bounds(&*standby.connect().await?, &place).await?.start;
+        let topic_partition = self.deleted_partition(role)?;
+        let wanted = self.source_start(&topic_partition).await?;
+        let start = bounds(&*standby.connect().await?, &topic_partition).await?.start;
         if start < wanted {
-            let topic = place.topic;
+            let topic = topic_partition.topic;
             return Err(format!("the copy of {topic} starts at {start}, not at {wanted}").into());
         }
         Ok(())
@@ -141,8 +142,8 @@ impl Protection {
 }
 
 /// A third of the offsets, rounded up, so that most records remain for the final comparison.
-fn third(held: u64) -> u64 {
-    held.div_ceil(3)
+fn one_third(offset_count: u64) -> u64 {
+    offset_count.div_ceil(3)
 }
 
 async fn set_protection(admin: &Admin, topic: &str, is_protected: bool) -> Result<(), Failure> {

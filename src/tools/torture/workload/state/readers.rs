@@ -21,22 +21,22 @@ const ROUND_MS: u64 = 3_000;
 
 async fn offset(
     cluster: &Cluster,
-    place: &PartitionIncarnation,
+    topic_partition: &PartitionIncarnation,
     query: OffsetQuery,
     isolation: Isolation,
 ) -> Result<i64, Error> {
-    let offsets = list_offsets(cluster, &place.topic, &[place.index], query, isolation).await?;
-    let missing = || Error::refused(place.topic.clone(), ErrorCode::LeaderNotAvailable, None);
-    offsets.get(&place.index).map(|offset| offset.0).ok_or_else(missing)
+    let offsets = list_offsets(cluster, &topic_partition.topic, &[topic_partition.index], query, isolation).await?;
+    let missing = || Error::refused(topic_partition.topic.clone(), ErrorCode::LeaderNotAvailable, None);
+    offsets.get(&topic_partition.index).map(|offset| offset.0).ok_or_else(missing)
 }
 
 /// The leader's log start offset and last stable offset.
 pub(super) async fn bounds(
     cluster: &Cluster,
-    place: &PartitionIncarnation,
+    topic_partition: &PartitionIncarnation,
 ) -> Result<Range<i64>, Error> {
-    let start = offset(cluster, place, OffsetQuery::Earliest, Isolation::ReadCommitted).await?;
-    Ok(start..offset(cluster, place, OffsetQuery::Latest, Isolation::ReadCommitted).await?)
+    let start = offset(cluster, topic_partition, OffsetQuery::Earliest, Isolation::ReadCommitted).await?;
+    Ok(start..offset(cluster, topic_partition, OffsetQuery::Latest, Isolation::ReadCommitted).await?)
 }
 
 /// Reads replicas and committed offsets, and records them for the model.
@@ -108,17 +108,17 @@ impl ReplicaReader {
         is_final: bool,
     ) -> Result<(), String> {
         let text = |error: Error| error.to_string();
-        let place = topic.partition(index);
+        let topic_partition = topic.partition(index);
         let began = self.context.now();
         let info = cluster.require_topic(&topic.name).await.map_err(text)?;
         let Some(info) = info.partition(index).filter(|_| info.id == topic.id).cloned() else {
             return Err(format!("topic {} has another id", topic.name));
         };
-        let mut bounds = bounds(cluster, &place).await.map_err(text)?;
-        self.context.record(&Event::Starts { place: place.clone(), offset: bounds.start });
+        let mut bounds = bounds(cluster, &topic_partition).await.map_err(text)?;
+        self.context.record(&Event::Starts { place: topic_partition.clone(), offset: bounds.start });
         if is_final {
             // No transaction may stay open.
-            let end = offset(cluster, &place, OffsetQuery::Latest, Isolation::ReadUncommitted);
+            let end = offset(cluster, &topic_partition, OffsetQuery::Latest, Isolation::ReadUncommitted);
             bounds.end = end.await.map_err(text)?;
         }
         let mut local_start = bounds.start;
@@ -170,7 +170,7 @@ impl ReplicaReader {
             };
             let source = if is_local(node) { Source::Local } else { source };
             if source != Source::Local {
-                self.count_rare_states(topic, &place, &scan, local_start);
+                self.count_rare_states(topic, &topic_partition, &scan, local_start);
             } else if scan.start > bounds.start && !scan.records.is_empty() {
                 self.context.record_reached("local part of a follower read");
             }
@@ -181,8 +181,8 @@ impl ReplicaReader {
                 records.retain(|row| row.0 < end);
             }
             let observer = format!("node {node}");
-            let place = place.clone();
-            let reading = Reading { observer, source, place, began, ended, start, end, records };
+            let topic_partition = topic_partition.clone();
+            let reading = Reading { observer, source, place: topic_partition, began, ended, start, end, records };
             self.context.record(&Event::Read(reading));
         }
         result
@@ -191,7 +191,7 @@ impl ReplicaReader {
     fn count_rare_states(
         &self,
         topic: &Topic,
-        place: &PartitionIncarnation,
+        topic_partition: &PartitionIncarnation,
         scan: &Scan,
         local_start: i64,
     ) {
@@ -208,7 +208,7 @@ impl ReplicaReader {
         let latest: BTreeMap<u64, i64> =
             scan.records.iter().map(|row| (row.2, row.0)).collect_tree();
         self.context.known().tombstones.retain(|_, tombstone| {
-            if tombstone.place != *place || tombstone.offset >= scan.end {
+            if tombstone.topic_partition != *topic_partition || tombstone.offset >= scan.end {
                 return true;
             }
             let shown = latest.get(&tombstone.key);

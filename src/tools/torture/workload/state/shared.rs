@@ -1,7 +1,7 @@
 //! The topics of the workload `state`, and what its processes know of them.
 
 use super::standby_cluster::Standby;
-use super::{Swarm, Tools};
+use super::{Swarm, CommandRunner};
 use crate::check::PartitionIncarnation;
 use purlin_base::env::sync::Mutex;
 use purlin_base::types::{NodeId, TopicId};
@@ -56,7 +56,7 @@ impl Topic {
 #[derive(Debug)]
 pub(crate) struct State {
     pub(super) swarm: Swarm,
-    pub(super) tools: Tools,
+    pub(super) tools: CommandRunner,
     /// The next id of a write, a transaction or an offset commit.
     pub(super) ids: AtomicU64,
     pub(super) known: Mutex<KnownState>,
@@ -81,7 +81,7 @@ pub(super) struct KnownState {
 }
 
 impl State {
-    pub(crate) fn new(swarm: Swarm, tools: Tools) -> Arc<Self> {
+    pub(crate) fn new(swarm: Swarm, tools: CommandRunner) -> Arc<Self> {
         Arc::new(Self { swarm, tools, ids: AtomicU64::new(1), known: Mutex::default() })
     }
 }
@@ -89,7 +89,7 @@ impl State {
 /// An acknowledged tombstone.
 #[derive(Debug)]
 pub(super) struct Tombstone {
-    pub(super) place: PartitionIncarnation,
+    pub(super) topic_partition: PartitionIncarnation,
     pub(super) key: u64,
     pub(super) offset: i64,
 }

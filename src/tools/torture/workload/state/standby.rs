@@ -33,7 +33,7 @@ impl StandbyDriver {
         }
     }
 
-    pub(super) async fn keep_standby(self) {
+    pub(super) async fn run_standby(self) {
         let mut standby = Standby::new(
             self.context.state.tools.clone(),
             self.context.state.swarm.node_settings(),
@@ -63,24 +63,24 @@ impl StandbyDriver {
         let soon = || Instant::now() + Duration::from_secs(120);
         standby.mirror_until("create", &flags, soon()).await?;
         self.protection.protect(standby, soon()).await?;
-        let mut chance = self.context.chance();
-        while self.context.sleep_unless_over(3_000 + chance.below(6_000)).await {
+        let mut rng = self.context.new_rng();
+        while self.context.sleep_unless_over(3_000 + rng.below(6_000)).await {
             // Faults may keep a replica from being read.
             let _ = self.read_standby(standby, Source::Follower).await;
             let _ = self.protection.read_protected(standby).await;
-            if chance.chance(25) {
+            if rng.chance(25) {
                 match standby.protected_since {
                     Some(_) => self.protection.lift_protection(standby, soon()).await?,
                     None => self.protection.protect(standby, soon()).await?,
                 }
             }
-            if chance.chance(70) {
-                standby.start(chance.below(NODES)).await?;
+            if rng.chance(70) {
+                standby.start(rng.below(NODES)).await?;
                 self.context.record_reached("standby node killed");
                 continue;
             }
             standby.mirror_until("pause", &[], soon()).await?;
-            self.context.sleep_unless_over(chance.below(20_000)).await;
+            self.context.sleep_unless_over(rng.below(20_000)).await;
             standby.mirror_until("resume", &[], soon()).await?;
             self.context.record_reached("mirror paused");
         }
@@ -127,9 +127,9 @@ impl StandbyDriver {
         {
             let info = cluster.require_topic(&topic.name).await?;
             for (index, partition) in (0..PARTITIONS).zip(&info.partitions) {
-                let place = topic.partition(index);
+                let topic_partition = topic.partition(index);
                 let began = self.context.now();
-                let bounds = bounds(&cluster, &place).await?;
+                let bounds = bounds(&cluster, &topic_partition).await?;
                 for node in &partition.replicas {
                     let scan =
                         Replica::on(&cluster, *node, topic, index).await?.scan(&bounds).await?;
@@ -139,7 +139,7 @@ impl StandbyDriver {
                     self.context.record(&Event::Read(Reading {
                         observer: format!("node {node} of the standby"),
                         source,
-                        place: place.clone(),
+                        place: topic_partition.clone(),
                         began,
                         ended: self.context.now(),
                         start: scan.start,

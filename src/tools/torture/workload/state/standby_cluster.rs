@@ -1,8 +1,8 @@
 //! The nodes of the standby cluster, and the commands that control its mirror.
 
-use super::commands::Tools;
+use super::commands::CommandRunner;
 use super::target::{Failure, connect_to_target};
-use crate::child::Running;
+use crate::child::ChildGuard;
 use crate::workload::retry_until;
 use purlin_client_core::{Address, Cluster, Error};
 use std::collections::BTreeMap;
@@ -11,15 +11,15 @@ use std::time::{Duration, Instant};
 
 #[derive(Debug)]
 pub(super) struct Standby {
-    tools: Tools,
+    tools: CommandRunner,
     settings: Vec<String>,
-    nodes: BTreeMap<u64, (Running, [Address; 2])>,
+    nodes: BTreeMap<u64, (ChildGuard, [Address; 2])>,
     /// Since when all its nodes have known that the copy of the unlimited topic is protected.
     pub(super) protected_since: Option<i64>,
 }
 
 impl Standby {
-    pub(super) fn new(tools: Tools, settings: Vec<String>) -> Self {
+    pub(super) fn new(tools: CommandRunner, settings: Vec<String>) -> Self {
         Self { tools, settings, nodes: BTreeMap::new(), protected_since: None }
     }
 
@@ -53,17 +53,17 @@ impl Standby {
     }
 
     pub(super) async fn mirror(&self, verb: &str, flags: &[&str]) -> Result<(), Failure> {
-        let done = self
+        let command_output = self
             .tools
             .run(
                 "mirror",
                 &[&["mirror", verb, "standby", "-b", &self.addresses(0)], flags].concat(),
             )
             .await;
-        if done.code == Some(0) {
+        if command_output.code == Some(0) {
             Ok(())
         } else {
-            Err(format!("mirror {verb}: {}", done.summary()).into())
+            Err(format!("mirror {verb}: {}", command_output.summary()).into())
         }
     }
 

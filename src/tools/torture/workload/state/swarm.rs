@@ -34,7 +34,7 @@ pub(crate) struct Swarm {
 
 impl Swarm {
     pub(crate) fn draw(seed: u64) -> Self {
-        let mut chance = Seeded::new(!seed);
+        let mut rng = Seeded::new(!seed);
         let mut features = vec![
             Feature::Tombstones,
             Feature::Transactions,
@@ -45,13 +45,13 @@ impl Swarm {
             Feature::Recreation,
             Feature::Backups,
         ];
-        features.retain(|_| chance.chance(CHANCE));
+        features.retain(|_| rng.chance(CHANCE));
         Self {
             features,
-            segment_bytes: 2_048 << chance.below(3),
-            segment_ms: 500 << chance.below(3),
-            delete_retention_ms: 500 << chance.below(4),
-            hot_keys: 4 << chance.below(3),
+            segment_bytes: 2_048 << rng.below(3),
+            segment_ms: 500 << rng.below(3),
+            delete_retention_ms: 500 << rng.below(4),
+            hot_keys: 4 << rng.below(3),
         }
     }
 

@@ -4,7 +4,7 @@ use super::context::Context;
 use super::readers::bounds;
 use super::scan::Replica;
 use super::shared::{PARTITIONS, Role, Topic};
-use crate::chance::take;
+use crate::chance::remove_random;
 use crate::check::{CORRUPT_READ, Event, Reading, Source, TierOffsets};
 use crate::workload::tier::{FIRST_PENDING, LAST_TIERED, LOCAL_START, LOG_START, Leader, Tiering};
 use purlin_base::env::rng::Seeded;
@@ -28,7 +28,7 @@ impl TierClient {
     pub(super) async fn enable_late(self, tiering: Tiering) {
         let topic = Resource::Topic(self.context.name(Role::Log));
         let changes = tiering.configs().map(|(key, to)| ConfigChange::Set(key.into(), to.into()));
-        let mut goes_on = self.context.sleep_unless_over(4_000).await;
+        let mut is_running = self.context.sleep_unless_over(4_000).await;
         loop {
             if let Ok(admin) = self.context.admin().await
                 && admin.alter_configs(&topic, &changes, false).await.is_ok()
@@ -36,10 +36,10 @@ impl TierClient {
                 return self.context.record_reached("existing topic tiered");
             }
             // The last attempt comes after all faults.
-            if !goes_on {
+            if !is_running {
                 return;
             }
-            goes_on = self.context.sleep_unless_over(500).await;
+            is_running = self.context.sleep_unless_over(500).await;
         }
     }
 
@@ -85,12 +85,12 @@ impl TierClient {
         Ok(())
     }
 
-    pub(super) async fn seek_often(self) {
-        let mut chance = self.context.chance();
+    pub(super) async fn seek_periodically(self) {
+        let mut rng = self.context.new_rng();
         while self.context.sleep_unless_over(2_000).await {
-            let topic = take(&mut self.context.tiered_topics(), &mut chance);
-            let index = take(&mut Vec::from_iter(0..PARTITIONS), &mut chance);
-            let outcome = self.read_and_seek(&topic, index, &mut chance).await;
+            let topic = remove_random(&mut self.context.tiered_topics(), &mut rng);
+            let index = remove_random(&mut Vec::from_iter(0..PARTITIONS), &mut rng);
+            let outcome = self.read_and_seek(&topic, index, &mut rng).await;
             if let Err(error @ Error::Corrupt { .. }) = outcome {
                 self.context.world.recorder.fault(CORRUPT_READ, error.to_string(), true);
             }
@@ -102,22 +102,22 @@ impl TierClient {
         &self,
         topic: &Topic,
         index: i32,
-        chance: &mut Seeded,
+        rng: &mut Seeded,
     ) -> Result<(), Error> {
         let cluster = self.context.world.cluster("torture-state").await?;
-        let place = topic.partition(index);
+        let topic_partition = topic.partition(index);
         let began = self.context.now();
         let leader = Leader::of(&cluster, &topic.name, index).await?;
         let local_start = leader.offset(LOCAL_START).await?;
         let replica = Replica::on(&cluster, leader.node, topic, index).await?.uncommitted();
-        let scan = replica.scan(&bounds(&cluster, &place).await?).await?;
+        let scan = replica.scan(&bounds(&cluster, &topic_partition).await?).await?;
         if scan.start < local_start {
             self.context.record_reached("remote records read uncommitted");
         }
         self.context.record(&Event::ReadUncommitted(Reading {
             observer: format!("node {}", leader.node),
             source: Source::Leader,
-            place: place.clone(),
+            place: topic_partition.clone(),
             began,
             ended: self.context.now(),
             start: scan.start,
@@ -126,7 +126,7 @@ impl TierClient {
         }));
         let mut targets = scan.timestamps.clone();
         for _ in 0..SEEKS.min(targets.len()) {
-            let timestamp = take(&mut targets, chance).1 + chance.below(3).cast_signed() - 1;
+            let timestamp = remove_random(&mut targets, rng).1 + rng.below(3).cast_signed() - 1;
             let found = leader.offset(timestamp).await?;
             let start = leader.offset(LOG_START).await?;
             if (start..local_start).contains(&found) {
@@ -137,7 +137,7 @@ impl TierClient {
             let first = kept().find(|(_, time)| *time >= timestamp);
             let records =
                 first.into_iter().chain(kept().find(|record| record.0 == found)).collect();
-            self.context.record(&Event::Sought { place: place.clone(), timestamp, found, records });
+            self.context.record(&Event::Sought { place: topic_partition.clone(), timestamp, found, records });
         }
         Ok(())
     }

@@ -37,7 +37,7 @@ const BURSTS_PER_THOUSAND: u64 = 12;
 /// A write that is in the history.
 struct Write {
     id: u64,
-    place: PartitionIncarnation,
+    topic_partition: PartitionIncarnation,
     /// The key, if it is a tombstone outside a transaction.
     deletes: Option<u64>,
 }
@@ -59,18 +59,18 @@ impl Writer {
         topic: &Topic,
         index: i32,
         transaction: Option<u64>,
-        chance: &mut Seeded,
+        rng: &mut Seeded,
     ) -> (Write, ProducerRecord) {
         let hot_keys = self.context.state.swarm.hot_keys;
         let first_hot = (self.context.now() / HOT_MS).unsigned_abs() * hot_keys;
-        let is_cold = first_hot > 0 && chance.chance(25);
+        let is_cold = first_hot > 0 && rng.chance(25);
         let key =
-            if is_cold { chance.below(first_hot) } else { first_hot + chance.below(hot_keys) };
+            if is_cold { rng.below(first_hot) } else { first_hot + rng.below(hot_keys) };
         let tombstone =
-            self.context.has(Feature::Tombstones) && chance.chance(if is_cold { 70 } else { 20 });
+            self.context.has(Feature::Tombstones) && rng.chance(if is_cold { 70 } else { 20 });
         let id = self.context.next_id();
-        let place = topic.partition(index);
-        self.context.record(&Event::Sent { place: place.clone(), id, key, tombstone, transaction });
+        let topic_partition = topic.partition(index);
+        self.context.record(&Event::Sent { place: topic_partition.clone(), id, key, tombstone, transaction });
         let text = Bytes::from(id.to_string());
         let record = ProducerRecord {
             topic: Arc::from(topic.name.as_str()),
@@ -80,7 +80,7 @@ impl Writer {
             value: (!tombstone).then(|| text.clone()),
             headers: vec![Header { key: Bytes::from_static(b"id"), value: Some(text) }],
         };
-        (Write { id, place, deletes: (tombstone && transaction.is_none()).then_some(key) }, record)
+        (Write { id, topic_partition, deletes: (tombstone && transaction.is_none()).then_some(key) }, record)
     }
 
     /// Waits for the response, and notes it. Returns the offset.
@@ -94,7 +94,7 @@ impl Writer {
         let mut known = self.context.known();
         known.has_written = true;
         if let Some(key) = write.deletes {
-            known.tombstones.insert(write.id, Tombstone { place: write.place, key, offset });
+            known.tombstones.insert(write.id, Tombstone { topic_partition: write.topic_partition, key, offset });
         }
         Some(offset)
     }
@@ -110,11 +110,11 @@ impl Writer {
         producer: &Producer,
         topic: &Topic,
         partitions: Vec<i32>,
-        chance: &mut Seeded,
+        rng: &mut Seeded,
     ) -> Option<BTreeMap<i32, i64>> {
         let mut in_flight = Vec::new();
         for index in partitions {
-            let (write, record) = self.draw(topic, index, None, chance);
+            let (write, record) = self.draw(topic, index, None, rng);
             in_flight.push((index, write, producer.send(record).await.ok()?));
         }
         let mut offsets = Vec::new();
@@ -145,20 +145,20 @@ impl Writer {
     /// A producer that is connected to every leader.
     pub(crate) async fn connected_producer(&self) -> Option<Producer> {
         let producer = self.producer(DELIVERY_MS_MAX).await.ok()?;
-        let mut chance = self.context.chance();
+        let mut rng = self.context.new_rng();
         for topic in self.context.permanent_topics() {
-            self.burst(&producer, &topic, (0..PARTITIONS).collect(), &mut chance).await?;
+            self.burst(&producer, &topic, (0..PARTITIONS).collect(), &mut rng).await?;
         }
         Some(producer)
     }
 
     /// Sends several batches to every partition, and waits for no response.
     pub(crate) async fn write_without_waiting(&self, producer: &Producer) {
-        let mut chance = self.context.chance();
+        let mut rng = self.context.new_rng();
         for _ in 0..4 {
             for topic in self.context.permanent_topics() {
                 for index in 0..PARTITIONS {
-                    let (_, record) = self.draw(&topic, index, None, &mut chance);
+                    let (_, record) = self.draw(&topic, index, None, &mut rng);
                     // The write stays indeterminate either way.
                     let _ = producer.send(record).await;
                 }
@@ -169,26 +169,26 @@ impl Writer {
 
     /// Writes to one topic until the run is over.
     pub(super) async fn write(self, role: Role) {
-        let mut chance = self.context.chance();
+        let mut rng = self.context.new_rng();
         let mut recreate_at = self.context.now() + 10_000;
         while self.context.sleep_unless_over(100).await {
             if role == Role::Recreated && self.context.now() >= recreate_at {
                 self.operator.recreate().await;
-                recreate_at = self.context.now() + 5_000 + chance.below(15_000).cast_signed();
+                recreate_at = self.context.now() + 5_000 + rng.below(15_000).cast_signed();
             }
             let Some(topic) = self.context.topic(role) else { continue };
             let Ok(producer) = self.producer(DELIVERY_MS_MAX).await else { continue };
             let Ok(admin) = self.context.admin().await else { continue };
             while self.pace(1).await {
-                let partitions = (0..=chance.below(6)).map(|_| partition(&mut chance)).collect();
-                let Some(offsets) = self.burst(&producer, &topic, partitions, &mut chance).await
+                let partitions = (0..=rng.below(6)).map(|_| partition(&mut rng)).collect();
+                let Some(offsets) = self.burst(&producer, &topic, partitions, &mut rng).await
                 else {
                     break;
                 };
                 if let Some(offset) = offsets.get(&0)
                     && role == Role::Log
                     && self.context.has(Feature::Offsets)
-                    && chance.chance(25)
+                    && rng.chance(25)
                 {
                     self.commit_offset(&admin, topic.partition(0), *offset).await;
                 }
@@ -201,12 +201,12 @@ impl Writer {
 
     /// Writes to every partition until each has acknowledged a record. False if `until` comes first.
     pub(crate) async fn write_everywhere(&self, until: Instant) -> bool {
-        let mut chance = self.context.chance();
+        let mut rng = self.context.new_rng();
         let mut left = self.context.permanent_topics();
         while let Some(topic) = left.last() {
             if let Ok(producer) = self.producer(CLIENT_TIMEOUT_MS).await {
                 let partitions = (0..PARTITIONS).collect();
-                if self.burst(&producer, topic, partitions, &mut chance).await.is_some() {
+                if self.burst(&producer, topic, partitions, &mut rng).await.is_some() {
                     left.pop();
                     continue;
                 }
@@ -223,15 +223,15 @@ impl Writer {
         format!("{}-{kind}{}", self.context.world.name, self.context.group_suffix())
     }
 
-    async fn commit_offset(&self, admin: &Admin, place: PartitionIncarnation, offset: i64) {
+    async fn commit_offset(&self, admin: &Admin, topic_partition: PartitionIncarnation, offset: i64) {
         let id = self.context.next_id();
         let group = self.group("plain");
         self.context.known().groups.insert(group.clone());
-        let offsets = BTreeMap::of([((place.topic.clone(), place.index), Offset(offset))]);
+        let offsets = BTreeMap::of([((topic_partition.topic.clone(), topic_partition.index), Offset(offset))]);
         self.context.record(&Event::OffsetSent {
             id,
             group: group.clone(),
-            place,
+            place: topic_partition,
             offset,
             transaction: None,
         });
@@ -242,11 +242,11 @@ impl Writer {
 
     /// Runs the transactions of one transactional id until the run is over.
     pub(super) async fn transact(self, slot: u32) {
-        let mut chance = self.context.chance();
+        let mut rng = self.context.new_rng();
         let name = format!("state-{slot}");
         loop {
             let version =
-                if chance.chance(50) { TransactionVersion::V1 } else { TransactionVersion::V2 };
+                if rng.chance(50) { TransactionVersion::V1 } else { TransactionVersion::V2 };
             // This also ends the transaction that the last producer left open.
             let producer =
                 txn::init(&self.context.world, &name, version, TRANSACTION_TIMEOUT).await;
@@ -258,7 +258,7 @@ impl Writer {
                 continue;
             };
             while self.pace(2).await {
-                if self.transaction(&mut producer, slot, &mut chance).await.is_none() {
+                if self.transaction(&mut producer, slot, &mut rng).await.is_none() {
                     break;
                 }
             }
@@ -270,20 +270,20 @@ impl Writer {
         &self,
         producer: &mut TransactionalProducer,
         slot: u32,
-        chance: &mut Seeded,
+        rng: &mut Seeded,
     ) -> Option<()> {
         let transaction = self.context.next_id();
         producer.begin().await.ok()?;
-        for _ in 0..=chance.below(4) {
-            let role = match chance.below(4) {
+        for _ in 0..=rng.below(4) {
+            let role = match rng.below(4) {
                 0 => Role::Log,
                 1 => Role::Mixed,
                 2 if self.context.world.load.tiering.is_some() => Role::Log,
                 _ => Role::Table,
             };
             let topic = self.context.topic(role)?;
-            let index = partition(chance);
-            let (write, record) = self.draw(&topic, index, Some(transaction), chance);
+            let index = partition(rng);
+            let (write, record) = self.draw(&topic, index, Some(transaction), rng);
             let offset = self.acknowledge(write, producer.send(record).await.ok()?).await?;
             if role == Role::Log && index == 0 && self.context.has(Feature::Offsets) {
                 let id = self.context.next_id();
@@ -291,18 +291,18 @@ impl Writer {
                 self.context.known().transactional_groups.insert(group.clone());
                 let mut offsets = GroupOffsets::new(group.clone());
                 offsets.set(&topic.name, index, Offset(offset));
-                let place = topic.partition(index);
+                let topic_partition = topic.partition(index);
                 let transaction = Some(transaction);
-                self.context.record(&Event::OffsetSent { id, group, place, offset, transaction });
+                self.context.record(&Event::OffsetSent { id, group, place: topic_partition, offset, transaction });
                 producer.send_offsets(&offsets).await.ok()?;
                 self.context.record(&Event::OffsetAcknowledged(id));
             }
         }
-        if chance.chance(10) {
+        if rng.chance(10) {
             // Its records and its marker end up in different segments, snapshots or leader epochs.
-            self.context.sleep_unless_over(chance.below(3_000)).await;
+            self.context.sleep_unless_over(rng.below(3_000)).await;
         }
-        match chance.below(100) {
+        match rng.below(100) {
             0..4 => {
                 self.context.record_reached("transaction abandoned");
                 None
@@ -327,6 +327,6 @@ impl Writer {
     }
 }
 
-fn partition(chance: &mut Seeded) -> i32 {
-    i32::try_from(chance.below(PARTITIONS.unsigned_abs().into())).unwrap_or_default()
+fn partition(rng: &mut Seeded) -> i32 {
+    i32::try_from(rng.below(PARTITIONS.unsigned_abs().into())).unwrap_or_default()
 }

@@ -3,6 +3,7 @@
 use crate::history::{Action, Key, Kind, Process, Register};
 use crate::workload::World;
 use purlin_base::types::Offset;
+use purlin_client_core::admin::TopicPartition;
 use purlin_client_core::{Admin, Error, GroupOffsets};
 
 /// The register's "node" for reads without `require_stable`, which may lag but never go back.
@@ -12,7 +13,7 @@ pub(super) struct Counter {
     /// Reads and writes overlap, so each has its own process.
     reader: Process,
     writer: Process,
-    place: (String, i32),
+    partition: TopicPartition,
     admin: Option<Admin>,
     last: u64,
 }
@@ -21,12 +22,12 @@ impl Counter {
     pub(super) fn new(world: &World, slot: u32) -> Self {
         let reader = world.new_process();
         let writer = world.new_process();
-        Self { reader, writer, place: world.topic_partition(Key(slot)), admin: None, last: 0 }
+        Self { reader, writer, partition: world.topic_partition(Key(slot)), admin: None, last: 0 }
     }
 
     fn register(&self, node: Option<i32>) -> Register {
         Register {
-            name: format!("transactional offset of {}-{}", self.place.0, self.place.1),
+            name: format!("transactional offset of {}-{}", self.partition.0, self.partition.1),
             node,
         }
     }
@@ -36,12 +37,12 @@ impl Counter {
         self.last += 1;
         self.record(world, Kind::Invoke, self.last);
         let mut offsets = GroupOffsets::new(world.txn_group());
-        offsets.set(&self.place.0, self.place.1, Offset(self.last.cast_signed()));
+        offsets.set(&self.partition.0, self.partition.1, Offset(self.last.cast_signed()));
         (self.last, offsets)
     }
 
     pub(super) fn record(&self, world: &World, kind: Kind, count: u64) {
-        world.recorder.note(self.writer, kind, Action::Write(self.register(None), count), None);
+        world.recorder.record_entry(self.writer, kind, Action::Write(self.register(None), count), None);
     }
 
     /// Reads the committed offset, and records it.
@@ -51,7 +52,7 @@ impl Counter {
             None => world.admin("torture-txn").await?,
         };
         let register = self.register((!stable).then_some(LAGGING));
-        let topic_partition = (self.place.0.as_str(), self.place.1);
+        let topic_partition = (self.partition.0.as_str(), self.partition.1);
         let querying = async {
             let offset =
                 admin.committed_offset(&world.txn_group(), topic_partition, stable).await?;

@@ -110,7 +110,8 @@ impl Slot {
     }
 
     /// Decides a commit in doubt as an application would: by its offset, after fencing its producer.
-    /// Records and offsets that do not share one fate then show as a lost write or an aborted read.
+    /// Records and offsets that do not commit atomically then show as a lost write or an aborted
+    /// read.
     async fn resolve(&mut self, mut outcome: Outcome) {
         if let Some(count) = outcome.count
             && let Ok(stored) = self.counter.read(&self.world, true).await

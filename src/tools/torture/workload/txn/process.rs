@@ -6,7 +6,7 @@ use crate::history::{Action, Assign, Key, Kind, Process, Step};
 use crate::workload::World;
 use crate::workload::applications::record;
 use crate::workload::driver::Seen;
-use crate::workload::queue::{consumer_options, take};
+use crate::workload::queue::{consumer_options, append_records};
 use purlin_base::env::rng::Seeded;
 use purlin_base::types::Offset;
 use purlin_client_core::producer::TransactionVersion;
@@ -63,14 +63,14 @@ impl Outcome {
         if self.kind == Kind::Ok {
             slot.world.has_committed.store(true, Ordering::Relaxed);
         }
-        slot.world.recorder.note(self.process, self.kind, Action::Txn(self.steps), self.error);
+        slot.world.recorder.record_entry(self.process, self.kind, Action::Txn(self.steps), self.error);
     }
 }
 
 pub(super) struct Client {
     world: Arc<World>,
     process: Process,
-    chance: Seeded,
+    rng: Seeded,
     producer: TransactionalProducer,
     consumer: Consumer,
     /// Whether the process ends after the current transaction.
@@ -81,9 +81,9 @@ impl Client {
     pub(super) async fn start(slot: &Slot) -> Result<Self, Error> {
         let world = slot.world.clone();
         let process = world.new_process();
-        let mut chance = world.chance(process);
+        let mut rng = world.new_rng(process);
         let version =
-            if chance.chance(50) { TransactionVersion::V1 } else { TransactionVersion::V2 };
+            if rng.chance(50) { TransactionVersion::V1 } else { TransactionVersion::V2 };
         let producer = slot.producer(version).await?;
         let mut consumer = Consumer::new(world.cluster("torture-txn").await?, consumer_options());
         for topic in world.topics() {
@@ -91,8 +91,8 @@ impl Client {
             consumer.assign(&topic, &[], StartAt::Tail(50)).await?;
         }
         let assign = Action::Assign(Assign { keys: world.keys(), from_start: false });
-        world.recorder.done(process, assign);
-        Ok(Self { world, process, chance, producer, consumer, is_done: false })
+        world.recorder.record_completed(process, assign);
+        Ok(Self { world, process, rng, producer, consumer, is_done: false })
     }
 
     /// Runs transactions. Returns the last one, unrecorded, if its commit is in doubt.
@@ -123,7 +123,7 @@ impl Client {
     async fn transact(&mut self, slot: &mut Slot) -> Outcome {
         let ending = self.pick_ending(slot);
         let steps = self.pick_steps(ending);
-        self.world.recorder.note(self.process, Kind::Invoke, Action::Txn(steps.clone()), None);
+        self.world.recorder.record_entry(self.process, Kind::Invoke, Action::Txn(steps.clone()), None);
         let mut outcome =
             Outcome { process: self.process, steps, kind: Kind::Fail, error: None, count: None };
         let result = match self.perform(slot, ending, &mut outcome).await {
@@ -154,9 +154,9 @@ impl Client {
     fn pick_ending(&mut self, slot: &mut Slot) -> Ending {
         if let Some(due) = slot.time_out_at.as_mut().filter(|due| **due <= Instant::now()) {
             *due = Instant::now() + TIME_OUT_EVERY;
-            return if self.chance.chance(50) { Ending::Stall } else { Ending::Abandon };
+            return if self.rng.chance(50) { Ending::Stall } else { Ending::Abandon };
         }
-        match self.chance.below(100) {
+        match self.rng.below(100) {
             0 => Ending::Crash,
             1..=2 => Ending::CrashInCommit,
             3 => Ending::Zombie,
@@ -167,12 +167,12 @@ impl Client {
 
     fn pick_steps(&mut self, ending: Ending) -> Vec<Step> {
         let keys = self.world.keys().len() as u64;
-        let more = self.chance.below(STEPS_MAX + 1).max(u64::from(ending == Ending::Zombie));
+        let more = self.rng.below(STEPS_MAX + 1).max(u64::from(ending == Ending::Zombie));
         let step = |index| {
-            if index > 0 && self.chance.chance(40) {
+            if index > 0 && self.rng.chance(40) {
                 return Step::Poll(Seen::new());
             }
-            let key = Key(u32::try_from(self.chance.below(keys)).unwrap_or_default());
+            let key = Key(u32::try_from(self.rng.below(keys)).unwrap_or_default());
             Step::Send { key, value: self.world.next_value(key), offset: None }
         };
         (0..=more).map(step).collect()
@@ -208,11 +208,11 @@ impl Client {
             }
         }
         // The slot's next transaction does not wait for an abandoned one, so it could overtake it.
-        if ending != Ending::Abandon && self.chance.chance(50) {
+        if ending != Ending::Abandon && self.rng.chance(50) {
             let (count, offsets) = slot.counter.next(&self.world);
             outcome.count = Some(count);
             self.producer.send_offsets(&offsets).await?;
-            if self.chance.chance(30) {
+            if self.rng.chance(30) {
                 // A failed read is in the history.
                 let _ = slot.counter.read(&self.world, false).await;
             }
@@ -225,7 +225,7 @@ impl Client {
         while count < POLL_RECORDS_MAX && (count == 0 || self.consumer.has_ready()) {
             let Ok(next) = timeout(POLL_MAX, self.consumer.next()).await else { break };
             let Some(batch) = next? else { break };
-            count += take(&self.world, batch, seen)?;
+            count += append_records(&self.world, batch, seen)?;
         }
         Ok(())
     }
@@ -248,7 +248,7 @@ impl Client {
             }
             Ending::CrashInCommit => {
                 // One poll sends the request, or gets close to it.
-                let wait = Duration::from_millis(self.chance.below(3));
+                let wait = Duration::from_millis(self.rng.below(3));
                 match timeout(wait, self.producer.commit()).await {
                     Ok(result) => result.map(|()| Kind::Ok),
                     Err(_) => Ok(Kind::Info),
