@@ -18,7 +18,7 @@ impl<T: Ord + Copy> IncreasingAttempts<T> {
         self.0.last().map(|(highest, _)| *highest)
     }
 
-    /// Whether the entry `observed_in` observed `value` before any greater value was attempted. If so,
+    /// Whether entry `observed_in` showed `value` before any greater value was attempted. If so,
     /// its write had already taken effect, and cannot explain a later regression.
     pub(super) fn was_observed_before_greater(&self, value: T, observed_in: Option<u64>) -> bool {
         let next_greater = self.0.partition_point(|(attempted, _)| *attempted <= value);

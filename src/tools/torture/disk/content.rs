@@ -236,7 +236,7 @@ impl Content {
     }
 }
 
-/// Decides which unsynced changes survive: none, all, a prefix, or a random subset (`is_random_subset`).
+/// Decides which unsynced changes survive: none, all, a prefix, or a random subset.
 pub(super) struct SurvivalPicker<'a> {
     rng: Option<&'a mut Seeded>,
     prefix_len: usize,

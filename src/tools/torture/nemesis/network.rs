@@ -21,7 +21,7 @@ fn random_partition_kind(count: usize, rng: &mut Seeded) -> FaultKind {
 }
 
 impl Testbed {
-    /// Splits the network around node `target_node`, and describes the split. Returns `None` if it needs a
+    /// Splits the network around `target_node`, and describes how. Returns `None` if it needs a
     /// leader other than the controller and finds none.
     pub(super) async fn split(
         &mut self,
