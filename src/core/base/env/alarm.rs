@@ -25,6 +25,7 @@ impl Alarm {
         false
     }
 
+    /// Waits until `deadline` has passed.
     pub async fn until(&mut self, deadline: Instant) {
         use std::task::Poll::{Pending, Ready};
         std::future::poll_fn(|cx| if self.has_passed(deadline, cx) { Ready(()) } else { Pending })

@@ -20,6 +20,7 @@ impl Backoff {
         Self::between(first_ms, first_ms.saturating_mul(10))
     }
 
+    /// Creates a backoff whose waits double from `first_ms` up to `ms_max`.
     pub const fn between(first_ms: u64, ms_max: u64) -> Self {
         Self { first_ms, ms_max, attempts: 0 }
     }

@@ -26,16 +26,16 @@ pub struct BatchWaker {
 }
 
 /// The task that reads the pipe and wakes the queued wakers.
-struct Listener(Arc<BatchWaker>);
+struct WakerTask(Arc<BatchWaker>);
 
-impl Drop for Listener {
+impl Drop for WakerTask {
     fn drop(&mut self) {
-        let left = self.0.waiting.lock().take();
-        left.into_iter().flatten().for_each(Waker::wake);
+        let unwoken = self.0.waiting.lock().take();
+        unwoken.into_iter().flatten().for_each(Waker::wake);
     }
 }
 
-impl Listener {
+impl WakerTask {
     async fn serve(self, mut pipe: pipe::Receiver) {
         let mut wakers = Vec::new();
         // A read that does not fill the buffer needs no second one to find the pipe empty.
@@ -53,23 +53,23 @@ impl BatchWaker {
     pub fn install() -> io::Result<Arc<Self>> {
         let (sender, receiver) = pipe::pipe()?;
         let pipe = sender.into_nonblocking_fd()?.into();
-        let bell = Arc::new(Self { pipe, waiting: Mutex::new(Some(Vec::new())) });
-        spawn::spawn("doorbell", Listener(Arc::clone(&bell)).serve(receiver));
-        Ok(bell)
+        let batch_waker = Arc::new(Self { pipe, waiting: Mutex::new(Some(Vec::new())) });
+        spawn::spawn("doorbell", WakerTask(Arc::clone(&batch_waker)).serve(receiver));
+        Ok(batch_waker)
     }
 
     /// As [`wakeups::together`], but the runtime does the waking.
     pub fn together(&self, work: impl FnOnce()) {
         let mut wakers = wakeups::withheld(work);
-        let mut must_ring = false;
+        let mut must_notify = false;
         if let Some(waiting) = &mut *self.waiting.lock() {
-            let before = waiting.len();
-            waiting.extend(wakers.by_ref().take(WAITING_MAX - before));
-            must_ring = before == 0 && !waiting.is_empty();
+            let queued_before = waiting.len();
+            waiting.extend(wakers.by_ref().take(WAITING_MAX - queued_before));
+            must_notify = queued_before == 0 && !waiting.is_empty();
         }
-        if must_ring && (&self.pipe).write_all(&[0]).is_err() {
-            let left = self.waiting.lock().as_mut().map(std::mem::take);
-            left.into_iter().flatten().for_each(Waker::wake);
+        if must_notify && (&self.pipe).write_all(&[0]).is_err() {
+            let unwoken = self.waiting.lock().as_mut().map(std::mem::take);
+            unwoken.into_iter().flatten().for_each(Waker::wake);
         }
         wakers.for_each(Waker::wake);
     }
@@ -94,11 +94,11 @@ mod tests {
     fn the_runtime_wakes_each_waker_once_and_after_its_end_the_thread_does() {
         let mut builder = tokio::runtime::Builder::new_multi_thread();
         let runtime = builder.worker_threads(2).enable_io().build().unwrap();
-        let bell = runtime.block_on(async { BatchWaker::install() }).unwrap();
+        let batch_waker = runtime.block_on(async { BatchWaker::install() }).unwrap();
         let (sender, woken) = sync_channel(4);
         let waker = Waker::from(Arc::new(Teller(sender)));
         let ring = || {
-            bell.together(|| (0..3).for_each(|_| wakeups::wake(waker.clone())));
+            batch_waker.together(|| (0..3).for_each(|_| wakeups::wake(waker.clone())));
             woken.recv_timeout(Duration::from_secs(60)).unwrap()
         };
         (0..1_000).for_each(|_| assert_ne!(ring(), current().id()));

@@ -13,23 +13,25 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 /// Bytes are counted in units of this size, so that the count fits tokio's semaphore.
 const UNIT_BYTES: usize = 1024;
 
-/// A number of bytes that may be out on lease at one time. Clones share it.
+/// A limit on the bytes that are leased at one time. Clones share it.
 #[derive(Debug, Clone)]
 pub struct Budget {
     units: Arc<Semaphore>,
     units_max: usize,
-    waits: Arc<Waits>,
+    waits: Arc<WaitCounts>,
 }
 
+/// How many callers wait now, and how many have got a lease after a wait.
 #[derive(Debug, Default)]
-struct Waits {
+struct WaitCounts {
     current: AtomicUsize,
     served: AtomicUsize,
 }
 
-struct Waiting<'a>(&'a AtomicUsize);
+/// Decrements the count of waiters when it is dropped.
+struct WaiterGuard<'a>(&'a AtomicUsize);
 
-impl Drop for Waiting<'_> {
+impl Drop for WaiterGuard<'_> {
     fn drop(&mut self) {
         self.0.fetch_sub(1, Relaxed);
     }
@@ -69,7 +71,7 @@ impl Budget {
             return lease;
         }
         self.waits.current.fetch_add(1, Relaxed);
-        let _waiting = Waiting(&self.waits.current);
+        let _waiting = WaiterGuard(&self.waits.current);
         let units = self.units_of(bytes);
         let permit = Arc::clone(&self.units).acquire_many_owned(units).await;
         self.waits.served.fetch_add(1, Relaxed);
@@ -82,17 +84,17 @@ impl Budget {
     }
 
     /// Takes up to `bytes` without waiting. The lease is capped at half of the free bytes, or at
-    /// `least` if that is more.
-    pub fn try_take_some(&self, bytes: usize, least: usize) -> Option<Lease> {
-        self.try_take(bytes.min((self.left() / 2).max(least)))
+    /// `bytes_min` if that is more.
+    pub fn try_take_some(&self, bytes: usize, bytes_min: usize) -> Option<Lease> {
+        self.try_take(bytes.min((self.left() / 2).max(bytes_min)))
     }
 
-    /// As [`Self::try_take_some`], but if that fails, waits for `least` bytes (or `bytes`, if
+    /// As [`Self::try_take_some`], but if that fails, waits for `bytes_min` bytes (or `bytes`, if
     /// fewer).
-    pub async fn take_some(&self, bytes: usize, least: usize) -> Lease {
-        match self.try_take_some(bytes, least) {
+    pub async fn take_some(&self, bytes: usize, bytes_min: usize) -> Lease {
+        match self.try_take_some(bytes, bytes_min) {
             Some(lease) => lease,
-            None => self.take(least.min(bytes)).await,
+            None => self.take(bytes_min.min(bytes)).await,
         }
     }
 
@@ -102,11 +104,11 @@ impl Budget {
 
     /// Resolves once there are waiters, and none has been served for a `period`.
     pub async fn stagnation(&self, period: Duration) {
-        let look = || self.has_waiters().then(|| self.waits.served.load(Relaxed));
+        let served_count = || self.has_waiters().then(|| self.waits.served.load(Relaxed));
         loop {
-            let before = look();
+            let before = served_count();
             tokio::time::sleep(period).await;
-            if before.is_some() && before == look() {
+            if before.is_some() && before == served_count() {
                 return;
             }
         }
@@ -117,11 +119,12 @@ impl Budget {
         self.units_max * UNIT_BYTES
     }
 
+    /// The bytes that are leased.
     pub fn held(&self) -> usize {
         self.bytes() - self.left()
     }
 
-    /// Bytes that are not out on lease.
+    /// The bytes that are not leased.
     pub fn left(&self) -> usize {
         self.units.available_permits() * UNIT_BYTES
     }
@@ -142,6 +145,7 @@ impl Lease {
         Self { joined: Some(other.units), ..self }
     }
 
+    /// Whether `join` has added a lease of a second budget.
     pub fn is_joint(&self) -> bool {
         self.joined.is_some()
     }
@@ -151,7 +155,7 @@ impl Lease {
         Bytes::from_owner(LeasedBytes { bytes, _lease: self })
     }
 
-    /// Bytes on this lease.
+    /// The size of this lease.
     pub fn bytes(&self) -> usize {
         self.units.num_permits() * UNIT_BYTES
     }

@@ -8,12 +8,12 @@ use bytes::Bytes;
 use std::sync::{Arc, Weak};
 
 /// Smaller buffers are not pooled, because they are cheap and would make the list long.
-const BUFFER_BYTES_LEAST: usize = 16 * 1024;
+const BUFFER_BYTES_MIN: usize = 16 * 1024;
 
 /// Buffers that are no longer referenced, and can be filled again.
 #[derive(Debug)]
 pub struct Buffers {
-    kept: Mutex<Vec<Vec<u8>>>,
+    pooled: Mutex<Vec<Vec<u8>>>,
     bytes_max: usize,
 }
 
@@ -21,64 +21,64 @@ impl Buffers {
     /// Creates an empty pool that keeps at most `bytes_max` bytes.
     #[must_use]
     pub fn new(bytes_max: usize) -> Arc<Self> {
-        Arc::new(Self { kept: Mutex::default(), bytes_max })
+        Arc::new(Self { pooled: Mutex::default(), bytes_max })
     }
 
-    /// Takes a buffer with capacity for `wanted` bytes and at most twice that, so that its contents
-    /// pin little extra memory. Its old contents are still in it.
+    /// Takes a buffer with capacity for `bytes_min` bytes and at most twice that, so that its
+    /// contents pin little extra memory. Its old contents are still in it.
     #[must_use]
-    pub fn take(&self, wanted: usize) -> Option<Vec<u8>> {
-        let mut kept = self.kept.lock();
-        let fits = |buffer: &Vec<u8>| (wanted..=2 * wanted).contains(&buffer.capacity());
-        let at = kept.iter().rposition(fits)?;
-        Some(kept.swap_remove(at))
+    pub fn take(&self, bytes_min: usize) -> Option<Vec<u8>> {
+        let mut pooled = self.pooled.lock();
+        let fits = |buffer: &Vec<u8>| (bytes_min..=2 * bytes_min).contains(&buffer.capacity());
+        let at = pooled.iter().rposition(fits)?;
+        Some(pooled.swap_remove(at))
     }
 
     /// Shares a buffer's contents. It returns to the pool when their last slice is dropped.
     #[must_use]
     pub fn lend(self: &Arc<Self>, buffer: Vec<u8>) -> Bytes {
-        Bytes::from_owner(Lent { buffer, home: Arc::downgrade(self) })
+        Bytes::from_owner(SharedBuffer { buffer, pool: Arc::downgrade(self) })
     }
 
     /// The total capacity of the pooled buffers.
     #[must_use]
     pub fn bytes(&self) -> usize {
-        self.kept.lock().iter().map(Vec::capacity).sum()
+        self.pooled.lock().iter().map(Vec::capacity).sum()
     }
 
     /// Frees all pooled buffers.
     pub fn clear(&self) {
-        *self.kept.lock() = Vec::new();
+        *self.pooled.lock() = Vec::new();
     }
 
     /// Puts a buffer into the pool, or frees it if it is small or the pool is full.
     pub fn give_back(&self, buffer: Vec<u8>) {
-        let mut kept = self.kept.lock();
-        let bytes: usize = kept.iter().map(Vec::capacity).sum();
-        let is_large = buffer.capacity() >= BUFFER_BYTES_LEAST;
+        let mut pooled = self.pooled.lock();
+        let bytes: usize = pooled.iter().map(Vec::capacity).sum();
+        let is_large = buffer.capacity() >= BUFFER_BYTES_MIN;
         if is_large && bytes + buffer.capacity() <= self.bytes_max {
-            kept.push(buffer);
+            pooled.push(buffer);
         }
     }
 }
 
 /// A buffer whose contents are still referenced.
-struct Lent {
+struct SharedBuffer {
     buffer: Vec<u8>,
-    home: Weak<Buffers>,
+    pool: Weak<Buffers>,
 }
 
-impl AsRef<[u8]> for Lent {
+impl AsRef<[u8]> for SharedBuffer {
     fn as_ref(&self) -> &[u8] {
         &self.buffer
     }
 }
 
-impl Drop for Lent {
+impl Drop for SharedBuffer {
     fn drop(&mut self) {
         // The pool may have been dropped meanwhile.
-        if let Some(home) = self.home.upgrade() {
-            home.give_back(std::mem::take(&mut self.buffer));
+        if let Some(pool) = self.pool.upgrade() {
+            pool.give_back(std::mem::take(&mut self.buffer));
         }
     }
 }

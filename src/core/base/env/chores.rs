@@ -8,18 +8,18 @@ use std::collections::VecDeque;
 use std::fmt;
 use std::sync::Arc;
 
-/// The queued items. They are lost when the process ends, so whoever adds an item must find it
-/// again at the next start, or do without it.
+/// The queued items. They are lost when the process ends, so a caller must add an item again after
+/// a restart if it still matters.
 pub struct Chores<T> {
     name: &'static str,
     work: Box<dyn Fn(T) + Send + Sync>,
-    waiting: Mutex<Waiting<T>>,
+    state: Mutex<QueueState<T>>,
 }
 
-struct Waiting<T> {
+struct QueueState<T> {
     items: VecDeque<T>,
     /// Whether a thread is working through the items.
-    is_served: bool,
+    has_worker: bool,
 }
 
 impl<T> fmt::Debug for Chores<T> {
@@ -32,7 +32,7 @@ impl<T> Chores<T> {
     /// How many items wait.
     #[must_use]
     pub fn count(&self) -> usize {
-        self.waiting.lock().items.len()
+        self.state.lock().items.len()
     }
 }
 
@@ -40,34 +40,34 @@ impl<T: Send + 'static> Chores<T> {
     /// Creates an empty queue, whose thread will be called `name`.
     #[must_use]
     pub fn new(name: &'static str, work: impl Fn(T) + Send + Sync + 'static) -> Arc<Self> {
-        let waiting = Mutex::new(Waiting { items: VecDeque::new(), is_served: false });
-        Arc::new(Self { name, work: Box::new(work), waiting })
+        let state = Mutex::new(QueueState { items: VecDeque::new(), has_worker: false });
+        Arc::new(Self { name, work: Box::new(work), state })
     }
 
     /// Queues items. The queue has no bound, so the caller must limit their number.
     pub fn add(self: &Arc<Self>, items: impl IntoIterator<Item = T>) {
-        let mut waiting = self.waiting.lock();
-        waiting.items.extend(items);
-        if waiting.items.is_empty() || waiting.is_served {
+        let mut state = self.state.lock();
+        state.items.extend(items);
+        if state.items.is_empty() || state.has_worker {
             return;
         }
-        let myself = Arc::clone(self);
-        match spawn::thread(self.name, move || myself.serve()) {
-            Ok(_) => waiting.is_served = true,
+        let queue = Arc::clone(self);
+        match spawn::thread(self.name, move || queue.run_worker()) {
+            Ok(_) => state.has_worker = true,
             Err(error) => crate::warn!(%error, chore = self.name, "left for later"),
         }
     }
 
-    fn serve(&self) {
+    fn run_worker(&self) {
         while let Some(item) = self.next() {
             spawn::in_parallel(self.name, 1, vec![item], &self.work);
         }
     }
 
     fn next(&self) -> Option<T> {
-        let mut waiting = self.waiting.lock();
-        let item = waiting.items.pop_front();
-        waiting.is_served = item.is_some();
+        let mut state = self.state.lock();
+        let item = state.items.pop_front();
+        state.has_worker = item.is_some();
         item
     }
 }

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 /// A source of time.
 pub trait Clock: Send + Sync + fmt::Debug {
-    /// Now, in milliseconds since 1970 UTC. May jump either way.
+    /// Now, in milliseconds since 1970 UTC. It may jump either way.
     fn now(&self) -> TimestampMs;
 
     /// Milliseconds since a fixed moment in this process. They never decrease, even if the wall
@@ -52,8 +52,8 @@ pub trait Clock: Send + Sync + fmt::Debug {
 }
 
 /// When this process first read the monotonic time.
-static BEGUN: LazyLock<Instant> = LazyLock::new(running_now);
-static BEGUN_SINCE_BOOT: LazyLock<Duration> = LazyLock::new(since_boot);
+static ORIGIN: LazyLock<Instant> = LazyLock::new(running_now);
+static ORIGIN_SINCE_BOOT: LazyLock<Duration> = LazyLock::new(since_boot);
 
 fn running_now() -> Instant {
     running::watched_now().unwrap_or_else(Instant::now)
@@ -82,22 +82,22 @@ impl Clock for SystemClock {
     }
 
     fn monotonic_ms(&self) -> i64 {
-        i64::try_from(running_now().saturating_duration_since(*BEGUN).as_millis())
+        i64::try_from(running_now().saturating_duration_since(*ORIGIN).as_millis())
             .unwrap_or(i64::MAX)
     }
 
     fn elapsed_ms(&self) -> i64 {
-        i64::try_from(since_boot().saturating_sub(*BEGUN_SINCE_BOOT).as_millis())
+        i64::try_from(since_boot().saturating_sub(*ORIGIN_SINCE_BOOT).as_millis())
             .unwrap_or(i64::MAX)
     }
 }
 
 /// A clock that stands still until a test moves it. Clones show the same time.
 #[derive(Debug, Clone, Default)]
-pub struct ManualClock(Arc<Hands>);
+pub struct ManualClock(Arc<ManualTime>);
 
 #[derive(Debug, Default)]
-struct Hands {
+struct ManualTime {
     wall_ms: AtomicI64,
     monotonic_ms: AtomicI64,
     paused_ms: AtomicI64,
@@ -107,7 +107,7 @@ impl ManualClock {
     /// A clock that shows `now`.
     #[must_use]
     pub fn at(now: TimestampMs) -> Self {
-        Self(Arc::new(Hands { wall_ms: AtomicI64::new(now.0), ..Hands::default() }))
+        Self(Arc::new(ManualTime { wall_ms: AtomicI64::new(now.0), ..ManualTime::default() }))
     }
 
     /// Moves both clocks by `span_ms`. A negative span moves only the wall clock.
@@ -122,7 +122,7 @@ impl ManualClock {
         self.0.paused_ms.fetch_add(span_ms, Ordering::SeqCst);
     }
 
-    /// Moves the wall clock alone, as somebody who sets it would.
+    /// Moves the wall clock alone, as when an operator sets the time.
     pub fn jump(&self, span_ms: i64) {
         self.0.wall_ms.fetch_add(span_ms, Ordering::SeqCst);
     }

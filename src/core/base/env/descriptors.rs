@@ -44,8 +44,8 @@ pub fn has_writer(file: &File) -> bool {
         return open_modes(file)
             .is_some_and(|text| text.lines().any(|mode| mode == "aw" || mode == "au"));
     }
-    let own_path = || fs::read_link(format!("/proc/self/fd/{}", file.as_raw_fd())).ok();
-    let Some(path) = own_path() else { return false };
+    let current_path = || fs::read_link(format!("/proc/self/fd/{}", file.as_raw_fd())).ok();
+    let Some(path) = current_path() else { return false };
     let entries = |directory: &Path| fs::read_dir(directory).into_iter().flatten().flatten();
     let mut links =
         entries(Path::new("/proc")).flat_map(|process| entries(&process.path().join("fd")));
@@ -53,11 +53,11 @@ pub fn has_writer(file: &File) -> bool {
     // shows whether its descriptor is writable.
     let is_found = links.any(|link| {
         fs::read_link(link.path()).is_ok_and(|target| target == path)
-            && link.metadata().is_ok_and(|own| !own.permissions().readonly())
+            && link.metadata().is_ok_and(|metadata| !metadata.permissions().readonly())
     });
     // A rename during the search changes the writer's link too, so the file then counts as having a
     // writer.
-    is_found || own_path() != Some(path)
+    is_found || current_path() != Some(path)
 }
 
 /// What `lsof` prints: for each descriptor of the file, a line of `a` and its mode.

@@ -73,55 +73,55 @@ pub trait Disk: Send + Sync + fmt::Debug {
     /// Opens a file.
     ///
     /// # Errors
-    /// Those of the file system, and those that [`OpenMode`] names.
+    /// Errors of the file system, and those that [`OpenMode`] names.
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>>;
 
     /// Creates a directory and its missing parents. An existing directory is no error.
     ///
     /// # Errors
-    /// Those of the file system.
+    /// Errors of the file system.
     fn create_dir_all(&self, path: &Path) -> io::Result<()>;
 
     /// The entries of a directory, sorted by name.
     ///
     /// # Errors
-    /// `NotFound`, and those of the file system.
+    /// `NotFound`, and other errors of the file system.
     fn list(&self, path: &Path) -> io::Result<Vec<DirEntry>>;
 
     /// Whether a file or directory is there.
     ///
     /// # Errors
-    /// Those of the file system, except `NotFound`.
+    /// Errors of the file system, except `NotFound`.
     fn exists(&self, path: &Path) -> io::Result<bool>;
 
     /// Renames a file or a directory, replacing a file at the target in one step.
     ///
     /// # Errors
-    /// `NotFound`, and those of the file system.
+    /// `NotFound`, and other errors of the file system.
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
 
     /// Removes a file.
     ///
     /// # Errors
-    /// `NotFound`, and those of the file system.
+    /// `NotFound`, and other errors of the file system.
     fn remove_file(&self, path: &Path) -> io::Result<()>;
 
     /// Removes a directory and everything in it.
     ///
     /// # Errors
-    /// `NotFound`, and those of the file system.
+    /// `NotFound`, and other errors of the file system.
     fn remove_dir_all(&self, path: &Path) -> io::Result<()>;
 
     /// Makes the names in a directory durable.
     ///
     /// # Errors
-    /// Those of the file system; afterwards nothing is known about unsynced names.
+    /// Errors of the file system; afterwards nothing is known about unsynced names.
     fn sync_dir(&self, path: &Path) -> io::Result<()>;
 
     /// The space of the file system that holds `path`.
     ///
     /// # Errors
-    /// Those of the file system.
+    /// Errors of the file system.
     fn space(&self, path: &Path) -> io::Result<DiskSpace>;
 }
 
@@ -130,7 +130,7 @@ pub trait DiskFile: Send + Sync + fmt::Debug {
     /// Reads up to `buffer.len()` bytes from `position`; fewer only at the end of the file.
     ///
     /// # Errors
-    /// Those of the file system.
+    /// Errors of the file system.
     fn read_at(&self, buffer: &mut [u8], position: u64) -> io::Result<usize>;
 
     /// As [`Self::read_at`], if the page cache holds all the bytes. It never waits for the device,
@@ -143,7 +143,7 @@ pub trait DiskFile: Send + Sync + fmt::Debug {
     /// Writes all of `bytes` at `position`, growing the file if need be.
     ///
     /// # Errors
-    /// Those of the file system; part of the bytes may have been written.
+    /// Errors of the file system; part of the bytes may have been written.
     fn write_all_at(&self, bytes: &[u8], position: u64) -> io::Result<()>;
 
     /// As [`Self::write_all_at`], for the concatenation of `parts`, which it may change.
@@ -151,11 +151,11 @@ pub trait DiskFile: Send + Sync + fmt::Debug {
     /// # Errors
     /// As [`Self::write_all_at`].
     fn write_parts_at(&self, parts: &mut [IoSlice<'_>], position: u64) -> io::Result<()> {
-        self.write_all_at(&joined(parts), position)
+        self.write_all_at(&concatenate(parts), position)
     }
 
-    /// As [`Self::write_all_at`], past the page cache if the file system allows that. The address,
-    /// the length and `position` should be multiples of 4096.
+    /// As [`Self::write_all_at`], bypassing the page cache if the file system allows that. The
+    /// address, the length and `position` should be multiples of 4096.
     ///
     /// # Errors
     /// As [`Self::write_all_at`].
@@ -166,13 +166,13 @@ pub trait DiskFile: Send + Sync + fmt::Debug {
     /// The length in bytes.
     ///
     /// # Errors
-    /// Those of the file system.
+    /// Errors of the file system.
     fn len(&self) -> io::Result<u64>;
 
     /// Whether the file has no bytes.
     ///
     /// # Errors
-    /// Those of the file system.
+    /// Errors of the file system.
     fn is_empty(&self) -> io::Result<bool> {
         Ok(self.len()? == 0)
     }
@@ -181,7 +181,7 @@ pub trait DiskFile: Send + Sync + fmt::Debug {
     /// need its content.
     ///
     /// # Errors
-    /// Those of the file system.
+    /// Errors of the file system.
     fn has_name(&self) -> io::Result<bool>;
 
     /// Whether the file is open now, so that its next use need not reopen it. This never waits.
@@ -192,7 +192,7 @@ pub trait DiskFile: Send + Sync + fmt::Debug {
     /// The file's identity, or `None` if the disk has no such notion.
     ///
     /// # Errors
-    /// Those of the file system.
+    /// Errors of the file system.
     fn identity(&self) -> io::Result<Option<FileIdentity>> {
         Ok(None)
     }
@@ -200,7 +200,7 @@ pub trait DiskFile: Send + Sync + fmt::Debug {
     /// Truncates the file to `length` bytes, or extends it with zeros.
     ///
     /// # Errors
-    /// Those of the file system.
+    /// Errors of the file system.
     fn set_len(&self, length: u64) -> io::Result<()>;
 
     /// Preallocates blocks for bytes that will be written, also beyond the end of the file, whose
@@ -214,7 +214,7 @@ pub trait DiskFile: Send + Sync + fmt::Debug {
     /// space.
     ///
     /// # Errors
-    /// `Unsupported`, and those of the file system.
+    /// `Unsupported`, and other errors of the file system.
     fn reserve(&self, bytes: Range<u64>) -> io::Result<()> {
         let _ = bytes;
         Err(io::ErrorKind::Unsupported.into())
@@ -238,11 +238,11 @@ pub trait DiskFile: Send + Sync + fmt::Debug {
     /// Makes the bytes and the length durable.
     ///
     /// # Errors
-    /// Those of the file system. See the module's last promise: a failed sync is final.
+    /// Errors of the file system. See the module's last promise: a failed sync is final.
     fn sync_data(&self) -> io::Result<()>;
 }
 
-fn joined(parts: &[IoSlice<'_>]) -> Vec<u8> {
+fn concatenate(parts: &[IoSlice<'_>]) -> Vec<u8> {
     parts.iter().map(|part| &**part).collect::<Vec<_>>().concat()
 }
 
@@ -392,7 +392,7 @@ impl DiskFile for RealFile {
     fn write_parts_at(&self, parts: &mut [IoSlice<'_>], position: u64) -> io::Result<()> {
         match is_linux() {
             true => super::disk_linux::write_parts_at(&self.0, parts, position),
-            false => self.write_all_at(&joined(parts), position),
+            false => self.write_all_at(&concatenate(parts), position),
         }
     }
 

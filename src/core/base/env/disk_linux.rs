@@ -24,7 +24,7 @@ const COPY_ON_WRITE_FILE_SYSTEMS: [u32; 4] = [
 /// The descriptors for direct writes, oldest first, each with the descriptor of the file that it
 /// belongs to. Opening one for each write would add a fifth to the write's CPU time.
 /// `None` records that the file system has no direct writes.
-static DIRECT: Mutex<VecDeque<(RawFd, Option<Arc<fs::File>>)>> = Mutex::new(VecDeque::new());
+static DIRECT_FILES: Mutex<VecDeque<(RawFd, Option<Arc<fs::File>>)>> = Mutex::new(VecDeque::new());
 
 pub(super) fn allocate(file: &fs::File, bytes: Range<u64>) -> io::Result<()> {
     if !is_linux() {
@@ -106,7 +106,7 @@ pub(super) fn write_parts_at(
 /// get.
 pub(super) fn direct(file: &fs::File) -> Option<Arc<fs::File>> {
     let owner = file.as_raw_fd();
-    if let Some((_, direct)) = DIRECT.lock().iter().find(|(known, _)| *known == owner) {
+    if let Some((_, direct)) = DIRECT_FILES.lock().iter().find(|(known, _)| *known == owner) {
         return direct.clone();
     }
     let direct = match is_linux().then(|| open_direct(file))? {
@@ -115,24 +115,24 @@ pub(super) fn direct(file: &fs::File) -> Option<Arc<fs::File>> {
         Err(_) => return None,
     };
     let count_max = Shares::current().direct_writers();
-    let mut kept = DIRECT.lock();
+    let mut direct_files = DIRECT_FILES.lock();
     // Another thread may have opened one meanwhile.
-    if kept.iter().all(|(known, _)| *known != owner) {
-        kept.push_back((owner, direct.clone()));
+    if direct_files.iter().all(|(known, _)| *known != owner) {
+        direct_files.push_back((owner, direct.clone()));
     }
-    let surplus = kept.len().saturating_sub(count_max);
-    let closed: Vec<_> = kept.drain(..surplus).collect();
+    let surplus = direct_files.len().saturating_sub(count_max);
+    let closed: Vec<_> = direct_files.drain(..surplus).collect();
     // The lock is released first, because closing may wait for the disk.
-    drop(kept);
+    drop(direct_files);
     drop(closed);
     direct
 }
 
 pub(super) fn close_direct(file: &fs::File) {
-    let mut kept = DIRECT.lock();
-    let at = kept.iter().position(|(known, _)| *known == file.as_raw_fd());
-    let closed = at.and_then(|at| kept.remove(at));
-    drop(kept);
+    let mut direct_files = DIRECT_FILES.lock();
+    let at = direct_files.iter().position(|(known, _)| *known == file.as_raw_fd());
+    let closed = at.and_then(|at| direct_files.remove(at));
+    drop(direct_files);
     drop(closed);
 }
 

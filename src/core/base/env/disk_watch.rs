@@ -13,7 +13,7 @@ use std::time::Duration;
 #[derive(Debug, Default)]
 pub struct Activity(Mutex<Operations>, Option<Arc<dyn SyncObserver>>);
 
-/// Learns how long each sync took.
+/// Receives the duration of each sync.
 pub trait SyncObserver: std::fmt::Debug + Send + Sync {
     /// `scope` is `file`, `directory` or `write_back`.
     fn observe(&self, scope: &'static str, elapsed: Duration);
@@ -33,7 +33,7 @@ pub struct Sample {
     pub slowest: Duration,
     /// Whether an operation failed for lack of space or quota.
     pub out_of_space: bool,
-    /// The syncs that finished, and their time together.
+    /// The syncs that finished, and their total duration.
     pub syncs: u32,
     pub sync_time: Duration,
 }
@@ -45,7 +45,7 @@ impl Activity {
 
     /// Wraps a disk so that its operations are recorded here.
     pub fn watch(self: &Arc<Self>, inner: Arc<dyn Disk>) -> Arc<dyn Disk> {
-        Arc::new(Watched { inner, activity: Arc::clone(self) })
+        Arc::new(Tracked { inner, activity: Arc::clone(self) })
     }
 
     pub fn take_sample(&self) -> Sample {
@@ -85,16 +85,16 @@ impl Activity {
 }
 
 #[derive(Debug)]
-struct Watched<T: ?Sized> {
+struct Tracked<T: ?Sized> {
     inner: Arc<T>,
     activity: Arc<Activity>,
 }
 
 #[warn(clippy::missing_trait_methods, reason = "a default would bypass the wrapped disk")]
-impl Disk for Watched<dyn Disk> {
+impl Disk for Tracked<dyn Disk> {
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
         let inner = self.activity.track(|| self.inner.open(path, mode))?;
-        Ok(Arc::new(Watched { inner, activity: Arc::clone(&self.activity) }))
+        Ok(Arc::new(Tracked { inner, activity: Arc::clone(&self.activity) }))
     }
 
     fn create_dir_all(&self, path: &Path) -> io::Result<()> {
@@ -132,7 +132,7 @@ impl Disk for Watched<dyn Disk> {
 }
 
 #[warn(clippy::missing_trait_methods, reason = "a default would bypass the wrapped file")]
-impl DiskFile for Watched<dyn DiskFile> {
+impl DiskFile for Tracked<dyn DiskFile> {
     fn read_at(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {
         self.activity.track(|| self.inner.read_at(buffer, position))
     }

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 /// The result of an attempt to hold a lock file.
 #[derive(Debug)]
 pub enum LockOutcome {
-    /// Held until the value is dropped or the process ends, however it ends.
+    /// This process holds the lock until the value is dropped or the process ends, however it ends.
     Held(FileLock),
     /// Another process holds it; the text is what it wrote into the file.
     HeldByOther(String),
@@ -27,13 +27,13 @@ pub struct FileLock {
 const HOLDER_BYTES_MAX: u64 = 256;
 
 /// The wait between two attempts of [`hold_within`].
-const PAUSE: Duration = Duration::from_millis(20);
+const RETRY_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Tries to hold the lock file at `path`, which is made if it is missing. The file names its
 /// holder for people; the lock itself is the kernel's, so a killed process leaves none behind.
 ///
 /// # Errors
-/// Those of the file system.
+/// Errors of the file system.
 pub fn hold(path: &Path) -> io::Result<LockOutcome> {
     let mut file =
         fs::OpenOptions::new().read(true).write(true).create(true).truncate(false).open(path)?;
@@ -60,12 +60,12 @@ pub fn hold(path: &Path) -> io::Result<LockOutcome> {
 /// As [`hold`], but retries for up to `timeout` while another process holds the file.
 ///
 /// # Errors
-/// Those of the file system.
+/// Errors of the file system.
 pub fn hold_within(path: &Path, timeout: Duration) -> io::Result<LockOutcome> {
-    let begun = Instant::now();
+    let start = Instant::now();
     loop {
         match hold(path)? {
-            LockOutcome::HeldByOther(_) if begun.elapsed() < timeout => thread::sleep(PAUSE),
+            LockOutcome::HeldByOther(_) if start.elapsed() < timeout => thread::sleep(RETRY_INTERVAL),
             outcome => return Ok(outcome),
         }
     }
@@ -75,7 +75,7 @@ pub fn hold_within(path: &Path, timeout: Duration) -> io::Result<LockOutcome> {
 /// lock is held already.
 ///
 /// # Errors
-/// Those of the system.
+/// Errors of the operating system.
 pub fn hold_name(name: &str) -> io::Result<Option<OwnedFd>> {
     let held = match super::platform::is_linux() {
         // An abstract socket needs no writable directory.

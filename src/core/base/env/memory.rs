@@ -10,8 +10,8 @@ use std::sync::atomic::{AtomicI32, Ordering::Relaxed};
 /// freed.
 static REUSED_BYTES_MAX: AtomicI32 = AtomicI32::new(16 * 1024 * 1024);
 
-/// Gives free pages back to the system. That holds up whoever allocates meanwhile, for
-/// milliseconds. Does nothing with other C libraries, whose allocators do it themselves.
+/// Gives free pages back to the system. That blocks concurrent allocations for milliseconds. Does
+/// nothing with other C libraries, whose allocators do it themselves.
 #[cfg(all(target_os = "linux", target_env = "gnu"))]
 #[expect(unsafe_code, reason = "glibc has no other way to say so, and it is foreign code")]
 pub fn give_back() {
@@ -22,7 +22,7 @@ pub fn give_back() {
     }
 }
 
-/// Does nothing: this is about glibc's allocator.
+/// Does nothing, because only glibc's allocator needs this.
 #[cfg(not(all(target_os = "linux", target_env = "gnu")))]
 pub fn give_back() {}
 
@@ -53,14 +53,14 @@ pub fn limit_arenas(cores: usize) {
     }
 }
 
-/// Does nothing: this is about glibc's allocator.
+/// Does nothing, because only glibc's allocator needs this.
 #[cfg(not(all(target_os = "linux", target_env = "gnu")))]
 pub fn limit_arenas(_cores: usize) {}
 
 /// Makes the calling thread's heap known to [`give_back_all`].
-pub(crate) fn note_thread() {
+pub(crate) fn register_thread() {
     #[cfg(all(target_os = "linux", target_env = "gnu"))]
-    arenas::note_current();
+    arenas::register_current();
 }
 
 /// As [`give_back`], but also releases what [`reuse_large_blocks`] has kept so far.
@@ -105,7 +105,7 @@ mod arenas {
         }
     }
 
-    pub(super) fn note_current() {
+    pub(super) fn register_current() {
         let heap = |block: &Vec<u8>| block.as_ptr().addr() / HEAP_BYTES;
         let anchor = Vec::with_capacity(ANCHOR_BYTES);
         let mut anchors = ANCHORS.lock();

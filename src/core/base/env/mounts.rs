@@ -35,8 +35,8 @@ impl Mounts {
     }
 
     fn volume_of(&self, path: &Path) -> Option<&Mount> {
-        let holders = self.0.iter().filter(|mount| path.starts_with(&mount.point));
-        let innermost = holders.max_by_key(|mount| mount.point.as_os_str().len());
+        let enclosing = self.0.iter().filter(|mount| path.starts_with(&mount.point));
+        let innermost = enclosing.max_by_key(|mount| mount.point.as_os_str().len());
         innermost.filter(|mount| mount.point.parent().is_some() && !mount.is_in_memory)
     }
 

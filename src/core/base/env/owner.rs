@@ -16,16 +16,16 @@ pub fn give_back(dir: &Path) -> io::Result<()> {
         return Ok(());
     }
     let dir = OwnedFd::from(std::fs::File::open(dir)?);
-    let top = fs::fstat(&dir)?;
-    if top.st_uid != 0 {
-        give_entries(&dir, &top, DEPTH_MAX)?;
+    let top_stat = fs::fstat(&dir)?;
+    if top_stat.st_uid != 0 {
+        chown_entries(&dir, &top_stat, DEPTH_MAX)?;
     }
     Ok(())
 }
 
 /// Changes the owner of root's entries. The directory's owner could link to any of root's files, so
 /// this works on descriptors, and skips symbolic and hard links.
-fn give_entries(dir: &OwnedFd, top: &Stat, depth: usize) -> Result<()> {
+fn chown_entries(dir: &OwnedFd, top_stat: &Stat, depth: usize) -> Result<()> {
     let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
     for entry in Dir::read_from(dir)? {
         let entry = entry?;
@@ -39,12 +39,12 @@ fn give_entries(dir: &OwnedFd, top: &Stat, depth: usize) -> Result<()> {
         };
         let stat = fs::fstat(&file)?;
         match FileType::from_raw_mode(stat.st_mode) {
-            FileType::Directory if depth > 0 => give_entries(&file, top, depth - 1)?,
+            FileType::Directory if depth > 0 => chown_entries(&file, top_stat, depth - 1)?,
             FileType::RegularFile if stat.st_nlink == 1 => {}
             _ => continue,
         }
         if stat.st_uid == 0 {
-            fs::fchown(&file, Some(Uid::from_raw(top.st_uid)), Some(Gid::from_raw(top.st_gid)))?;
+            fs::fchown(&file, Some(Uid::from_raw(top_stat.st_uid)), Some(Gid::from_raw(top_stat.st_gid)))?;
         }
     }
     Ok(())

@@ -15,7 +15,7 @@ pub fn write_back() {
 /// Evicts every regular file below a directory. It takes no more rights than reading them does.
 ///
 /// # Errors
-/// When a file or directory cannot be read, or the system is not Linux. One that its owner removes
+/// When a file or directory cannot be read, or the system is not Linux. A file that is removed
 /// meanwhile is no error.
 pub fn evict(folder: &Path) -> io::Result<()> {
     for entry in fs::read_dir(folder)? {

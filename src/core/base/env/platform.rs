@@ -19,7 +19,7 @@ pub fn is_linux() -> bool {
 }
 
 /// Reads a file in `/proc` or `/sys`. Returns `None` on other systems than Linux.
-pub(super) fn kernel_text(path: &str) -> Option<String> {
+pub(super) fn read_kernel_file(path: &str) -> Option<String> {
     is_linux().then(|| std::fs::read_to_string(path).ok())?
 }
 

@@ -32,8 +32,8 @@ pub fn create_dir(dir: &Path) -> io::Result<()> {
 /// Closes a file or directory of this user. Some shared file systems have no modes, and then their
 /// mount options decide.
 pub fn close(path: &Path) {
-    if let Some(file) = fs::open(path, FLAGS, Mode::empty()).ok().filter(is_own) {
-        remove_others(&file);
+    if let Some(file) = fs::open(path, FLAGS, Mode::empty()).ok().filter(is_owned_by_user) {
+        deny_others(&file);
     }
 }
 
@@ -46,11 +46,11 @@ pub fn close_with_entries(dir: &Path, public: &[&str]) {
     let Ok(dir) = fs::open(dir, FLAGS, Mode::empty()) else { return };
     // Links are followed only in this user's own directory, because another owner could link to any
     // of this user's files.
-    let follows_links = is_own(&dir);
+    let follows_links = is_owned_by_user(&dir);
     if follows_links {
-        remove_others(&dir);
+        deny_others(&dir);
     }
-    let linked = if follows_links { FLAGS | OFlags::DIRECTORY } else { FLAGS | OFlags::NOFOLLOW };
+    let link_flags = if follows_links { FLAGS | OFlags::DIRECTORY } else { FLAGS | OFlags::NOFOLLOW };
     for entry in Dir::read_from(&dir).into_iter().flatten().flatten() {
         let name = entry.file_name();
         let is_named = |other: &&str| name.to_bytes() == other.as_bytes();
@@ -58,17 +58,17 @@ pub fn close_with_entries(dir: &Path, public: &[&str]) {
             continue;
         }
         let open = |flags| fs::openat(&dir, name, flags, Mode::empty());
-        if let Ok(file) = open(FLAGS | OFlags::NOFOLLOW).or_else(|_| open(linked)) {
-            remove_others(&file);
+        if let Ok(file) = open(FLAGS | OFlags::NOFOLLOW).or_else(|_| open(link_flags)) {
+            deny_others(&file);
         }
     }
 }
 
-fn is_own(file: &OwnedFd) -> bool {
+fn is_owned_by_user(file: &OwnedFd) -> bool {
     fs::fstat(file).is_ok_and(|stat| stat.st_uid == rustix::process::geteuid().as_raw())
 }
 
-fn remove_others(file: &OwnedFd) {
+fn deny_others(file: &OwnedFd) {
     let Ok(stat) = fs::fstat(file) else { return };
     let mode = Mode::from_raw_mode(stat.st_mode);
     let is_data = match FileType::from_raw_mode(stat.st_mode) {

@@ -1,6 +1,6 @@
 //! Inspects and controls this process's terminal, parent, descendants and resource limits.
 
-use super::platform::{is_linux, kernel_text, ps};
+use super::platform::{is_linux, read_kernel_file, ps};
 use rustix::process::{Pid, Resource, Rlimit, Signal, getpid, getppid, getrlimit, setrlimit};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::PathBuf;
@@ -20,7 +20,7 @@ pub fn executable() -> io::Result<PathBuf> {
 
 /// Whether this process group has the controlling terminal.
 pub fn is_in_foreground() -> bool {
-    let Some(stat) = kernel_text("/proc/self/stat") else {
+    let Some(stat) = read_kernel_file("/proc/self/stat") else {
         return ps(std::process::id(), ["pgid", "tpgid"])
             .is_some_and(|groups| groups.0 == groups.1);
     };
@@ -50,7 +50,7 @@ pub fn ignores_hangup() -> bool {
 }
 
 fn hangup_is_ignored_by(process: Pid) -> Option<bool> {
-    let status = kernel_text(&format!("/proc/{}/status", process.as_raw_nonzero()))?;
+    let status = read_kernel_file(&format!("/proc/{}/status", process.as_raw_nonzero()))?;
     let mask = status
         .lines()
         .find_map(|line| u64::from_str_radix(line.strip_prefix("SigIgn:")?.trim(), 16).ok());
@@ -67,18 +67,18 @@ pub fn reading_parent() -> Option<Pid> {
     }
     let output = fs::read_link("/proc/self/fd/1").ok()?;
     let descriptors = fs::read_dir(format!("/proc/{}/fd", parent.as_raw_nonzero())).ok()?;
-    let mut same = descriptors
+    let mut same_output = descriptors
         .flatten()
         .filter(|descriptor| fs::read_link(descriptor.path()).is_ok_and(|target| target == output));
     let is_reader = match output.to_str()?.split_once(':')?.0 {
-        "pipe" => same.any(|descriptor| {
+        "pipe" => same_output.any(|descriptor| {
             descriptor
                 .metadata()
                 .is_ok_and(|metadata| metadata.permissions().mode() & WRITABLE == 0)
         }),
         // Node.js uses a socket pair. A parent that holds the same end as this process has only
         // passed on its own output.
-        "socket" => same.next().is_none(),
+        "socket" => same_output.next().is_none(),
         _ => false,
     };
     is_reader.then_some(parent)

@@ -9,13 +9,13 @@ use std::time::{Duration, Instant};
 const DELAY_MAX: Duration = Duration::from_secs(u32::MAX as u64);
 
 /// A point in monotonic time.
-pub trait Moment: Copy + Ord {
+pub trait TimePoint: Copy + Ord {
     /// The time since `earlier`, or zero if `earlier` is later.
     fn since(self, earlier: Self) -> Duration;
     fn after(self, wait: Duration) -> Self;
 }
 
-impl Moment for Instant {
+impl TimePoint for Instant {
     fn since(self, earlier: Self) -> Duration {
         self.saturating_duration_since(earlier)
     }
@@ -26,7 +26,7 @@ impl Moment for Instant {
 }
 
 /// Milliseconds, as a [`Clock`](super::clock::Clock) counts them.
-impl Moment for i64 {
+impl TimePoint for i64 {
     fn since(self, earlier: Self) -> Duration {
         Duration::from_millis(self.saturating_sub(earlier).try_into().unwrap_or(0))
     }
@@ -40,22 +40,22 @@ impl Moment for i64 {
 #[derive(Debug, Clone, Copy)]
 pub struct Limiter<T = Instant> {
     per_second: f64,
-    /// How much idle time is saved up.
-    savings_max: Duration,
-    /// The units that were free at `counted`. A debt is negative.
+    /// The most idle time that is credited towards a burst.
+    burst_time: Duration,
+    /// The units that were free at `updated_at`. A debt is negative.
     balance: f64,
-    counted: T,
+    updated_at: T,
 }
 
-impl<T: Moment> Limiter<T> {
-    /// A limiter without debt or savings, which saves no idle time.
+impl<T: TimePoint> Limiter<T> {
+    /// Creates a limiter with a balance of zero, which allows no bursts.
     pub fn new(per_second: f64, now: T) -> Self {
-        Self { per_second, savings_max: Duration::ZERO, balance: 0.0, counted: now }
+        Self { per_second, burst_time: Duration::ZERO, balance: 0.0, updated_at: now }
     }
 
-    /// Saves up to `time` of idleness for a later burst.
+    /// Credits up to `time` of idleness towards a later burst.
     pub fn saving(self, time: Duration) -> Self {
-        Self { savings_max: time, ..self }
+        Self { burst_time: time, ..self }
     }
 
     /// Fills the bucket, so that a burst is possible at once.
@@ -72,7 +72,7 @@ impl<T: Moment> Limiter<T> {
 
     pub fn spend(&mut self, amount: f64, now: T) {
         self.balance = self.balance(now) - amount;
-        self.counted = self.counted.max(now);
+        self.updated_at = self.updated_at.max(now);
     }
 
     /// Forgives the debt that takes longer than `time` to repay.
@@ -82,17 +82,17 @@ impl<T: Moment> Limiter<T> {
 
     /// The units that are free at `now`. A debt is negative.
     pub fn balance(&self, now: T) -> f64 {
-        let earned = now.since(self.counted).as_secs_f64() * self.per_second;
+        let earned = now.since(self.updated_at).as_secs_f64() * self.per_second;
         (self.balance + earned).min(self.capacity())
     }
 
     /// The time at which the balance reaches `amount`, which must not exceed the bucket's capacity.
     pub fn free_at(&self, amount: f64) -> T {
         if amount <= self.balance {
-            return self.counted;
+            return self.updated_at;
         }
         let wait = Duration::try_from_secs_f64((amount - self.balance) / self.per_second);
-        self.counted.after(wait.unwrap_or(DELAY_MAX).min(DELAY_MAX))
+        self.updated_at.after(wait.unwrap_or(DELAY_MAX).min(DELAY_MAX))
     }
 
     /// The time until the debt is repaid.
@@ -101,7 +101,7 @@ impl<T: Moment> Limiter<T> {
     }
 
     fn capacity(&self) -> f64 {
-        self.savings_max.as_secs_f64() * self.per_second
+        self.burst_time.as_secs_f64() * self.per_second
     }
 }
 

@@ -2,13 +2,13 @@
 //!
 //! tokio treats a task that is woken while it runs as one that yields, and wakes another worker for
 //! it. It does the same for the second task that one poll wakes. For a few microseconds of work,
-//! that costs more than it gains. So a task polls itself again, and the tasks that it wakes
+//! that costs more than it gains. So a task polls itself again, and the tasks that it wakes within
 //! [`in_line`] run one after another on its worker.
 //!
-//! A *line* is a short queue of such tasks, each of which wakes the next after its poll.
+//! Such tasks wait in a short *wake queue*, and each wakes the next after its poll.
 //!
-//! Invariant: a line is always held by a task that runs or has been woken. That task passes it on
-//! at the end of its poll, before it waits for the disk, and when it is dropped.
+//! Invariant: a wake queue is always held by a task that runs or has been woken. That task passes
+//! it on at the end of its poll, before it waits for the disk, and when it is dropped.
 
 use super::sync::Mutex;
 use super::wakeups;
@@ -21,113 +21,116 @@ use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::task::{Context, Poll, Wake, Waker};
 
 /// The most polls in a row, before the task yields to others.
-const ROUNDS_MAX: usize = 4;
+const POLLS_MAX: usize = 4;
 
-/// The longest line. tokio runs this many woken tasks in a row before it looks at its queue.
-const LINE_MAX: usize = 3;
+/// The most tasks in a wake queue. tokio runs this many woken tasks in a row before it looks at its
+/// own queue.
+const WAKE_QUEUE_MAX: usize = 3;
 
 /// The tasks that are to be woken, in order.
-type Line = SmallVec<Arc<Flag>, LINE_MAX>;
+type WakeQueue = SmallVec<Arc<WakeState>, WAKE_QUEUE_MAX>;
 
 thread_local! {
-    /// Whether a [`Signal::turn`] is under way, and [`in_line`] within it.
-    static HAS_TURN: Cell<bool> = const { Cell::new(false) };
-    static IS_LINING_UP: Cell<bool> = const { Cell::new(false) };
-    static LINE: RefCell<Line> = RefCell::default();
+    /// Whether [`Signal::turn`] is running on this thread.
+    static IS_POLLING: Cell<bool> = const { Cell::new(false) };
+    /// Whether woken tasks join the wake queue, as they may during `in_line`.
+    static IS_QUEUEING: Cell<bool> = const { Cell::new(false) };
+    static WAKE_QUEUE: RefCell<WakeQueue> = RefCell::default();
+}
+
+/// The state that a task shares with its wakers.
+#[derive(Debug, Default)]
+struct WakeState {
+    is_woken: AtomicBool,
+    parked: Mutex<ParkedTask>,
 }
 
 #[derive(Debug, Default)]
-struct Flag {
-    is_raised: AtomicBool,
-    sleeper: Mutex<Sleeper>,
-}
-
-#[derive(Debug, Default)]
-struct Sleeper {
+struct ParkedTask {
     /// The task's waker. It is `None` while the task runs, and once it has been woken.
     task: Option<Waker>,
     /// The tasks that run after this task's next poll.
-    line: Line,
+    queue: WakeQueue,
 }
 
-impl Wake for Flag {
+impl Wake for WakeState {
     fn wake(self: Arc<Self>) {
         self.wake_by_ref();
     }
 
     fn wake_by_ref(self: &Arc<Self>) {
-        self.is_raised.store(true, SeqCst);
-        let task = self.sleeper.lock().task.take_if(|_| !join_line(self));
+        self.is_woken.store(true, SeqCst);
+        let task = self.parked.lock().task.take_if(|_| !enqueue(self));
         task.into_iter().for_each(wakeups::wake);
     }
 }
 
-/// Adds the task to this thread's line if one is being formed and has space. Returns whether the
-/// task is in the line.
-fn join_line(flag: &Arc<Flag>) -> bool {
-    IS_LINING_UP.get()
-        && LINE.with_borrow_mut(|line| {
-            let is_known = line.iter().any(|known| Arc::ptr_eq(known, flag));
-            let joins = !is_known && line.len() < LINE_MAX;
-            line.extend(joins.then(|| Arc::clone(flag)));
-            is_known || joins
+/// Adds the task to this thread's wake queue if queueing is on and it has space. Returns whether
+/// the task is in the queue.
+fn enqueue(state: &Arc<WakeState>) -> bool {
+    IS_QUEUEING.get()
+        && WAKE_QUEUE.with_borrow_mut(|queue| {
+            let is_queued = queue.iter().any(|queued| Arc::ptr_eq(queued, state));
+            let joins = !is_queued && queue.len() < WAKE_QUEUE_MAX;
+            queue.extend(joins.then(|| Arc::clone(state)));
+            is_queued || joins
         })
 }
 
-/// Wakes the first task that still sleeps, and hands it the rest of the line.
-fn pass_on(line: Line) {
-    let mut rest = line.into_iter();
+/// Wakes the first task that still sleeps, and hands it the rest of the queue.
+fn wake_next(queue: WakeQueue) {
+    let mut rest = queue.into_iter();
     while let Some(next) = rest.next() {
-        let mut sleeper = next.sleeper.lock();
-        if let Some(task) = sleeper.task.take() {
-            sleeper.line.extend(rest);
-            drop(sleeper);
+        let mut parked = next.parked.lock();
+        if let Some(task) = parked.task.take() {
+            parked.queue.extend(rest);
+            drop(parked);
             return task.wake();
         }
     }
 }
 
-/// Passes this thread's line on early, because the thread is about to wait.
-pub(super) fn leave_line() {
-    IS_LINING_UP.set(false);
-    pass_on(LINE.take());
+/// Passes this thread's wake queue on, at the end of a poll or before the thread blocks.
+pub(super) fn release_wake_queue() {
+    IS_QUEUEING.set(false);
+    wake_next(WAKE_QUEUE.take());
 }
 
 /// Resets one of the thread's flags, after a panic too.
-struct Scope<F: Fn()>(F);
+struct OnDrop<F: Fn()>(F);
 
-impl<F: Fn()> Drop for Scope<F> {
+impl<F: Fn()> Drop for OnDrop<F> {
     fn drop(&mut self) {
         (self.0)();
     }
 }
 
-/// Runs `work`. If `are_small` says that the tasks which it wakes have little to do, the first few
-/// of them are woken after this poll, one after another.
-pub fn in_line<T>(are_small: bool, work: impl FnOnce() -> T) -> T {
-    IS_LINING_UP.set(are_small && HAS_TURN.get());
-    let _end = Scope(|| IS_LINING_UP.set(false));
+/// Runs `work`. If `are_tasks_short` says that the tasks which it wakes have little to do, the
+/// first few of them are woken after this poll, one after another.
+pub fn in_line<T>(are_tasks_short: bool, work: impl FnOnce() -> T) -> T {
+    IS_QUEUEING.set(are_tasks_short && IS_POLLING.get());
+    let _end = OnDrop(|| IS_QUEUEING.set(false));
     work()
 }
 
-/// A task's waker, which only raises a flag while that task runs.
+/// A task's waker, which only sets a flag while that task runs.
 #[derive(Debug, Default)]
-pub struct Signal(Arc<Flag>);
+pub struct Signal(Arc<WakeState>);
 
 impl Signal {
     pub fn waker(&self) -> Waker {
         Arc::clone(&self.0).into()
     }
 
-    /// Runs one poll of the task. Afterwards, the next task in its line is woken.
+    /// Runs one poll of the task. Afterwards, the next task in its wake queue is woken.
     pub fn turn<T>(&self, poll: impl FnOnce() -> T) -> T {
-        let behind = std::mem::take(&mut self.0.sleeper.lock().line);
-        LINE.with_borrow_mut(|line| line.extend(behind));
-        let is_outermost = !HAS_TURN.replace(true);
-        let _end = Scope(|| {
+        let successors = std::mem::take(&mut self.0.parked.lock().queue);
+        WAKE_QUEUE.with_borrow_mut(|queue| queue.extend(successors));
+        let is_outermost = !IS_POLLING.replace(true);
+        let _end = OnDrop(|| {
             if is_outermost {
-                HAS_TURN.set(false);
-                leave_line();
+                IS_POLLING.set(false);
+                release_wake_queue();
             }
         });
         poll()
@@ -135,22 +138,22 @@ impl Signal {
 
     /// Begins a round of polling. Returns whether the task was woken since the last round.
     pub fn begin(&self) -> bool {
-        self.0.sleeper.lock().task = None;
-        self.0.is_raised.swap(false, SeqCst)
+        self.0.parked.lock().task = None;
+        self.0.is_woken.swap(false, SeqCst)
     }
 
     /// Passes later wake-ups on to the task. Returns `false` if it was woken during this round, and
     /// so must poll again.
     pub fn can_sleep(&self, cx: &Context<'_>) -> bool {
-        self.0.sleeper.lock().task = Some(cx.waker().clone());
-        !self.0.is_raised.load(SeqCst)
+        self.0.parked.lock().task = Some(cx.waker().clone());
+        !self.0.is_woken.load(SeqCst)
     }
 }
 
 impl Drop for Signal {
     fn drop(&mut self) {
-        let sleeper = std::mem::take(&mut *self.0.sleeper.lock());
-        pass_on(sleeper.line);
+        let parked = std::mem::take(&mut *self.0.parked.lock());
+        wake_next(parked.queue);
     }
 }
 
@@ -160,7 +163,7 @@ pub async fn repolled<F: Future>(mut future: Pin<&mut F>) -> F::Output {
     let waker = signal.waker();
     poll_fn(|cx| {
         signal.turn(|| {
-            for _ in 0..ROUNDS_MAX {
+            for _ in 0..POLLS_MAX {
                 signal.begin();
                 let poll = future.as_mut().poll(&mut Context::from_waker(&waker));
                 if poll.is_ready() || signal.can_sleep(cx) {
@@ -181,7 +184,7 @@ mod tests {
 
     #[test]
     fn only_later_or_endless_wakeups_reach_the_task() {
-        for (wakes, polls, is_rescheduled) in [(0, 1, false), (2, 3, false), (99, ROUNDS_MAX, true)]
+        for (wakes, polls, is_rescheduled) in [(0, 1, false), (2, 3, false), (99, POLLS_MAX, true)]
         {
             let task = Signal::default();
             let wakers = RefCell::new(Vec::new());
@@ -205,7 +208,7 @@ mod tests {
     }
 
     /// A sleeping task, and a signal that stands for its scheduler.
-    fn sleeper() -> (Signal, Signal) {
+    fn parked() -> (Signal, Signal) {
         let task = Signal::default();
         let scheduler = Signal::default();
         assert!(task.can_sleep(&Context::from_waker(&scheduler.waker())));
@@ -214,7 +217,7 @@ mod tests {
 
     #[test]
     fn a_line_moves_on_when_a_task_has_run_waits_for_the_disk_or_is_dropped() {
-        let (tasks, schedulers): (Vec<_>, Vec<_>) = (0..=LINE_MAX).map(|_| sleeper()).unzip();
+        let (tasks, schedulers): (Vec<_>, Vec<_>) = (0..=WAKE_QUEUE_MAX).map(|_| parked()).unzip();
         let woken = || Vec::from_iter(schedulers.iter().map(Signal::begin));
         Signal::default().turn(|| {
             in_line(true, || tasks.iter().for_each(|task| task.waker().wake()));
@@ -229,9 +232,9 @@ mod tests {
 
     #[test]
     fn nobody_waits_for_large_work_for_a_task_that_is_gone_or_outside_a_task() {
-        let wake = |task: &Signal, are_small| in_line(are_small, || task.waker().wake());
+        let wake = |task: &Signal, are_tasks_short| in_line(are_tasks_short, || task.waker().wake());
         let [(large, first), (outside, second), (gone, _), (last, third)] =
-            [(); 4].map(|()| sleeper());
+            [(); 4].map(|()| parked());
         wake(&outside, true);
         Signal::default().turn(|| {
             wake(&large, false);

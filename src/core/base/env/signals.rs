@@ -15,7 +15,7 @@ pub fn end_as_usual() -> io::Result<()> {
     }
     let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build()?;
     let (mut terminate, mut interrupt) = {
-        let _inside = runtime.enter();
+        let _runtime_guard = runtime.enter();
         (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?)
     };
     let watch = async move {

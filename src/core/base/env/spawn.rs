@@ -15,16 +15,16 @@ use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use tokio::task::JoinHandle;
 
-/// Attempts at a contended lock before an async worker hands its tasks to another thread.
+/// The most attempts at a contended lock before an async worker hands its tasks to another thread.
 const LOCK_SPINS_MAX: usize = 200;
 
 static PANICS: AtomicU64 = AtomicU64::new(0);
 
 thread_local! {
     static CAN_HAND_OVER: Cell<bool> = const { Cell::new(false) };
-    /// Calls of [`in_place`] on this thread.
-    static WAITS: Cell<u64> = const { Cell::new(0) };
-    /// Set by [`keep_on_this_thread`].
+    /// The number of calls of [`in_place`] on this thread.
+    static IN_PLACE_CALLS: Cell<u64> = const { Cell::new(0) };
+    /// Whether [`keep_on_this_thread`] was called.
     static IS_SIMULATED: Cell<bool> = const { Cell::new(false) };
 }
 
@@ -94,7 +94,7 @@ pub async fn run_on<T: Send + 'static>(
     future: impl Future<Output = T> + Send + 'static,
 ) -> Option<T> {
     let running = {
-        let _inside = runtime.enter();
+        let _runtime_guard = runtime.enter();
         spawn(task, future)
     };
     running.await.ok().flatten()
@@ -117,8 +117,9 @@ fn spawn_boxed<T: Send + 'static>(
     tokio::spawn(caught)
 }
 
-/// Runs `work`, which may wait for a disk, on the runtime's pool for such work, so that it holds
-/// up no other task. `None` when it panicked (counted), or when the runtime is going down.
+/// Runs `work`, which may wait for a disk, on the runtime's pool for such work, so that it holds up
+/// no other task. Returns `None` if it panicked, which is counted, or if the runtime is shutting
+/// down.
 pub async fn blocking<T: Send + 'static>(
     task: &'static str,
     work: impl FnOnce() -> T + Send + 'static,
@@ -156,20 +157,20 @@ pub fn keep_on_this_thread() {
 /// runtime may call it.
 pub fn allow_handover() {
     CAN_HAND_OVER.set(true);
-    super::memory::note_thread();
+    super::memory::register_thread();
 }
 
 /// Runs `work`, which may wait for a disk, on this thread. An async worker first hands its other
 /// tasks to another thread. That costs a wake-up, but nested calls are free.
 pub fn in_place<T>(work: impl FnOnce() -> T) -> T {
-    WAITS.set(WAITS.get() + 1);
+    IN_PLACE_CALLS.set(IN_PLACE_CALLS.get() + 1);
     #[cfg(any(test, feature = "testing"))]
     let work = || as_worker(false, work);
     let mut work = Some(work);
     let mut output = None;
     // The closure is not generic, so that the runtime's part is compiled once.
     let run: &mut dyn FnMut() = &mut || output = work.take().map(|work| work());
-    super::repoll::leave_line();
+    super::repoll::release_wake_queue();
     wakeups::suspended(
         || if CAN_HAND_OVER.get() { tokio::task::block_in_place(run) } else { run() },
     );
@@ -181,8 +182,8 @@ thread_local! {
     static IS_WORKER: Cell<bool> = const { Cell::new(false) };
 }
 
-/// Runs `work` with this thread marked as an async worker, or as none. A worker that uses the
-/// in-memory disk outside of [`in_place`] panics.
+/// Runs `work` with this thread marked as an async worker, or as not being one. A worker that uses
+/// the in-memory disk outside of [`in_place`] panics.
 #[cfg(any(test, feature = "testing"))]
 pub fn as_worker<T>(is_worker: bool, work: impl FnOnce() -> T) -> T {
     let before = IS_WORKER.replace(is_worker);
@@ -205,6 +206,7 @@ pub fn in_place_if<T>(may_wait: bool, work: impl FnOnce() -> T) -> T {
 /// [`in_place`] either never or many times, such as a request's appends.
 #[derive(Debug, Default)]
 pub struct Handover {
+    /// Whether the next run is expected to call `in_place` many times.
     is_expected: AtomicBool,
 }
 
@@ -213,9 +215,9 @@ impl Handover {
     /// of it.
     pub fn run<T>(&self, work: impl FnOnce() -> T) -> T {
         in_place_if(self.is_expected.load(Ordering::Relaxed), || {
-            let before = WAITS.get();
+            let before = IN_PLACE_CALLS.get();
             let output = work();
-            self.is_expected.store(WAITS.get() - before > 2, Ordering::Relaxed);
+            self.is_expected.store(IN_PLACE_CALLS.get() - before > 2, Ordering::Relaxed);
             output
         })
     }
@@ -277,7 +279,7 @@ pub fn thread(
     work: impl FnOnce() + Send + 'static,
 ) -> std::io::Result<std::thread::JoinHandle<()>> {
     std::thread::Builder::new().name(name.to_owned()).spawn(move || {
-        super::memory::note_thread();
+        super::memory::register_thread();
         if let Err(panic) = std::panic::catch_unwind(AssertUnwindSafe(work)) {
             count_panic(name, panic.as_ref());
         }
@@ -325,7 +327,7 @@ mod tests {
     fn the_only_worker_runs_other_tasks_while_one_waits_in_place_or_for_its_lock() {
         let mut builder = tokio::runtime::Builder::new_multi_thread();
         let runtime = builder.worker_threads(1).on_thread_start(allow_handover).build().unwrap();
-        let _inside = runtime.enter();
+        let _runtime_guard = runtime.enter();
         let mutex = std::sync::Arc::new(Mutex::new(()));
         let (entered, has_entered) = std::sync::mpsc::sync_channel(2);
         let (release, released) = std::sync::mpsc::sync_channel(1);

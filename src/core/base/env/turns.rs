@@ -1,5 +1,5 @@
-//! A semaphore that is fair among owners. Its permits are called turns. A free turn goes to the
-//! owner who holds the fewest, and then to the one who has gone longest without a new one.
+//! A semaphore that is fair among owners. A free permit goes to the owner who holds the fewest, and
+//! then to the one who has gone longest without a new one.
 
 use super::sync::Mutex;
 use std::collections::BTreeMap;
@@ -14,86 +14,88 @@ pub struct Turns(Arc<Mutex<State>>);
 struct State {
     free: usize,
     per_owner: usize,
-    /// The owners that hold a turn or wait for one.
+    /// The owners that hold a permit or wait for one.
     owners: BTreeMap<Arc<str>, Owner>,
-    tickets: u64,
+    /// A counter that orders arrivals and grants.
+    last_ticket: u64,
 }
 
 #[derive(Debug, Default)]
 struct Owner {
     held: usize,
-    /// The value of `tickets` when the owner arrived or last got a turn. The lowest has waited
-    /// longest.
-    since: u64,
+    /// The value of `last_ticket` when the owner arrived or last got a permit. The lowest has
+    /// waited longest.
+    waiting_since: u64,
     waiting: BTreeMap<u64, oneshot::Sender<()>>,
 }
 
 /// One permit, which is held until it is dropped.
 #[derive(Debug)]
 pub struct Turn {
-    turns: Turns,
+    semaphore: Turns,
     owner: Arc<str>,
     ticket: u64,
 }
 
 impl State {
     fn grant(&mut self) {
-        let may_go = |owner: &&mut Owner| owner.held < self.per_owner && !owner.waiting.is_empty();
+        let is_eligible = |owner: &&mut Owner| owner.held < self.per_owner && !owner.waiting.is_empty();
         if self.free > 0
             && let Some(next) = self
                 .owners
                 .values_mut()
-                .filter(may_go)
-                .min_by_key(|owner| (owner.held, owner.since))
+                .filter(is_eligible)
+                .min_by_key(|owner| (owner.held, owner.waiting_since))
             && let Some((_, waiter)) = next.waiting.pop_first()
         {
-            (self.free, self.tickets) = (self.free - 1, self.tickets + 1);
-            (next.held, next.since) = (next.held + 1, self.tickets);
-            // A waiter that has gone returns the turn when it is dropped.
+            (self.free, self.last_ticket) = (self.free - 1, self.last_ticket + 1);
+            (next.held, next.waiting_since) = (next.held + 1, self.last_ticket);
+            // A waiter that has gone returns the permit when it is dropped.
             let _ = waiter.send(());
         }
     }
 }
 
 impl Turns {
-    /// Creates `count` turns. With `per_owner` below `count`, no single owner can take them all.
+    /// Creates `count` permits. With `per_owner` below `count`, no single owner can take them all.
     pub fn new(count: usize, per_owner: usize) -> Self {
         Self(Arc::new(Mutex::new(State {
             free: count,
             per_owner,
             owners: BTreeMap::new(),
-            tickets: 0,
+            last_ticket: 0,
         })))
     }
 
+    /// Waits for a permit on behalf of `owner`.
     pub async fn take(&self, owner: &str) -> Turn {
         let (waiter, granted) = oneshot::channel();
-        let turn = self.enqueue(owner.into(), waiter);
+        let permit = self.enqueue(owner.into(), waiter);
         let _ = granted.await;
-        turn
+        permit
     }
 
     fn enqueue(&self, owner: Arc<str>, waiter: oneshot::Sender<()>) -> Turn {
         let mut state = self.0.lock();
-        state.tickets += 1;
-        let ticket = state.tickets;
-        let arrived = Owner { since: ticket, ..Owner::default() };
-        state.owners.entry(Arc::clone(&owner)).or_insert(arrived).waiting.insert(ticket, waiter);
+        state.last_ticket += 1;
+        let ticket = state.last_ticket;
+        let new_owner = Owner { waiting_since: ticket, ..Owner::default() };
+        state.owners.entry(Arc::clone(&owner)).or_insert(new_owner).waiting.insert(ticket, waiter);
         state.grant();
-        Turn { turns: self.clone(), owner, ticket }
+        Turn { semaphore: self.clone(), owner, ticket }
     }
 
-    /// The turns that are held.
+    /// The number of permits that are held.
     pub fn held(&self) -> usize {
         self.0.lock().owners.values().map(|owner| owner.held).sum()
     }
 }
 
 impl Turn {
-    /// Whether this turn should be given up: an owner without a turn is waiting, and no owner holds
-    /// more turns than this one.
+    /// Whether this permit should be given up: an owner without a permit is waiting, and no owner
+    /// holds more permits than this permit's owner.
     pub fn is_wanted(&self) -> bool {
-        let state = self.turns.0.lock();
+        let state = self.semaphore.0.lock();
         let held = || state.owners.values().map(|owner| owner.held);
         held().min() == Some(0)
             && held().max() == state.owners.get(&self.owner).map(|owner| owner.held)
@@ -102,7 +104,7 @@ impl Turn {
 
 impl Drop for Turn {
     fn drop(&mut self) {
-        let state = &mut *self.turns.0.lock();
+        let state = &mut *self.semaphore.0.lock();
         let Some(owner) = state.owners.get_mut(&self.owner) else { return };
         if owner.waiting.remove(&self.ticket).is_none() {
             (owner.held, state.free) = (owner.held - 1, state.free + 1);

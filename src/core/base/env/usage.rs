@@ -1,6 +1,6 @@
 //! The CPU time and memory that processes and the machine use, from `/proc` or else from `ps`.
 
-use super::platform::{is_linux, kernel_text, ps};
+use super::platform::{is_linux, read_kernel_file, ps};
 use rustix::time::{ClockId, clock_gettime};
 use std::fs;
 use std::time::Duration;
@@ -32,11 +32,11 @@ pub fn of(process: Option<u32>) -> Option<Usage> {
 
 fn from_ps(process: u32) -> Option<Usage> {
     let (time, kib) = ps(process, ["time", "rss"])?;
-    Some(Usage { cpu_ms: ms_of(&time)?, resident_bytes: kib.parse::<u64>().ok()? * 1024 })
+    Some(Usage { cpu_ms: parse_cpu_time_ms(&time)?, resident_bytes: kib.parse::<u64>().ok()? * 1024 })
 }
 
 /// Reads `[[DAYS-]HOURS:]MINUTES:SECONDS[.FRACTION]`.
-fn ms_of(time: &str) -> Option<u64> {
+fn parse_cpu_time_ms(time: &str) -> Option<u64> {
     let parts = time.rsplit([':', '-']).zip([1e3, 60e3, 3_600e3, 86_400e3]);
     parts.map(|(part, ms)| Some((part.parse::<f64>().ok()? * ms).round() as u64)).sum()
 }
@@ -44,7 +44,7 @@ fn ms_of(time: &str) -> Option<u64> {
 /// Resident memory without the program's code, which the kernel can take back. Only Linux reports
 /// it.
 pub fn anonymous_bytes() -> Option<u64> {
-    bytes_of(&kernel_text("/proc/self/status")?, "RssAnon:")
+    field_bytes(&read_kernel_file("/proc/self/status")?, "RssAnon:")
 }
 
 /// How many descriptors this process has open, and how many it may have.
@@ -76,11 +76,11 @@ fn cpu_ms(stat: &str) -> Option<u64> {
 }
 
 fn resident_bytes(status: &str) -> Option<u64> {
-    bytes_of(status, "VmRSS:")
+    field_bytes(status, "VmRSS:")
 }
 
 /// Reads the line that begins with `name`, and converts its value from kB to bytes.
-fn bytes_of(text: &str, name: &str) -> Option<u64> {
+fn field_bytes(text: &str, name: &str) -> Option<u64> {
     let line = text.lines().find_map(|line| line.strip_prefix(name))?;
     line.trim().strip_suffix(" kB")?.parse::<u64>().ok()?.checked_mul(1024)
 }
@@ -88,16 +88,16 @@ fn bytes_of(text: &str, name: &str) -> Option<u64> {
 /// The machine's available memory, or `None` if the kernel does not report it.
 #[must_use]
 pub fn free_memory_bytes() -> Option<u64> {
-    bytes_of(&kernel_text("/proc/meminfo")?, "MemAvailable:")
+    field_bytes(&read_kernel_file("/proc/meminfo")?, "MemAvailable:")
 }
 
 /// The least of the machine's memory, and the limits of this process and of its control groups.
 pub fn memory_limit_bytes() -> Option<u64> {
     use rustix::process::{Resource, getrlimit};
-    let machine = kernel_text("/proc/meminfo")
-        .map_or_else(physical_bytes, |text| bytes_of(&text, "MemTotal:"));
+    let machine = read_kernel_file("/proc/meminfo")
+        .map_or_else(physical_bytes, |text| field_bytes(&text, "MemTotal:"));
     let process = [Resource::As, Resource::Data].map(|resource| getrlimit(resource).current);
-    [machine, control_group_limit(&kernel_text)].into_iter().chain(process).flatten().min()
+    [machine, control_group_limit(&read_kernel_file)].into_iter().chain(process).flatten().min()
 }
 
 #[expect(unsafe_code, reason = "neither std nor rustix has `sysconf`")]
@@ -147,7 +147,7 @@ pub struct Machine {
 /// The machine's CPU time so far, or `None` if the kernel does not report it.
 #[must_use]
 pub fn of_machine() -> Option<Machine> {
-    let text = kernel_text("/proc/stat")?;
+    let text = read_kernel_file("/proc/stat")?;
     let fields = text.lines().next()?.strip_prefix("cpu ")?.split_whitespace();
     // The fields are user, nice, system, idle, iowait, irq, softirq and steal. They include the
     // later ones.
@@ -190,7 +190,7 @@ mod tests {
     fn the_times_of_ps_are_read_as_macos_and_linux_print_them() {
         let times = ["0:01.57", "125:00.00", "01:02:03", "2-00:00:01", "-"];
         let ms = [Some(1_570), Some(7_500_000), Some(3_723_000), Some(172_801_000), None];
-        assert_eq!(times.map(ms_of), ms);
+        assert_eq!(times.map(parse_cpu_time_ms), ms);
     }
 
     #[test]

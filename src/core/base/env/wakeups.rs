@@ -15,15 +15,15 @@ use std::task::Waker;
 const HELD_MAX: usize = 64;
 
 thread_local! {
-    /// True during [`together`].
+    /// Whether wake-ups are held back, as they are during [`together`].
     static IS_HOLDING: Cell<bool> = const { Cell::new(false) };
     static HELD: RefCell<VecDeque<Waker>> = const { RefCell::new(VecDeque::new()) };
 }
 
 /// Wakes the held wakers when it is dropped, and so also after a panic.
-struct Release;
+struct WakeOnDrop;
 
-impl Drop for Release {
+impl Drop for WakeOnDrop {
     fn drop(&mut self) {
         IS_HOLDING.set(false);
         while let Some(waker) = HELD.with_borrow_mut(VecDeque::pop_front) {
@@ -34,7 +34,7 @@ impl Drop for Release {
 
 /// Runs `work`, and then wakes each waker that it passed to [`wake`], once.
 pub fn together<T>(work: impl FnOnce() -> T) -> T {
-    let _release = if IS_HOLDING.replace(true) { None } else { Some(Release) };
+    let _release = if IS_HOLDING.replace(true) { None } else { Some(WakeOnDrop) };
     work()
 }
 
@@ -49,7 +49,7 @@ pub fn withheld(work: impl FnOnce()) -> impl Iterator<Item = Waker> {
 /// Wakes the held wakers, and runs `work`, which may block, without holding any back.
 pub(super) fn suspended<T>(work: impl FnOnce() -> T) -> T {
     let was_holding = IS_HOLDING.get();
-    drop(Release);
+    drop(WakeOnDrop);
     let output = work();
     IS_HOLDING.set(was_holding);
     output

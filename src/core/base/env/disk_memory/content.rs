@@ -69,22 +69,22 @@ impl Content {
         let count = pending.len();
         match rng.below(5) {
             0 => {}
-            1 => pending.into_iter().for_each(|change| self.keep(change)),
+            1 => pending.into_iter().for_each(|change| self.persist(change)),
             2 => {
                 // The first changes survive, and the one after them is torn.
-                let whole = rng.below(count as u64 + 1) as usize;
-                for (index, change) in pending.into_iter().enumerate().take(whole + 1) {
-                    if index < whole {
-                        self.keep(change);
+                let intact_count = rng.below(count as u64 + 1) as usize;
+                for (index, change) in pending.into_iter().enumerate().take(intact_count + 1) {
+                    if index < intact_count {
+                        self.persist(change);
                     } else {
-                        self.keep_torn(change, rng);
+                        self.persist_torn(change, rng);
                     }
                 }
             }
             3 => {
                 for change in pending {
                     if rng.chance(50) {
-                        self.keep(change);
+                        self.persist(change);
                     }
                 }
             }
@@ -92,8 +92,8 @@ impl Content {
                 for change in pending {
                     match rng.below(3) {
                         0 => {}
-                        1 => self.keep(change),
-                        _ => self.keep_torn(change, rng),
+                        1 => self.persist(change),
+                        _ => self.persist_torn(change, rng),
                     }
                 }
             }
@@ -101,14 +101,14 @@ impl Content {
         self.current.clone_from(&self.durable);
     }
 
-    fn keep(&mut self, change: Change) {
+    fn persist(&mut self, change: Change) {
         match change {
             Change::Write { at, bytes } => overwrite(&mut self.durable, at, &bytes),
             Change::SetLen(length) => self.durable.resize(length, 0),
         }
     }
 
-    fn keep_torn(&mut self, change: Change, rng: &mut Seeded) {
+    fn persist_torn(&mut self, change: Change, rng: &mut Seeded) {
         let Change::Write { at, bytes } = change else {
             return;
         };

@@ -41,7 +41,7 @@ pub enum OpKind {
     Remove,
     /// `create_dir_all`.
     CreateDir,
-    /// Making a file.
+    /// Creating a file.
     CreateFile,
     /// Any operation except `Open` and `Read`.
     AnyChange,
@@ -98,7 +98,7 @@ impl MemoryDisk {
     }
 
     /// The next operation of `kind` on a path that contains `path_part`, after `skip` others of
-    /// that sort, fails with `error`; then the fault is used up. A write that fails has written
+    /// that sort, fails with `error`; the fault fires only once. A write that fails has written
     /// half; a sync that fails has lost what it should have synced.
     pub fn fail(&self, kind: OpKind, path_part: &str, skip: u64, error: io::ErrorKind) {
         self.state().faults.push(Fault { kind, path_part: path_part.to_owned(), skip, error });
@@ -239,7 +239,7 @@ impl DiskFile for MemoryFile {
     fn read_resident_at(&self, buffer: &mut [u8], position: u64) -> Option<usize> {
         let mut state = self.disk.0.lock();
         let end = position.saturating_add(buffer.len() as u64);
-        let is_released = state.released.iter().any(|gone| gone.start < end && position < gone.end);
+        let is_released = state.released.iter().any(|released| released.start < end && position < released.end);
         if is_released || state.boot != self.boot {
             return None;
         }

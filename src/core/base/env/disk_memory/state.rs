@@ -157,9 +157,9 @@ fn parts(path: &Path) -> impl Iterator<Item = &str> {
 
 /// What happens to a change, given the injected faults and the power.
 enum FaultOutcome {
-    Go,
+    Proceed,
     /// The change happens but stays unsynced, and the call reports a power cut.
-    GoDark,
+    PowerCut,
     Fail(io::Error),
 }
 
@@ -180,20 +180,20 @@ impl State {
             return None;
         }
         let text = path.to_string_lossy();
-        let changing = !matches!(kind, OpKind::Open | OpKind::Read);
-        let mut due = None;
+        let is_change = !matches!(kind, OpKind::Open | OpKind::Read);
+        let mut triggered = None;
         for (index, fault) in self.faults.iter_mut().enumerate() {
-            let fits = fault.kind == kind || (fault.kind == OpKind::AnyChange && changing);
+            let fits = fault.kind == kind || (fault.kind == OpKind::AnyChange && is_change);
             if !fits || !text.contains(&fault.path_part) {
                 continue;
             }
             if fault.skip == 0 {
-                due = Some(index);
+                triggered = Some(index);
                 break;
             }
             fault.skip -= 1;
         }
-        let fault = self.faults.remove(due?);
+        let fault = self.faults.remove(triggered?);
         Some(io::Error::new(fault.error, format!("injected fault at {}", path.display())))
     }
 
@@ -203,11 +203,11 @@ impl State {
         self.changes += 1;
         if self.cut_at.is_some_and(|cut| number >= cut) {
             self.power_off = true;
-            return Ok(FaultOutcome::GoDark);
+            return Ok(FaultOutcome::PowerCut);
         }
         Ok(match self.take_fault(kind, path) {
             Some(error) => FaultOutcome::Fail(error),
-            None => FaultOutcome::Go,
+            None => FaultOutcome::Proceed,
         })
     }
 
@@ -215,8 +215,8 @@ impl State {
     /// not be made. `false` means that it is made, but the power is cut meanwhile.
     fn check_name_change(&mut self, kind: OpKind, path: &Path) -> io::Result<bool> {
         match self.fault_outcome(kind, path)? {
-            FaultOutcome::Go => Ok(true),
-            FaultOutcome::GoDark => Ok(false),
+            FaultOutcome::Proceed => Ok(true),
+            FaultOutcome::PowerCut => Ok(false),
             FaultOutcome::Fail(error) => Err(error),
         }
     }
@@ -268,8 +268,8 @@ impl State {
             return Err(error);
         }
         let (parent, name) = self.parent_and_name(path)?;
-        let found = self.dirs.get(&parent).and_then(|dir| dir.current.get(name)).copied();
-        match (found, mode) {
+        let existing = self.dirs.get(&parent).and_then(|dir| dir.current.get(name)).copied();
+        match (existing, mode) {
             (Some(Entry::Dir(_)), _) => Err(io::ErrorKind::IsADirectory.into()),
             (Some(Entry::File(_)), OpenMode::CreateNew) => Err(io::ErrorKind::AlreadyExists.into()),
             (Some(Entry::File(inode)), OpenMode::CreateOrTruncate) => {
@@ -280,11 +280,11 @@ impl State {
             (None, OpenMode::Read | OpenMode::Write) => Err(not_found(path)),
             (None, _) => {
                 let name = name.to_owned();
-                let lit = self.check_name_change(OpKind::CreateFile, path)?;
+                let has_power = self.check_name_change(OpKind::CreateFile, path)?;
                 let inode = self.new_id();
                 self.files.insert(inode, Content::default());
                 self.change_names(parent, NameChange::Set(name, Entry::File(inode)));
-                if lit { Ok(inode) } else { Err(power_cut()) }
+                if has_power { Ok(inode) } else { Err(power_cut()) }
             }
         }
     }
@@ -297,11 +297,11 @@ impl State {
                 Some(Entry::Dir(id)) => at = id,
                 Some(Entry::File(_)) => return Err(io::ErrorKind::NotADirectory.into()),
                 None => {
-                    let lit = self.check_name_change(OpKind::CreateDir, path)?;
+                    let has_power = self.check_name_change(OpKind::CreateDir, path)?;
                     let id = self.new_id();
                     self.dirs.insert(id, Directory::default());
                     self.change_names(at, NameChange::Set(name.to_owned(), Entry::Dir(id)));
-                    if !lit {
+                    if !has_power {
                         return Err(power_cut());
                     }
                     at = id;
@@ -353,14 +353,14 @@ impl State {
         {
             return Err(io::ErrorKind::DirectoryNotEmpty.into());
         }
-        let lit = self.check_name_change(OpKind::Rename, from)?;
+        let has_power = self.check_name_change(OpKind::Rename, from)?;
         if from_dir == to_dir {
             self.change_names(from_dir, NameChange::Move(from_name, to_name, entry));
         } else {
             self.change_names(from_dir, NameChange::Unset(from_name));
             self.change_names(to_dir, NameChange::Set(to_name, entry));
         }
-        if lit { Ok(()) } else { Err(power_cut()) }
+        if has_power { Ok(()) } else { Err(power_cut()) }
     }
 
     pub(super) fn remove_file(&mut self, path: &Path) -> io::Result<()> {
@@ -368,9 +368,9 @@ impl State {
         self.file_at(path)?;
         let (parent, name) = self.parent_and_name(path)?;
         let name = name.to_owned();
-        let lit = self.check_name_change(OpKind::Remove, path)?;
+        let has_power = self.check_name_change(OpKind::Remove, path)?;
         self.change_names(parent, NameChange::Unset(name));
-        if lit { Ok(()) } else { Err(power_cut()) }
+        if has_power { Ok(()) } else { Err(power_cut()) }
     }
 
     /// Removes the entries one by one, as a real file system does, each in its own step.
@@ -386,20 +386,20 @@ impl State {
         }
         let (parent, name) = self.parent_and_name(path)?;
         let name = name.to_owned();
-        let lit = self.check_name_change(OpKind::Remove, path)?;
+        let has_power = self.check_name_change(OpKind::Remove, path)?;
         self.change_names(parent, NameChange::Unset(name));
-        if lit { Ok(()) } else { Err(power_cut()) }
+        if has_power { Ok(()) } else { Err(power_cut()) }
     }
 
     pub(super) fn sync_dir(&mut self, path: &Path) -> io::Result<()> {
         self.check_power()?;
         let id = self.dir_at(path)?;
         match self.fault_outcome(OpKind::SyncDir, path)? {
-            FaultOutcome::Go => {
+            FaultOutcome::Proceed => {
                 self.dirs.entry(id).or_default().sync();
                 Ok(())
             }
-            FaultOutcome::GoDark => Err(power_cut()),
+            FaultOutcome::PowerCut => Err(power_cut()),
             FaultOutcome::Fail(error) => {
                 self.dirs.entry(id).or_default().pending.clear();
                 Err(error)
@@ -429,8 +429,8 @@ impl State {
     }
 
     pub(super) fn reserve(&mut self, inode: u64, end: u64) -> io::Result<()> {
-        let more = end.saturating_sub(self.allocated_bytes(inode));
-        if more > self.space()?.available_bytes {
+        let extra_bytes = end.saturating_sub(self.allocated_bytes(inode));
+        if extra_bytes > self.space()?.available_bytes {
             return Err(io::ErrorKind::StorageFull.into());
         }
         self.reserved.insert(inode, end);
@@ -455,8 +455,8 @@ impl State {
         if let Some(error) = self.take_fault(OpKind::Read, path) {
             return Err(error);
         }
-        let wanted = (inode, position)..(inode, position.saturating_add(buffer.len() as u64));
-        if self.unreadable.range(wanted).next().is_some() {
+        let read_range = (inode, position)..(inode, position.saturating_add(buffer.len() as u64));
+        if self.unreadable.range(read_range).next().is_some() {
             return Err(rustix::io::Errno::IO.into());
         }
         let bytes = self.inode(inode).bytes();
@@ -476,7 +476,7 @@ impl State {
         let outcome = self.fault_outcome(OpKind::Write, path)?;
         let at = usize::try_from(position).map_err(io::Error::other)?;
         match outcome {
-            FaultOutcome::GoDark => {
+            FaultOutcome::PowerCut => {
                 self.inode(inode).write(at, bytes);
                 return Err(power_cut());
             }
@@ -484,16 +484,16 @@ impl State {
                 self.inode(inode).write(at, &bytes[..bytes.len() / 2]);
                 return Err(error);
             }
-            FaultOutcome::Go => {}
+            FaultOutcome::Proceed => {}
         }
         if let Some(capacity) = self.capacity {
-            let grows = (position + bytes.len() as u64).saturating_sub(self.allocated_bytes(inode));
+            let growth_bytes = (position + bytes.len() as u64).saturating_sub(self.allocated_bytes(inode));
             let free_bytes = capacity.saturating_sub(self.used_bytes());
-            if grows > free_bytes {
+            if growth_bytes > free_bytes {
                 // Nothing fits if the write begins beyond the remaining capacity.
                 let fits = bytes
                     .len()
-                    .saturating_sub(usize::try_from(grows - free_bytes).unwrap_or(usize::MAX));
+                    .saturating_sub(usize::try_from(growth_bytes - free_bytes).unwrap_or(usize::MAX));
                 if fits > 0 {
                     self.inode(inode).write(at, &bytes[..fits]);
                 }
@@ -512,11 +512,11 @@ impl State {
     }
 
     pub(super) fn set_len(&mut self, inode: u64, path: &Path, length: u64) -> io::Result<()> {
-        let lit = self.check_name_change(OpKind::SetLen, path)?;
+        let has_power = self.check_name_change(OpKind::SetLen, path)?;
         self.inode(inode).set_len(usize::try_from(length).map_err(io::Error::other)?);
         self.reserved.remove(&inode);
         self.unreadable.retain(|(file, byte)| *file != inode || *byte < length);
-        if lit { Ok(()) } else { Err(power_cut()) }
+        if has_power { Ok(()) } else { Err(power_cut()) }
     }
 
     pub(super) fn sync_data(&mut self, inode: u64, path: &Path) -> io::Result<()> {
@@ -528,8 +528,8 @@ impl State {
     /// Fails as a sync would, but makes nothing durable if it succeeds.
     pub(super) fn write_back(&mut self, inode: u64, path: &Path) -> io::Result<()> {
         match self.fault_outcome(OpKind::SyncData, path)? {
-            FaultOutcome::Go => Ok(()),
-            FaultOutcome::GoDark => Err(power_cut()),
+            FaultOutcome::Proceed => Ok(()),
+            FaultOutcome::PowerCut => Err(power_cut()),
             FaultOutcome::Fail(error) => {
                 self.inode(inode).sync_failed();
                 Err(error)

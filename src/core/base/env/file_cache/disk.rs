@@ -23,29 +23,29 @@ impl CachedDisk {
         source: Option<&Path>,
         change: impl FnOnce() -> io::Result<()>,
     ) -> io::Result<()> {
-        let doomed: Vec<_> = self.cache.registry().named(target).collect();
-        for entry in &doomed {
+        let replaced: Vec<_> = self.cache.registry().entries_at(target).collect();
+        for entry in &replaced {
             // The file is opened now and kept open, because it may still have readers and cannot be
             // reopened once it has no name.
             entry.set_removed(true);
             let _ = entry.with(&self.cache, |_| Ok(()));
         }
-        let mut entries = doomed.clone();
+        let mut entries = replaced.clone();
         if let Some(source) = source {
-            entries.extend(self.cache.registry().named(source));
+            entries.extend(self.cache.registry().entries_at(source));
         }
         entries.sort_dyn_by_key(|entry| entry.id);
         entries.dedup_by_key(|entry| entry.id);
         let mut names: Vec<_> = entries.iter().map(|entry| (entry, entry.name.lock())).collect();
         if let Err(error) = change() {
-            doomed.iter().for_each(|entry| entry.set_removed(false));
+            replaced.iter().for_each(|entry| entry.set_removed(false));
             return Err(error);
         }
         let mut registry = self.cache.registry();
         for (entry, name) in &mut names {
             let Some(old) = name.take() else { continue };
             **name = match source.and_then(|source| old.strip_prefix(source).ok()) {
-                Some(below) => Some(Arc::from(target.iter().chain(below).collect::<PathBuf>())),
+                Some(suffix) => Some(Arc::from(target.iter().chain(suffix).collect::<PathBuf>())),
                 None if old.starts_with(target) => None,
                 // Another thread has renamed it meanwhile.
                 None => Some(Arc::clone(&old)),

@@ -41,7 +41,7 @@ impl fmt::Debug for Entry {
     }
 }
 
-fn gone() -> io::Error {
+fn removed_error() -> io::Error {
     io::Error::new(io::ErrorKind::NotFound, "the file was removed or replaced")
 }
 
@@ -76,12 +76,12 @@ impl Entry {
         if let State::Open(file) = &*self.file.read() {
             return operation(&**file);
         }
-        cache.make_room();
+        cache.free_descriptor();
         let mut state = self.file.write();
         let file = match &*state {
             State::Open(file) => Arc::clone(file),
             State::Closed(identity) => {
-                let file = cache.retrying(|| self.reopen(*identity))?;
+                let file = cache.open_with_retry(|| self.reopen(*identity))?;
                 *state = State::Open(Arc::clone(&file));
                 cache.clock.fetch_add(1, Ordering::Relaxed);
                 cache.reopens.fetch_add(1, Ordering::Relaxed);
@@ -95,8 +95,8 @@ impl Entry {
 
     fn reopen(&self, identity: Option<FileIdentity>) -> io::Result<Arc<dyn DiskFile>> {
         let name = self.name.lock();
-        let file = self.disk.open(name.as_deref().ok_or_else(gone)?, self.mode)?;
-        if file.identity()? == identity { Ok(file) } else { Err(gone()) }
+        let file = self.disk.open(name.as_deref().ok_or_else(removed_error)?, self.mode)?;
+        if file.identity()? == identity { Ok(file) } else { Err(removed_error()) }
     }
 
     fn register(self: &Arc<Self>, cache: &FileCache) {
@@ -158,8 +158,8 @@ impl Handle {
         path: &Path,
         mode: OpenMode,
     ) -> io::Result<Self> {
-        cache.make_room();
-        let file = cache.retrying(|| disk.open(path, mode))?;
+        cache.free_descriptor();
+        let file = cache.open_with_retry(|| disk.open(path, mode))?;
         let id = cache.clock.fetch_add(1, Ordering::Relaxed);
         let entry = Arc::new(Entry {
             id,
@@ -250,8 +250,8 @@ impl DiskFile for Handle {
     /// Reopens a closed file, because another handle may have written to it since.
     fn sync_data(&self) -> io::Result<()> {
         let synced = self.with(|file| Ok(self.entry.sync(file)));
-        if let Some((kind, why)) = self.entry.failure.get() {
-            return Err(io::Error::new(*kind, why.clone()));
+        if let Some((kind, message)) = self.entry.failure.get() {
+            return Err(io::Error::new(*kind, message.clone()));
         }
         match synced {
             // The file is gone, but it was synced when it was closed.

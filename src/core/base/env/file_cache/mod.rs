@@ -53,7 +53,7 @@ pub struct FileCache {
 
 #[derive(Debug, Default)]
 struct Registry {
-    /// Entries whose file has a name, by its [`sort_key`].
+    /// Entries whose file has a name, by that name's [`sort_key`].
     by_name: BTreeMap<(Vec<u8>, u64), Arc<Entry>>,
     open: HashMap<u64, Arc<Entry>>,
     /// Files that a thread has taken out of `open` to close them.
@@ -97,7 +97,7 @@ impl FileCache {
         let lease = Lease(Arc::clone(self));
         if self.is_full() {
             let cache = Arc::clone(self);
-            let closing = spawn::blocking("close files", move || cache.make_room());
+            let closing = spawn::blocking("close files", move || cache.free_descriptor());
             // A hung disk must not stop the node from accepting connections.
             let _ = tokio::time::timeout(Duration::from_millis(DESCRIPTOR_WAIT_MS), closing).await;
         }
@@ -129,25 +129,25 @@ impl FileCache {
     }
 
     /// Closes files until a descriptor is free, or no more can be closed.
-    fn make_room(&self) {
-        while self.is_full() && self.close_some() {}
+    fn free_descriptor(&self) {
+        while self.is_full() && self.close_batch() {}
     }
 
     /// Runs `open`. If the process is out of descriptors, this closes some files and tries once
     /// more.
-    fn retrying(
+    fn open_with_retry(
         &self,
         open: impl Fn() -> io::Result<Arc<dyn DiskFile>>,
     ) -> io::Result<Arc<dyn DiskFile>> {
         match open() {
-            Err(error) if is_shortage(&error) && self.close_some() => open(),
+            Err(error) if is_out_of_descriptors(&error) && self.close_batch() => open(),
             opened => opened,
         }
     }
 
     /// Closes a batch of files, which spreads the cost of choosing and syncing them. Returns
     /// whether any was closed.
-    fn close_some(&self) -> bool {
+    fn close_batch(&self) -> bool {
         let victims = self.registry().take_victims();
         let (dirty, clean): (Vec<_>, Vec<_>) = victims.iter().partition(|entry| entry.is_dirty());
         let closed = AtomicU64::new(0);
@@ -165,9 +165,9 @@ impl Registry {
     /// Chooses the files to close: first those that need no sync, then the least recently used.
     fn take_victims(&mut self) -> Vec<Arc<Entry>> {
         let removed = self.open.values().filter(|entry| entry.is_removed()).count();
-        let takes_removed = removed > self.open.len() / 4;
+        let evicts_removed = removed > self.open.len() / 4;
         let rank = |entry: &Entry| match entry.is_removed() {
-            true => takes_removed.then(|| (false, entry.last_used(), entry.id)),
+            true => evicts_removed.then(|| (false, entry.last_used(), entry.id)),
             false => Some((entry.is_dirty(), entry.last_used(), entry.id)),
         };
         let mut ranks: Vec<_> = self.open.values().filter_map(|entry| rank(entry)).collect();
@@ -185,7 +185,7 @@ impl Registry {
     }
 
     /// The entries of the file at `path`, or of the files below that directory.
-    fn named(&self, path: &Path) -> impl Iterator<Item = Arc<Entry>> {
+    fn entries_at(&self, path: &Path) -> impl Iterator<Item = Arc<Entry>> {
         let key = sort_key(path);
         let from = self.by_name.range((key.clone(), 0)..);
         from.take_while(move |((name, _), _)| name.starts_with(&key))
@@ -204,6 +204,6 @@ fn sort_key(path: &Path) -> Vec<u8> {
     key
 }
 
-fn is_shortage(error: &io::Error) -> bool {
+fn is_out_of_descriptors(error: &io::Error) -> bool {
     matches!(Errno::from_io_error(error), Some(Errno::MFILE | Errno::NFILE))
 }
