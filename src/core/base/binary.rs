@@ -77,7 +77,7 @@ pub fn encoded_bytes<T: Serialize>(value: &T, layout: impl Config) -> usize {
 pub fn decode<T: DeserializeOwned>(bytes: &[u8], layout: impl Config) -> Result<T, Error> {
     let mut decoder = Decoder::new(bytes, layout);
     let value = T::deserialize(&mut decoder)?;
-    if decoder.has_left(1) {
+    if decoder.has_remaining(1) {
         return Err(de::Error::custom("bytes are left over after the value"));
     }
     Ok(value)
@@ -99,7 +99,7 @@ impl<'de, C: Config> Decoder<'de, C> {
     }
 
     #[inline]
-    fn has_left(&mut self, bytes: usize) -> bool {
+    fn has_remaining(&mut self, bytes: usize) -> bool {
         self.0.reader().peek_read(bytes).is_some()
     }
 
@@ -115,15 +115,15 @@ impl<'de, C: Config> Decoder<'de, C> {
 
     #[inline]
     fn fields(&mut self, count: usize) -> Items<'_, 'de, C> {
-        Items { decoder: self, left: count, is_plausible: true }
+        Items { decoder: self, remaining: count, is_count_plausible: true }
     }
 
     /// The items of a sequence or a map, whose count comes from the input.
     #[inline]
     fn counted(&mut self) -> Result<Items<'_, 'de, C>, Error> {
         let count = self.primitive()?;
-        let is_plausible = self.has_left(count);
-        Ok(Items { decoder: self, left: count, is_plausible })
+        let is_count_plausible = self.has_remaining(count);
+        Ok(Items { decoder: self, remaining: count, is_count_plausible })
     }
 }
 
@@ -287,9 +287,9 @@ impl<'de, C: Config> de::VariantAccess<'de> for &mut Decoder<'de, C> {
 /// The fields of a value, the elements of a sequence, or the entries of a map.
 struct Items<'a, 'de, C: Config> {
     decoder: &'a mut Decoder<'de, C>,
-    left: usize,
+    remaining: usize,
     /// Whether the input has a byte for each item. Only then may a collection reserve capacity.
-    is_plausible: bool,
+    is_count_plausible: bool,
 }
 
 impl<'de, C: Config> de::SeqAccess<'de> for Items<'_, 'de, C> {
@@ -300,15 +300,15 @@ impl<'de, C: Config> de::SeqAccess<'de> for Items<'_, 'de, C> {
         &mut self,
         seed: S,
     ) -> Result<Option<S::Value>, Error> {
-        if self.left == 0 {
+        if self.remaining == 0 {
             return Ok(None);
         }
-        self.left -= 1;
+        self.remaining -= 1;
         Ok(Some(seed.deserialize(&mut *self.decoder)?))
     }
 
     fn size_hint(&self) -> Option<usize> {
-        self.is_plausible.then_some(self.left)
+        self.is_count_plausible.then_some(self.remaining)
     }
 }
 

@@ -1,4 +1,5 @@
-//! What only a development build has: further assertions, planted bugs and a warning of its speed.
+//! The features that only a development build has: further assertions, planted bugs and a warning
+//! of its speed.
 //!
 //! Of the workspace's crates, only this crate has debug assertions in the dev profile. They also
 //! switch on the standard library's checks of unsafe code, which slow down both the compiler and
@@ -21,8 +22,8 @@ pub const CONFIRMATION: (&str, &str) = ("PURLIN_MUTANT_CONFIRM", "lose-data");
 /// Linux.
 pub const PORTABLE_VARIABLE: &str = "PURLIN_PORTABLE";
 
-/// The variable that makes a node's flushes alternate between their two routes, whatever the load.
-/// It only costs speed, and `purlin torture` sets it, so every build has it.
+/// The variable that makes a node's flushes alternate between the write-ahead log and the segments,
+/// whatever the load. It only costs speed, and `purlin torture` sets it, so every build has it.
 pub const ALTERNATE_FLUSHES_VARIABLE: &str = "PURLIN_ALTERNATE_FLUSHES";
 
 /// As `assert!`, but only in a development build.

@@ -4,7 +4,7 @@
 use encoding_rs::{Encoding, UTF_8};
 use std::borrow::Cow;
 
-const MARK: &str = "\u{feff}";
+const BOM: &str = "\u{feff}";
 
 /// A file that is in another encoding, or is no text at all. The message never quotes its content.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -17,12 +17,12 @@ pub struct NotText {
 pub fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, NotText> {
     let (text, _, is_malformed) = UTF_8.decode(bytes);
     // ASCII in UTF-16 without a mark is valid UTF-8, so only its zero bytes reveal it.
-    let is_fault =
-        |letter| letter == '\0' || (is_malformed && letter == char::REPLACEMENT_CHARACTER);
-    match text.find(is_fault) {
+    let is_invalid =
+        |character| character == '\0' || (is_malformed && character == char::REPLACEMENT_CHARACTER);
+    match text.find(is_invalid) {
         Some(at) => Err(NotText { line: text[..at].split('\n').count() }),
         // A program that takes the mark for text saves a second one.
-        None if text.starts_with(MARK) => Ok(text_without_bom(&text).to_owned().into()),
+        None if text.starts_with(BOM) => Ok(text_without_bom(&text).to_owned().into()),
         None => Ok(text),
     }
 }
@@ -30,13 +30,13 @@ pub fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, NotText> {
 /// The bytes after UTF-8's byte order mark, for a record or a body that is not decoded.
 #[inline]
 pub fn without_bom(bytes: &[u8]) -> &[u8] {
-    bytes.strip_prefix(MARK.as_bytes()).unwrap_or(bytes)
+    bytes.strip_prefix(BOM.as_bytes()).unwrap_or(bytes)
 }
 
 /// The text after its byte order marks, for a file's content that a client has decoded.
 #[inline]
 pub fn text_without_bom(text: &str) -> &str {
-    text.trim_start_matches(MARK)
+    text.trim_start_matches(BOM)
 }
 
 /// Whether input begins like UTF-16 or UTF-32, and so must not be split into lines at newline
@@ -49,11 +49,11 @@ pub fn is_wide(input: &[u8]) -> bool {
         return encoding != UTF_8;
     }
     let start = &input[..input.len().min(8)];
-    let mut letters = start.iter().filter(|byte| **byte != 0);
+    let mut nonzero_bytes = start.iter().filter(|byte| **byte != 0);
     start.len() >= 6
         && start.windows(2).all(|pair| pair.contains(&0))
-        && letters.clone().count() >= 2
-        && letters.all(|byte| !byte.is_ascii_control() || byte.is_ascii_whitespace())
+        && nonzero_bytes.clone().count() >= 2
+        && nonzero_bytes.all(|byte| !byte.is_ascii_control() || byte.is_ascii_whitespace())
 }
 
 #[cfg(test)]
@@ -73,9 +73,9 @@ mod tests {
     #[test]
     fn a_mark_is_honoured_and_other_encodings_are_refused() {
         let text = "a = 1\nb = 'é😀\u{fffd}'\n";
-        let marked = format!("{MARK}{text}");
+        let marked = format!("{BOM}{text}");
         let [little, big, little_32, big_32] = wide(&marked);
-        for bytes in [text.into(), format!("{MARK}{marked}").into(), marked.into(), little, big] {
+        for bytes in [text.into(), format!("{BOM}{marked}").into(), marked.into(), little, big] {
             assert_eq!(decode(&bytes).as_deref(), Ok(text));
         }
         for bytes in wide("a = 1").into_iter().chain([little_32, big_32]) {

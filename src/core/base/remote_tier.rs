@@ -16,7 +16,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 
-/// How long a look-up waits for a download, and a download for its turn.
+/// How long a look-up waits for a download, and a download for its start.
 pub const LOAD_WAIT_MS: u64 = 30_000;
 
 /// Reads the remote tiers of a node's partitions.

@@ -1,6 +1,6 @@
 //! The limits of ACLs, users and quotas that several crates share.
 
-/// Items that one request may create, change or delete, as in Kafka.
+/// The most items that one request may create, change or delete, as in Kafka.
 pub const CHANGES_PER_REQUEST_MAX: usize = 10_000;
 
 /// The most stored group memberships of a cluster.

@@ -54,8 +54,8 @@ fn record_detail(update: impl FnOnce(&Recorder)) {
 
 /// A request took `elapsed`, from its last byte until its response was ready.
 pub fn request(api: ApiKey, elapsed: Duration) {
-    record_detail(|to| {
-        to.requests.get_or_create(&[("api", api.name())]).observe(elapsed.as_secs_f64());
+    record_detail(|recorder| {
+        recorder.requests.get_or_create(&[("api", api.name())]).observe(elapsed.as_secs_f64());
     });
 }
 
@@ -63,21 +63,21 @@ pub fn request(api: ApiKey, elapsed: Duration) {
 pub fn request_error(api: ApiKey, code: ErrorCode) {
     if code.is_err() {
         let labels = [("api", api.name()), ("error", code.name())];
-        record_detail(|to| _ = to.errors.get_or_create(&labels).inc());
+        record_detail(|recorder| _ = recorder.errors.get_or_create(&labels).inc());
     }
 }
 
 /// A producer appended to a topic.
 pub fn produced(topic: &str, records: u64, bytes: u64) {
     let traffic = Traffic { records_in: records, bytes_in: bytes, bytes_out: 0 };
-    record_detail(|to| to.topics.add(topic, traffic));
+    record_detail(|recorder| recorder.topics.add(topic, traffic));
 }
 
 /// A consumer fetched from a topic.
 pub fn fetched(topic: &str, bytes: u64) {
     if bytes > 0 {
-        record_detail(|to| {
-            to.topics.add(topic, Traffic { bytes_out: bytes, ..Traffic::default() })
+        record_detail(|recorder| {
+            recorder.topics.add(topic, Traffic { bytes_out: bytes, ..Traffic::default() })
         });
     }
 }
@@ -85,49 +85,49 @@ pub fn fetched(topic: &str, bytes: u64) {
 /// The ACLs denied an operation on a type of resource.
 pub fn denied(resource: &'static str, operation: &'static str) {
     let labels = [("resource", resource), ("operation", operation)];
-    record(|to| _ = to.denials.get_or_create(&labels).inc());
+    record(|recorder| _ = recorder.denials.get_or_create(&labels).inc());
 }
 
 /// A quota delayed a client.
 pub fn throttled(quota: &'static str, delay: Duration) {
-    record(|to| _ = to.throttle.get_or_create(&[("quota", quota)]).inc_by(delay.as_secs_f64()));
+    record(|recorder| _ = recorder.throttle.get_or_create(&[("quota", quota)]).inc_by(delay.as_secs_f64()));
 }
 
 /// A login failed.
 pub fn authentication_failed(mechanism: &'static str, reason: &'static str) {
     let labels = [("mechanism", mechanism), ("reason", reason)];
-    record(|to| _ = to.login_failures.get_or_create(&labels).inc());
+    record(|recorder| _ = recorder.login_failures.get_or_create(&labels).inc());
 }
 
 /// A TLS handshake failed on the `kafka`, `rpc` or `admin` port.
 pub fn tls_failed(port: &'static str, reason: &'static str) {
-    record(|to| _ = to.tls_failures.get_or_create(&[("port", port), ("reason", reason)]).inc());
+    record(|recorder| _ = recorder.tls_failures.get_or_create(&[("port", port), ("reason", reason)]).inc());
 }
 
 /// A certificate was loaded that expires at `unix_seconds`.
 pub fn certificate_expiry(name: &str, unix_seconds: i64) {
-    record(|to| {
-        let mut all = to.certificates.lock();
-        if all.len() < CERTIFICATES_MAX || all.contains_key(name) {
-            all.insert(name.to_owned(), unix_seconds);
+    record(|recorder| {
+        let mut certificates = recorder.certificates.lock();
+        if certificates.len() < CERTIFICATES_MAX || certificates.contains_key(name) {
+            certificates.insert(name.to_owned(), unix_seconds);
         }
     });
 }
 
 /// A group that this node coordinates completed a rebalance.
 pub fn group_rebalanced(protocol: &'static str) {
-    record(|to| _ = to.rebalances.get_or_create(&[("protocol", protocol)]).inc());
+    record(|recorder| _ = recorder.rebalances.get_or_create(&[("protocol", protocol)]).inc());
 }
 
 /// A transaction that this node coordinates was committed or aborted.
 pub fn transaction_ended(committed: bool) {
     let outcome = if committed { "commit" } else { "abort" };
-    record(|to| _ = to.transactions.get_or_create(&[("outcome", outcome)]).inc());
+    record(|recorder| _ = recorder.transactions.get_or_create(&[("outcome", outcome)]).inc());
 }
 
 /// This node became a partition's leader through an unclean election.
 pub fn elected_uncleanly() {
-    record(|to| _ = to.unclean_elections.inc());
+    record(|recorder| _ = recorder.unclean_elections.inc());
 }
 
 #[cfg(test)]

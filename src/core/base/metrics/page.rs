@@ -87,9 +87,9 @@ impl<M: EncodeMetric + TypedMetric, const N: usize> EncodeMetric for Series<M, N
     fn encode(&self, mut encoder: MetricEncoder<'_>) -> fmt::Result {
         self.rows.iter().try_for_each(|(values, metric)| {
             // The format has an escape for line feeds, and for no other control character.
-            let shown =
+            let escape =
                 |value: &String| Vec::from_iter(value.split('\n').map(printable)).join("\n");
-            let labels: Vec<_> = self.labels.into_iter().zip(values.iter().map(shown)).collect();
+            let labels: Vec<_> = self.labels.into_iter().zip(values.iter().map(escape)).collect();
             metric.encode(encoder.encode_family(&labels)?)
         })
     }

@@ -133,11 +133,11 @@ impl Recorder {
 
         let traffic = self.topic_traffic();
         let mut by_topic = |name, help, value: fn(&Traffic) -> u64| {
-            let rows = traffic.iter().map(|(topic, one)| ([topic.clone()], value(one)));
+            let rows = traffic.iter().map(|(topic, totals)| ([topic.clone()], value(totals)));
             page.counters(name, help, ["topic"], rows);
         };
-        by_topic("purlin_topic_produce_records", "Records produced.", |one| one.records_in);
-        by_topic("purlin_topic_produce_bytes", "Bytes produced.", |one| one.bytes_in);
-        by_topic("purlin_topic_fetch_bytes", "Bytes that consumers fetched.", |one| one.bytes_out);
+        by_topic("purlin_topic_produce_records", "Records produced.", |totals| totals.records_in);
+        by_topic("purlin_topic_produce_bytes", "Bytes produced.", |totals| totals.bytes_in);
+        by_topic("purlin_topic_fetch_bytes", "Bytes that consumers fetched.", |totals| totals.bytes_out);
     }
 }

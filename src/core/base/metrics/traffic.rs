@@ -45,37 +45,37 @@ impl Counters {
 /// The counters by topic. A `Family` would need an owned key for every lookup, and has no cap.
 #[derive(Debug, Default)]
 pub(super) struct Topics {
-    named: RwLock<HashMap<String, Counters>>,
+    by_topic: RwLock<HashMap<String, Counters>>,
     other: Counters,
 }
 
 impl Topics {
     pub(super) fn add(&self, topic: &str, traffic: Traffic) {
         {
-            let named = self.named.read();
-            match named.get(topic) {
+            let by_topic = self.by_topic.read();
+            match by_topic.get(topic) {
                 Some(counters) => return counters.add(traffic),
-                None if named.len() >= TRAFFIC_TOPICS_MAX => return self.other.add(traffic),
+                None if by_topic.len() >= TRAFFIC_TOPICS_MAX => return self.other.add(traffic),
                 None => {}
             }
         }
-        let mut named = self.named.write();
-        if named.len() < TRAFFIC_TOPICS_MAX || named.contains_key(topic) {
-            named.entry(topic.to_owned()).or_default().add(traffic);
+        let mut by_topic = self.by_topic.write();
+        if by_topic.len() < TRAFFIC_TOPICS_MAX || by_topic.contains_key(topic) {
+            by_topic.entry(topic.to_owned()).or_default().add(traffic);
         } else {
             self.other.add(traffic);
         }
     }
 
     pub(super) fn retain(&self, keep: impl Fn(&str) -> bool) {
-        self.named.write().retain(|topic, _| keep(topic));
+        self.by_topic.write().retain(|topic, _| keep(topic));
     }
 
     /// Sorted by topic.
     pub(super) fn all(&self) -> Vec<(String, Traffic)> {
-        let named = self.named.read();
-        let mut all: Vec<_> = named.iter().map(|(topic, one)| (topic.clone(), one.get())).collect();
-        drop(named);
+        let by_topic = self.by_topic.read();
+        let mut all: Vec<_> = by_topic.iter().map(|(topic, counters)| (topic.clone(), counters.get())).collect();
+        drop(by_topic);
         if self.other.get() != Traffic::default() {
             all.push((OTHER.to_owned(), self.other.get()));
         }

@@ -17,7 +17,7 @@ pub struct RequestHeader {
     pub api_version: i16,
     /// The id that the response repeats.
     pub correlation_id: i32,
-    /// The client's `client.id`. Shares the frame's bytes.
+    /// The client's `client.id`. It shares the frame's bytes.
     pub client_id: Option<Str>,
     /// Tagged fields, of which the protocol defines none so far.
     pub unknown_tagged_fields: TaggedFields,
@@ -29,8 +29,7 @@ impl RequestHeader {
     /// it.
     ///
     /// # Errors
-    /// [`DecodeError::UnknownApi`] for a key that does not exist, and whatever is wrong with the
-    /// bytes.
+    /// [`DecodeError::UnknownApi`] for a key that does not exist, and any error of malformed bytes.
     pub fn decode(reader: &mut Reader) -> Result<Self, DecodeError> {
         let key = i16::from_be_bytes(reader.array()?);
         let api_version = i16::from_be_bytes(reader.array()?);
@@ -80,7 +79,7 @@ impl ResponseHeader {
     /// reader at the body.
     ///
     /// # Errors
-    /// Whatever is wrong with the bytes.
+    /// If the bytes are malformed.
     pub fn decode(
         reader: &mut Reader,
         api_key: ApiKey,
@@ -114,7 +113,7 @@ fn is_flexible(api_key: ApiKey, api_version: i16) -> bool {
     served(api_key).is_some_and(|api| api_version >= api.flexible_from)
 }
 
-/// A whole request as it goes over a connection: length, header, body.
+/// Encodes a whole request frame: length, header, body.
 pub fn encode_request<R: Request>(
     request: &R,
     version: i16,
@@ -134,7 +133,7 @@ pub fn encode_request<R: Request>(
     writer.into_chunks()
 }
 
-/// A whole response as it goes over a connection: length, header, body.
+/// Encodes a whole response frame: length, header, body.
 pub fn encode_response<R: Request>(
     response: &R::Response,
     version: i16,
@@ -150,7 +149,7 @@ pub fn encode_response<R: Request>(
 /// ignored, as Kafka's brokers ignore them.
 ///
 /// # Errors
-/// [`DecodeError::UnsupportedVersion`], and whatever is wrong with the bytes.
+/// [`DecodeError::UnsupportedVersion`], and any error of malformed bytes.
 pub fn decode_request<R: Request>(reader: &mut Reader, version: i16) -> Result<R, DecodeError> {
     check_version::<R>(version)?;
     R::decode(reader, version)
@@ -160,7 +159,7 @@ pub fn decode_request<R: Request>(reader: &mut Reader, version: i16) -> Result<R
 /// follow it.
 ///
 /// # Errors
-/// [`DecodeError::UnsupportedVersion`], [`DecodeError::Trailing`], and whatever is wrong with the
+/// [`DecodeError::UnsupportedVersion`], [`DecodeError::Trailing`], and any error of malformed
 /// bytes.
 pub fn decode_response<R: Request>(
     frame: Bytes,

@@ -1,14 +1,14 @@
-//! Messages made from a tape of bytes, for property tests and fuzzing.
+//! Generates messages from a sequence of input bytes, the *tape*, for property tests and fuzzing.
 //!
-//! The schema knows every field, so it can also make one up. The same tape gives the same message;
-//! an empty tape gives the smallest one, so that a test runner can shrink a failure by shortening
-//! the tape.
+//! The schema knows every field, so it can also generate a value for each. The same tape gives the
+//! same message; an empty tape gives the smallest one, so that a test runner can shrink a failure
+//! by shortening the tape.
 
 use super::schema::Layout;
 use super::{Str, TaggedFields};
 use bytes::Bytes;
 
-/// Where made-up values come from.
+/// The input bytes from which values are generated.
 #[derive(Debug, Clone)]
 pub struct Tape<'a> {
     rest: &'a [u8],
@@ -17,8 +17,8 @@ pub struct Tape<'a> {
     field: &'static str,
 }
 
-/// Values that mean something to a running cluster. The first entry whose key is a part of
-/// `Struct.field` applies.
+/// Values to prefer to random ones, because a running cluster knows them. The first entry whose key
+/// is a part of `Struct.field` applies.
 #[derive(Debug, Default)]
 pub struct Vocabulary {
     pub numbers: Choices<i64>,
@@ -43,6 +43,7 @@ impl<'a> Tape<'a> {
         Self { vocabulary: Some(vocabulary), ..self }
     }
 
+    /// Sets the field that the next values are generated for.
     pub fn enter(&mut self, field: &'static str) {
         self.field = field;
     }

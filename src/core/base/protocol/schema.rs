@@ -24,14 +24,14 @@ pub trait Message: Sized {
     /// [`Reader::finish`].
     ///
     /// # Errors
-    /// Whatever is wrong with the bytes.
+    /// If the bytes are malformed.
     fn decode(reader: &mut Reader, version: i16) -> Result<Self, DecodeError>;
 
     /// Writes the message in the layout of `version`. Fields that the version does not carry are
     /// left out.
     fn encode(&self, writer: &mut Writer, version: i16);
 
-    /// Makes up a message of `version`, for tests: see [`super::sample`]. Fields that the version
+    /// Generates a message of `version`, for tests: see [`super::sample`]. Fields that the version
     /// does not carry have their defaults.
     fn sample(tape: &mut Tape<'_>, version: i16) -> Self;
 }
@@ -66,7 +66,7 @@ pub trait Wire: Sized {
     /// Reads a value.
     ///
     /// # Errors
-    /// Whatever is wrong with the bytes.
+    /// If the bytes are malformed.
     fn read(reader: &mut Reader, layout: Layout) -> Result<Self, DecodeError>;
     /// Writes the value.
     fn write(&self, writer: &mut Writer, layout: Layout);
@@ -85,7 +85,7 @@ pub trait WireNullable: Wire {
     /// Reads a value, or null.
     ///
     /// # Errors
-    /// Whatever is wrong with the bytes.
+    /// If the bytes are malformed.
     fn read_nullable(reader: &mut Reader, layout: Layout) -> Result<Option<Self>, DecodeError>;
     /// Writes the value, or null.
     fn write_nullable(value: Option<&Self>, writer: &mut Writer, layout: Layout);
@@ -366,7 +366,7 @@ macro_rules! schema {
                 let mut total = usize::from(layout.flexible);
                 $($crate::protocol::schema::by_tag! { [$($tag)?] untagged {
                     if ($versions).contains(&version) {
-                        let nullable = $crate::protocol::schema::holds!(version $(, $nullable)?);
+                        let nullable = $crate::protocol::schema::in_versions!(version $(, $nullable)?);
                         total += <$ty as Wire>::bytes_min(Layout { nullable, ..layout });
                     }
                 }})*
@@ -382,7 +382,7 @@ macro_rules! schema {
                 let mut value = Self::default();
                 $($crate::protocol::schema::by_tag! { [$($tag)?] untagged {
                     if ($versions).contains(&version) {
-                        let nullable = $crate::protocol::schema::holds!(version $(, $nullable)?);
+                        let nullable = $crate::protocol::schema::in_versions!(version $(, $nullable)?);
                         value.$field = <$ty as Wire>::read(reader, Layout { nullable, ..layout })?;
                     }
                 }})*
@@ -391,7 +391,7 @@ macro_rules! schema {
                         $($crate::protocol::schema::by_tag! { [$($tag)?] tagged {
                             if tag == $($tag)? && ($versions).contains(&version) {
                                 let nullable =
-                                    $crate::protocol::schema::holds!(version $(, $nullable)?);
+                                    $crate::protocol::schema::in_versions!(version $(, $nullable)?);
                                 value.$field =
                                     <$ty as Wire>::read(reader, Layout { nullable, ..layout })?;
                                 return Ok(true);
@@ -413,7 +413,7 @@ macro_rules! schema {
                 let version = layout.version;
                 let mut tagged: Vec<(u32, $crate::protocol::primitives::Writer)> = Vec::new();
                 $(if ($versions).contains(&version) {
-                    let nullable = $crate::protocol::schema::holds!(version $(, $nullable)?);
+                    let nullable = $crate::protocol::schema::in_versions!(version $(, $nullable)?);
                     let layout = Layout { nullable, ..layout };
                     $crate::protocol::schema::by_tag! { [$($tag)?] untagged {
                         Wire::write(&self.$field, writer, layout);
@@ -447,7 +447,7 @@ macro_rules! schema {
                 let version = layout.version;
                 let mut value = Self::default();
                 $(if ($versions).contains(&version) {
-                    let nullable = $crate::protocol::schema::holds!(version $(, $nullable)?);
+                    let nullable = $crate::protocol::schema::in_versions!(version $(, $nullable)?);
                     tape.enter(concat!(stringify!($name), ".", stringify!($field)));
                     value.$field = <$ty as Wire>::sample(tape, Layout { nullable, ..layout });
                 })*
@@ -560,7 +560,7 @@ macro_rules! by_tag {
 
 /// Whether a version lies in an optional range. Without a range, it is `false`.
 #[macro_export]
-macro_rules! holds {
+macro_rules! in_versions {
     ($version:ident) => {
         false
     };
@@ -569,4 +569,4 @@ macro_rules! holds {
     };
 }
 
-pub use {by_tag, holds, or_absent, request, schema};
+pub use {by_tag, in_versions, or_absent, request, schema};

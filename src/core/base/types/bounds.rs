@@ -22,7 +22,7 @@ pub struct LogBounds {
     /// The latest truncation that a mirror decided.
     #[serde(skip)]
     pub rewind: Option<Rewind>,
-    /// See [`Self::tombstone_horizon`].
+    /// The stored value behind [`Self::tombstone_horizon`], if there is one.
     #[serde(skip)]
     pub tombstones: Option<Offset>,
 }
@@ -62,11 +62,11 @@ impl LogBounds {
     /// Takes the higher of each offset, and the later tier and commit. If the rewinds differ, the
     /// offsets and the commit come from the bounds with the later one.
     pub fn merged(self, other: Self) -> Self {
-        let age = |tier: &Tier| (tier.generation, tier.start, tier.evicted_max_timestamp);
+        let recency = |tier: &Tier| (tier.generation, tier.start, tier.evicted_max_timestamp);
         Self {
             log_start: (self.rewind, self.log_start).max((other.rewind, other.log_start)).1,
             horizon: (self.rewind, self.horizon).max((other.rewind, other.horizon)).1,
-            tier: self.tier.into_iter().chain(other.tier).max_by_key(age),
+            tier: self.tier.into_iter().chain(other.tier).max_by_key(recency),
             commit: (self.rewind, self.commit).max((other.rewind, other.commit)).1,
             rewind: self.rewind.max(other.rewind),
             tombstones: (self.rewind, self.tombstones).max((other.rewind, other.tombstones)).1,

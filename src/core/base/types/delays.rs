@@ -25,16 +25,16 @@ impl Due {
 /// `LongSerializer`. Fractions round up.
 pub fn parse_time(value: &[u8]) -> Option<TimestampMs> {
     // Numbers in this range count as seconds, because as milliseconds they would be in early 1970.
-    let of_number = |number: i64| {
+    let from_number = |number: i64| {
         let is_seconds = (1_000_000_000..5_000_000_000).contains(&number);
         Some(TimestampMs(if is_seconds { number * 1_000 } else { number }))
     };
     if let Ok(long @ [0, 0, ..]) = <[u8; 8]>::try_from(value) {
-        return of_number(i64::from_be_bytes(long));
+        return from_number(i64::from_be_bytes(long));
     }
     // This is the usual form. It has a fast path, because a new leader may read a million of them.
     if value.len() == 13 && value.iter().all(u8::is_ascii_digit) {
-        return of_number(value.iter().fold(0, |ms, digit| ms * 10 + i64::from(digit - b'0')));
+        return from_number(value.iter().fold(0, |ms, digit| ms * 10 + i64::from(digit - b'0')));
     }
     let text = std::str::from_utf8(value).ok()?.trim();
     let (whole, fraction) = text.split_once('.').unwrap_or((text, ""));
@@ -47,7 +47,7 @@ pub fn parse_time(value: &[u8]) -> Option<TimestampMs> {
             (time.as_millisecond(), time.subsec_nanosecond() % 1_000_000 > 0)
         }
     };
-    of_number(ms.saturating_add(has_fraction.into()))
+    from_number(ms.saturating_add(has_fraction.into()))
 }
 
 #[cfg(test)]

@@ -16,22 +16,23 @@
 
 use super::ClusterId;
 
-const COUNTER: usize = 8;
+/// The byte of the id that counts the recoveries.
+const COUNTER_INDEX: usize = 8;
 
 impl ClusterId {
     /// The id of the generation after this one.
     #[doc(hidden)]
     pub fn next_generation(self, mut random: [u8; 16]) -> Self {
-        random[..COUNTER].copy_from_slice(&self.0[..COUNTER]);
-        random[COUNTER] = self.0[COUNTER].wrapping_add(1);
+        random[..COUNTER_INDEX].copy_from_slice(&self.0[..COUNTER_INDEX]);
+        random[COUNTER_INDEX] = self.0[COUNTER_INDEX].wrapping_add(1);
         Self(random)
     }
 
     /// Whether this cluster was recovered from `earlier`, in one or more steps.
     #[doc(hidden)]
     pub fn supersedes(self, earlier: Self) -> bool {
-        self.0[..COUNTER] == earlier.0[..COUNTER]
-            && self.0[COUNTER].wrapping_sub(earlier.0[COUNTER]).cast_signed() > 0
+        self.0[..COUNTER_INDEX] == earlier.0[..COUNTER_INDEX]
+            && self.0[COUNTER_INDEX].wrapping_sub(earlier.0[COUNTER_INDEX]).cast_signed() > 0
     }
 
     /// The id of a copy of this cluster that becomes a cluster of its own.

@@ -24,7 +24,7 @@ pub const GROWTH_CONFIG: &str = "purlin.former.partitions";
 /// A topic remembers only this many of its newest growths.
 const GROWTHS_MAX: usize = 32;
 
-/// Partitions were added to a topic.
+/// One addition of partitions to a topic.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Growth {
     pub former_count: usize,

@@ -33,7 +33,7 @@ number_id!(
     i32
 );
 number_id!(
-    /// An idempotent producer. Handed out once, never again; negative means "none".
+    /// An idempotent producer. Each id is allocated only once. A negative one means "none".
     ProducerId,
     i64
 );
@@ -74,7 +74,7 @@ macro_rules! random_id {
             pub const ZERO: Self = Self([0; 16]);
 
             /// Reads the form that [`fmt::Display`] writes: 22 characters of URL-safe base64.
-            /// Nothing for any other text.
+            /// Returns `None` for any other text.
             #[must_use]
             pub fn parse(text: &str) -> Option<Self> {
                 let bytes = URL_SAFE_NO_PAD.decode(text).ok()?;

@@ -1,5 +1,5 @@
-//! The invariant catalogue: one name for each thing that must always hold, and the pure checkers of
-//! those that can be seen from outside. Production assertions, the model, the simulation and the
+//! The invariant catalogue: one name for each property that must always hold, and the pure checkers
+//! of those that can be seen from outside. Production assertions, the model, the simulation and the
 //! tests of known bugs share both.
 //!
 //! Names are those of the KIP-966 TLA+ specification where it has one.
@@ -22,7 +22,7 @@ use std::fmt;
 
 macro_rules! catalogue {
     ($($(#[$doc:meta])* $name:ident,)*) => {
-        /// A thing that must hold in every reachable state.
+        /// A property that must hold in every reachable state.
         #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
         pub enum Invariant {
             $($(#[$doc])* $name,)*
@@ -101,7 +101,7 @@ impl fmt::Display for Invariant {
 pub struct Violation {
     /// The invariant that is violated.
     pub invariant: Invariant,
-    /// What was seen.
+    /// A description of the violating state.
     pub what: String,
 }
 

@@ -15,6 +15,7 @@ const PARTS: u64 = 64;
 pub struct Pool {
     /// Its label in metrics.
     pub name: &'static str,
+    /// The pool's share of the budget, in 64ths.
     parts: u64,
     /// The pool's largest size, beyond which more memory would gain nothing.
     mib_max: u64,

@@ -39,7 +39,7 @@ impl Mutant {
 
     /// Runs `work` with this bug switched on, on this thread alone.
     pub fn with<T>(self, work: impl FnOnce() -> T) -> T {
-        let _until_the_end = active::Set::new(self);
+        let _guard = active::Guard::new(self);
         work()
     }
 }
@@ -53,7 +53,7 @@ pub(crate) mod active {
 
     /// `None` keeps every bug off, whatever the unit tests' variable says.
     pub(crate) fn for_this_process(mutant: Option<Mutant>) {
-        // The first one stays: a process has one bug at a time.
+        // Later calls are ignored, because a process has only one bug.
         let _ = PROCESS.set(mutant);
     }
 
@@ -62,31 +62,31 @@ pub(crate) mod active {
     }
 
     pub(super) fn get() -> Option<Mutant> {
-        ACTIVE.get().or_else(|| PROCESS.get().copied().unwrap_or_else(of_unit_tests))
+        ACTIVE.get().or_else(|| PROCESS.get().copied().unwrap_or_else(from_test_variable))
     }
 
     /// `PURLIN_TEST_MUTANT` runs the unit tests with a bug, to see which of them fail.
     #[cfg(any(test, feature = "testing"))]
-    fn of_unit_tests() -> Option<Mutant> {
+    fn from_test_variable() -> Option<Mutant> {
         static NAMED: OnceLock<Option<Mutant>> = OnceLock::new();
         *NAMED.get_or_init(|| Mutant::by_name(&std::env::var("PURLIN_TEST_MUTANT").ok()?))
     }
 
     #[cfg(not(any(test, feature = "testing")))]
-    fn of_unit_tests() -> Option<Mutant> {
+    fn from_test_variable() -> Option<Mutant> {
         None
     }
 
     /// Restores the thread's previous bug when it is dropped, and so also after a panic.
-    pub(super) struct Set(Option<Mutant>);
+    pub(super) struct Guard(Option<Mutant>);
 
-    impl Set {
+    impl Guard {
         pub(super) fn new(mutant: Mutant) -> Self {
             Self(ACTIVE.replace(Some(mutant)))
         }
     }
 
-    impl Drop for Set {
+    impl Drop for Guard {
         fn drop(&mut self) {
             ACTIVE.set(self.0);
         }

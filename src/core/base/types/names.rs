@@ -112,7 +112,7 @@ impl TopicPartition {
         Self { topic, partition }
     }
 
-    /// Reads the form that [`fmt::Display`] writes; nothing for any other text.
+    /// Reads the form that [`fmt::Display`] writes; `None` for any other text.
     #[must_use]
     pub fn parse(text: &str) -> Option<Self> {
         let (topic, partition) = text.rsplit_once('-')?;

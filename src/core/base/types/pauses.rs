@@ -66,13 +66,13 @@ impl Pauses {
     /// The pauses that apply to one partition. A partition that was added after a pause is not
     /// covered by it.
     pub fn partition(&self, index: PartitionIndex) -> PartitionPauses {
-        let own = self.0.iter().filter_map(|Pause { time, ends }| {
+        let pauses = self.0.iter().filter_map(|Pause { time, ends }| {
             if ends.is_empty() {
                 return Some((time.clone(), Offset(i64::MAX)));
             }
             Some((time.clone(), *ends.get(usize::try_from(index.0).ok()?)?))
         });
-        PartitionPauses(own.collect())
+        PartitionPauses(pauses.collect())
     }
 
     /// Adds a pause for partitions that end at `ends`. Time that is covered already is left out, so
@@ -91,7 +91,7 @@ impl Pauses {
 
     /// Whether every pause of `other` is among these, compared by time alone.
     pub fn includes(&self, other: &Self) -> bool {
-        other.0.iter().all(|pause| self.0.iter().any(|own| own.time == pause.time))
+        other.0.iter().all(|pause| self.0.iter().any(|known| known.time == pause.time))
     }
 
     /// The config's value. If space is short, the older pauses lose their ends, and so cover more

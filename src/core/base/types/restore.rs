@@ -43,8 +43,8 @@ pub fn stand_in_id(topic: &str) -> TopicId {
 
 /// Whether two ids under one name can be those of one topic. Kafka's topics get their ids only when
 /// the inter-broker protocol is upgraded, so a zero id proves nothing.
-pub fn may_be_same_topic(one: TopicId, other: TopicId) -> bool {
-    one == other || one.is_zero() || other.is_zero()
+pub fn may_be_same_topic(first: TopicId, second: TopicId) -> bool {
+    first == second || first.is_zero() || second.is_zero()
 }
 
 /// A topic from which another was restored. [`LINEAGE_CONFIG`] lists them, nearest first, as

@@ -152,6 +152,7 @@ pub enum Resolution {
 /// What a [`Resolution`] does.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Effects {
+    /// A description of the effects, for the operator.
     pub sentences: Vec<String>,
     /// By topic and partition, the offsets at which the bucket's records replace any local ones.
     pub replaced: BTreeMap<String, BTreeMap<i32, Range<Offset>>>,

@@ -17,7 +17,7 @@ pub enum DecodeError {
     Truncated {
         /// Where the value begins.
         at: usize,
-        /// Bytes that are not there.
+        /// The number of missing bytes.
         missing: usize,
     },
     /// A length or count that is negative (other than -1) or has no meaning.
@@ -66,7 +66,7 @@ pub enum DecodeError {
     UnsupportedVersion {
         /// The API.
         api: i16,
-        /// Its version.
+        /// The API's version.
         version: i16,
     },
 }

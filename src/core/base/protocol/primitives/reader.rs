@@ -14,14 +14,14 @@ const TAGGED_FIELDS_MAX: usize = 10_000;
 /// An entry of an array is small if it can be encoded in this many bytes.
 const SMALL_ENTRY_BYTES_MAX: usize = 15;
 
-/// Reads one frame, front to back. Bytes and texts that it gives out share the frame.
+/// Reads one frame, front to back. The bytes and strings that it returns share the frame's memory.
 #[derive(Debug, Clone)]
 pub struct Reader {
     frame: Bytes,
     at: usize,
     /// Memory that arrays may still take; see [`Reader::charge`].
     budget: usize,
-    /// See [`Reader::limit_small_entries`].
+    /// How many more entries [`Reader::limit_small_entries`] allows.
     small_entries_left: usize,
 }
 
@@ -60,25 +60,25 @@ impl Reader {
         if self.left() == 0 { Ok(()) } else { Err(DecodeError::Trailing(self.left())) }
     }
 
-    /// The rest of the frame, shared; the reader is at its end afterwards.
+    /// Takes the rest of the frame, without a copy.
     pub fn take_rest(&mut self) -> Bytes {
         let rest = self.frame.slice(self.at..);
         self.at = self.frame.len();
         rest
     }
 
-    /// The next `count` bytes, shared.
+    /// Takes the next `count` bytes, without a copy.
     ///
     /// # Errors
     /// [`DecodeError::Truncated`].
     pub fn take(&mut self, count: usize) -> Result<Bytes, DecodeError> {
-        self.need(count)?;
+        self.require_bytes(count)?;
         let bytes = self.frame.slice(self.at..self.at + count);
         self.at += count;
         Ok(bytes)
     }
 
-    /// The next `N` bytes, copied.
+    /// Takes a copy of the next `N` bytes.
     ///
     /// # Errors
     /// [`DecodeError::Truncated`].
@@ -93,7 +93,7 @@ impl Reader {
         }
     }
 
-    /// An unsigned variable-length number of up to 32 bits.
+    /// Reads an unsigned variable-length number of up to 32 bits.
     ///
     /// # Errors
     /// [`DecodeError::Truncated`] or [`DecodeError::Varint`].
@@ -122,7 +122,7 @@ impl Reader {
         };
         match length {
             -1 => Ok(None),
-            // Kafka refuses texts that the old two-byte length could not carry.
+            // Kafka refuses strings that the old two-byte length could not carry.
             0.. if !short || length <= i64::from(i16::MAX) => {
                 usize::try_from(length).map(Some).map_err(|_| DecodeError::Length(length))
             }
@@ -130,7 +130,7 @@ impl Reader {
         }
     }
 
-    /// A text, or null.
+    /// Reads a string, or null.
     ///
     /// # Errors
     /// [`DecodeError::Truncated`], [`DecodeError::Length`] or [`DecodeError::Utf8`].
@@ -145,7 +145,7 @@ impl Reader {
         }
     }
 
-    /// Bytes (or record batches), or null.
+    /// Reads bytes (or record batches), or null.
     ///
     /// # Errors
     /// [`DecodeError::Truncated`] or [`DecodeError::Length`].
@@ -241,7 +241,7 @@ impl Reader {
         Ok(unknown)
     }
 
-    fn need(&self, count: usize) -> Result<(), DecodeError> {
+    fn require_bytes(&self, count: usize) -> Result<(), DecodeError> {
         if count <= self.left() { Ok(()) } else { Err(self.truncated(count)) }
     }
 

@@ -8,7 +8,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 #[derive(Debug, Clone)]
 enum Piece {
     /// Bytes that the writer copied into its own buffer.
-    Own(BytesMut),
+    Owned(BytesMut),
     /// Bytes that the writer shares with its caller.
     Shared(Bytes),
 }
@@ -36,7 +36,7 @@ pub struct Writer {
     pieces: Vec<Piece>,
     current: BytesMut,
     /// Bytes in `pieces`.
-    before: usize,
+    bytes_in_pieces: usize,
     framed: bool,
     errors: Vec<ErrorCode>,
     deferred: Option<Box<Deferred>>,
@@ -97,7 +97,7 @@ impl Writer {
     /// Bytes written so far, the frame's length included.
     #[must_use]
     pub fn len(&self) -> usize {
-        self.before + self.current.len()
+        self.bytes_in_pieces + self.current.len()
     }
 
     /// Whether nothing was written.
@@ -119,9 +119,9 @@ impl Writer {
             return;
         }
         // The next piece continues in the same allocation.
-        let own = self.current.split();
-        self.push_own(own);
-        self.before += bytes.len();
+        let owned = self.current.split();
+        self.push_owned(owned);
+        self.bytes_in_pieces += bytes.len();
         self.pieces.push(Piece::Shared(bytes.clone()));
     }
 
@@ -129,14 +129,14 @@ impl Writer {
     pub fn append(&mut self, other: Self) {
         for piece in other.pieces {
             match piece {
-                Piece::Own(bytes) => self.put(&bytes),
+                Piece::Owned(bytes) => self.put(&bytes),
                 Piece::Shared(bytes) => self.put_shared(&bytes),
             }
         }
         self.put(&other.current);
     }
 
-    /// An unsigned variable-length number.
+    /// Writes an unsigned variable-length number.
     #[inline]
     pub fn put_unsigned_varint(&mut self, mut value: u32) {
         while value >= 0x80 {
@@ -146,7 +146,7 @@ impl Writer {
         self.current.put_u8(value as u8);
     }
 
-    /// The count in front of an array, or null.
+    /// Writes the count in front of an array, or null.
     ///
     /// # Panics
     /// With more than `i32::MAX` entries, which no caller can have.
@@ -173,17 +173,17 @@ impl Writer {
         self.put(text.unwrap_or_default().as_bytes());
     }
 
-    /// Bytes (or record batches), or null.
+    /// Writes bytes (or record batches), or null.
     pub fn put_bytes(&mut self, bytes: Option<&Bytes>, flexible: bool) {
-        let later =
+        let deferred_bytes =
             self.deferred.as_mut().and_then(|deferred| deferred.lengths.next()).unwrap_or(0);
-        self.put_count(bytes.map(|bytes| bytes.len() + later), flexible);
+        self.put_count(bytes.map(|bytes| bytes.len() + deferred_bytes), flexible);
         let Some(bytes) = bytes else { return };
         self.put_shared(bytes);
-        if later > 0 {
-            let own = self.current.split();
-            self.push_own(own);
-            self.before += later;
+        if deferred_bytes > 0 {
+            let owned = self.current.split();
+            self.push_owned(owned);
+            self.bytes_in_pieces += deferred_bytes;
             self.deferred
                 .iter_mut()
                 .for_each(|deferred| deferred.positions.push(self.pieces.len()));
@@ -219,26 +219,26 @@ impl Writer {
         self.append(content);
     }
 
-    /// The pieces, in order; none of them is empty.
+    /// Returns the pieces in order. None of them is empty.
     #[must_use]
     pub fn into_chunks(mut self) -> Vec<Bytes> {
         if self.framed {
             let length = u32::try_from(self.len() - 4).unwrap_or(u32::MAX);
             let first = match self.pieces.first_mut() {
-                Some(Piece::Own(first)) => first,
+                Some(Piece::Owned(first)) => first,
                 _ => &mut self.current,
             };
             first[..4].copy_from_slice(&length.to_be_bytes());
         }
-        let last = (!self.current.is_empty()).then_some(Piece::Own(self.current));
+        let last = (!self.current.is_empty()).then_some(Piece::Owned(self.current));
         let freeze = |piece| match piece {
-            Piece::Own(bytes) => BytesMut::freeze(bytes),
+            Piece::Owned(bytes) => BytesMut::freeze(bytes),
             Piece::Shared(bytes) => bytes,
         };
         self.pieces.into_iter().chain(last).map(freeze).collect()
     }
 
-    /// Everything in one piece; copies when there is more than one.
+    /// Returns the message as one buffer. It copies if there are several pieces.
     #[must_use]
     pub fn into_bytes(self) -> Bytes {
         let total = self.len();
@@ -253,10 +253,10 @@ impl Writer {
         whole.freeze()
     }
 
-    fn push_own(&mut self, piece: BytesMut) {
+    fn push_owned(&mut self, piece: BytesMut) {
         if !piece.is_empty() {
-            self.before += piece.len();
-            self.pieces.push(Piece::Own(piece));
+            self.bytes_in_pieces += piece.len();
+            self.pieces.push(Piece::Owned(piece));
         }
     }
 }
@@ -287,16 +287,16 @@ mod tests {
         for flexible in [false, true] {
             let mut whole = Writer::framed();
             let mut partial = Writer::framed();
-            partial.defer(fields.iter().map(|(_, later)| *later).collect());
-            for (now, later) in fields {
-                let value = Bytes::from([vec![1; now], vec![2; later]].concat());
+            partial.defer(fields.iter().map(|(_, deferred_bytes)| *deferred_bytes).collect());
+            for (now, deferred_bytes) in fields {
+                let value = Bytes::from([vec![1; now], vec![2; deferred_bytes]].concat());
                 whole.put_bytes(Some(&value), flexible);
                 partial.put_bytes(Some(&value.slice(..now)), flexible);
             }
             let positions = partial.deferred_positions().to_vec();
             let mut chunks = partial.into_chunks();
-            for (position, later) in positions.into_iter().zip([5, 300, 7]).rev() {
-                chunks.insert(position, Bytes::from(vec![2; later]));
+            for (position, deferred_bytes) in positions.into_iter().zip([5, 300, 7]).rev() {
+                chunks.insert(position, Bytes::from(vec![2; deferred_bytes]));
             }
             assert_eq!(chunks.concat(), whole.into_bytes());
         }

@@ -53,8 +53,8 @@ impl BatchBuilder {
         }
     }
 
-    /// Says which idempotent producer the batch is from. May be called up to [`Self::build`], since
-    /// a producer gives out sequences when it sends.
+    /// Sets the batch's idempotent producer. It may be called at any time before [`Self::build`],
+    /// because a producer assigns sequences when it sends.
     pub fn set_producer(&mut self, id: ProducerId, epoch: ProducerEpoch, base_sequence: Sequence) {
         self.producer_id = id;
         self.producer_epoch = epoch;
@@ -127,13 +127,13 @@ impl BatchBuilder {
         let length = body_bytes(offset_delta, timestamp_delta, key, value, headers);
         let out = &mut self.bytes;
         out.reserve(length + 5);
-        write_long(out, length_number(length));
+        write_long(out, length_as_i64(length));
         out.push(0);
         write_long(out, timestamp_delta);
         write_long(out, i64::from(offset_delta));
         write_bytes(out, key);
         write_bytes(out, value);
-        write_long(out, length_number(headers.len()));
+        write_long(out, length_as_i64(headers.len()));
         for header in headers {
             write_bytes(out, Some(&header.key));
             write_bytes(out, header.value.as_deref());
@@ -146,13 +146,13 @@ impl BatchBuilder {
         self.count
     }
 
-    /// Whether there are none.
+    /// Whether the batch has no records.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.count == 0
     }
 
-    /// Bytes of the batch as it stands, header included, before compression.
+    /// The current size of the batch, header included, before compression.
     #[must_use]
     pub fn estimated_bytes(&self) -> usize {
         self.bytes.len()
@@ -190,11 +190,11 @@ impl BatchBuilder {
     }
 }
 
-/// Most bytes that a record can add to a batch, whatever its offset and time.
+/// The most bytes that a record can add to a batch, whatever its offset and time.
 #[must_use]
 pub fn record_bytes(key: Option<&[u8]>, value: Option<&[u8]>, headers: &[Header]) -> usize {
     let length = body_bytes(i32::MAX, i64::MIN, key, value, headers);
-    long_bytes(length_number(length)) + length
+    long_bytes(length_as_i64(length)) + length
 }
 
 /// Bytes of a record after its length.
@@ -213,14 +213,14 @@ fn body_bytes(
         + long_bytes(i64::from(offset_delta))
         + field_bytes(key)
         + field_bytes(value)
-        + long_bytes(length_number(headers.len()))
+        + long_bytes(length_as_i64(headers.len()))
         + headers_bytes
 }
 
 fn field_bytes(bytes: Option<&[u8]>) -> usize {
     match bytes {
         None => 1,
-        Some(bytes) => long_bytes(length_number(bytes.len())) + bytes.len(),
+        Some(bytes) => long_bytes(length_as_i64(bytes.len())) + bytes.len(),
     }
 }
 
@@ -228,12 +228,12 @@ fn write_bytes(out: &mut Vec<u8>, bytes: Option<&[u8]>) {
     match bytes {
         None => write_long(out, -1),
         Some(bytes) => {
-            write_long(out, length_number(bytes.len()));
+            write_long(out, length_as_i64(bytes.len()));
             out.extend_from_slice(bytes);
         }
     }
 }
 
-fn length_number(length: usize) -> i64 {
+fn length_as_i64(length: usize) -> i64 {
     i64::from(i32::try_from(length).expect("invariant: callers bound batches far below 2 GiB"))
 }

@@ -101,7 +101,7 @@ pub(super) struct Unpacker<'a> {
     inner: Codec<'a>,
     left: usize,
     produced: usize,
-    large: Option<MutexGuard<'static, ()>>,
+    large_window_guard: Option<MutexGuard<'static, ()>>,
 }
 
 enum Codec<'a> {
@@ -207,10 +207,10 @@ impl<'a> Unpacker<'a> {
                 Codec::Zstd(decoder)
             }
         };
-        let large = (codec == Compression::Snappy
+        let large_window_guard = (codec == Compression::Snappy
             && codec.window_bytes(packed) > SMALL_WINDOW_BYTES)
             .then(|| LARGE_WINDOW.lock());
-        Ok(Self { inner, left: bytes_max, produced: 0, large })
+        Ok(Self { inner, left: bytes_max, produced: 0, large_window_guard })
     }
 }
 
@@ -225,8 +225,8 @@ impl Read for Unpacker<'_> {
             Codec::Snappy(decoder) => decoder.read(out, self.left)?,
             Codec::Lz4(decoder) => decoder.read(out)?,
             Codec::Zstd(decoder) => {
-                if self.produced > SMALL_WINDOW_BYTES && self.large.is_none() {
-                    self.large = Some(LARGE_WINDOW.lock());
+                if self.produced > SMALL_WINDOW_BYTES && self.large_window_guard.is_none() {
+                    self.large_window_guard = Some(LARGE_WINDOW.lock());
                 }
                 decoder.read(out)?
             }

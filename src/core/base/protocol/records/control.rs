@@ -3,7 +3,7 @@
 use super::BatchError;
 use bytes::Bytes;
 
-/// What a control record says.
+/// The type of a control record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum ControlKind {
     /// The producer's transaction is aborted.
@@ -17,7 +17,7 @@ pub enum ControlKind {
 /// A control record, from the key and value of a record in a control batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct ControlRecord {
-    /// What it says.
+    /// The record's type.
     pub kind: ControlKind,
     /// Epoch of the transaction coordinator that wrote it; 0 for other kinds.
     pub coordinator_epoch: i32,

@@ -41,9 +41,9 @@ pub enum BatchError {
     /// The bytes changed since the producer computed the checksum.
     #[error("record batch checksum is {computed:#010x}, but its header says {stored:#010x}")]
     Crc {
-        /// What the header says.
+        /// The checksum in the header.
         stored: u32,
-        /// What the bytes give.
+        /// The checksum of the bytes.
         computed: u32,
     },
     /// The codec bits have no meaning.
@@ -89,7 +89,7 @@ impl Compression {
         }
     }
 
-    /// The codec that Kafka's settings call `name`; nothing for any other text.
+    /// The codec that Kafka's settings call `name`; `None` for any other text.
     #[must_use]
     pub fn from_name(name: &str) -> Option<Self> {
         [Self::None, Self::Gzip, Self::Snappy, Self::Lz4, Self::Zstd]
@@ -125,10 +125,10 @@ impl Compression {
 /// Whose clock a batch's timestamps come from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum TimestampKind {
-    /// The producer's.
+    /// The timestamps are the producer's.
     #[default]
     CreateTime,
-    /// The leader's, at the append.
+    /// The timestamps are the leader's time of the append.
     LogAppendTime,
 }
 
@@ -145,7 +145,7 @@ pub struct BatchHeader {
     pub crc: u32,
     /// The attribute bits, unparsed.
     pub attributes: i16,
-    /// Offset of the last record, less the base offset. Kept by compaction.
+    /// Offset of the last record, less the base offset. Compaction does not change it.
     pub last_offset_delta: i32,
     /// Timestamp that the records' deltas count from, or the delete horizon.
     pub base_timestamp: TimestampMs,
@@ -153,7 +153,7 @@ pub struct BatchHeader {
     pub max_timestamp: TimestampMs,
     /// The idempotent producer, or [`ProducerId::NONE`].
     pub producer_id: ProducerId,
-    /// Its epoch.
+    /// The producer's epoch.
     pub producer_epoch: ProducerEpoch,
     /// Sequence of the first record, or [`Sequence::NONE`].
     pub base_sequence: Sequence,
@@ -341,10 +341,10 @@ impl BatchHeader {
     /// The first batch of a producer epoch above 0 keeps the id's low bits as its base sequence. A
     /// redrive of dead letters recognises its own batches by this *trace*.
     pub fn disown(&mut self) {
-        let is_raised = self.producer_epoch.0 > 0;
-        if is_raised && self.has_producer() && self.base_sequence.0 == 0 {
-            self.base_sequence = Self::trace(self.producer_id);
-        } else if !is_raised || self.has_producer() {
+        let is_epoch_bumped = self.producer_epoch.0 > 0;
+        if is_epoch_bumped && self.has_producer() && self.base_sequence.0 == 0 {
+            self.base_sequence = Self::producer_trace(self.producer_id);
+        } else if !is_epoch_bumped || self.has_producer() {
             (self.producer_epoch, self.base_sequence) = (ProducerEpoch::NONE, Sequence::NONE);
         }
         self.producer_id = ProducerId::NONE;
@@ -352,11 +352,11 @@ impl BatchHeader {
 
     /// Whether the batch has records of this producer epoch, or [their trace](Self::disown).
     pub fn is_from(&self, (id, epoch): (ProducerId, ProducerEpoch)) -> bool {
-        let is_copy = !self.has_producer() && self.base_sequence == Self::trace(id);
+        let is_copy = !self.has_producer() && self.base_sequence == Self::producer_trace(id);
         self.producer_epoch == epoch && !self.is_control() && (self.producer_id == id || is_copy)
     }
 
-    fn trace(id: ProducerId) -> Sequence {
+    fn producer_trace(id: ProducerId) -> Sequence {
         Sequence(id.0 as i32 & i32::MAX)
     }
 

@@ -26,7 +26,7 @@ const UNCOMPRESSED: u32 = 1 << 31;
 const BLOCK_4_MIB: u8 = 0x70;
 /// The block sizes to try (64 KiB, 256 KiB and 1 MiB), each with the largest compressed length for
 /// which it is tried.
-const GUESSES: [(u32, u8); 3] = [(8 << 10, 0x40), (32 << 10, 0x50), (512 << 10, 0x60)];
+const BLOCK_SIZE_GUESSES: [(u32, u8); 3] = [(8 << 10, 0x40), (32 << 10, 0x50), (512 << 10, 0x60)];
 
 /// A block that has a match must end with at least this many literals.
 const LAST_LITERALS_MIN: usize = 5;
@@ -84,13 +84,13 @@ fn has_late_match(mut block: &[u8], buffer_bytes: usize) -> Option<bool> {
 }
 
 /// Reads a length that begins in four bits of a token, and continues in `rest` if they are all set.
-fn sequence_length(half: u8, rest: &mut &[u8]) -> Option<usize> {
-    let mut length = usize::from(half);
-    let mut goes_on = half == 0xf;
-    while goes_on {
+fn sequence_length(nibble: u8, rest: &mut &[u8]) -> Option<usize> {
+    let mut length = usize::from(nibble);
+    let mut continues = nibble == 0xf;
+    while continues {
         let byte = *rest.split_off_first()?;
         length += usize::from(byte);
-        goes_on = byte == u8::MAX;
+        continues = byte == u8::MAX;
     }
     Some(length)
 }
@@ -106,22 +106,22 @@ fn layout(flags: u8) -> (usize, usize) {
 /// stored frames that stop before or within the mark, or at an empty block.
 fn without_end_mark(frame: &[u8]) -> Option<&[u8]> {
     let Some([flags, ..]) = frame.strip_prefix(&MAGIC) else {
-        return legacy_without_rest(frame);
+        return legacy_without_end_mark(frame);
     };
     let (header_bytes, checksum_bytes) = layout(*flags);
-    cut_short(frame, header_bytes, checksum_bytes)
+    blocks_without_end_mark(frame, header_bytes, checksum_bytes)
 }
 
 /// A legacy frame without the partial end mark that follows its blocks, if there is one. That
 /// format needs no end mark.
-fn legacy_without_rest(frame: &[u8]) -> Option<&[u8]> {
+fn legacy_without_end_mark(frame: &[u8]) -> Option<&[u8]> {
     frame.strip_prefix(&LEGACY_MAGIC)?;
-    cut_short(frame, LEGACY_MAGIC.len(), 0).filter(|blocks| blocks.len() < frame.len())
+    blocks_without_end_mark(frame, LEGACY_MAGIC.len(), 0).filter(|blocks| blocks.len() < frame.len())
 }
 
 /// Follows the blocks from `at` on, and returns the frame up to the last one if no end mark
 /// follows. A block that is cut off is left for the decoder to refuse.
-fn cut_short(frame: &[u8], mut at: usize, checksum_bytes: usize) -> Option<&[u8]> {
+fn blocks_without_end_mark(frame: &[u8], mut at: usize, checksum_bytes: usize) -> Option<&[u8]> {
     loop {
         match frame.get(at..)?.first_chunk().map(|length| u32::from_le_bytes(*length)) {
             None | Some(UNCOMPRESSED) => return Some(&frame[..at]),
@@ -174,7 +174,7 @@ fn smaller_headers(frame: &[u8]) -> Option<impl Iterator<Item = Vec<u8>>> {
     let (length, rest) =
         frame.strip_prefix(&header(flags, BLOCK_4_MIB)[..])?.split_first_chunk()?;
     let length = u32::from_le_bytes(*length);
-    let guesses = GUESSES.into_iter().filter(move |(most, _)| length <= *most);
+    let guesses = BLOCK_SIZE_GUESSES.into_iter().filter(move |(length_max, _)| length <= *length_max);
     let is_only_block = rest.get(length as usize..)?.starts_with(&[0; 4]);
     is_only_block.then(|| guesses.map(move |(_, guess)| header(flags, guess)))
 }

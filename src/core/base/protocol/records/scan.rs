@@ -6,7 +6,7 @@ use super::{BatchError, BatchHeader, Compression};
 use crate::types::delays::{DELIVER_AT, Due};
 use std::io::{self, Read};
 
-/// Buffer that compressed records are unpacked through, piece by piece.
+/// The size of the buffer into which records are decompressed, piece by piece.
 const UNPACK_BUFFER_BYTES: usize = 16 * 1024;
 
 /// What the scan of one record found.
@@ -18,9 +18,9 @@ pub struct RecordMeta {
     pub offset_delta: i32,
     /// Timestamp, less the batch's base timestamp.
     pub timestamp_delta: i64,
-    /// Bytes of the key, or nothing for null.
+    /// Bytes of the key, or `None` for null.
     pub key_bytes: Option<usize>,
-    /// Bytes of the value, or nothing for null (a tombstone).
+    /// Bytes of the value, or `None` for null (a tombstone).
     pub value_bytes: Option<usize>,
     /// How many headers it has.
     pub header_count: usize,
@@ -31,13 +31,13 @@ pub struct RecordMeta {
 }
 
 impl RecordMeta {
-    /// Whether the key is there (an empty key is one).
+    /// Whether the key is there (an empty key counts).
     #[must_use]
     pub fn has_key(&self) -> bool {
         self.key_bytes.is_some()
     }
 
-    /// Whether the value is there (an empty value is one).
+    /// Whether the value is there (an empty value counts).
     #[must_use]
     pub fn has_value(&self) -> bool {
         self.value_bytes.is_some()
@@ -52,11 +52,11 @@ impl RecordMeta {
 ///
 /// # Errors
 /// Those of [`BatchHeader::parse`], [`BatchError::Codec`], [`BatchError::TooLarge`] and
-/// [`BatchError::Malformed`]; records before the corruption have been given to `each` by then.
+/// [`BatchError::Malformed`]; records before the corruption have been given to `on_record` by then.
 pub fn scan_records(
     batch: &[u8],
     bytes_max: usize,
-    mut each: impl FnMut(RecordMeta),
+    mut on_record: impl FnMut(RecordMeta),
 ) -> Result<(), BatchError> {
     let header = BatchHeader::parse(batch)?;
     let (count, body) = records_of(&header, batch)?;
@@ -65,11 +65,11 @@ pub fn scan_records(
     }
     match header.compression()? {
         Compression::None => {
-            scan(&mut SliceSource { rest: body, has_overlong_number: false }, count, &mut each)
+            scan(&mut SliceSource { rest: body, has_overlong_number: false }, count, &mut on_record)
         }
         codec => {
             let unpacker = Unpacker::new(codec, body, bytes_max)?;
-            scan(&mut StreamSource::new(unpacker, bytes_max), count, &mut each)
+            scan(&mut StreamSource::new(unpacker, bytes_max), count, &mut on_record)
         }
     }
 }
@@ -89,9 +89,9 @@ pub(super) fn records_of<'a>(
     Ok((count, body))
 }
 
-/// Where records come from.
+/// A source of encoded records.
 trait Source: ByteSource {
-    /// Passes over bytes.
+    /// Skips `count` bytes.
     fn skip(&mut self, count: usize) -> Result<(), BatchError>;
     /// Bytes taken so far.
     fn position(&self) -> usize;
@@ -101,18 +101,18 @@ trait Source: ByteSource {
     fn take_overlong_number(&mut self) -> bool;
 }
 
-const TOO_SHORT: BatchError = BatchError::Malformed("a record is longer than its length says");
-const TOO_LONG: BatchError = BatchError::Malformed("a record is shorter than its length says");
-const LEFT_OVER: BatchError = BatchError::Malformed("bytes follow the last record");
+const LENGTH_TOO_SHORT: BatchError = BatchError::Malformed("a record is longer than its length says");
+const LENGTH_TOO_LONG: BatchError = BatchError::Malformed("a record is shorter than its length says");
+const TRAILING_BYTES: BatchError = BatchError::Malformed("bytes follow the last record");
 
 fn scan(
     source: &mut impl Source,
     count: usize,
-    each: &mut impl FnMut(RecordMeta),
+    on_record: &mut impl FnMut(RecordMeta),
 ) -> Result<(), BatchError> {
     for index in 0..count {
         let length = read_length(source)?.ok_or(BatchError::Malformed("a record has no length"))?;
-        let end = source.position().checked_add(length).ok_or(TOO_SHORT)?;
+        let end = source.position().checked_add(length).ok_or(LENGTH_TOO_SHORT)?;
         source.skip(1)?; // attributes, unused
         let timestamp_delta = read_long(source)?;
         let offset_delta = read_int(source)?;
@@ -123,18 +123,18 @@ fn scan(
         // Each header takes two bytes at least, so a count that is too large fails at the record's
         // end.
         for _ in 0..header_count {
-            if is_delay_name(source, end)? {
+            if is_deliver_at_header(source, end)? {
                 due = read_due(source, end)?;
             } else {
                 skip_field(source, end)?;
             }
         }
         match source.position() {
-            position if position < end => return Err(TOO_LONG),
-            position if position > end => return Err(TOO_SHORT),
+            position if position < end => return Err(LENGTH_TOO_LONG),
+            position if position > end => return Err(LENGTH_TOO_SHORT),
             _ => {}
         }
-        each(RecordMeta {
+        on_record(RecordMeta {
             index,
             offset_delta,
             timestamp_delta,
@@ -160,7 +160,7 @@ const TIME_BYTES_MAX: usize = 128;
 fn field_length(source: &mut impl Source, end: usize) -> Result<Option<usize>, BatchError> {
     let Some(length) = read_length(source)? else { return Ok(None) };
     if end.checked_sub(source.position()).is_none_or(|remaining| length > remaining) {
-        return Err(TOO_SHORT);
+        return Err(LENGTH_TOO_SHORT);
     }
     Ok(Some(length))
 }
@@ -172,7 +172,7 @@ fn skip_field(source: &mut impl Source, end: usize) -> Result<Option<usize>, Bat
 }
 
 /// Takes a header's name, and reads only as much of it as matches [`DELIVER_AT`].
-fn is_delay_name(source: &mut impl Source, end: usize) -> Result<bool, BatchError> {
+fn is_deliver_at_header(source: &mut impl Source, end: usize) -> Result<bool, BatchError> {
     let length = field_length(source, end)?.ok_or(NULL_HEADER)?;
     if length != DELIVER_AT.len() {
         return source.skip(length).map(|()| false);
@@ -227,7 +227,7 @@ impl Source for SliceSource<'_> {
     }
 
     fn finish(&mut self) -> Result<(), BatchError> {
-        if self.rest.is_empty() { Ok(()) } else { Err(LEFT_OVER) }
+        if self.rest.is_empty() { Ok(()) } else { Err(TRAILING_BYTES) }
     }
 
     fn take_overlong_number(&mut self) -> bool {
@@ -235,14 +235,14 @@ impl Source for SliceSource<'_> {
     }
 }
 
-/// Records that are unpacked on the way.
+/// Records that are decompressed as they are read.
 struct StreamSource<'a> {
     unpacker: Unpacker<'a>,
     buffer: Box<[u8]>,
     at: usize,
     filled: usize,
-    /// The unpacked bytes that came before the buffer's current content.
-    before: usize,
+    /// The number of decompressed bytes before the buffer's current content.
+    buffer_start: usize,
     bytes_max: usize,
     has_overlong_number: bool,
 }
@@ -255,7 +255,7 @@ impl<'a> StreamSource<'a> {
             buffer,
             at: 0,
             filled: 0,
-            before: 0,
+            buffer_start: 0,
             bytes_max,
             has_overlong_number: false,
         }
@@ -264,7 +264,7 @@ impl<'a> StreamSource<'a> {
     /// Refills the used-up buffer. Returns `false` at the end of the records.
     #[cold]
     fn fill(&mut self) -> Result<bool, BatchError> {
-        self.before += self.filled;
+        self.buffer_start += self.filled;
         self.at = 0;
         self.filled = 0;
         loop {
@@ -310,11 +310,11 @@ impl Source for StreamSource<'_> {
     }
 
     fn position(&self) -> usize {
-        self.before + self.at
+        self.buffer_start + self.at
     }
 
     fn finish(&mut self) -> Result<(), BatchError> {
-        if self.at < self.filled || self.fill()? { Err(LEFT_OVER) } else { Ok(()) }
+        if self.at < self.filled || self.fill()? { Err(TRAILING_BYTES) } else { Ok(()) }
     }
 
     fn take_overlong_number(&mut self) -> bool {

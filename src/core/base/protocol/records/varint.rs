@@ -2,11 +2,11 @@
 
 use super::BatchError;
 
-/// Where single bytes come from.
+/// A source of single bytes.
 pub(super) trait ByteSource {
     fn byte(&mut self) -> Result<u8, BatchError>;
 
-    /// Is called when a 32-bit number took more than [`INT_BYTES_MAX`] bytes.
+    /// The reader calls this when a 32-bit number took more than [`INT_BYTES_MAX`] bytes.
     fn note_overlong_number(&mut self) {}
 }
 
@@ -25,15 +25,15 @@ impl ByteSource for &[u8] {
     }
 }
 
-/// A number of up to 64 bits.
+/// Reads a number of up to 64 bits.
 #[inline]
 pub(super) fn read_long(source: &mut impl ByteSource) -> Result<i64, BatchError> {
-    read_counted(source).map(|(value, _)| value)
+    read_with_size(source).map(|(value, _)| value)
 }
 
-/// A number, and the bytes that it took.
+/// Reads a number, and returns it with its encoded size.
 #[inline]
-fn read_counted(source: &mut impl ByteSource) -> Result<(i64, u32), BatchError> {
+fn read_with_size(source: &mut impl ByteSource) -> Result<(i64, u32), BatchError> {
     let mut value = 0u64;
     for shift in 0..10_u32 {
         let byte = source.byte()?;
@@ -50,17 +50,17 @@ fn read_counted(source: &mut impl ByteSource) -> Result<(i64, u32), BatchError> 
     Err(BatchError::Malformed("a variable-length number does not end"))
 }
 
-/// A number of up to 32 bits.
+/// Reads a number of up to 32 bits.
 #[inline]
 pub(super) fn read_int(source: &mut impl ByteSource) -> Result<i32, BatchError> {
-    let (value, bytes) = read_counted(source)?;
+    let (value, bytes) = read_with_size(source)?;
     if bytes > INT_BYTES_MAX {
         source.note_overlong_number();
     }
     i32::try_from(value).map_err(|_| BatchError::Malformed("a variable-length number is too large"))
 }
 
-/// A length, or nothing for -1.
+/// Reads a length. Returns `None` for -1.
 #[inline]
 pub(super) fn read_length(source: &mut impl ByteSource) -> Result<Option<usize>, BatchError> {
     match read_int(source)? {

@@ -44,14 +44,14 @@ impl<'a> RecordView<'a> {
     /// The value of the last header of this name.
     pub fn last_header(&self, name: &str) -> Result<Option<&'a [u8]>, BatchError> {
         let mut rest = self.headers;
-        let mut found = None;
+        let mut last_value = None;
         for _ in 0..self.header_count {
             let key = field(&mut rest)?.ok_or(NULL_HEADER)?;
             let value = field(&mut rest)?;
             if key == name.as_bytes() {
-                found = value;
+                last_value = value;
             }
         }
-        Ok(found)
+        Ok(last_value)
     }
 }

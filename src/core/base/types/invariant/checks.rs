@@ -144,11 +144,11 @@ pub fn log_matching<R: PartialEq + Debug>(a: &LogImage<'_, R>, b: &LogImage<'_, 
     let from = a.start.max(b.start);
     let to = a.end().min(b.end());
     let both_committed = a.high_watermark.min(b.high_watermark);
-    let mut differed: Option<Offset> = None;
+    let mut first_difference: Option<Offset> = None;
     for offset in (from.0..to.0).map(Offset) {
         let (Some(in_a), Some(in_b)) = (a.at(offset), b.at(offset)) else { break };
         let same = in_a == in_b;
-        let broken = match differed {
+        let violation_offset = match first_difference {
             // An epoch has one leader, which writes each offset once, so both logs share this
             // prefix.
             Some(first) if in_a.0 == in_b.0 => Some(first),
@@ -156,7 +156,7 @@ pub fn log_matching<R: PartialEq + Debug>(a: &LogImage<'_, R>, b: &LogImage<'_, 
             None if !same && offset < both_committed => Some(offset),
             _ => None,
         };
-        if let Some(at) = broken {
+        if let Some(at) = violation_offset {
             return Err(Violation {
                 invariant: Invariant::LogMatching,
                 what: format!(
@@ -171,7 +171,7 @@ pub fn log_matching<R: PartialEq + Debug>(a: &LogImage<'_, R>, b: &LogImage<'_, 
             });
         }
         if !same {
-            differed.get_or_insert(offset);
+            first_difference.get_or_insert(offset);
         }
     }
     Ok(())
@@ -275,11 +275,11 @@ pub fn valid_controller_state(
 /// # Errors
 /// The violation.
 pub fn metadata_log_matching<T: PartialEq>(node: NodeId, committed: &[T], applied: &[T]) -> Check {
-    let differs = applied.iter().zip(committed).position(|(a, b)| a != b);
-    let ahead = applied.len() > committed.len();
-    check(Invariant::MetadataLogMatching, differs.is_none() && !ahead, || {
+    let first_mismatch = applied.iter().zip(committed).position(|(a, b)| a != b);
+    let is_ahead = applied.len() > committed.len();
+    check(Invariant::MetadataLogMatching, first_mismatch.is_none() && !is_ahead, || {
         format!(
-            "node {node} applied {} entries of {}, and differs at {differs:?}",
+            "node {node} applied {} entries of {}, and differs at {first_mismatch:?}",
             applied.len(),
             committed.len()
         )

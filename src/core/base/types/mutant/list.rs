@@ -29,14 +29,14 @@ mutants! {
     AckBeforeFlush,
     /// The leader counts what a follower appended, not what it flushed.
     FollowerCountedBeforeFlush,
-    /// While a proposal is open, the proposed ISR alone counts: a shrink lets the high watermark
-    /// move over the smaller set.
+    /// While an ISR change is pending, the proposed ISR alone counts: a shrink lets the high
+    /// watermark move over the smaller set.
     HighWatermarkOverProposedIsr,
-    /// While a proposal is open, the decided ISR alone counts.
+    /// While an ISR change is pending, the committed ISR alone counts.
     HighWatermarkOverDecidedIsr,
     /// The high watermark moves while the ISR is smaller than `min.insync.replicas`.
     MinIsrNotChecked,
-    /// A member that has not reported in this epoch holds nothing back.
+    /// A member that has not reported in this epoch does not hold back the high watermark.
     UnreportedMemberCounted,
     /// A fetch of an older leader epoch counts.
     OldEpochFetchCounted,
@@ -44,9 +44,9 @@ mutants! {
     BrokerEpochNotCheckedOnFetch,
     /// A report counts before a fetch has shown that the logs agree.
     ReportBeforeFetchCounted,
-    /// What was known of a follower outlives its registration (KIP-903).
+    /// A follower's progress is kept after it registers again (KIP-903).
     ProgressKeptOverRegistration,
-    /// What was known of followers outlives the leader epoch.
+    /// The followers' progress is kept in a new leader epoch.
     ProgressKeptOverEpochs,
     // Who joins the ISR.
     /// A follower joins below the high watermark (KIP-966 CHECK).
@@ -55,7 +55,7 @@ mutants! {
     JoinBelowEpochStart,
     /// A follower joins without a fetch in this epoch (KIP-966 CHECK).
     JoinWithoutFetch,
-    /// An open proposal is dropped on a metadata update that does not decide it.
+    /// A pending ISR change is dropped on a metadata update that does not decide it.
     ProposalForgottenUnanswered,
     /// Any refusal of an ISR change counts as certain, also one for an old epoch (KIP-497).
     AnyRefusalSettles,
@@ -74,16 +74,16 @@ mutants! {
     OlderLeadershipTaken,
     /// A response to a fetch from another offset than the log end is accepted (KIP-966 CHECK).
     AnswerFromElsewhereTaken,
-    /// A follower vouches for records before the leader has found that the logs agree.
+    /// A follower reports records as replicated before the leader has found that the logs agree.
     ReportBeforeMatch,
     // What the controller accepts.
-    /// A change against an older partition epoch is taken (KIP-966 CHECK).
+    /// A change against an older partition epoch is accepted (KIP-966 CHECK).
     StaleAlterPartitionAccepted,
-    /// A change by a leader of an older epoch is taken.
+    /// A change by a leader of an older epoch is accepted.
     OldLeaderAltersIsr,
-    /// A change by a process that registered anew since is taken.
+    /// A change by a process that registered anew since is accepted.
     AskersBrokerEpochNotChecked,
-    /// A member that registered anew since the leader saw it is taken (KIP-966 CHECK).
+    /// A member that registered anew since the leader saw it is accepted (KIP-966 CHECK).
     MembersBrokerEpochNotChecked,
     /// A fenced broker leads, stays in the ISR and joins it.
     FencedBrokerCounts,
@@ -94,31 +94,32 @@ mutants! {
     // Elections.
     /// The ELR is kept though the ISR is large enough (KIP-966).
     ElrNotCleared,
-    /// Whoever leaves the ISR is forgotten (KIP-966).
+    /// A replica that leaves the ISR does not join the ELR (KIP-966).
     ElrNotKept,
-    /// Anybody leads where nobody eligible can, though the topic forbids it.
+    /// An unclean replica is elected when no eligible one is available, though the topic forbids
+    /// it.
     UncleanReplicaElected,
     /// A new leader gets the old one's epoch.
     LeaderEpochNotRaised,
     /// A replica is removed within the leader epoch, so that the leader may take it for the same
     /// when it comes back (KIP-966 CHECK).
     RemovalKeepsLeaderEpoch,
-    /// A change does not count the partition epoch up.
+    /// A change does not increment the partition epoch.
     PartitionEpochNotRaised,
     /// A reassignment ends before the new replicas are in sync.
     ReassignmentCompletesEarly,
     /// A reassignment ends with too few in-sync replicas.
     ReassignmentDropsBelowMin,
-    // The log and its shell.
+    // The log and the code around it.
     /// A failed sync counts as done.
     SyncErrorIgnored,
-    /// Truncation leaves what is known of producers.
+    /// Truncation does not roll back the producer state.
     ProducersNotRolledBack,
-    /// Truncation leaves the leader epochs.
+    /// Truncation does not roll back the leader epochs.
     EpochsNotRolledBack,
     /// A repeated batch is appended again.
     DuplicateAppended,
-    // Around the cores: only a whole cluster shows these.
+    // Bugs outside the state machines, which only a whole cluster shows.
     /// A produce with `acks=all` gets its response at once.
     AcksNotAwaited,
     /// Consumers are served what is not committed.
@@ -347,7 +348,7 @@ mutants! {
     TargetCountsAbstention,
     /// A recovering voter does not hear the leader that holds its lost acknowledgement.
     TargetWithoutLeader,
-    /// A recovering voter keeps its target when the voters change.
+    /// A recovering voter keeps its catch-up target when the voters change.
     TargetOutlivesVoters,
     /// A recovering voter votes again before it has reached the others' vote.
     TargetVoteIgnored,
@@ -420,7 +421,7 @@ mutants! {
     SnapshotServiceUnchecked,
     /// Elections count a node that is recorded as diverged.
     DivergedVoterCounted,
-    /// A connection speaks for a transactional producer that has moved to a newer one.
+    /// A connection is still served for a transactional producer that has moved to a newer one.
     OldConnectionsServed,
     /// A transactional request counts as new unless a newer connection has been used.
     LateRequestsTrusted,
@@ -444,7 +445,7 @@ mutants! {
     DeletionsIgnored,
     /// A planned change goes on as a failover when its successor does not catch up in time.
     TimeoutMovesLeader,
-    /// An entry replaces running leaders that its approved transfers do not name.
+    /// A metadata entry replaces running leaders that its approved transfers do not name.
     ClearanceIgnored,
     /// A leader is sealed although its successor is far behind.
     SealedWhileBehind,
@@ -467,13 +468,13 @@ mutants! {
     UploadBeforeHandover,
     /// Elections after a clean stop wait for absent nodes, as if any disk could be an old copy.
     CleanStopIgnored,
-    /// A clean stop vouches for a replica that has not been in sync since a crash.
+    /// A clean stop is trusted for a replica that has not been in sync since a crash.
     AnyStopTrusted,
-    /// A leader's tally takes a fetch of any leader epoch.
+    /// A leader's record of follower progress accepts a fetch of any leader epoch.
     TallyTakesOldEpoch,
-    /// A leader's tally counts what a follower has appended as flushed.
+    /// A leader's record of follower progress counts what a follower has appended as flushed.
     TallyCountsAppended,
-    /// A leader's tally also holds the news that completes a commit.
+    /// A leader's record of follower progress also holds back a report that completes a commit.
     TallyHoldsCommit,
     /// A follower reports a flush in full, although its log was truncated meanwhile.
     TruncatedFlushReported,
@@ -489,7 +490,7 @@ mutants! {
     ChosenFactorGrows,
     /// A replication factor that nobody chose stays lower after a node's removal.
     ReachedTargetForgotten,
-    /// A controller aims at its own number of voters, although the cluster has stored one.
+    /// A controller targets its own number of voters, although the cluster has stored one.
     StoredVotersIgnored,
     /// Until a number of voters is stored, a controller's lower setting takes votes away.
     OwnSettingShrinksQuorum,
