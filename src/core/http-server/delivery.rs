@@ -4,9 +4,9 @@
 //! the handler's response → hyper has the whole body → hyper and TLS have flushed → the kernel has sent it
 //! ```
 //!
-//! The last step matters because a socket's buffer can take a whole response that its client never reads.
-//! The peer's acknowledgement is not awaited: proxies reset a connection after a complete response,
-//! and such a response would never count.
+//! The last step matters because a socket's buffer can take a whole response that its client never
+//! reads. The peer's acknowledgement is not awaited: proxies reset a connection after a complete
+//! response, and such a response would never count.
 
 use axum::body::{Body, HttpBody};
 use axum::response::Response;
@@ -22,8 +22,8 @@ use std::time::Duration;
 use tokio::time::{Sleep, sleep};
 
 /// The kernel does not announce that it has sent everything, so it is asked at growing intervals.
-const CHECK_FIRST: Duration = Duration::from_millis(2);
-const CHECK_MAX: Duration = Duration::from_millis(100);
+const CHECK_INTERVAL_FIRST: Duration = Duration::from_millis(2);
+const CHECK_INTERVAL_MAX: Duration = Duration::from_millis(100);
 
 type Action = Box<dyn FnOnce() + Send>;
 
@@ -53,23 +53,23 @@ impl Delivery {
 
 /// The deliveries of one connection whose bodies hyper has taken, and has yet to flush.
 #[derive(Clone, Default)]
-pub(super) struct Buffered(Arc<Mutex<Vec<Delivery>>>);
+pub(super) struct BufferedDeliveries(Arc<Mutex<Vec<Delivery>>>);
 
-impl Buffered {
+impl BufferedDeliveries {
     pub(super) fn track(&self, mut response: Response) -> Response {
         let Some(delivery) = Delivery::detach(&mut response) else { return response };
         let buffered = self.clone();
-        response.map(|body| Body::new(Tracked { body, delivery: Some(delivery), buffered }))
+        response.map(|body| Body::new(TrackedBody { body, delivery: Some(delivery), buffered }))
     }
 }
 
-struct Tracked {
+struct TrackedBody {
     body: Body,
     delivery: Option<Delivery>,
-    buffered: Buffered,
+    buffered: BufferedDeliveries,
 }
 
-impl HttpBody for Tracked {
+impl HttpBody for TrackedBody {
     type Data = Bytes;
     type Error = axum::Error;
 
@@ -95,17 +95,17 @@ impl HttpBody for Tracked {
 }
 
 /// The deliveries of one connection whose bytes are in its socket. The socket must outlive it.
-pub(super) struct Flushed {
+pub(super) struct FlushedDeliveries {
     socket: RawFd,
-    buffered: Buffered,
+    buffered: BufferedDeliveries,
     waiting: Vec<Delivery>,
     unsent_bytes: usize,
     /// The next check, and the pause before it.
     timer: Option<(Pin<Box<Sleep>>, Duration)>,
 }
 
-impl Flushed {
-    pub(super) fn new(socket: RawFd, buffered: Buffered) -> Self {
+impl FlushedDeliveries {
+    pub(super) fn new(socket: RawFd, buffered: BufferedDeliveries) -> Self {
         Self { socket, buffered, waiting: Vec::new(), unsent_bytes: 0, timer: None }
     }
 
@@ -135,8 +135,8 @@ impl Flushed {
         unsent_bytes < std::mem::replace(&mut self.unsent_bytes, unsent_bytes)
     }
 
-    /// Ready once no delivery waits. Calls `progress` whenever the client has taken more.
-    pub(super) fn poll_settled(
+    /// Becomes ready once no delivery waits. Calls `progress` whenever the client has taken more.
+    pub(super) fn poll_delivered(
         &mut self,
         context: &mut Context<'_>,
         progress: impl Fn(),
@@ -149,15 +149,15 @@ impl Flushed {
                 return Poll::Ready(());
             }
             let (timer, pause) =
-                self.timer.get_or_insert_with(|| (Box::pin(sleep(CHECK_FIRST)), CHECK_FIRST));
+                self.timer.get_or_insert_with(|| (Box::pin(sleep(CHECK_INTERVAL_FIRST)), CHECK_INTERVAL_FIRST));
             ready!(timer.as_mut().poll(context));
-            *pause = CHECK_MAX.min(*pause * 2);
+            *pause = CHECK_INTERVAL_MAX.min(*pause * 2);
             timer.set(sleep(*pause));
         }
     }
 }
 
-impl Drop for Flushed {
+impl Drop for FlushedDeliveries {
     /// Checks once more, because a client may read the rest and close between two checks.
     fn drop(&mut self) {
         self.check();

@@ -7,42 +7,43 @@
 use purlin_base::env::sync::Mutex;
 use std::task::{Context, Waker};
 
+/// Decides whether hyper may see the end of a connection's input yet.
 #[derive(Default)]
 pub(super) struct HalfClose(Mutex<State>);
 
 #[derive(Default)]
 struct State {
-    hides_end: bool,
+    hides_eof: bool,
     /// The connection's task, once an end was hidden from it.
     reader: Option<Waker>,
 }
 
 impl HalfClose {
-    pub(super) fn begin_request(&self, hides_end: bool) {
-        match hides_end {
-            true => self.0.lock().hides_end = true,
-            false => self.reveal(),
+    pub(super) fn begin_request(&self, hides_eof: bool) {
+        match hides_eof {
+            true => self.0.lock().hides_eof = true,
+            false => self.reveal_eof(),
         }
     }
 
     /// Whether a read that has met the end of the input should wait instead.
-    pub(super) fn hides_end(&self, context: &Context<'_>) -> bool {
+    pub(super) fn hides_eof(&self, context: &Context<'_>) -> bool {
         let mut state = self.0.lock();
-        if state.hides_end {
+        if state.hides_eof {
             state.reader = Some(context.waker().clone());
         }
-        state.hides_end
+        state.hides_eof
     }
 
     /// Notes that the request's body waits for bytes. If the input has ended, they will never come.
-    pub(super) fn body_waits(&self) {
+    pub(super) fn on_body_pending(&self) {
         if self.0.lock().reader.is_some() {
-            self.reveal();
+            self.reveal_eof();
         }
     }
 
     /// Lets hyper see the end of the input.
-    pub(super) fn reveal(&self) {
+    pub(super) fn reveal_eof(&self) {
         let State { reader, .. } = std::mem::take(&mut *self.0.lock());
         if let Some(reader) = reader {
             reader.wake();

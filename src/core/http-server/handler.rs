@@ -22,7 +22,7 @@ pub struct Peer {
 }
 
 impl Peer {
-    /// Its address as ACLs and logs name it.
+    /// The client's address as ACLs and logs name it.
     pub fn ip(&self) -> IpAddr {
         self.address.ip().to_canonical()
     }
@@ -59,7 +59,7 @@ pub trait Handler: Send + Sync {
         false
     }
 
-    /// Is called when a stalled client is disconnected because others wait for the memory of
-    /// [`Responses`](crate::Responses).
+    /// The server calls this when a stalled client is disconnected because others wait for the
+    /// memory of [`Responses`](crate::Responses).
     fn note_eviction(&self) {}
 }

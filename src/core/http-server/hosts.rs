@@ -1,7 +1,7 @@
 //! The names by which a port without a login may be addressed.
 //!
-//! A web page can point its own name at any address (DNS rebinding). The browser then takes the port for
-//! the page's own origin, and only the request's `Host` tells the two apart.
+//! A web page can point its own name at any address (DNS rebinding). The browser then takes the
+//! port for the page's own origin, and only the request's `Host` tells the two apart.
 
 use axum::http::{HeaderMap, header};
 use purlin_settings::broker::HTTP_ALLOWED_HOSTS;
@@ -19,12 +19,14 @@ impl ForeignHost {
         format!("this port needs no login, and {:.200} is not one of its host names", self.0)
     }
 
+    /// The next step that the error advises the user to take.
     pub fn next(&self) -> String {
         format!("Use the node's address, or add {:.200} to {HTTP_ALLOWED_HOSTS}.", self.0)
     }
 }
 
-/// Fails if a web page may control the request's host name. `is_known` gets that name in lower case.
+/// Fails if a web page may control the request's host name. `is_known` gets that name in lower
+/// case.
 pub fn check(headers: &HeaderMap, is_known: &dyn Fn(&str) -> bool) -> Result<(), ForeignHost> {
     // Every browser sends the header, so a request without one passes.
     for value in headers.get_all(header::HOST) {
@@ -50,7 +52,8 @@ fn normalised(name: &str) -> String {
 }
 
 fn is_private(name: &str) -> bool {
-    // Compose's names end in a network such as `shop_default`, and no public domain has an underscore.
+    // Compose's names end in a network such as `shop_default`, and no public domain has an
+    // underscore.
     let is_private_domain = |domain| PRIVATE_DOMAINS.contains(&domain) || domain.contains('_');
     name.parse::<IpAddr>().is_ok()
         || name.rsplit_once('.').is_none_or(|(_, domain)| is_private_domain(domain))
@@ -65,19 +68,20 @@ pub fn is_listed(name: &str, entry: &str) -> bool {
 /// Whether `name` leads to a node that has `address`, which is a host, `HOST:PORT` or a URL.
 pub fn leads_to(name: &str, address: &str) -> bool {
     let rest = address.split_once("://").map_or(address, |(_, rest)| rest);
-    let own = normalised(host_name(rest.split('/').next().unwrap_or(rest)));
-    own == name || is_service_of(name, &own)
+    let node_name = normalised(host_name(rest.split('/').next().unwrap_or(rest)));
+    node_name == name || is_service_of(name, &node_name)
 }
 
-/// Whether `own` names a pod of a StatefulSet, and `name` a Service of its Kubernetes cluster.
-fn is_service_of(name: &str, own: &str) -> bool {
-    let labels: Vec<&str> = own.splitn(5, '.').collect();
+/// Whether `node_name` names a pod of a StatefulSet, and `name` a Service of its Kubernetes
+/// cluster.
+fn is_service_of(name: &str, node_name: &str) -> bool {
+    let labels: Vec<&str> = node_name.splitn(5, '.').collect();
     let [pod, service, namespace, "svc", domain] = labels[..] else { return false };
     // A namespace such as `dev` is also a public domain, so only these short names count.
-    let set = pod.rsplit_once('-').map_or(pod, |(set, _)| set);
+    let stateful_set = pod.rsplit_once('-').map_or(pod, |(stateful_set, _)| stateful_set);
     let short = name.strip_suffix(namespace).and_then(|rest| rest.strip_suffix('.'));
     name.ends_with(&format!(".svc.{domain}"))
-        || short.is_some_and(|short| [set, service, &format!("{pod}.{service}")].contains(&short))
+        || short.is_some_and(|short| [stateful_set, service, &format!("{pod}.{service}")].contains(&short))
 }
 
 #[cfg(test)]

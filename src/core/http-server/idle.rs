@@ -1,8 +1,9 @@
 //! Tracks how long a connection has been idle. Only responses and the start of a protected request
-//! count as activity. Otherwise a client could hold a connection by sending slowly.
+//! count as activity. Otherwise a client could hold a connection by sending slowly. A request is
+//! protected if its `Handler::protects_requests` says so.
 
 use super::half_close::HalfClose;
-use super::responses::Charged;
+use super::responses::ChargedPool;
 use axum::body::{Body, HttpBody};
 use bytes::Bytes;
 use hyper::body::{Frame, SizeHint};
@@ -13,20 +14,21 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until};
 
+/// The state of one connection that its idle timeout and its eviction depend on.
 pub(super) struct Activity {
     /// When the connection opened, was last written to, or began a protected request.
-    last: Mutex<Instant>,
+    last_active: Mutex<Instant>,
     /// A protected request holds a clone until its response ends.
     requests: Arc<()>,
     half_close: HalfClose,
     /// The latest response's memory pool, if the response holds memory that others may need.
-    charged: Mutex<Option<Charged>>,
+    charged: Mutex<Option<ChargedPool>>,
 }
 
 impl Activity {
     pub(super) fn new() -> Self {
         Self {
-            last: Mutex::new(Instant::now()),
+            last_active: Mutex::new(Instant::now()),
             requests: Arc::default(),
             half_close: HalfClose::default(),
             charged: Mutex::new(None),
@@ -37,51 +39,51 @@ impl Activity {
         &self.half_close
     }
 
-    pub(super) fn last(&self) -> Instant {
-        *self.last.lock()
+    pub(super) fn last_active(&self) -> Instant {
+        *self.last_active.lock()
     }
 
-    pub(super) fn note(&self) {
-        *self.last.lock() = Instant::now();
+    pub(super) fn touch(&self) {
+        *self.last_active.lock() = Instant::now();
     }
 
     pub(super) fn begin_request(&self) -> Arc<()> {
-        self.note();
+        self.touch();
         Arc::clone(&self.requests)
     }
 
-    pub(super) fn begin_response(&self, charged: Option<Charged>) {
+    pub(super) fn begin_response(&self, charged: Option<ChargedPool>) {
         *self.charged.lock() = charged;
     }
 
-    pub(super) fn must_yield(&self, stalled: Duration) -> bool {
-        self.charged.lock().as_ref().is_some_and(|charged| charged.must_yield(stalled))
+    pub(super) fn must_evict(&self, stalled: Duration) -> bool {
+        self.charged.lock().as_ref().is_some_and(|charged| charged.must_evict(stalled))
     }
 
     pub(super) fn is_busy(&self) -> bool {
         Arc::strong_count(&self.requests) > 1
     }
 
-    pub(super) async fn idle_for(&self, limit: Duration) {
-        while self.last().elapsed() < limit {
-            sleep_until(self.last() + limit).await;
+    pub(super) async fn wait_until_idle(&self, limit: Duration) {
+        while self.last_active().elapsed() < limit {
+            sleep_until(self.last_active() + limit).await;
         }
     }
 }
 
 /// A response's body, which keeps its connection busy.
-pub(super) struct Outgoing {
+pub(super) struct OutgoingBody {
     body: Body,
     _request: Option<Arc<()>>,
 }
 
-impl Outgoing {
+impl OutgoingBody {
     pub(super) fn new(body: Body, request: Option<Arc<()>>) -> Self {
         Self { body, _request: request }
     }
 }
 
-impl HttpBody for Outgoing {
+impl HttpBody for OutgoingBody {
     type Data = Bytes;
     type Error = axum::Error;
 

@@ -46,7 +46,7 @@ use hyper::service::{Service as _, service_fn};
 use hyper_util::rt::TokioIo;
 use hyper_util::service::TowerToHyperService;
 use idle::Activity;
-use open::{Connection, Open};
+use open::{Connection, OpenConnections};
 use purlin_base::env::shutdown::{self, Shutdown};
 use purlin_base::env::{platform, spawn};
 use purlin_base::metrics;
@@ -61,7 +61,7 @@ use std::time::Duration;
 use tokio::io::{AsyncWriteExt as _, copy, sink};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::timeout;
-use unread::Unread;
+use unread::UnreadBody;
 
 /// How long a stopping port waits for a client to close after its last response.
 const LAST_LINGER: Duration = Duration::from_millis(200);
@@ -99,12 +99,13 @@ pub fn serve(
     // Otherwise axum prepares the routes again for each request.
     let routes = Arc::new(Routes(TowerToHyperService::new(routes.with_state(()))));
     Box::pin(async move {
-        let (_never, stop) = shutdown::channel();
+        let (_trigger, stop) = shutdown::channel();
         serve_until(listener, routes, tls, limits, stop).await;
     })
 }
 
-/// As [`serve`], but at `stop` it closes the port, and returns once the requests in progress are done.
+/// As [`serve`], but at `stop` it closes the port, and returns once the requests in progress are
+/// done.
 pub fn serve_until(
     mut listener: TcpListener,
     handler: Arc<dyn Handler>,
@@ -114,36 +115,36 @@ pub fn serve_until(
 ) -> BoxFuture<'static, ()> {
     let port = Arc::new(Port { handler, tls, limits, stop: stop.clone() });
     Box::pin(async move {
-        let mut open = Open::default();
+        let mut connections = OpenConnections::default();
         loop {
             let (socket, address) = tokio::select! {
                 accepted = Listener::accept(&mut listener) => accepted,
                 () = stop.wait() => break,
             };
             let ip = address.ip().to_canonical();
-            let (total, each) = port.handler.connection_caps(ip);
-            let is_surplus = !open.admit(ip, (total.min((limits.connections)()), each)).await;
+            let (total_max, per_address_max) = port.handler.connection_caps(ip);
+            let is_surplus = !connections.admit(ip, (total_max.min((limits.connections)()), per_address_max)).await;
             let activity = Arc::new(Activity::new());
             let port = Arc::clone(&port);
-            let own = Arc::clone(&activity);
+            let task_activity = Arc::clone(&activity);
             let task = spawn::spawn("http connection", async move {
                 let Some(_admission) = port.handler.admit(ip).await else { return };
                 tokio::select! {
                     biased;
-                    _ = port.converse(socket, address, is_surplus, &own) => {}
-                    () = own.idle_for(limits.idle) => {}
+                    _ = port.run_connection(socket, address, is_surplus, &task_activity) => {}
+                    () = task_activity.wait_until_idle(limits.idle) => {}
                 }
             });
-            open.add(Connection { task, activity, address: ip }, is_surplus).await;
+            connections.add(Connection { task, activity, address: ip }, is_surplus).await;
         }
         drop(listener);
-        open.all_ended().await;
+        connections.join_all().await;
     })
 }
 
 impl Port {
     /// Runs one connection from its handshake to its close. A failure concerns this client alone.
-    async fn converse(
+    async fn run_connection(
         &self,
         socket: TcpStream,
         address: SocketAddr,
@@ -154,11 +155,12 @@ impl Port {
         let descriptor = socket.as_raw_fd();
         _ = platform::limit_unsent(&socket, UNSENT_BYTES_MAX);
         let mut stop = self.stop.clone();
-        // Boxed, because a handshake's state is larger than that of an open connection.
-        let shaking = timeout(self.limits.handshake, Box::pin(self.shake(socket, address)));
+        // The future is boxed, because a handshake's state is larger than that of an open
+        // connection.
+        let handshake = timeout(self.limits.handshake, Box::pin(self.handshake(socket, address)));
         let mut stream = tokio::select! {
             biased;
-            shaken = shaking => shaken.ok()??,
+            result = handshake => result.ok()??,
             () = stop.wait() => return None,
         };
         let certificate = stream.peer_certificates().first();
@@ -169,7 +171,7 @@ impl Port {
             is_tls: matches!(stream, Stream::Tls(_)),
             is_surplus,
         };
-        self.exchange(&mut stream, descriptor, &peer, activity).await;
+        self.serve_requests(&mut stream, descriptor, &peer, activity).await;
         tokio::select! {
             closed = timeout(self.limits.handshake, close(stream)) => closed.ok()?,
             () = stop.wait().then(|()| tokio::time::sleep(LAST_LINGER)) => None,
@@ -177,27 +179,27 @@ impl Port {
     }
 
     /// Serves the requests of one connection.
-    async fn exchange(
+    async fn serve_requests(
         &self,
         stream: &mut Stream,
         socket: RawFd,
         peer: &Peer,
         activity: &Arc<Activity>,
     ) {
-        let tail = &stray::Tail::default();
-        let buffered = &delivery::Buffered::default();
-        let stream = tap::Tap::new(stream, socket, &*self.handler, activity, tail, buffered);
+        let input = &stray::InputTracker::default();
+        let buffered = &delivery::BufferedDeliveries::default();
+        let stream = tap::ObservedStream::new(stream, socket, &*self.handler, activity, input, buffered);
         let service = service_fn(|request: Request<hyper::body::Incoming>| {
             let busy = self.handler.protects_requests().then(|| activity.begin_request());
-            let (mut request, unread) = Unread::watch(request, activity);
+            let (mut request, unread) = UnreadBody::watch(request, activity);
             activity.half_close().begin_request(self.handler.outlasts_half_close(&request));
-            tail.mark(&mut request);
+            input.mark(&mut request);
             let response = Arc::clone(&self.handler).call(request, peer);
             async move {
                 let mut response = buffered.track(response.await);
                 activity.begin_response(response.extensions_mut().remove());
-                unread.settle(&mut response).await;
-                Ok::<_, Infallible>(response.map(|body| idle::Outgoing::new(body, busy)))
+                unread.discard_or_close(&mut response).await;
+                Ok::<_, Infallible>(response.map(|body| idle::OutgoingBody::new(body, busy)))
             }
         });
         let mut server = http1::Builder::new();
@@ -214,30 +216,30 @@ impl Port {
         let _ = connection.await;
     }
 
-    async fn shake(&self, mut socket: TcpStream, address: SocketAddr) -> Option<Stream> {
-        let Some(own) = &self.tls else { return Some(Stream::Plain(socket)) };
+    async fn handshake(&self, mut socket: TcpStream, address: SocketAddr) -> Option<Stream> {
+        let Some(options) = &self.tls else { return Some(Stream::Plain(socket)) };
         let mut first = [0];
         socket.peek(&mut first).await.ok().filter(|count| *count > 0)?;
         if tls::is_tls(first[0]) {
-            let failed = |failure: &Failure| {
-                metrics::tls_failed(own.name, failure.reason);
-                if own.is_audited {
+            let report_failure = |failure: &Failure| {
+                metrics::tls_failed(options.name, failure.reason);
+                if options.is_audited {
                     let ip = address.ip().to_canonical();
-                    audit::login_failed(ip, own.name, "TLS", None, &failure.message);
+                    audit::login_failed(ip, options.name, "TLS", None, &failure.message);
                 }
             };
-            return Stream::accept(socket, (own.config)()).await.inspect_err(failed).ok();
+            return Stream::accept(socket, (options.config)()).await.inspect_err(report_failure).ok();
         }
-        let Some(refusal) = own.refusal else { return Some(Stream::Plain(socket)) };
-        metrics::tls_failed(own.name, "plaintext");
+        let Some(refusal) = options.refusal else { return Some(Stream::Plain(socket)) };
+        metrics::tls_failed(options.name, "plaintext");
         socket.write_all(refusal).await.ok()?;
         close(Stream::Plain(socket)).await;
         None
     }
 }
 
-/// Reads to the end before it closes. Unread bytes, as of a refused body, would reset the connection
-/// and lose the response.
+/// Reads to the end before it closes. Unread bytes, as of a refused body, would reset the
+/// connection and lose the response.
 async fn close(mut stream: Stream) -> Option<()> {
     let _ = stream.shutdown().await;
     copy(&mut stream, &mut sink()).await.ok().map(drop)

@@ -25,6 +25,7 @@ pub enum LoginError {
     Throttled,
     /// Too many logins are waiting.
     Busy,
+    /// The node has not loaded its access rules yet.
     Starting,
 }
 
@@ -49,7 +50,7 @@ enum Validity {
     Password(Arc<Rules>),
 }
 
-/// A verified login in a form that another node can take over. Only nodes may see or state one.
+/// A verified login in a form that another node can take over. Only nodes may see or create one.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Voucher {
     user: String,
@@ -70,7 +71,7 @@ impl Login {
         Voucher { user: user.to_owned(), groups, end_ms, password_digest }
     }
 
-    /// A login that another node has verified, and goes on checking.
+    /// Creates a login that another node has verified and keeps checking.
     pub fn delegated(session: Session) -> Self {
         Self { session, validity: Validity::Unlimited }
     }
@@ -82,18 +83,18 @@ impl Login {
     /// Checks that the login has not expired or been revoked, for a long-running request.
     pub fn check(&self, rules: CurrentRules<'_>) -> Result<(), LoginError> {
         let user = self.session.principal.name();
-        let holds = match &self.validity {
+        let is_valid = match &self.validity {
             Validity::Unlimited => true,
             Validity::Until(end_ms) => SystemClock.now().0 <= *end_ms,
-            Validity::Password(then) => {
-                rules().ok_or(LoginError::Starting)?.has_kept_user(user, then)
+            Validity::Password(rules_at_login) => {
+                rules().ok_or(LoginError::Starting)?.has_kept_user(user, rules_at_login)
             }
         };
-        if holds { Ok(()) } else { Err(ended()) }
+        if is_valid { Ok(()) } else { Err(login_ended()) }
     }
 }
 
-/// What a port demands of clients.
+/// A port's authentication settings, which decide who sent a request.
 #[derive(Debug)]
 pub struct Guard {
     /// The port's name in sessions, logs and metrics.
@@ -113,7 +114,7 @@ fn unauthenticated(cause: &str) -> LoginError {
     LoginError::Unauthenticated(cause.to_owned())
 }
 
-fn ended() -> LoginError {
+fn login_ended() -> LoginError {
     unauthenticated("the login has expired, or was revoked")
 }
 
@@ -143,20 +144,20 @@ impl Guard {
         peer: &Peer,
         header: Option<&[u8]>,
     ) -> Result<Login, LoginError> {
-        let offered = match header {
+        let header_login = match header {
             Some(header) => Box::pin(self.log_in(rules, peer.ip(), header)).await?,
             None => None,
         };
-        let certified = || {
+        let certificate_login = || {
             let user = self.mapping.as_ref()?.apply(peer.subject.as_ref()?)?;
             let end_ms = peer.not_after?.saturating_mul(1000);
             // A connection can outlast the certificate that it began with.
             (SystemClock.now().0 <= end_ms)
                 .then(|| self.login(Principal::user(&user), peer.ip(), Validity::Until(end_ms)))
         };
-        match offered.or_else(certified) {
+        match header_login.or_else(certificate_login) {
             Some(login) => Ok(login),
-            None if self.needs_login => Err(unauthenticated(&self.advice())),
+            None if self.needs_login => Err(unauthenticated(&self.login_hint())),
             None => Ok(self.login(Principal::anonymous(), peer.ip(), Validity::Unlimited)),
         }
     }
@@ -172,7 +173,7 @@ impl Guard {
         let validity = match password_digest {
             Some(digest) => match rules().ok_or(LoginError::Starting)? {
                 rules if rules.password_digest(&user) == digest => Validity::Password(rules),
-                _ => return Err(ended()),
+                _ => return Err(login_ended()),
             },
             None => end_ms.map_or(Validity::Unlimited, Validity::Until),
         };
@@ -185,13 +186,13 @@ impl Guard {
         Login { session: Session::new(principal, address, self.name.into()), validity }
     }
 
-    fn advice(&self) -> String {
-        let ways = [
+    fn login_hint(&self) -> String {
+        let methods = [
             self.passwords.as_ref().map(|_| "the name and password of a user"),
             self.tokens.as_ref().map(|_| "a bearer token"),
             self.mapping.as_ref().map(|_| "a client certificate"),
         ];
-        format!("log in with {}", ways.into_iter().flatten().collect::<Vec<_>>().join(", or "))
+        format!("log in with {}", methods.into_iter().flatten().collect::<Vec<_>>().join(", or "))
     }
 
     /// Returns `None` for a kind of login that this port does not have. Clients that were set up
@@ -206,7 +207,7 @@ impl Guard {
             header.split_at_checked(7).filter(|parts| parts.0.eq_ignore_ascii_case(b"bearer "));
         if let Some((_, token)) = bearer {
             let Some(tokens) = &self.tokens else { return Ok(None) };
-            return match self.with_token(tokens, address, token).await {
+            return match self.log_in_with_token(tokens, address, token).await {
                 Ok(login) => Ok(Some(login)),
                 Err(rejection) => {
                     metrics::authentication_failed("bearer", rejection.reason);
@@ -231,7 +232,7 @@ impl Guard {
         }
     }
 
-    async fn with_token(
+    async fn log_in_with_token(
         &self,
         tokens: &Arc<TokenValidator>,
         address: IpAddr,

@@ -31,35 +31,36 @@ impl Connection {
 }
 
 #[derive(Default)]
-pub(super) struct Open {
+pub(super) struct OpenConnections {
     served: Vec<Connection>,
+    /// The connections beyond the caps, oldest first.
     surplus: VecDeque<Connection>,
 }
 
-impl Open {
-    /// Whether a connection from `address` can be served. If need be, the one that has been idle
-    /// longest is closed for it.
-    pub(super) async fn admit(&mut self, address: IpAddr, (total, each): (usize, usize)) -> bool {
+impl OpenConnections {
+    /// Whether a connection from `address` can be served. If necessary, the connection that has
+    /// been idle longest is closed for it.
+    pub(super) async fn admit(&mut self, address: IpAddr, (total_max, per_address_max): (usize, usize)) -> bool {
         let served = &mut self.served;
         // A port with thousands of streams must not search them for each new connection.
-        if served.len() < total.min(each).min(served.capacity()) {
+        if served.len() < total_max.min(per_address_max).min(served.capacity()) {
             return true;
         }
         served.retain(|connection| !connection.task.is_finished());
         served.reserve(served.len() / 4);
-        let has_its_share =
-            served.iter().filter(|connection| connection.address == address).count() >= each;
-        if served.len() < total && !has_its_share {
+        let is_address_full =
+            served.iter().filter(|connection| connection.address == address).count() >= per_address_max;
+        if served.len() < total_max && !is_address_full {
             return true;
         }
-        let may_yield = |connection: &Connection| {
-            !connection.activity.is_busy() && (!has_its_share || connection.address == address)
+        let is_evictable = |connection: &Connection| {
+            !connection.activity.is_busy() && (!is_address_full || connection.address == address)
         };
-        let candidates = (0..served.len()).filter(|at| may_yield(&served[*at]));
-        let Some(idlest) = candidates.min_by_key(|at| served[*at].activity.last()) else {
+        let candidates = (0..served.len()).filter(|at| is_evictable(&served[*at]));
+        let Some(longest_idle) = candidates.min_by_key(|at| served[*at].activity.last_active()) else {
             return false;
         };
-        served.swap_remove(idlest).close().await;
+        served.swap_remove(longest_idle).close().await;
         true
     }
 
@@ -76,7 +77,7 @@ impl Open {
         }
     }
 
-    pub(super) async fn all_ended(self) {
+    pub(super) async fn join_all(self) {
         for mut connection in self.served {
             let _ = (&mut connection.task).await;
         }

@@ -7,7 +7,8 @@ use std::time::Duration;
 /// What one port allows its clients. Its routes bound the bodies.
 #[derive(Debug, Clone, Copy)]
 pub struct Limits {
-    /// Gives the connection limit. Each new connection calls it, because the limit of open files can change.
+    /// Gives the connection limit. Each new connection calls it, because the limit of open files
+    /// can change.
     pub connections: fn() -> usize,
     /// The most bytes of the request line and the headers.
     pub head_bytes: usize,

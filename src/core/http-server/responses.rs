@@ -1,16 +1,16 @@
 //! Bounds the memory of one port's responses, whose size is known only once they are built.
 //!
 //! ```text
-//! wait for a turn → build → small, or it fits → send, and hold its memory until it is sent
+//! take a permit   → build → small, or it fits → send, and hold its memory until it is sent
 //!        ↑            ↓ it does not fit
 //!        └─ wait for memory ← drop the response
 //! ```
 //!
 //! Invariants:
-//! - A response that grows with the cluster needs a *turn*, one of a few permits, to be built.
-//! - No turn is held while a client reads, so a small response never waits for a slow client.
+//! - A response that grows with the cluster needs one of a few permits to be built.
+//! - No permit is held while a client reads, so a small response never waits for a slow client.
 //! - A read-only request drops its response while it waits for memory, and builds it again. Other
-//!   requests keep theirs, so only `KEPT_MAX` of them may wait.
+//!   requests keep theirs, so only `WAITING_RESPONSES_MAX` of them may wait.
 //! - A response is charged at most half of the pool, so one slow reader cannot block the others.
 
 use axum::body::{HttpBody as _, to_bytes};
@@ -29,52 +29,54 @@ use tokio::time::{Instant, timeout, timeout_at};
 /// How long a request waits for memory before it is refused.
 pub const WAIT_MAX: Duration = Duration::from_secs(25);
 
-/// A client whose bytes have not moved for this long yields its memory to those that wait. A slow
-/// reader's kernel accepts bytes in steps, which can be several seconds apart.
+/// A client that has read nothing for this long is disconnected if others wait for its memory. A
+/// slow reader's kernel accepts bytes in steps, which can be several seconds apart.
 pub const STALL: Duration = Duration::from_secs(10);
 
 /// Smaller responses are not charged, because a connection has one at a time, and a port bounds
 /// its connections.
 const UNCHARGED_BYTES_MAX: usize = 32 * 1024;
 
-/// How long a request holds its turn. Work that takes longer is probably waiting for a failed node
-/// or disk, so it continues without the turn.
-const TURN_MAX: Duration = Duration::from_secs(3);
+/// How long a request holds its permit. Work that takes longer is probably waiting for a failed
+/// node or disk, so it continues without the permit.
+const PERMIT_TIME_MAX: Duration = Duration::from_secs(3);
 
-/// Names the caller that a response is charged to, and that takes turns with other callers.
+/// Names the caller that a response is charged to. Permits are shared fairly among such owners.
 #[must_use]
 pub fn owner(user: &str, address: IpAddr) -> String {
     format!("{user}@{address}")
 }
 
 /// How many responses that cannot be built again are kept while they wait for memory.
-const KEPT_MAX: usize = 16;
+const WAITING_RESPONSES_MAX: usize = 16;
 
 /// The admin port, the registry and the HTTP port each have a part of the pool, so that the clients
 /// of one cannot starve another.
 const PORTS: usize = 3;
 
-/// A request has waited too long for its turn, or for memory.
+/// A request has waited too long for a permit, or for memory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("this node is busy with other large responses")]
 pub struct ResponsePoolBusy;
 
-/// One port's part of the pool `listings`.
+/// One port's part of the memory pool `listings`.
 #[derive(Debug)]
 pub struct Responses {
     pool: Budget,
-    /// Owners take turns at the head of the pool's queue, so the backlog of one delays others little.
-    line: Turns,
-    kept: Semaphore,
+    /// Lets one request at a time wait for the pool, chosen fairly among owners, so that one
+    /// owner's backlog delays the others little.
+    queue_head: Turns,
+    /// Bounds the responses that are kept while they wait for memory.
+    waiting_responses: Semaphore,
 }
 
-/// The extension of a response that holds memory of this pool.
+/// A response extension that names the pool from which the response has leased memory.
 #[derive(Clone)]
-pub(super) struct Charged(Budget);
+pub(super) struct ChargedPool(Budget);
 
-impl Charged {
-    /// Whether the response's client must make way, after taking no byte for `stalled`.
-    pub(super) fn must_yield(&self, stalled: Duration) -> bool {
+impl ChargedPool {
+    /// Whether the response's client must be disconnected, after reading no byte for `stalled`.
+    pub(super) fn must_evict(&self, stalled: Duration) -> bool {
         stalled >= STALL && self.0.has_waiters()
     }
 }
@@ -83,7 +85,7 @@ impl Responses {
     pub fn new(budget: MemoryBudget) -> Self {
         // A budget counts KiB, and two halves must fit.
         let bytes = (budget.share(Pool::LISTINGS) / PORTS).next_multiple_of(2048);
-        Self { pool: Budget::new(bytes), line: Turns::new(1, 1), kept: Semaphore::new(KEPT_MAX) }
+        Self { pool: Budget::new(bytes), queue_head: Turns::new(1, 1), waiting_responses: Semaphore::new(WAITING_RESPONSES_MAX) }
     }
 
     /// The bytes that are charged now.
@@ -92,22 +94,22 @@ impl Responses {
     }
 
     /// Builds the response to a request that changes nothing. `build` may run several times. If the
-    /// response grows with the cluster, `turns` must bound how many are built at once.
+    /// response grows with the cluster, `semaphore` must bound how many are built at once.
     pub async fn build<E: From<ResponsePoolBusy> + Send + 'static>(
         &self,
         owner: &str,
-        turns: Option<&Turns>,
+        semaphore: Option<&Turns>,
         mut build: impl FnMut() -> BoxFuture<'static, Result<Response, E>> + Send,
     ) -> Result<Response, E> {
         let deadline = Instant::now() + WAIT_MAX;
         let mut reserved = None;
         loop {
             let work = build();
-            let response = match turns {
-                Some(turns) => in_turn(turns, owner, deadline, work).await?,
+            let response = match semaphore {
+                Some(semaphore) => run_with_permit(semaphore, owner, deadline, work).await?,
                 None => work.await?,
             };
-            let Some(bytes) = self.price(&response) else { return Ok(response) };
+            let Some(bytes) = self.charged_bytes(&response) else { return Ok(response) };
             let enough = reserved.take().filter(|lease: &Lease| lease.bytes() >= bytes);
             if let Some(lease) = enough.or_else(|| self.pool.try_take(bytes)) {
                 return Ok(self.attach(lease, response).await);
@@ -125,26 +127,26 @@ impl Responses {
         owner: &str,
         response: Response,
     ) -> Result<Response, ResponsePoolBusy> {
-        let Some(bytes) = self.price(&response) else { return Ok(response) };
+        let Some(bytes) = self.charged_bytes(&response) else { return Ok(response) };
         let lease = match self.pool.try_take(bytes) {
             Some(lease) => lease,
             None => {
-                let _permit = self.kept.try_acquire().map_err(|_| ResponsePoolBusy)?;
+                let _permit = self.waiting_responses.try_acquire().map_err(|_| ResponsePoolBusy)?;
                 self.reserve(owner, bytes, Instant::now() + WAIT_MAX).await?
             }
         };
         Ok(self.attach(lease, response).await)
     }
 
-    fn price_max(&self) -> usize {
+    fn charged_bytes_max(&self) -> usize {
         self.pool.bytes() / 2
     }
 
     /// The bytes to reserve. Returns `None` for a small response, and for a stream, whose source
     /// bounds what it holds.
-    fn price(&self, response: &Response) -> Option<usize> {
+    fn charged_bytes(&self, response: &Response) -> Option<usize> {
         let bytes = usize::try_from(response.body().size_hint().exact()?).ok()?;
-        (bytes > UNCHARGED_BYTES_MAX).then(|| bytes.min(self.price_max()))
+        (bytes > UNCHARGED_BYTES_MAX).then(|| bytes.min(self.charged_bytes_max()))
     }
 
     async fn reserve(
@@ -154,8 +156,8 @@ impl Responses {
         deadline: Instant,
     ) -> Result<Lease, ResponsePoolBusy> {
         let wait = async {
-            let _first = self.line.take(owner).await;
-            self.pool.take(bytes.min(self.price_max())).await
+            let _first = self.queue_head.take(owner).await;
+            self.pool.take(bytes.min(self.charged_bytes_max())).await
         };
         timeout_at(deadline, wait).await.map_err(|_| ResponsePoolBusy)
     }
@@ -164,32 +166,32 @@ impl Responses {
     /// them.
     async fn attach(&self, mut lease: Lease, response: Response) -> Response {
         let (mut head, body) = response.into_parts();
-        let Ok(bytes) = to_bytes(body, usize::MAX).await else { return failed() };
+        let Ok(bytes) = to_bytes(body, usize::MAX).await else { return internal_error() };
         lease.shrink_to(bytes.len());
-        head.extensions.insert(Charged(self.pool.clone()));
+        head.extensions.insert(ChargedPool(self.pool.clone()));
         Response::from_parts(head, lease.attach(bytes).into())
     }
 }
 
-fn failed() -> Response {
+fn internal_error() -> Response {
     StatusCode::INTERNAL_SERVER_ERROR.into_response()
 }
 
-/// Runs `work` in a turn. A task of its own holds the turn. Otherwise a client that leaves would
+/// Runs `work` with a permit, which a separate task holds. Otherwise a client that leaves would
 /// free it while the work goes on in another thread.
-async fn in_turn<E: From<ResponsePoolBusy> + Send + 'static>(
-    turns: &Turns,
+async fn run_with_permit<E: From<ResponsePoolBusy> + Send + 'static>(
+    semaphore: &Turns,
     owner: &str,
     deadline: Instant,
     mut work: BoxFuture<'static, Result<Response, E>>,
 ) -> Result<Response, E> {
-    let turn = timeout_at(deadline, turns.take(owner)).await.map_err(|_| ResponsePoolBusy)?;
+    let permit = timeout_at(deadline, semaphore.take(owner)).await.map_err(|_| ResponsePoolBusy)?;
     let running = spawn::spawn("http response", async move {
-        let _turn = turn;
-        let finished = timeout(TURN_MAX, &mut work).await;
+        let _permit = permit;
+        let finished = timeout(PERMIT_TIME_MAX, &mut work).await;
         finished.map_err(|_| work)
     });
-    let Ok(Some(finished)) = running.await else { return Ok(failed()) };
+    let Ok(Some(finished)) = running.await else { return Ok(internal_error()) };
     match finished {
         Ok(result) => result,
         Err(rest) => rest.await,
@@ -233,22 +235,22 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_response_without_room_is_built_again_and_holds_up_no_small_one() {
         let responses = smallest();
-        let turns = Turns::new(1, 1);
+        let semaphore = Turns::new(1, 1);
         let [first, second] = fill(&responses).await;
         let builds = AtomicUsize::new(0);
-        let mut third = pin!(responses.build("a", Some(&turns), || {
+        let mut third = pin!(responses.build("a", Some(&semaphore), || {
             builds.fetch_add(1, Relaxed);
             after(Duration::ZERO, LARGE)
         }));
         assert!(timeout(STALL, &mut third).await.is_err());
         let small = || after(Duration::ZERO, UNCHARGED_BYTES_MAX);
-        assert!(responses.build("a", Some(&turns), small).await.is_ok());
+        assert!(responses.build("a", Some(&semaphore), small).await.is_ok());
         drop(first);
         let body = third.await.expect("room").into_body();
         let bytes = to_bytes(body, usize::MAX).await.expect("whole");
         assert_eq!((bytes.len(), builds.load(Relaxed)), (LARGE, 2));
         drop(second);
-        assert_eq!(responses.held(), responses.price_max());
+        assert_eq!(responses.held(), responses.charged_bytes_max());
         drop(bytes);
         assert_eq!(responses.held(), 0);
     }
@@ -257,11 +259,11 @@ mod tests {
     async fn a_client_yields_only_if_it_has_stalled_and_another_waits() {
         let responses = smallest();
         let held = fill(&responses).await;
-        let charged = held[0].extensions().get::<Charged>().expect("charged");
-        assert!(!charged.must_yield(10 * STALL));
+        let charged = held[0].extensions().get::<ChargedPool>().expect("charged");
+        assert!(!charged.must_evict(10 * STALL));
         let mut waiting = pin!(get(&responses, "b", LARGE));
         assert!(poll!(&mut waiting).is_pending());
-        assert!(charged.must_yield(STALL) && !charged.must_yield(STALL / 2));
+        assert!(charged.must_evict(STALL) && !charged.must_evict(STALL / 2));
         assert_eq!(waiting.await.err(), Some(ResponsePoolBusy));
     }
 
@@ -285,13 +287,13 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_turn_outlasts_its_client_but_not_a_wait_for_a_failed_node() {
         let responses = smallest();
-        let turns = Turns::new(1, 1);
-        let left = responses.build("a", Some(&turns), || after(TURN_MAX / 2, 1));
-        assert!(timeout(TURN_MAX / 4, left).await.is_err());
-        assert_eq!(turns.held(), 1);
-        let mut slow = pin!(responses.build("a", Some(&turns), || after(2 * WAIT_MAX, 1)));
-        assert!(timeout(2 * TURN_MAX, &mut slow).await.is_err());
-        assert_eq!(turns.held(), 0);
+        let semaphore = Turns::new(1, 1);
+        let left = responses.build("a", Some(&semaphore), || after(PERMIT_TIME_MAX / 2, 1));
+        assert!(timeout(PERMIT_TIME_MAX / 4, left).await.is_err());
+        assert_eq!(semaphore.held(), 1);
+        let mut slow = pin!(responses.build("a", Some(&semaphore), || after(2 * WAIT_MAX, 1)));
+        assert!(timeout(2 * PERMIT_TIME_MAX, &mut slow).await.is_err());
+        assert_eq!(semaphore.held(), 0);
         assert!(slow.await.is_ok());
     }
 
@@ -299,18 +301,18 @@ mod tests {
     async fn few_responses_to_changes_wait_for_room() {
         let responses = smallest();
         let held = fill(&responses).await;
-        let mut kept = Vec::new();
-        for _ in 0..KEPT_MAX {
+        let mut waiting_responses = Vec::new();
+        for _ in 0..WAITING_RESPONSES_MAX {
             let mut waiting = responses.charge("a", sized(LARGE)).boxed();
             assert!(poll!(&mut waiting).is_pending());
-            kept.push(waiting);
+            waiting_responses.push(waiting);
         }
         let began = Instant::now();
         assert_eq!(responses.charge("a", sized(LARGE)).await.err(), Some(ResponsePoolBusy));
         assert!(responses.charge("a", sized(UNCHARGED_BYTES_MAX)).await.is_ok());
         assert_eq!(began.elapsed(), Duration::ZERO);
         drop(held);
-        for waiting in kept {
+        for waiting in waiting_responses {
             assert!(waiting.await.is_ok());
         }
     }

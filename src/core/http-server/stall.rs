@@ -10,32 +10,33 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 use tokio::time::{Instant, Sleep, sleep};
 
-/// How often a blocked write looks whether its client still takes bytes.
-const CHECK: Duration = Duration::from_secs(2);
+/// How often a blocked write checks whether its client still reads.
+const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Watches a socket's progress for as long as a write to it is blocked.
-pub(super) struct Stall {
+pub(super) struct StallDetector {
     socket: RawFd,
     check: Pin<Box<Sleep>>,
-    moved: Instant,
+    last_progress: Instant,
     unsent_bytes: usize,
 }
 
-impl Stall {
+impl StallDetector {
     pub(super) fn new(socket: RawFd) -> Self {
         let unsent_bytes = socket::unsent_bytes(socket);
-        Self { socket, check: Box::pin(sleep(CHECK)), moved: Instant::now(), unsent_bytes }
+        Self { socket, check: Box::pin(sleep(CHECK_INTERVAL)), last_progress: Instant::now(), unsent_bytes }
     }
 
-    /// Ready at each check, with how long no byte has moved. That is `None` if one just has.
+    /// Becomes ready at each check, with the time since the last progress, or `None` if bytes were
+    /// sent since the previous check.
     pub(super) fn poll_check(&mut self, context: &mut Context<'_>) -> Poll<Option<Duration>> {
         ready!(self.check.as_mut().poll(context));
-        self.check.as_mut().reset(Instant::now() + CHECK);
+        self.check.as_mut().reset(Instant::now() + CHECK_INTERVAL);
         let bytes = socket::unsent_bytes(self.socket);
         if std::mem::replace(&mut self.unsent_bytes, bytes) == bytes {
-            return Poll::Ready(Some(self.moved.elapsed()));
+            return Poll::Ready(Some(self.last_progress.elapsed()));
         }
-        self.moved = Instant::now();
+        self.last_progress = Instant::now();
         Poll::Ready(None)
     }
 }

@@ -8,39 +8,42 @@ use axum::http::{Method, header};
 use purlin_base::env::sync::Mutex;
 use std::sync::Arc;
 
-/// Where in a request head the bytes end that a connection has received since it last wrote.
+/// How far the input since the last response has got through a request head.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
-enum End {
+enum HeadPosition {
     #[default]
     InLine,
     AfterLine,
     /// After the empty line that ends a head, and any further ones.
     AfterHead,
+    /// Other bytes have followed the head.
     Beyond,
 }
 
+/// Follows a connection's input, to detect bytes after the end of a request head.
 #[derive(Clone, Default)]
-pub(super) struct Tail(Arc<Mutex<End>>);
+pub(super) struct InputTracker(Arc<Mutex<HeadPosition>>);
 
-impl Tail {
+impl InputTracker {
     pub(super) fn note(&self, received: &[u8]) {
-        let mut end = self.0.lock();
+        let mut position = self.0.lock();
         for byte in received {
-            *end = match (*end, byte) {
-                (End::Beyond, _) => return,
-                (End::InLine, b'\n') | (End::AfterLine, b'\r') => End::AfterLine,
-                (End::AfterLine, b'\n') | (End::AfterHead, b'\r' | b'\n') => End::AfterHead,
-                (End::AfterHead, _) => End::Beyond,
-                _ => End::InLine,
+            *position = match (*position, byte) {
+                (HeadPosition::Beyond, _) => return,
+                (HeadPosition::InLine, b'\n') | (HeadPosition::AfterLine, b'\r') => HeadPosition::AfterLine,
+                (HeadPosition::AfterLine, b'\n') | (HeadPosition::AfterHead, b'\r' | b'\n') => HeadPosition::AfterHead,
+                (HeadPosition::AfterHead, _) => HeadPosition::Beyond,
+                _ => HeadPosition::InLine,
             };
         }
     }
 
-    /// What follows a response is the next request.
+    /// Resets the position, because the input after a response is the next request.
     pub(super) fn note_response(&self) {
-        *self.0.lock() = End::default();
+        *self.0.lock() = HeadPosition::default();
     }
 
+    /// Adds the `NoLength` extension to a `POST` that has neither a length nor chunks.
     pub(super) fn mark(&self, request: &mut Request) {
         let has = |name| request.headers().contains_key(name);
         if request.method() == Method::POST
@@ -54,13 +57,13 @@ impl Tail {
 
 /// An extension of each `POST` that has neither a length nor chunks.
 #[derive(Clone)]
-pub struct NoLength(Tail);
+pub struct NoLength(InputTracker);
 
 impl NoLength {
-    /// Whether the connection has by now received more than this request's head. Among pipelined
-    /// requests that cannot be told, so it counts as true.
+    /// Whether the connection has by now received more than this request's head. For pipelined
+    /// requests this is unknown, and the result is true.
     pub fn has_stray_bytes(&self) -> bool {
-        let Self(Tail(end)) = self;
-        *end.lock() != End::AfterHead
+        let Self(InputTracker(position)) = self;
+        *position.lock() != HeadPosition::AfterHead
     }
 }

@@ -1,10 +1,10 @@
 //! The stream that hyper uses, with hooks for what hyper does not report.
 
 use super::Handler;
-use super::delivery::{Buffered, Flushed};
+use super::delivery::{BufferedDeliveries, FlushedDeliveries};
 use super::idle::Activity;
-use super::stall::Stall;
-use super::stray::Tail;
+use super::stall::StallDetector;
+use super::stray::InputTracker;
 use purlin_security::tls::Stream;
 use std::io::{self, IoSlice};
 use std::os::fd::RawFd;
@@ -12,40 +12,40 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-pub(super) struct Tap<'a> {
+pub(super) struct ObservedStream<'a> {
     stream: &'a mut Stream,
     socket: RawFd,
     handler: &'a dyn Handler,
     activity: &'a Activity,
-    tail: &'a Tail,
-    flushed: Flushed,
-    stall: Option<Stall>,
+    input: &'a InputTracker,
+    flushed: FlushedDeliveries,
+    stall: Option<StallDetector>,
 }
 
-impl<'a> Tap<'a> {
+impl<'a> ObservedStream<'a> {
     /// `socket` is the one that `stream` owns.
     pub(super) fn new(
         stream: &'a mut Stream,
         socket: RawFd,
         handler: &'a dyn Handler,
         activity: &'a Activity,
-        tail: &'a Tail,
-        buffered: &Buffered,
+        input: &'a InputTracker,
+        buffered: &BufferedDeliveries,
     ) -> Self {
-        let flushed = Flushed::new(socket, buffered.clone());
-        Self { stream, socket, handler, activity, tail, flushed, stall: None }
+        let flushed = FlushedDeliveries::new(socket, buffered.clone());
+        Self { stream, socket, handler, activity, input, flushed, stall: None }
     }
 
     /// While a write is blocked, returns an error once the stalled client must be disconnected.
     fn poll_eviction(&mut self, context: &mut Context<'_>) -> Poll<io::Error> {
-        let stall = self.stall.get_or_insert_with(|| Stall::new(self.socket));
+        let stall = self.stall.get_or_insert_with(|| StallDetector::new(self.socket));
         loop {
             match ready!(stall.poll_check(context)) {
-                None => self.activity.note(),
+                None => self.activity.touch(),
                 Some(stalled) if self.handler.evicts_stalled(stalled) => {
                     return Poll::Ready(io::ErrorKind::OutOfMemory.into());
                 }
-                Some(stalled) if self.activity.must_yield(stalled) => {
+                Some(stalled) if self.activity.must_evict(stalled) => {
                     self.handler.note_eviction();
                     return Poll::Ready(io::ErrorKind::OutOfMemory.into());
                 }
@@ -54,12 +54,12 @@ impl<'a> Tap<'a> {
         }
     }
 
-    fn poll_settled(&mut self, context: &mut Context<'_>) -> Poll<()> {
-        self.flushed.poll_settled(context, || self.activity.note())
+    fn poll_delivered(&mut self, context: &mut Context<'_>) -> Poll<()> {
+        self.flushed.poll_delivered(context, || self.activity.touch())
     }
 }
 
-impl AsyncRead for Tap<'_> {
+impl AsyncRead for ObservedStream<'_> {
     fn poll_read(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -68,15 +68,15 @@ impl AsyncRead for Tap<'_> {
         let before = buffer.filled().len();
         ready!(Pin::new(&mut *self.stream).poll_read(context, buffer))?;
         let received = &buffer.filled()[before..];
-        if received.is_empty() && self.activity.half_close().hides_end(context) {
+        if received.is_empty() && self.activity.half_close().hides_eof(context) {
             return Poll::Pending;
         }
-        self.tail.note(received);
+        self.input.note(received);
         Poll::Ready(Ok(()))
     }
 }
 
-impl AsyncWrite for Tap<'_> {
+impl AsyncWrite for ObservedStream<'_> {
     fn poll_write(
         self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -90,19 +90,21 @@ impl AsyncWrite for Tap<'_> {
         context: &mut Context<'_>,
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        // The check comes before the write, after which the unsent bytes would be those of the next response.
+        // The check comes before the write, after which the unsent bytes would be those of the next
+        // response.
         self.flushed.check();
         let written = Pin::new(&mut *self.stream).poll_write_vectored(context, slices);
         if written.is_pending() {
             return self.poll_eviction(context).map(Err);
         }
         self.stall = None;
-        self.tail.note_response();
-        self.activity.note();
+        self.input.note_response();
+        self.activity.touch();
         written
     }
 
-    /// Always true, or hyper would copy bodies into a buffer that no budget covers and that never shrinks.
+    /// This is always true, because hyper would otherwise copy bodies into a buffer that no budget
+    /// covers and that never shrinks.
     fn is_write_vectored(&self) -> bool {
         true
     }
@@ -112,15 +114,15 @@ impl AsyncWrite for Tap<'_> {
         ready!(Pin::new(&mut *self.stream).poll_flush(context))?;
         self.flushed.note_flush();
         if !self.activity.is_busy() {
-            self.activity.half_close().reveal();
+            self.activity.half_close().reveal_eof();
         }
-        // The next request need not wait for the deliveries to settle.
-        let _ = self.poll_settled(context);
+        // The next request need not wait for the deliveries to be confirmed.
+        let _ = self.poll_delivered(context);
         Poll::Ready(Ok(()))
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        ready!(self.poll_settled(context));
+        ready!(self.poll_delivered(context));
         Pin::new(&mut *self.stream).poll_shutdown(context)
     }
 }

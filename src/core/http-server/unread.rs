@@ -1,7 +1,7 @@
 //! Handles the rest of a request's body if the handler has responded without reading it.
 //!
-//! hyper closes such a connection without saying so in the response, and the next request of a client
-//! that pools its connections fails.
+//! hyper closes such a connection without saying so in the response, and the next request of a
+//! client that pools its connections fails.
 
 use super::idle::Activity;
 use axum::body::{Body, HttpBody};
@@ -22,24 +22,24 @@ use tokio::time::timeout;
 const DISCARDED_BYTES_MAX: u64 = 64 * 1024;
 const DISCARD_TIME_MAX: Duration = Duration::from_millis(200);
 
-/// Gets the body if the handler drops it before its end.
-pub(super) struct Unread {
+/// Receives a request's body if the handler drops it before its end.
+pub(super) struct UnreadBody {
     body: oneshot::Receiver<Incoming>,
     /// Whether the client waits for `100 Continue`. Reading would then make it send a body that
     /// nobody needs.
     awaits_continue: bool,
 }
 
-impl Unread {
+impl UnreadBody {
     pub(super) fn watch(request: Request<Incoming>, activity: &Arc<Activity>) -> (Request, Self) {
         let (sender, body) = oneshot::channel();
         let awaits_continue = request.headers().contains_key(header::EXPECT);
-        let lend = |body| Body::new(Lent(Some((body, sender)), Arc::clone(activity)));
-        (request.map(lend), Self { body, awaits_continue })
+        let wrap = |body| Body::new(ReturningBody(Some((body, sender)), Arc::clone(activity)));
+        (request.map(wrap), Self { body, awaits_continue })
     }
 
     /// Discards the rest, or else tells the client that the connection closes.
-    pub(super) async fn settle(mut self, response: &mut Response) {
+    pub(super) async fn discard_or_close(mut self, response: &mut Response) {
         let Ok(mut body) = self.body.try_recv() else { return };
         let is_small = body.size_hint().exact().is_some_and(|bytes| bytes <= DISCARDED_BYTES_MAX);
         let discard = async {
@@ -53,11 +53,11 @@ impl Unread {
     }
 }
 
-/// A request body that goes back to `Unread` if the handler drops it early. It is `None` after its
-/// end.
-struct Lent(Option<(Incoming, oneshot::Sender<Incoming>)>, Arc<Activity>);
+/// A request body that goes back to `UnreadBody` if the handler drops it early. It is `None` after
+/// its end.
+struct ReturningBody(Option<(Incoming, oneshot::Sender<Incoming>)>, Arc<Activity>);
 
-impl Drop for Lent {
+impl Drop for ReturningBody {
     fn drop(&mut self) {
         if let Some((body, sender)) = self.0.take().filter(|(body, _)| !body.is_end_stream()) {
             let _ = sender.send(body);
@@ -65,7 +65,7 @@ impl Drop for Lent {
     }
 }
 
-impl HttpBody for Lent {
+impl HttpBody for ReturningBody {
     type Data = Bytes;
     type Error = hyper::Error;
 
@@ -75,7 +75,7 @@ impl HttpBody for Lent {
     ) -> Poll<Option<Result<Frame<Bytes>, hyper::Error>>> {
         let Some((body, _)) = &mut self.0 else { return Poll::Ready(None) };
         let Poll::Ready(frame) = Pin::new(body).poll_frame(context) else {
-            self.1.half_close().body_waits();
+            self.1.half_close().on_body_pending();
             return Poll::Pending;
         };
         if frame.is_none() {
