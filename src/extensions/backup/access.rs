@@ -68,14 +68,14 @@ pub(super) struct Additions<'a> {
 }
 
 impl Access {
-    pub(super) fn of_rules(rules: &Rules) -> Self {
+    pub(super) fn from_rules(rules: &Rules) -> Self {
         let credentials =
-            rules.credentials().map(|(user, by, stored)| Credential::new(user, by, stored));
+            rules.credentials().map(|(user, mechanism, stored)| Credential::new(user, mechanism, stored));
         Self {
             credentials: credentials.collect(),
             acls: rules.acls().iter().map(|acl| Acl::clone(acl)).collect(),
             memberships: rules.memberships().iter().cloned().collect(),
-            quotas: Quotas::group(rules.quotas().map(|(of, kind, rate)| (of, kind, rate.get()))),
+            quotas: Quotas::group(rules.quotas().map(|(entity, kind, rate)| (entity, kind, rate.get()))),
         }
     }
 
@@ -133,15 +133,15 @@ impl Credential {
 
 impl Quotas {
     fn group<'a>(rates: impl Iterator<Item = (&'a Entity, QuotaKind, f64)>) -> Vec<Self> {
-        let mut all = BTreeMap::<_, BTreeMap<_, _>>::new();
+        let mut by_entity = BTreeMap::<_, BTreeMap<_, _>>::new();
         for (entity, kind, rate) in rates {
-            all.entry(entity).or_default().insert(kind.key().to_owned(), rate);
+            by_entity.entry(entity).or_default().insert(kind.key().to_owned(), rate);
         }
-        let all = all.into_iter().map(|(entity, values)| {
+        let by_entity = by_entity.into_iter().map(|(entity, values)| {
             let parts = entity.parts().map(|(key, name)| (key.to_owned(), name.map(str::to_owned)));
             Self { entity: parts.collect_tree(), values }
         });
-        all.collect()
+        by_entity.collect()
     }
 
     fn parse(&self) -> Result<QuotaChange, String> {
@@ -157,6 +157,7 @@ impl Quotas {
     }
 }
 
+/// Adds the operator's next step to an error about rights or a missing authorizer.
 fn explain(error: purlin_client_core::Error) -> Error {
     let next = match error.code() {
         Some(ErrorCode::ClusterAuthorizationFailed) => {
@@ -216,9 +217,9 @@ impl Session<'_> {
         let saved: BTreeMap<_, _> = additions
             .credentials
             .iter()
-            .map(|(user, by, credential)| ((*user, *by), Some(credential)))
+            .map(|(user, mechanism, credential)| ((*user, *mechanism), Some(credential)))
             .collect_tree();
-        let differing = stored.iter().filter(|(key, own)| saved.get(*key) != Some(*own));
+        let differing = stored.iter().filter(|(key, existing)| saved.get(*key) != Some(*existing));
         let differing: BTreeSet<&str> = differing.map(|((user, _), _)| *user).collect_tree();
         let users = saved.keys().map(|(user, _)| *user);
         let kept: BTreeSet<&str> = users.filter(|user| differing.contains(user)).collect_tree();
@@ -233,9 +234,9 @@ impl Session<'_> {
         let mut kept = 0;
         for (entity, values) in &mut additions.quotas {
             values.retain(|(kind, saved)| {
-                let own = rates.get(&(&*entity, *kind));
-                kept += usize::from(own.is_some_and(|own| Some(own.get()) != *saved));
-                own.is_none()
+                let existing = rates.get(&(&*entity, *kind));
+                kept += usize::from(existing.is_some_and(|existing| Some(existing.get()) != *saved));
+                existing.is_none()
             });
         }
         additions.quotas.retain(|(_, values)| !values.is_empty());
@@ -266,13 +267,13 @@ impl Session<'_> {
         let is_enforced = setting.unwrap_or(was_enforced);
         if is_enforced {
             // A target without an authorizer has no ACLs.
-            let own = self.admin.acls().list(&Default::default()).await.unwrap_or_default();
-            let gains = |group: &str| {
-                !was_enforced || saved.memberships.iter().any(|one| one.group == group)
+            let target_acls = self.admin.acls().list(&Default::default()).await.unwrap_or_default();
+            let gains_members = |group: &str| {
+                !was_enforced || saved.memberships.iter().any(|membership| membership.group == group)
             };
-            let affected = own
+            let affected = target_acls
                 .iter()
-                .filter(|acl| acl.group().is_some_and(gains) && !saved.acls.contains(acl));
+                .filter(|acl| acl.group().is_some_and(gains_members) && !saved.acls.contains(acl));
             if let count @ 1.. = affected.count() {
                 warnings.push(format!(
                     "ACLs that only the target has, and that then apply to more members of groups: {count}; see purlin acl list"

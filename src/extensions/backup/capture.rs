@@ -32,6 +32,7 @@ pub(super) const THROTTLE_KEYS: [&str; 3] = [
     names::MOVE_THROTTLES,
 ];
 
+/// The configs that are saved with a topic, and its effective retention times.
 struct TopicConfigs {
     own: Configs,
     retention_ms: i64,
@@ -65,7 +66,7 @@ pub(super) async fn capture(
 ) -> Result<Snapshot, Error> {
     let mut attempts = 1;
     loop {
-        let (snapshot, has_all_partitions) = between_redrives(session, filter).await?;
+        let (snapshot, has_all_partitions) = capture_between_redrives(session, filter).await?;
         if has_all_partitions {
             return Ok(snapshot);
         }
@@ -81,7 +82,7 @@ pub(super) async fn capture(
 /// Captures a snapshot while no redrive runs, waiting up to `REDRIVE_WAIT` for that. A batch that a
 /// redrive sends between the reads of the groups and of the end offsets would be sent again after a
 /// restore.
-async fn between_redrives(
+async fn capture_between_redrives(
     session: &Session<'_>,
     filter: &TopicFilter,
 ) -> Result<(Snapshot, bool), Error> {
@@ -162,14 +163,15 @@ async fn try_capture(
         }
     }
     let read = async || read_bounds(session, filter, &infos, &topic_configs, taken_ms).await;
-    let Bounds { topics, atomic, has_all_partitions } = session.retrying(None, read).await?;
+    let TopicOffsets { topics, atomic, has_all_partitions } = session.retrying(None, read).await?;
     (snapshot.topics, snapshot.atomic) = (topics, atomic);
-    snapshot.fit_groups();
+    snapshot.clamp_group_offsets();
     session.save_lineage(&mut snapshot.topics, taken_ms).await?;
     Ok((snapshot, has_all_partitions))
 }
 
-struct Bounds {
+/// The result of reading the start and end offsets of all topics.
+struct TopicOffsets {
     /// The listed topics that still exist, with their offsets.
     topics: Vec<Topic>,
     atomic: bool,
@@ -182,7 +184,7 @@ async fn read_bounds(
     infos: &[Arc<TopicInfo>],
     configs: &BTreeMap<String, TopicConfigs>,
     now: TimestampMs,
-) -> Result<Bounds, purlin_client_core::Error> {
+) -> Result<TopicOffsets, purlin_client_core::Error> {
     let exists = |info: &&Arc<TopicInfo>| {
         session
             .cluster
@@ -196,7 +198,7 @@ async fn read_bounds(
         .collect();
     let starts = session.offsets(partitions.iter().copied(), Bound::Start).await?;
     let read = async || session.offsets(partitions.iter().copied(), Bound::HighWatermark).await;
-    let (ends, between_commits) = session.between_commits(read).await?;
+    let (ends, read_between_commits) = session.read_between_commits(read).await?;
     // Configs and offsets were read by name, so they may be those of a recreated topic.
     let current = session.all_topics().await?.topics;
     let mut topics = Vec::new();
@@ -212,8 +214,8 @@ async fn read_bounds(
     });
     // A transaction may have written to a partition that is not saved.
     let atomic =
-        between_commits && (has_all_partitions || !current.contains_key(TRANSACTIONS_TOPIC));
-    Ok(Bounds { topics, atomic, has_all_partitions })
+        read_between_commits && (has_all_partitions || !current.contains_key(TRANSACTIONS_TOPIC));
+    Ok(TopicOffsets { topics, atomic, has_all_partitions })
 }
 
 fn topic(
@@ -235,7 +237,7 @@ fn topic(
         configs: configs.own.clone(),
         retention_ms: configs.retention_ms,
         delete_retention_ms: configs.delete_retention_ms,
-        edition: None,
+        content_hash: None,
         partitions: partitions.collect::<Result<_, purlin_client_core::Error>>()?,
     })
 }

@@ -24,6 +24,7 @@ const BUCKET_READ_BYTES: usize = 8 * 1024 * 1024;
 /// A chunk file is also closed at this age, so that a slow backup can resume.
 const CHUNK_MS: u64 = 10_000;
 
+/// Where a chunk is written to.
 #[derive(Debug)]
 enum Sink {
     File {
@@ -123,6 +124,7 @@ impl ChunkWriter {
     }
 }
 
+/// Where a chunk is read from.
 #[derive(Debug)]
 enum Source<'a> {
     File(Arc<dyn DiskFile>),

@@ -2,8 +2,8 @@
 
 use super::chunk::ChunkWriter;
 use super::format::{Partition, Topic};
-use super::gaps::{Gaps, Origin};
-use super::source::{Batches, Fetched, Source, Tail};
+use super::gaps::{Gaps, BatchOrigin};
+use super::source::{Batches, FetchOutcome, Source, Tail};
 use super::transactions::TRANSACTIONS_TOPIC;
 use super::{Error, Session, Store};
 use crate::limits::REQUEST_BYTES;
@@ -18,11 +18,11 @@ const CATCH_UP_ROUNDS: u32 = 20;
 /// How often one pass copies a partition whose tombstones or markers expire meanwhile.
 const COPY_ATTEMPTS: u32 = 5;
 /// Bytes that a partition may read ahead of the rate limit to outrun compaction.
-const BURST_BYTES: usize = 64 * 1024 * 1024;
+const READ_AHEAD_BYTES: usize = 64 * 1024 * 1024;
 
 /// What a run added for one partition.
 #[derive(Debug, Default)]
-pub(super) struct Copied {
+pub(super) struct CopyStats {
     pub(super) records: u64,
     pub(super) bytes: u64,
     /// The topic was deleted meanwhile.
@@ -54,10 +54,10 @@ pub(super) struct Copier<'a> {
     saved_records: u64,
     gaps: Option<Gaps>,
     /// The high watermark at the last gap, until the end has been moved beyond it.
-    overtaken_at: Option<Offset>,
+    high_watermark_at_gap: Option<Offset>,
     /// Bytes that were read ahead of the rate limit, while racing with compaction.
-    burst: Option<usize>,
-    copied: Copied,
+    read_ahead: Option<usize>,
+    copied: CopyStats,
 }
 
 impl<'a> Copier<'a> {
@@ -79,9 +79,9 @@ impl<'a> Copier<'a> {
             tail: partition.chunks.last().map(|chunk| (chunk.last_epoch, chunk.next)),
             saved_records: partition.chunks.iter().map(|chunk| chunk.records).sum(),
             gaps: None,
-            overtaken_at: None,
-            burst: None,
-            copied: Copied::default(),
+            high_watermark_at_gap: None,
+            read_ahead: None,
+            copied: CopyStats::default(),
         }
     }
 
@@ -91,7 +91,7 @@ impl<'a> Copier<'a> {
         mut self,
         taken_ms: TimestampMs,
         publish: impl AsyncFn(&Partition) -> Result<(), Error>,
-    ) -> Result<Copied, Error> {
+    ) -> Result<CopyStats, Error> {
         let mut end_ms = taken_ms;
         for _ in 0..COPY_ATTEMPTS {
             let horizon = self.catch_up(&mut end_ms, &publish).await?;
@@ -102,7 +102,7 @@ impl<'a> Copier<'a> {
                 self.close_chunk().await?;
                 (self.partition.read_ms, self.partition.read_epoch) = (end_ms, None);
                 publish(&self.partition).await?;
-                self.session.throttle(self.burst.unwrap_or(0)).await;
+                self.session.throttle(self.read_ahead.unwrap_or(0)).await;
                 self.copied.extended = self.partition.end > self.snapshot_end;
                 return Ok(self.copied);
             }
@@ -124,7 +124,7 @@ impl<'a> Copier<'a> {
         let mut horizon = None;
         for round in 0..CATCH_UP_ROUNDS {
             self.copy_to_end(publish).await?;
-            let Some(seen) = self.overtaken_at.take().filter(|_| !self.copied.deleted) else {
+            let Some(gap_watermark) = self.high_watermark_at_gap.take().filter(|_| !self.copied.deleted) else {
                 return Ok(horizon);
             };
             let requested_ms = SystemClock.now();
@@ -133,10 +133,10 @@ impl<'a> Copier<'a> {
                 return Ok(None);
             };
             horizon = latest.horizon;
-            self.partition.end = self.partition.end.max(latest.high_watermark).max(seen);
+            self.partition.end = self.partition.end.max(latest.high_watermark).max(gap_watermark);
             *end_ms = requested_ms;
             if round > 0 {
-                self.burst.get_or_insert(0);
+                self.read_ahead.get_or_insert(0);
             }
         }
         Err(self.compacted_too_fast("removes new records", "raise min.compaction.lag.ms"))
@@ -150,21 +150,21 @@ impl<'a> Copier<'a> {
             let offset = Some(self.position).filter(|position| *position < self.partition.end);
             let requested_ms = SystemClock.now();
             match self.source.fetch(self.tail, offset, self.request_bytes()).await? {
-                Fetched::Batches(batches) => {
+                FetchOutcome::Batches(batches) => {
                     self.save(&batches, requested_ms)?;
                     self.throttle(batches.bytes.len()).await;
                 }
-                Fetched::Unchanged => return Ok(()),
-                Fetched::Deleted => {
+                FetchOutcome::Unchanged => return Ok(()),
+                FetchOutcome::Deleted => {
                     self.copied.deleted = true;
                     return Ok(());
                 }
-                Fetched::Diverged => {
+                FetchOutcome::Diverged => {
                     self.session.meter.warn(diverged(&self.topic.name, self.index));
                     self.restart(self.partition.start);
                 }
-                Fetched::OutOfRange(start) if start > self.position => self.restart(start),
-                Fetched::OutOfRange(_) => {
+                FetchOutcome::OutOfRange(start) if start > self.position => self.restart(start),
+                FetchOutcome::OutOfRange(_) => {
                     return Err(Error::Interrupted(format!(
                         "{}-{} was truncated during the backup",
                         self.topic.name, self.index
@@ -190,15 +190,15 @@ impl<'a> Copier<'a> {
     /// Reads the log again up to the last gap, and returns whether the same replica still has every
     /// saved record. If so, no gap held the tombstone or marker of a saved record.
     async fn is_still_in_source(&mut self) -> Result<bool, Error> {
-        let Some(gaps) = self.gaps.filter(|gaps| gaps.origin == Origin::SameLeader) else {
+        let Some(gaps) = self.gaps.filter(|gaps| gaps.origin == BatchOrigin::SameLeader) else {
             return Ok(false);
         };
-        self.burst.get_or_insert(0);
+        self.read_ahead.get_or_insert(0);
         let mut position = self.partition.start;
         let mut records = 0;
         while position < gaps.last {
             let fetched = self.source.fetch(None, Some(position), self.request_bytes()).await?;
-            let Fetched::Batches(batches) = fetched else { return Ok(false) };
+            let FetchOutcome::Batches(batches) = fetched else { return Ok(false) };
             if Some(batches.epoch) != self.partition.read_epoch {
                 return Ok(false);
             }
@@ -260,30 +260,30 @@ impl<'a> Copier<'a> {
             records_before_last: self.saved_records,
             age_ms: SystemClock.now().since(self.partition.read_ms).0,
             origin: match self.partition.read_epoch {
-                None => Origin::EarlierCopy,
-                Some(epoch) if epoch == batches.epoch => Origin::SameLeader,
-                Some(_) => Origin::OtherLeader,
+                None => BatchOrigin::EarlierCopy,
+                Some(epoch) if epoch == batches.epoch => BatchOrigin::SameLeader,
+                Some(_) => BatchOrigin::OtherLeader,
             },
         };
         if !Mutant::BackupOvertaken.is_active() {
-            self.overtaken_at = Some(batches.high_watermark);
+            self.high_watermark_at_gap = Some(batches.high_watermark);
             if self.tail.is_some() {
                 self.gaps = Some(self.gaps.map_or(gap, |earlier| earlier.and(gap)));
             }
         }
-        gap.origin != Origin::EarlierCopy || gap.are_harmless(self.topic.delete_retention_ms, None)
+        gap.origin != BatchOrigin::EarlierCopy || gap.are_harmless(self.topic.delete_retention_ms, None)
     }
 
     fn request_bytes(&self) -> usize {
-        match self.burst {
-            Some(bytes) if bytes < BURST_BYTES => REQUEST_BYTES,
+        match self.read_ahead {
+            Some(bytes) if bytes < READ_AHEAD_BYTES => REQUEST_BYTES,
             _ => self.session.request_bytes(),
         }
     }
 
     async fn throttle(&mut self, bytes: usize) {
-        match &mut self.burst {
-            Some(ahead) if *ahead < BURST_BYTES => *ahead += bytes,
+        match &mut self.read_ahead {
+            Some(ahead) if *ahead < READ_AHEAD_BYTES => *ahead += bytes,
             _ => self.session.throttle(bytes).await,
         }
     }
@@ -307,14 +307,14 @@ impl<'a> Copier<'a> {
     /// Copies everything again, because compaction has overtaken the saved batches.
     fn start_over(&mut self) {
         self.restart(self.partition.start);
-        self.burst.get_or_insert(0);
+        self.read_ahead.get_or_insert(0);
     }
 
     /// Forgets what is saved, and copies from `start`.
     fn restart(&mut self, start: Offset) {
         self.partition = Partition::new(start, self.partition.end.max(start), SystemClock.now());
         (self.writer, self.tail, self.position) = (None, None, start);
-        (self.saved_records, self.gaps, self.overtaken_at) = (0, None, None);
+        (self.saved_records, self.gaps, self.high_watermark_at_gap) = (0, None, None);
     }
 
     async fn close_chunk(&mut self) -> Result<(), Error> {

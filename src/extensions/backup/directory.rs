@@ -45,7 +45,7 @@ impl Directory {
     }
 
     /// Keeps other users out of a directory that is known to hold only a backup.
-    pub(super) fn close_to_others(&self) {
+    pub(super) fn restrict_permissions(&self) {
         privacy::close_with_entries(&self.root, &[]);
     }
 
@@ -107,7 +107,7 @@ impl Directory {
         Ok(())
     }
 
-    /// Returns how many entries are left.
+    /// Removes the backup's files that are not `needed`, and returns how many entries are left.
     fn remove_unneeded(
         &self,
         dir: &Path,
@@ -133,7 +133,7 @@ impl Directory {
         }
     }
 
-    /// `None` if the file cannot be opened.
+    /// The size of a file, or `None` if it cannot be opened.
     pub(super) fn size(&self, path: &Path) -> Option<u64> {
         self.disk.open(path, OpenMode::Read).and_then(|file| file.len()).ok()
     }

@@ -1,4 +1,4 @@
-//! Why a backup or restore failed, by what the operator does next.
+//! The errors of backups and restores. Each variant calls for a different step by the operator.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -35,7 +35,7 @@ impl Error {
         move |source| Self::Io { path: path.to_owned(), source }
     }
 
-    /// As [`Self::io`], for a file that the backup must have.
+    /// An I/O error for a file that the backup must have. A missing file counts as corruption.
     pub(super) fn reading(path: &Path) -> impl Fn(io::Error) -> Self {
         move |source| match source.kind() {
             io::ErrorKind::NotFound => Self::corrupt(path, "the file is missing"),

@@ -110,7 +110,7 @@ pub(super) struct Topic {
     pub(super) delete_retention_ms: i64,
     /// Identifies what is copied from a tier. Only the same records can continue such a copy.
     #[serde(skip)]
-    pub(super) edition: Option<u32>,
+    pub(super) content_hash: Option<u32>,
     pub(super) partitions: Vec<Partition>,
 }
 
@@ -214,7 +214,7 @@ impl Snapshot {
 
     /// Drops offsets of partitions that the snapshot lacks, and lowers offsets beyond a
     /// partition's end, which would skip the first records written after a restore.
-    pub(super) fn fit_groups(&mut self) {
+    pub(super) fn clamp_group_offsets(&mut self) {
         let ends = ends(&self.topics);
         for group in &mut self.groups {
             group.offsets.retain_mut(|entry| {
@@ -236,7 +236,7 @@ impl Snapshot {
     }
 
     /// Names the content that a release without it must refuse to restore.
-    pub(super) fn note_extensions(&mut self) {
+    pub(super) fn record_required_extensions(&mut self) {
         let is_unused = [
             self.access.is_empty(),
             self.share_groups.is_empty(),

@@ -1,4 +1,4 @@
-//! What compaction may have taken from a copy while the log was read from its start to its end.
+//! Decides whether compaction has made a copy inconsistent while the log was being read.
 //!
 //! A gap in the offsets is harmless only if the copy also gets what caused it:
 //! - The newer record of a key may lie beyond the copy's end. The copier therefore reads on to a
@@ -19,12 +19,12 @@ pub(super) struct Gaps {
     pub(super) records_before_last: u64,
     /// The time from the partition's `read_ms` to the last gap.
     pub(super) age_ms: i64,
-    pub(super) origin: Origin,
+    pub(super) origin: BatchOrigin,
 }
 
 /// Where the batches before a gap came from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Origin {
+pub(super) enum BatchOrigin {
     /// A complete copy. Every tombstone and marker that it lacks was written after it.
     EarlierCopy,
     /// The replica that has the gap. It removes a record before the record's tombstone.
@@ -36,7 +36,7 @@ pub(super) enum Origin {
 impl Gaps {
     /// Adds the gaps of a later fetch.
     pub(super) fn and(self, later: Self) -> Self {
-        let origin = if self.origin == Origin::OtherLeader { self.origin } else { later.origin };
+        let origin = if self.origin == BatchOrigin::OtherLeader { self.origin } else { later.origin };
         Self { first: self.first, origin, ..later }
     }
 
@@ -47,14 +47,15 @@ impl Gaps {
         match self.origin {
             // Both tests are needed: the horizon misses removals from before an upgrade, and the
             // age misses those that a wrong clock has caused.
-            Origin::EarlierCopy => {
+            BatchOrigin::EarlierCopy => {
                 self.age_ms < delete_retention_ms && is_above_horizon != Some(false)
             }
-            // The retention counts from the start of a compaction round: half is left for that round.
-            Origin::SameLeader => {
+            // The retention counts from the start of a compaction round: half is left for that
+            // round.
+            BatchOrigin::SameLeader => {
                 self.age_ms < delete_retention_ms / 2 || is_above_horizon == Some(true)
             }
-            Origin::OtherLeader => is_above_horizon == Some(true),
+            BatchOrigin::OtherLeader => is_above_horizon == Some(true),
         }
     }
 }

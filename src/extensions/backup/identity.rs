@@ -4,7 +4,7 @@
 
 use super::chunk::ChunkReader;
 use super::format::{Partition, Snapshot, Topic};
-use super::source::{Fetched, Source};
+use super::source::{FetchOutcome, Source};
 use super::{Error, Session, Store};
 use purlin_base::protocol::records::{BatchHeader, BatchIter};
 use purlin_base::types::restore::stand_in_id;
@@ -24,8 +24,9 @@ impl Topic {
     }
 }
 
-/// Drops the chunks of `base` that may belong to an earlier topic of the same name as one in `plan`.
-pub(super) async fn drop_unproven(
+/// Drops the chunks of `base` that may belong to an earlier topic of the same name as one in
+/// `plan`.
+pub(super) async fn drop_chunks_of_recreated_topics(
     session: &Session<'_>,
     store: &Store,
     plan: &Snapshot,
@@ -34,20 +35,20 @@ pub(super) async fn drop_unproven(
     for saved in base.topics.iter_mut().filter(|topic| topic.source_id().is_zero()) {
         let Some(topic) = plan.topics.iter().find(|topic| topic.id == saved.id) else { continue };
         for ((index, old), current) in (0..).zip(&mut saved.partitions).zip(&topic.partitions) {
-            let known = match late_batch(store, (topic.id, index), old, current.start).await {
+            let saved_batch = match last_chunk_first_batch(store, topic.id, index, old, current.start).await {
                 Err(Error::Corrupt { .. }) => None,
-                known => known?,
+                saved_batch => saved_batch?,
             };
-            let offset = known
+            let offset = saved_batch
                 .as_ref()
                 .map(|batch| batch.base_offset)
                 .filter(|offset| *offset < current.end);
-            let found = match Source::new(session, topic, index).fetch(None, offset, 1).await {
-                Ok(Fetched::Batches(batches)) => BatchHeader::parse(&batches.bytes).ok(),
+            let live_batch = match Source::new(session, topic, index).fetch(None, offset, 1).await {
+                Ok(FetchOutcome::Batches(batches)) => BatchHeader::parse(&batches.bytes).ok(),
                 // If the failure lasts, the copy reports it later.
                 _ => None,
             };
-            if known.zip(found).is_none_or(|(known, found)| known.crc != found.crc) {
+            if saved_batch.zip(live_batch).is_none_or(|(saved_batch, live_batch)| saved_batch.crc != live_batch.crc) {
                 *old = Partition::new(current.start, current.end, current.read_ms);
             }
         }
@@ -56,9 +57,10 @@ pub(super) async fn drop_unproven(
 }
 
 /// The first batch of the last chunk that retention has left in a log which begins at `start`.
-async fn late_batch(
+async fn last_chunk_first_batch(
     store: &Store,
-    (topic, index): (TopicId, i32),
+    topic: TopicId,
+    index: i32,
     saved: &Partition,
     start: Offset,
 ) -> Result<Option<BatchHeader>, Error> {

@@ -17,21 +17,21 @@ macro_rules! kinds {
 }
 
 kinds! {
-    /// Which users are in the groups that ACLs name. First, so that no ACL allows a user what its
-    /// group is denied.
+    /// Which users are in the groups that ACLs name. They come first, so that no ACL allows a
+    /// user what its group is denied.
     Memberships,
-    /// Users and ACLs. Before the data, so that no topic is readable without its ACLs.
+    /// Users and ACLs. They precede the data, so that no topic is readable without its ACLs.
     Rights,
-    /// The registry's entries. Before the records that name them.
+    /// The registry's entries. They precede the records that name them.
     Schemas,
     /// The dynamic configs of the cluster, of groups and of client metrics subscriptions.
     Settings,
-    /// With their effective configs, and their records.
+    /// The topics, with their effective configs and their records.
     Topics,
-    /// Committed offsets. After the records, which they must not pass.
+    /// Committed offsets. They follow the records, which they must not pass.
     Groups,
     /// What share groups have finished.
     Queues,
-    /// Last, so that they do not throttle the copy.
+    /// Client quotas. They come last, so that they do not throttle the copy.
     Quotas,
 }

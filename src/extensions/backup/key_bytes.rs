@@ -1,7 +1,7 @@
 //! Keeps the keys of Confluent's HTTP routes in their partitions after a restore.
 //!
-//! The default of `purlin.http.confluent.bytes.enable` was not always `true`. So a snapshot has the value
-//! in force, besides the configs that are set.
+//! The default of `purlin.http.confluent.bytes.enable` was not always `true`. So a snapshot has the
+//! value in force, besides the configs that are set.
 
 use super::{Error, Session};
 use purlin_base::protocol::ErrorCode;
@@ -60,7 +60,7 @@ pub(super) async fn broker_configs(session: &Session<'_>) -> Result<Described, E
         let request = Resource::Cluster.request(&[&node.to_string()], Some(&keys));
         described(Resource::Cluster, session.call(node, &request).await?)
     };
-    let found = session.retrying(Some(&[]), describe).await;
-    let found = none_if(ErrorCode::ClusterAuthorizationFailed, found)?.unwrap_or_default();
-    Ok(found.into_values().next().unwrap_or_default())
+    let configs = session.retrying(Some(&[]), describe).await;
+    let configs = none_if(ErrorCode::ClusterAuthorizationFailed, configs)?.unwrap_or_default();
+    Ok(configs.into_values().next().unwrap_or_default())
 }

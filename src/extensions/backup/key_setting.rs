@@ -5,7 +5,7 @@ use super::key_bytes::{KeyBytes, SETTING, broker_configs};
 use super::{Error, Session, kept};
 use purlin_client_core::bulk::{Change, Described, Resource};
 
-/// The key bytes of the snapshot's cluster, and whether a config of that cluster set them.
+/// The key encoding of the snapshot's cluster, and whether a config of that cluster set it.
 fn of_source(snapshot: &Snapshot) -> (KeyBytes, bool) {
     let saved = snapshot.configs.iter().find_map(|saved| saved.values.get(SETTING));
     (saved.map_or(snapshot.key_bytes, |value| KeyBytes::named(value)), saved.is_some())
@@ -84,7 +84,8 @@ mod tests {
         assert!(json.as_object_mut().unwrap().remove("key_bytes").is_some());
         assert_eq!(of_source(&read(&json)), (KeyBytes::Native, false));
 
-        // A migration stores the value, which counts even if the backup could not read the one in force.
+        // A migration stores the value, which counts even if the backup could not read the one in
+        // force.
         let values = [(SETTING.to_owned(), "false".to_owned())].into();
         let stored = ResourceConfigs { resource: Resource::Cluster, name: String::new(), values };
         let of_migrated =

@@ -14,8 +14,9 @@ use purlin_base::types::restore::{
 use purlin_client_core::bulk::{Change, Resource};
 
 impl Session<'_> {
-    /// Adds the topics' hidden configs to their saved ones. A topic whose replication factor still grows
-    /// is saved with the factor that it grows to, and a mirror's copy with the outage of its source.
+    /// Adds the topics' hidden configs to their saved ones. A topic whose replication factor still
+    /// grows is saved with the factor that it grows to, and a mirror's copy with the outage of its
+    /// source.
     pub(super) async fn save_lineage(
         &self,
         topics: &mut [Topic],
@@ -23,17 +24,17 @@ impl Session<'_> {
     ) -> Result<(), purlin_client_core::Error> {
         let names: Vec<&str> = topics.iter().map(|topic| topic.name.as_str()).collect();
         let keys = [&HIDDEN_CONFIGS[..], &[REPLICAS_TARGET_CONFIG, COPY_SYNCED_CONFIG]].concat();
-        let mut found =
+        let mut hidden_configs =
             self.describe(Resource::Topic, &names, Some(&keys), |configs| configs.own).await?;
         for topic in topics {
-            topic.configs.extend(found.remove(&topic.name).unwrap_or_default());
+            topic.configs.extend(hidden_configs.remove(&topic.name).unwrap_or_default());
             let target = topic.configs.remove(REPLICAS_TARGET_CONFIG);
             if let Some(factor) = target.and_then(|text| text.parse().ok()) {
                 topic.replication_factor = factor;
             }
             let synced = topic.configs.remove(COPY_SYNCED_CONFIG);
             if let Some(synced_ms) = synced.and_then(|text| text.parse().ok()) {
-                topic.note_outage(TimestampMs(synced_ms)..taken);
+                topic.pause_retention_for_outage(TimestampMs(synced_ms)..taken);
             }
         }
         Ok(())

@@ -15,7 +15,7 @@ use purlin_records::copying::Rewriter;
 
 /// What a run did for one partition.
 #[derive(Debug, Default)]
-pub(super) struct Loaded {
+pub(super) struct LoadStats {
     pub(super) sent_bytes: u64,
     pub(super) aborted_transactions: usize,
 }
@@ -40,8 +40,8 @@ impl Loader<'_> {
         store: &Store,
         partition: &Partition,
         restored: Offset,
-    ) -> Result<Loaded, Error> {
-        let mut loaded = Loaded::default();
+    ) -> Result<LoadStats, Error> {
+        let mut loaded = LoadStats::default();
         let mut rewriter = Rewriter::new(partition.start, restored).keeping_keys(self.keeps_keys);
         // Restored chunks are read too, to find the transactions that they leave open.
         for chunk in &partition.chunks {
@@ -60,7 +60,8 @@ impl Loader<'_> {
         Ok(loaded)
     }
 
-    /// Adds verified batches to `rewriter`, and sends each request that they fill. Returns the bytes sent.
+    /// Adds verified batches to `rewriter`, and sends each request that they fill. Returns the
+    /// bytes sent.
     pub(super) async fn push(
         &self,
         rewriter: &mut Rewriter,
@@ -85,7 +86,7 @@ impl Loader<'_> {
         Ok(())
     }
 
-    fn what(&self) -> String {
+    fn operation_name(&self) -> String {
         format!("restoring {}-{}", self.topic.name, self.index)
     }
 
@@ -132,8 +133,8 @@ impl Loader<'_> {
         let produce = async || {
             let (node, _) = self.session.leader(&self.topic.name, self.index)?;
             let response = self.session.call(node, &request).await?;
-            let result = writer::results(&response).next().ok_or_else(|| omitted(self.what()))?;
-check(result.code(), result.batch_message(), || self.what())
+            let result = writer::results(&response).next().ok_or_else(|| omitted(self.operation_name()))?;
+check(result.code(), result.batch_message(), || self.operation_name())
         };
         self.session.retrying(Some(&[&self.topic.name]), produce).await
     }
@@ -144,6 +145,6 @@ check(result.code(), result.batch_message(), || self.what())
         let (node, _) = self.session.leader(&self.topic.name, self.index)?;
         let response = self.session.call(node, &request).await?;
         let row = response.topics.first().and_then(|topic| topic.partitions.first());
-        check(row.ok_or_else(|| omitted(self.what()))?.error_code, None, || self.what())
+        check(row.ok_or_else(|| omitted(self.operation_name()))?.error_code, None, || self.operation_name())
     }
 }

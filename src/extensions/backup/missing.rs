@@ -1,4 +1,4 @@
-//! The records that a restore cannot bring, as its refusals and its report name them.
+//! Describes the records that cannot be restored, for errors and for the report.
 
 use purlin_base::types::Offset;
 use serde::Serialize;

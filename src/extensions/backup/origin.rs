@@ -3,7 +3,7 @@
 //! All other steps of a restore are the same for both.
 
 use super::format::{Partition, Summary, Topic};
-use super::load::{Loaded, Loader};
+use super::load::{LoadStats, Loader};
 use super::{Error, Meter, Store};
 use purlin_base::types::{Offset, PartitionIndex, TimestampMs};
 
@@ -21,7 +21,7 @@ pub(super) trait Origin {
         loader: Loader<'_>,
         partition: &Partition,
         restored: Offset,
-    ) -> Result<Loaded, Error>;
+    ) -> Result<LoadStats, Error>;
 }
 
 impl Origin for Store {
@@ -40,7 +40,7 @@ impl Origin for Store {
         loader: Loader<'_>,
         partition: &Partition,
         restored: Offset,
-    ) -> Result<Loaded, Error> {
+    ) -> Result<LoadStats, Error> {
         loader.run(self, partition, restored).await
     }
 }

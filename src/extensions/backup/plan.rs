@@ -48,11 +48,11 @@ pub(super) const COPY_MARKER: &str = "copy:";
 pub(super) struct Brokers {
     count: i16,
     /// Whether a topic can get its other replicas when more brokers join.
-    raise_factors: bool,
+    can_raise_replication: bool,
 }
 
 /// A snapshot with the choices for its restore.
-pub(super) struct Job<'a> {
+pub(super) struct RestoreJob<'a> {
     pub(super) session: &'a Session<'a>,
     pub(super) snapshot: &'a Snapshot,
     pub(super) options: &'a RestoreOptions,
@@ -62,7 +62,7 @@ pub(super) struct Job<'a> {
     /// The defaults that the snapshot's topics had in their cluster.
     pub(super) source_defaults: Configs,
     /// The topics that keep their markers, because they lack records.
-    pub(super) withheld: Vec<TopicId>,
+    pub(super) incomplete_topics: Vec<TopicId>,
 }
 
 /// The snapshot's topics, by their state in the target.
@@ -96,24 +96,24 @@ pub(super) fn has_flag(configs: &Configs, flag: Key<bool, purlin_settings::Topic
 /// attached topic's marker has its id, because in a live tier a name may mean another topic by the
 /// next run.
 pub(super) fn topic_marker(marker: &str, topic: &Topic) -> String {
-    let edition = topic.edition.map(|edition| format!(":{edition:08x}")).unwrap_or_default();
+    let content_hash = topic.content_hash.map(|content_hash| format!(":{content_hash:08x}")).unwrap_or_default();
     match marker.starts_with(ATTACH_MARKER) {
-        true => format!("{marker}:{}{edition}", topic.id),
-        false => format!("{marker}{edition}"),
+        true => format!("{marker}:{}{content_hash}", topic.id),
+        false => format!("{marker}{content_hash}"),
     }
 }
 
-fn loading_configs(own: &Configs) -> Configs {
-    let is_frozen =
-        has_flag(own, REMOTE_STORAGE_ENABLE) && has_flag(own, topic::REMOTE_LOG_COPY_DISABLE);
-    let all = LOADING_CONFIGS.iter().chain(LOADING_WITHOUT_UPLOADS.iter().filter(|_| is_frozen));
-    let all = all.chain(has_flag(own, topic::REMOTE_DELETE_ATTACHED).then_some(&LOADING_ATTACHED));
-    all.map(|&(key, value)| (key.to_owned(), value.to_owned())).collect_tree()
+fn loading_configs(topic_configs: &Configs) -> Configs {
+    let has_uploads_disabled =
+        has_flag(topic_configs, REMOTE_STORAGE_ENABLE) && has_flag(topic_configs, topic::REMOTE_LOG_COPY_DISABLE);
+    let overrides = LOADING_CONFIGS.iter().chain(LOADING_WITHOUT_UPLOADS.iter().filter(|_| has_uploads_disabled));
+    let overrides = overrides.chain(has_flag(topic_configs, topic::REMOTE_DELETE_ATTACHED).then_some(&LOADING_ATTACHED));
+    overrides.map(|&(key, value)| (key.to_owned(), value.to_owned())).collect_tree()
 }
 
 impl Session<'_> {
     /// Refuses a target that would reject every tiered topic.
-    pub(super) async fn require_bucket(&self, user: &str, next: &str) -> Result<(), Error> {
+    pub(super) async fn require_bucket(&self, needed_by: &str, next: &str) -> Result<(), Error> {
         let mut configs = loading_configs(&Configs::new());
         configs.insert(REMOTE_STORAGE_ENABLE.name.to_owned(), true.to_string());
         let probe = NewTopic {
@@ -124,15 +124,15 @@ impl Session<'_> {
         };
         match self.retrying(Some(&[]), async || self.admin.create_topic(&probe, true).await).await {
             Err(error) if error.code() == Some(ErrorCode::InvalidConfig) => {
-                Err(Error::refused(format!("{user} needs a target with purlin.remote.url"), next))
+                Err(Error::refused(format!("{needed_by} needs a target with purlin.remote.url"), next))
             }
-            // Validating the real topics reports any other obstacle.
+            // Validating the real topics reports any other problem.
             _ => Ok(()),
         }
     }
 }
 
-impl<'a> Job<'a> {
+impl<'a> RestoreJob<'a> {
     /// Refuses a conflicting target, and has the brokers validate every topic and config.
     pub(super) async fn plan(&self) -> Result<Plan<'a>, Error> {
         let session = self.session;
@@ -149,7 +149,7 @@ impl<'a> Job<'a> {
         }
         let brokers = Brokers {
             count: i16::try_from(target.brokers.len()).unwrap_or(i16::MAX),
-            raise_factors: version.supports(Feature::GrowingReplication),
+            can_raise_replication: version.supports(Feature::GrowingReplication),
         };
         let target_topics = self.target_topics().await?;
         let is_tiered =
@@ -171,9 +171,9 @@ impl<'a> Job<'a> {
         }))
         .await?;
         if target_topics.missing.len() > 1 {
-            let sized = |topic: &&Topic| self.new_topic(topic, brokers, Configs::new());
-            let all: Vec<_> = target_topics.missing.iter().map(sized).collect();
-            session.retrying(Some(&[]), async || session.admin.check_capacity(&all).await).await?;
+            let without_configs = |topic: &&Topic| self.new_topic(topic, brokers, Configs::new());
+            let new_topics: Vec<_> = target_topics.missing.iter().map(without_configs).collect();
+            session.retrying(Some(&[]), async || session.admin.check_capacity(&new_topics).await).await?;
         }
         let releases: Vec<_> = target_topics
             .loading
@@ -357,7 +357,7 @@ impl<'a> Job<'a> {
 
     /// Whether the topic keeps fewer replicas than it had, although nobody asked for that.
     pub(super) fn has_unrequested_fewer_replicas(&self, topic: &Topic, brokers: Brokers) -> bool {
-        self.is_replication_reduced(topic, brokers) && !brokers.raise_factors
+        self.is_replication_reduced(topic, brokers) && !brokers.can_raise_replication
     }
 
     fn is_replication_reduced(&self, topic: &Topic, brokers: Brokers) -> bool {
@@ -373,7 +373,7 @@ impl<'a> Job<'a> {
     }
 
     fn new_topic(&self, topic: &Topic, brokers: Brokers, mut configs: Configs) -> NewTopic {
-        if self.is_replication_reduced(topic, brokers) && brokers.raise_factors {
+        if self.is_replication_reduced(topic, brokers) && brokers.can_raise_replication {
             configs.insert(REPLICAS_TARGET_CONFIG.to_owned(), topic.replication_factor.to_string());
         }
         let possible = topic.replication_factor.min(brokers.count);

@@ -15,6 +15,7 @@ use std::collections::{HashMap, HashSet};
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
+/// A backup's prefix in a bucket, with the lease of a run that writes it.
 #[derive(Debug)]
 pub(super) struct Remote {
     pub(super) bucket: Bucket,
@@ -76,8 +77,8 @@ impl Remote {
     }
 
     pub(super) async fn read(&self, path: &Path) -> io::Result<Bytes> {
-        let found = self.bucket.get(&self.name(path), MANIFEST_BYTES_MAX).await?;
-        found.map(|(bytes, _)| bytes).ok_or_else(|| ErrorKind::NotFound.into())
+        let object = self.bucket.get(&self.name(path), MANIFEST_BYTES_MAX).await?;
+        object.map(|(bytes, _)| bytes).ok_or_else(|| ErrorKind::NotFound.into())
     }
 
     pub(super) async fn replace(&self, path: &Path, bytes: Bytes) -> Result<(), Error> {

@@ -37,7 +37,7 @@ pub struct RestoredOffsets {
 }
 
 /// By group and topic, the partitions in which a restore point has no offset for the group.
-pub(super) type Replaying = BTreeMap<String, BTreeMap<String, Vec<i32>>>;
+pub(super) type ReplayingGroups = BTreeMap<String, BTreeMap<String, Vec<i32>>>;
 
 /// The part of a restore's report that only a tier has.
 #[derive(Debug, Serialize)]
@@ -52,7 +52,7 @@ pub struct TierReport {
     pub at_ms: Option<TimestampMs>,
     pub(super) missing: Vec<Missing>,
     /// Groups that begin at a log start, because the point has no position for them.
-    pub(super) replaying_groups: Replaying,
+    pub(super) replaying_groups: ReplayingGroups,
     /// The number of offsets that were uploaded after the restore point, and are not restored.
     pub(super) left_out_offsets: i64,
     /// The size of the records that are copied and not attached, such as those of snapshots.

@@ -8,10 +8,10 @@
 use super::error::listed;
 use super::format::{Snapshot, Topic};
 use super::inventory::{INVENTORY, Kind};
-use super::load::{Loaded, Loader};
+use super::load::{LoadStats, Loader};
 use super::options::RestoreOptions;
 use super::origin::Origin;
-use super::plan::{Job, Plan, topic_marker};
+use super::plan::{RestoreJob, Plan, topic_marker};
 use super::report::{RestoreReport, RestoredOffsets};
 use super::retention::source_defaults;
 use super::transactions::warn_unless_atomic;
@@ -52,13 +52,13 @@ async fn restore_unboxed(
     if let (Some(_), Some(topic)) = (&options.rename, snapshot.topics.first()) {
         marker = format!("{marker}:{}", topic.id);
     }
-    let job = Job {
+    let job = RestoreJob {
         session,
         snapshot: &snapshot,
         options,
         marker,
         source_defaults,
-        withheld: Vec::new(),
+        incomplete_topics: Vec::new(),
     };
     // Verifying may take hours: report a conflict before, and look again after.
     job.plan().await?;
@@ -106,7 +106,7 @@ pub(super) fn apply_options(
     Ok(())
 }
 
-impl<'a> Job<'a> {
+impl<'a> RestoreJob<'a> {
     pub(super) fn warn(&self, plan: &Plan<'_>) {
         let meter = self.session.meter;
         plan.warnings.iter().for_each(|warning| meter.warn(warning.clone()));
@@ -154,7 +154,7 @@ impl<'a> Job<'a> {
         })
     }
 
-    async fn run(&self, origin: &impl Origin, plan: &Plan<'a>) -> Result<Vec<Loaded>, Error> {
+    async fn run(&self, origin: &impl Origin, plan: &Plan<'a>) -> Result<Vec<LoadStats>, Error> {
         let session = self.session;
         let mut topics = Vec::new();
         let mut loaded = Vec::new();
@@ -171,7 +171,7 @@ impl<'a> Job<'a> {
             }
         }
         session.meter.begin("opening the topics", 0);
-        topics.retain(|topic| !self.withheld.contains(&topic.id));
+        topics.retain(|topic| !self.incomplete_topics.contains(&topic.id));
         let added = self.retention_configs(&topics).await?;
         let releases: Vec<_> =
             topics.iter().zip(added).map(|(topic, added)| self.release(topic, added)).collect();
@@ -186,7 +186,7 @@ impl<'a> Job<'a> {
         &self,
         origin: &impl Origin,
         plan: &Plan<'a>,
-    ) -> Result<(Vec<&'a Topic>, Vec<Loaded>), Error> {
+    ) -> Result<(Vec<&'a Topic>, Vec<LoadStats>), Error> {
         let session = self.session;
         let loading = self.create_topics(plan).await?;
         let topics: Vec<&Topic> = loading.iter().map(|(topic, _)| *topic).collect();

@@ -7,7 +7,7 @@ use super::Error;
 use super::error::listed;
 use super::format::{Snapshot, Topic};
 use super::origin::Origin;
-use super::plan::{Job, has_flag};
+use super::plan::{RestoreJob, has_flag};
 use purlin_admin_api::losses::{self, Values};
 use purlin_base::env::clock::{Clock as _, SystemClock};
 use purlin_base::ordered::CollectTree as _;
@@ -33,18 +33,18 @@ pub(super) fn source_defaults(snapshot: &Snapshot) -> Configs {
     losses::CONFIGS.into_iter().filter_map(value).collect_tree()
 }
 
-/// The source's defaults that a topic with the configs `own` needs, because those of the target would
-/// destroy some of its records.
-fn needed_defaults(own: &Configs, source: &Configs, target: &Configs) -> Configs {
-    let in_source = |config: &str| own.get(config).or(source.get(config)).cloned();
+/// The source's defaults that a topic with the configs `topic_configs` needs, because those of the
+/// target would destroy some of its records.
+fn needed_defaults(topic_configs: &Configs, source: &Configs, target: &Configs) -> Configs {
+    let in_source = |config: &str| topic_configs.get(config).or(source.get(config)).cloned();
     let is_needed = |config: &String| {
         let in_target = |other: &str| match target.get(config) {
-            Some(default) if other == config && !own.contains_key(config) => Some(default.clone()),
+            Some(default) if other == config && !topic_configs.contains_key(config) => Some(default.clone()),
             _ => in_source(other),
         };
         let losses = losses::between(Values(&in_source), Values(&in_target));
         // A tiered topic cannot be given a policy that compacts.
-        let is_allowed = config != CLEANUP_POLICY.name || !has_flag(own, REMOTE_STORAGE_ENABLE);
+        let is_allowed = config != CLEANUP_POLICY.name || !has_flag(topic_configs, REMOTE_STORAGE_ENABLE);
         is_allowed && losses.into_iter().any(|loss| loss.destroys_records())
     };
     let needed = source.iter().filter(|(config, _)| is_needed(config));
@@ -62,7 +62,7 @@ impl Topic {
     /// Pauses retention for the time that a mirror's copy has been without its source. The usual
     /// lag of a copy adds no pause, so that earlier releases can still restore the backup of a
     /// healthy standby.
-    pub(super) fn note_outage(&mut self, time: Range<TimestampMs>) {
+    pub(super) fn pause_retention_for_outage(&mut self, time: Range<TimestampMs>) {
         let retention = RetentionTime::of(self.retention_ms, true);
         if retention.is_some_and(|kept| kept.is_shortened_by(time.end.since(time.start).0)) {
             let value = Some(self.pauses_with(time).value()).filter(|value| !value.is_empty());
@@ -71,7 +71,7 @@ impl Topic {
     }
 }
 
-impl Job<'_> {
+impl RestoreJob<'_> {
     /// The topic's pauses if its restore ends `now`.
     fn pauses(&self, topic: &Topic, now: TimestampMs) -> Pauses {
         topic.pauses_with(self.snapshot.taken_ms..now)
@@ -91,8 +91,8 @@ impl Job<'_> {
         let keeps_pauses = self.keeps_pauses().await?;
         let now = SystemClock.now();
         let configs = topics.iter().map(|topic| {
-            let own = self.final_configs(topic);
-            let mut configs = needed_defaults(&own, &self.source_defaults, &target);
+            let topic_configs = self.final_configs(topic);
+            let mut configs = needed_defaults(&topic_configs, &self.source_defaults, &target);
             let pauses = self.pauses(topic, now).value();
             if keeps_pauses && !pauses.is_empty() {
                 configs.insert(PAUSES_CONFIG.to_owned(), pauses);
@@ -112,10 +112,10 @@ impl Job<'_> {
         let mut overdue = Vec::new();
         let mut shortened = Vec::new();
         for topic in self.snapshot.topics.iter().filter(|topic| topic.retention_ms >= 0) {
-            let all = self.pauses(topic, now);
+            let topic_pauses = self.pauses(topic, now);
             let left_ms = |time| topic.retention_ms.saturating_sub(now.since(time).0);
             for index in (0..).take(topic.partitions.len()).map(PartitionIndex) {
-                let pauses = all.partition(index);
+                let pauses = topic_pauses.partition(index);
                 let pieces = pieces(origin, topic, index);
                 let due_ms = |&(first, newest): &_| left_ms(pauses.aged_from(first, newest));
                 if pieces.iter().map(due_ms).max().is_some_and(|ms| ms < 0) {

@@ -18,6 +18,7 @@ pub(super) fn version_count(entries: &[Value]) -> usize {
     entries.iter().filter(|entry| entry.get("version").is_some()).count()
 }
 
+/// Adds the operator's next step to an error of the registry.
 fn explain(error: schemas::Error) -> Error {
     let next = match error.code().map(|code| code / 100) {
         _ if error.is_retriable() => return Error::Interrupted(error.to_string()),

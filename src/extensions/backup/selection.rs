@@ -48,7 +48,7 @@ impl TopicFilter {
     pub(super) fn retain(&self, snapshot: &mut Snapshot) {
         if !self.is_all() {
             snapshot.topics.retain(|topic| self.includes(&topic.name));
-            snapshot.fit_groups();
+            snapshot.clamp_group_offsets();
             (snapshot.access, snapshot.configs) = Default::default();
         }
     }

@@ -13,7 +13,7 @@ use purlin_client_core::bulk::{Bound, check, offset_of, omitted};
 use purlin_client_core::reader::{self, PartitionStatus};
 
 /// Consecutive metadata responses without a topic after which it counts as deleted.
-const TOPIC_MISSES: u32 = 3;
+const TOPIC_MISSES_MAX: u32 = 3;
 /// How long a fetch waits for the broker to download remote records, before it is repeated.
 const COLD_FETCH_WAIT_MS: i32 = 500;
 
@@ -32,7 +32,7 @@ pub(super) struct Batches {
 
 /// How far a partition has advanced.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Latest {
+pub(super) struct LogState {
     pub(super) high_watermark: Offset,
     /// The offset below which tombstones or markers may be gone. Older clusters report none.
     pub(super) horizon: Option<Offset>,
@@ -40,7 +40,7 @@ pub(super) struct Latest {
 
 /// What the leader has at an offset.
 #[derive(Debug)]
-pub(super) enum Fetched {
+pub(super) enum FetchOutcome {
     Batches(Batches),
     /// Nothing was requested, and the saved batches match the log.
     Unchanged,
@@ -73,7 +73,7 @@ impl<'a> Source<'a> {
         tail: Option<Tail>,
         offset: Option<Offset>,
         max_bytes: usize,
-    ) -> Result<Fetched, Error> {
+    ) -> Result<FetchOutcome, Error> {
         let session = self.session;
         let name = self.topic.name.as_str();
         loop {
@@ -86,65 +86,65 @@ impl<'a> Source<'a> {
 
     /// Reads the partition's high watermark and compaction horizon. `None` if the topic was
     /// deleted.
-    pub(super) async fn latest(&mut self) -> Result<Option<Latest>, Error> {
+    pub(super) async fn latest(&mut self) -> Result<Option<LogState>, Error> {
         let session = self.session;
         let name = self.topic.name.as_str();
         session.retrying(Some(&[name]), async || self.try_latest().await).await
     }
 
-    async fn try_latest(&mut self) -> Result<Option<Latest>, Error> {
+    async fn try_latest(&mut self) -> Result<Option<LogState>, Error> {
         let name = self.topic.name.as_str();
         if self.is_deleted()? {
             return Ok(None);
         }
         let rows = self.session.offset_rows([(name, self.index)], Bound::HighWatermark).await?;
-        let row = rows.into_values().next().ok_or_else(|| omitted(self.what()))?;
+        let row = rows.into_values().next().ok_or_else(|| omitted(self.operation_name()))?;
         // ListOffsets names the topic, so the response may be that of a successor.
         self.session.cluster.refresh(Some(&[name])).await?;
         let horizon = row.unknown_tagged_fields.get(HORIZON_TAG);
         let horizon =
             horizon.and_then(|bytes| Horizon::decode(bytes)).map(|horizon| horizon.offset);
-        Ok((!self.is_deleted()?).then_some(Latest { high_watermark: row.offset, horizon }))
+        Ok((!self.is_deleted()?).then_some(LogState { high_watermark: row.offset, horizon }))
     }
 
     /// Whether the topic was deleted. Fails, so that the caller retries, until the topic is missing
-    /// from `TOPIC_MISSES` metadata responses in a row.
+    /// from `TOPIC_MISSES_MAX` metadata responses in a row.
     fn is_deleted(&mut self) -> Result<bool, Error> {
         let current = self.session.cluster.topic(&self.topic.name);
         let exists =
             current.is_some_and(|current| may_be_same_topic(current.id, self.topic.source_id()));
         self.misses = if exists { 0 } else { self.misses + 1 };
-        if exists || self.misses >= TOPIC_MISSES {
+        if exists || self.misses >= TOPIC_MISSES_MAX {
             return Ok(!exists);
         }
-        Err(Error::refused(self.what(), ErrorCode::UnknownTopicId, None))
+        Err(Error::refused(self.operation_name(), ErrorCode::UnknownTopicId, None))
     }
 
-    fn what(&self) -> String {
+    fn operation_name(&self) -> String {
         format!("reading {}-{}", self.topic.name, self.index)
     }
 
-    /// `None` if a quota has withheld the records.
+    /// Makes one attempt to fetch. Returns `None` if a quota has withheld the records.
     async fn try_fetch(
         &mut self,
         tail: Option<Tail>,
         offset: Option<Offset>,
         max_bytes: usize,
-    ) -> Result<Option<Fetched>, Error> {
+    ) -> Result<Option<FetchOutcome>, Error> {
         let name = self.topic.name.as_str();
         if self.is_deleted()? {
-            return Ok(Some(Fetched::Deleted));
+            return Ok(Some(FetchOutcome::Deleted));
         }
         let (node, epoch) = self.session.leader(name, self.index)?;
         if let Some(tail) = tail.filter(|_| self.validated != Some(epoch))
             && !self.continues(node, epoch, tail).await?
         {
-            return Ok(Some(Fetched::Diverged));
+            return Ok(Some(FetchOutcome::Diverged));
         }
         self.validated = Some(epoch);
         match offset {
             Some(offset) => self.read(node, epoch, offset, max_bytes).await,
-            None => Ok(Some(Fetched::Unchanged)),
+            None => Ok(Some(FetchOutcome::Unchanged)),
         }
     }
 
@@ -155,8 +155,8 @@ impl<'a> Source<'a> {
         let request = reader::epoch_end_request([(self.topic.name.as_str(), vec![row])]);
         let response = self.session.call(node, &request).await?;
         let (_, _, end) =
-            reader::epoch_ends(&response).next().ok_or_else(|| omitted(self.what()))?;
-        let end = end.map_err(|code| Error::refused(self.what(), code, None))?;
+            reader::epoch_ends(&response).next().ok_or_else(|| omitted(self.operation_name()))?;
+        let end = end.map_err(|code| Error::refused(self.operation_name(), code, None))?;
         Ok(end.confirms(tail_epoch, tail_end))
     }
 
@@ -166,25 +166,25 @@ impl<'a> Source<'a> {
         epoch: LeaderEpoch,
         offset: Offset,
         max_bytes: usize,
-    ) -> Result<Option<Fetched>, Error> {
+    ) -> Result<Option<FetchOutcome>, Error> {
         let row = reader::fetch_row(self.index, epoch, offset, max_bytes);
         let rows = [(&*self.topic.name, self.topic.source_id(), row)];
         let request = reader::copier_fetch_request(rows, COLD_FETCH_WAIT_MS, max_bytes);
-        let fetch = self.session.quota.fetch(&self.session.cluster, node, request, || self.what());
+        let fetch = self.session.quota.fetch(&self.session.cluster, node, request, || self.operation_name());
         let Some(row) = fetch.await? else { return Ok(None) };
         if PartitionStatus::of(&row) == PartitionStatus::OutOfRange {
             let name = self.topic.name.as_str();
             let starts = self.session.offsets([(name, self.index)], Bound::Start).await?;
             return offset_of(&starts, name, self.index)
-                .map(|start| Some(Fetched::OutOfRange(start)));
+                .map(|start| Some(FetchOutcome::OutOfRange(start)));
         }
-        check(row.error_code, None, || self.what())?;
+        check(row.error_code, None, || self.operation_name())?;
         // An empty response is not a gap: a new leader's high watermark may lag, or the broker may
         // still be downloading the records.
         let high_watermark = row.high_watermark;
         let batches = row.records.filter(|bytes| !bytes.is_empty());
         batches
-            .map(|bytes| Some(Fetched::Batches(Batches { bytes, epoch, high_watermark })))
-            .ok_or_else(|| Error::refused(self.what(), ErrorCode::OffsetNotAvailable, None))
+            .map(|bytes| Some(FetchOutcome::Batches(Batches { bytes, epoch, high_watermark })))
+            .ok_or_else(|| Error::refused(self.operation_name(), ErrorCode::OffsetNotAvailable, None))
     }
 }

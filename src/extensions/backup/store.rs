@@ -68,7 +68,7 @@ impl Store {
             ));
         }
         match &mut self.files {
-            Files::Directory(directory) => directory.lock().map(|()| directory.close_to_others()),
+            Files::Directory(directory) => directory.lock().map(|()| directory.restrict_permissions()),
             Files::Remote(remote) => remote.lock().await,
         }
     }

@@ -12,7 +12,7 @@ const SUBJECT_FIELDS: [&str; 3] = ["/version/subject", "/config/scope", "/mode/s
 /// the topics do not need, because it may have been deleted on purpose. Another cluster gets all:
 /// a record can name any id.
 pub(super) fn select(snapshot: &mut Snapshot, rename: Option<&str>, target: &str) {
-    let own = |entry: &Value| {
+    let for_topic = |entry: &Value| {
         let (field, subject) = SUBJECT_FIELDS
             .iter()
             .find_map(|field| Some((field, entry.pointer(field)?.as_str()?)))?;
@@ -23,13 +23,13 @@ pub(super) fn select(snapshot: &mut Snapshot, rename: Option<&str>, target: &str
         }
         Some(entry)
     };
-    let own: Vec<Value> = snapshot.schemas.iter().filter_map(own).collect();
+    let topic_entries: Vec<Value> = snapshot.schemas.iter().filter_map(for_topic).collect();
     if snapshot.cluster == target {
-        snapshot.schemas = needed_by(&own, &snapshot.schemas);
+        snapshot.schemas = needed_by(&topic_entries, &snapshot.schemas);
     } else if rename.is_none() {
         return;
     }
-    snapshot.schemas.extend(own);
+    snapshot.schemas.extend(topic_entries);
 }
 
 /// What follows the topic's name in one of its subjects.
@@ -44,12 +44,12 @@ fn suffix<'a>(topic: &Topic, subject: &'a str) -> Option<&'a str> {
     is_own.then_some(rest)
 }
 
-/// The entries that the versions in `own` need: their schemas, and all that those refer to. Each
-/// entry comes after those that it needs.
-fn needed_by(own: &[Value], all: &[Value]) -> Vec<Value> {
+/// The entries that the versions in `topic_entries` need: their schemas, and all that those refer
+/// to. Each entry comes after those that it needs.
+fn needed_by(topic_entries: &[Value], all: &[Value]) -> Vec<Value> {
     let name = |version: &Value| (version["subject"].to_string(), version["version"].as_i64());
     let mut ids: BTreeSet<_> =
-        own.iter().filter_map(|entry| entry["version"]["id"].as_i64()).collect_tree();
+        topic_entries.iter().filter_map(|entry| entry["version"]["id"].as_i64()).collect_tree();
     let mut versions = BTreeSet::new();
     let mut needed = Vec::new();
     for entry in all.iter().rev() {

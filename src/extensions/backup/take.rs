@@ -1,6 +1,6 @@
 //! A backup run: capture a snapshot, reuse what the directory has, copy the rest, commit.
 
-use super::copy::{Copied, Copier, diverged};
+use super::copy::{CopyStats, Copier, diverged};
 use super::format::{Chunk, Index, Partition, Snapshot, Summary, Topic};
 use super::transactions::warn_unless_atomic;
 use super::{Error, Meter, Session, Store, TopicFilter, capture, identity};
@@ -17,7 +17,7 @@ use std::time::{Duration, Instant};
 /// Shortest time between two checkpoints of a running backup.
 const CHECKPOINT_MS: u64 = 500;
 /// How often a backup reads new end offsets for all partitions, when compaction overtakes it.
-const PASSES: u32 = 3;
+const PASSES_MAX: u32 = 3;
 
 /// How to take a backup.
 #[derive(Debug)]
@@ -52,14 +52,14 @@ pub struct BackupReport {
 }
 
 /// The snapshot under construction, checkpointed as partitions advance.
-struct Pending<'a> {
+struct PendingSnapshot<'a> {
     store: &'a Store,
     snapshot: RefCell<Snapshot>,
     /// When the next checkpoint is due. It is `None` while one is being written.
     checkpoint_due: Cell<Option<Instant>>,
 }
 
-impl Pending<'_> {
+impl PendingSnapshot<'_> {
     async fn update(&self, topic: usize, index: usize, partition: &Partition) -> Result<(), Error> {
         self.snapshot.borrow_mut().topics[topic].partitions[index] = partition.clone();
         let is_due = self.checkpoint_due.get().is_some_and(|due| Instant::now() >= due);
@@ -68,11 +68,11 @@ impl Pending<'_> {
 
     async fn checkpoint(&self) -> Result<(), Error> {
         self.checkpoint_due.set(None);
-        let begun = Instant::now();
+        let started = Instant::now();
         let snapshot = self.snapshot.borrow().clone();
         self.store.checkpoint(&snapshot).await?;
         // Checkpoints of a large manifest take at most a tenth of the time.
-        let pause = (begun.elapsed() * 10).max(Duration::from_millis(CHECKPOINT_MS));
+        let pause = (started.elapsed() * 10).max(Duration::from_millis(CHECKPOINT_MS));
         self.checkpoint_due.set(Some(Instant::now() + pause));
         Ok(())
     }
@@ -112,7 +112,8 @@ async fn backup_unboxed(
     let mut passes = 0;
     let mut copied_records = 0;
     let mut copied_bytes = 0;
-    // Only a commit that this run has copied can be split. What an interrupted run copied is unknown.
+    // Only a commit that this run has copied can be split. What an interrupted run copied is
+    // unknown.
     let mut has_markers = resumed;
     let mut snapshot = loop {
         let mut plan = Snapshot {
@@ -153,9 +154,9 @@ async fn backup_unboxed(
                  only what it may describe",
             ));
         }
-        plan.note_extensions();
+        plan.record_required_extensions();
         if let Some(mut base) = base.take() {
-            identity::drop_unproven(session, store, &plan, &mut base).await?;
+            identity::drop_chunks_of_recreated_topics(session, store, &plan, &mut base).await?;
             inherit(&mut plan, base, store, meter).await?;
         }
         store.prepare(&plan)?;
@@ -167,8 +168,8 @@ async fn backup_unboxed(
         copied_bytes += copied.bytes;
         // The first pass may have taken hours. A new capture brings the other partitions, the
         // groups and recreated topics up to the partitions that read on.
-        let is_uneven = passes == 1 && (copied.extended || copied.deleted);
-        if passes == PASSES || !(is_uneven || (plan.atomic && copied.has_late_markers)) {
+        let needs_recapture = passes == 1 && (copied.extended || copied.deleted);
+        if passes == PASSES_MAX || !(needs_recapture || (plan.atomic && copied.has_late_markers)) {
             break snapshot;
         }
         base = Some(snapshot);
@@ -176,7 +177,7 @@ async fn backup_unboxed(
     if !options.without_schemas {
         snapshot.schemas = session.read_schemas().await?;
     }
-    snapshot.note_extensions();
+    snapshot.record_required_extensions();
     if is_restricted {
         let warning = "ACLs limit this principal; the snapshot holds only what it may describe";
         meter.warn(warning.to_owned());
@@ -271,12 +272,12 @@ async fn copy_all(
     session: &Session<'_>,
     store: &Store,
     plan: &Snapshot,
-) -> Result<(Snapshot, Copied), Error> {
+) -> Result<(Snapshot, CopyStats), Error> {
     let missing = plan
         .partitions()
         .map(|(_, _, partition)| partition.end.since(partition.copied).unsigned_abs());
     session.meter.begin("copying", missing.sum());
-    let pending = Pending { store, snapshot: plan.clone().into(), checkpoint_due: None.into() };
+    let pending = PendingSnapshot { store, snapshot: plan.clone().into(), checkpoint_due: None.into() };
     pending.checkpoint().await?;
     let shared = &pending;
     let jobs = plan.topics.iter().enumerate().flat_map(|(topic_index, topic)| {
@@ -302,15 +303,15 @@ async fn copy_all(
     }
     let mut snapshot = pending.snapshot.take();
     snapshot.topics.retain(|topic| !deleted.contains(&topic.name));
-    snapshot.fit_groups();
-    let mut all = Copied::default();
+    snapshot.clamp_group_offsets();
+    let mut total = CopyStats::default();
     for (_, copied) in &results {
-        all.records += copied.records;
-        all.bytes += copied.bytes;
-        all.deleted |= copied.deleted;
-        all.extended |= copied.extended;
-        all.has_late_markers |= copied.has_late_markers;
-        all.has_markers |= copied.has_markers;
+        total.records += copied.records;
+        total.bytes += copied.bytes;
+        total.deleted |= copied.deleted;
+        total.extended |= copied.extended;
+        total.has_late_markers |= copied.has_late_markers;
+        total.has_markers |= copied.has_markers;
     }
-    Ok((snapshot, all))
+    Ok((snapshot, total))
 }

@@ -1,8 +1,9 @@
-//! The format, the directory under power loss, the bucket under faults, and the pure steps of copying and restoring.
+//! The format, the directory under power loss, the bucket under faults, and the pure steps of
+//! copying and restoring.
 
 use super::chunk::{ChunkReader, ChunkWriter};
 use super::format::{self, Index, Partition, Snapshot, Topic};
-use super::gaps::{Gaps, Origin};
+use super::gaps::{Gaps, BatchOrigin};
 use super::take::inherit;
 use super::{Error, Meter, Store, verify};
 use bytes::Bytes;
@@ -64,7 +65,7 @@ fn snapshot(number: u32, partition: Partition) -> Snapshot {
         configs: [("retention.ms".to_owned(), "-1".to_owned())].into(),
         retention_ms: -1,
         delete_retention_ms: 1_000,
-        edition: None,
+        content_hash: None,
         partitions: vec![partition],
     };
     let id = format!("id{number}");
@@ -311,7 +312,7 @@ fn group_offsets_stay_within_the_saved_records() {
     snapshot.groups =
         vec![group(vec![entry("t", 0, 99), entry("t", 1, 1)]), group(vec![entry("u", 0, 1)])];
     assert!(snapshot.check(Path::new("")).is_err());
-    snapshot.fit_groups();
+    snapshot.clamp_group_offsets();
     assert_eq!(snapshot.groups, [group(vec![entry("t", 0, 10)])]);
 }
 
@@ -412,16 +413,16 @@ fn a_gap_is_harmless_only_if_no_tombstone_can_have_expired_in_it() {
         let gaps = Gaps { first, last, records_before_last: 0, age_ms, origin };
         gaps.are_harmless(1_000, horizon.map(Offset))
     };
-    assert!(harmless(Origin::EarlierCopy, 999, None));
-    assert!(harmless(Origin::EarlierCopy, 999, Some(10)));
-    assert!(!harmless(Origin::EarlierCopy, 0, Some(11)), "a wrong clock expired it early");
-    assert!(!harmless(Origin::EarlierCopy, 1_000, Some(0)), "it expired before an upgrade");
-    assert!(harmless(Origin::SameLeader, 499, Some(99)));
-    assert!(harmless(Origin::SameLeader, 9_999, Some(10)));
-    assert!(!harmless(Origin::SameLeader, 500, None));
-    assert!(!harmless(Origin::SameLeader, 500, Some(11)));
-    assert!(harmless(Origin::OtherLeader, 9_999, Some(10)));
-    assert!(!harmless(Origin::OtherLeader, 0, None));
+    assert!(harmless(BatchOrigin::EarlierCopy, 999, None));
+    assert!(harmless(BatchOrigin::EarlierCopy, 999, Some(10)));
+    assert!(!harmless(BatchOrigin::EarlierCopy, 0, Some(11)), "a wrong clock expired it early");
+    assert!(!harmless(BatchOrigin::EarlierCopy, 1_000, Some(0)), "it expired before an upgrade");
+    assert!(harmless(BatchOrigin::SameLeader, 499, Some(99)));
+    assert!(harmless(BatchOrigin::SameLeader, 9_999, Some(10)));
+    assert!(!harmless(BatchOrigin::SameLeader, 500, None));
+    assert!(!harmless(BatchOrigin::SameLeader, 500, Some(11)));
+    assert!(harmless(BatchOrigin::OtherLeader, 9_999, Some(10)));
+    assert!(!harmless(BatchOrigin::OtherLeader, 0, None));
 }
 
 #[test]

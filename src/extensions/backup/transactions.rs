@@ -27,24 +27,24 @@ const PAUSE: Duration = Duration::from_millis(5);
 
 /// The latest transaction of a transactional id. Any commit changes it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct Status {
+struct TransactionStatus {
     producer: (ProducerId, ProducerEpoch),
     state: String,
     start_ms: i64,
 }
 
-impl Status {
+impl TransactionStatus {
     fn is_committing(&self) -> bool {
         self.state == "PrepareCommit"
     }
 }
 
-type Statuses = BTreeMap<String, Status>;
+type TransactionStatuses = BTreeMap<String, TransactionStatus>;
 
 /// The statuses of the transactional ids of redrives. Such a status changes before each batch.
-pub(super) struct Redrives(Statuses);
+pub(super) struct RedriveStatuses(TransactionStatuses);
 
-impl Redrives {
+impl RedriveStatuses {
     /// A share group of the snapshot whose redrive may have announced a batch since `earlier`.
     pub(super) fn running_since<'a>(
         &self,
@@ -75,7 +75,7 @@ impl Session<'_> {
     /// Repeats `read` until no commit overlaps it, for a limited time. Returns the last result, and
     /// whether no commit overlapped it. Either way, that result includes all markers of earlier
     /// commits.
-    pub(super) async fn between_commits<T>(
+    pub(super) async fn read_between_commits<T>(
         &self,
         read: impl AsyncFn() -> Result<T, Error>,
     ) -> Result<(T, bool), Error> {
@@ -86,7 +86,7 @@ impl Session<'_> {
         loop {
             let result = read().await?;
             let after = self.statuses().await?;
-            let atomic = before == after && !after.values().any(Status::is_committing);
+            let atomic = before == after && !after.values().any(TransactionStatus::is_committing);
             match earlier.keys().next() {
                 None if atomic || begun.elapsed() >= Duration::from_millis(ATOMIC_CAPTURE_MS) => {
                     return Ok((result, atomic));
@@ -103,13 +103,13 @@ impl Session<'_> {
         }
     }
 
-    pub(super) async fn redrives(&self) -> Result<Redrives, Error> {
+    pub(super) async fn redrives(&self) -> Result<RedriveStatuses, Error> {
         let mut all = self.retrying(Some(&[]), async || self.statuses().await).await?;
         all.retain(|id, _| id.starts_with(REDRIVE_PREFIX));
-        Ok(Redrives(all))
+        Ok(RedriveStatuses(all))
     }
 
-    async fn statuses(&self) -> Result<Statuses, Error> {
+    async fn statuses(&self) -> Result<TransactionStatuses, Error> {
         let list = async |coordinators: Vec<NodeId>| {
             let lists = coordinators.into_iter().map(|node| self.statuses_at(node));
             Ok(futures::future::try_join_all(lists).await?.into_iter().flatten().collect_tree())
@@ -117,15 +117,15 @@ impl Session<'_> {
         self.query_coordinators(TRANSACTIONS_TOPIC, list).await
     }
 
-    async fn statuses_at(&self, node: NodeId) -> Result<Statuses, Error> {
+    async fn statuses_at(&self, node: NodeId) -> Result<TransactionStatuses, Error> {
         let what = || format!("listing the transactions of broker {node}");
         let listed = match self.call(node, &ListTransactionsRequest::default()).await {
             // The broker's release does not support transactions.
-            Err(Error::Unsupported { .. }) => return Ok(Statuses::new()),
+            Err(Error::Unsupported { .. }) => return Ok(TransactionStatuses::new()),
             listed => listed?,
         };
         check(listed.error_code, None, what)?;
-        let mut statuses = Statuses::new();
+        let mut statuses = TransactionStatuses::new();
         for rows in listed.transaction_states.chunks(PARTITIONS_PER_REQUEST) {
             let ids: Vec<Str> = rows.iter().map(|row| row.transactional_id.clone()).collect();
             let request =
@@ -135,7 +135,7 @@ impl Session<'_> {
                     continue;
                 }
                 check(row.error_code, None, what)?;
-                let status = Status {
+                let status = TransactionStatus {
                     producer: (row.producer_id, row.producer_epoch),
                     state: row.transaction_state.to_string(),
                     start_ms: row.transaction_start_time_ms,

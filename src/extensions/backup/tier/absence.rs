@@ -2,7 +2,7 @@
 //! records of deleted topics.
 
 use super::catalog::{Catalog, CatalogReceipt};
-use super::undo::Undo;
+use super::undo::TimeRestore;
 use crate::TopicFilter;
 use crate::missing::Missing;
 use purlin_base::types::tier::TopicFacts;
@@ -12,18 +12,18 @@ const SKIPPED: &str = "it was no longer saved when it was deleted, or its grace 
 const ABSENT: &str = "nothing of it is in the bucket";
 const SUPERSEDED: &str = "the bucket has only another topic of this name, which was deleted before";
 
-/// The catalog, unless its cluster is too old to keep receipts, and to update it for an undo.
-fn recent_catalog<'a>(undo: &Undo<'a>) -> Option<&'a Catalog> {
-    undo.contents
+/// The catalog, unless its cluster is too old to keep receipts, and to update it for `--at`.
+fn recent_catalog<'a>(restore: &TimeRestore<'a>) -> Option<&'a Catalog> {
+    restore.contents
         .catalog
         .as_ref()
         .filter(|catalog| catalog.point.as_ref().is_some_and(|point| point.cut_ms.is_some()))
 }
 
 /// Why the topic may have had later records than the bucket shows, if it is deleted.
-pub(super) fn unsaved_end(undo: &Undo<'_>, id: TopicId, facts: &TopicFacts) -> Option<String> {
-    let key = id.to_string();
-    if let Some(receipt) = undo.contents.catalog.as_ref()?.receipts.get(&key) {
+pub(super) fn unsaved_tail_cause(restore: &TimeRestore<'_>, id: TopicId, facts: &TopicFacts) -> Option<String> {
+    let id_text = id.to_string();
+    if let Some(receipt) = restore.contents.catalog.as_ref()?.receipts.get(&id_text) {
         return match &receipt.failure {
             Some(cause) => {
                 Some(format!("it was deleted before its last records were uploaded: {cause}"))
@@ -31,23 +31,25 @@ pub(super) fn unsaved_end(undo: &Undo<'_>, id: TopicId, facts: &TopicFacts) -> O
             None => (!receipt.is_saved).then(|| SKIPPED.to_owned()),
         };
     }
-    let catalog = recent_catalog(undo)?;
-    if catalog.topics.contains_key(&key) || facts.created >= catalog.taken_ms {
-        let is_gone = !undo.live?.names.contains_key(&id);
+    let catalog = recent_catalog(restore)?;
+    if catalog.topics.contains_key(&id_text) || facts.created >= catalog.taken_ms {
+        let is_gone = !restore.live?.names.contains_key(&id);
         return is_gone.then(|| {
             "the catalog does not have its deletion yet, so its last records may be gone".to_owned()
         });
     }
-    // A tier keeps its receipt for as long as its objects. Snapshots can outlast theirs, or get none.
-    let stages = undo.past.stages(id);
-    let last = stages.iter().rfind(|stage| stage.topic.facts.is_some())?;
+    // A tier keeps its receipt for as long as its objects. Snapshots can outlast theirs, or get
+    // none.
+    let states = restore.past.states(id);
+    let last = states.iter().rfind(|state| state.topic.facts.is_some())?;
     // A topic of another copy of the cluster was never deleted.
     (!last.is_legacy && !last.ends_history).then(|| SKIPPED.to_owned())
 }
 
-/// The selected topics that would be left out unnoticed, or be replaced by an earlier one of their name.
-pub(super) fn topics(undo: &Undo<'_>, filter: &TopicFilter) -> Vec<Missing> {
-    let Undo { at, contents, past, live, .. } = *undo;
+/// The selected topics that would be left out unnoticed, or be replaced by an earlier one of their
+/// name.
+pub(super) fn topics(restore: &TimeRestore<'_>, filter: &TopicFilter) -> Vec<Missing> {
+    let TimeRestore { at, contents, past, live, .. } = *restore;
     let mut missing = Vec::new();
     if let Some(catalog) = &contents.catalog {
         if catalog.history.has_expired(at) {
@@ -60,10 +62,10 @@ pub(super) fn topics(undo: &Undo<'_>, filter: &TopicFilter) -> Vec<Missing> {
             .receipts
             .values()
             .filter(|receipt| receipt.created_ms <= at && filter.includes(&receipt.name));
-        missing.extend(receipts.filter_map(|receipt| deleted_topic(undo, receipt)));
+        missing.extend(receipts.filter_map(|receipt| deleted_topic(restore, receipt)));
     }
     if let Some((catalog, live)) =
-        recent_catalog(undo).filter(|catalog| catalog.taken_ms < at).zip(live)
+        recent_catalog(restore).filter(|catalog| catalog.taken_ms < at).zip(live)
     {
         let new = live.names.iter().filter(|(id, _)| {
             !catalog.topics.contains_key(&id.to_string()) && !contents.topics.contains_key(id)
@@ -72,8 +74,8 @@ pub(super) fn topics(undo: &Undo<'_>, filter: &TopicFilter) -> Vec<Missing> {
             Missing::of_topic(name, "the catalog does not have its creation yet")
         }));
     }
-    for (_, stages) in past.topics() {
-        let Some((first, last)) = stages.first().zip(stages.last()) else { continue };
+    for (_, states) in past.topics() {
+        let Some((first, last)) = states.first().zip(states.last()) else { continue };
         if (first.moment.cut_ms..=last.moment.cut_ms).contains(&at)
             && last.topic.partitions.iter().any(|partition| partition.cut.end > Offset::ZERO)
             && contents.topics.values().all(|topic| topic.name != last.topic.name)
@@ -85,17 +87,18 @@ pub(super) fn topics(undo: &Undo<'_>, filter: &TopicFilter) -> Vec<Missing> {
 }
 
 /// Reports a deleted topic that was created by the requested time, if the bucket lacks it.
-fn deleted_topic(undo: &Undo<'_>, receipt: &CatalogReceipt) -> Option<Missing> {
+fn deleted_topic(restore: &TimeRestore<'_>, receipt: &CatalogReceipt) -> Option<Missing> {
     let name = &receipt.name;
-    let is_meant = undo.at <= receipt.deleted_ms || receipt.failure.is_some();
-    match undo.contents.topics.values().find(|topic| topic.name == *name) {
+    let is_requested = restore.at <= receipt.deleted_ms || receipt.failure.is_some();
+    match restore.contents.topics.values().find(|topic| topic.name == *name) {
         Some(chosen) if chosen.created >= receipt.created_ms => None,
-        Some(_) if is_meant => Some(Missing::of_topic(name, SUPERSEDED)),
-        // Clients often recreate a deleted topic, and the operator deletes that one for the restore.
+        Some(_) if is_requested => Some(Missing::of_topic(name, SUPERSEDED)),
+        // Clients often recreate a deleted topic, and the operator deletes that one for the
+        // restore.
         Some(_) => {
-            undo.meter.warn(format!("'{name}' was created and deleted again without an upload; this is the earlier topic"));
+            restore.meter.warn(format!("'{name}' was created and deleted again without an upload; this is the earlier topic"));
             None
         }
-        None => (is_meant && !receipt.is_saved).then(|| Missing::of_topic(name, ABSENT)),
+        None => (is_requested && !receipt.is_saved).then(|| Missing::of_topic(name, ABSENT)),
     }
 }

@@ -3,19 +3,19 @@
 //! transaction markers. A last request puts the source's records in place of the empty batches,
 //! some of which carry the idempotency keys that have not expired.
 
-use super::contents::{Contents, Key};
+use super::contents::Contents;
 use super::extent::Extent;
 use crate::format::{Partition, Summary, Topic};
-use crate::load::{Loaded, Loader};
+use crate::load::{LoadStats, Loader};
 use crate::origin::Origin;
-use crate::source::{Fetched, Source};
+use crate::source::{FetchOutcome, Source};
 use crate::{Error, Meter};
 use purlin_base::env::clock::{Clock as _, SystemClock};
 use purlin_base::protocol::ErrorCode;
 use purlin_base::protocol::records::{BatchHeader, BatchIter, ControlKind};
 use purlin_base::types::idempotency::CLOCK_SLACK_MS;
 use purlin_base::types::tier::Attachment;
-use purlin_base::types::{Offset, PartitionIndex, TimestampMs};
+use purlin_base::types::{Offset, PartitionId, PartitionIndex, TimestampMs};
 use purlin_client_core::bulk::{Resource, described};
 use purlin_client_core::requests::none_if;
 use purlin_records::copying::{Rewriter, overlapping};
@@ -28,14 +28,14 @@ use std::ops::Range;
 pub(super) struct Attachments<'a> {
     pub(super) contents: &'a Contents<'a>,
     /// The partitions that an earlier run has attached.
-    pub(super) attached: BTreeSet<Key>,
+    pub(super) attached: BTreeSet<PartitionId>,
 }
 
 impl Origin for Attachments<'_> {
     /// The pieces are the partition's blocks and pages.
     fn pieces(&self, topic: &Topic, index: PartitionIndex) -> Vec<(Offset, TimestampMs)> {
-        let uploaded = self.contents.partitions.get(&(topic.id, index)).into_iter();
-        let copied = self.contents.extents.get(&(topic.id, index)).into_iter();
+        let uploaded = self.contents.partitions.get(&PartitionId::new(topic.id, index)).into_iter();
+        let copied = self.contents.extents.get(&PartitionId::new(topic.id, index)).into_iter();
         let entries = uploaded.flat_map(|uploaded| uploaded.manifest.entries());
         let entries = entries.chain(copied.flat_map(Extent::copied_blocks));
         entries.map(|entry| (entry.start, entry.max_timestamp)).collect()
@@ -50,35 +50,35 @@ impl Origin for Attachments<'_> {
         loader: Loader<'_>,
         _partition: &Partition,
         restored: Offset,
-    ) -> Result<Loaded, Error> {
+    ) -> Result<LoadStats, Error> {
         self.load(&loader, restored).await.inspect(|_| loader.session.meter.advance(1, 0))
     }
 }
 
 impl Attachments<'_> {
     /// Attaches one partition. `restored` is the end of the target's log.
-    async fn load(&self, loader: &Loader<'_>, restored: Offset) -> Result<Loaded, Error> {
+    async fn load(&self, loader: &Loader<'_>, restored: Offset) -> Result<LoadStats, Error> {
         let Contents { url, cluster, extents, .. } = self.contents;
-        let key = (loader.topic.id, PartitionIndex(loader.index));
+        let partition_id = PartitionId::new(loader.topic.id, PartitionIndex(loader.index));
         let Some(extent) = extents
-            .get(&key)
-            .filter(|extent| extent.end > Offset::ZERO && !self.attached.contains(&key))
+            .get(&partition_id)
+            .filter(|extent| extent.end > Offset::ZERO && !self.attached.contains(&partition_id))
         else {
-            return Ok(Loaded::default());
+            return Ok(LoadStats::default());
         };
         let Extent { start, attached, end, .. } = *extent;
-        if restored > end && loader.topic.edition.is_none() {
+        if restored > end && loader.topic.content_hash.is_none() {
             check_markers_begin_at(loader, end).await?;
         }
         let mut rewriter = Rewriter::attaching(restored, attached).keeping_keys(loader.keeps_keys);
         let has_grown = extent.may_grow && start < restored && restored <= end;
         let last = if has_grown { batch_before(loader, restored).await? } else { None };
         let marker = last.filter(BatchHeader::is_control);
-        let mut sent_bytes = self.copy_keys(loader, key, start..attached, &mut rewriter).await?;
+        let mut sent_bytes = self.copy_keys(loader, partition_id, start..attached, &mut rewriter).await?;
         rewriter.fill(attached);
         sent_bytes += self.copy(loader, extent, &mut rewriter, marker).await?;
         rewriter.fill(end);
-        mark(&mut rewriter, &extent.markers);
+        append_markers(&mut rewriter, &extent.markers);
         let aborted_transactions = rewriter.finish(end);
         sent_bytes += loader.send(rewriter.take()).await?;
         if attached > Offset::ZERO {
@@ -88,7 +88,7 @@ impl Attachments<'_> {
                 .attach(&Attachment {
                     url,
                     cluster: *cluster,
-                    topic: key.0,
+                    topic: partition_id.topic_id,
                     end: attached,
                     retired,
                 })
@@ -96,7 +96,7 @@ impl Attachments<'_> {
         }
         // A head may be older than the last deletion.
         loader.set_start(start).await?;
-        Ok(Loaded { sent_bytes, aborted_transactions })
+        Ok(LoadStats { sent_bytes, aborted_transactions })
     }
 
     /// Downloads the blocks of `offsets` that may have a live idempotency key, so that a retry is
@@ -104,11 +104,11 @@ impl Attachments<'_> {
     async fn copy_keys(
         &self,
         loader: &Loader<'_>,
-        key: Key,
+        partition_id: PartitionId,
         offsets: Range<Offset>,
         rewriter: &mut Rewriter,
     ) -> Result<u64, Error> {
-        let Some(tier) = self.contents.partitions.get(&key) else { return Ok(0) };
+        let Some(tier) = self.contents.partitions.get(&partition_id) else { return Ok(0) };
         let offsets = offsets.start.max(rewriter.end())..offsets.end;
         let spans = |since| {
             let spans = tier.manifest.keys_since(since);
@@ -119,13 +119,13 @@ impl Attachments<'_> {
             return Ok(0);
         }
         let age_max = key_lifetime_ms(loader).await?.saturating_add(CLOCK_SLACK_MS);
-        let home = Home::new(tier.head.pointer.cluster, key.0);
-        let objects = Objects { store: self.contents.store, home: &home, index: key.1 };
+        let home = Home::new(tier.head.pointer.cluster, partition_id.topic_id);
+        let objects = Objects { store: self.contents.store, home: &home, index: partition_id.partition };
         let mut sent_bytes = 0;
         for span in spans(TimestampMs(SystemClock.now().0.saturating_sub(age_max))) {
-            let found = objects.within(tier.manifest.entries(), span).await;
-            for block in &self.unless_lost(found)?.blocks {
-                let batches = self.unless_lost(objects.batches(block).await)?;
+            let listing = objects.within(tier.manifest.entries(), span).await;
+            for block in &self.ignore_lost(listing)?.blocks {
+                let batches = self.ignore_lost(objects.batches(block).await)?;
                 // A manifest may use only a part of a block.
                 let end = block.end.min(offsets.end);
                 for (header, _) in BatchIter::new(&batches).flatten() {
@@ -143,13 +143,13 @@ impl Attachments<'_> {
 
     /// Treats a lost object as empty. The retry of a lost record has to be stored, so its
     /// idempotency key is not needed.
-    fn unless_lost<T: Default>(&self, result: Result<T, purlin_remote::Error>) -> Result<T, Error> {
+    fn ignore_lost<T: Default>(&self, result: Result<T, purlin_remote::Error>) -> Result<T, Error> {
         result.or_else(
-            |error| if error.is_loss() { Ok(T::default()) } else { Err(self.failed(error)) },
+            |error| if error.is_loss() { Ok(T::default()) } else { Err(self.bucket_error(error)) },
         )
     }
 
-    fn failed(&self, error: purlin_remote::Error) -> Error {
+    fn bucket_error(&self, error: purlin_remote::Error) -> Error {
         Error::io(self.contents.url.as_ref())(std::io::Error::other(error))
     }
 
@@ -167,7 +167,7 @@ impl Attachments<'_> {
         for blocks in &extent.copied {
             for block in &blocks.entries {
                 let batches =
-                    blocks.objects().batches(block).await.map_err(|error| self.failed(error))?;
+                    blocks.objects().batches(block).await.map_err(|error| self.bucket_error(error))?;
                 // A manifest may use only a part of a block.
                 let used = next.max(block.start)..block.end.min(extent.end);
                 let (batches, Some(end)) = overlapping(&batches, used) else { continue };
@@ -178,7 +178,7 @@ impl Attachments<'_> {
                             header.is_control() && header.max_timestamp == marker.max_timestamp
                         })
                 {
-                    return Err(changed(loader));
+                    return Err(source_changed_error(loader));
                 }
                 sent_bytes += loader.push(rewriter, batches).await?;
                 next = end;
@@ -191,7 +191,7 @@ impl Attachments<'_> {
                     >= (blocks.markers.len() + rewriter.open_transactions()) as i64
             {
                 rewriter.fill(gap.start);
-                mark(rewriter, &blocks.markers);
+                append_markers(rewriter, &blocks.markers);
                 rewriter.finish(gap.start);
             }
         }
@@ -210,16 +210,16 @@ async fn key_lifetime_ms(loader: &Loader<'_>) -> Result<i64, Error> {
         let request = Resource::Cluster.request(&[&node.to_string()], Some(&[name]));
         described(Resource::Cluster, session.call(node, &request).await?)
     };
-    let found = session.retrying(Some(&[topic]), describe).await;
-    let found = none_if(ErrorCode::ClusterAuthorizationFailed, found)?.unwrap_or_default();
-    let value = found.values().find_map(|configs| configs.effective.get(name)?.parse().ok());
+    let by_broker = session.retrying(Some(&[topic]), describe).await;
+    let by_broker = none_if(ErrorCode::ClusterAuthorizationFailed, by_broker)?.unwrap_or_default();
+    let value = by_broker.values().find_map(|configs| configs.effective.get(name)?.parse().ok());
     Ok(value.unwrap_or_else(|| HTTP_IDEMPOTENCY_MS.default()))
 }
 
-fn mark(rewriter: &mut Rewriter, markers: &[(Unfinished, TimestampMs)]) {
-    for (one, time) in markers {
-        let kind = if one.is_aborted { ControlKind::Abort } else { ControlKind::Commit };
-        rewriter.mark(one.producer_id, one.producer_epoch, kind, *time);
+fn append_markers(rewriter: &mut Rewriter, markers: &[(Unfinished, TimestampMs)]) {
+    for (transaction, time) in markers {
+        let kind = if transaction.is_aborted { ControlKind::Abort } else { ControlKind::Commit };
+        rewriter.mark(transaction.producer_id, transaction.producer_epoch, kind, *time);
     }
 }
 
@@ -228,7 +228,7 @@ async fn batch_before(loader: &Loader<'_>, end: Offset) -> Result<Option<BatchHe
     let topic = Topic { id: loader.target_id, ..loader.topic.clone() };
     let mut log = Source::new(loader.session, &topic, loader.index);
     Ok(match log.fetch(None, Some(end.plus(-1)), 1).await? {
-        Fetched::Batches(batches) => BatchHeader::parse(&batches.bytes).ok(),
+        FetchOutcome::Batches(batches) => BatchHeader::parse(&batches.bytes).ok(),
         _ => None,
     })
 }
@@ -238,10 +238,10 @@ async fn batch_before(loader: &Loader<'_>, end: Offset) -> Result<Option<BatchHe
 async fn check_markers_begin_at(loader: &Loader<'_>, end: Offset) -> Result<(), Error> {
     let last = batch_before(loader, end).await?;
     let fits = last.is_some_and(|header| !header.is_control() && header.next_offset() == end);
-    if fits { Ok(()) } else { Err(changed(loader)) }
+    if fits { Ok(()) } else { Err(source_changed_error(loader)) }
 }
 
-fn changed(loader: &Loader<'_>) -> Error {
+fn source_changed_error(loader: &Loader<'_>) -> Error {
     let name = &loader.topic.name;
     Error::refused(
         format!("{name}-{} has changed in the source since the last run", loader.index),

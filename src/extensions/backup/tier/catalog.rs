@@ -56,7 +56,7 @@ pub struct Catalog {
     pub point_failure: Option<String>,
     /// The snapshots that no restore point continues, oldest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub(super) former: Vec<Former>,
+    pub(super) former: Vec<FormerSnapshot>,
     /// The replaced restore points. Old catalogs lack this field and the next.
     #[serde(default, skip_serializing_if = "History::is_unused")]
     pub history: History,
@@ -92,7 +92,7 @@ pub enum Difference {
 
 /// A topic's snapshots that no point continues.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub(super) struct Former {
+pub(super) struct FormerSnapshot {
     pub(super) since_ms: TimestampMs,
     pub(super) id: String,
     pub(super) topic: PointTopic,
@@ -100,7 +100,7 @@ pub(super) struct Former {
     pub(super) is_last_copy: bool,
 }
 
-impl Former {
+impl FormerSnapshot {
     /// The command that loads this snapshot, as advice. `url` ends with the cluster's id.
     pub(super) fn advice(&self, url: &str) -> String {
         let name = &self.topic.name;
@@ -118,7 +118,7 @@ pub struct CatalogTopic {
     pub facts: TopicFacts,
     /// The partitions that should have a head.
     pub uploaded: Vec<i32>,
-    /// For partitions whose tiering was turned off: the generation up to which heads are void.
+    /// For partitions whose tiering was turned off: the generation up to which heads are obsolete.
     pub retired: BTreeMap<i32, u64>,
     /// For a mirror's copy whose source is gone: when it last had all records.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -126,12 +126,12 @@ pub struct CatalogTopic {
 }
 
 impl Catalog {
-    /// Takes the users, memberships, ACLs and quotas.
+    /// Sets the users, memberships, ACLs and quotas.
     pub fn set_access(&mut self, rules: &Rules) {
-        self.access = Access::of_rules(rules);
+        self.access = Access::from_rules(rules);
     }
 
-    /// Takes `purlin.http.confluent.bytes.enable`, as it is in force.
+    /// Sets `purlin.http.confluent.bytes.enable`, as it is in force.
     pub fn set_confluent_bytes(&mut self, is_enabled: bool) {
         self.key_bytes = KeyBytes::of(is_enabled);
     }
@@ -142,7 +142,7 @@ impl Catalog {
         }
     }
 
-    /// Takes the positions that were read, and those of `previous` for groups that were not.
+    /// Sets the positions that were read, and those of `previous` for groups that were not.
     pub fn set_groups(
         &mut self,
         read: &Positions,
@@ -235,7 +235,8 @@ impl Catalog {
         }
     }
 
-    /// Takes over the restore points, and the snapshots that are within their grace period at `now`.
+    /// Takes over the restore points, and the snapshots that are within their grace period at
+    /// `now`.
     pub fn keep_points(&mut self, previous: &Self, grace_ms: u64, now: Option<TimestampMs>) {
         (self.point, self.former) = (previous.point.clone(), previous.former.clone());
         self.history.clone_from(&previous.history);
@@ -258,7 +259,7 @@ impl Catalog {
                 || is_last_copy
                 || next.is_none_or(|successor| successor.facts != topic.facts)
             {
-                self.former.push(Former { since_ms: point.taken_ms, id, topic, is_last_copy });
+                self.former.push(FormerSnapshot { since_ms: point.taken_ms, id, topic, is_last_copy });
             }
         }
         self.point = Some(point);
@@ -266,13 +267,13 @@ impl Catalog {
 
     /// How to load the snapshots with records that the logs have lost, if there are any.
     pub fn last_copies(&self, url: &str) -> Option<String> {
-        let all = self
+        let last_copies = self
             .former
             .iter()
             .filter(|former| former.is_last_copy && self.topics.contains_key(&former.id));
-        all.take(ADVICE_MAX)
+        last_copies.take(ADVICE_MAX)
             .map(|former| former.advice(url))
-            .reduce(|one, next| format!("{one}; {next}"))
+            .reduce(|joined, next| format!("{joined}; {next}"))
     }
 
     /// The ids of the snapshots that it names, without those that only its history names.
@@ -305,7 +306,7 @@ impl Catalog {
         (!self.access.memberships.is_empty()).then_some(MEMBERSHIPS).into_iter()
     }
 
-    /// The newest intact version. `skipped` is told of newer ones that are corrupt.
+    /// The newest intact version. `skipped` is called for each newer one that is corrupt.
     pub async fn newest(
         bucket: &Bucket,
         cluster: ClusterId,

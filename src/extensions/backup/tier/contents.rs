@@ -4,18 +4,18 @@
 
 use super::Tier;
 use super::catalog::Catalog;
-use super::extent::{Departure, Extent, Source};
-use super::live::Live;
-use super::past::Past;
+use super::extent::{PointDeviation, Extent, Source};
+use super::live::LiveOffsets;
+use super::past::BucketHistory;
 use super::point::Point;
-use super::undo::Undo;
+use super::undo::TimeRestore;
 use crate::capture::THROTTLE_KEYS;
 use crate::format::{Partition, Snapshot, Topic};
 use crate::key_bytes::KeyBytes;
 use crate::limits::LIVE_READ_ATTEMPTS;
 use crate::missing::Missing;
 use crate::plan::has_flag;
-use crate::report::Replaying;
+use crate::report::ReplayingGroups;
 use crate::{Error, Meter, RestoreOptions};
 use purlin_base::ordered::{CollectTree as _, SortDyn as _};
 use purlin_base::types::former_ends::ENDS_CONFIG;
@@ -23,20 +23,20 @@ use purlin_base::types::idempotency::GROWTH_CONFIG;
 use purlin_base::types::point::PIPELINES_TOPIC;
 use purlin_base::types::restore::RESTORE_CONFIG;
 use purlin_base::types::tier::{Head, TopicFacts};
-use purlin_base::types::{ClusterId, PartitionIndex, TimestampMs, TopicId};
+use purlin_base::types::{ClusterId, PartitionId, PartitionIndex, TimestampMs, TopicId};
 use purlin_client_core::bulk::concurrently;
 use purlin_remote::{Entry, Home, Manifest, Objects, Store, Unfinished, heads};
 use purlin_settings::{Only, topic};
 use std::collections::{BTreeMap, BTreeSet};
 
-const AFTER_LOSS: &str = "if the source still runs, try again; otherwise bring the object back, \
+const LOST_OBJECT_ADVICE: &str = "if the source still runs, try again; otherwise bring the object back, \
     or choose the other topics with --topic";
 
-pub(super) type Key = (TopicId, PartitionIndex);
+
 
 /// One partition in the bucket.
 #[derive(Debug)]
-pub(super) struct Uploaded {
+pub(super) struct UploadedPartition {
     pub(super) head: Head,
     pub(super) manifest: Manifest,
     /// False if the head is lost, and was made from the newest manifest.
@@ -50,8 +50,8 @@ pub(super) struct Contents<'a> {
     pub(super) store: &'a Store,
     pub(super) cluster: ClusterId,
     pub(super) catalog: Option<Catalog>,
-    pub(super) partitions: BTreeMap<Key, Uploaded>,
-    pub(super) extents: BTreeMap<Key, Extent>,
+    pub(super) partitions: BTreeMap<PartitionId, UploadedPartition>,
+    pub(super) extents: BTreeMap<PartitionId, Extent>,
     /// The time of the last write to the catalog or to any head.
     pub(super) last_write: TimestampMs,
     pub(super) topics: BTreeMap<TopicId, TopicFacts>,
@@ -64,20 +64,20 @@ pub(super) struct Contents<'a> {
 }
 
 /// Whether the catalog says that the head's topic was deleted, or its tiering turned off.
-fn is_void(catalog: &Catalog, (topic, index): Key, head: &Head) -> bool {
-    let id = topic.to_string();
-    let retired = catalog.topics.get(&id).and_then(|topic| topic.retired.get(&index.0));
+fn is_obsolete(catalog: &Catalog, partition_id: PartitionId, head: &Head) -> bool {
+    let id = partition_id.topic_id.to_string();
+    let retired = catalog.topics.get(&id).and_then(|topic| topic.retired.get(&partition_id.partition.0));
     catalog.deleted.contains(&id) || retired >= Some(&head.pointer.manifest.generation)
 }
 
 /// `facts` with the partition count of `other`, if that is higher.
-fn grown(mut facts: TopicFacts, other: &TopicFacts) -> TopicFacts {
+fn with_max_partitions(mut facts: TopicFacts, other: &TopicFacts) -> TopicFacts {
     if other.partitions > facts.partitions {
         facts.partitions = other.partitions;
-        for key in [GROWTH_CONFIG, ENDS_CONFIG] {
+        for config in [GROWTH_CONFIG, ENDS_CONFIG] {
             facts
                 .configs
-                .extend(other.configs.get(key).map(|value| (key.to_owned(), value.clone())));
+                .extend(other.configs.get(config).map(|value| (config.to_owned(), value.clone())));
         }
     }
     facts
@@ -87,39 +87,39 @@ fn grown(mut facts: TopicFacts, other: &TopicFacts) -> TopicFacts {
 /// snapshots has its configs of that time.
 fn topics<'a>(
     catalog: Option<&Catalog>,
-    heads: impl Iterator<Item = (&'a Key, &'a Head)>,
-    earlier: Option<(TimestampMs, &Past)>,
+    heads: impl Iterator<Item = (&'a PartitionId, &'a Head)>,
+    earlier: Option<(TimestampMs, &BucketHistory)>,
 ) -> BTreeMap<TopicId, TopicFacts> {
-    let mut known = BTreeMap::new();
+    let mut facts_by_id = BTreeMap::new();
     if let Some(Catalog { topics, taken_ms, .. }) = catalog {
         for (id, topic) in topics {
-            known.extend(TopicId::parse(id).map(|id| (id, (*taken_ms, topic.facts.clone()))));
+            facts_by_id.extend(TopicId::parse(id).map(|id| (id, (*taken_ms, topic.facts.clone()))));
         }
     }
-    for ((id, _), Head { written, topic, .. }) in heads {
-        let (time, facts) = known.entry(*id).or_insert_with(|| (*written, topic.clone()));
+    for (PartitionId { topic_id: id, .. }, Head { written, topic, .. }) in heads {
+        let (time, facts) = facts_by_id.entry(*id).or_insert_with(|| (*written, topic.clone()));
         if *written > *time || !has_flag(&facts.configs, topic::REMOTE_STORAGE_ENABLE) {
-            (*time, *facts) = (*written, grown(topic.clone(), facts));
+            (*time, *facts) = (*written, with_max_partitions(topic.clone(), facts));
         } else {
-            *facts = grown(facts.clone(), topic);
+            *facts = with_max_partitions(facts.clone(), topic);
         }
     }
     if let Some((at, past)) = earlier {
         for (id, _) in past.topics() {
-            let stages = past.stages_from(id, at);
-            let Some(then) = stages.first().and_then(|stage| stage.topic.facts.as_ref()) else {
+            let states = past.states_from(id, at);
+            let Some(facts_at_time) = states.first().and_then(|state| state.topic.facts.as_ref()) else {
                 continue;
             };
-            let (_, facts) = known.entry(id).or_insert_with(|| (at, then.clone()));
-            let later = stages.iter().filter_map(|stage| stage.topic.facts.as_ref());
-            *facts = later.fold(grown(then.clone(), facts), grown);
+            let (_, facts) = facts_by_id.entry(id).or_insert_with(|| (at, facts_at_time.clone()));
+            let later = states.iter().filter_map(|state| state.topic.facts.as_ref());
+            *facts = later.fold(with_max_partitions(facts_at_time.clone(), facts), with_max_partitions);
         }
-        known.retain(|_, (_, facts)| facts.created <= at);
+        facts_by_id.retain(|_, (_, facts)| facts.created <= at);
     }
-    let mut all: Vec<_> = known.into_iter().map(|(id, (_, facts))| (id, facts)).collect();
-    all.sort_dyn_by(|(_, a), (_, b)| a.name.cmp(&b.name).then(b.created.cmp(&a.created)));
-    all.dedup_by(|(_, a), (_, b)| a.name == b.name);
-    all.into_iter().collect_tree()
+    let mut newest_first: Vec<_> = facts_by_id.into_iter().map(|(id, (_, facts))| (id, facts)).collect();
+    newest_first.sort_dyn_by(|(_, a), (_, b)| a.name.cmp(&b.name).then(b.created.cmp(&a.created)));
+    newest_first.dedup_by(|(_, a), (_, b)| a.name == b.name);
+    newest_first.into_iter().collect_tree()
 }
 
 /// Reads the manifest of `head`. If a live source has replaced it, the newer head is used, unless
@@ -128,12 +128,12 @@ pub(super) async fn uploaded(
     objects: Objects<'_>,
     mut head: Head,
     is_fixed: bool,
-) -> Result<Option<Uploaded>, purlin_remote::Error> {
+) -> Result<Option<UploadedPartition>, purlin_remote::Error> {
     for _ in 0..LIVE_READ_ATTEMPTS {
         let lost = match objects.page(&Entry::root(&head.pointer)).await {
             Err(error) if error.is_loss() => error,
-            found => {
-                return found.map(|manifest| Some(Uploaded { head, manifest, has_head: true }));
+            page => {
+                return page.map(|manifest| Some(UploadedPartition { head, manifest, has_head: true }));
             }
         };
         match heads::newest(objects.store, objects.home, objects.index).await? {
@@ -149,7 +149,7 @@ pub(super) async fn uploaded(
                 .await;
                 let manifest =
                     rebuilt.map_err(|error| if error.is_loss() { lost } else { error })?;
-                return Ok(Some(Uploaded { head, manifest, has_head: true }));
+                return Ok(Some(UploadedPartition { head, manifest, has_head: true }));
             }
         }
     }
@@ -159,7 +159,7 @@ pub(super) async fn uploaded(
     )))
 }
 
-impl Uploaded {
+impl UploadedPartition {
     /// The decided transactions whose markers are not uploaded.
     pub(super) fn markers(&self) -> Vec<(Unfinished, TimestampMs)> {
         self.manifest
@@ -197,15 +197,15 @@ async fn replace_lost_heads(
     cluster: ClusterId,
     catalog: Option<&Catalog>,
     topics: &BTreeMap<TopicId, TopicFacts>,
-    heads: &mut BTreeMap<Key, Head>,
-) -> Result<BTreeSet<Key>, purlin_remote::Error> {
+    heads: &mut BTreeMap<PartitionId, Head>,
+) -> Result<BTreeSet<PartitionId>, purlin_remote::Error> {
     let mut lost = BTreeSet::new();
     let Some(catalog) = catalog else { return Ok(lost) };
     for (id, facts) in topics {
         let uploaded =
             catalog.topics.get(&id.to_string()).into_iter().flat_map(|topic| &topic.uploaded);
         for index in uploaded.copied().map(PartitionIndex) {
-            if !heads.contains_key(&(*id, index))
+            if !heads.contains_key(&PartitionId::new(*id, index))
                 && let Some(pointer) = purlin_remote::newest_pointer(Objects {
                     store,
                     home: &Home::new(cluster, *id),
@@ -214,7 +214,7 @@ async fn replace_lost_heads(
                 .await?
             {
                 heads.insert(
-                    (*id, index),
+                    PartitionId::new(*id, index),
                     Head {
                         pointer,
                         start: pointer.first.0,
@@ -222,7 +222,7 @@ async fn replace_lost_heads(
                         topic: facts.clone(),
                     },
                 );
-                lost.insert((*id, index));
+                lost.insert(PartitionId::new(*id, index));
             }
         }
     }
@@ -234,7 +234,7 @@ impl<'a> Contents<'a> {
         tier: &'a Tier,
         cluster: ClusterId,
         options: &RestoreOptions,
-        live: Option<&Live>,
+        live: Option<&LiveOffsets>,
         meter: &Meter<'_>,
     ) -> Result<Self, Error> {
         let skipped = |name: &str| meter.warn(format!("{name} is corrupt, and was skipped"));
@@ -250,41 +250,41 @@ impl<'a> Contents<'a> {
             return Err(Error::refused(cause, "the URL of another cluster, or a backup"));
         };
         let store = &tier.store;
-        let mut past = Past::default();
+        let mut past = BucketHistory::default();
         let mut retired = BTreeMap::new();
         if options.at.is_some() {
-            past = Past::read(tier, cluster, catalog.as_ref(), &options.topics, meter).await?;
+            past = BucketHistory::read(tier, cluster, catalog.as_ref(), &options.topics, meter).await?;
             retired = past.last_heads(store, &heads).await.map_err(|error| tier.failed(error))?;
         } else {
-            heads.retain(|key, head| {
-                catalog.as_ref().is_none_or(|catalog| !is_void(catalog, *key, head))
+            heads.retain(|partition_id, head| {
+                catalog.as_ref().is_none_or(|catalog| !is_obsolete(catalog, *partition_id, head))
             });
         }
         let mut topics =
             topics(catalog.as_ref(), heads.iter().chain(&retired), options.at.zip(Some(&past)));
         topics.retain(|_, topic| options.topics.includes(&topic.name));
-        heads.retain(|(topic, _), _| topics.contains_key(topic));
+        heads.retain(|id, _| topics.contains_key(&id.topic_id));
         let lost = &replace_lost_heads(store, cluster, catalog.as_ref(), &topics, &mut heads)
             .await
             .map_err(|error| tier.failed(error))?;
-        let reads = heads.into_iter().map(|(key, head)| async move {
+        let reads = heads.into_iter().map(|(partition_id, head)| async move {
             let objects =
-                Objects { store, home: &Home::new(head.pointer.cluster, key.0), index: key.1 };
-            let Some(found) = uploaded(objects, head, options.at.is_some()).await? else {
+                Objects { store, home: &Home::new(head.pointer.cluster, partition_id.topic_id), index: partition_id.partition };
+            let Some(read_result) = uploaded(objects, head, options.at.is_some()).await? else {
                 return Ok(None);
             };
-            let loss = found.check(objects).await;
-            Ok(Some((key, Uploaded { has_head: !lost.contains(&key), ..found }, loss)))
+            let loss = read_result.check(objects).await;
+            Ok(Some((partition_id, UploadedPartition { has_head: !lost.contains(&partition_id), ..read_result }, loss)))
         });
-        let found = concurrently(reads).await.map_err(|error| tier.failed(error))?;
+        let read_result = concurrently(reads).await.map_err(|error| tier.failed(error))?;
         let mut partitions = BTreeMap::new();
         let mut lost_objects = Vec::new();
-        for (key, uploaded, loss) in found.into_iter().flatten() {
-            partitions.insert(key, uploaded);
+        for (partition_id, uploaded, loss) in read_result.into_iter().flatten() {
+            partitions.insert(partition_id, uploaded);
             match loss {
-                // An undo finds out for itself which of the offsets that it needs are missing.
+                // A restore with `--at` works out its missing offsets separately.
                 Some(loss) if options.at.is_some() => meter.warn(loss),
-                loss => lost_objects.extend(loss.map(|loss| (key.0, loss))),
+                loss => lost_objects.extend(loss.map(|loss| (partition_id.topic_id, loss))),
             }
         }
         let contents = Self {
@@ -308,14 +308,14 @@ impl<'a> Contents<'a> {
                 ..contents
             });
         };
-        let undo = Undo { at, later: options.later, past: &past, live, contents: &contents, meter };
+        let restore = TimeRestore { at, later: options.later, past: &past, live, contents: &contents, meter };
         let (extents, missing) =
-            undo.extents(&options.topics).await.map_err(|error| tier.failed(error))?;
-        Ok(Self { extents, missing, point_ms: undo.point_ms(), ..contents })
+            restore.extents(&options.topics).await.map_err(|error| tier.failed(error))?;
+        Ok(Self { extents, missing, point_ms: restore.point_ms(), ..contents })
     }
 
-    pub(super) fn source(&self, key: Key) -> Source<'_> {
-        Source { store: self.store, cluster: self.cluster, key, tier: self.partitions.get(&key) }
+    pub(super) fn source(&self, partition_id: PartitionId) -> Source<'_> {
+        Source { store: self.store, cluster: self.cluster, partition_id, tier: self.partitions.get(&partition_id) }
     }
 
     pub(super) fn point(&self) -> Option<&Point> {
@@ -327,7 +327,7 @@ impl<'a> Contents<'a> {
         &self,
         tier: &Tier,
         options: &RestoreOptions,
-    ) -> Result<BTreeMap<Key, Extent>, Error> {
+    ) -> Result<BTreeMap<PartitionId, Extent>, Error> {
         let point = self.point();
         let has_groups = !options.without_groups && options.rename.is_none();
         let unprocessed = point.zip(self.catalog.as_ref()).filter(|_| has_groups);
@@ -343,15 +343,15 @@ impl<'a> Contents<'a> {
             .iter()
             .flat_map(|(id, facts)| (0..facts.partitions).map(move |index| (*id, facts, index)));
         let jobs = partitions.map(|(id, facts, index)| async move {
-            let key = (id, PartitionIndex(index));
-            let source = self.source(key);
+            let partition_id = PartitionId::new(id, PartitionIndex(index));
+            let source = self.source(partition_id);
             let extent = match (snapshots.get(&id.to_string()), point) {
                 (Some(topic), _) if source.tier.is_none() => source
                     .snapshot(topic.partitions.get(index as usize).copied().unwrap_or_default())
                     .await
                     .map(|mut extent| {
-                        let skips = unprocessed.get(&key).is_some_and(|from| *from < extent.start);
-                        extent.departures.extend(skips.then_some(Departure::Deleted));
+                        let skips = unprocessed.get(&partition_id).is_some_and(|from| *from < extent.start);
+                        extent.deviations.extend(skips.then_some(PointDeviation::Deleted));
                         extent
                     }),
                 _ if !has_flag(&facts.configs, topic::REMOTE_STORAGE_ENABLE) => {
@@ -360,23 +360,23 @@ impl<'a> Contents<'a> {
                         || facts.name == PIPELINES_TOPIC;
                     let is_new =
                         point.is_some_and(|point| !point.topics.contains_key(&id.to_string()));
-                    return Ok((opts_in && is_new).then(|| (key, Extent::default())));
+                    return Ok((opts_in && is_new).then(|| (partition_id, Extent::default())));
                 }
                 (_, None) => Ok(source.whole()),
                 (_, Some(point)) => {
                     source
                         .at_point(
-                            point.saved(id, key.1),
-                            unprocessed.get(&key).copied(),
+                            point.saved(id, partition_id.partition),
+                            unprocessed.get(&partition_id).copied(),
                             options.later,
                         )
                         .await
                 }
             };
-            extent.map(|extent| Some((key, extent))).map_err(|error| match error.is_loss() {
+            extent.map(|extent| Some((partition_id, extent))).map_err(|error| match error.is_loss() {
                 true => Error::refused(
                     format!("{}-{index} cannot be restored: {error}", facts.name),
-                    AFTER_LOSS,
+                    LOST_OBJECT_ADVICE,
                 ),
                 false => tier.failed(error),
             })
@@ -386,7 +386,7 @@ impl<'a> Contents<'a> {
 
     /// A snapshot without chunks, whose groups are ahead of no partition. Also returns the groups
     /// that begin at a log start, because the point has no position for them.
-    pub(super) fn snapshot(&self) -> Result<(Snapshot, Replaying), Error> {
+    pub(super) fn snapshot(&self) -> Result<(Snapshot, ReplayingGroups), Error> {
         // Every field is named, so that a restore cannot overlook a new one.
         let Catalog {
             configs,
@@ -420,16 +420,16 @@ impl<'a> Contents<'a> {
             ..Default::default()
         };
         snapshot.topics.sort_dyn_by(|a, b| a.name.cmp(&b.name));
-        self.drop_offsets_of_namesakes(&mut snapshot);
+        self.drop_offsets_of_recreated_topics(&mut snapshot);
         let replaying = self.point().map(|point| point.rewind(&mut snapshot)).unwrap_or_default();
-        snapshot.fit_groups();
+        snapshot.clamp_group_offsets();
         snapshot.check(self.url.as_ref())?;
         Ok((snapshot, replaying))
     }
 
     /// Drops the group offsets of topics that were recreated after the catalog was written, because
     /// they would skip records of the new topic.
-    fn drop_offsets_of_namesakes(&self, snapshot: &mut Snapshot) {
+    fn drop_offsets_of_recreated_topics(&self, snapshot: &mut Snapshot) {
         let listed = self.catalog.iter().flat_map(|catalog| &catalog.topics);
         let is_kept = |id: &str| TopicId::parse(id).is_some_and(|id| self.topics.contains_key(&id));
         let kept: BTreeSet<&String> =
@@ -445,18 +445,18 @@ impl<'a> Contents<'a> {
     fn topic(&self, id: TopicId, facts: &TopicFacts) -> Topic {
         let mut configs = facts.configs.clone();
         // The source's consent to delete its ancestor's objects does not cover its own.
-        let consent = topic::REMOTE_DELETE_ATTACHED.name;
-        for key in THROTTLE_KEYS.into_iter().chain([RESTORE_CONFIG, consent]) {
-            configs.remove(key);
+        let delete_attached = topic::REMOTE_DELETE_ATTACHED.name;
+        for config in THROTTLE_KEYS.into_iter().chain([RESTORE_CONFIG, delete_attached]) {
+            configs.remove(config);
         }
-        let extent = |index| self.extents.get(&(id, PartitionIndex(index)));
+        let extent = |index| self.extents.get(&PartitionId::new(id, PartitionIndex(index)));
         let partition = |index| {
             let (start, end) =
                 extent(index).map(|extent| (extent.start, extent.end)).unwrap_or_default();
             Partition::new(start, end, self.last_write)
         };
         let extents = || (0..facts.partitions).filter_map(extent);
-        let edition = extents()
+        let content_hash = extents()
             .any(|extent| extent.attached < extent.end && extent.start < extent.end)
             .then(|| {
                 let parts = extents().map(|extent| {
@@ -469,16 +469,16 @@ impl<'a> Contents<'a> {
                 });
                 crc32c::crc32c(format!("{:?}", Vec::from_iter(parts)).as_bytes())
             });
-        if extents().any(|extent| extent.departures.contains(&Departure::Undeleted)) {
+        if extents().any(|extent| extent.deviations.contains(&PointDeviation::Undeleted)) {
             // Retention would delete them again before their group starts.
             configs.extend(
                 [topic::RETENTION_MS.name, topic::RETENTION_BYTES.name]
                     .map(|name| (name.to_owned(), "-1".to_owned())),
             );
         }
-        let own = &Only(Some(&configs));
-        let expires = topic::CLEANUP_POLICY.has(own, "delete");
-        let retention_ms = topic::RETENTION_MS.given(own);
+        let layers = &Only(Some(&configs));
+        let expires = topic::CLEANUP_POLICY.has(layers, "delete");
+        let retention_ms = topic::RETENTION_MS.given(layers);
         let mut saved = Topic {
             name: facts.name.clone(),
             id,
@@ -486,12 +486,12 @@ impl<'a> Contents<'a> {
             configs,
             retention_ms: retention_ms.filter(|_| expires).unwrap_or(-1),
             delete_retention_ms: 0,
-            edition,
+            content_hash,
             partitions: (0..facts.partitions).map(partition).collect(),
         };
         let listed = self.catalog.as_ref().and_then(|catalog| catalog.topics.get(&id.to_string()));
         if let Some(synced) = listed.and_then(|topic| topic.synced_ms) {
-            saved.note_outage(synced..self.last_write);
+            saved.pause_retention_for_outage(synced..self.last_write);
         }
         saved
     }

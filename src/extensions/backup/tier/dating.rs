@@ -20,7 +20,7 @@ pub(super) struct TimestampScan {
 
 /// The first batch that is left out.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Stop {
+pub(super) enum ScanStop {
     Later(Offset),
     /// The batch's timestamp cannot be the time at which it was written.
     Undated(Offset),
@@ -35,7 +35,7 @@ impl TimestampScan {
 
     /// Starts a scan that accepts every batch from `start` on, to find the offsets that were
     /// compacted.
-    pub(super) fn endless(start: Offset) -> Self {
+    pub(super) fn without_time_limit(start: Offset) -> Self {
         let at = TimestampMs(i64::MAX);
         let plausible = i64::MIN..=i64::MAX;
         Self { at, plausible, next: start, compacted: None, trusts_producers: false }
@@ -46,7 +46,7 @@ impl TimestampScan {
         self.next = self.next.max(offset);
     }
 
-    pub(super) fn push(&mut self, batch: &BatchHeader) -> Option<Stop> {
+    pub(super) fn push(&mut self, batch: &BatchHeader) -> Option<ScanStop> {
         let base = batch.base_offset;
         let end = batch.next_offset();
         if end <= self.next {
@@ -56,13 +56,13 @@ impl TimestampScan {
             self.note_compacted(base);
         }
         if batch.record_count > 0 && !self.plausible.contains(&batch.max_timestamp.0) {
-            return Some(Stop::Undated(base.max(self.next)));
+            return Some(ScanStop::Undated(base.max(self.next)));
         }
         // A transaction counts only with its marker, which has a node's time.
         self.trusts_producers |=
             !batch.is_transactional() && batch.attributes & BatchHeader::LOG_APPEND_TIME_BIT == 0;
         if batch.max_timestamp > self.at {
-            return Some(Stop::Later(base.max(self.next)));
+            return Some(ScanStop::Later(base.max(self.next)));
         }
         if i64::from(batch.record_count) < end.since(base) {
             self.note_compacted(end);

@@ -4,12 +4,12 @@
 //! records outside of transactions are safe to restore: groups go back to the point, and at worst
 //! process them again.
 
-use super::contents::{Key, Uploaded, uploaded};
+use super::contents::{UploadedPartition, uploaded};
 use crate::Later;
 use purlin_base::ordered::SortDyn as _;
 use purlin_base::types::point::{Saved, Snapshot};
 use purlin_base::types::tier::{Head, Pointer};
-use purlin_base::types::{ClusterId, Offset, PartitionIndex, TimestampMs};
+use purlin_base::types::{ClusterId, Offset, PartitionId, PartitionIndex, TimestampMs};
 use purlin_remote::heads::Retired;
 use purlin_remote::{Entry, Home, Objects, Store, Unfinished};
 use std::cmp::Reverse;
@@ -28,13 +28,14 @@ pub(super) struct Extent {
     pub(super) copied: Vec<Blocks>,
     /// Decided transactions whose markers lie beyond the end. All others there are aborted.
     pub(super) markers: Vec<(Unfinished, TimestampMs)>,
-    pub(super) departures: Vec<Departure>,
+    pub(super) deviations: Vec<PointDeviation>,
     /// Offsets between the copied blocks that the bucket lacks.
     pub(super) gaps: Vec<Range<Offset>>,
     /// Whether this is a copy of all later records, so that a second run may find more.
     pub(super) may_grow: bool,
 }
 
+/// Consecutive blocks of one head or snapshot, with the location of their objects.
 #[derive(Debug, Clone)]
 pub(super) struct Blocks {
     store: Store,
@@ -47,7 +48,7 @@ pub(super) struct Blocks {
 
 /// How a restored partition differs from the restore point, which the operator is warned of.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Departure {
+pub(super) enum PointDeviation {
     /// This many uploaded offsets are not restored.
     LeftOut(i64),
     /// The partition has transactions from after the point.
@@ -78,8 +79,8 @@ impl Blocks {
 pub(super) struct Source<'a> {
     pub(super) store: &'a Store,
     pub(super) cluster: ClusterId,
-    pub(super) key: Key,
-    pub(super) tier: Option<&'a Uploaded>,
+    pub(super) partition_id: PartitionId,
+    pub(super) tier: Option<&'a UploadedPartition>,
 }
 
 impl Source<'_> {
@@ -92,8 +93,8 @@ impl Source<'_> {
     ) -> Result<Blocks, purlin_remote::Error> {
         let empty = Blocks {
             store,
-            home: Home::new(cluster, self.key.0),
-            index: self.key.1,
+            home: Home::new(cluster, self.partition_id.topic_id),
+            index: self.partition_id.partition,
             entries: Vec::new(),
             markers: Vec::new(),
         };
@@ -107,7 +108,7 @@ impl Source<'_> {
 
     pub(super) async fn of_tier(
         &self,
-        tier: &Uploaded,
+        tier: &UploadedPartition,
         offsets: Range<Offset>,
     ) -> Result<Blocks, purlin_remote::Error> {
         self.blocks(self.store.clone(), tier.head.pointer.cluster, tier.manifest.entries(), offsets)
@@ -125,8 +126,8 @@ impl Source<'_> {
         let pointer = &snapshot.pointer;
         let objects = Objects {
             store: &store,
-            home: &Home::new(pointer.cluster, self.key.0),
-            index: self.key.1,
+            home: &Home::new(pointer.cluster, self.partition_id.topic_id),
+            index: self.partition_id.partition,
         };
         let missing = |entry| {
             purlin_remote::Error::Missing(format!(
@@ -136,7 +137,7 @@ impl Source<'_> {
             ))
         };
         let root = Entry::root(pointer);
-        let all = match objects.inventory(pointer).await {
+        let entries = match objects.inventory(pointer).await {
             Err(error) if error.is_loss() => {
                 let rebuilt = purlin_remote::rebuild(
                     objects,
@@ -152,7 +153,7 @@ impl Source<'_> {
             }
             inventory => inventory?.blocks,
         };
-        let blocks = self.blocks(store.clone(), pointer.cluster, &all, offsets).await?;
+        let blocks = self.blocks(store.clone(), pointer.cluster, &entries, offsets).await?;
         let lost = objects.lost(&blocks.entries, &BTreeMap::new()).await?;
         lost.first().map(missing).map_or(Ok(blocks), Err)
     }
@@ -200,30 +201,30 @@ impl Source<'_> {
                 >= saved.snapshot.map_or(saved.cut.end, |snapshot| snapshot.pointer.first.0)
         };
         let Some(Saved { cut, snapshot, .. }) = saved.filter(reaches) else {
-            extent.departures.push(Departure::Unsaved);
+            extent.deviations.push(PointDeviation::Unsaved);
             return Ok(extent);
         };
-        let is_plain = cut.stable == cut.end
+        let has_no_later_transactions = cut.stable == cut.end
             && self.tier.is_none_or(|tier| tier.manifest.plain_from() <= cut.end);
-        let goes_on =
-            uploaded_end > cut.end && (later == Later::All || (later == Later::Plain && is_plain));
-        if goes_on {
-            extent.departures.extend((!is_plain).then_some(Departure::Ahead));
+        let takes_later_records =
+            uploaded_end > cut.end && (later == Later::All || (later == Later::Plain && has_no_later_transactions));
+        if takes_later_records {
+            extent.deviations.extend((!has_no_later_transactions).then_some(PointDeviation::Ahead));
         } else {
             // Later blocks call a transaction committed that was still open at the point.
             (extent.attached, extent.end) = (cut.stable.min(uploaded_end), cut.end);
             extent.markers.clear();
-            extent.departures.extend(
-                (uploaded_end > cut.end).then(|| Departure::LeftOut(uploaded_end.since(cut.end))),
+            extent.deviations.extend(
+                (uploaded_end > cut.end).then(|| PointDeviation::LeftOut(uploaded_end.since(cut.end))),
             );
         }
         extent.start = extent.start.max(cut.start).min(extent.end);
         let deleted = unprocessed.unwrap_or(extent.start)..extent.start;
         let earlier = self.before_deletions(deleted.clone()).await?;
-        if let Some(Uploaded { head, .. }) = earlier.first() {
+        if let Some(UploadedPartition { head, .. }) = earlier.first() {
             (extent.start, extent.retired) = (head.start, Some(head.pointer));
             extent.attached = extent.attached.min(head.pointer.end);
-            extent.departures.push(Departure::Undeleted);
+            extent.deviations.push(PointDeviation::Undeleted);
         }
         let rest = extent.start.max(extent.attached)..extent.end;
         if extent.attached <= extent.start {
@@ -243,7 +244,7 @@ impl Source<'_> {
             .copied_blocks()
             .fold(first, |end, block| if block.start <= end { end.max(block.end) } else { end });
         if !deleted.is_empty() && (extent.start > deleted.start || covered < extent.end) {
-            extent.departures.push(Departure::Deleted);
+            extent.deviations.push(PointDeviation::Deleted);
         }
         Ok(extent)
     }
@@ -252,10 +253,10 @@ impl Source<'_> {
     async fn before_deletions(
         &self,
         mut offsets: Range<Offset>,
-    ) -> Result<Vec<Uploaded>, purlin_remote::Error> {
+    ) -> Result<Vec<UploadedPartition>, purlin_remote::Error> {
         let store = self.store;
-        let home = &Home::new(self.cluster, self.key.0);
-        let index = self.key.1;
+        let home = &Home::new(self.cluster, self.partition_id.topic_id);
+        let index = self.partition_id.partition;
         let mut heads = Vec::<Head>::new();
         let mut chosen = Vec::new();
         let mut retired = if offsets.is_empty() {

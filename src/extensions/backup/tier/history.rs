@@ -17,23 +17,24 @@ const GAPS_PER_AGE: i64 = 12;
 /// Points expire in so many batches per grace period, because each batch writes the catalog.
 const EXPIRIES_PER_GRACE: u64 = 24;
 
+/// The replaced restore points that are still within their grace period.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct History {
     /// Oldest first.
-    points: Vec<Kept>,
+    points: Vec<ReplacedPoint>,
     /// The points for earlier times have expired.
     since_ms: Option<TimestampMs>,
 }
 
 /// A restore point that was replaced, and is kept for the grace period.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub(super) struct Kept {
+pub(super) struct ReplacedPoint {
     /// The id of the part that holds the point.
     pub(super) part: ClusterId,
     cut_ms: TimestampMs,
     /// When the next point replaced it. Its grace period begins then.
     until_ms: TimestampMs,
-    pub(super) ends: Ending,
+    pub(super) ends: Discontinuity,
     /// The point, until its part is in the bucket.
     #[serde(skip)]
     pub(super) unstored: Option<Arc<Point>>,
@@ -43,7 +44,7 @@ pub(super) struct Kept {
 /// the most important.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(super) enum Ending {
+pub(super) enum Discontinuity {
     Nothing,
     Snapshot,
     /// A snapshot with records that were deleted.
@@ -54,7 +55,7 @@ pub(super) enum Ending {
     History,
 }
 
-impl Ending {
+impl Discontinuity {
     fn between(point: &Point, next: &Point) -> Self {
         let endings = point.saved_topics().map(|(id, topic)| match next.topics.get(id) {
             Some(later)
@@ -62,12 +63,13 @@ impl Ending {
                     && !later.partitions.is_empty()
                     && !later.partitions.iter().any(|partition| partition.follows_loss) =>
             {
-                let goes_on = topic.facts.is_none() || topic.snapshots().eq(later.snapshots());
+                let keeps_snapshots = topic.facts.is_none() || topic.snapshots().eq(later.snapshots());
                 let mut pairs = topic.partitions.iter().zip(&later.partitions);
-                // Kafka Streams deletes the records of such a topic as soon as it has processed them.
+                // Kafka Streams deletes the records of such a topic as soon as it has processed
+                // them.
                 let has_deleted = !topic.name.ends_with("-repartition")
-                    && pairs.any(|(one, next)| next.cut.start > one.cut.start);
-                match (goes_on, has_deleted) {
+                    && pairs.any(|(earlier, next)| next.cut.start > earlier.cut.start);
+                match (keeps_snapshots, has_deleted) {
                     (true, _) => Self::Nothing,
                     (false, false) => Self::Snapshot,
                     (false, true) => Self::Records,
@@ -84,11 +86,11 @@ impl History {
         *self == Self::default()
     }
 
-    pub(super) fn points(&self) -> &[Kept] {
+    pub(super) fn points(&self) -> &[ReplacedPoint] {
         &self.points
     }
 
-    pub(super) fn points_mut(&mut self) -> &mut [Kept] {
+    pub(super) fn points_mut(&mut self) -> &mut [ReplacedPoint] {
         &mut self.points
     }
 
@@ -104,21 +106,21 @@ impl History {
     /// Keeps `point`, which `next` replaces, under the new id `part`.
     pub fn push(&mut self, part: ClusterId, point: &Point, next: &Point, continues: bool) {
         if point.saved_topics().next().is_some() {
-            self.add(Kept {
+            self.add(ReplacedPoint {
                 part,
                 cut_ms: point.moment().cut_ms,
                 until_ms: next.moment().cut_ms,
-                ends: if continues { Ending::between(point, next) } else { Ending::History },
+                ends: if continues { Discontinuity::between(point, next) } else { Discontinuity::History },
                 unstored: Some(Arc::new(point.only_saved_topics())),
             });
         }
     }
 
-    fn add(&mut self, point: Kept) {
+    fn add(&mut self, point: ReplacedPoint) {
         let now = point.until_ms;
         self.points.push(point);
         loop {
-            // The point after an ending is the first to show it, and so is as important.
+            // The point after a discontinuity is the first to show it, and so is as important.
             let costs = self.points.windows(2).zip(1..).map(|(pair, index)| {
                 let before = &pair[0];
                 let point = &pair[1];
@@ -127,7 +129,7 @@ impl History {
                 ((before.ends.max(point.ends), excess_ms), index)
             });
             let is_full = self.points.len() > POINTS_MAX;
-            let cheapest = costs.min().filter(|(cost, _)| is_full || *cost < (Ending::Nothing, 0));
+            let cheapest = costs.min().filter(|(cost, _)| is_full || *cost < (Discontinuity::Nothing, 0));
             let Some((_, index)) = cheapest else { return };
             let dropped = self.points.remove(index);
             let before = &mut self.points[index - 1];
@@ -138,7 +140,7 @@ impl History {
     /// Drops the points whose grace period is over. `now` is `None` while this node's clock
     /// disagrees with the others.
     pub fn expire(&mut self, grace_ms: u64, now: Option<TimestampMs>) {
-        let is_older = |point: &Kept, ms| {
+        let is_older = |point: &ReplacedPoint, ms| {
             ms == 0 || now.is_some_and(|now| now.0 >= point.until_ms.0.saturating_add_unsigned(ms))
         };
         let longest_ms = grace_ms.saturating_add(grace_ms / EXPIRIES_PER_GRACE);
@@ -157,14 +159,14 @@ mod tests {
     const DAY_MS: i64 = 288 * INTERVAL_MS;
 
     /// The numbers of the points that are left of `count`.
-    fn kept(count: i64, grace_ms: i64, ends: impl Fn(i64) -> Ending) -> Vec<i64> {
+    fn kept(count: i64, grace_ms: i64, ends: impl Fn(i64) -> Discontinuity) -> Vec<i64> {
         let mut history = History::default();
         for number in 0..count {
             let [cut_ms, until_ms] =
                 [number, number + 1].map(|interval| TimestampMs(interval * INTERVAL_MS));
             let part = ClusterId::ZERO;
             let ends = ends(number);
-            history.add(Kept { part, cut_ms, until_ms, ends, unstored: None });
+            history.add(ReplacedPoint { part, cut_ms, until_ms, ends, unstored: None });
             history.expire(grace_ms as u64, Some(until_ms));
             history.expire(1, None);
             assert!(!history.has_expired(TimestampMs(until_ms.0 - grace_ms)));
@@ -178,7 +180,7 @@ mod tests {
             kept(
                 600,
                 DAY_MS,
-                |number| if number == 333 { Ending::Snapshot } else { Ending::Nothing },
+                |number| if number == 333 { Discontinuity::Snapshot } else { Discontinuity::Nothing },
             );
         assert!(left.len() < 80 && (270..=312).contains(&left[0]), "{left:?}");
         assert!((576..600).chain([333, 334]).all(|number| left.contains(&number)), "{left:?}");
@@ -194,7 +196,7 @@ mod tests {
             kept(
                 700,
                 7 * DAY_MS,
-                |number| if number == 5 { Ending::Topic } else { Ending::Snapshot },
+                |number| if number == 5 { Discontinuity::Topic } else { Discontinuity::Snapshot },
             );
         assert!(left.len() == POINTS_MAX && left.contains(&5), "{left:?}");
     }

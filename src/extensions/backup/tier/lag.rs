@@ -1,6 +1,5 @@
 //! Holds back what a restore point cannot save. Such a topic keeps its offsets of the earlier
-//! point, and so do all topics and groups that transactions and group offsets tie to it (decision
-//! 082). Pure.
+//! point, and so do all topics and groups that transactions and group offsets tie to it. Pure.
 //!
 //! Invariant: a transaction that committed since the last point is in all its topics and groups,
 //! or in none.
@@ -76,7 +75,7 @@ impl Lag {
 
     /// Adds the topics and groups that cannot advance from `last` to `next` without those that are
     /// held back already.
-    fn spread(
+    fn add_dependents(
         &mut self,
         [last, next]: [&Point; 2],
         catalog: &Catalog,
@@ -124,7 +123,7 @@ impl Point {
         ties: &BTreeSet<Tie>,
         shard_of: &dyn Fn(&str) -> Option<PartitionIndex>,
     ) {
-        lag.spread([last, self], catalog, ties, shard_of);
+        lag.add_dependents([last, self], catalog, ties, shard_of);
         let mut untied = std::mem::take(&mut lag.unsaved);
         untied.retain(|name| !lag.ties.iter().any(|tie| tie.topics.contains(name)));
         lag.topics.retain(|_, name| !untied.contains(name));

@@ -2,7 +2,7 @@
 
 use super::Tier;
 use super::catalog::Catalog;
-use super::past::Past;
+use super::past::BucketHistory;
 use crate::{Error, Meter, TopicFilter};
 use futures::future::LocalBoxFuture;
 use purlin_base::ordered::SortDyn as _;
@@ -58,30 +58,30 @@ async fn list_unboxed(
     let skipped = |name: &str| meter.warn(format!("{name} is corrupt, and was skipped"));
     let catalog = Catalog::newest(tier.store.bucket(), cluster, skipped).await?.unwrap_or_default();
     let mut heads = heads::all(&tier.store, cluster).await.map_err(|error| tier.failed(error))?;
-    let past = Past::read(tier, cluster, Some(&catalog), filter, meter).await?;
+    let past = BucketHistory::read(tier, cluster, Some(&catalog), filter, meter).await?;
     let retired = past.last_heads(&tier.store, &heads).await.map_err(|error| tier.failed(error))?;
     heads.extend(retired);
 
     let mut points = BTreeMap::new();
     let mut topics = BTreeMap::new();
-    for ((id, _), head) in heads.iter().filter(|(_, head)| filter.includes(&head.topic.name)) {
+    for (partition_id, head) in heads.iter().filter(|(_, head)| filter.includes(&head.topic.name)) {
         let new = LastState { facts: &head.topic, at_ms: head.written, offsets: 0 };
-        let last = topics.entry(*id).or_insert(new);
+        let last = topics.entry(partition_id.topic_id).or_insert(new);
         last.offsets += head.pointer.end.since(head.start).max(0);
         if head.written > last.at_ms {
             (last.facts, last.at_ms) = (&head.topic, head.written);
         }
     }
-    for (id, stages) in past.topics() {
-        for stage in stages {
-            let at_ms = stage.moment.cut_ms;
-            let cuts = stage.topic.partitions.iter();
+    for (id, states) in past.topics() {
+        for state in states {
+            let at_ms = state.moment.cut_ms;
+            let cuts = state.topic.partitions.iter();
             let offsets: i64 =
                 cuts.map(|partition| partition.cut.end.since(partition.cut.start).max(0)).sum();
             let point = points.entry(at_ms).or_insert(ListedPoint { at_ms, topics: 0, offsets: 0 });
             point.topics += 1;
             point.offsets += offsets;
-            if let Some(facts) = &stage.topic.facts
+            if let Some(facts) = &state.topic.facts
                 && topics.get(&id).is_none_or(|topic| topic.at_ms <= at_ms)
             {
                 topics.insert(id, LastState { facts, at_ms, offsets });
@@ -95,6 +95,7 @@ async fn list_unboxed(
     })
 }
 
+/// The latest state of a topic that the bucket has.
 struct LastState<'a> {
     facts: &'a TopicFacts,
     at_ms: TimestampMs,

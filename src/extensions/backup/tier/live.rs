@@ -1,45 +1,44 @@
 //! Supports a restore with `--at` into the running cluster that writes the bucket. That cluster's
 //! offsets show what the bucket lacks.
 
-use super::contents::Key;
 use crate::{Error, Session, TopicFilter};
 use bytes::Bytes;
 use purlin_admin_api::tags::RESTORE_POINT_TAG;
 use purlin_base::protocol::messages::describe_cluster::DescribeClusterRequest;
-use purlin_base::types::{Offset, PartitionIndex, TopicId};
+use purlin_base::types::{Offset, PartitionId, PartitionIndex, TopicId};
 use purlin_client_core::bulk::{Bound, offset_of};
 use std::collections::BTreeMap;
 use std::ops::Range;
 
 /// The selected topics of the running source.
 #[derive(Default)]
-pub(super) struct Live {
+pub(super) struct LiveOffsets {
     /// The names of the topics by id, without the internal topics.
     pub(super) names: BTreeMap<TopicId, String>,
     /// Each partition's range from the log start to the high watermark, or `None` if it has no
     /// leader.
-    pub(super) offsets: BTreeMap<Key, Option<Range<Offset>>>,
+    pub(super) offsets: BTreeMap<PartitionId, Option<Range<Offset>>>,
 }
 
 /// Reads the offsets of the selected topics, and then has the cluster take a restore point.
-pub(super) async fn catch_up(session: &Session<'_>, filter: &TopicFilter) -> Result<Live, Error> {
+pub(super) async fn catch_up(session: &Session<'_>, filter: &TopicFilter) -> Result<LiveOffsets, Error> {
     let read = async || {
         let cluster = session.all_topics().await?;
-        let mut live = Live::default();
-        let mut led = BTreeMap::new();
+        let mut live = LiveOffsets::default();
+        let mut with_leader = BTreeMap::new();
         for (name, topic) in cluster.topics.iter().filter(|(name, _)| filter.includes(name)) {
             live.names.extend((!topic.internal).then(|| (topic.id, name.clone())));
             for index in (0..).take(topic.partitions.len()) {
-                let key = (topic.id, PartitionIndex(index));
-                live.offsets.insert(key, None);
-                led.extend(session.leader(name, index).ok().map(|_| ((name.as_str(), index), key)));
+                let partition_id = PartitionId::new(topic.id, PartitionIndex(index));
+                live.offsets.insert(partition_id, None);
+                with_leader.extend(session.leader(name, index).ok().map(|_| ((name.as_str(), index), partition_id)));
             }
         }
-        let starts = session.offsets(led.keys().copied(), Bound::Start).await?;
-        let ends = session.offsets(led.keys().copied(), Bound::HighWatermark).await?;
-        for ((name, index), key) in led {
+        let starts = session.offsets(with_leader.keys().copied(), Bound::Start).await?;
+        let ends = session.offsets(with_leader.keys().copied(), Bound::HighWatermark).await?;
+        for ((name, index), partition_id) in with_leader {
             live.offsets.insert(
-                key,
+                partition_id,
                 Some(offset_of(&starts, name, index)?..offset_of(&ends, name, index)?),
             );
         }

@@ -7,7 +7,7 @@ use crate::error::listed;
 use purlin_base::ordered::CollectTree as _;
 use purlin_base::types::text::shell_word;
 use purlin_base::types::tier::Head;
-use purlin_base::types::{ClusterId, PartitionIndex, TopicId};
+use purlin_base::types::{ClusterId, PartitionId};
 use purlin_bucket::{Bucket, ConnectOptions, Location};
 use purlin_remote::{Store, heads};
 use std::collections::{BTreeMap, BTreeSet};
@@ -28,26 +28,26 @@ fn url_of(location: &Location) -> Option<String> {
         Location::Bucket(url) => return Some(url.to_string()),
         Location::Directory(path) => std::path::absolute(path).ok()?,
     };
-    let goes_up = path.components().any(|part| part == Component::ParentDir);
+    let has_parent_component = path.components().any(|part| part == Component::ParentDir);
     let path: PathBuf =
-        if goes_up { path.canonicalize().ok()? } else { path.components().collect() };
+        if has_parent_component { path.canonicalize().ok()? } else { path.components().collect() };
     Some(format!("file://{}", path.to_str()?.replace('%', "%25")))
 }
 
-async fn holds(bucket: &Bucket, cluster: ClusterId) -> io::Result<bool> {
+async fn has_cluster_data(bucket: &Bucket, cluster: ClusterId) -> io::Result<bool> {
     let parts = bucket.directories(&cluster.to_string()).await?;
     Ok(parts.iter().any(|part| part == "catalog" || part == "heads")
         || bucket.head(&format!("{cluster}/owner")).await?.is_some())
 }
 
 async fn clusters(bucket: &Bucket) -> io::Result<Vec<ClusterId>> {
-    let mut found = Vec::new();
+    let mut ids = Vec::new();
     for cluster in
         bucket.directories("").await?.iter().filter_map(|directory| ClusterId::parse(directory))
     {
-        found.extend(holds(bucket, cluster).await?.then_some(cluster));
+        ids.extend(has_cluster_data(bucket, cluster).await?.then_some(cluster));
     }
-    Ok(found)
+    Ok(ids)
 }
 
 /// The newest head of each partition. Fails if nothing of the cluster is there, as without a mount.
@@ -55,9 +55,9 @@ pub async fn read_heads(
     url: &str,
     options: ConnectOptions,
     cluster: ClusterId,
-) -> Result<BTreeMap<(TopicId, PartitionIndex), Head>, String> {
+) -> Result<BTreeMap<PartitionId, Head>, String> {
     let bucket = Bucket::open(url, options)?;
-    if !holds(&bucket, cluster).await.map_err(|error| error.to_string())? {
+    if !has_cluster_data(&bucket, cluster).await.map_err(|error| error.to_string())? {
         return Err("it has nothing of this cluster".to_owned());
     }
     heads::all(&Store::standalone(bucket, options), cluster)
@@ -76,7 +76,7 @@ impl Tier {
         let Ok(bucket) = Bucket::open(&url, options) else { return Ok(None) };
         let clusters = match clusters(&bucket).await {
             Err(_) if matches!(location, Location::Directory(_)) => Vec::new(),
-            found => found.map_err(Error::io(url.as_ref()))?,
+            listed => listed.map_err(Error::io(url.as_ref()))?,
         };
         Ok((!clusters.is_empty()).then_some(Self {
             url,
@@ -89,7 +89,7 @@ impl Tier {
         let (url, last) = url.rsplit_once('/')?;
         let cluster = ClusterId::parse(last)?;
         let bucket = Bucket::open(url, options).ok()?;
-        let exists = holds(&bucket, cluster).await.ok()?;
+        let exists = has_cluster_data(&bucket, cluster).await.ok()?;
         exists.then(|| Self {
             url: url.to_owned(),
             store: Store::standalone(bucket, options),
@@ -101,11 +101,11 @@ impl Tier {
     /// a restore, and one under a cluster's id could be swept.
     pub async fn refuse_backup(location: &Location, options: ConnectOptions) -> Result<(), Error> {
         let url = url_of(location).unwrap_or_default();
-        let mut found = Self::at(location, options).await?;
+        let mut tier = Self::at(location, options).await?;
         for (end, _) in url.match_indices('/') {
-            found = found.or(Self::of_cluster(&url[..end], options).await);
+            tier = tier.or(Self::of_cluster(&url[..end], options).await);
         }
-        let Some(Self { url, .. }) = found else { return Ok(()) };
+        let Some(Self { url, .. }) = tier else { return Ok(()) };
         let cause = format!("{url} holds the tiered storage of a cluster");
         Err(Error::refused(cause, "another prefix or directory for the backup"))
     }
@@ -135,10 +135,10 @@ impl Tier {
 
     /// The one cluster other than the target; or the target, if its records are to be copied.
     pub(super) async fn source(&self, target: &str, copies: bool) -> Result<ClusterId, Error> {
-        if let Some(own) =
+        if let Some(target_cluster) =
             self.clusters.iter().find(|cluster| copies && cluster.to_string() == target)
         {
-            return Ok(*own);
+            return Ok(*target_cluster);
         }
         let others = self.clusters.iter().copied().filter(|cluster| cluster.to_string() != target);
         let others = others.collect::<Vec<_>>();

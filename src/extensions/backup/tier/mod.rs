@@ -1,8 +1,8 @@
 //! Restoring a cluster from the bucket of its tiered storage (docs/operating/TIERING.md).
 //!
 //! The source's catalog and its *heads*, which say what each partition has uploaded, are turned
-//! into a snapshot without chunks. The usual restore job loads that. An *undo* is a restore with
-//! `--at`.
+//! into a snapshot without chunks. The usual restore job loads that. A restore with `--at`
+//! copies the topics as they were at an earlier time.
 //!
 //! Invariant: a restore writes nothing to the bucket.
 
@@ -31,7 +31,7 @@ pub use locate::{Tier, read_heads};
 
 use super::format::Snapshot;
 use super::missing::Missing;
-use super::plan::{COPY_MARKER, Job, NEEDS_BUCKET, is_true};
+use super::plan::{COPY_MARKER, RestoreJob, NEEDS_BUCKET, is_true};
 use super::report::{RestoreReport, TierReport};
 use super::restore::apply_options;
 use super::retention::source_defaults;
@@ -40,18 +40,18 @@ use attach::Attachments;
 use contents::Contents;
 use futures::future::LocalBoxFuture;
 use purlin_base::protocol::ErrorCode;
-use purlin_base::types::PartitionIndex;
+use purlin_base::types::{PartitionId, PartitionIndex};
 use purlin_base::types::tier::ATTACH_MARKER;
 use purlin_settings::topic::{REMOTE_STORAGE_ENABLE, RETENTION_BYTES, RETENTION_MS};
 
 /// The most missing ranges that a refusal names.
 const MISSING_SHOWN_MAX: usize = 10;
 
-const AFTER_UNDO_REFUSAL: &str =
+const MISSING_AT_TIME_ADVICE: &str =
     "--allow-missing to restore the rest, a time that --list shows, or a backup";
-const AFTER_SHORTFALL: &str = "the rest is restored, and these topics refuse writes; run this command \
+const INCOMPLETE_ADVICE: &str = "the rest is restored, and these topics refuse writes; run this command \
     again with --allow-missing to open them as they are, or delete them and restore them from a backup";
-const AFTER_DRY_SHORTFALL: &str = "--allow-missing to accept that; without it, a restore loads the rest, \
+const INCOMPLETE_DRY_RUN_ADVICE: &str = "--allow-missing to accept that; without it, a restore loads the rest, \
     leaves these topics read-only, and fails";
 
 /// Creates the source's topics in the cluster, and attaches their uploaded records.
@@ -71,14 +71,14 @@ async fn restore_unboxed(
     check_options(options)?;
     session.meter.begin("reading the bucket", 0);
 
-    let target = session.retrying(Some(&[]), async || own_prefix(session).await).await?;
-    let copies = options.at.is_some();
-    let source = tier.source(&target, copies).await?;
-    if !copies {
+    let target = session.retrying(Some(&[]), async || target_prefix(session).await).await?;
+    let is_copy = options.at.is_some();
+    let source = tier.source(&target, is_copy).await?;
+    if !is_copy {
         session.require_bucket("a restore from a tier", NEEDS_BUCKET).await?;
     }
-    let is_own = source.to_string() == target;
-    let live = if is_own { Some(live::catch_up(session, &options.topics).await?) } else { None };
+    let is_same_cluster = source.to_string() == target;
+    let live = if is_same_cluster { Some(live::catch_up(session, &options.topics).await?) } else { None };
     let contents = Contents::read(tier, source, options, live.as_ref(), session.meter).await?;
     if options.later == super::Later::None && contents.point().is_none() {
         return Err(Error::refused(
@@ -95,37 +95,37 @@ async fn restore_unboxed(
         return Err(Error::refused(cause, next));
     }
     check_catalog(&contents, options)?;
-    check_missing(session, &contents.missing, options, AFTER_UNDO_REFUSAL)?;
+    check_missing(session, &contents.missing, options, MISSING_AT_TIME_ADVICE)?;
     options.topics.retain(&mut snapshot);
     apply_options(&mut snapshot, options, &target)?;
-    let (marker, attached) = if copies {
+    let (marker, attached) = if is_copy {
         (prepare_copy(&mut snapshot, &contents), Default::default())
     } else {
         let marker = format!("{ATTACH_MARKER}{source}");
-        let attached = resume::fit_to_target(session, &mut snapshot, &marker).await?;
+        let attached = resume::match_earlier_run(session, &mut snapshot, &marker).await?;
         resume::check_kept_ends(session, &snapshot, &contents)?;
         (marker, attached)
     };
 
-    snapshot.atomic = !copies && report::is_consistent(&contents);
-    let lacks = if copies { Vec::new() } else { shortfall::of(&contents, &snapshot) };
-    let (mut withheld, mut missing): (Vec<_>, Vec<_>) = lacks.into_iter().unzip();
-    let next = if options.dry_run { AFTER_DRY_SHORTFALL } else { AFTER_SHORTFALL };
+    snapshot.atomic = !is_copy && report::is_consistent(&contents);
+    let shortfalls = if is_copy { Vec::new() } else { shortfall::missing_records(&contents, &snapshot) };
+    let (mut incomplete_topics, mut missing): (Vec<_>, Vec<_>) = shortfalls.into_iter().unzip();
+    let next = if options.dry_run { INCOMPLETE_DRY_RUN_ADVICE } else { INCOMPLETE_ADVICE };
     let shortfall = check_missing(session, &missing, options, next).err();
-    withheld.retain(|_| shortfall.is_some());
+    incomplete_topics.retain(|_| shortfall.is_some());
     missing.extend(contents.missing.iter().cloned());
 
-    let job = Job { session, snapshot: &snapshot, options, marker, source_defaults, withheld };
+    let job = RestoreJob { session, snapshot: &snapshot, options, marker, source_defaults, incomplete_topics };
     let attachments = Attachments { contents: &contents, attached };
     let plan = job.plan().await?;
     job.check_retention(&attachments).await?;
     job.warn(&plan);
-    let tier = Some(TierReport::new(&job, &contents, missing, replaying, is_own));
+    let tier = Some(TierReport::new(&job, &contents, missing, replaying, is_same_cluster));
     Ok(RestoreReport { tier, shortfall, ..job.finish(&attachments, plan).await? })
 }
 
 /// The target's prefix in a bucket: the one that its nodes report, or else its cluster id.
-async fn own_prefix(session: &Session<'_>) -> Result<String, purlin_client_core::Error> {
+async fn target_prefix(session: &Session<'_>) -> Result<String, purlin_client_core::Error> {
     let cluster = session.admin.describe_cluster().await?;
     let Some(report) = session.admin.nodes().reports(&cluster.brokers).await.into_values().next() else {
         return Err(purlin_client_core::Error::refused(
@@ -145,7 +145,7 @@ fn check_missing(
     next: &str,
 ) -> Result<(), Error> {
     if missing.is_empty() || options.allow_missing {
-        missing.iter().for_each(|lack| session.meter.warn(format!("records are missing: {lack}")));
+        missing.iter().for_each(|range| session.meter.warn(format!("records are missing: {range}")));
         return Ok(());
     }
     let mut shown = Vec::from_iter(missing.iter().take(MISSING_SHOWN_MAX).map(ToString::to_string));
@@ -170,8 +170,8 @@ fn check_catalog(contents: &Contents<'_>, options: &RestoreOptions) -> Result<()
     ))
 }
 
-/// Keeps a copy from expiring as its original did. Returns a marker that only the same offsets match,
-/// apart from the end of a copy that takes all later records.
+/// Keeps a copy from expiring as its original did. Returns a marker that only the same offsets
+/// match, apart from the end of a copy that takes all later records.
 fn prepare_copy(snapshot: &mut Snapshot, contents: &Contents<'_>) -> String {
     (snapshot.groups, snapshot.share_groups) = Default::default();
     for topic in &mut snapshot.topics {
@@ -180,11 +180,11 @@ fn prepare_copy(snapshot: &mut Snapshot, contents: &Contents<'_>) -> String {
                 .map(|name| (name.to_owned(), "-1".to_owned())),
         );
         topic.retention_ms = -1;
-        let all = (topic.id, PartitionIndex(0))..=(topic.id, PartitionIndex(i32::MAX));
+        let all = PartitionId::new(topic.id, PartitionIndex(0))..=PartitionId::new(topic.id, PartitionIndex(i32::MAX));
         let ranges = contents.extents.range(all).map(|(_, extent)| {
             (extent.start, &extent.gaps, (!extent.may_grow).then_some(extent.end))
         });
-        topic.edition = Some(crc32c::crc32c(format!("{:?}", Vec::from_iter(ranges)).as_bytes()));
+        topic.content_hash = Some(crc32c::crc32c(format!("{:?}", Vec::from_iter(ranges)).as_bytes()));
     }
     let ids = Vec::from_iter(snapshot.topics.iter().map(|topic| topic.id));
     format!("{COPY_MARKER}{:08x}", crc32c::crc32c(format!("{ids:?}").as_bytes()))

@@ -1,5 +1,5 @@
-//! *Parts* are immutable objects that a version of the catalog names: its large fields, and replaced
-//! restore points. They lie among the snapshots, and are deleted as those are.
+//! *Parts* are immutable objects that a version of the catalog names: its large fields, and
+//! replaced restore points. They lie among the snapshots, and are deleted as those are.
 
 use super::catalog::Catalog;
 use super::point::Point;
@@ -26,7 +26,7 @@ const WHOLE_BYTES_MAX: usize = 256 * 1024;
 const INLINE_BYTES_MAX: usize = 16 * 1024;
 
 /// The fields that most versions leave unchanged.
-const STEADY_FIELDS: [&str; 5] = ["access", "configs", "receipts", "schemas", "topics"];
+const RARELY_CHANGED_FIELDS: [&str; 5] = ["access", "configs", "receipts", "schemas", "topics"];
 
 /// The names of a part's two copies. All versions share a field's part, so an older version is no
 /// fallback if it is lost.
@@ -38,7 +38,7 @@ fn name(cluster: ClusterId, part: ClusterId, copy: &str) -> String {
     format!("{cluster}/points/{part}/{copy}")
 }
 
-/// Fails if no reader would accept the size.
+/// Encodes one object. Fails if no reader would accept the size.
 pub(super) fn encode(value: &impl Serialize) -> io::Result<Bytes> {
     let bytes = format::encode(value);
     if bytes.len() as u64 > MANIFEST_BYTES_MAX {
@@ -47,11 +47,11 @@ pub(super) fn encode(value: &impl Serialize) -> io::Result<Bytes> {
     Ok(bytes.into())
 }
 
-/// `None` if the object does not exist.
+/// Reads and decodes an object. Returns `None` if it does not exist.
 async fn read<T: DeserializeOwned>(bucket: &Bucket, name: &str) -> Result<Option<T>, Error> {
     let path = Path::new(name);
-    let found = bucket.get(name, MANIFEST_BYTES_MAX).await.map_err(Error::io(path))?;
-    found.map(|(bytes, _)| format::decode(&bytes, path)).transpose()
+    let object = bucket.get(name, MANIFEST_BYTES_MAX).await.map_err(Error::io(path))?;
+    object.map(|(bytes, _)| format::decode(&bytes, path)).transpose()
 }
 
 /// A replaced restore point, unless its part does not exist.
@@ -75,12 +75,12 @@ pub(super) async fn read_version(
     let parts: Vec<ClusterId> = serde_json::from_str(parts).map_err(invalid)?;
     for part in parts {
         let [first, spare] = COPIES.map(|copy| name(cluster, part, copy));
-        let found: Option<Fields> = match read(bucket, &first).await {
+        let part_fields: Option<Fields> = match read(bucket, &first).await {
             Ok(None) | Err(Error::Corrupt { .. }) => read(bucket, &spare).await?,
-            found => found?,
+            part_fields => part_fields?,
         };
-        let Some(found) = found else { return Ok(None) };
-        fields.extend(found);
+        let Some(part_fields) = part_fields else { return Ok(None) };
+        fields.extend(part_fields);
     }
     serde_json::to_vec(&fields).and_then(|json| serde_json::from_slice(&json)).map_err(invalid)
 }
@@ -93,7 +93,7 @@ pub struct Parts {
 
 /// An encoded version whose parts may not be stored yet.
 #[derive(Debug)]
-pub struct Split {
+pub struct SplitCatalog {
     version: Bytes,
     parts: Parts,
 }
@@ -122,16 +122,16 @@ impl Parts {
     }
 
     /// Takes the large fields out of a version. An unchanged one keeps its id.
-    pub fn split(&self, catalog: &Catalog) -> io::Result<Split> {
+    pub fn split(&self, catalog: &Catalog) -> io::Result<SplitCatalog> {
         let version = catalog.encode()?;
         if version.len() <= WHOLE_BYTES_MAX {
-            return Ok(Split { version, parts: Self::default() });
+            return Ok(SplitCatalog { version, parts: Self::default() });
         }
         let mut fields: Fields =
             format::decode(&version, Path::new("catalog")).map_err(io::Error::other)?;
-        let is_point_steady = catalog.point.iter().flat_map(Point::saved_topics).next().is_none();
+        let is_point_empty = catalog.point.iter().flat_map(Point::saved_topics).next().is_none();
         let mut parts = Self::default();
-        for field in STEADY_FIELDS.into_iter().chain(is_point_steady.then_some("point")) {
+        for field in RARELY_CHANGED_FIELDS.into_iter().chain(is_point_empty.then_some("point")) {
             if fields.get(field).is_some_and(|json| json.get().len() > INLINE_BYTES_MAX) {
                 let bytes = encode(&Fields::of(fields.remove_entry(field)))?;
                 let same = self.stored.get(field).filter(|(_, stored)| *stored == bytes).cloned();
@@ -144,7 +144,7 @@ impl Parts {
             let requires = Vec::from_iter(catalog.requires().chain([PARTS]));
             fields.insert("requires".to_owned(), to_raw_value(&requires)?);
         }
-        Ok(Split { version: encode(&fields)?, parts })
+        Ok(SplitCatalog { version: encode(&fields)?, parts })
     }
 
     /// Stores the new parts of `catalog`. Returns the version, which may be written then.
@@ -153,7 +153,7 @@ impl Parts {
         bucket: &Bucket,
         cluster: ClusterId,
         catalog: &mut Catalog,
-        Split { version, parts }: Split,
+        SplitCatalog { version, parts }: SplitCatalog,
     ) -> io::Result<Bytes> {
         for kept in catalog.history.points_mut() {
             if let Some(point) = &kept.unstored {

@@ -2,15 +2,14 @@
 
 use super::Tier;
 use super::catalog::Catalog;
-use super::contents::Key;
-use super::history::Ending;
+use super::history::Discontinuity;
 use super::parts::read_point;
-use super::point::{Moment, Point, PointTopic};
+use super::point::{CutTime, Point, PointTopic};
 use crate::{Error, Meter, TopicFilter};
 use futures::{StreamExt as _, stream};
 use purlin_base::ordered::CollectTree as _;
 use purlin_base::types::tier::Head;
-use purlin_base::types::{ClusterId, TimestampMs, TopicId};
+use purlin_base::types::{ClusterId, PartitionId, TimestampMs, TopicId};
 use purlin_client_core::bulk::{CONCURRENCY, concurrently};
 use purlin_remote::Store;
 use purlin_remote::heads::Retired;
@@ -22,16 +21,16 @@ const UPLOAD_MS: i64 = 120_000;
 
 /// One topic in one restore point.
 #[derive(Debug)]
-pub(super) struct Stage {
-    pub(super) moment: Moment,
+pub(super) struct TopicAtPoint {
+    pub(super) moment: CutTime,
     pub(super) topic: PointTopic,
-    /// Later stages may have other records at the same offsets.
+    /// Later states may have other records at the same offsets.
     pub(super) ends_history: bool,
     /// Whether the catalog is an old one, without receipts and `gaps_ms`.
     pub(super) is_legacy: bool,
 }
 
-impl Stage {
+impl TopicAtPoint {
     /// Whether all that it shows, deletions included, had happened by `at`.
     pub(super) fn precedes(&self, at: TimestampMs) -> bool {
         self.moment.cut_ms <= at && self.topic.raised_ms.is_none_or(|raised_ms| raised_ms <= at)
@@ -41,12 +40,12 @@ impl Stage {
 /// The restore points of each topic, and the retired heads of each partition. Every list is oldest
 /// first.
 #[derive(Debug, Default)]
-pub(super) struct Past {
-    stages: BTreeMap<TopicId, Vec<Stage>>,
-    retired: BTreeMap<Key, Vec<Retired>>,
+pub(super) struct BucketHistory {
+    states: BTreeMap<TopicId, Vec<TopicAtPoint>>,
+    retired: BTreeMap<PartitionId, Vec<Retired>>,
 }
 
-impl Past {
+impl BucketHistory {
     /// Reads the restore points and retired heads. The caller must read the current heads first, so
     /// that the result has every head that they have replaced.
     pub(super) async fn read(
@@ -75,9 +74,9 @@ impl Past {
                 )),
                 Err(error) => return Err(error),
             }
-            if kept.ends == Ending::History {
-                let last = past.stages.values_mut().filter_map(|stages| stages.last_mut());
-                last.for_each(|stage| stage.ends_history = stage.topic.facts.is_some());
+            if kept.ends == Discontinuity::History {
+                let last = past.states.values_mut().filter_map(|states| states.last_mut());
+                last.for_each(|state| state.ends_history = state.topic.facts.is_some());
             }
         }
         catalog.point.iter().for_each(|point| past.add(point, filter));
@@ -89,9 +88,9 @@ impl Past {
         for (id, topic) in point.saved_topics().filter(|(_, topic)| filter.includes(&topic.name)) {
             let Some(id) = TopicId::parse(id) else { continue };
             let moment = topic.as_of.unwrap_or(point.moment());
-            let stages = self.stages.entry(id).or_default();
-            if stages.last().is_none_or(|stage| stage.moment != moment) {
-                stages.push(Stage {
+            let states = self.states.entry(id).or_default();
+            if states.last().is_none_or(|state| state.moment != moment) {
+                states.push(TopicAtPoint {
                     moment,
                     topic: topic.clone(),
                     ends_history: false,
@@ -107,44 +106,44 @@ impl Past {
             catalog.former.iter().rev().filter(|former| filter.includes(&former.topic.name))
         {
             let Some(id) = TopicId::parse(&former.id) else { continue };
-            let stages = self.stages.entry(id).or_default();
+            let states = self.states.entry(id).or_default();
             let topic = former.topic.clone();
-            let is_known = |stage: &Stage| {
-                (&stage.topic.facts, &stage.topic.partitions) == (&topic.facts, &topic.partitions)
-                    || former.since_ms.since(stage.moment.taken_ms).0 > UPLOAD_MS
+            let is_known = |state: &TopicAtPoint| {
+                (&state.topic.facts, &state.topic.partitions) == (&topic.facts, &topic.partitions)
+                    || former.since_ms.since(state.moment.taken_ms).0 > UPLOAD_MS
             };
-            if topic.as_of.is_some() || stages.iter().any(is_known) {
+            if topic.as_of.is_some() || states.iter().any(is_known) {
                 continue;
             }
             let mut ends_history = former.is_last_copy;
-            if let Some(next) = stages.first_mut() {
+            if let Some(next) = states.first_mut() {
                 next.moment.cut_ms = next.moment.cut_ms.max(former.since_ms);
                 // Nothing else makes a snapshot a former one.
                 ends_history |= next.topic.facts == topic.facts;
             }
             let time = TimestampMs(former.since_ms.0 - 1);
-            let moment = Moment { taken_ms: time, cut_ms: time };
-            stages.insert(0, Stage { moment, topic, ends_history, is_legacy: true });
+            let moment = CutTime { taken_ms: time, cut_ms: time };
+            states.insert(0, TopicAtPoint { moment, topic, ends_history, is_legacy: true });
         }
     }
 
-    pub(super) fn topics(&self) -> impl Iterator<Item = (TopicId, &[Stage])> {
-        self.stages.iter().map(|(id, stages)| (*id, &stages[..]))
+    pub(super) fn topics(&self) -> impl Iterator<Item = (TopicId, &[TopicAtPoint])> {
+        self.states.iter().map(|(id, states)| (*id, &states[..]))
     }
 
-    pub(super) fn stages(&self, topic: TopicId) -> &[Stage] {
-        self.stages.get(&topic).map_or(&[], Vec::as_slice)
+    pub(super) fn states(&self, topic: TopicId) -> &[TopicAtPoint] {
+        self.states.get(&topic).map_or(&[], Vec::as_slice)
     }
 
-    /// The topic's last stage up to `at` if there is one, and all later ones.
-    pub(super) fn stages_from(&self, topic: TopicId, at: TimestampMs) -> &[Stage] {
-        let all = self.stages(topic);
-        &all[all.iter().rposition(|stage| stage.precedes(at)).unwrap_or(0)..]
+    /// The topic's last state up to `at` if there is one, and all later ones.
+    pub(super) fn states_from(&self, topic: TopicId, at: TimestampMs) -> &[TopicAtPoint] {
+        let all = self.states(topic);
+        &all[all.iter().rposition(|state| state.precedes(at)).unwrap_or(0)..]
     }
 
     /// The partition's last head that was retired up to `at` if there is one, and all later ones.
-    pub(super) fn retired_from(&self, key: Key, at: TimestampMs) -> &[Retired] {
-        let all = self.retired.get(&key).map_or(&[][..], Vec::as_slice);
+    pub(super) fn retired_from(&self, partition_id: PartitionId, at: TimestampMs) -> &[Retired] {
+        let all = self.retired.get(&partition_id).map_or(&[][..], Vec::as_slice);
         &all[all.iter().take_while(|retired| retired.since <= at).count().saturating_sub(1)..]
     }
 
@@ -152,13 +151,13 @@ impl Past {
     pub(super) async fn last_heads(
         &self,
         store: &Store,
-        heads: &BTreeMap<Key, Head>,
-    ) -> Result<BTreeMap<Key, Head>, purlin_remote::Error> {
+        heads: &BTreeMap<PartitionId, Head>,
+    ) -> Result<BTreeMap<PartitionId, Head>, purlin_remote::Error> {
         let last = self.retired.values().filter_map(|retired| retired.last());
         let reads = last.filter(|retired| !heads.contains_key(&retired.partition_id)).map(
             |retired| async move {
                 Ok::<_, purlin_remote::Error>(
-                    unless_lost(retired.read(store).await)?
+                    ignore_lost(retired.read(store).await)?
                         .map(|head| (retired.partition_id, head)),
                 )
             },
@@ -169,7 +168,7 @@ impl Past {
 
 /// Turns a lost object into `None`. A live cluster deletes a retired head when its grace period
 /// ends.
-pub(super) fn unless_lost<T>(
+pub(super) fn ignore_lost<T>(
     read: Result<T, purlin_remote::Error>,
 ) -> Result<Option<T>, purlin_remote::Error> {
     match read {
@@ -187,7 +186,7 @@ mod tests {
     #[test]
     fn a_deletion_during_a_points_uploads_is_not_dated_to_its_cut() {
         let id = TopicId([1; 16]);
-        let mut past = Past::default();
+        let mut past = BucketHistory::default();
         for (ms, start) in [(100, 0), (200, 0), (300, 7)] {
             let name = "t".to_owned();
             let mut saved = Saved::default();
@@ -198,7 +197,7 @@ mod tests {
             point.set_saved(id, PartitionIndex(0), saved, TimestampMs(ms + 50));
             past.add(&point, &TopicFilter::default());
         }
-        let base = |at| past.stages_from(id, TimestampMs(at))[0].moment.cut_ms.0;
+        let base = |at| past.states_from(id, TimestampMs(at))[0].moment.cut_ms.0;
         assert_eq!([210, 310, 350].map(base), [200, 200, 300]);
     }
 }

@@ -21,8 +21,8 @@ pub(super) struct RangeAssembler<'a> {
     pieces: Vec<Blocks>,
 }
 
-fn overlap(one: &Range<Offset>, other: &Range<Offset>) -> Range<Offset> {
-    one.start.max(other.start)..one.end.min(other.end)
+fn overlap(first: &Range<Offset>, second: &Range<Offset>) -> Range<Offset> {
+    first.start.max(second.start)..first.end.min(second.end)
 }
 
 impl<'a> RangeAssembler<'a> {
@@ -50,7 +50,7 @@ impl<'a> RangeAssembler<'a> {
 
     /// Turns a lost object into a warning. It leaves a gap, which another head or snapshot may
     /// fill.
-    fn pass_loss(
+    fn warn_if_lost(
         &self,
         result: Result<(), purlin_remote::Error>,
     ) -> Result<(), purlin_remote::Error> {
@@ -71,7 +71,7 @@ impl<'a> RangeAssembler<'a> {
         for gap in self.gaps_in(&(snapshot.pointer.first.0.max(from)..saved.cut.end)) {
             let read = self.source.of_snapshot(snapshot, gap.clone()).await;
             let filled = read.map(|piece| self.fill(&gap, piece));
-            self.pass_loss(filled)?;
+            self.warn_if_lost(filled)?;
         }
         Ok(())
     }
@@ -79,7 +79,7 @@ impl<'a> RangeAssembler<'a> {
     pub(super) async fn add_head(&mut self, head: &Head) -> Result<(), purlin_remote::Error> {
         for gap in self.gaps_in(&(head.pointer.first.0..head.pointer.end)) {
             let filled = self.fill_from_head(gap, head).await;
-            self.pass_loss(filled)?;
+            self.warn_if_lost(filled)?;
         }
         Ok(())
     }
@@ -89,9 +89,9 @@ impl<'a> RangeAssembler<'a> {
         gap: Range<Offset>,
         head: &Head,
     ) -> Result<(), purlin_remote::Error> {
-        let Source { store, key: (topic, index), .. } = self.source;
+        let Source { store, partition_id, .. } = self.source;
         let pointer = head.pointer;
-        let objects = Objects { store, home: &Home::new(pointer.cluster, topic), index };
+        let objects = Objects { store, home: &Home::new(pointer.cluster, partition_id.topic_id), index: partition_id.partition };
         // DeleteRecords moves the log start before the head is retired.
         let head = Head { start: pointer.first.0, ..head.clone() };
         let Some(tier) = uploaded(objects, head, true).await? else { return Ok(()) };

@@ -4,12 +4,12 @@
 use super::catalog::Catalog;
 use super::lag::Lag;
 use crate::format::Snapshot;
-use crate::report::Replaying;
+use crate::report::ReplayingGroups;
 use purlin_base::ordered::CollectTree as _;
 use purlin_base::types::point::{OffsetSnapshot, Saved};
 use purlin_base::types::restore::LINEAGE_CONFIG;
 use purlin_base::types::tier::TopicFacts;
-use purlin_base::types::{ClusterId, Offset, PartitionIndex, TimestampMs, TopicId};
+use purlin_base::types::{ClusterId, Offset, PartitionId, PartitionIndex, TimestampMs, TopicId};
 use purlin_client_core::bulk::{Group, ShareGroup};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -19,7 +19,7 @@ use std::ops::Range;
 pub struct Point {
     pub id: u64,
     pub taken_ms: TimestampMs,
-    /// The `cut_ms` of the point's `Moment`. Old points lack it, and the last two fields.
+    /// The `cut_ms` of the point's `CutTime`. Old points lack it, and the last two fields.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cut_ms: Option<TimestampMs>,
     /// All topics of that moment, by id.
@@ -37,11 +37,12 @@ pub struct Point {
 /// When a point's offsets (its *cut*) were read. They cover all that was written before `taken_ms`,
 /// and nothing from after `cut_ms`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Moment {
+pub(super) struct CutTime {
     pub(super) taken_ms: TimestampMs,
     pub(super) cut_ms: TimestampMs,
 }
 
+/// One topic in a restore point.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct PointTopic {
     pub(super) name: String,
@@ -51,7 +52,7 @@ pub(super) struct PointTopic {
     pub(super) partitions: Vec<Saved>,
     /// The earlier point whose cut a lagging topic keeps.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(super) as_of: Option<Moment>,
+    pub(super) as_of: Option<CutTime>,
     /// A deletion has raised a partition's start between the cut and this time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) raised_ms: Option<TimestampMs>,
@@ -78,11 +79,11 @@ impl Point {
         cuts.for_each(|(id, cut)| {
             saved.entry(id).or_default().push(Saved { cut, ..Saved::default() })
         });
-        let topics = catalog.topics.iter().filter_map(|(key, topic)| {
-            let id = TopicId::parse(key)?;
+        let topics = catalog.topics.iter().filter_map(|(id_text, topic)| {
+            let id = TopicId::parse(id_text)?;
             let facts = (saved.contains_key(&id) && has_snapshots(id)).then(|| topic.facts.clone());
             Some((
-                key.clone(),
+                id_text.clone(),
                 PointTopic {
                     name: topic.facts.name.clone(),
                     facts,
@@ -115,8 +116,8 @@ impl Point {
         (self.groups, self.share_groups) = (groups, share_groups);
     }
 
-    pub(super) fn moment(&self) -> Moment {
-        Moment { taken_ms: self.taken_ms, cut_ms: self.cut_ms.unwrap_or(self.taken_ms) }
+    pub(super) fn moment(&self) -> CutTime {
+        CutTime { taken_ms: self.taken_ms, cut_ms: self.cut_ms.unwrap_or(self.taken_ms) }
     }
 
     pub(super) fn saved_topics(&self) -> impl Iterator<Item = (&String, &PointTopic)> {
@@ -136,7 +137,8 @@ impl Point {
         self.topics.values().flat_map(PointTopic::snapshots)
     }
 
-    /// `None` if the topic was not saved. A partition that was created later counts as empty.
+    /// The partition's saved state, or `None` if the topic was not saved.
+    /// A partition that was created later counts as empty.
     pub fn saved(&self, topic: TopicId, index: PartitionIndex) -> Option<Saved> {
         let Some(PointTopic { partitions, .. }) = self.topics.get(&topic.to_string()) else {
             return Some(Saved::default());
@@ -145,8 +147,8 @@ impl Point {
             .then(|| partitions.get(index.0 as usize).copied().unwrap_or_default())
     }
 
-    /// Whether a later point can keep the topic at its state of this one. That needs its cut, or else
-    /// the proof that it was empty, and the position from which to read its transactions.
+    /// Whether a later point can keep the topic at its state of this one. That needs its cut, or
+    /// else the proof that it was empty, and the position from which to read its transactions.
     pub fn can_hold_back(&self, topic: TopicId) -> bool {
         match self.topics.get(&topic.to_string()) {
             Some(topic) => !topic.partitions.is_empty(),
@@ -189,9 +191,9 @@ impl Point {
 
     /// Whether taking this point after `other` would change nothing.
     pub fn repeats(&self, other: &Self) -> bool {
-        let is_same = |(one, other): (&PointTopic, &PointTopic)| {
-            one.facts == other.facts
-                && one
+        let is_same = |(topic, other): (&PointTopic, &PointTopic)| {
+            topic.facts == other.facts
+                && topic
                     .partitions
                     .iter()
                     .map(|partition| partition.cut)
@@ -245,34 +247,34 @@ impl Point {
     pub(super) fn unprocessed(
         &self,
         catalog: &Catalog,
-    ) -> BTreeMap<(TopicId, PartitionIndex), Offset> {
-        let then: BTreeMap<_, _> = positions(&self.groups, &self.share_groups).collect_tree();
+    ) -> BTreeMap<PartitionId, Offset> {
+        let at_point: BTreeMap<_, _> = positions(&self.groups, &self.share_groups).collect_tree();
         let ids = catalog.topic_ids();
-        let mut all = BTreeMap::new();
+        let mut lowest_offsets = BTreeMap::new();
         for (group_partition @ (group, topic, index), latest) in
             positions(&catalog.groups, &catalog.share_groups)
         {
-            let Some(key) = ids.get(topic).map(|id| (*id, PartitionIndex(index))) else { continue };
-            let Some(Saved { cut, .. }) = self.saved(key.0, key.1) else { continue };
-            let offset = then
+            let Some(partition_id) = ids.get(topic).map(|id| PartitionId::new(*id, PartitionIndex(index))) else { continue };
+            let Some(Saved { cut, .. }) = self.saved(partition_id.topic_id, partition_id.partition) else { continue };
+            let offset = at_point
                 .get(&group_partition)
-                .filter(|_| self.topics.contains_key(&key.0.to_string()))
+                .filter(|_| self.topics.contains_key(&partition_id.topic_id.to_string()))
                 .map_or(cut.start, |offset| *offset);
             // An offset that stays behind the log start is abandoned.
             if offset >= cut.start || latest != offset {
                 let lags = self.lag.as_ref().is_some_and(|lag| lag.has_group(group));
                 let offset = if lags { offset } else { offset.max(cut.start) };
-                all.entry(key)
+                lowest_offsets.entry(partition_id)
                     .and_modify(|lowest: &mut Offset| *lowest = offset.min(*lowest))
                     .or_insert(offset);
             }
         }
-        all
+        lowest_offsets
     }
 
     /// Sets the groups back to this point. A group that had no position then begins at the log
     /// start, because its output is not restored. Returns those partitions.
-    pub(super) fn rewind(&self, snapshot: &mut Snapshot) -> Replaying {
+    pub(super) fn rewind(&self, snapshot: &mut Snapshot) -> ReplayingGroups {
         let mut rewind = Rewind::new(self, snapshot);
         let offsets: BTreeMap<_, _> = self
             .groups
@@ -286,12 +288,12 @@ impl Point {
             .collect_tree();
         for group in &mut snapshot.groups {
             for row in &mut group.offsets {
-                let Some((start, then)) =
+                let Some((start, at_point)) =
                     rewind.find(&offsets, (&group.name, &row.topic, row.partition))
                 else {
                     continue;
                 };
-                let (offset, metadata) = then.map_or((start, String::new()), |commit| {
+                let (offset, metadata) = at_point.map_or((start, String::new()), |commit| {
                     (commit.offset, commit.metadata.clone())
                 });
                 (row.offset, row.metadata) = (offset.max(start), metadata);
@@ -308,12 +310,12 @@ impl Point {
             .collect_tree();
         for group in &mut snapshot.share_groups {
             for row in &mut group.partitions {
-                let Some((start, then)) =
+                let Some((start, at_point)) =
                     rewind.find(&shares, (&group.name, &row.topic, row.partition))
                 else {
                     continue;
                 };
-                (row.start, row.finished) = then.map_or((start, Vec::new()), |partition| {
+                (row.start, row.finished) = at_point.map_or((start, Vec::new()), |partition| {
                     (partition.start, partition.finished.clone())
                 });
             }
@@ -327,9 +329,10 @@ type GroupPartition<'a> = (&'a str, &'a str, i32);
 
 /// Looks up the positions of a point, and notes those that it lacks.
 struct Rewind {
-    /// By name, the restored offsets of each partition, and whether the point knows this very topic.
+    /// By name, the restored offsets of each partition, and whether the point knows this topic's
+    /// id.
     topics: BTreeMap<String, (Vec<Range<Offset>>, bool)>,
-    replaying: Replaying,
+    replaying: ReplayingGroups,
 }
 
 impl Rewind {
@@ -343,10 +346,11 @@ impl Rewind {
                 topic.partitions.iter().map(|partition| partition.start..partition.end).collect();
             (topic.name.clone(), (offsets, point.topics.contains_key(&topic.id.to_string())))
         });
-        Self { topics: topics.collect_tree(), replaying: Replaying::new() }
+        Self { topics: topics.collect_tree(), replaying: ReplayingGroups::new() }
     }
 
-    /// The log start, and the row of that time if there was one. `None` if the topic is not saved.
+    /// Returns the log start, and the group's position at the point if it had one.
+    /// Returns `None` if the topic is not saved.
     fn find<'a, Row: Copy>(
         &mut self,
         rows: &BTreeMap<GroupPartition<'a>, Row>,
@@ -355,12 +359,12 @@ impl Rewind {
         let (group, topic, index) = group_partition;
         let (partitions, is_known) = self.topics.get(topic)?;
         let offsets = partitions.get(index as usize)?;
-        let then = rows.get(&group_partition).copied().filter(|_| *is_known);
-        if then.is_none() && !offsets.is_empty() {
+        let at_point = rows.get(&group_partition).copied().filter(|_| *is_known);
+        if at_point.is_none() && !offsets.is_empty() {
             let topics = self.replaying.entry(group.to_owned()).or_default();
             topics.entry(topic.to_owned()).or_default().push(index);
         }
-        Some((offsets.start, then))
+        Some((offsets.start, at_point))
     }
 }
 

@@ -1,20 +1,21 @@
-//! What a restore from a tier brings, how old that is, and what it cannot bring.
+//! Reports what a restore from a tier has restored, how old that is, and what is missing.
 
 use super::contents::Contents;
-use super::extent::Departure;
+use super::extent::PointDeviation;
 use crate::error::listed;
 use crate::format::Topic;
 use crate::missing::Missing;
-use crate::plan::Job;
-use crate::report::{Replaying, TierReport};
+use crate::plan::RestoreJob;
+use crate::report::{ReplayingGroups, TierReport};
 use purlin_base::env::clock::{Clock as _, SystemClock};
 use purlin_base::types::text::shell_word;
 use purlin_base::types::tier::Head;
-use purlin_base::types::{PartitionIndex, TimestampMs};
+use purlin_base::types::{PartitionId, PartitionIndex, TimestampMs};
 use std::mem::discriminant;
 
-/// A cluster that wrote to its bucket more recently may be alive: twice the default upload interval.
-const SOURCE_SILENCE_MS: i64 = 600_000;
+/// A cluster that wrote to its bucket more recently may be alive: twice the default upload
+/// interval.
+const SOURCE_ALIVE_WINDOW_MS: i64 = 600_000;
 
 const NOT_RESTORED: &str = "not restored: records that were not uploaded, producer and \
     transactional ids, group members, delivery counts, replica placement, node settings and \
@@ -28,7 +29,7 @@ pub(super) fn age(time: TimestampMs) -> String {
     purlin_admin_api::span::rounded(SystemClock.now().since(time).0)
 }
 
-fn names<'a>(job: &Job<'a>, filter: impl Fn(&Topic) -> bool) -> Vec<&'a str> {
+fn names<'a>(job: &RestoreJob<'a>, filter: impl Fn(&Topic) -> bool) -> Vec<&'a str> {
     job.snapshot
         .topics
         .iter()
@@ -38,32 +39,33 @@ fn names<'a>(job: &Job<'a>, filter: impl Fn(&Topic) -> bool) -> Vec<&'a str> {
 }
 
 fn heads<'a>(contents: &'a Contents<'_>, topic: &Topic) -> Vec<&'a Head> {
-    let keys = (0..).take(topic.partitions.len()).map(|index| (topic.id, PartitionIndex(index)));
-    keys.filter_map(|key| contents.partitions.get(&key)).map(|partition| &partition.head).collect()
+    let partition_ids = (0..).take(topic.partitions.len()).map(|index| PartitionId::new(topic.id, PartitionIndex(index)));
+    partition_ids.filter_map(|partition_id| contents.partitions.get(&partition_id)).map(|partition| &partition.head).collect()
 }
 
 impl TierReport {
-    /// Builds the report, and gives the warnings. `is_own` says that the source is the target.
+    /// Builds the report, and gives the warnings. `is_same_cluster` says that the source is the
+    /// target.
     pub(super) fn new(
-        job: &Job<'_>,
+        job: &RestoreJob<'_>,
         contents: &Contents<'_>,
         missing: Vec<Missing>,
-        mut replaying_groups: Replaying,
-        is_own: bool,
+        mut replaying_groups: ReplayingGroups,
+        is_same_cluster: bool,
     ) -> Self {
         if job.snapshot.groups.is_empty() && job.snapshot.share_groups.is_empty() {
             replaying_groups.clear();
         }
         warn(job, contents);
-        warn_of_departures(job, contents);
-        warn_of_point(job, contents, &replaying_groups, is_own);
-        let all: Vec<_> =
+        warn_of_deviations(job, contents);
+        warn_of_point(job, contents, &replaying_groups, is_same_cluster);
+        let all_heads: Vec<_> =
             job.snapshot.topics.iter().flat_map(|topic| heads(contents, topic)).collect();
-        let written = || all.iter().map(|head| head.written);
+        let written = || all_heads.iter().map(|head| head.written);
         let catalog_ms = contents.catalog.as_ref().map(|catalog| catalog.taken_ms);
         let url = format!("{}/{}", contents.url, contents.cluster);
         let empty =
-            names(job, |topic| !contents.extents.contains_key(&(topic.id, PartitionIndex(0))));
+            names(job, |topic| !contents.extents.contains_key(&PartitionId::new(topic.id, PartitionIndex(0))));
 
         let mut notes = Vec::new();
         if let Some((newest, oldest)) = written().max().zip(written().min()) {
@@ -96,8 +98,8 @@ impl TierReport {
         notes.extend((!job.snapshot.atomic).then(|| TRANSACTIONS.to_owned()));
         Self {
             url,
-            attached_partitions: all.len(),
-            attached_bytes: all.iter().map(|head| head.pointer.bytes).sum(),
+            attached_partitions: all_heads.len(),
+            attached_bytes: all_heads.iter().map(|head| head.pointer.bytes).sum(),
             catalog_ms,
             point_ms: contents.point_ms,
             at_ms: job.options.at,
@@ -120,30 +122,30 @@ impl TierReport {
 
 /// Whether every transaction is restored in all its saved partitions or in none.
 pub(super) fn is_consistent(contents: &Contents<'_>) -> bool {
-    let mut all = contents.extents.values().flat_map(|extent| &extent.departures);
+    let mut all = contents.extents.values().flat_map(|extent| &extent.deviations);
     contents.point().is_some()
-        && !all.any(|departure| matches!(departure, Departure::Ahead | Departure::Unsaved))
+        && !all.any(|deviation| matches!(deviation, PointDeviation::Ahead | PointDeviation::Unsaved))
 }
 
-fn departures<'a>(
+fn deviations<'a>(
     contents: &'a Contents<'_>,
     topic: &Topic,
-) -> impl Iterator<Item = &'a Departure> + use<'a> {
-    let all = (topic.id, PartitionIndex(0))..=(topic.id, PartitionIndex(i32::MAX));
-    contents.extents.range(all).flat_map(|entry| &entry.1.departures)
+) -> impl Iterator<Item = &'a PointDeviation> + use<'a> {
+    let all = PartitionId::new(topic.id, PartitionIndex(0))..=PartitionId::new(topic.id, PartitionIndex(i32::MAX));
+    contents.extents.range(all).flat_map(|entry| &entry.1.deviations)
 }
 
 fn left_out(contents: &Contents<'_>) -> i64 {
-    let all = contents.extents.values().flat_map(|extent| &extent.departures);
-    all.map(|departure| if let Departure::LeftOut(offsets) = departure { *offsets } else { 0 })
+    let all = contents.extents.values().flat_map(|extent| &extent.deviations);
+    all.map(|deviation| if let PointDeviation::LeftOut(offsets) = deviation { *offsets } else { 0 })
         .sum()
 }
 
-/// Says what is newer than the restore point.
-fn warn_of_point(job: &Job<'_>, contents: &Contents<'_>, replaying: &Replaying, is_own: bool) {
+/// Warns of records and group positions that the restore point does not cover.
+fn warn_of_point(job: &RestoreJob<'_>, contents: &Contents<'_>, replaying: &ReplayingGroups, is_same_cluster: bool) {
     let (meter, Some(point)) = (job.session.meter, contents.point()) else { return };
     if let Some(at) = job.options.at {
-        if !is_own && at > point.moment().cut_ms {
+        if !is_same_cluster && at > point.moment().cut_ms {
             meter.warn(format!(
                 "the last restore point was taken {} ago, and the source may have later records \
                  that it did not upload",
@@ -175,7 +177,7 @@ fn warn_of_point(job: &Job<'_>, contents: &Contents<'_>, replaying: &Replaying, 
     }
 }
 
-fn warn_of_departures(job: &Job<'_>, contents: &Contents<'_>) {
+fn warn_of_deviations(job: &RestoreJob<'_>, contents: &Contents<'_>) {
     if contents.point().is_none() && !job.snapshot.groups.is_empty() {
         job.session.meter.warn(
             "the bucket has no restore point, so a group's offsets can be ahead of the \
@@ -195,11 +197,11 @@ fn warn_of_departures(job: &Job<'_>, contents: &Contents<'_>) {
         ));
     }
     for former in contents.catalog.iter().flat_map(|catalog| &catalog.former) {
-        let mut own = job.snapshot.topics.iter().filter(|topic| topic.id.to_string() == former.id);
+        let mut same_topics = job.snapshot.topics.iter().filter(|topic| topic.id.to_string() == former.id);
         let is_missed =
-            |topic| departures(contents, topic).any(|departure| *departure == Departure::Unsaved);
+            |topic| deviations(contents, topic).any(|deviation| *deviation == PointDeviation::Unsaved);
         if job.options.at.is_none_or(|at| at >= former.since_ms)
-            && own.any(|topic| former.is_last_copy || is_missed(topic))
+            && same_topics.any(|topic| former.is_last_copy || is_missed(topic))
         {
             job.session
                 .meter
@@ -211,27 +213,27 @@ fn warn_of_departures(job: &Job<'_>, contents: &Contents<'_>) {
         left_out(contents)
     );
     for (kind, text) in [
-        (Departure::LeftOut(0), omission.as_str()),
+        (PointDeviation::LeftOut(0), omission.as_str()),
         (
-            Departure::Ahead,
+            PointDeviation::Ahead,
             "transactions from after the restore point may be incomplete, and their \
              applications will repeat them",
         ),
         (
-            Departure::Unsaved,
+            PointDeviation::Unsaved,
             "uploads were delayed, disabled or just enabled, so groups can be ahead of \
              their output in these topics",
         ),
-        (Departure::Deleted, "groups skip records that were deleted after the restore point"),
+        (PointDeviation::Deleted, "groups skip records that were deleted after the restore point"),
         (
-            Departure::Undeleted,
+            PointDeviation::Undeleted,
             "records that were deleted after the restore point are back for their groups, \
              and retention is off until you set it again",
         ),
     ] {
         let topics = names(job, |topic| {
-            departures(contents, topic)
-                .any(|departure| discriminant(departure) == discriminant(&kind))
+            deviations(contents, topic)
+                .any(|deviation| discriminant(deviation) == discriminant(&kind))
         });
         if !topics.is_empty() {
             job.session.meter.warn(format!("{text}: {}", listed(&topics)));
@@ -239,7 +241,7 @@ fn warn_of_departures(job: &Job<'_>, contents: &Contents<'_>) {
     }
 }
 
-fn warn(job: &Job<'_>, contents: &Contents<'_>) {
+fn warn(job: &RestoreJob<'_>, contents: &Contents<'_>) {
     let meter = job.session.meter;
     let now = SystemClock.now();
     let is_marked = |topic: &Topic| super::shortfall::was_being_restored(contents, topic);
@@ -250,7 +252,7 @@ fn warn(job: &Job<'_>, contents: &Contents<'_>) {
             listed(&marked)
         ));
     }
-    if job.options.at.is_none() && now.since(contents.last_write).0 < SOURCE_SILENCE_MS {
+    if job.options.at.is_none() && now.since(contents.last_write).0 < SOURCE_ALIVE_WINDOW_MS {
         meter.warn(format!(
             "cluster {} wrote to the bucket {} ago, and may still be running; if so, stop it: \
              records that it deletes are lost to the restored topics too",

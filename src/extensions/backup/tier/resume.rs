@@ -1,6 +1,6 @@
 //! Continuing an interrupted restore, although a live source may have moved on since.
 
-use super::contents::{Contents, Key};
+use super::contents::Contents;
 use crate::error::listed;
 use crate::format::{Snapshot, Topic};
 use crate::plan::topic_marker;
@@ -8,17 +8,17 @@ use crate::{Error, Session};
 use purlin_base::env::clock::{Clock as _, SystemClock};
 use purlin_base::ordered::CollectTree as _;
 use purlin_base::types::restore::{Ancestor, LINEAGE_CONFIG, RESTORE_CONFIG};
-use purlin_base::types::{Offset, PartitionIndex, TopicId};
+use purlin_base::types::{Offset, PartitionId, PartitionIndex, TopicId};
 use purlin_client_core::bulk::{Bound, Configs, Resource, offset_of};
 use std::collections::BTreeSet;
 
 /// Truncates the snapshot to the partitions and end offsets that an earlier run has attached.
 /// Returns those partitions.
-pub(super) async fn fit_to_target(
+pub(super) async fn match_earlier_run(
     session: &Session<'_>,
     snapshot: &mut Snapshot,
     marker: &str,
-) -> Result<BTreeSet<Key>, Error> {
+) -> Result<BTreeSet<PartitionId>, Error> {
     let target = session.retrying(Some(&[]), async || session.all_topics().await).await?;
     let names = snapshot.topics.iter().map(|topic| topic.name.as_str());
     let existing: Vec<&str> = names.filter(|name| target.topics.contains_key(*name)).collect();
@@ -33,7 +33,7 @@ pub(super) async fn fit_to_target(
     for topic in &mut snapshot.topics {
         match (markers.get(&topic.name), target.topics.get(&topic.name)) {
             (Some(None), _) => unmarked.push(Topic { configs: Configs::new(), ..topic.clone() }),
-            (Some(Some(found)), Some(info)) if *found == topic_marker(marker, topic) => {
+            (Some(Some(target_marker)), Some(info)) if *target_marker == topic_marker(marker, topic) => {
                 is_resumed = true;
                 topic.partitions.truncate(info.partitions.len());
                 attached.extend(keep_attached_ends(session, topic).await?);
@@ -45,7 +45,7 @@ pub(super) async fn fit_to_target(
         let released = released(session, unmarked).await?;
         snapshot.topics.retain(|topic| !released.contains(&topic.id));
     }
-    snapshot.fit_groups();
+    snapshot.clamp_group_offsets();
     Ok(attached)
 }
 
@@ -56,16 +56,16 @@ pub(super) fn check_kept_ends(
     snapshot: &Snapshot,
     contents: &Contents<'_>,
 ) -> Result<(), Error> {
-    let mut torn = Vec::new();
-    let mut short = Vec::new();
+    let mut with_later_transactions = Vec::new();
+    let mut with_later_records = Vec::new();
     for (topic, index, kept) in snapshot.partitions() {
-        let key = (topic.id, PartitionIndex(index));
-        let saved = contents.point().and_then(|point| point.saved(key.0, key.1));
+        let partition_id = PartitionId::new(topic.id, PartitionIndex(index));
+        let saved = contents.point().and_then(|point| point.saved(partition_id.topic_id, partition_id.partition));
         let needed = saved
-            .zip(contents.extents.get(&key))
+            .zip(contents.extents.get(&partition_id))
             .map(|(saved, extent)| saved.cut.end.min(extent.end));
-        if let Some(tier) = contents.partitions.get(&key).filter(|_| Some(kept.end) < needed) {
-            let names = if tier.manifest.plain_from() > kept.end { &mut torn } else { &mut short };
+        if let Some(tier) = contents.partitions.get(&partition_id).filter(|_| Some(kept.end) < needed) {
+            let names = if tier.manifest.plain_from() > kept.end { &mut with_later_transactions } else { &mut with_later_records };
             names.push(topic.name.as_str());
             names.dedup();
         }
@@ -73,12 +73,12 @@ pub(super) fn check_kept_ends(
     let cause = |names: &[&str]| {
         format!("the source has moved on since the last run attached {}", listed(names))
     };
-    if !torn.is_empty() {
+    if !with_later_transactions.is_empty() {
         let next = "delete these topics in the target; then run this command again";
-        return Err(Error::refused(format!("{}, with transactions", cause(&torn)), next));
+        return Err(Error::refused(format!("{}, with transactions", cause(&with_later_transactions)), next));
     }
-    if !short.is_empty() {
-        session.meter.warn(format!("{}, so groups can be ahead of that output", cause(&short)));
+    if !with_later_records.is_empty() {
+        session.meter.warn(format!("{}, so groups can be ahead of that output", cause(&with_later_records)));
     }
     Ok(())
 }
@@ -86,7 +86,7 @@ pub(super) fn check_kept_ends(
 /// Keeps the ends of the partitions that an earlier run has finished, and returns those partitions.
 /// Their local start shows it, because a restore moves that last: to the attached end, or to the
 /// start of a copy.
-async fn keep_attached_ends(session: &Session<'_>, topic: &mut Topic) -> Result<Vec<Key>, Error> {
+async fn keep_attached_ends(session: &Session<'_>, topic: &mut Topic) -> Result<Vec<PartitionId>, Error> {
     let name = topic.name.as_str();
     let count = topic.partitions.len();
     let partitions = Vec::from_iter((0..).take(count).map(|index| (name, index)));
@@ -95,10 +95,10 @@ async fn keep_attached_ends(session: &Session<'_>, topic: &mut Topic) -> Result<
     for (index, partition) in (0..).zip(&mut topic.partitions) {
         let end = offset_of(&local_starts, name, index)?;
         if end > Offset::ZERO {
-            if topic.edition.is_none() {
+            if topic.content_hash.is_none() {
                 (partition.start, partition.end) = (partition.start.min(end), end);
             }
-            attached.push((topic.id, PartitionIndex(index)));
+            attached.push(PartitionId::new(topic.id, PartitionIndex(index)));
         }
     }
     Ok(attached)

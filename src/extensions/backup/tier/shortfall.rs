@@ -1,13 +1,13 @@
 //! The topics that the restore of a lost cluster cannot bring back whole.
 //!
-//! Unless the operator has accepted that, they keep their markers. So no application writes on top of
-//! a missing state, and the same command with `--allow-missing` resumes the restore.
+//! Unless the operator has accepted that, they keep their markers. So no application writes on top
+//! of a missing state, and the same command with `--allow-missing` resumes the restore.
 
 use super::contents::Contents;
 use crate::format::{Snapshot, Topic};
 use crate::missing::Missing;
 use purlin_base::types::restore::RESTORE_CONFIG;
-use purlin_base::types::{PartitionIndex, TopicId};
+use purlin_base::types::{PartitionId, PartitionIndex, TopicId};
 
 const UNSAVED: &str = "it has no tier and no snapshots";
 const HEADLESS: &str = "partitions with uploads have no head in the bucket; if the source had just \
@@ -15,7 +15,7 @@ const HEADLESS: &str = "partitions with uploads have no head in the bucket; if t
 const UNFINISHED: &str = "the source was still restoring it";
 
 /// What the bucket lacks of the snapshot's topics.
-pub(super) fn of(contents: &Contents<'_>, snapshot: &Snapshot) -> Vec<(TopicId, Missing)> {
+pub(super) fn missing_records(contents: &Contents<'_>, snapshot: &Snapshot) -> Vec<(TopicId, Missing)> {
     let all = snapshot.topics.iter().flat_map(|topic| {
         let causes = causes(contents, topic).into_iter();
         causes.map(|cause| (topic.id, Missing::of_topic(&topic.name, cause)))
@@ -32,13 +32,13 @@ fn causes(contents: &Contents<'_>, topic: &Topic) -> Vec<String> {
     let saved =
         contents.catalog.as_ref().and_then(|catalog| catalog.topics.get(&topic.id.to_string()));
     let lacks_head =
-        |index: &i32| !contents.partitions.contains_key(&(topic.id, PartitionIndex(*index)));
-    let found = [
-        (!contents.extents.contains_key(&(topic.id, PartitionIndex(0)))).then_some(UNSAVED),
+        |index: &i32| !contents.partitions.contains_key(&PartitionId::new(topic.id, PartitionIndex(*index)));
+    let fixed_causes = [
+        (!contents.extents.contains_key(&PartitionId::new(topic.id, PartitionIndex(0)))).then_some(UNSAVED),
         saved.is_some_and(|saved| saved.uploaded.iter().any(lacks_head)).then_some(HEADLESS),
         was_being_restored(contents, topic).then_some(UNFINISHED),
     ];
     let lost = contents.lost_objects.iter().filter(|(id, _)| *id == topic.id);
     let lost = lost.map(|(_, cause)| cause.as_str());
-    found.into_iter().flatten().chain(lost).map(str::to_owned).collect()
+    fixed_causes.into_iter().flatten().chain(lost).map(str::to_owned).collect()
 }
