@@ -34,7 +34,7 @@ const NAMED_TOPICS_MAX: usize = 3;
 
 /// The state in which a check of the source finds one topic.
 #[derive(Debug, Clone)]
-enum Seen {
+enum SourceTopicState {
     Unreachable,
     /// The topic is deleted or hidden.
     Missing,
@@ -45,16 +45,16 @@ enum Seen {
 }
 
 /// The fence's next state, or `None` once there is nothing left to fence or to report.
-fn next(fence: &Fence, seen: Seen) -> Option<Fence> {
-    Some(match (fence, seen) {
-        (_, Seen::Recreated) | (Fence::Done | Fence::Withheld, Seen::Missing) => return None,
+fn next(fence: &Fence, observed: SourceTopicState) -> Option<Fence> {
+    Some(match (fence, observed) {
+        (_, SourceTopicState::Recreated) | (Fence::Done | Fence::Withheld, SourceTopicState::Missing) => return None,
         (Fence::Withheld, _) => Fence::Withheld,
-        (_, Seen::ReadOnly) => Fence::Done,
+        (_, SourceTopicState::ReadOnly) => Fence::Done,
         // An operator has lifted the fence at the source, and has the last word.
-        (Fence::Done, Seen::Writable) => Fence::Withheld,
+        (Fence::Done, SourceTopicState::Writable) => Fence::Withheld,
         (Fence::Done, _) => Fence::Done,
-        (_, Seen::Unfenceable(cause)) => Fence::Failed(cause),
-        (_, Seen::Missing) => Fence::Failed(MISSING.to_owned()),
+        (_, SourceTopicState::Unfenceable(cause)) => Fence::Failed(cause),
+        (_, SourceTopicState::Missing) => Fence::Failed(MISSING.to_owned()),
         _ => Fence::Ordered,
     })
 }
@@ -96,7 +96,7 @@ pub(super) async fn order(
 /// Whether the source is unreachable or has no quorum. A source that refuses the login does not
 /// count as lost.
 async fn is_lost(mirror: &Mirror) -> bool {
-    match reach(mirror).await {
+    match connect_to_source(mirror).await {
         Ok(Some(source)) => {
             let session = source.session();
             session.retrying(Some(&[]), async || session.all_topics().await).await.is_err()
@@ -106,7 +106,7 @@ async fn is_lost(mirror: &Mirror) -> bool {
 }
 
 /// Connects to the source. Returns `None` if nothing responds, or another cluster does.
-async fn reach(mirror: &Mirror) -> Result<Option<Source>> {
+async fn connect_to_source(mirror: &Mirror) -> Result<Option<Source>> {
     match source::connect(&mirror.settings).await? {
         Ok(cluster) => Ok(Source::over(cluster, &mirror.settings)?.expecting(&mirror.source).ok()),
         Err(error) if error.is_retriable() => Ok(None),
@@ -115,7 +115,7 @@ async fn reach(mirror: &Mirror) -> Result<Option<Source>> {
 }
 
 /// A topic with a fence.
-struct Row<'a> {
+struct FencedTopic<'a> {
     mirror: &'a str,
     topic: &'a Topic,
     link: &'a Link,
@@ -123,7 +123,7 @@ struct Row<'a> {
 }
 
 /// The topics that have a fence, except those whose failover was never committed.
-fn rows(image: &Image) -> impl Iterator<Item = Row<'_>> {
+fn rows(image: &Image) -> impl Iterator<Item = FencedTopic<'_>> {
     let mirrors = image.state().mirrors();
     mirrors.fences().filter_map(move |(id, fence)| {
         let (topic, link) = image.topic_by_id(*id).zip(mirrors.link(*id))?;
@@ -131,7 +131,7 @@ fn rows(image: &Image) -> impl Iterator<Item = Row<'_>> {
             (Fence::Imposed, Some((mirror, _))) => mirror,
             _ => link.mirror.as_ref().filter(|_| is_cut_over(link) && !link.is_promoted)?,
         };
-        Some(Row { mirror, topic, link, fence })
+        Some(FencedTopic { mirror, topic, link, fence })
     })
 }
 
@@ -142,8 +142,8 @@ pub(super) async fn maintain_fences(task: &Task) {
     let mut failing_since = None;
     loop {
         let image = task.node.image();
-        let is_pursued = |row: &Row<'_>| row.mirror == task.name && *row.fence != Fence::Imposed;
-        let rows = Vec::from_iter(rows(&image).filter(is_pursued));
+        let is_maintained = |row: &FencedTopic<'_>| row.mirror == task.name && *row.fence != Fence::Imposed;
+        let rows = Vec::from_iter(rows(&image).filter(is_maintained));
         let Some(mirror) = task.mirror(&image).ok().filter(|_| !rows.is_empty()) else {
             connected = None;
             task.node.changed(&image, ROUND_INTERVAL).await;
@@ -151,30 +151,30 @@ pub(super) async fn maintain_fences(task: &Task) {
         };
         let reached = match connected.take() {
             Some(source) => Ok(Some(source)),
-            None => reach(mirror).await,
+            None => connect_to_source(mirror).await,
         };
         let is_absent = matches!(reached, Ok(None));
         let since = failing_since.take().unwrap_or_else(Instant::now);
-        let seen = match reached {
-            Ok(Some(source)) => match Box::pin(visit(task, &source, &rows)).await {
-                Ok(seen) => {
+        let observed = match reached {
+            Ok(Some(source)) => match Box::pin(check_and_fence(task, &source, &rows)).await {
+                Ok(observed) => {
                     connected = Some(source);
-                    seen
+                    observed
                 }
                 Err(Error(cause)) => {
                     failing_since = Some(since);
                     // A source that is starting fails for a while.
                     let count = if since.elapsed() > STALL_TIMEOUT { rows.len() } else { 0 };
-                    vec![Seen::Unfenceable(cause); count]
+                    vec![SourceTopicState::Unfenceable(cause); count]
                 }
             },
-            Ok(None) => vec![Seen::Unreachable; rows.len()],
-            Err(Error(cause)) => vec![Seen::Unfenceable(cause); rows.len()],
+            Ok(None) => vec![SourceTopicState::Unreachable; rows.len()],
+            Err(Error(cause)) => vec![SourceTopicState::Unfenceable(cause); rows.len()],
         };
         let is_urgent =
-            (is_absent || seen.is_empty()) && rows.iter().any(|row| *row.fence == Fence::Ordered);
-        let changes: Vec<_> = (rows.iter().zip(seen))
-            .map(|(row, seen)| (row.topic.id, row.fence.clone(), next(row.fence, seen)))
+            (is_absent || observed.is_empty()) && rows.iter().any(|row| *row.fence == Fence::Ordered);
+        let changes: Vec<_> = (rows.iter().zip(observed))
+            .map(|(row, observed)| (row.topic.id, row.fence.clone(), next(row.fence, observed)))
             .filter(|(_, from, to)| to.as_ref() != Some(from))
             .collect();
         if !changes.is_empty() {
@@ -186,7 +186,7 @@ pub(super) async fn maintain_fences(task: &Task) {
 }
 
 /// Checks each row's topic at the source, and fences those whose fence is ordered or has failed.
-async fn visit(task: &Task, source: &Source, rows: &[Row<'_>]) -> Result<Vec<Seen>> {
+async fn check_and_fence(task: &Task, source: &Source, rows: &[FencedTopic<'_>]) -> Result<Vec<SourceTopicState>> {
     // A node without a quorum may not know of a fence.
     source.session().all_topics().await?;
     let listed = source.topics(None).await?;
@@ -194,59 +194,59 @@ async fn visit(task: &Task, source: &Source, rows: &[Row<'_>]) -> Result<Vec<See
     // Reaching the source takes a while, in which the operator may have withdrawn an order.
     let image = task.node.image();
     let current = BTreeMap::of(image.state().mirrors().fences());
-    let mut seen = Vec::new();
+    let mut observed = Vec::new();
     let mut due = BTreeMap::new();
-    for (at, Row { topic, link, .. }) in rows.iter().enumerate() {
-        seen.push(match same_topic(&listed, topic.name.as_str(), link.source_id) {
-            Err(_) if listed.contains_key(topic.name.as_str()) => Seen::Recreated,
-            Err(_) => Seen::Missing,
-            Ok(theirs)
-                if lineages.get(&theirs.id).is_some_and(|lineage| lineage.refusal.is_some()) =>
+    for (at, FencedTopic { topic, link, .. }) in rows.iter().enumerate() {
+        observed.push(match same_topic(&listed, topic.name.as_str(), link.source_id) {
+            Err(_) if listed.contains_key(topic.name.as_str()) => SourceTopicState::Recreated,
+            Err(_) => SourceTopicState::Missing,
+            Ok(source_topic)
+                if lineages.get(&source_topic.id).is_some_and(|lineage| lineage.refusal.is_some()) =>
             {
-                Seen::ReadOnly
+                SourceTopicState::ReadOnly
             }
-            Ok(theirs) => {
+            Ok(source_topic) => {
                 if matches!(current.get(&topic.id), Some(Fence::Ordered | Fence::Failed(_))) {
-                    due.insert(at, theirs.id);
+                    due.insert(at, source_topic.id);
                 }
-                Seen::Writable
+                SourceTopicState::Writable
             }
         });
     }
-    if !due.is_empty() && task.node.directs(&image) {
-        let outcome = impose(task, source, due.values().copied().collect()).await?;
-        due.into_keys().for_each(|at| seen[at] = outcome.clone());
+    if !due.is_empty() && task.node.is_director(&image) {
+        let outcome = fence_topics(task, source, due.values().copied().collect()).await?;
+        due.into_keys().for_each(|at| observed[at] = outcome.clone());
     }
-    Ok(seen)
+    Ok(observed)
 }
 
-async fn impose(task: &Task, source: &Source, topics: Vec<TopicId>) -> Result<Seen> {
+async fn fence_topics(task: &Task, source: &Source, topics: Vec<TopicId>) -> Result<SourceTopicState> {
     if !source.admin.features().is_purlin().await? {
         let cause = "it is not Purlin, so deny Write there with kafka-acls.sh";
-        return Ok(Seen::Unfenceable(cause.to_owned()));
+        return Ok(SourceTopicState::Unfenceable(cause.to_owned()));
     }
     let count = topics.len();
     let to = task.node.image().cluster_id().to_string();
     let request = site::Request::Fence { topics: topics.clone(), to: to.clone() };
-    let reply = match source.ask::<IgnoredAny>(&task.name, Command::Site(request)).await {
+    let reply = match source.send_command::<IgnoredAny>(&task.name, Command::Site(request)).await {
         // An older release lacks this request. `Move` also makes it refuse writes, but it does not
         // report that as a fence.
         Err(Error(cause)) if cause.contains(site::UNKNOWN_REQUEST) => {
-            source.ask(&task.name, Command::Move { topics, to: Some(to) }).await?
+            source.send_command(&task.name, Command::Move { topics, to: Some(to) }).await?
         }
         reply => reply?,
     };
     if reply.is_none() {
-        return Ok(Seen::Unfenceable("the mirror's user needs Alter on that cluster".to_owned()));
+        return Ok(SourceTopicState::Unfenceable("the mirror's user needs Alter on that cluster".to_owned()));
     }
     purlin_base::warn!(mirror = task.name, topics = count, "fenced the source after a failover");
-    Ok(Seen::ReadOnly)
+    Ok(SourceTopicState::ReadOnly)
 }
 
 /// Describes the fences in one sentence for each mirror and state.
-fn sentences(image: &Image) -> Vec<(&str, &Fence, String)> {
+fn describe_by_state(image: &Image) -> Vec<(&str, &Fence, String)> {
     let mut groups = BTreeMap::new();
-    for Row { mirror, topic, link, fence } in rows(image) {
+    for FencedTopic { mirror, topic, link, fence } in rows(image) {
         let state = match fence {
             Fence::Withheld => "the source is not fenced, and may accept writes".to_owned(),
             Fence::Ordered => {
@@ -273,8 +273,8 @@ fn sentences(image: &Image) -> Vec<(&str, &Fence, String)> {
 
 /// The sentences about this mirror's fences, for `purlin mirror describe`.
 pub(super) fn describe(image: &Image, name: &str) -> Vec<String> {
-    let own = sentences(image).into_iter().filter(|(mirror, ..)| *mirror == name);
-    own.map(|(.., text)| text).collect()
+    let of_mirror = describe_by_state(image).into_iter().filter(|(mirror, ..)| *mirror == name);
+    of_mirror.map(|(.., text)| text).collect()
 }
 
 /// The operator's next step for a fence. It includes `--topic` while the mirror still copies other
@@ -311,15 +311,15 @@ pub(crate) struct Fences {
 impl Fences {
     pub(crate) fn of(image: &Image) -> Self {
         let mut all = Self::default();
-        for (mirror, fence, text) in sentences(image) {
+        for (mirror, fence, text) in describe_by_state(image) {
             let list = match fence {
                 Fence::Imposed => &mut all.imposed,
                 Fence::Done | Fence::Failed(_) => &mut all.returned,
                 Fence::Withheld | Fence::Ordered => &mut all.open,
             };
-            let found = image.state().mirrors().get(mirror);
+            let stored_mirror = image.state().mirrors().get(mirror);
             let next =
-                advice(mirror, fence, found.is_some_and(|mirror| mirror.intake == Intake::Closed));
+                advice(mirror, fence, stored_mirror.is_some_and(|mirror| mirror.intake == Intake::Closed));
             list.push(format!("mirror {mirror} ({text}; {next})"));
         }
         all
@@ -332,22 +332,22 @@ mod tests {
 
     #[test]
     fn an_order_lasts_until_it_is_carried_out_and_is_never_repeated() {
-        let denied = Seen::Unfenceable("no".into());
+        let denied = SourceTopicState::Unfenceable("no".into());
         let failed = Fence::Failed("no".into());
         for pending in [Fence::Ordered, failed.clone()] {
-            for seen in [Seen::Unreachable, Seen::Writable] {
-                assert_eq!(next(&pending, seen), Some(Fence::Ordered));
+            for observed in [SourceTopicState::Unreachable, SourceTopicState::Writable] {
+                assert_eq!(next(&pending, observed), Some(Fence::Ordered));
             }
             assert_eq!(next(&pending, denied.clone()), Some(failed.clone()));
-            assert_eq!(next(&pending, Seen::Missing), Some(Fence::Failed(MISSING.into())));
-            assert_eq!(next(&pending, Seen::Recreated), None);
-            assert_eq!(next(&pending, Seen::ReadOnly), Some(Fence::Done));
+            assert_eq!(next(&pending, SourceTopicState::Missing), Some(Fence::Failed(MISSING.into())));
+            assert_eq!(next(&pending, SourceTopicState::Recreated), None);
+            assert_eq!(next(&pending, SourceTopicState::ReadOnly), Some(Fence::Done));
         }
-        for seen in [Seen::Unreachable, Seen::ReadOnly, denied] {
-            assert_eq!(next(&Fence::Withheld, seen.clone()), Some(Fence::Withheld));
-            assert_eq!(next(&Fence::Done, seen), Some(Fence::Done));
+        for observed in [SourceTopicState::Unreachable, SourceTopicState::ReadOnly, denied] {
+            assert_eq!(next(&Fence::Withheld, observed.clone()), Some(Fence::Withheld));
+            assert_eq!(next(&Fence::Done, observed), Some(Fence::Done));
         }
-        assert_eq!(next(&Fence::Done, Seen::Writable), Some(Fence::Withheld));
-        assert_eq!(next(&Fence::Done, Seen::Missing), None);
+        assert_eq!(next(&Fence::Done, SourceTopicState::Writable), Some(Fence::Withheld));
+        assert_eq!(next(&Fence::Done, SourceTopicState::Missing), None);
     }
 }

@@ -33,12 +33,12 @@ pub async fn share_history(
             .transpose()?
             .unwrap_or_default())
     };
-    let (one, other) = Box::pin(futures::future::try_join(read(clusters[0]), read(clusters[1])))
+    let (first_log, second_log) = Box::pin(futures::future::try_join(read(clusters[0]), read(clusters[1])))
         .await
         .map_err(|error| error.0)?;
-    Ok(one.iter().filter(|record| record.offset < end).all(|record| {
-        other
+    Ok(first_log.iter().filter(|record| record.offset < end).all(|record| {
+        second_log
             .binary_search_by_key(&record.offset, |candidate| candidate.offset)
-            .map_or(true, |at| other[at] == *record)
+            .map_or(true, |at| second_log[at] == *record)
     }))
 }

@@ -2,8 +2,7 @@
 //!
 //! On each node, a `copier` fetches for the partitions that it leads, by the rules of `follower`.
 //! On the controller, a `director` copies everything else in periodic rounds, and takes topics
-//! through a cut-over. Both start from the metadata, so any node can take over at any step
-//! (decision 090).
+//! through a cut-over. Both start from the metadata, so any node can take over at any step.
 //!
 //! A cut-over ends the copy and makes the topic writable: a promotion is a planned one, and a
 //! failover an unplanned one. The offset at which a partition's copy ended is its fork. An item is

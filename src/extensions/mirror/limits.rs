@@ -18,7 +18,7 @@ pub(crate) const ROUND_INTERVAL: Duration = Duration::from_secs(2);
 /// How long a failing request to the source is repeated.
 pub(crate) const RETRY_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long the source's high watermarks must stay unchanged before a promotion.
-pub(crate) const STILLNESS: Duration = Duration::from_secs(1);
+pub(crate) const QUIET_PERIOD: Duration = Duration::from_secs(1);
 /// How long a promotion or a comparison waits for a copy that does not advance.
 pub(crate) const STALL_TIMEOUT: Duration = Duration::from_secs(20);
 pub(crate) const COMMAND_TIMEOUT: Duration = Duration::from_secs(90);

@@ -3,7 +3,7 @@
 use super::commands::sizes;
 use super::control::director;
 use super::error::Result;
-use super::node::calls::{Call, Named};
+use super::node::calls::{Call, MirrorCall};
 use super::node::{Node, Task, logs};
 use super::records::{pace, verify};
 use super::sync::groups;
@@ -13,7 +13,7 @@ use purlin_rpc::{Declined, Message as _, Payload};
 use std::sync::Arc;
 
 pub(crate) async fn serve_peer(node: &Arc<Node>, request: &Payload) -> Result<Payload, Declined> {
-    let named: Named = request.decode()?;
+    let named: MirrorCall = request.decode()?;
     node.host.peers.serve(named.limit(), respond(Task::new(node, &named.0), named.1)).await
 }
 
@@ -31,8 +31,8 @@ fn respond(task: Task, call: Call) -> futures::future::BoxFuture<'static, Option
                 reply.with(&Ok(spawn::blocking("mirror", read).await?))
             }
             Call::Sizes(starts, reply) => reply
-                .with(&spawn::blocking("mirror", move || sizes::led(&task.node, starts)).await?),
-            Call::Held(reply) => reply.with(&Ok(pace::is_held(&task))),
+                .with(&spawn::blocking("mirror", move || sizes::measure_led_partitions(&task.node, starts)).await?),
+            Call::Held(reply) => reply.with(&Ok(pace::was_throttled(&task))),
             Call::Group(copy, reply) => reply.with(&groups::store(&task, copy, None).await),
             Call::TypedGroup(copy, group_type, reply) => {
                 reply.with(&groups::store(&task, copy, Some(group_type)).await)

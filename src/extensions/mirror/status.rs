@@ -9,11 +9,11 @@ use super::readiness;
 use crate::limits::{FAILING_MS, FETCH_WAIT_MS, ROWS_MAX};
 use futures::future::join_all;
 use purlin_base::ordered::SortDyn as _;
-use purlin_base::types::{PartitionIndex, TimestampMs};
+use purlin_base::types::{PartitionId, PartitionIndex, TimestampMs};
 use purlin_metadata::Image;
 use purlin_metadata::state::Topic;
 use purlin_metadata::state::mirror::{
-    Checkpoint, Intake, Link, Mirror, PartitionId, Phase, Settings,
+    Checkpoint, Intake, Link, Mirror, Phase, Settings,
 };
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,67 +21,69 @@ use std::sync::Arc;
 const LAGGING_MS: i64 = 60_000;
 const SKIP_REPORT_MS: i64 = 24 * 3_600_000;
 
-pub(super) fn label(image: &Image, (topic, index): PartitionId) -> String {
-    format!("{}-{index}", image.topic_by_id(topic).map_or("?", |topic| topic.name.as_str()))
+pub(super) fn label(image: &Image, id: PartitionId) -> String {
+    let index = id.partition;
+    format!("{}-{index}", image.topic_by_id(id.topic_id).map_or("?", |topic| topic.name.as_str()))
 }
 
 /// Why the partition's copy is stopped, if it is.
-pub(super) fn stop_of(task: &Task, (topic, index): PartitionId) -> Option<String> {
-    task.node.image().state().mirrors().link(topic)?.checkpoints.get(&index)?.stopped.clone()
+pub(super) fn stop_cause(task: &Task, id: PartitionId) -> Option<String> {
+    task.node.image().state().mirrors().link(id.topic_id)?.checkpoints.get(&id.partition)?.stopped.clone()
 }
 
-/// This node's board, without what the node reported in an earlier leader epoch or as a former
+/// This node's progress, without what it reported in an earlier leader epoch or as a former
 /// controller.
 pub(super) fn local(task: &Task) -> MirrorProgress {
-    let mut board = task.board(|board| board.clone());
+    let mut mirror_progress = task.with_progress(|mirror_progress| mirror_progress.clone());
     let image = task.node.image();
-    board.partitions.retain(|(topic, index), progress| {
+    mirror_progress.partitions.retain(|id, progress| {
         image
-            .topic_by_id(*topic)
-            .and_then(|topic| topic.partition(*index))
-            .is_some_and(|decided| decided.leader_epoch == progress.epoch)
+            .topic_by_id(id.topic_id)
+            .and_then(|topic| topic.partition(id.partition))
+            .is_some_and(|partition_state| partition_state.leader_epoch == progress.epoch)
     });
-    readiness::add_problems(task, &mut board);
-    board.problems.retain(|_, _| task.node.directs(&image));
-    board
+    readiness::add_problems(task, &mut mirror_progress);
+    mirror_progress.problems.retain(|_, _| task.node.is_director(&image));
+    mirror_progress
 }
 
-/// Merges the boards of all nodes that respond.
+/// Merges the progress of all nodes that respond.
 pub(super) async fn gather(task: &Task) -> MirrorProgress {
     let nodes = Vec::from_iter(task.node.image().brokers_alive().map(|broker| broker.id));
-    let mut all = MirrorProgress::default();
-    for board in join_all(nodes.into_iter().map(|node| calls::call(task, node, Call::Status)))
+    let mut merged = MirrorProgress::default();
+    for mirror_progress in join_all(nodes.into_iter().map(|node| calls::call(task, node, Call::Status)))
         .await
         .into_iter()
         .flatten()
     {
-        all.partitions.extend(board.partitions);
-        all.problems.extend(board.problems);
+        merged.partitions.extend(mirror_progress.partitions);
+        merged.problems.extend(mirror_progress.problems);
     }
-    all
+    merged
 }
 
-struct View<'a> {
+/// Builds the rows of a mirror's description from its metadata and the nodes' progress.
+struct RowBuilder<'a> {
     mirror: &'a Mirror,
-    board: &'a MirrorProgress,
+    mirror_progress: &'a MirrorProgress,
     now: TimestampMs,
 }
 
-impl View<'_> {
+impl RowBuilder<'_> {
     fn partition(&self, topic: &Topic, link: &Link, index: PartitionIndex) -> PartitionRow {
-        let progress = self.board.partitions.get(&(topic.id, index));
-        let none = Checkpoint::default();
+        let progress = self.mirror_progress.partitions.get(&PartitionId::new(topic.id, index));
+        let no_checkpoint = Checkpoint::default();
         let fork = link.forks.get(&index);
-        let known = progress
-            .map(|progress| &progress.known)
+        let checkpoint = progress
+            .map(|progress| &progress.checkpoint)
             .or(link.checkpoints.get(&index))
-            .unwrap_or(&none);
-        let copied = fork.map_or(known.copied, |fork| fork.offset);
-        let lag_records = known.source_end.map_or(0, |end| end.since(copied).max(0).unsigned_abs());
-        let lag_ms = self.now.since(known.synced_at.unwrap_or(link.since)).0.max(0);
+            .unwrap_or(&no_checkpoint);
+        let copied = fork.map_or(checkpoint.copied, |fork| fork.offset);
+        let lag_records = checkpoint.source_end.map_or(0, |end| end.since(copied).max(0).unsigned_abs());
+        let lag_ms = self.now.since(checkpoint.synced_at.unwrap_or(link.since)).0.max(0);
         // An idle source confirms its end only with each fetch.
         let is_idle =
-            lag_records == 0 && known.synced_at.is_some() && lag_ms < 4 * i64::from(FETCH_WAIT_MS);
+            lag_records == 0 && checkpoint.synced_at.is_some() && lag_ms < 4 * i64::from(FETCH_WAIT_MS);
         let failure = match progress {
             _ if !link.phase.copies() || self.mirror.is_paused => None,
             Some(progress) => progress.problem.clone(),
@@ -95,12 +97,12 @@ impl View<'_> {
             Phase::Ending => State::CuttingOver,
             Phase::Promoting => State::Promoting,
             Phase::Returning => State::FailingBack,
-            Phase::Copying if known.stopped.is_some() => State::Stopped,
+            Phase::Copying if checkpoint.stopped.is_some() => State::Stopped,
             Phase::Copying if self.mirror.is_paused => State::Paused,
             Phase::Copying if failure.is_some() => State::Failing,
             Phase::Copying => State::Mirroring,
         };
-        let skipped = known
+        let skipped = checkpoint
             .skipped
             .as_ref()
             .filter(|skipped| self.now.since(skipped.1).0 < SKIP_REPORT_MS)
@@ -111,14 +113,14 @@ impl View<'_> {
                     range.end.plus(-1)
                 )
             });
-        let unverified_gap = known.is_doubted.then(|| {
+        let unverified_gap = checkpoint.is_doubted.then(|| {
             "it may have keys that the source has deleted, and is not compared yet".to_owned()
         });
         PartitionRow {
             partition: index.0,
             state,
             copied,
-            source_end: known.source_end,
+            source_end: checkpoint.source_end,
             lag: Lag {
                 lag_records,
                 lag_seconds: if is_idle || fork.is_some() {
@@ -127,10 +129,10 @@ impl View<'_> {
                     (lag_ms / 100) as f64 / 10.0
                 },
             },
-            has_caught_up: known.synced_at.is_some(),
+            has_caught_up: checkpoint.synced_at.is_some(),
             fork: link.fork(index),
             aborted: fork.map(|fork| fork.aborted.clone()).unwrap_or_default(),
-            problem: known.stopped.clone().or(failure).or(skipped).or(unverified_gap),
+            problem: checkpoint.stopped.clone().or(failure).or(skipped).or(unverified_gap),
         }
     }
 
@@ -172,37 +174,37 @@ fn problems(topics: &[TopicRow]) -> impl Iterator<Item = String> {
 }
 
 pub(super) async fn describe(task: &Task) -> Result<Description> {
-    let mut found = describe_within(task, &readiness::scope(task, Vec::new())).await?;
-    found.readiness = found.readiness.map(super::api::items::Readiness::without_values);
-    Ok(found)
+    let mut description = describe_within(task, &readiness::scope(task, Vec::new())).await?;
+    description.readiness = description.readiness.map(super::api::items::Readiness::without_values);
+    Ok(description)
 }
 
 /// Describes the mirror. `scope` narrows only the list of items.
 pub(super) async fn describe_within(task: &Task, scope: &Scope) -> Result<Description> {
     task.mirror(&task.node.image())?;
-    let board = gather(task).await;
+    let mirror_progress = gather(task).await;
     let image = task.node.image();
     let mirror = task.mirror(&image)?;
-    let view = View { mirror, board: &board, now: task.now() };
+    let view = RowBuilder { mirror, mirror_progress: &mirror_progress, now: task.now() };
     let mut topics: Vec<_> =
         image.state().mirrored(&task.name).map(|(topic, link)| view.topic(topic, link)).collect();
     topics.sort_dyn_by(|a, b| a.topic.cmp(&b.topic));
-    let own = match mirror.intake {
+    let mirror_state = match mirror.intake {
         Intake::Closed if mirror.holds_registry => State::CuttingOver,
         Intake::Closed => State::Promoted,
         Intake::Closing => State::Promoting,
         Intake::Open if mirror.is_paused => State::Paused,
-        Intake::Open if board.problems.contains_key(&DirectorJob::Source) => State::Failing,
+        Intake::Open if mirror_progress.problems.contains_key(&DirectorJob::Source) => State::Failing,
         Intake::Open => State::Mirroring,
     };
     let Settings { from, patterns, max_rate, without_access, without_schemas, .. } =
         mirror.settings.clone();
     Ok(Description {
-        readiness: Some(readiness::gather(task, &board, &topics, scope).await?),
+        readiness: Some(readiness::gather(task, &mirror_progress, &topics, scope).await?),
         waivers: scope.waivers.clone(),
         failover_gaps: readiness::failover_gaps(task),
         name: task.name.clone(),
-        state: topics.iter().map(|topic| topic.state).fold(own, State::max),
+        state: topics.iter().map(|topic| topic.state).fold(mirror_state, State::max),
         from,
         source_cluster: mirror.source.clone(),
         patterns,
@@ -212,7 +214,7 @@ pub(super) async fn describe_within(task: &Task, scope: &Scope) -> Result<Descri
         lag: topics.iter().map(|topic| topic.lag).fold(Lag::default(), Lag::and),
         fences: super::fence::describe(&image, &task.name),
         refusal: mirror.refusal.clone(),
-        problems: board
+        problems: mirror_progress
             .problems
             .into_values()
             .flatten()
@@ -255,10 +257,10 @@ impl Overview {
         let mut all = Self::default();
         for (name, mirror) in image.state().mirrors().all() {
             let task = Task::new(node, name);
-            let view = View { mirror, board: &local(&task), now: task.now() };
-            all.bytes.push(([name.clone()], view.board.bytes));
-            for (duty, problems) in &view.board.problems {
-                let list = if *duty == DirectorJob::Watch {
+            let view = RowBuilder { mirror, mirror_progress: &local(&task), now: task.now() };
+            all.bytes.push(([name.clone()], view.mirror_progress.bytes));
+            for (job, problems) in &view.mirror_progress.problems {
+                let list = if *job == DirectorJob::Watch {
                     &mut all.written
                 } else {
                     &mut all.incomplete

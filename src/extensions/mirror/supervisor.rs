@@ -1,4 +1,5 @@
-//! Starts a node's part in mirrors, serves its requests, and keeps its copiers and directors running.
+//! Starts a node's part in mirrors, serves its requests, and keeps its copiers and directors
+//! running.
 
 use super::api::Description;
 use super::control::director;
@@ -90,8 +91,8 @@ impl Node {
             running.retain_mut(|(key, ended)| {
                 wanted.contains(key) && ended.try_recv() == Err(oneshot::error::TryRecvError::Empty)
             });
-            self.boards().retain(|name, _| image.state().mirrors().get(name).is_some());
-            self.paces.forget_deleted(&image);
+            self.progress_by_mirror().retain(|name, _| image.state().mirrors().get(name).is_some());
+            self.rate_limits.forget_deleted(&image);
             for key in wanted {
                 if running.iter().any(|entry| entry.0 == key) {
                     continue;
@@ -122,7 +123,7 @@ impl Node {
                 !is_paused && image.state().mirrored(name).any(|(_, link)| link.phase.copies());
             let roles = [
                 copies.then_some(Role::Copier),
-                self.directs(image).then_some(Role::Director { is_closed, is_paused }),
+                self.is_director(image).then_some(Role::Director { is_closed, is_paused }),
             ];
             all.extend(
                 roles

@@ -165,12 +165,12 @@ pub fn check_waiver(text: &str) -> Result<String, String> {
 }
 
 /// Names, each of which may also be a pattern.
-pub(crate) struct Names {
+pub(crate) struct NamePatterns {
     exact: BTreeSet<String>,
     patterns: Vec<glob::Pattern>,
 }
 
-impl Names {
+impl NamePatterns {
     pub(crate) fn new(texts: &[String]) -> Self {
         let patterns = texts.iter().filter(|text| text.contains(['*', '?', '[']));
         Self {
@@ -220,8 +220,8 @@ impl Readiness {
         items: impl IntoIterator<Item = &'a Item>,
         scope: &Scope,
     ) -> Self {
-        let topics = Names::new(&scope.topics);
-        let waivers = Names::new(&scope.waivers);
+        let topics = NamePatterns::new(&scope.topics);
+        let waivers = NamePatterns::new(&scope.waivers);
         let is_within = |item: &&Item| {
             item.topics.is_empty() || item.topics.iter().any(|topic| topics.selects(topic))
         };
@@ -258,9 +258,9 @@ impl Readiness {
         self.items.iter().filter(move |finding| finding.state == state)
     }
 
-    /// Why a planned step must not go on, if an item is in the state `mildest` or a worse one.
-    pub(crate) fn refusal(&self, mirror: &str, mildest: ItemState) -> Option<String> {
-        let gaps = Vec::from_iter(self.items.iter().filter(|finding| finding.state <= mildest));
+    /// Why a planned step must not go on, if an item is in the state `least_severe` or a worse one.
+    pub(crate) fn refusal(&self, mirror: &str, least_severe: ItemState) -> Option<String> {
+        let gaps = Vec::from_iter(self.items.iter().filter(|finding| finding.state <= least_severe));
         let named = &gaps[..gaps.len().min(NAMED_MAX)];
         let mut lines = Vec::from_iter(named.iter().map(ToString::to_string));
         if gaps.len() > named.len() {
@@ -281,7 +281,7 @@ pub fn how_to_waive<'a>(mirror: &str, gaps: impl IntoIterator<Item = &'a Item>) 
 }
 
 /// Joins the first names for a message, and counts the rest.
-pub(crate) fn abridged(names: &[String]) -> String {
+pub(crate) fn join_first_names(names: &[String]) -> String {
     const LISTED_MAX: usize = 50;
     let more = names.len().saturating_sub(LISTED_MAX);
     names[..names.len() - more].join(", ")

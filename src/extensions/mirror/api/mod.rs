@@ -253,7 +253,7 @@ pub struct Verification {
 }
 
 /// Sends a command once. A refusal has the code `INVALID_REQUEST`, or says that a right is missing.
-pub async fn ask<T: DeserializeOwned>(
+pub async fn send_command<T: DeserializeOwned>(
     cluster: &Cluster,
     mirror: &str,
     command: Command,

@@ -1,6 +1,6 @@
 //! The old source's part in a failback: it truncates its topics, and mirrors them back.
 
-use super::{add, admit, report, settled_ends};
+use super::{add, check_creation, report, settled_ends};
 use crate::api::Command;
 use crate::error::{Error, Result, fail};
 use crate::node::{Task, calls};
@@ -12,13 +12,13 @@ use crate::sync::memberships;
 use crate::{readiness, status};
 use purlin_base::env::spawn;
 use purlin_base::ordered::CollectTree as _;
-use purlin_base::types::Offset;
+use purlin_base::types::{Offset, PartitionId};
 use purlin_base::types::tier::Pointer;
 use purlin_client_core::bulk::concurrently;
 use purlin_metadata::Image;
 use purlin_metadata::state::Topic;
 use purlin_metadata::state::mirror::{
-    Mirror, NoteKind, Notes, PartitionId, Return, Step, splits_tier,
+    Mirror, NoteKind, Notes, Return, Step, splits_tier,
 };
 use purlin_tiering::Tiering;
 use std::collections::BTreeMap;
@@ -97,11 +97,11 @@ pub(crate) async fn preview(task: &Task, split: &Split) -> Vec<Truncation> {
     let image = task.node.image();
     let topics =
         Vec::from_iter(split.forks.iter().filter_map(|(id, _)| image.topic_by_id(*id).cloned()));
-    let found = calls::ends(task, &topics, false).await;
+    let log_ends = calls::ends(task, &topics, false).await;
     let ends = topics.iter().map(|topic| {
         // A leader that does not respond may have records beyond the fork.
         let end =
-            |index| found.get(&(topic.id, index)).map_or(Offset(i64::MAX), |end| end.committed);
+            |index| log_ends.get(&PartitionId::new(topic.id, index)).map_or(Offset(i64::MAX), |end| end.committed);
         (topic.name.to_string(), topic.partitions().map(|(index, _)| end(index)).collect())
     });
     plan(&image, split, &ends.collect_tree())
@@ -123,7 +123,7 @@ fn check(
     }
     match listed.get(name) {
         None => fail(format!("topic '{name}' is hidden from the user that would copy it back")),
-        Some(theirs) if theirs.partitions.len() < count => fail(format!(
+        Some(source_topic) if source_topic.partitions.len() < count => fail(format!(
             "topic '{name}' has more partitions at the old source; add them with \
              `purlin topic alter {name} -p {count} -b {}`, or back the topic up at the old source \
              and delete it there",
@@ -141,10 +141,10 @@ pub(crate) async fn run(
     split: &Split,
     dry_run: bool,
 ) -> Result<Vec<String>> {
-    let source_topics = admit(task, source).await?;
+    let source_topics = check_creation(task, source).await?;
     let listed = source.topics(None).await?;
     let (acls, users, group_configs) =
-        source.ask(&task.name, Command::Access).await?.unwrap_or_default();
+        source.send_command(&task.name, Command::Access).await?.unwrap_or_default();
     let inherited = Mirror { acls, users, group_configs, ..Mirror::default() };
     let truncations = if dry_run {
         preview(task, split).await
@@ -163,19 +163,19 @@ pub(crate) async fn run(
     let mut afresh = Vec::new();
     for truncation in truncations {
         check(&image, source, &listed, &truncation, dry_run)?;
-        if let Some(theirs) = listed.get(&truncation.topic) {
+        if let Some(source_topic) = listed.get(&truncation.topic) {
             afresh.extend(
                 truncation.afresh.iter().map(|index| format!("{}-{index}", truncation.topic)),
             );
             returns.push(Return {
-                origin: source_topics.origin(truncation.id, theirs),
+                origin: source_topics.origin(truncation.id, source_topic),
                 ends: truncation.ends,
             });
         }
     }
     if dry_run {
         if !split_tiers(&image, &returns).is_empty() {
-            let probed = in_bucket(task, |tiering| async move { tiering.probe().await }).await;
+            let probed = with_tiering(task, |tiering| async move { tiering.probe().await }).await;
             probed
                 .map_err(|Error(cause)| Error(format!("it cannot write to its bucket: {cause}")))?;
         }
@@ -221,7 +221,7 @@ fn split_tiers(image: &Image, returns: &[Return]) -> Vec<(PartitionId, Offset, u
         for ((index, _), end) in topic.partitions().zip(ends) {
             let bounds = topic.bounds(index);
             all.extend(splits_tier(bounds, *end).then_some((
-                (topic.id, index),
+                PartitionId::new(topic.id, index),
                 *end,
                 bounds.generation(),
             )));
@@ -243,7 +243,7 @@ async fn shorten_tiers(
     });
     let writes =
         wanted.into_iter().map(async |(partition_id, end, _)| {
-            let written = in_bucket(task, |tiering| async move {
+            let written = with_tiering(task, |tiering| async move {
                 tiering.write_truncated(partition_id, end).await
             });
             written.await.map(|pointer| (partition_id, pointer)).map_err(|Error(cause)| {
@@ -257,7 +257,7 @@ async fn shorten_tiers(
     Ok(())
 }
 
-async fn in_bucket<T: Send + 'static, F>(
+async fn with_tiering<T: Send + 'static, F>(
     task: &Task,
     work: impl FnOnce(Arc<Tiering>) -> F,
 ) -> Result<T>

@@ -1,6 +1,6 @@
 //! Records what a failover leaves behind, so that `purlin mirror describe` can show it later.
 
-use crate::api::items::{Item, ItemState, Names};
+use crate::api::items::{Item, ItemState, NamePatterns};
 use crate::error::Result;
 use crate::node::Task;
 use crate::readiness::{notes, rewrite, scope};
@@ -14,12 +14,12 @@ pub(crate) async fn record_gaps(task: &Task, patterns: &[String]) -> Result<()> 
     if mirror.intake == Intake::Closed {
         return Ok(());
     }
-    let found = status::describe_within(task, &scope(task, patterns.to_vec())).await?;
+    let description = status::describe_within(task, &scope(task, patterns.to_vec())).await?;
     let old = notes(task, NoteKind::FailoverGaps);
-    let list = found.readiness.unwrap_or_default().without_values();
+    let readiness = description.readiness.unwrap_or_default().without_values();
     let mut new = old.clone();
-    let chosen = Names::new(patterns);
-    for row in found.topics.iter().filter(|row| !row.state.is_open() && chosen.selects(&row.topic))
+    let chosen = NamePatterns::new(patterns);
+    for row in description.topics.iter().filter(|row| !row.state.is_open() && chosen.selects(&row.topic))
     {
         let cause = match row.lag.lag_records {
             0 if patterns.is_empty() => continue,
@@ -29,12 +29,12 @@ pub(crate) async fn record_gaps(task: &Task, patterns: &[String]) -> Result<()> 
         new.insert(format!("topic:{}", row.topic), cause);
     }
     // While other topics are mirrored, the gaps that concern all of them can still be closed.
-    let stays = |gap: &&Item| {
+    let is_permanent = |gap: &&Item| {
         gap.name != crate::api::SOURCE_ITEM && (patterns.is_empty() || !gap.topics.is_empty())
     };
     new.extend(
-        list.with(ItemState::LeftOut)
-            .filter(stays)
+        readiness.with(ItemState::LeftOut)
+            .filter(is_permanent)
             .map(|gap| (gap.name.clone(), gap.cause.clone())),
     );
     rewrite(task, NoteKind::FailoverGaps, &old, &new).await

@@ -20,7 +20,7 @@ use crate::limits::{
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use purlin_base::protocol::ErrorCode;
-use purlin_base::types::{Offset, TopicId};
+use purlin_base::types::{Offset, PartitionId, TopicId};
 use purlin_metadata::state::mirror::{Intake, Link, Mirror, NoteKind, Phase, Settings, Step};
 use purlin_metadata::{Image, state};
 use purlin_security::access::{Operation, Resource, Session, audit};
@@ -45,14 +45,14 @@ pub(crate) fn serve(
     let request =
         (json.len() <= 4 * SETTINGS_BYTES_MAX).then(|| serde_json::from_slice(json).ok()).flatten();
     Box::pin(async move {
-        let reply = authorised(&node, &session, request)
+        let reply = authorise_and_run(&node, &session, request)
             .await
             .map_err(|(code, cause)| (code.to_i16(), cause));
         serde_json::to_vec(&reply).expect("invariant: plain data encodes")
     })
 }
 
-async fn authorised(
+async fn authorise_and_run(
     node: &Arc<Node>,
     session: &Session,
     request: Option<Request>,
@@ -165,7 +165,7 @@ async fn run(task: &Task, command: Command, changes: bool) -> Result<Value> {
         Command::AddedMemberships => {
             return Ok(json!(readiness::notes(task, NoteKind::AddedMemberships)));
         }
-        Command::Expected => return expected(task, task.mirror(&image)?).await,
+        Command::Expected => return expected_partition_counts(task, task.mirror(&image)?).await,
         Command::Verify(_) => return fail("this command line is too old; upgrade it"),
         Command::VerifyRecords(id, patterns) => {
             return Ok(json!(verify::poll_all(task, id, &patterns).await?));
@@ -193,13 +193,13 @@ async fn run(task: &Task, command: Command, changes: bool) -> Result<Value> {
             .await;
         }
         Command::Site(request) => return serve_site(task, request).await,
-        Command::Move { topics, to } => return Ok(json!(move_away(task, topics, to).await?)),
+        Command::Move { topics, to } => return Ok(json!(set_moved(task, topics, to).await?)),
         Command::Update(update) => {
-            Step::Configure(updated(task, task.mirror(&image)?, update).await?)
+            Step::Configure(updated_settings(task, task.mirror(&image)?, update).await?)
         }
         Command::Pause => task.mirror(&image).map(|_| Step::Pause)?,
         Command::Resume => task.mirror(&image).map(|_| Step::Resume)?,
-        Command::Delete => deletion(task, &image)?,
+        Command::Delete => deletion_step(task, &image)?,
         Command::Promote(_) if task.mirror(&image)?.is_paused => {
             return fail("the mirror is paused; resume it first");
         }
@@ -208,10 +208,10 @@ async fn run(task: &Task, command: Command, changes: bool) -> Result<Value> {
         }
         Command::Promote(patterns) => {
             check_selection(task, task.mirror(&image)?, &patterns).await?;
-            Step::Promote(chosen(task, &task.node.image(), patterns)?)
+            Step::Promote(matching_topic_ids(task, &task.node.image(), patterns)?)
         }
         Command::Failover(patterns) | Command::FailoverWith { patterns, .. } => {
-            let topics = chosen(task, &image, patterns.clone())?;
+            let topics = matching_topic_ids(task, &image, patterns.clone())?;
             failover::record_gaps(task, &patterns).await?;
             if topics.is_none() {
                 schemas::prepare_release(task).await?;
@@ -258,9 +258,9 @@ async fn with_source(
 ) -> Result<Value> {
     check(&settings)?;
     let _turn = task.node.jobs.acquire().await?;
-    let own = task.clone();
+    let thread_task = task.clone();
     on_thread(move || {
-        async move { work(&own, Source::reach(&settings).await?).await }.boxed_local()
+        async move { work(&thread_task, Source::reach(&settings).await?).await }.boxed_local()
     })
     .await?
 }
@@ -275,7 +275,7 @@ fn check(settings: &Settings) -> Result<()> {
     settings.patterns.iter().try_for_each(|pattern| Ok(glob::Pattern::new(pattern).map(drop)?))
 }
 
-async fn expected(task: &Task, mirror: &Mirror) -> Result<Value> {
+async fn expected_partition_counts(task: &Task, mirror: &Mirror) -> Result<Value> {
     let id = mirror.source.clone();
     let is_open = mirror.intake != Intake::Closed;
     with_source(task, mirror.settings.clone(), async move |task, source| {
@@ -290,7 +290,7 @@ async fn expected(task: &Task, mirror: &Mirror) -> Result<Value> {
 }
 
 /// Checks that a mirror with this name and source may be created, and returns the source's topics.
-pub(super) async fn admit(task: &Task, source: &Source) -> Result<SourceTopics> {
+pub(super) async fn check_creation(task: &Task, source: &Source) -> Result<SourceTopics> {
     let name = &task.name;
     let image = task.node.image();
     if name.len() > NAME_BYTES_MAX || purlin_base::types::TopicName::new(name).is_err() {
@@ -338,14 +338,14 @@ pub(super) async fn add(
 }
 
 async fn create(task: &Task, source: &Source, dry_run: bool) -> Result<Report> {
-    let report = Box::pin(report::write(task, source, &admit(task, source).await?)).await?;
+    let report = Box::pin(report::write(task, source, &check_creation(task, source).await?)).await?;
     if !dry_run {
         add(task, source, Mirror::default(), |mirror| Step::Create(mirror, Vec::new())).await?;
     }
     Ok(report)
 }
 
-async fn updated(task: &Task, mirror: &Mirror, update: Update) -> Result<Settings> {
+async fn updated_settings(task: &Task, mirror: &Mirror, update: Update) -> Result<Settings> {
     let old = mirror.settings.clone();
     if update.from.as_ref().is_some_and(|from| *from != old.from)
         && update.login.is_none()
@@ -374,7 +374,7 @@ async fn updated(task: &Task, mirror: &Mirror, update: Update) -> Result<Setting
 
 /// The step that deletes the mirror. On a former source, which has no such mirror, it lets the
 /// moved topics accept writes again.
-fn deletion(task: &Task, image: &Image) -> Result<Step> {
+fn deletion_step(task: &Task, image: &Image) -> Result<Step> {
     let moved: Vec<_> = image
         .state()
         .mirrors()
@@ -396,11 +396,11 @@ fn deletion(task: &Task, image: &Image) -> Result<Step> {
         {
             fail("the mirror is not cut over yet")
         }
-        found => found.map(|_| Step::Delete),
+        lookup => lookup.map(|_| Step::Delete),
     }
 }
 
-fn chosen(task: &Task, image: &Image, patterns: Vec<String>) -> Result<Option<Vec<TopicId>>> {
+fn matching_topic_ids(task: &Task, image: &Image, patterns: Vec<String>) -> Result<Option<Vec<TopicId>>> {
     task.mirror(image)?;
     let mut ids = Vec::new();
     for text in &patterns {
@@ -422,7 +422,7 @@ fn chosen(task: &Task, image: &Image, patterns: Vec<String>) -> Result<Option<Ve
 
 /// Makes the topics refuse writes, or accept them again if `to` is `None`. Returns their end
 /// offsets.
-async fn move_away(
+async fn set_moved(
     task: &Task,
     ids: Vec<TopicId>,
     to: Option<String>,
@@ -454,11 +454,11 @@ pub(super) async fn settled_ends(
         let topics: Vec<_> =
             ids.iter().filter_map(|id| task.node.image().topic_by_id(*id).cloned()).collect();
         let ends = calls::ends(task, &topics, false).await;
-        let all: Result<_> = topics
+        let by_topic: Result<_> = topics
             .iter()
             .map(|topic| {
-                let own = topic.partitions().map(|(index, _)| {
-                    ends.get(&(topic.id, index))
+                let topic_ends = topic.partitions().map(|(index, _)| {
+                    ends.get(&PartitionId::new(topic.id, index))
                         .filter(|end| end.is_settled)
                         .map(|end| end.committed)
                         .ok_or_else(|| {
@@ -468,11 +468,11 @@ pub(super) async fn settled_ends(
                             ))
                         })
                 });
-                Ok((topic.name.to_string(), own.collect::<Result<_>>()?))
+                Ok((topic.name.to_string(), topic_ends.collect::<Result<_>>()?))
             })
             .collect();
-        if all.is_ok() || Instant::now() >= deadline {
-            return all;
+        if by_topic.is_ok() || Instant::now() >= deadline {
+            return by_topic;
         }
         sleep(Duration::from_millis(50)).await;
     }
@@ -481,7 +481,7 @@ pub(super) async fn settled_ends(
 async fn serve_site(task: &Task, request: site::Request) -> Result<Value> {
     match request {
         site::Request::Truncations(split) => Ok(json!(failback::preview(task, &split).await)),
-        site::Request::Sizes(starts) => Ok(json!(sizes::from(task, &starts).await?)),
+        site::Request::Sizes(starts) => Ok(json!(sizes::request_sizes(task, &starts).await?)),
         site::Request::Fence { to, .. } if to.len().max(task.name.len()) > NAME_BYTES_MAX => {
             fail("the name is too long")
         }

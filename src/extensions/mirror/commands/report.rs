@@ -1,12 +1,12 @@
 //! The migration report: what a mirror would copy, and what it would leave behind.
 
-use crate::api::items::{Item, ItemState, Readiness, Scope, abridged};
+use crate::api::items::{Item, ItemState, Readiness, Scope, join_first_names};
 use crate::api::{Command, Description, OLD_SOURCE_FLAG, Report, TopicSize};
 use crate::control::director;
 use crate::error::Result;
 use crate::limits::STALL_TIMEOUT;
 use crate::node::Task;
-use crate::readiness::or_gap;
+use crate::readiness::failure_as_gap;
 use crate::records::batches;
 use crate::source::{Source, source_sizes};
 use crate::sync::access::Preview;
@@ -68,7 +68,7 @@ async fn preview(
                             .await?;
                     Ok([groups.gaps(), configs].concat())
                 };
-                or_gap(source, "groups", Box::pin(read).await).await?
+                failure_as_gap(source, "groups", Box::pin(read).await).await?
             }
             // These kinds are read together with the groups, the settings and the rights.
             Kind::Queues | Kind::Quotas | Kind::Memberships => continue,
@@ -86,7 +86,7 @@ pub(crate) async fn check_failback(
     returning: &[String],
     inherited: Preview,
 ) -> Result<Vec<String>> {
-    let old: Option<Description> = source.ask(&task.name, Command::Describe).await?;
+    let old: Option<Description> = source.send_command(&task.name, Command::Describe).await?;
     let scope =
         Scope { topics: Vec::new(), waivers: old.map(|mirror| mirror.waivers).unwrap_or_default() };
     let mut items =
@@ -133,14 +133,13 @@ pub(crate) async fn write(
     let mut by_config = BTreeMap::<_, Vec<_>>::new();
     for (name, configs) in &source_topics.configs {
         configs
-            .left
-            .iter()
+            .skipped.iter()
             .for_each(|config| by_config.entry(config).or_default().push(name.clone()));
     }
     report.not_copied.extend(
         by_config
             .into_iter()
-            .map(|(config, names)| format!("config {config} (topics {})", abridged(&names))),
+            .map(|(config, names)| format!("config {config} (topics {})", join_first_names(&names))),
     );
     let parts = [
         ("sizes and message formats", records(source, source_topics, &mut report).await),
@@ -228,7 +227,7 @@ async fn transactions(source: &Source, report: &mut Report) -> Result<()> {
     if !ids.is_empty() {
         report.not_copied.push(format!(
             "transactional ids, whose producers have to restart: {}",
-            abridged(&ids)
+            join_first_names(&ids)
         ));
     }
     Ok(())
@@ -240,7 +239,7 @@ async fn features(source: &Source, report: &mut Report) -> Result<()> {
         report.not_copied.push(format!(
             "the configs of {}: {}",
             config.resource.label(&config.name),
-            abridged(&Vec::from_iter(config.values.into_keys()))
+            join_first_names(&Vec::from_iter(config.values.into_keys()))
         ));
     }
     let configs = source

@@ -5,22 +5,21 @@ use crate::node::calls::{self, Call};
 use crate::node::{Node, Task};
 use crate::site::{Size, TopicOffsets};
 use futures::future::join_all;
-use purlin_base::types::Offset;
-use purlin_metadata::state::mirror::PartitionId;
+use purlin_base::types::{Offset, PartitionId};
 use std::collections::BTreeMap;
 
 /// Asks the leaders for each topic's size from `starts` on. Topics that do not exist are left out.
-pub(crate) async fn from(task: &Task, starts: &TopicOffsets) -> Result<BTreeMap<String, Size>> {
+pub(crate) async fn request_sizes(task: &Task, starts: &TopicOffsets) -> Result<BTreeMap<String, Size>> {
     let image = task.node.image();
     let mut by_leader = BTreeMap::<_, Vec<_>>::new();
     for (name, starts) in starts {
         let Some(topic) = image.topic_by_name(name) else { continue };
-        for (at, (index, decided)) in topic.partitions().enumerate() {
-            let Some(leader) = decided.leader else {
+        for (at, (index, partition_state)) in topic.partitions().enumerate() {
+            let Some(leader) = partition_state.leader else {
                 return fail(format!("{name}-{index} has no leader"));
             };
             let start = starts.get(at).copied().unwrap_or(Offset::ZERO);
-            by_leader.entry(leader).or_default().push(((topic.id, index), start));
+            by_leader.entry(leader).or_default().push((PartitionId::new(topic.id, index), start));
         }
     }
     let requests = by_leader
@@ -28,8 +27,8 @@ pub(crate) async fn from(task: &Task, starts: &TopicOffsets) -> Result<BTreeMap<
         .map(|(node, led)| calls::call(task, node, move |reply| Call::Sizes(led, reply)));
     let mut sizes = BTreeMap::<_, Size>::new();
     for rows in join_all(requests).await {
-        for ((id, _), size) in rows? {
-            let Some(topic) = image.topic_by_id(id) else { continue };
+        for (partition_id, size) in rows? {
+            let Some(topic) = image.topic_by_id(partition_id.topic_id) else { continue };
             let total = sizes.entry(topic.name.to_string()).or_default();
             *total = total.and(size);
         }
@@ -38,7 +37,7 @@ pub(crate) async fn from(task: &Task, starts: &TopicOffsets) -> Result<BTreeMap<
 }
 
 /// Measures partitions that this node leads. May wait for the disk.
-pub(crate) fn led(
+pub(crate) fn measure_led_partitions(
     node: &Node,
     starts: Vec<(PartitionId, Offset)>,
 ) -> Result<Vec<(PartitionId, Size)>> {
@@ -48,10 +47,10 @@ pub(crate) fn led(
         .collect()
 }
 
-fn measure(node: &Node, (id, index): PartitionId, start: Offset) -> Result<Size> {
+fn measure(node: &Node, PartitionId { topic_id: id, partition: index }: PartitionId, start: Offset) -> Result<Size> {
     let image = node.image();
-    let found = image.topic_by_id(id).zip(node.host.table.by_id(id, index));
-    let (topic, partition) = found.ok_or_else(|| Error("a partition has moved".to_owned()))?;
+    let lookup = image.topic_by_id(id).zip(node.host.table.by_id(id, index));
+    let (topic, partition) = lookup.ok_or_else(|| Error("a partition has moved".to_owned()))?;
     let offsets = partition.offsets()?;
     let start = start.max(offsets.log_start).min(offsets.log_end);
     let uploads = partition.uploads(offsets.leader_epoch);

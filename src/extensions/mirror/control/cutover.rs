@@ -6,7 +6,7 @@ use crate::error::{Result, fail};
 use crate::node::{Task, calls};
 use crate::source::Source;
 use crate::sync::{groups, schemas};
-use purlin_base::types::TopicId;
+use purlin_base::types::{PartitionId, TopicId};
 use purlin_metadata::state::Topic;
 use purlin_metadata::state::mirror::{Fork, Phase, Step};
 use std::collections::BTreeMap;
@@ -17,7 +17,7 @@ pub(crate) async fn advance(task: &Task) -> Result<()> {
     let released = schemas::release(task).await;
     let returning = task.topics_in(Phase::Returning);
     if !returning.is_empty() {
-        groups::fit(task, &returning, true).await?;
+        groups::clamp_positions(task, &returning, true).await?;
         task.commit(Step::Returned(returning.iter().map(|topic| topic.id).collect())).await?;
     }
     ended.and(released)
@@ -26,7 +26,7 @@ pub(crate) async fn advance(task: &Task) -> Result<()> {
 /// Commits the forks of the topics that are being cut over, aborts their open transactions, and
 /// opens them for writes.
 async fn end(task: &Task) -> Result<()> {
-    let ending = |is_forked: bool| -> Vec<Topic> {
+    let ending_topics = |is_forked: bool| -> Vec<Topic> {
         let image = task.node.image();
         image
             .state()
@@ -39,14 +39,14 @@ async fn end(task: &Task) -> Result<()> {
             .collect()
     };
     let image = task.node.image();
-    let settled = calls::ends(task, &ending(false), false).await.into_iter().filter(
-        |((topic, index), end)| {
+    let settled = calls::ends(task, &ending_topics(false), false).await.into_iter().filter(
+        |(id, end)| {
             end.is_settled
                 && image
                     .state()
                     .mirrors()
-                    .link(*topic)
-                    .is_some_and(|link| link.fork(*index).is_none())
+                    .link(id.topic_id)
+                    .is_some_and(|link| link.fork(id.partition).is_none())
         },
     );
     let forks: Vec<_> = settled
@@ -58,15 +58,15 @@ async fn end(task: &Task) -> Result<()> {
         task.commit(Step::Fork(forks)).await?;
     }
 
-    let mut ready = ending(true);
+    let mut ready = ending_topics(true);
     let ends = calls::ends(task, &ready, true).await;
     ready.retain(|topic| {
         topic.partitions().all(|(index, _)| {
-            ends.get(&(topic.id, index)).is_some_and(|end| end.is_settled && end.open.is_empty())
+            ends.get(&PartitionId::new(topic.id, index)).is_some_and(|end| end.is_settled && end.open.is_empty())
         })
     });
     if !ready.is_empty() {
-        groups::fit(task, &ready, false).await?;
+        groups::clamp_positions(task, &ready, false).await?;
     }
     let refused = pauses::record_outages(task, &ready).await?;
     ready.retain(|topic| !refused.contains_key(topic.name.as_str()));
@@ -96,16 +96,16 @@ pub(crate) async fn release(
     phase: Phase,
 ) -> Result<()> {
     let image = task.node.image();
-    let own = Some((task.name.clone(), image.cluster_id().to_string()));
+    let moved_here = Some((task.name.clone(), image.cluster_id().to_string()));
     let ids = image
         .state()
         .mirrored(&task.name)
         .filter(|mirrored| mirrored.1.phase == phase)
         .filter_map(|mirrored| mirrored.1.source_id);
     let topics: Vec<_> =
-        ids.filter(|id| lineages.get(id).is_some_and(|lineage| lineage.moved == own)).collect();
-    if !topics.is_empty() && task.node.directs(&image) {
-        source.ask::<serde::de::IgnoredAny>(&task.name, Command::Move { topics, to: None }).await?;
+        ids.filter(|id| lineages.get(id).is_some_and(|lineage| lineage.moved == moved_here)).collect();
+    if !topics.is_empty() && task.node.is_director(&image) {
+        source.send_command::<serde::de::IgnoredAny>(&task.name, Command::Move { topics, to: None }).await?;
     }
     Ok(())
 }

@@ -6,11 +6,12 @@ use crate::error::{Result, fail};
 use crate::limits::{RETRY_TIMEOUT, ROUND_INTERVAL, ROWS_MAX};
 use crate::node::Task;
 use crate::node::board::DirectorJob;
-use crate::readiness::{or_gap, publish};
+use crate::readiness::{failure_as_gap, publish};
 use crate::source::Source;
 use crate::source::writers::EndOffsetHistory;
 use crate::status;
 use crate::sync::{access, broker_settings, groups, late_writes, quotas, schemas, topics};
+use purlin_base::types::PartitionId;
 use purlin_backup::inventory::{INVENTORY, Kind};
 use purlin_base::ordered::CollectTree as _;
 use purlin_metadata::state::mirror::{Intake, Mirror, Phase};
@@ -20,56 +21,57 @@ use tokio::time::{Instant, sleep};
 
 const POLL: Duration = Duration::from_millis(50);
 
+/// The state that the controller's loops for one mirror share.
 pub(crate) struct Director {
     pub(crate) task: Task,
     /// This lock is held during a round, so that the round cannot overwrite what a promotion has
     /// read later.
-    pub(crate) turn: tokio::sync::Mutex<()>,
+    pub(crate) round_lock: tokio::sync::Mutex<()>,
     /// This lock is held while schemas are copied.
     pub(crate) registry: tokio::sync::Mutex<()>,
-    pub(crate) sightings: RefCell<EndOffsetHistory>,
+    pub(crate) end_offset_history: RefCell<EndOffsetHistory>,
 }
 
 pub(crate) async fn run(task: Task) {
-    task.board(|board| (board.problems, board.sections) = Default::default());
+    task.with_progress(|mirror_progress| (mirror_progress.problems, mirror_progress.sections) = Default::default());
     let director = Director {
         task,
-        turn: Default::default(),
+        round_lock: Default::default(),
         registry: Default::default(),
-        sightings: Default::default(),
+        end_offset_history: Default::default(),
     };
     tokio::join!(
         director.rounds(),
         director.watch_ends(),
         director.schema_rounds(),
         director.promotions(),
-        director.endings(),
+        director.advance_cutovers(),
         crate::fence::maintain_fences(&director.task)
     );
 }
 
 /// Waits for a whole round, and returns what it could not copy.
 pub(crate) async fn sync_now(task: &Task) -> Result<Vec<String>> {
-    let asked = task.board(|board| {
-        board.asked += 1;
-        board.asked
+    let rounds_requested = task.with_progress(|mirror_progress| {
+        mirror_progress.rounds_requested += 1;
+        mirror_progress.rounds_requested
     });
     // A large registry takes longer than a command may. Its subjects are then listed as behind.
     let began = Instant::now();
-    let mut directed = began;
-    while task.board(|board| {
-        board.served < asked || (board.schemas_served < asked && began.elapsed() < RETRY_TIMEOUT)
+    let mut last_as_director = began;
+    while task.with_progress(|mirror_progress| {
+        mirror_progress.rounds_completed < rounds_requested || (mirror_progress.schema_rounds_completed < rounds_requested && began.elapsed() < RETRY_TIMEOUT)
     }) {
         // A busy controller can lose its lease for a moment and regain it.
-        if task.node.directs(&task.node.image()) {
-            directed = Instant::now();
-        } else if directed.elapsed() > ROUND_INTERVAL {
+        if task.node.is_director(&task.node.image()) {
+            last_as_director = Instant::now();
+        } else if last_as_director.elapsed() > ROUND_INTERVAL {
             return fail("the controller has changed; try again");
         }
         sleep(POLL).await;
     }
     let mut problems = status::local(task).problems;
-    problems.retain(|duty, _| !matches!(duty, DirectorJob::CutOver | DirectorJob::Watch));
+    problems.retain(|job, _| !matches!(job, DirectorJob::CutOver | DirectorJob::Watch));
     match problems.get(&DirectorJob::Source) {
         Some(causes) => fail(causes.concat()),
         None => Ok(problems.into_values().flatten().collect()),
@@ -85,7 +87,7 @@ pub(crate) async fn compare(task: &Task, source: &Source) -> Result<Vec<Item>> {
     // Some services that speak Kafka's protocol cannot report these at all, so a failure can be
     // waived.
     let items =
-        [or_gap(source, "settings", settings).await?, or_gap(source, "quotas", quotas).await?];
+        [failure_as_gap(source, "settings", settings).await?, failure_as_gap(source, "quotas", quotas).await?];
     Ok(items.concat().into_iter().map(|finding| Item { is_waivable: true, ..finding }).collect())
 }
 
@@ -96,20 +98,20 @@ fn next_round(began: Instant) -> Instant {
 }
 
 impl Director {
-    fn note(&self, duty: DirectorJob, outcome: Result<Vec<String>>) {
+    fn record_problems(&self, job: DirectorJob, outcome: Result<Vec<String>>) {
         let mut problems = outcome.unwrap_or_else(|error| vec![error.0]);
         problems.truncate(ROWS_MAX);
-        self.task.board(|board| {
-            if board.problems.remove(&duty).is_none()
+        self.task.with_progress(|mirror_progress| {
+            if mirror_progress.problems.remove(&job).is_none()
                 && let Some(cause) = problems.first()
             {
                 purlin_base::warn!(mirror = self.task.name, cause, "a mirror is incomplete");
             }
-            board.problems.extend((!problems.is_empty()).then_some((duty, problems)));
+            mirror_progress.problems.extend((!problems.is_empty()).then_some((job, problems)));
         });
     }
 
-    fn is(&self, wanted: impl Fn(&Mirror) -> bool) -> bool {
+    fn mirror_matches(&self, wanted: impl Fn(&Mirror) -> bool) -> bool {
         self.task.mirror(&self.task.node.image()).is_ok_and(wanted)
     }
 
@@ -118,10 +120,10 @@ impl Director {
         let mut connected = None;
         loop {
             let began = Instant::now();
-            let asked = task.board(|board| board.asked);
-            let is_open = self.is(|mirror| mirror.intake != Intake::Closed);
+            let rounds_requested = task.with_progress(|mirror_progress| mirror_progress.rounds_requested);
+            let is_open = self.mirror_matches(|mirror| mirror.intake != Intake::Closed);
             let mut next = began + ROUND_INTERVAL;
-            if self.is(|mirror| !mirror.is_paused)
+            if self.mirror_matches(|mirror| !mirror.is_paused)
                 && (is_open
                     || task
                         .node
@@ -130,7 +132,7 @@ impl Director {
                         .mirrored(&task.name)
                         .any(|mirrored| mirrored.1.is_promoted))
             {
-                let _turn = self.turn.lock().await;
+                let _turn = self.round_lock.lock().await;
                 let outcome = async {
                     let source = match connected.take() {
                         Some(source) => source,
@@ -144,11 +146,11 @@ impl Director {
                 .await;
                 // After a cut-over, the source is expected to go away.
                 if is_open {
-                    self.note(DirectorJob::Source, outcome);
+                    self.record_problems(DirectorJob::Source, outcome);
                 }
             }
-            task.board(|board| board.served = asked);
-            while Instant::now() < next && task.board(|board| board.asked) == asked {
+            task.with_progress(|mirror_progress| mirror_progress.rounds_completed = rounds_requested);
+            while Instant::now() < next && task.with_progress(|mirror_progress| mirror_progress.rounds_requested) == rounds_requested {
                 sleep(POLL).await;
             }
         }
@@ -158,18 +160,18 @@ impl Director {
         let task = &self.task;
         source.cluster.forget_topics();
         if let Ok(written) = late_writes::watch(task, source).await {
-            self.note(DirectorJob::Watch, Ok(written));
+            self.record_problems(DirectorJob::Watch, Ok(written));
         }
         if !is_open {
             let late = Box::pin(topics::new_source_topics(task, source)).await?;
-            task.board(|board| board.sections.insert(DirectorJob::Watch, late.into()));
+            task.with_progress(|mirror_progress| mirror_progress.sections.insert(DirectorJob::Watch, late.into()));
             // After a cut-over, only the groups' positions are still copied from the source.
             return groups::copy(task, source, &[]).await.map(drop);
         }
         let (source_topics, mut compared) =
             futures::try_join!(topics::SourceTopics::take(task, source), compare(task, source))?;
         for kind in INVENTORY {
-            let (duty, plural, outcome) = match kind {
+            let (job, plural, outcome) = match kind {
                 Kind::Rights => (
                     DirectorJob::Access,
                     "acls",
@@ -186,7 +188,7 @@ impl Director {
                 // memberships with the rights. Schemas have their own rounds.
                 Kind::Memberships | Kind::Queues | Kind::Quotas | Kind::Schemas => continue,
             };
-            publish(task, duty, or_gap(source, plural, outcome).await?).await?;
+            publish(task, job, failure_as_gap(source, plural, outcome).await?).await?;
         }
         cutover::release(task, source, &source_topics.lineages, Phase::Copying).await?;
         source.confirm().await
@@ -197,23 +199,23 @@ impl Director {
         let mut connected = None;
         loop {
             let began = Instant::now();
-            let asked = task.board(|board| board.asked);
-            if self.is(|mirror| !mirror.is_paused && mirror.intake != Intake::Closed)
+            let rounds_requested = task.with_progress(|mirror_progress| mirror_progress.rounds_requested);
+            if self.mirror_matches(|mirror| !mirror.is_paused && mirror.intake != Intake::Closed)
                 && self.schema_round(&mut connected).await.is_err()
             {
                 // The other rounds report a lost source.
-                task.board(|board| board.sections.remove(&DirectorJob::Schemas));
+                task.with_progress(|mirror_progress| mirror_progress.sections.remove(&DirectorJob::Schemas));
             }
-            task.board(|board| board.schemas_served = asked);
+            task.with_progress(|mirror_progress| mirror_progress.schema_rounds_completed = rounds_requested);
             let next = next_round(began);
-            while Instant::now() < next && task.board(|board| board.asked) == asked {
+            while Instant::now() < next && task.with_progress(|mirror_progress| mirror_progress.rounds_requested) == rounds_requested {
                 sleep(POLL).await;
             }
         }
     }
 
     async fn schema_round(&self, connected: &mut Option<Source>) -> Result<()> {
-        if self.is(|mirror| mirror.settings.without_schemas) {
+        if self.mirror_matches(|mirror| mirror.settings.without_schemas) {
             return publish(&self.task, DirectorJob::Schemas, Vec::new()).await;
         }
         let source = match connected.take() {
@@ -234,18 +236,18 @@ impl Director {
     /// Records when the source's topics are written, from the end offsets that the copiers report.
     async fn watch_ends(&self) {
         let task = &self.task;
-        while self.is(|mirror| !mirror.is_paused && mirror.intake != Intake::Closed) {
+        while self.mirror_matches(|mirror| !mirror.is_paused && mirror.intake != Intake::Closed) {
             let began = Instant::now();
-            let board = status::gather(task).await;
+            let mirror_progress = status::gather(task).await;
             let image = task.node.image();
             let ends = image.state().mirrored(&task.name).filter_map(|(topic, _)| {
-                let end = |index| board.partitions.get(&(topic.id, index))?.known.source_end;
+                let end = |index| mirror_progress.partitions.get(&PartitionId::new(topic.id, index))?.checkpoint.source_end;
                 let ends = topic
                     .partitions()
                     .map(|(index, _)| end(index).map(|offset| i128::from(offset.0)));
                 Some((topic.name.to_string(), ends.sum::<Option<i128>>()?))
             });
-            self.sightings
+            self.end_offset_history
                 .borrow_mut()
                 .note(task.node.host.clock.monotonic_ms(), ends.collect_tree());
             sleep((20 * began.elapsed()).clamp(ROUND_INTERVAL / 2, RETRY_TIMEOUT)).await;
@@ -255,7 +257,7 @@ impl Director {
     async fn promotions(&self) {
         loop {
             let image = self.task.node.image();
-            if (self.is(|mirror| mirror.intake == Intake::Closing)
+            if (self.mirror_matches(|mirror| mirror.intake == Intake::Closing)
                 || !self.task.topics_in(Phase::Promoting).is_empty())
                 && let Err(error) = super::promotion::run(self).await
             {
@@ -270,7 +272,7 @@ impl Director {
     }
 
     /// Keeps advancing the steps of cut-overs and failbacks that need no connection to the source.
-    async fn endings(&self) {
+    async fn advance_cutovers(&self) {
         let mut finished = Instant::now();
         loop {
             let image = self.task.node.image();
@@ -282,7 +284,7 @@ impl Director {
                 POLL
             };
             if outcome.is_ok() || finished.elapsed() > RETRY_TIMEOUT {
-                self.note(DirectorJob::CutOver, outcome.map(|()| Vec::new()));
+                self.record_problems(DirectorJob::CutOver, outcome.map(|()| Vec::new()));
             }
             self.task.node.changed(&image, pause).await;
         }

@@ -4,9 +4,9 @@
 use super::cutover;
 use super::director::{self, Director};
 use crate::api::Command;
-use crate::api::items::{Item, ItemState, Names, Scope, abridged};
+use crate::api::items::{Item, ItemState, NamePatterns, Scope, join_first_names};
 use crate::error::{Result, fail};
-use crate::limits::STILLNESS;
+use crate::limits::QUIET_PERIOD;
 use crate::node::board::DirectorJob;
 use crate::node::{Task, calls};
 use crate::source::{Source, Topics, same_topic, writers};
@@ -15,7 +15,7 @@ use crate::sync::{access, groups, schemas};
 use crate::{readiness, status};
 use purlin_base::env::running::RunningInstant;
 use purlin_base::ordered::{SortDyn as _, Tree as _};
-use purlin_base::types::TopicId;
+use purlin_base::types::{PartitionId, TopicId};
 use purlin_client_core::bulk::{Bound, Offsets};
 use purlin_metadata::state::Topic;
 use purlin_metadata::state::mirror::{Intake, Phase, Step};
@@ -48,11 +48,11 @@ pub(crate) async fn run(director: &Director) -> Result<()> {
 async fn attempt(director: &Director, source: &Source) -> Result<Step> {
     let task = &director.task;
     let is_all = task.mirror(&task.node.image())?.intake == Intake::Closing;
-    let turn = director.turn.lock().await;
+    let turn = director.round_lock.lock().await;
     let (source_topics, compared) =
         futures::try_join!(SourceTopics::take(task, source), director::compare(task, source))?;
     let rights = access::copy(task, source, &source_topics.selected, None).await?;
-    let known = [rights, source_topics.apply(task).await?, compared].concat();
+    let initial_items = [rights, source_topics.apply(task).await?, compared].concat();
     if is_all {
         task.commit(Step::Promote(None)).await?;
     }
@@ -65,21 +65,21 @@ async fn attempt(director: &Director, source: &Source) -> Result<Step> {
     let ids = chosen.iter().map(|topic| topic.id).collect();
     let mut promotion = Promotion { task, source, ids, scope, ends: Offsets::new() };
     // A gap that cannot be waived may mean that the topics cannot be read, so it is reported first.
-    if known.iter().any(|gap| !gap.is_waivable) {
-        promotion.require(&known, ItemState::LeftOut)?;
+    if initial_items.iter().any(|gap| !gap.is_waivable) {
+        promotion.require(&initial_items, ItemState::LeftOut)?;
     }
-    let theirs = promotion.source_topics().await?;
-    promotion.ends = source.offsets(&theirs, Bound::HighWatermark).await?;
+    let promoted_topics = promotion.source_topics().await?;
+    promotion.ends = source.offsets(&promoted_topics, Bound::HighWatermark).await?;
     futures::try_join!(
         Box::pin(promotion.catch_up()),
-        Box::pin(promotion.check_before_fencing(director, &theirs, known))
+        Box::pin(promotion.check_before_fencing(director, &promoted_topics, initial_items))
     )?;
 
-    let _turn = director.turn.lock().await;
+    let _turn = director.round_lock.lock().await;
     let topics = promotion.source_topics().await?.values().map(|topic| topic.id).collect();
     let to = Some(task.node.image().cluster_id().to_string());
     let is_source_fenced = source
-        .ask::<serde::de::IgnoredAny>(&task.name, Command::Move { topics, to })
+        .send_command::<serde::de::IgnoredAny>(&task.name, Command::Move { topics, to })
         .await?
         .is_some();
     let (groups, rights, subjects) = futures::try_join!(
@@ -87,7 +87,7 @@ async fn attempt(director: &Director, source: &Source) -> Result<Step> {
         Box::pin(access::copy(task, source, &source_topics.selected, None)),
         Box::pin(director.copy_schemas(source)),
     )?;
-    let (last, ()) = futures::try_join!(SourceTopics::take(task, source), promotion.check_still())?;
+    let (last, ()) = futures::try_join!(SourceTopics::take(task, source), promotion.check_source_unchanged())?;
     if let Some(name) =
         last.selected.keys().find(|name| is_all && !source_topics.selected.contains_key(*name))
     {
@@ -104,6 +104,7 @@ async fn attempt(director: &Director, source: &Source) -> Result<Step> {
     Ok(Step::Promoted { topics: promotion.ids, is_all, is_source_fenced })
 }
 
+/// One attempt to promote some topics. `ends` are the source's high watermarks at its start.
 struct Promotion<'a> {
     task: &'a Task,
     source: &'a Source,
@@ -113,9 +114,9 @@ struct Promotion<'a> {
 }
 
 impl Promotion<'_> {
-    /// Fails if an item is in the state `mildest` or a worse one.
-    fn require(&self, items: &[Item], mildest: ItemState) -> Result<()> {
-        readiness::require(self.task, items, &self.scope, mildest)
+    /// Fails if an item is in the state `least_severe` or a worse one.
+    fn require(&self, items: &[Item], least_severe: ItemState) -> Result<()> {
+        readiness::require(self.task, items, &self.scope, least_severe)
     }
 
     /// Finds the gaps before the source is fenced, and waits until its topics have been silent for
@@ -123,19 +124,19 @@ impl Promotion<'_> {
     async fn check_before_fencing(
         &self,
         director: &Director,
-        theirs: &Topics,
+        promoted_topics: &Topics,
         mut items: Vec<Item>,
     ) -> Result<()> {
         let task = self.task;
         let source = self.source;
         let began = Instant::now();
-        let waivers = Names::new(&self.scope.waivers);
-        let mut watched = theirs.clone();
+        let waivers = NamePatterns::new(&self.scope.waivers);
+        let mut watched = promoted_topics.clone();
         watched.retain(|name, _| {
             !waivers.has(&format!("producer:{name}")) && !waivers.has("producers")
         });
         let groups = async {
-            let _turn = director.turn.lock().await;
+            let _turn = director.round_lock.lock().await;
             groups::copy(task, source, &[]).await
         };
         let (groups, probed, is_purlin) = futures::join!(
@@ -145,30 +146,30 @@ impl Promotion<'_> {
         );
         items.extend(groups?);
         // A large registry is slow to read, so it is read twice only if it had a gap.
-        let known = task.board(|board| board.sections.get(&DirectorJob::Schemas).cloned());
-        if known.is_none_or(|items| self.require(&items, ItemState::LeftOut).is_err()) {
+        let schema_items = task.with_progress(|mirror_progress| mirror_progress.sections.get(&DirectorJob::Schemas).cloned());
+        if schema_items.is_none_or(|items| self.require(&items, ItemState::LeftOut).is_err()) {
             items.extend(director.copy_schemas(source).await?);
         }
         let probed = probed.map_err(|error| items.push(Item::left_out("producers", error.0)));
-        let seen = watched.keys().filter_map(|topic| {
-            Some((topic.clone(), director.sightings.borrow().write_activity(topic)?))
+        let observed = watched.keys().filter_map(|topic| {
+            Some((topic.clone(), director.end_offset_history.borrow().write_activity(topic)?))
         });
-        let mut rhythms = Vec::from_iter(probed.into_iter().flatten().chain(seen));
+        let mut activities = Vec::from_iter(probed.into_iter().flatten().chain(observed));
         // A Purlin source is fenced, so a producer that was missed gets an error there.
         if !is_purlin? {
-            rhythms.iter_mut().for_each(|(_, rhythm)| rhythm.assume_hidden_producer());
+            activities.iter_mut().for_each(|(_, activity)| activity.assume_hidden_producer());
         }
-        rhythms.sort_dyn_by_key(|(_, rhythm)| rhythm.wait_ms());
-        let wait_ms = rhythms.last().map_or(0, |(_, rhythm)| rhythm.wait_ms());
-        let alive = BTreeMap::of(rhythms);
-        let alive = alive.iter().filter(|(_, rhythm)| rhythm.wait_ms() > writers::WAIT_MS_MAX);
-        items.extend(alive.map(|(topic, rhythm)| rhythm.item(topic)));
+        activities.sort_dyn_by_key(|(_, activity)| activity.wait_ms());
+        let wait_ms = activities.last().map_or(0, |(_, activity)| activity.wait_ms());
+        let with_producers = BTreeMap::of(activities);
+        let with_producers = with_producers.iter().filter(|(_, activity)| activity.wait_ms() > writers::WAIT_MS_MAX);
+        items.extend(with_producers.map(|(topic, activity)| activity.item(topic)));
         self.require(&items, ItemState::LeftOut)?;
 
         let wait = Duration::from_millis(wait_ms.unsigned_abs());
-        while wait > STILLNESS && began.elapsed() < wait {
-            sleep(wait.saturating_sub(began.elapsed()).min(STILLNESS)).await;
-            self.check_still().await?;
+        while wait > QUIET_PERIOD && began.elapsed() < wait {
+            sleep(wait.saturating_sub(began.elapsed()).min(QUIET_PERIOD)).await;
+            self.check_source_unchanged().await?;
         }
         Ok(())
     }
@@ -184,26 +185,26 @@ impl Promotion<'_> {
     async fn source_topics(&self) -> Result<Topics> {
         let image = self.task.node.image();
         let listed = self.source.topics(None).await?;
-        let mut same = Topics::new();
+        let mut matching = Topics::new();
         for topic in self.topics() {
-            let found = same_topic(
+            let source_topic = same_topic(
                 &listed,
                 topic.name.as_str(),
                 image.state().mirrors().link(topic.id).and_then(|link| link.source_id),
             )?;
-            if found.partitions.len() != topic.partition_count() {
+            if source_topic.partitions.len() != topic.partition_count() {
                 return fail(format!(
                     "topic '{}' has another number of partitions at the source",
                     topic.name
                 ));
             }
-            same.insert(found.name.clone(), Arc::clone(found));
+            matching.insert(source_topic.name.clone(), Arc::clone(source_topic));
         }
-        Ok(same)
+        Ok(matching)
     }
 
     /// Fails if a high watermark of the source has moved since the promotion read it.
-    async fn check_still(&self) -> Result<()> {
+    async fn check_source_unchanged(&self) -> Result<()> {
         let ends = self.source.offsets(&self.source_topics().await?, Bound::HighWatermark).await?;
         let mut topics = BTreeSet::new();
         let moved =
@@ -213,7 +214,7 @@ impl Promotion<'_> {
         if moved.is_empty() {
             return Ok(());
         }
-        let moved = abridged(&moved);
+        let moved = join_first_names(&moved);
         fail(format!(
             "the source is still being written: the end of {moved} has moved; stop its producers"
         ))
@@ -223,12 +224,12 @@ impl Promotion<'_> {
     /// written meanwhile.
     async fn catch_up(&self) -> Result<()> {
         let mut copied = 0;
-        let mut moved = RunningInstant::now();
+        let mut last_advance = RunningInstant::now();
         loop {
-            sleep(STILLNESS).await;
-            self.check_still().await?;
+            sleep(QUIET_PERIOD).await;
+            self.check_source_unchanged().await?;
             let topics = self.topics();
-            let board = status::gather(self.task).await;
+            let mirror_progress = status::gather(self.task).await;
             let ends = calls::ends(self.task, &topics, false).await;
             let mut behind = None;
             let mut is_comparing = false;
@@ -236,25 +237,25 @@ impl Promotion<'_> {
             for topic in &topics {
                 for (index, _) in topic.partitions() {
                     let name = &topic.name;
-                    let partition_id = (topic.id, index);
-                    let progress = board.partitions.get(&partition_id);
-                    let wanted = self.ends.get(&(name.to_string(), index.0)).copied();
+                    let partition_id = PartitionId::new(topic.id, index);
+                    let progress = mirror_progress.partitions.get(&partition_id);
+                    let source_end = self.ends.get(&(name.to_string(), index.0)).copied();
                     if let Some(cause) =
-                        progress.and_then(|progress| progress.known.stopped.as_ref())
+                        progress.and_then(|progress| progress.checkpoint.stopped.as_ref())
                     {
                         return fail(format!("{name}-{index} is stopped: {cause}"));
                     }
                     is_failing |= progress.is_none_or(|progress| progress.problem.is_some());
                     is_comparing |= progress
-                        .is_some_and(|progress| progress.is_current && progress.known.is_doubted);
-                    let is_whole = progress.is_some_and(|progress| {
+                        .is_some_and(|progress| progress.is_current && progress.checkpoint.is_doubted);
+                    let is_complete = progress.is_some_and(|progress| {
                         progress.is_current
-                            && !progress.known.is_doubted
-                            && Some(progress.known.copied) == wanted
+                            && !progress.checkpoint.is_doubted
+                            && Some(progress.checkpoint.copied) == source_end
                     });
                     match ends
                         .get(&partition_id)
-                        .filter(|end| is_whole && Some(end.committed) == wanted)
+                        .filter(|end| is_complete && Some(end.committed) == source_end)
                         .map(|end| end.open.first())
                     {
                         Some(Some(offset)) => {
@@ -275,13 +276,13 @@ impl Promotion<'_> {
                 }
             }
             let Some(cause) = behind else {
-                return self.task.commit(board.checkpoint()).await;
+                return self.task.commit(mirror_progress.checkpoint()).await;
             };
             let total = ends.values().map(|end| i128::from(end.committed.0)).sum();
             if total > copied {
-                (copied, moved) = (total, RunningInstant::now());
+                (copied, last_advance) = (total, RunningInstant::now());
             }
-            if crate::records::pace::has_stalled(self.task, moved.elapsed(), is_failing).await {
+            if crate::records::pace::has_stalled(self.task, last_advance.elapsed(), is_failing).await {
                 return fail(if is_comparing {
                     "compacted partitions are still being compared with the source; try again later"
                         .to_owned()

@@ -1,17 +1,17 @@
 //! What a mirror's threads on one node report about their work.
 
 use crate::api::items::Item;
-use purlin_base::types::LeaderEpoch;
-use purlin_metadata::state::mirror::{Checkpoint, PartitionId, Step};
+use purlin_base::types::{LeaderEpoch, PartitionId};
+use purlin_metadata::state::mirror::{Checkpoint, Step};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// One partition, as its copier sees it.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct Progress {
+pub(crate) struct PartitionProgress {
     pub(crate) epoch: LeaderEpoch,
-    pub(crate) known: Checkpoint,
+    pub(crate) checkpoint: Checkpoint,
     /// Whether the source's log is known to continue the copied one.
     pub(crate) is_current: bool,
     pub(crate) problem: Option<String>,
@@ -20,6 +20,7 @@ pub(crate) struct Progress {
 /// A part of the director's work.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) enum DirectorJob {
+    /// The connection to the source.
     Source,
     Topics,
     Configs,
@@ -27,26 +28,27 @@ pub(crate) enum DirectorJob {
     Access,
     Schemas,
     CutOver,
+    /// The search for writes and new topics at the source after a cut-over.
     Watch,
 }
 
-/// The director's items, by the duty that produced them. Once the whole mirror is cut over, only
-/// the section `Duty::Watch` is kept current.
+/// The director's items, by the job that produced them. Once the whole mirror is cut over, only
+/// the section `DirectorJob::Watch` is kept current.
 pub(crate) type Sections = BTreeMap<DirectorJob, Arc<[Item]>>;
 
 /// What a mirror's threads on one node have last reported.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(crate) struct MirrorProgress {
-    pub(crate) partitions: BTreeMap<PartitionId, Progress>,
+    pub(crate) partitions: BTreeMap<PartitionId, PartitionProgress>,
     pub(crate) problems: BTreeMap<DirectorJob, Vec<String>>,
     pub(crate) bytes: u64,
-    /// `asked` counts the requests for a round of the director, and `served` those that a round has
-    /// completed.
-    pub(crate) asked: u64,
-    pub(crate) served: u64,
+    /// The number of requests for a round of the director.
+    pub(crate) rounds_requested: u64,
+    /// How many of those requests a round has served.
+    pub(crate) rounds_completed: u64,
     /// How many of the requests a round of schemas has served.
     #[serde(skip)]
-    pub(crate) schemas_served: u64,
+    pub(crate) schema_rounds_completed: u64,
     #[serde(skip)]
     pub(crate) sections: Sections,
     /// A hash of each group's positions at the source, as of the last round that copied them all.
@@ -60,7 +62,7 @@ impl MirrorProgress {
         let rows = self
             .partitions
             .into_iter()
-            .map(|(partition_id, progress)| (partition_id, progress.epoch, progress.known));
+            .map(|(partition_id, progress)| (partition_id, progress.epoch, progress.checkpoint));
         Step::Checkpoint(rows.collect())
     }
 }

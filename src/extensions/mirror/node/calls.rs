@@ -2,7 +2,7 @@
 
 use super::Task;
 use super::board::MirrorProgress;
-use super::logs::End;
+use super::logs::LogEnd;
 use crate::api::{Readiness, Scope, Verification};
 use crate::error::{Result, fail};
 use crate::limits::{COMMAND_TIMEOUT, RETRY_TIMEOUT, STALL_TIMEOUT};
@@ -10,10 +10,9 @@ use crate::site::Size;
 use futures::future::join_all;
 use purlin_admin_api::positions::{CommittedOffset, SharePosition};
 use purlin_base::ordered::CollectTree as _;
-use purlin_base::types::{LeaderEpoch, NodeId, Offset};
+use purlin_base::types::{LeaderEpoch, NodeId, Offset, PartitionId};
 use purlin_coordinator::group::{CopyMode, GroupType};
 use purlin_metadata::state::Topic;
-use purlin_metadata::state::mirror::PartitionId;
 use purlin_rpc::{Message, Request, Service};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -22,13 +21,14 @@ use std::time::Duration;
 
 /// One group's positions, as they are sent to its coordinator.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct Copy {
+pub(crate) struct GroupPositions {
     pub(crate) group: String,
     pub(crate) offsets: Vec<CommittedOffset>,
     pub(crate) shares: Vec<SharePosition>,
     pub(crate) mode: CopyMode,
 }
 
+/// What one node asks of another. Each variant carries the type of its reply.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum Call {
     Status(Reply<MirrorProgress>),
@@ -36,23 +36,24 @@ pub(crate) enum Call {
     Ends {
         led: Vec<(PartitionId, LeaderEpoch)>,
         aborts: bool,
-        reply: Reply<Vec<(PartitionId, End)>>,
+        reply: Reply<Vec<(PartitionId, LogEnd)>>,
     },
-    Group(Copy, Reply<Option<String>>),
+    Group(GroupPositions, Reply<Option<String>>),
     Verify(i32, Vec<PartitionId>, Reply<Verification>),
     Sizes(Vec<(PartitionId, Offset)>, Reply<Vec<(PartitionId, Size)>>),
+    /// Asks whether a rate limit or quota has recently delayed the node's reads.
     Held(Reply<bool>),
     Items(Scope, Reply<Readiness>),
-    TypedGroup(Copy, GroupType, Reply<Option<String>>),
+    TypedGroup(GroupPositions, GroupType, Reply<Option<String>>),
 }
 
 type Reply<T> = purlin_rpc::Reply<Result<T>>;
 
 /// A call, with the name of the mirror that it concerns.
 #[derive(Serialize, Deserialize)]
-pub(crate) struct Named(pub(crate) String, pub(crate) Call);
+pub(crate) struct MirrorCall(pub(crate) String, pub(crate) Call);
 
-impl Message for Named {
+impl Message for MirrorCall {
     const SERVICE: Service = Service::Mirror;
 
     fn limit(&self) -> Duration {
@@ -71,7 +72,7 @@ pub(crate) async fn call<T: DeserializeOwned>(
     node: NodeId,
     call: impl FnOnce(Reply<T>) -> Call,
 ) -> Result<T> {
-    let request = Request::new(|reply| Named(task.name.clone(), call(reply)));
+    let request = Request::new(|reply| MirrorCall(task.name.clone(), call(reply)));
     let response = match node == task.node.host.node {
         true => {
             request
@@ -89,15 +90,15 @@ pub(crate) async fn ends(
     task: &Task,
     topics: &[Topic],
     aborts: bool,
-) -> BTreeMap<PartitionId, End> {
+) -> BTreeMap<PartitionId, LogEnd> {
     let mut by_leader = BTreeMap::<_, Vec<_>>::new();
     for topic in topics {
-        for (index, decided) in topic.partitions() {
-            if let Some(leader) = decided.leader {
+        for (index, partition_state) in topic.partitions() {
+            if let Some(leader) = partition_state.leader {
                 by_leader
                     .entry(leader)
                     .or_default()
-                    .push(((topic.id, index), decided.leader_epoch));
+                    .push((PartitionId::new(topic.id, index), partition_state.leader_epoch));
             }
         }
     }

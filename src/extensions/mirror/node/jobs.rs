@@ -8,17 +8,17 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 #[derive(Debug)]
-pub(crate) struct Job {
+pub(crate) struct VerificationJob {
     pub(crate) requested_at: Instant,
     pub(crate) outcome: watch::Receiver<Verification>,
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct Jobs(Mutex<BTreeMap<i32, Job>>);
+pub(crate) struct VerificationJobs(Mutex<BTreeMap<i32, VerificationJob>>);
 
-impl Jobs {
+impl VerificationJobs {
     /// Drops the jobs that nobody polls any more, and returns the rest.
-    pub(crate) fn live(&self) -> MutexGuard<'_, BTreeMap<i32, Job>> {
+    pub(crate) fn live(&self) -> MutexGuard<'_, BTreeMap<i32, VerificationJob>> {
         let mut jobs = self.0.lock();
         jobs.retain(|_, job| job.requested_at.elapsed() < STALL_TIMEOUT);
         jobs

@@ -6,8 +6,7 @@ use crate::limits::STALL_TIMEOUT;
 use bytes::Bytes;
 use purlin_base::env::running::RunningInstant;
 use purlin_base::ordered::CollectTree as _;
-use purlin_base::types::{LeaderEpoch, Offset, ProducerId};
-use purlin_metadata::state::mirror::PartitionId;
+use purlin_base::types::{LeaderEpoch, Offset, PartitionId, ProducerId};
 use purlin_records::copying::Rewriter;
 use purlin_replication::partition::{Isolation, Partition, ReadRequest};
 use serde::{Deserialize, Serialize};
@@ -16,7 +15,7 @@ use tokio::time::sleep;
 
 /// Where a log ends.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct End {
+pub(crate) struct LogEnd {
     pub(crate) epoch: LeaderEpoch,
     pub(crate) committed: Offset,
     /// Every record is committed.
@@ -40,24 +39,24 @@ pub(crate) fn rewriter(partition: &Partition) -> Result<Rewriter> {
 /// leader before that node has opened the log, or even heard of the topic. May wait for the disk.
 pub(crate) async fn await_leadership(node: &Node, partition_ids: &[PartitionId]) {
     let leader =
-        |(id, index): PartitionId| Some(node.image().topic_by_id(id)?.partition(index)?.leader);
+        |PartitionId { topic_id: id, partition: index }: PartitionId| Some(node.image().topic_by_id(id)?.partition(index)?.leader);
     if partition_ids.iter().any(|partition_id| leader(*partition_id).is_none()) {
         // A topic that is still unknown after this was deleted. Without a quorum, the comparison
         // reports the unknown partition.
         let _ = node.host.catch_up(STALL_TIMEOUT).await;
     }
-    let is_decided = |partition_id: PartitionId| {
+    let is_leadership_settled = |partition_id: PartitionId| {
         leader(partition_id) != Some(Some(node.host.node))
             || node
                 .host
                 .table
-                .by_id(partition_id.0, partition_id.1)
+                .by_id(partition_id.topic_id, partition_id.partition)
                 .is_some_and(|partition| partition.is_leader())
     };
     let mut opened = node.host.table.len();
     let mut advanced = RunningInstant::now();
     for partition_id in partition_ids {
-        while !is_decided(*partition_id) && advanced.elapsed() < STALL_TIMEOUT {
+        while !is_leadership_settled(*partition_id) && advanced.elapsed() < STALL_TIMEOUT {
             sleep(Duration::from_millis(20)).await;
             if node.host.table.len() > opened {
                 (opened, advanced) = (node.host.table.len(), RunningInstant::now());
@@ -70,10 +69,10 @@ pub(crate) async fn await_leadership(node: &Node, partition_ids: &[PartitionId])
 /// transactions are aborted first. May wait for the disk.
 pub(crate) fn end(
     node: &Node,
-    (topic, index): PartitionId,
+    PartitionId { topic_id: topic, partition: index }: PartitionId,
     epoch: LeaderEpoch,
     aborts: bool,
-) -> Option<End> {
+) -> Option<LogEnd> {
     let partition = node.host.table.by_id(topic, index)?;
     if aborts {
         let mut rewriter = rewriter(&partition).ok()?;
@@ -89,7 +88,7 @@ pub(crate) fn end(
         .filter_map(|producer| producer.transaction_start)
         .collect();
     let is_settled = before.high_watermark == partition.offsets().ok()?.log_end;
-    Some(End { epoch, committed: before.high_watermark, is_settled, open })
+    Some(LogEnd { epoch, committed: before.high_watermark, is_settled, open })
 }
 
 /// Reads batches from either tier, with the aborted transactions among them.
@@ -106,6 +105,6 @@ pub(crate) async fn read(
         isolation,
         current_leader_epoch: LeaderEpoch::NONE,
     };
-    let found = partition.tiered().read_loaded(request).await?;
-    Ok((partition.reads().load(found.records).await?, found.aborted))
+    let read_result = partition.tiered().read_loaded(request).await?;
+    Ok((partition.reads().load(read_result.records).await?, read_result.aborted))
 }

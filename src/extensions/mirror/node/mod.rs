@@ -8,8 +8,8 @@ pub(crate) mod paces;
 
 use super::error::{Error, Result};
 use super::node::board::MirrorProgress;
-use super::node::jobs::Jobs;
-use super::node::paces::Paces;
+use super::node::jobs::VerificationJobs;
+use super::node::paces::RateLimits;
 use crate::limits::JOBS_MAX;
 use futures::FutureExt;
 use futures::future::{BoxFuture, LocalBoxFuture};
@@ -37,10 +37,10 @@ pub(super) type ServeCall =
 pub struct Node {
     pub(super) host: Arc<Handles>,
     pub(super) registry: Arc<purlin_registry::Registry>,
-    boards: Mutex<BTreeMap<String, MirrorProgress>>,
-    pub(super) verifications: Jobs,
+    progress_by_mirror: Mutex<BTreeMap<String, MirrorProgress>>,
+    pub(super) verifications: VerificationJobs,
     pub(super) jobs: Semaphore,
-    pub(super) paces: Paces,
+    pub(super) rate_limits: RateLimits,
     /// The node's tiered storage, which is set once the node has partitions.
     pub(super) tiering: OnceLock<Weak<Tiering>>,
     /// Serves the calls that this node makes to itself.
@@ -56,10 +56,10 @@ impl Node {
         Arc::new(Self {
             host,
             registry,
-            boards: Mutex::default(),
+            progress_by_mirror: Mutex::default(),
             verifications: Default::default(),
             jobs: Semaphore::new(JOBS_MAX),
-            paces: Paces::default(),
+            rate_limits: RateLimits::default(),
             tiering: OnceLock::new(),
             serve_own,
         })
@@ -73,13 +73,13 @@ impl Node {
         self.host.metadata.image()
     }
 
-    pub(super) fn boards(&self) -> MutexGuard<'_, BTreeMap<String, MirrorProgress>> {
-        self.boards.lock()
+    pub(super) fn progress_by_mirror(&self) -> MutexGuard<'_, BTreeMap<String, MirrorProgress>> {
+        self.progress_by_mirror.lock()
     }
 
     /// Whether this node is the controller and is sure of its lease, so that it may act as
     /// director.
-    pub(super) fn directs(&self, image: &Image) -> bool {
+    pub(super) fn is_director(&self, image: &Image) -> bool {
         image.controller() == Some(self.host.node) && !self.host.metadata.may_be_fenced()
     }
 
@@ -105,7 +105,7 @@ impl Node {
     }
 
     /// Runs `work` on the node's data runtime.
-    pub(super) async fn on_data<T: Send + 'static>(
+    pub(super) async fn on_data_runtime<T: Send + 'static>(
         &self,
         work: impl Future<Output = Result<T>> + Send + 'static,
     ) -> Result<T> {
@@ -133,8 +133,8 @@ impl Task {
         })
     }
 
-    pub(super) fn board<T>(&self, edit: impl FnOnce(&mut MirrorProgress) -> T) -> T {
-        edit(self.node.boards().entry(self.name.clone()).or_default())
+    pub(super) fn with_progress<T>(&self, edit: impl FnOnce(&mut MirrorProgress) -> T) -> T {
+        edit(self.node.progress_by_mirror().entry(self.name.clone()).or_default())
     }
 
     pub(super) fn now(&self) -> TimestampMs {

@@ -8,19 +8,19 @@ use tokio::time::Instant;
 
 /// The state of each rate limit, by the mirror's name.
 #[derive(Debug, Default)]
-pub(crate) struct Paces(pub(crate) Mutex<BTreeMap<String, Pace>>);
+pub(crate) struct RateLimits(pub(crate) Mutex<BTreeMap<String, RateLimit>>);
 
 #[derive(Debug, Default)]
-pub(crate) struct Pace {
+pub(crate) struct RateLimit {
     /// The count of applied metadata entries for which `limit` holds.
     pub(crate) applied: u64,
     /// This node's share of the rate in bytes per second, and the throttle that enforces it.
     pub(crate) limit: Option<(u64, Throttle)>,
     /// Until when the rate limit or the source's quota last delayed reading.
-    pub(crate) held_until: Option<Instant>,
+    pub(crate) throttled_until: Option<Instant>,
 }
 
-impl Paces {
+impl RateLimits {
     pub(crate) fn forget_deleted(&self, image: &Image) {
         self.0.lock().retain(|name, _| image.state().mirrors().get(name).is_some());
     }

@@ -27,17 +27,17 @@ pub(crate) fn diverged(
     let mut worst = BTreeMap::new();
     for topic_partition @ (topic, _) in sent.keys().chain(stored.keys()) {
         let outcome = match (stored.get(topic_partition), sent.get(topic_partition)) {
-            (own, theirs) if own == theirs => continue,
+            (local, at_source) if local == at_source => continue,
             (_, None) => (Noted, "the source has no such position"),
             (None, _) => (LeftOut, "it was used here, and lacks a position"),
-            (own, theirs) if own < theirs => {
+            (local, at_source) if local < at_source => {
                 (LeftOut, "it was used here, and would repeat records")
             }
             _ if ran_at_source => (LeftOut, "it was used here, and would skip records"),
             _ => (Noted, "it is ahead here, and would skip records unless it has moved"),
         };
-        let known = worst.entry(*topic).or_insert(outcome);
-        *known = outcome.min(*known);
+        let worst_so_far = worst.entry(*topic).or_insert(outcome);
+        *worst_so_far = outcome.min(*worst_so_far);
     }
     let item = |(topic, (state, cause))| {
         let command = format!("purlin group delete {} --topic {topic}", shell_word(group));

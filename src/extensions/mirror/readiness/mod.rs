@@ -25,7 +25,7 @@ const SECTIONS: [(DirectorJob, &[&str]); 5] = [
 
 /// Turns the failure of a whole kind into an item, so that the other kinds go on. Fails if the
 /// source is lost. A waiver accepts what the login cannot see, so it does not cover such a failure.
-pub(super) async fn or_gap(
+pub(super) async fn failure_as_gap(
     source: &Source,
     plural: &str,
     outcome: Result<Vec<Item>>,
@@ -35,12 +35,12 @@ pub(super) async fn or_gap(
     Ok(vec![Item::left_out(plural, cause).unwaivable()])
 }
 
-pub(super) fn notes(task: &Task, sheet: NoteKind) -> Notes {
-    task.node.image().state().mirrors().notes(&task.name, sheet).clone()
+pub(super) fn notes(task: &Task, note_kind: NoteKind) -> Notes {
+    task.node.image().state().mirrors().notes(&task.name, note_kind).clone()
 }
 
-/// Commits the difference between two states of a sheet, one of the mirror's lists in the metadata.
-pub(super) async fn rewrite(task: &Task, sheet: NoteKind, old: &Notes, new: &Notes) -> Result<()> {
+/// Commits the difference between two states of one of the mirror's lists in the metadata.
+pub(super) async fn rewrite(task: &Task, note_kind: NoteKind, old: &Notes, new: &Notes) -> Result<()> {
     let removed =
         old.keys().filter(|name| !new.contains_key(*name)).map(|name| (name.clone(), None));
     let changed = new.iter().filter(|(item, text)| old.get(*item) != Some(*text));
@@ -49,7 +49,7 @@ pub(super) async fn rewrite(task: &Task, sheet: NoteKind, old: &Notes, new: &Not
         removed.chain(changed.map(|(item, text)| (item.clone(), Some(text.clone())))),
     );
     for part in rows.chunks(ROWS_MAX) {
-        task.commit(Step::Note(sheet, part.to_vec())).await?;
+        task.commit(Step::Note(note_kind, part.to_vec())).await?;
     }
     Ok(())
 }
@@ -84,39 +84,39 @@ pub(super) async fn end_producer_waivers(task: &Task) -> Result<()> {
     rewrite(task, NoteKind::Waivers, &old, &new).await
 }
 
-/// Fails with the gaps that are in the state `mildest` or a worse one. A refusal is stored, and
-/// shown to all who may describe the mirror.
+/// Fails with the gaps that are in the state `least_severe` or a worse one. A refusal is stored,
+/// and shown to all who may describe the mirror.
 pub(super) fn require(
     task: &Task,
     items: &[Item],
     scope: &Scope,
-    mildest: ItemState,
+    least_severe: ItemState,
 ) -> Result<()> {
     let list = Readiness::of(items, scope).without_values();
-    list.refusal(&task.name, mildest).map_or(Ok(()), fail)
+    list.refusal(&task.name, least_severe).map_or(Ok(()), fail)
 }
 
-fn stored_gaps(task: &Task, duty: DirectorJob) -> Notes {
-    let kinds = SECTIONS.iter().filter(|(owner, _)| *owner == duty).flat_map(|(_, kinds)| *kinds);
+fn stored_gaps(task: &Task, job: DirectorJob) -> Notes {
+    let kinds = SECTIONS.iter().filter(|(owner, _)| *owner == job).flat_map(|(_, kinds)| *kinds);
     let mut gaps = notes(task, NoteKind::Gaps);
     gaps.retain(|name, _| kinds.clone().any(|kind| name.starts_with(kind)));
     gaps
 }
 
 /// Replaces a section of the director's list.
-pub(super) async fn publish(task: &Task, duty: DirectorJob, items: Vec<Item>) -> Result<()> {
-    let old = stored_gaps(task, duty);
-    let list = Readiness::of(&items, &scope(task, Vec::new())).without_values();
+pub(super) async fn publish(task: &Task, job: DirectorJob, items: Vec<Item>) -> Result<()> {
+    let old = stored_gaps(task, job);
+    let readiness = Readiness::of(&items, &scope(task, Vec::new())).without_values();
     let mut new = group_items::uncompared_gaps(&old, &items);
-    let before = task.board(|board| board.sections.insert(duty, items.into()));
+    let before = task.with_progress(|mirror_progress| mirror_progress.sections.insert(job, items.into()));
     if before
         .is_none_or(|section| section.iter().all(|finding| finding.state != ItemState::LeftOut))
-        && let Some(gap) = list.with(ItemState::LeftOut).next()
+        && let Some(gap) = readiness.with(ItemState::LeftOut).next()
     {
         purlin_base::warn!(mirror = task.name, cause = gap.to_string(), "a mirror is incomplete");
     }
     // A gap keeps its first cause, so that a changing figure in it costs no commits.
-    let gaps = list.with(ItemState::LeftOut).chain(list.with(ItemState::Waived));
+    let gaps = readiness.with(ItemState::LeftOut).chain(readiness.with(ItemState::Waived));
     new.extend(
         gaps.map(|gap| (gap.name.clone(), old.get(&gap.name).unwrap_or(&gap.cause).clone())),
     );
@@ -132,16 +132,16 @@ fn as_items(notes: Notes) -> impl Iterator<Item = Item> {
     })
 }
 
-/// Adds the gaps to the board's problems, which health reads.
-pub(super) fn add_problems(task: &Task, board: &mut MirrorProgress) {
+/// Adds the gaps to the reported problems, which health reads.
+pub(super) fn add_problems(task: &Task, mirror_progress: &mut MirrorProgress) {
     let scope = scope(task, Vec::new());
-    for (duty, items) in &board.sections {
+    for (job, items) in &mirror_progress.sections {
         let list =
             Readiness::of(items.iter().filter(|finding| finding.is_gap()), &scope).without_values();
         let gaps =
             Vec::from_iter(list.with(ItemState::LeftOut).take(ROWS_MAX).map(Item::to_string));
         if !gaps.is_empty() {
-            board.problems.entry(*duty).or_default().extend(gaps);
+            mirror_progress.problems.entry(*job).or_default().extend(gaps);
         }
     }
 }
@@ -154,19 +154,19 @@ fn is_closed(task: &Task) -> bool {
 /// counts as behind.
 pub(super) fn local(task: &Task, scope: &Scope) -> Readiness {
     let (mut sections, awaits_schemas) =
-        task.board(|board| (board.sections.clone(), board.schemas_served < board.asked));
-    sections.retain(|_, _| task.node.directs(&task.node.image()));
+        task.with_progress(|mirror_progress| (mirror_progress.sections.clone(), mirror_progress.schema_rounds_completed < mirror_progress.rounds_requested));
+    sections.retain(|_, _| task.node.is_director(&task.node.image()));
     let late = sections.remove(&DirectorJob::Watch);
     if is_closed(task) {
         return Readiness::of(late.iter().flat_map(|section| section.iter()), scope);
     }
     let mut unknown = Vec::new();
-    for (duty, kinds) in SECTIONS {
-        let is_missing = !sections.contains_key(&duty);
+    for (job, kinds) in SECTIONS {
+        let is_missing = !sections.contains_key(&job);
         if is_missing {
-            unknown.extend(as_items(stored_gaps(task, duty)));
+            unknown.extend(as_items(stored_gaps(task, job)));
         }
-        if is_missing || (duty == DirectorJob::Schemas && awaits_schemas) {
+        if is_missing || (job == DirectorJob::Schemas && awaits_schemas) {
             let pending = |kind| {
                 Item::new(ItemState::Behind, format!("{kind}s"), "not compared yet").unwaivable()
             };
@@ -176,20 +176,20 @@ pub(super) fn local(task: &Task, scope: &Scope) -> Readiness {
     Readiness::of(sections.values().flat_map(|section| section.iter()).chain(&unknown), scope)
 }
 
-async fn of_director(task: &Task, scope: &Scope) -> Readiness {
+async fn director_items(task: &Task, scope: &Scope) -> Readiness {
     let Some(node) =
         task.node.image().controller().filter(|controller| *controller != task.node.host.node)
     else {
         return local(task, scope);
     };
-    let asked = calls::call(task, node, |reply| Call::Items(scope.clone(), reply)).await;
-    asked.unwrap_or_else(|_| local(task, scope))
+    let response = calls::call(task, node, |reply| Call::Items(scope.clone(), reply)).await;
+    response.unwrap_or_else(|_| local(task, scope))
 }
 
 /// Combines the director's items with those for records. `topics` must be sorted by name.
 pub(super) async fn gather(
     task: &Task,
-    board: &MirrorProgress,
+    mirror_progress: &MirrorProgress,
     topics: &[TopicRow],
     scope: &Scope,
 ) -> Result<Readiness> {
@@ -203,7 +203,7 @@ pub(super) async fn gather(
         for gap in &mut gaps {
             gap.cause = "it was missing at the failover; see purlin mirror describe, and waive it once that is handled".to_owned();
         }
-        return Ok(of_director(task, scope).await.and(
+        return Ok(director_items(task, scope).await.and(
             gaps.iter().filter(|gap| !gap.name.strip_prefix("topic:").is_some_and(has_copy)),
             scope,
         ));
@@ -214,7 +214,7 @@ pub(super) async fn gather(
     let outage = mirror
         .is_paused
         .then_some(paused)
-        .or(board.problems.get(&DirectorJob::Source).map(|problems| problems.concat()));
+        .or(mirror_progress.problems.get(&DirectorJob::Source).map(|problems| problems.concat()));
     if outage.is_some() {
         // All copies fail because of this outage, so it is reported once and they count as behind.
         let is_stopped = |name: &String| {
@@ -229,7 +229,7 @@ pub(super) async fn gather(
         });
     }
     items.extend(outage.map(|cause| Item::left_out(super::api::SOURCE_ITEM, cause).unwaivable()));
-    Ok(of_director(task, scope).await.and(&items, scope))
+    Ok(director_items(task, scope).await.and(&items, scope))
 }
 
 pub(super) fn failover_gaps(task: &Task) -> Vec<Item> {

@@ -11,14 +11,13 @@ use crate::node::{Task, logs};
 use crate::source::{Source, same_topic};
 use bytes::Bytes;
 use purlin_base::env::running::RunningInstant;
-use purlin_base::types::{NodeId, Offset, ProducerId};
+use purlin_base::types::{NodeId, Offset, PartitionId, ProducerId};
 use purlin_broker::delivery::Read;
 use purlin_client_core::bulk::Bound;
 use purlin_client_core::cluster::TopicInfo;
 use purlin_client_core::requests::check;
 use purlin_metadata::Image;
 use purlin_metadata::state::Topic;
-use purlin_metadata::state::mirror::PartitionId;
 use purlin_replication::partition::{Isolation, Partition};
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
@@ -195,49 +194,50 @@ impl<'a> Reader<'a> {
 pub(crate) async fn partition(
     task: &Task,
     source: &Source,
-    (id, index): PartitionId,
+    partition_id: PartitionId,
     progress: &dyn Fn(u64),
 ) -> Result<Option<Difference>> {
+    let PartitionId { topic_id: id, partition: index } = partition_id;
     let image = task.node.image();
-    let found = image
+    let lookup = image
         .topic_by_id(id)
         .zip(image.state().mirrors().link(id))
         .zip(task.node.host.table.by_id(id, index));
     let ((topic, link), partition) =
-        found.ok_or_else(|| Error("the partition has moved, or did not open".to_owned()))?;
+        lookup.ok_or_else(|| Error("the partition has moved, or did not open".to_owned()))?;
     let name = topic.name.as_str();
     let topics = source.topics(Some(&[name])).await?;
     let logs = [
         Log::Copy(&partition),
         Log::Source(task, source, same_topic(&topics, name, link.source_id)?, index.0),
     ];
-    let mut own = logs[0].bounds().await?;
-    let theirs = logs[1].bounds().await?;
-    let mut copy = link.fork(index).unwrap_or(own.end);
-    let mut moved = RunningInstant::now();
-    while copy != theirs.end {
-        if let Some(cause) = crate::status::stop_of(task, (id, index)) {
+    let mut copy_bounds = logs[0].bounds().await?;
+    let source_bounds = logs[1].bounds().await?;
+    let mut copy = link.fork(index).unwrap_or(copy_bounds.end);
+    let mut last_advance = RunningInstant::now();
+    while copy != source_bounds.end {
+        if let Some(cause) = crate::status::stop_cause(task, partition_id) {
             return fail(cause);
         }
-        if copy > theirs.end
+        if copy > source_bounds.end
             || !link.phase.copies()
             || task.mirror(&image)?.is_paused
-            || pace::has_stalled_here(task, (id, index), moved.elapsed())
+            || pace::has_stalled_here(task, partition_id, last_advance.elapsed())
         {
-            return Ok(Some(Difference::End { copy, theirs: theirs.end }));
+            return Ok(Some(Difference::End { copy, theirs: source_bounds.end }));
         }
         sleep(Duration::from_millis(50)).await;
-        own = logs[0].bounds().await?;
-        if own.end != copy {
-            (copy, moved) = (own.end.min(theirs.end), RunningInstant::now());
+        copy_bounds = logs[0].bounds().await?;
+        if copy_bounds.end != copy {
+            (copy, last_advance) = (copy_bounds.end.min(source_bounds.end), RunningInstant::now());
         }
     }
-    if own.stable.max(own.start) < theirs.stable {
-        return Ok(Some(Difference::Unended(own.stable)));
+    if copy_bounds.stable.max(copy_bounds.start) < source_bounds.stable {
+        return Ok(Some(Difference::Unended(copy_bounds.stable)));
     }
     let comparison = Comparison {
         logs,
-        offsets: own.start.max(theirs.start)..theirs.stable,
+        offsets: copy_bounds.start.max(source_bounds.start)..source_bounds.stable,
         is_compacted: tombstone_ms(&image, topic).is_some(),
         progress,
     };
@@ -257,8 +257,8 @@ impl Comparison<'_> {
     async fn run(&self) -> Result<Option<Difference>> {
         let mut keys = 0..u64::MAX;
         while !keys.is_empty() {
-            if let Some(found) = self.pass(&mut keys).await? {
-                return Ok(Some(found));
+            if let Some(difference) = self.pass(&mut keys).await? {
+                return Ok(Some(difference));
             }
             keys = keys.end..u64::MAX;
         }
@@ -267,15 +267,15 @@ impl Comparison<'_> {
 
     /// Compares the keys whose hashes are in `keys`, and shortens that range if they are too many.
     async fn pass(&self, keys: &mut Range<u64>) -> Result<Option<Difference>> {
-        let [mut own, mut theirs] = self.logs.map(|log| Reader::new(log, self.offsets.clone()));
+        let [mut copy_reader, mut source_reader] = self.logs.map(|log| Reader::new(log, self.offsets.clone()));
         let mut unmatched = BTreeMap::new();
         loop {
-            let heads = [own.peek().await?, theirs.peek().await?];
+            let heads = [copy_reader.peek().await?, source_reader.peek().await?];
             let Some(record) = heads.into_iter().flatten().min_by_key(|record| record.offset)
             else {
                 break;
             };
-            let pair = [&mut own, &mut theirs].map(|reader| {
+            let pair = [&mut copy_reader, &mut source_reader].map(|reader| {
                 reader
                     .records
                     .front()
@@ -289,7 +289,7 @@ impl Comparison<'_> {
                     (self.progress)(u64::from(keys.start == 0));
                     continue;
                 }
-                _ if record.offset < own.offsets.start.max(theirs.offsets.start) => continue,
+                _ if record.offset < copy_reader.offsets.start.max(source_reader.offsets.start) => continue,
                 [Some(_), None] => Difference::OnlyInCopy(record.offset),
                 [None, _] => Difference::OnlyInSource(record.offset),
             };

@@ -1,7 +1,7 @@
 //! Copies the partitions of one mirror that this node leads.
 
 use super::compare::{self, Difference};
-use super::fetcher::{self, Shared};
+use super::fetcher::{self, FetcherContext};
 use super::pace;
 use super::slot::Slot;
 use crate::error::Result;
@@ -14,11 +14,11 @@ use futures::channel::mpsc;
 use futures::{FutureExt, SinkExt, StreamExt};
 use purlin_base::ordered::CollectTree as _;
 use purlin_base::types::memory::Pool;
-use purlin_base::types::{NodeId, TimestampMs, TopicId};
+use purlin_base::types::{NodeId, PartitionId, TimestampMs, TopicId};
 use purlin_metadata::Image;
 use purlin_metadata::state::Topic;
 use purlin_metadata::state::bounds::AdvanceBounds;
-use purlin_metadata::state::mirror::{Checkpoint, PartitionId, Step};
+use purlin_metadata::state::mirror::{Checkpoint, Step};
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -29,13 +29,13 @@ use tokio::time::{Instant, sleep};
 const TICK: Duration = Duration::from_millis(100);
 
 struct Copier {
-    shared: Shared,
+    shared: FetcherContext,
     /// The source's brokers that have a fetcher.
     fetching: RefCell<BTreeSet<NodeId>>,
 }
 
 pub(crate) async fn run(task: Task) {
-    let shared = Shared { task, slots: RefCell::default(), fetch_bytes: Cell::new(1) };
+    let shared = FetcherContext { task, slots: RefCell::default(), fetch_bytes: Cell::new(1) };
     let copier = &Copier { shared, fetching: RefCell::default() };
     let (starts, started) = mpsc::channel(1);
     let fetchers =
@@ -65,13 +65,13 @@ fn would_lose_protected(image: &Image, topic: &Topic, slot: &Slot) -> bool {
 
 impl Copier {
     async fn follow_metadata(&self) {
-        let Shared { task, slots, fetch_bytes } = &self.shared;
-        let mut adopted = None;
+        let FetcherContext { task, slots, fetch_bytes } = &self.shared;
+        let mut slots_applied_count = None;
         for tick in 0..=u64::MAX {
             let image = task.node.image();
             // A replica can also be reopened without a change of the metadata.
-            if adopted != Some(image.applied_count()) || tick % 50 == 0 {
-                adopted = self.adopt(&image).then_some(image.applied_count());
+            if slots_applied_count != Some(image.applied_count()) || tick % 50 == 0 {
+                slots_applied_count = self.update_slots(&image).then_some(image.applied_count());
             }
             // Each fetcher counts double, because its response is in memory twice.
             let fetchers =
@@ -83,13 +83,13 @@ impl Copier {
                 .iter()
                 .map(|(partition_id, slot)| (*partition_id, slot.progress()))
                 .collect_tree();
-            task.board(|board| board.partitions = progress);
+            task.with_progress(|mirror_progress| mirror_progress.partitions = progress);
             sleep(TICK).await;
         }
     }
 
     /// Gives each partition that this node leads a slot. Returns whether all have one.
-    fn adopt(&self, image: &Image) -> bool {
+    fn update_slots(&self, image: &Image) -> bool {
         let task = &self.shared.task;
         let host = &self.shared.task.node.host;
         let mut before = self.shared.slots.take();
@@ -98,22 +98,22 @@ impl Copier {
             image.state().mirrored(&task.name).filter(|mirrored| mirrored.1.phase.copies())
         {
             let tombstone_ms = compare::tombstone_ms(image, topic);
-            for (index, decided) in
+            for (index, partition_state) in
                 topic.partitions().filter(|partition| partition.1.leader == Some(host.node))
             {
                 let slot = host.table.by_id(topic.id, index).and_then(|partition| {
-                    let kept = before.remove(&(topic.id, index)).filter(|slot| {
-                        slot.epoch == decided.leader_epoch
+                    let kept = before.remove(&PartitionId::new(topic.id, index)).filter(|slot| {
+                        slot.epoch == partition_state.leader_epoch
                             && Arc::ptr_eq(&slot.partition, &partition)
                     });
                     kept.or_else(|| Slot::new(partition, link, tombstone_ms, task.now()).ok())
                 });
-                let Some(mut slot) = slot.filter(|slot| slot.epoch == decided.leader_epoch) else {
+                let Some(mut slot) = slot.filter(|slot| slot.epoch == partition_state.leader_epoch) else {
                     is_complete = false;
                     continue;
                 };
                 slot.follower.set_tombstone_ms(tombstone_ms);
-                self.shared.slots.borrow_mut().insert((topic.id, index), slot);
+                self.shared.slots.borrow_mut().insert(PartitionId::new(topic.id, index), slot);
             }
         }
         is_complete
@@ -126,9 +126,9 @@ impl Copier {
         loop {
             let now = Instant::now();
             let names: BTreeSet<_> =
-                slots.borrow().values().filter_map(|slot| slot.unrouted(now)).collect_tree();
+                slots.borrow().values().filter_map(|slot| slot.topic_to_look_up(now)).collect_tree();
             if !names.is_empty() {
-                let found: Result<_> = async {
+                let lookup: Result<_> = async {
                     let source = match connected.take() {
                         Some(source) => source,
                         None => Rc::new(Source::of(&self.shared.task).await?),
@@ -142,9 +142,9 @@ impl Copier {
                 }
                 .await;
                 for slot in
-                    slots.borrow_mut().values_mut().filter(|slot| slot.unrouted(now).is_some())
+                    slots.borrow_mut().values_mut().filter(|slot| slot.topic_to_look_up(now).is_some())
                 {
-                    match &found {
+                    match &lookup {
                         Ok(topics) => slot.route(topics),
                         Err(error) => slot.fail(error),
                     }
@@ -185,14 +185,14 @@ impl Copier {
         let image = self.shared.task.node.image();
         let mut rows = Vec::new();
         let mut steps = Vec::new();
-        let none = Checkpoint::default();
+        let no_checkpoint = Checkpoint::default();
         for (partition_id, slot) in self.shared.slots.borrow_mut().iter_mut() {
             let Some((topic, link)) =
-                image.topic_by_id(partition_id.0).zip(image.state().mirrors().link(partition_id.0))
+                image.topic_by_id(partition_id.topic_id).zip(image.state().mirrors().link(partition_id.topic_id))
             else {
                 continue;
             };
-            if slot.must_copy_afresh && topic.bounds(partition_id.1).pointer().is_some() {
+            if slot.must_copy_afresh && topic.bounds(partition_id.partition).pointer().is_some() {
                 slot.follower.stop(
                     "the source has removed transaction markers that the uploaded copy lacks"
                         .to_owned(),
@@ -206,7 +206,7 @@ impl Copier {
             } else if slot.must_copy_afresh {
                 steps.push(Step::CopyAfresh(*partition_id, slot.epoch));
             }
-            let old = link.checkpoints.get(&partition_id.1).unwrap_or(&none);
+            let old = link.checkpoints.get(&partition_id.partition).unwrap_or(&no_checkpoint);
             let new = slot.follower.checkpoint();
             let is_urgent = old.stopped != new.stopped
                 || old.skipped != new.skipped
@@ -243,19 +243,19 @@ impl Copier {
                 .link(topic)
                 .is_some_and(|link| link.source_id == Some(TopicId::ZERO))
         };
-        let found: BTreeMap<_, _> = (self.shared.slots.borrow().iter())
-            .filter(|((topic, _), _)| lacks_id(*topic))
-            .filter_map(|((topic, _), slot)| Some((*topic, slot.confirmed_id()?)))
+        let source_ids: BTreeMap<_, _> = (self.shared.slots.borrow().iter())
+            .filter(|(id, _)| lacks_id(id.topic_id))
+            .filter_map(|(id, slot)| Some((id.topic_id, slot.confirmed_id()?)))
             .collect_tree();
-        if found.is_empty() {
+        if source_ids.is_empty() {
             return Ok(());
         }
-        task.commit(Step::Identify(found.into_iter().collect())).await
+        task.commit(Step::Identify(source_ids.into_iter().collect())).await
     }
 
     async fn raise_log_starts(&self) -> Result<()> {
         let node = &self.shared.task.node;
-        let bounds = |(topic, index): PartitionId| {
+        let bounds = |PartitionId { topic_id: topic, partition: index }: PartitionId| {
             node.image().topic_by_id(topic).map(|topic| topic.bounds(index)).unwrap_or_default()
         };
         let image = node.image();
@@ -264,7 +264,7 @@ impl Copier {
         for (partition_id, slot) in self.shared.slots.borrow().iter() {
             slot.partition.source_start.set_offset(slot.follower.source_start());
             if image
-                .topic_by_id(partition_id.0)
+                .topic_by_id(partition_id.topic_id)
                 .is_some_and(|topic| image.follows_source_start(topic))
                 && let Some(more) = slot.advances(*partition_id, bounds(*partition_id).start())
             {
@@ -291,7 +291,7 @@ impl Copier {
     /// Compares the partitions in which a gap in the fetched offsets may hide a removed tombstone
     /// or marker. A partition is copied afresh only if it differs.
     async fn verify_gaps(&self) {
-        let Shared { task, slots, .. } = &self.shared;
+        let FetcherContext { task, slots, .. } = &self.shared;
         loop {
             sleep(5 * TICK).await;
             let unverified: Vec<_> = slots
@@ -303,10 +303,10 @@ impl Copier {
                 })
                 .collect();
             for (partition_id, epoch, unverified_gap) in unverified {
-                let own = task.clone();
+                let thread_task = task.clone();
                 let compared = on_thread(move || {
                     async move {
-                        compare::partition(&own, &Source::of(&own).await?, partition_id, &|_| ())
+                        compare::partition(&thread_task, &Source::of(&thread_task).await?, partition_id, &|_| ())
                             .await
                     }
                     .boxed_local()
@@ -320,7 +320,7 @@ impl Copier {
                     continue;
                 };
                 match compared {
-                    Ok(Ok(None)) => slot.follower.found_equal(unverified_gap),
+                    Ok(Ok(None)) => slot.follower.mark_verified(unverified_gap),
                     Ok(Ok(Some(found @ Difference::Record(_)))) => {
                         slot.follower.stop(found.to_string())
                     }

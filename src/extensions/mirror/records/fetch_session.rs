@@ -2,14 +2,13 @@
 
 use purlin_base::protocol::Str;
 use purlin_base::protocol::messages::fetch::{FetchPartition, FetchRequest, ForgottenTopic};
-use purlin_base::types::TopicId;
+use purlin_base::types::{PartitionId, TopicId};
 use purlin_client_core::reader;
-use purlin_metadata::state::mirror::PartitionId;
 use std::collections::BTreeMap;
 
 /// One partition of a request, by the source's name and id for its topic.
 #[derive(Clone, PartialEq)]
-pub(crate) struct Wanted {
+pub(crate) struct FetchTarget {
     pub(crate) topic: Str,
     pub(crate) topic_id: TopicId,
     pub(crate) row: FetchPartition,
@@ -20,28 +19,28 @@ pub(crate) struct Wanted {
 pub(crate) struct FetchSession {
     id: i32,
     epoch: i32,
-    turn: usize,
-    sent: BTreeMap<PartitionId, Wanted>,
+    rotation: usize,
+    sent: BTreeMap<PartitionId, FetchTarget>,
 }
 
 impl FetchSession {
     pub(crate) fn request(
         &mut self,
-        wanted: BTreeMap<PartitionId, Wanted>,
+        wanted: BTreeMap<PartitionId, FetchTarget>,
         wait_ms: i32,
         bytes_max: usize,
     ) -> FetchRequest {
         if self.id == 0 {
             self.sent.clear();
         }
-        let mut changed: Vec<&Wanted> = wanted
+        let mut changed: Vec<&FetchTarget> = wanted
             .iter()
             .filter(|(partition_id, partition)| self.sent.get(partition_id) != Some(partition))
             .map(|entry| entry.1)
             .collect();
         // Without a session, the broker always serves the first partitions first.
         if self.id == 0
-            && let Some(first) = self.turn.checked_rem(changed.len())
+            && let Some(first) = self.rotation.checked_rem(changed.len())
         {
             changed.rotate_left(first);
         }
@@ -66,13 +65,13 @@ impl FetchSession {
     }
 
     /// The partitions that the last request covers.
-    pub(crate) fn sent(&self) -> &BTreeMap<PartitionId, Wanted> {
+    pub(crate) fn sent(&self) -> &BTreeMap<PartitionId, FetchTarget> {
         &self.sent
     }
 
     pub(crate) fn responded(&mut self, id: i32) {
         self.id = id;
-        self.turn = self.turn.wrapping_add(1);
+        self.rotation = self.rotation.wrapping_add(1);
         self.epoch = if id == 0 { 0 } else { self.epoch % i32::MAX + 1 };
     }
 }

@@ -1,7 +1,7 @@
 //! Fetches a mirror's partitions from one broker of the source.
 
-use super::fetch_session::{FetchSession, Wanted};
-use super::follower::{Effect, Fetched, Follower};
+use super::fetch_session::{FetchSession, FetchTarget};
+use super::follower::{Effect, FetchedBatches, Follower};
 use super::pace;
 use super::slot::Slots;
 use crate::error::{Result, fail};
@@ -13,13 +13,12 @@ use purlin_admin_api::tags::KNOWN_PARTITIONS_TAG;
 use purlin_base::ordered::CollectTree as _;
 use purlin_base::protocol::messages::fetch::PartitionData;
 use purlin_base::protocol::records::BatchIter;
-use purlin_base::types::{NodeId, Offset, TimestampMs, TopicId};
+use purlin_base::types::{NodeId, Offset, PartitionId, TimestampMs, TopicId};
 use purlin_client_core::bulk::{Bound, Offsets};
 use purlin_client_core::connection::Connection;
 use purlin_client_core::reader::THROTTLED_MAX;
 use purlin_client_core::reader::{self, PartitionStatus, TopicNaming};
 use purlin_client_core::requests::{check, metadata};
-use purlin_metadata::state::mirror::PartitionId;
 use purlin_replication::partition::{Appended, Isolation, Partition};
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -31,17 +30,17 @@ use tokio::time::{Instant, sleep};
 const COMMIT_WAIT: Duration = Duration::from_millis(50);
 /// The least time between small fetches, so that a trickle of records is appended in batches.
 const LINGER: Duration = Duration::from_millis(20);
-const HALVINGS_MAX: u32 = 16;
+const SIZE_HALVINGS_MAX: u32 = 16;
 
 /// What the fetchers of a mirror share on one node.
-pub(crate) struct Shared {
+pub(crate) struct FetcherContext {
     pub(crate) task: Task,
     pub(crate) slots: Slots,
     pub(crate) fetch_bytes: Cell<usize>,
 }
 
 struct Fetcher<'a> {
-    shared: &'a Shared,
+    shared: &'a FetcherContext,
     source: &'a Source,
     broker: NodeId,
     connection: Connection,
@@ -56,7 +55,7 @@ struct Fetcher<'a> {
 }
 
 /// Fetches from `broker` until no partition is routed to it any more, or a request fails.
-pub(crate) async fn run(shared: &Shared, source: &Source, broker: NodeId) {
+pub(crate) async fn run(shared: &FetcherContext, source: &Source, broker: NodeId) {
     let fetch = async {
         let Some(info) = source.cluster.snapshot().brokers.remove(&broker) else {
             return fail(format!("broker {broker} of the source is down"));
@@ -88,7 +87,7 @@ pub(crate) async fn run(shared: &Shared, source: &Source, broker: NodeId) {
 
 impl Fetcher<'_> {
     /// Checks the ids of the cluster and of these topics, with the broker that serves the records.
-    async fn confirm(&self, topics: impl Iterator<Item = &Wanted>) -> Result<()> {
+    async fn confirm(&self, topics: impl Iterator<Item = &FetchTarget>) -> Result<()> {
         let ids: BTreeMap<_, _> = topics
             .map(|partition| (Some(partition.topic.clone()), partition.topic_id))
             .collect_tree();
@@ -107,7 +106,7 @@ impl Fetcher<'_> {
 
     /// Fetches and appends once. Returns whether partitions are still routed to this broker.
     async fn round(&mut self) -> Result<bool> {
-        let Shared { task, slots, fetch_bytes } = self.shared;
+        let FetcherContext { task, slots, fetch_bytes } = self.shared;
         if let Some(until) = self.muted_until.take() {
             tokio::time::sleep_until(until).await;
         }
@@ -132,7 +131,7 @@ impl Fetcher<'_> {
         let Some(mut rows) = self.fetch(wanted, max_wait_ms).await? else { return Ok(true) };
         let bytes = rows.values().filter_map(|row| row.records.as_ref()).map(Bytes::len).sum();
         pace::spend(task, bytes);
-        task.board(|board| board.bytes += bytes as u64);
+        task.with_progress(|mirror_progress| mirror_progress.bytes += bytes as u64);
         if task.mirror(&task.node.image())?.is_paused {
             return fail("the mirror is paused");
         }
@@ -158,17 +157,17 @@ impl Fetcher<'_> {
             }) else {
                 continue;
             };
-            let start = || starts.get(&(wanted.topic.to_string(), partition_id.1.0)).copied();
+            let start = || starts.get(&(wanted.topic.to_string(), partition_id.partition.0)).copied();
             let appended = slot.step(now, |follower| {
                 if let Some(row) =
-                    row.as_ref().filter(|row| has_early_keys(task, partition_id.0, row))
+                    row.as_ref().filter(|row| has_keys_for_missing_partitions(task, partition_id.topic_id, row))
                 {
                     follower.hold_back(row.high_watermark);
                     return fail(
                         "the copy is waiting for the partitions that were added at the source",
                     );
                 }
-                input(follower, row, &last?, start, now)
+                apply_response(follower, row, &last?, start, now)
             });
             self.uncommitted.extend(appended.map(|end| (Arc::clone(&slot.partition), end)));
         }
@@ -186,7 +185,7 @@ impl Fetcher<'_> {
     /// Sends one fetch. Returns `None` if it was throttled, or the broker has lost the session.
     async fn fetch(
         &mut self,
-        wanted: BTreeMap<PartitionId, Wanted>,
+        wanted: BTreeMap<PartitionId, FetchTarget>,
         max_wait_ms: i32,
     ) -> Result<Option<BTreeMap<PartitionId, PartitionData>>> {
         let naming = TopicNaming::for_topics(wanted.values().map(|partition| partition.topic_id));
@@ -207,7 +206,7 @@ impl Fetcher<'_> {
         let sent = self.session.sent();
         let is_by_name = response.naming() == TopicNaming::ByName;
         let rows = response.into_partitions(sent.iter().map(|(partition_id, partition)| {
-            (&*partition.topic, partition.topic_id, partition_id.1.0, *partition_id)
+            (&*partition.topic, partition.topic_id, partition_id.partition.0, *partition_id)
         }));
         let rows: BTreeMap<_, _> = rows.into_iter().collect_tree();
         if is_by_name && !rows.is_empty() {
@@ -218,7 +217,7 @@ impl Fetcher<'_> {
 
     fn note_quota(&mut self, delay: Duration, is_withheld: bool) {
         self.halvings = match is_withheld {
-            true => (self.halvings + 2).min(HALVINGS_MAX),
+            true => (self.halvings + 2).min(SIZE_HALVINGS_MAX),
             false => self.halvings.saturating_sub(1),
         };
         if !delay.is_zero() {
@@ -245,7 +244,7 @@ impl Fetcher<'_> {
         self.confirm(requested.into_iter()).await.map(|()| starts)
     }
 
-    async fn last_batch(&self, partition_id: &PartitionId, wanted: &Wanted) -> Result<Bytes> {
+    async fn last_batch(&self, partition_id: &PartitionId, wanted: &FetchTarget) -> Result<Bytes> {
         let partition = self
             .shared
             .slots
@@ -265,7 +264,7 @@ impl Fetcher<'_> {
 
 /// Whether the row has idempotency keys while the copy has fewer partitions than its source. After
 /// a failover, a retry would be divided among fewer partitions, and miss its first attempt.
-fn has_early_keys(task: &Task, topic: TopicId, row: &PartitionData) -> bool {
+fn has_keys_for_missing_partitions(task: &Task, topic: TopicId, row: &PartitionData) -> bool {
     let lacks = |count| {
         task.node.image().topic_by_id(topic).is_some_and(|topic| topic.partition_count() < count)
     };
@@ -275,7 +274,7 @@ fn has_early_keys(task: &Task, topic: TopicId, row: &PartitionData) -> bool {
         && batches.any(|(header, _)| header.has_idempotency_key())
 }
 
-fn input(
+fn apply_response(
     follower: &mut Follower,
     row: Option<PartitionData>,
     last: &Bytes,
@@ -297,7 +296,7 @@ fn input(
         follower.diverged();
         return Ok(Effect::None);
     }
-    let fetched = Fetched {
+    let fetched = FetchedBatches {
         batches: row.records.unwrap_or_default(),
         start: row.log_start_offset,
         end: row.high_watermark,

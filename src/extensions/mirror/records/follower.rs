@@ -28,12 +28,13 @@ enum Stage {
 }
 
 /// A response for the wanted offset.
-pub(crate) struct Fetched {
+pub(crate) struct FetchedBatches {
     pub(crate) batches: Bytes,
     pub(crate) start: Offset,
     pub(crate) end: Offset,
 }
 
+/// What the caller has to do with the local log.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Effect {
     None,
@@ -41,8 +42,9 @@ pub(crate) enum Effect {
     CopyAfresh,
 }
 
+/// The state machine that follows one partition of the source.
 pub(crate) struct Follower {
-    known: Checkpoint,
+    checkpoint: Checkpoint,
     stage: Stage,
     rewriter: Rewriter,
     has_records: bool,
@@ -50,7 +52,7 @@ pub(crate) struct Follower {
     tombstone_ms: Option<i64>,
     source_start: Offset,
     /// An end of the source that is not reached yet, and when it was seen.
-    milestone: Option<(Offset, TimestampMs)>,
+    pending_source_end: Option<(Offset, TimestampMs)>,
     /// The log end after the last gap that may hide a tombstone or marker.
     last_gap: Offset,
 }
@@ -58,7 +60,7 @@ pub(crate) struct Follower {
 impl Follower {
     /// `rewriter` continues the local log, which begins at `start`.
     pub(crate) fn new(
-        mut known: Checkpoint,
+        mut checkpoint: Checkpoint,
         start: Offset,
         rewriter: Rewriter,
         tombstone_ms: Option<i64>,
@@ -68,19 +70,19 @@ impl Follower {
         let has_records = start < rewriter.end();
         // Gaps in the offsets that were copied after the checkpoint were not recorded, so they may
         // hide a removed tombstone.
-        known.is_doubted |= has_records
+        checkpoint.is_doubted |= has_records
             && tombstone_ms.is_some()
-            && known.copied != end
-            && known.safe_until <= Some(now);
-        known.copied = end;
+            && checkpoint.copied != end
+            && checkpoint.safe_until <= Some(now);
+        checkpoint.copied = end;
         let mut this = Self {
-            known,
+            checkpoint,
             stage: Stage::Epoch,
             rewriter,
             has_records,
             tombstone_ms,
             source_start: start,
-            milestone: None,
+            pending_source_end: None,
             last_gap: end,
         };
         this.interrupt();
@@ -96,7 +98,7 @@ impl Follower {
         now: TimestampMs,
     ) {
         *self = Self::new(
-            Checkpoint { source_end: self.known.source_end, ..before },
+            Checkpoint { source_end: self.checkpoint.source_end, ..before },
             start,
             rewriter,
             self.tombstone_ms,
@@ -105,7 +107,7 @@ impl Follower {
     }
 
     pub(crate) fn checkpoint(&self) -> &Checkpoint {
-        &self.known
+        &self.checkpoint
     }
 
     pub(crate) fn source_start(&self) -> Offset {
@@ -114,13 +116,13 @@ impl Follower {
 
     pub(crate) fn set_tombstone_ms(&mut self, ms: Option<i64>) {
         if std::mem::replace(&mut self.tombstone_ms, ms) != ms {
-            self.known.safe_until = None;
+            self.checkpoint.safe_until = None;
         }
     }
 
     /// Whether the source's log is known to continue the copied one.
     pub(crate) fn is_current(&self) -> bool {
-        self.stage == Stage::Copy && self.known.stopped.is_none()
+        self.stage == Stage::Copy && self.checkpoint.stopped.is_none()
     }
 
     /// Whether [`Self::fetched`] needs the last local batch.
@@ -131,12 +133,12 @@ impl Follower {
     /// Starts checking the source's log again, before anything more is copied.
     pub(crate) fn interrupt(&mut self) {
         self.stage = Stage::Epoch;
-        if self.known.tail.is_none_or(|(_, next)| next == self.known.copied) {
-            self.pass_stage();
+        if self.checkpoint.tail.is_none_or(|(_, next)| next == self.checkpoint.copied) {
+            self.next_stage();
         }
     }
 
-    fn pass_stage(&mut self) {
+    fn next_stage(&mut self) {
         self.stage = if self.stage == Stage::Epoch && self.has_records {
             Stage::Overlap
         } else {
@@ -145,15 +147,15 @@ impl Follower {
     }
 
     pub(crate) fn stop(&mut self, cause: String) {
-        self.known.stopped.get_or_insert(cause);
+        self.checkpoint.stopped.get_or_insert(cause);
     }
 
     /// The offset to fetch, and the epoch that has to reach it.
     pub(crate) fn wanted(&self) -> Option<(Offset, LeaderEpoch)> {
-        let end = self.known.copied;
-        let (epoch, next) = self.known.tail.unwrap_or((LeaderEpoch::NONE, Offset::NONE));
+        let end = self.checkpoint.copied;
+        let (epoch, next) = self.checkpoint.tail.unwrap_or((LeaderEpoch::NONE, Offset::NONE));
         let last_epoch = if next == end { epoch } else { LeaderEpoch::NONE };
-        self.known.stopped.is_none().then(|| match self.stage {
+        self.checkpoint.stopped.is_none().then(|| match self.stage {
             Stage::Epoch => (next, epoch),
             Stage::Overlap => (end.plus(-1), last_epoch),
             Stage::Copy => (end, last_epoch),
@@ -161,13 +163,13 @@ impl Follower {
     }
 
     pub(crate) fn diverged(&mut self) {
-        self.stop(format!("the source was truncated, and no longer has the records that were copied below offset {}", self.known.copied));
+        self.stop(format!("the source was truncated, and no longer has the records that were copied below offset {}", self.checkpoint.copied));
     }
 
     /// Handles a response that left the partition out, which means that nothing has changed.
     pub(crate) fn unchanged(&mut self, now: TimestampMs) {
-        match (self.stage, self.known.source_end) {
-            (Stage::Epoch, _) => self.pass_stage(),
+        match (self.stage, self.checkpoint.source_end) {
+            (Stage::Epoch, _) => self.next_stage(),
             (Stage::Copy, Some(end)) => self.observe(end, now),
             _ => {}
         }
@@ -175,33 +177,33 @@ impl Follower {
 
     /// Notes records that were fetched and are not copied yet, so that they count as lag.
     pub(crate) fn hold_back(&mut self, source_end: Offset) {
-        self.known.source_end = Some(source_end);
+        self.checkpoint.source_end = Some(source_end);
     }
 
     fn observe(&mut self, source_end: Offset, now: TimestampMs) {
-        let copied = self.known.copied;
+        let copied = self.checkpoint.copied;
         let reached =
-            self.milestone.take_if(|milestone| milestone.0 <= copied).map(|milestone| milestone.1);
+            self.pending_source_end.take_if(|pending_source_end| pending_source_end.0 <= copied).map(|pending_source_end| pending_source_end.1);
         if let Some(at) = (source_end <= copied).then_some(now).or(reached) {
-            self.known.synced_at = Some(at);
+            self.checkpoint.synced_at = Some(at);
             // Only half of `delete.retention.ms` counts, to allow for differences between the
             // clocks and for changes of the config.
-            self.known.safe_until =
+            self.checkpoint.safe_until =
                 self.tombstone_ms.map(|ms| TimestampMs(at.0.saturating_add(ms / 2)));
         }
         if copied < source_end {
-            self.milestone.get_or_insert((source_end, now));
+            self.pending_source_end.get_or_insert((source_end, now));
         }
     }
 
     /// Handles a response that the wanted offset is not in the source's log, which begins at
     /// `start`.
     pub(crate) fn out_of_range(&mut self, start: Offset, now: TimestampMs) -> Effect {
-        let end = self.known.copied;
+        let end = self.checkpoint.copied;
         if self.wanted().is_some_and(|(offset, _)| start <= offset) {
             self.diverged();
         } else if self.stage != Stage::Copy {
-            self.pass_stage();
+            self.next_stage();
         } else if self.can_reach(start) {
             // The markers of the open transactions may be gone, and each abort needs one of the
             // skipped offsets. A transaction that goes on at the source begins again with its next
@@ -211,23 +213,23 @@ impl Follower {
             }
             self.rewriter.finish(end);
             self.rewriter.fill(start);
-            if self.has_records || self.known.source_end.is_some() {
-                self.known.skipped = Some((end..start, now));
+            if self.has_records || self.checkpoint.source_end.is_some() {
+                self.checkpoint.skipped = Some((end..start, now));
             }
-            (self.source_start, self.has_records, self.known.tail) = (start, false, None);
+            (self.source_start, self.has_records, self.checkpoint.tail) = (start, false, None);
         }
         self.output()
     }
 
     fn can_reach(&mut self, offset: Offset) -> bool {
-        if offset.since(self.known.copied) > GAP_MAX {
+        if offset.since(self.checkpoint.copied) > GAP_MAX {
             self.stop(format!("the source continues at offset {offset}, which is too far ahead"));
         }
-        self.known.stopped.is_none()
+        self.checkpoint.stopped.is_none()
     }
 
     fn output(&mut self) -> Effect {
-        self.known.copied = self.rewriter.end();
+        self.checkpoint.copied = self.rewriter.end();
         Some(self.rewriter.take())
             .filter(|rewritten| !rewritten.is_empty())
             .map_or(Effect::None, Effect::Append)
@@ -237,15 +239,15 @@ impl Follower {
     /// error, nothing has been copied.
     pub(crate) fn fetched(
         &mut self,
-        fetched: &Fetched,
+        fetched: &FetchedBatches,
         last: &Bytes,
         now: TimestampMs,
     ) -> Result<Effect, BatchError> {
-        self.known.source_end = Some(fetched.end);
+        self.checkpoint.source_end = Some(fetched.end);
         match self.take(fetched, last, now) {
             Err(BatchError::Magic(magic)) => self.stop(format!(
                 "the record at offset {} has message format {magic}, from before Kafka 0.11",
-                self.known.copied
+                self.checkpoint.copied
             )),
             result => result?,
         }
@@ -259,18 +261,18 @@ impl Follower {
 
     fn take(
         &mut self,
-        fetched: &Fetched,
+        fetched: &FetchedBatches,
         last: &Bytes,
         now: TimestampMs,
     ) -> Result<(), BatchError> {
         match (self.stage, batches::first(&fetched.batches)?) {
-            (Stage::Epoch, _) => self.pass_stage(),
+            (Stage::Epoch, _) => self.next_stage(),
             (_, None) => {}
             (Stage::Copy, _) => self.copy(&fetched.batches, now)?,
             (Stage::Overlap, Some((header, batch))) if self.matches(&batch, last)? => {
-                self.pass_stage();
-                if header.next_offset() == self.known.copied {
-                    self.known.tail = Some((header.leader_epoch, self.known.copied));
+                self.next_stage();
+                if header.next_offset() == self.checkpoint.copied {
+                    self.checkpoint.tail = Some((header.leader_epoch, self.checkpoint.copied));
                 }
             }
             (Stage::Overlap, _) => self.diverged(),
@@ -278,21 +280,21 @@ impl Follower {
         Ok(())
     }
 
-    fn matches(&self, theirs: &Bytes, last: &Bytes) -> Result<bool, BatchError> {
-        let Some((_, own)) = batches::first(last)? else { return Ok(true) };
-        let own = batches::digests(&own)?;
-        let theirs = batches::digests(theirs)?;
+    fn matches(&self, at_source: &Bytes, last: &Bytes) -> Result<bool, BatchError> {
+        let Some((_, local)) = batches::first(last)? else { return Ok(true) };
+        let local = batches::digests(&local)?;
+        let at_source = batches::digests(at_source)?;
         // The source may have deleted the first records of the batch, or compacted any.
-        Ok(own.iter().all(|record| {
-            match theirs.binary_search_by_key(&record.offset, |candidate| candidate.offset) {
-                Ok(at) => theirs[at] == *record,
-                Err(_) => self.tombstone_ms.is_some() || Some(record) != own.last(),
+        Ok(local.iter().all(|record| {
+            match at_source.binary_search_by_key(&record.offset, |candidate| candidate.offset) {
+                Ok(at) => at_source[at] == *record,
+                Err(_) => self.tombstone_ms.is_some() || Some(record) != local.last(),
             }
         }))
     }
 
     fn copy(&mut self, bytes: &Bytes, now: TimestampMs) -> Result<(), BatchError> {
-        let end = self.known.copied;
+        let end = self.checkpoint.copied;
         let selection = select(bytes, Offset::ZERO, end..Offset(i64::MAX))?;
         if !self.can_reach(selection.next) {
             return Ok(());
@@ -306,15 +308,15 @@ impl Follower {
             } else if let Some(part) = batches::trimmed(&batch, end)? {
                 self.rewriter.push(&BatchHeader::parse(&part)?, &part);
             }
-            self.known.tail = Some((header.leader_epoch, header.next_offset()));
+            self.checkpoint.tail = Some((header.leader_epoch, header.next_offset()));
         }
         self.rewriter.fill(selection.next);
         if selection.has_gap
             && self.has_records
             && self.tombstone_ms.is_some()
-            && self.known.safe_until <= Some(now)
+            && self.checkpoint.safe_until <= Some(now)
         {
-            (self.known.is_doubted, self.last_gap) = (true, selection.next);
+            (self.checkpoint.is_doubted, self.last_gap) = (true, selection.next);
         }
         self.has_records = true;
         Ok(())
@@ -322,12 +324,12 @@ impl Follower {
 
     /// Names the unverified gap that a comparison from now on would settle.
     pub(crate) fn unverified_gap(&self) -> Option<Offset> {
-        (self.known.is_doubted && self.is_current()).then_some(self.last_gap)
+        (self.checkpoint.is_doubted && self.is_current()).then_some(self.last_gap)
     }
 
     /// Marks the copy as verified, unless another gap has appeared since the comparison began.
-    pub(crate) fn found_equal(&mut self, unverified_gap: Offset) {
-        self.known.is_doubted &= unverified_gap != self.last_gap;
+    pub(crate) fn mark_verified(&mut self, unverified_gap: Offset) {
+        self.checkpoint.is_doubted &= unverified_gap != self.last_gap;
     }
 }
 
@@ -359,9 +361,9 @@ mod tests {
         log.push(batch.build());
     }
 
-    fn take_over(known: &Checkpoint, copy: &[Bytes]) -> Follower {
+    fn take_over(checkpoint: &Checkpoint, copy: &[Bytes]) -> Follower {
         Follower::new(
-            known.clone(),
+            checkpoint.clone(),
             Offset::ZERO,
             Rewriter::continuing(end_of(copy), Default::default()),
             None,
@@ -401,7 +403,7 @@ mod tests {
                         let mut batches = from(&source, offset);
                         batches.truncate(chance.below(400) as usize);
                         let fetched =
-                            Fetched { batches, start: Offset::ZERO, end: end_of(&source) };
+                            FetchedBatches { batches, start: Offset::ZERO, end: end_of(&source) };
                         if let Effect::Append(bytes) =
                             follower.fetched(&fetched, &from(&copy, offset), NOW).unwrap()
                         {

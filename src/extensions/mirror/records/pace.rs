@@ -4,12 +4,12 @@
 use crate::limits::STALL_TIMEOUT;
 use crate::node::Task;
 use crate::node::calls::{self, Call};
-use crate::node::paces::Pace;
+use crate::node::paces::RateLimit;
 use futures::future::join_all;
+use purlin_base::types::PartitionId;
 use purlin_base::ordered::Tree as _;
 use purlin_client_core::reader::THROTTLED_MAX;
 use purlin_metadata::Image;
-use purlin_metadata::state::mirror::PartitionId;
 use purlin_replication::partition::fetcher::Throttle;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -19,7 +19,7 @@ const POLL: Duration = Duration::from_millis(20);
 
 /// This node's share of the rate, which the nodes that lead the mirror's partitions divide equally.
 /// Topics that are cut over count only once all are, since comparisons still read them then.
-fn share(task: &Task, image: &Image) -> Option<u64> {
+fn node_rate(task: &Task, image: &Image) -> Option<u64> {
     let total = task.mirror(image).ok()?.settings.max_rate?;
     let topics = || image.state().mirrored(&task.name);
     let copies = topics().any(|(_, link)| link.phase.copies());
@@ -29,40 +29,40 @@ fn share(task: &Task, image: &Image) -> Option<u64> {
     Some(total.div_ceil(BTreeSet::of(leaders).len().max(1) as u64))
 }
 
-/// Runs `edit` on the mirror's current `Pace`, with the monotonic time in milliseconds.
-fn with<T>(task: &Task, edit: impl FnOnce(&mut Pace, i64) -> T) -> T {
+/// Runs `edit` on the mirror's current `RateLimit`, with the monotonic time in milliseconds.
+fn with_rate_limit<T>(task: &Task, edit: impl FnOnce(&mut RateLimit, i64) -> T) -> T {
     let image = task.node.image();
     let now_ms = task.node.host.clock.monotonic_ms();
-    let mut paces = task.node.paces.0.lock();
-    let pace = paces.entry(task.name.clone()).or_default();
-    if pace.applied < image.applied_count() {
-        let before = pace.limit.take();
-        pace.applied = image.applied_count();
-        pace.limit = share(task, &image).map(|rate| {
+    let mut rate_limits = task.node.rate_limits.0.lock();
+    let rate_limit = rate_limits.entry(task.name.clone()).or_default();
+    if rate_limit.applied < image.applied_count() {
+        let before = rate_limit.limit.take();
+        rate_limit.applied = image.applied_count();
+        rate_limit.limit = node_rate(task, &image).map(|rate| {
             let mut throttle =
                 before.map_or_else(|| Throttle::new(rate, now_ms), |(_, throttle)| throttle);
             throttle.set_rate(rate, now_ms);
             (rate, throttle)
         });
     }
-    edit(pace, now_ms)
+    edit(rate_limit, now_ms)
 }
 
 /// This node's bytes per second; `usize::MAX` without a limit.
 pub(crate) fn rate(task: &Task) -> usize {
-    with(task, |pace, _| pace.limit.as_ref().map_or(usize::MAX, |(rate, _)| *rate as usize))
+    with_rate_limit(task, |rate_limit, _| rate_limit.limit.as_ref().map_or(usize::MAX, |(rate, _)| *rate as usize))
 }
 
 pub(crate) fn spend(task: &Task, bytes: usize) {
-    with(task, |pace, now_ms| {
-        pace.limit.iter_mut().for_each(|(_, throttle)| throttle.spend(bytes, now_ms))
+    with_rate_limit(task, |rate_limit, now_ms| {
+        rate_limit.limit.iter_mut().for_each(|(_, throttle)| throttle.spend(bytes, now_ms))
     });
 }
 
 /// Waits until the bytes so far are within the rate.
 pub(crate) async fn wait(task: &Task) {
-    while with(task, |pace, now_ms| {
-        pace.limit.as_ref().is_some_and(|(_, throttle)| !throttle.is_open(now_ms))
+    while with_rate_limit(task, |rate_limit, now_ms| {
+        rate_limit.limit.as_ref().is_some_and(|(_, throttle)| !throttle.is_open(now_ms))
     }) {
         note_delay(task, POLL);
         sleep(POLL).await;
@@ -71,36 +71,36 @@ pub(crate) async fn wait(task: &Task) {
 
 /// Notes that reading is held back for `delay` from now.
 pub(crate) fn note_delay(task: &Task, delay: Duration) {
-    with(task, |pace, _| pace.held_until = pace.held_until.max(Some(Instant::now() + delay)));
+    with_rate_limit(task, |rate_limit, _| rate_limit.throttled_until = rate_limit.throttled_until.max(Some(Instant::now() + delay)));
 }
 
 /// Whether reading was held back on this node so lately that a copy may not have advanced since.
-pub(crate) fn is_held(task: &Task) -> bool {
-    with(task, |pace, _| pace.held_until.is_some_and(|until| until.elapsed() < STALL_TIMEOUT))
+pub(crate) fn was_throttled(task: &Task) -> bool {
+    with_rate_limit(task, |rate_limit, _| rate_limit.throttled_until.is_some_and(|until| until.elapsed() < STALL_TIMEOUT))
 }
 
 /// Whether to give up on a copy that has not advanced for `idle`.
-fn is_stall(idle: Duration, is_held: bool) -> bool {
-    idle > if is_held { THROTTLED_MAX } else { STALL_TIMEOUT }
+fn is_stall(idle: Duration, was_throttled: bool) -> bool {
+    idle > if was_throttled { THROTTLED_MAX } else { STALL_TIMEOUT }
 }
 
 /// Whether the copy of a partition that this node leads has stalled. A failing copy gets no extra
 /// time for the rate or a quota.
 pub(crate) fn has_stalled_here(task: &Task, partition_id: PartitionId, idle: Duration) -> bool {
-    let is_working = task.board(|board| {
-        board.partitions.get(&partition_id).is_some_and(|progress| progress.problem.is_none())
+    let is_working = task.with_progress(|mirror_progress| {
+        mirror_progress.partitions.get(&partition_id).is_some_and(|progress| progress.problem.is_none())
     });
-    is_stall(idle, is_working && is_held(task))
+    is_stall(idle, is_working && was_throttled(task))
 }
 
 /// Whether the copy of partitions on any node has stalled. `is_failing` says that one of them has a
 /// problem, or no copier.
 pub(crate) async fn has_stalled(task: &Task, idle: Duration, is_failing: bool) -> bool {
-    if is_failing || is_held(task) || idle <= STALL_TIMEOUT {
+    if is_failing || was_throttled(task) || idle <= STALL_TIMEOUT {
         return is_stall(idle, !is_failing);
     }
     let image = task.node.image();
     let nodes = image.brokers_alive();
-    let held = join_all(nodes.map(|node| calls::call(task, node.id, Call::Held))).await;
-    is_stall(idle, held.contains(&Ok(true)))
+    let throttled = join_all(nodes.map(|node| calls::call(task, node.id, Call::Held))).await;
+    is_stall(idle, throttled.contains(&Ok(true)))
 }

@@ -1,18 +1,18 @@
 //! The copier's state for one partition in one leader epoch: its follower, and the source's broker
 //! that it fetches from.
 
-use super::fetch_session::Wanted;
+use super::fetch_session::FetchTarget;
 use super::follower::{Effect, Follower};
 use crate::error::{Error, Result};
 use crate::limits::PARTITION_BYTES_MAX;
-use crate::node::board::Progress;
+use crate::node::board::PartitionProgress;
 use crate::node::logs;
 use crate::source::{Topics, same_topic};
 use purlin_base::protocol::Str;
-use purlin_base::types::{LeaderEpoch, NodeId, Offset, TimestampMs, TopicId};
+use purlin_base::types::{LeaderEpoch, NodeId, Offset, PartitionId, TimestampMs, TopicId};
 use purlin_client_core::reader::fetch_row;
 use purlin_metadata::state::bounds::Advance;
-use purlin_metadata::state::mirror::{Checkpoint, Link, PartitionId};
+use purlin_metadata::state::mirror::{Checkpoint, Link};
 use purlin_replication::partition::{Appended, Partition};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -22,6 +22,7 @@ use tokio::time::Instant;
 
 pub(crate) type Slots = RefCell<BTreeMap<PartitionId, Slot>>;
 
+/// The state of copying one partition in one leader epoch.
 pub(crate) struct Slot {
     pub(crate) partition: Arc<Partition>,
     pub(crate) epoch: LeaderEpoch,
@@ -54,10 +55,10 @@ impl Slot {
     ) -> Result<Self> {
         let offsets = partition.offsets()?;
         let name = partition.topic_partition();
-        let known = link.checkpoints.get(&name.partition).cloned().unwrap_or_default();
+        let checkpoint = link.checkpoints.get(&name.partition).cloned().unwrap_or_default();
         Ok(Self {
             follower: Follower::new(
-                known,
+                checkpoint,
                 offsets.log_start,
                 logs::rewriter(&partition)?,
                 tombstone_ms,
@@ -77,10 +78,10 @@ impl Slot {
         })
     }
 
-    pub(crate) fn progress(&self) -> Progress {
-        Progress {
+    pub(crate) fn progress(&self) -> PartitionProgress {
+        PartitionProgress {
             epoch: self.epoch,
-            known: self.follower.checkpoint().clone(),
+            checkpoint: self.follower.checkpoint().clone(),
             is_current: self.follower.is_current()
                 && self.route.is_some()
                 && self.problem.is_none(),
@@ -89,7 +90,7 @@ impl Slot {
     }
 
     /// The topic's name, if the source's leader is to be looked up now.
-    pub(crate) fn unrouted(&self, now: Instant) -> Option<Str> {
+    pub(crate) fn topic_to_look_up(&self, now: Instant) -> Option<Str> {
         (self.route.is_none() && self.retry_at <= now && self.follower.wanted().is_some())
             .then(|| self.name.clone())
     }
@@ -100,15 +101,16 @@ impl Slot {
         Some(self.source_id).filter(|id| !id.is_zero() && self.follower.is_current())
     }
 
+    /// Takes the partition's leader at the source from `topics`.
     pub(crate) fn route(&mut self, topics: &Topics) {
-        let found = same_topic(topics, &self.name, Some(self.source_id));
-        if let Ok(topic) = &found {
+        let source_topic = same_topic(topics, &self.name, Some(self.source_id));
+        if let Ok(topic) = &source_topic {
             self.listed_id = topic.id;
             if self.source_id.is_zero() {
                 self.source_id = topic.id;
             }
         }
-        match found.map(|topic| topic.partition(self.partition.topic_partition().partition.0)) {
+        match source_topic.map(|topic| topic.partition(self.partition.topic_partition().partition.0)) {
             Ok(Some(partition)) if partition.leader.is_some() => {
                 self.route = partition.leader.zip(Some(partition.leader_epoch))
             }
@@ -142,7 +144,7 @@ impl Slot {
     }
 
     /// The partition's row in the next fetch, or `None` while its replicas here are behind.
-    pub(crate) fn wanted(&mut self) -> Option<Wanted> {
+    pub(crate) fn wanted(&mut self) -> Option<FetchTarget> {
         self.awaited.take_if(|end| {
             self.partition.offsets().is_ok_and(|offsets| offsets.high_watermark >= *end)
         });
@@ -155,7 +157,7 @@ impl Slot {
         if last_epoch <= current_leader_epoch {
             row.last_fetched_epoch = last_epoch;
         }
-        Some(Wanted { topic: self.name.clone(), topic_id: self.listed_id, row })
+        Some(FetchTarget { topic: self.name.clone(), topic_id: self.listed_id, row })
     }
 
     /// Gives the follower an input, and carries out its effect.
@@ -191,15 +193,15 @@ impl Slot {
         appended
     }
 
-    /// The metadata changes that raise the log start from `decided` towards the source's.
+    /// The metadata changes that raise the log start from `log_start` towards the source's.
     pub(crate) fn advances(
         &self,
-        (topic, index): PartitionId,
-        decided: Offset,
+        PartitionId { topic_id: topic, partition: index }: PartitionId,
+        log_start: Offset,
     ) -> Option<impl Iterator<Item = Advance>> {
-        let wanted = Some(self.follower.source_start()).filter(|start| *start > decided)?;
+        let wanted = Some(self.follower.source_start()).filter(|start| *start > log_start)?;
         let start = wanted.min(self.partition.offsets().ok()?.high_watermark);
-        (start > decided).then(|| {
+        (start > log_start).then(|| {
             Advance::log_start(topic, index, self.epoch, start)
                 .with_commit(|start| self.partition.commits().commit_deleted_by(start))
         })

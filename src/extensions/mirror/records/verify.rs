@@ -3,18 +3,19 @@
 
 use super::compare;
 use crate::api::Verification;
-use crate::api::items::Names;
+use crate::api::items::NamePatterns;
 use crate::error::{Result, fail};
 use crate::limits::JOBS_MAX;
 use crate::node::calls::{self, Call};
-use crate::node::jobs::Job;
+use crate::node::jobs::VerificationJob;
 use crate::node::{Task, logs, on_thread};
 use crate::source::{Source, same_topic};
 use crate::status;
 use futures::future::join_all;
 use futures::{FutureExt, StreamExt};
+use purlin_base::types::PartitionId;
 use purlin_base::env::spawn;
-use purlin_metadata::state::mirror::{PartitionId, Phase};
+use purlin_metadata::state::mirror::Phase;
 use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -29,16 +30,16 @@ const CONCURRENCY: usize = 4;
 /// Starts or polls the verification on all leaders, and sums up their progress.
 pub(crate) async fn poll_all(task: &Task, id: i32, patterns: &[String]) -> Result<Verification> {
     let image = task.node.image();
-    let chosen = Names::new(patterns);
+    let chosen = NamePatterns::new(patterns);
     let mut led = BTreeMap::<_, Vec<PartitionId>>::new();
     for (topic, _) in
         image.state().mirrored(&task.name).filter(|(topic, _)| chosen.selects(topic.name.as_str()))
     {
-        for (index, decided) in topic.partitions() {
-            let Some(leader) = decided.leader else {
+        for (index, partition_state) in topic.partitions() {
+            let Some(leader) = partition_state.leader else {
                 return fail(format!("{}-{index} has no leader", topic.name));
             };
-            led.entry(leader).or_default().push((topic.id, index));
+            led.entry(leader).or_default().push(PartitionId::new(topic.id, index));
         }
     }
     let mut all = Verification { is_done: true, ..Default::default() };
@@ -68,12 +69,12 @@ pub(crate) fn poll(task: &Task, id: i32, partition_ids: Vec<PartitionId>) -> Res
         return fail("too many verifications are running; try again later");
     }
     let (report, outcome) = watch::channel(Verification::default());
-    jobs.insert(id, Job { requested_at: Instant::now(), outcome });
-    let own = task.clone();
+    jobs.insert(id, VerificationJob { requested_at: Instant::now(), outcome });
+    let thread_task = task.clone();
     let node = Arc::clone(&task.node);
     let progress = report.clone();
     let mut work =
-        on_thread(move || async move { run(&own, partition_ids, &progress).await }.boxed_local());
+        on_thread(move || async move { run(&thread_task, partition_ids, &progress).await }.boxed_local());
     spawn::spawn("mirror verification", async move {
         while node.verifications.live().contains_key(&id) {
             let Ok(ended) = timeout(Duration::from_secs(1), &mut work).await else { continue };
@@ -99,9 +100,9 @@ async fn run(
     let records = Cell::new(0_u64);
     // After a cut-over, the source's topic may have been deleted, which leaves nothing to compare.
     let listed = source.topics(None).await?;
-    let is_cleaned_up = |(id, _): &mut PartitionId| {
-        let found = image.topic_by_id(*id).zip(image.state().mirrors().link(*id));
-        found.is_some_and(|(topic, link)| {
+    let is_cleaned_up = |id: &mut PartitionId| {
+        let lookup = image.topic_by_id(id.topic_id).zip(image.state().mirrors().link(id.topic_id));
+        lookup.is_some_and(|(topic, link)| {
             link.phase == Phase::Open
                 && same_topic(&listed, topic.name.as_str(), link.source_id).is_err()
         })
@@ -120,9 +121,9 @@ async fn run(
     let mut outcomes =
         futures::stream::iter(partition_ids).map(compare).buffer_unordered(CONCURRENCY);
     while let Some((partition_id, outcome)) = outcomes.next().await {
-        let difference = status::stop_of(task, partition_id).or(outcome.map_or_else(
+        let difference = status::stop_cause(task, partition_id).or(outcome.map_or_else(
             |error| Some(error.0),
-            |found| found.map(|difference| difference.to_string()),
+            |lookup| lookup.map(|difference| difference.to_string()),
         ));
         report.send_modify(|report| {
             (report.partitions, report.records) = (report.partitions + 1, records.get());

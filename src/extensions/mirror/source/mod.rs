@@ -28,6 +28,7 @@ use std::sync::Arc;
 
 pub(super) type Topics = BTreeMap<String, Arc<TopicInfo>>;
 
+/// A connection to the source cluster, whose id is `id`.
 pub(super) struct Source {
     pub(super) cluster: Arc<Cluster>,
     pub(super) admin: Admin,
@@ -104,18 +105,18 @@ impl Source {
     }
 
     pub(super) fn expecting(mut self, id: &str) -> Result<Self> {
-        let found = std::mem::replace(&mut self.id, id.to_owned());
-        self.check_id(Some(&found)).map(|()| self)
+        let actual = std::mem::replace(&mut self.id, id.to_owned());
+        self.check_id(Some(&actual)).map(|()| self)
     }
 
-    pub(super) fn check_id(&self, found: Option<&str>) -> Result<()> {
-        if found == Some(&self.id) {
+    pub(super) fn check_id(&self, actual: Option<&str>) -> Result<()> {
+        if actual == Some(&self.id) {
             return Ok(());
         }
         fail(format!(
             "another cluster is at {}: its id is {}, not {}",
             self.settings.from,
-            found.unwrap_or("unknown"),
+            actual.unwrap_or("unknown"),
             self.id
         ))
     }
@@ -188,12 +189,12 @@ impl Source {
 
     /// Sends a mirror command to the source. Returns `None` unless the source is Purlin and allows
     /// the command.
-    pub(super) async fn ask<T: serde::de::DeserializeOwned>(
+    pub(super) async fn send_command<T: serde::de::DeserializeOwned>(
         &self,
         mirror: &str,
         command: Command,
     ) -> Result<Option<T>> {
-        match Box::pin(api::ask(&self.cluster, mirror, command)).await {
+        match Box::pin(api::send_command(&self.cluster, mirror, command)).await {
             Err(purlin_client_core::Error::Unsupported { .. }) => Ok(None),
             Err(error)
                 if is_denied(&error) || error.code() == Some(ErrorCode::UnsupportedVersion) =>
@@ -205,7 +206,7 @@ impl Source {
     }
 
     pub(super) async fn lineages(&self) -> Result<BTreeMap<TopicId, Lineage>> {
-        let all: Option<Vec<Lineage>> = self.ask("", Command::Lineages).await?;
+        let all: Option<Vec<Lineage>> = self.send_command("", Command::Lineages).await?;
         Ok(all.into_iter().flatten().map(|lineage| (lineage.topic, lineage)).collect_tree())
     }
 
@@ -223,7 +224,7 @@ impl Source {
         }
         match Registry::of_cluster(&self.cluster).await {
             Err(schema_client::Error::Absent) => Ok(None),
-            found => Ok(Some(found?)),
+            registry => Ok(Some(registry?)),
         }
     }
 }

@@ -12,6 +12,7 @@ use purlin_admin_api::tier_usage::TierUsage;
 use purlin_base::protocol::messages::list_offsets::ListOffsetsRequest;
 use purlin_base::protocol::records::BatchIter;
 use purlin_base::types::Offset;
+use purlin_client_core::admin::TopicPartition;
 use purlin_client_core::bulk::{Bound, Offsets};
 use purlin_client_core::cluster::TopicInfo;
 use purlin_replication::partition::Isolation;
@@ -58,7 +59,7 @@ pub(crate) async fn measure(
     let nodes = source.cluster.snapshot().brokers.into_keys();
     let usages = join_all(nodes.map(|node| source.admin.usage(node))).await;
     let Ok(local_starts) = local_starts(source, topics).await else { return };
-    let extent = |topic_partition: (String, i32)| {
+    let extent = |topic_partition: TopicPartition| {
         let start = *starts.get(&topic_partition)?;
         let end = start.max(*ends.get(&topic_partition)?);
         let replicas = usages.iter().flatten().filter_map(|usage| usage.get(&topic_partition));
@@ -103,8 +104,8 @@ async fn local_starts(source: &Source, topics: &Topics) -> crate::error::Result<
 
 fn local(extents: &[Extent]) -> Sample {
     Sample {
-        offsets: extents.iter().map(|one| one.end.since(one.local_start).unsigned_abs()).sum(),
-        bytes: extents.iter().map(|one| one.local_bytes).sum(),
+        offsets: extents.iter().map(|extent| extent.end.since(extent.local_start).unsigned_abs()).sum(),
+        bytes: extents.iter().map(|extent| extent.local_bytes).sum(),
     }
 }
 

@@ -17,9 +17,9 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 /// How far back writes are considered. Older writes say nothing about a running producer.
 const WINDOW_MS: i64 = 900_000;
 /// A single pause up to this long is waited out. Longer pauses count only if they recur.
-const SHORT_MS: i64 = 12_000;
+const SHORT_PAUSE_MS: i64 = 12_000;
 /// The distance between the most recent probes, by which a pause can be underestimated.
-const STEP_MS: i64 = 1_000;
+const PROBE_STEP_MS: i64 = 1_000;
 /// The pause that is assumed for a slow producer whose writes a faster one may have hidden.
 const HIDDEN_PAUSE_MS: i64 = 4_600;
 const PAUSES_MAX: usize = 8;
@@ -39,22 +39,22 @@ impl WriteActivity {
     /// Derives the pauses from timestamp lookups, latest first. Each of the `probes` has the age
     /// that was looked up, and the age of the first write since then.
     fn from_probes(probes: impl Iterator<Item = (i64, Option<i64>)>) -> Self {
-        let mut rhythm = Self::default();
+        let mut activity = Self::default();
         let mut later = None;
         for (age, write) in probes {
             let Some(write) = write else {
-                rhythm.silence_ms = if later.is_none() { age } else { rhythm.silence_ms };
+                activity.silence_ms = if later.is_none() { age } else { activity.silence_ms };
                 continue;
             };
             // A silence is a pause only if an earlier write precedes it.
             if let Some((later_age, later_write)) = later.replace((age, write))
                 && later_write != write
             {
-                rhythm.pauses_ms.push_back(later_age - later_write);
+                activity.pauses_ms.push_back(later_age - later_write);
             }
         }
-        rhythm.pauses_ms.truncate(PAUSES_MAX);
-        rhythm
+        activity.pauses_ms.truncate(PAUSES_MAX);
+        activity
     }
 
     fn pause_ms(&self) -> i64 {
@@ -62,15 +62,15 @@ impl WriteActivity {
         sorted.sort_dyn();
         let usual = (sorted.len() >= REGULAR_PAUSES_MIN).then(|| sorted[(sorted.len() - 1) / 2]);
         // Probes underestimate most pauses, so the longest counts, unless it is an outlier.
-        let longest = usual.map_or(0, |pause_ms| 4 * pause_ms).max(SHORT_MS);
+        let longest = usual.map_or(0, |pause_ms| 4 * pause_ms).max(SHORT_PAUSE_MS);
         sorted.into_iter().filter(|pause_ms| *pause_ms <= longest).max().unwrap_or(0)
     }
 
     /// How much longer the topic has to stay silent.
     pub(crate) fn wait_ms(&self) -> i64 {
         let needed = match self.pause_ms() {
-            pause if pause < STEP_MS / 4 => 0,
-            pause if pause <= SHORT_MS => (pause + STEP_MS) * 5 / 4,
+            pause if pause < PROBE_STEP_MS / 4 => 0,
+            pause if pause <= SHORT_PAUSE_MS => (pause + PROBE_STEP_MS) * 5 / 4,
             pause => (pause * 3 / 2).min(WINDOW_MS),
         };
         (needed - self.silence_ms).max(0)
@@ -96,41 +96,41 @@ impl WriteActivity {
 }
 
 #[derive(Debug)]
-struct Watched {
+struct TopicEndHistory {
     ends: i128,
     moved_ms: Option<i64>,
-    rhythm: WriteActivity,
+    activity: WriteActivity,
 }
 
 /// When the director saw each topic's end offsets move, on its monotonic clock.
 #[derive(Debug, Default)]
-pub(crate) struct EndOffsetHistory(BTreeMap<String, Watched>);
+pub(crate) struct EndOffsetHistory(BTreeMap<String, TopicEndHistory>);
 
 impl EndOffsetHistory {
     /// Records one observation. `ends` has the sum of each topic's end offsets.
     pub(crate) fn note(&mut self, now_ms: i64, ends: BTreeMap<String, i128>) {
         self.0.retain(|topic, _| ends.contains_key(topic));
         for (topic, ends) in ends {
-            let known = self.0.entry(topic).or_insert(Watched {
+            let history = self.0.entry(topic).or_insert(TopicEndHistory {
                 ends,
                 moved_ms: None,
-                rhythm: WriteActivity::default(),
+                activity: WriteActivity::default(),
             });
-            if known.ends < ends && known.moved_ms.replace(now_ms).is_some() {
-                known.rhythm.pauses_ms.push_front(known.rhythm.silence_ms);
-                known.rhythm.pauses_ms.truncate(PAUSES_MAX);
+            if history.ends < ends && history.moved_ms.replace(now_ms).is_some() {
+                history.activity.pauses_ms.push_front(history.activity.silence_ms);
+                history.activity.pauses_ms.truncate(PAUSES_MAX);
                 // As with timestamps, writes outside the window do not count.
-                if known.rhythm.silence_ms > WINDOW_MS {
-                    known.rhythm.pauses_ms.clear();
+                if history.activity.silence_ms > WINDOW_MS {
+                    history.activity.pauses_ms.clear();
                 }
             }
-            known.ends = known.ends.max(ends);
-            known.rhythm.silence_ms = known.moved_ms.map_or(0, |moved_ms| now_ms - moved_ms);
+            history.ends = history.ends.max(ends);
+            history.activity.silence_ms = history.moved_ms.map_or(0, |moved_ms| now_ms - moved_ms);
         }
     }
 
     pub(crate) fn write_activity(&self, topic: &str) -> Option<WriteActivity> {
-        self.0.get(topic).map(|sighting| sighting.rhythm.clone())
+        self.0.get(topic).map(|history| history.activity.clone())
     }
 }
 
@@ -138,9 +138,9 @@ impl EndOffsetHistory {
 fn ages() -> impl Iterator<Item = i64> {
     let next = |age: &i64| {
         (*age < WINDOW_MS)
-            .then(|| if *age < 2 * SHORT_MS { age + STEP_MS } else { (age * 6 / 5).min(WINDOW_MS) })
+            .then(|| if *age < 2 * SHORT_PAUSE_MS { age + PROBE_STEP_MS } else { (age * 6 / 5).min(WINDOW_MS) })
     };
-    std::iter::successors(Some(STEP_MS), next)
+    std::iter::successors(Some(PROBE_STEP_MS), next)
 }
 
 /// For each partition with a record at or after `time`, that record's timestamp.
@@ -160,22 +160,22 @@ async fn first_writes(
     let query = async |(node, rows)| {
         session.call(node, &requests::list_offsets(rows, time, BROKER_TIMEOUT_MS)).await
     };
-    let mut found = Vec::new();
+    let mut writes = Vec::new();
     for topic in
         try_join_all(parts.map(query)).await?.into_iter().flat_map(|response| response.topics)
     {
         for row in topic.partitions {
             bulk::check(row.error_code, None, || format!("the recent writes of '{}'", topic.name))?;
             if row.timestamp >= time {
-                found.push((topic.name.to_string(), row.partition_index.0, row.timestamp));
+                writes.push((topic.name.to_string(), row.partition_index.0, row.timestamp));
             }
         }
     }
-    Ok(found)
+    Ok(writes)
 }
 
-/// The rhythm of each topic with recent timestamps. It reads no records, so no quota on bytes
-/// delays it.
+/// Finds the write activity of each topic with recent timestamps. It reads no records, so no quota
+/// on bytes delays it.
 pub(crate) async fn probe(
     source: &Source,
     topics: &Topics,
@@ -195,23 +195,23 @@ pub(crate) async fn probe(
     let mut earliest = BTreeMap::new();
     for (age, writes) in ages().zip(Box::pin(session.retrying(None, read)).await?) {
         // A timestamp in the future does not tell when its record was written.
-        for (topic, _, time) in writes.into_iter().filter(|(.., time)| *time <= now.0 + STEP_MS) {
-            let known = earliest.entry((topic, age)).or_insert(time);
-            *known = time.min(*known);
+        for (topic, _, time) in writes.into_iter().filter(|(.., time)| *time <= now.0 + PROBE_STEP_MS) {
+            let earliest_time = earliest.entry((topic, age)).or_insert(time);
+            *earliest_time = time.min(*earliest_time);
         }
     }
-    let rhythm = |topic: &String| {
+    let activity = |topic: &String| {
         let probes =
             ages().map(|age| (age, earliest.get(&(topic.clone(), age)).map(|time| now.0 - time)));
         (topic.clone(), WriteActivity::from_probes(probes))
     };
-    Ok(BTreeSet::of(earliest.keys().map(|(topic, _)| topic)).into_iter().map(rhythm).collect_tree())
+    Ok(BTreeSet::of(earliest.keys().map(|(topic, _)| topic)).into_iter().map(activity).collect_tree())
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::limits::STILLNESS;
+    use crate::limits::QUIET_PERIOD;
 
     /// For writes of these ages.
     fn wait_ms(writes: impl IntoIterator<Item = i64>) -> i64 {
@@ -225,7 +225,7 @@ mod tests {
         for period in (1_500..=120_000).step_by(500) {
             for last in (0..20).map(|step| step * period / 20) {
                 let wait = wait_ms((0..100).map(|step| last + step * period))
-                    .max(STILLNESS.as_millis() as i64);
+                    .max(QUIET_PERIOD.as_millis() as i64);
                 assert!(last + wait >= period, "every {period} ms, last {last} ms ago: {wait}");
             }
             assert_eq!(wait_ms((3..100).map(|step| step * period)), 0, "it has stopped: {period}");
@@ -255,7 +255,7 @@ mod tests {
         let mut seen = EndOffsetHistory::default();
         for second in 0..40 {
             seen.note(second * 1_000, [("t".to_owned(), i128::from(second.min(20) / 5))].into());
-            let waits = seen.write_activity("t").is_some_and(|rhythm| rhythm.wait_ms() > 0);
+            let waits = seen.write_activity("t").is_some_and(|activity| activity.wait_ms() > 0);
             assert_eq!(waits, (10..27).contains(&second), "{second}");
         }
     }

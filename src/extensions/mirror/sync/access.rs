@@ -61,7 +61,7 @@ fn name_of(acl: &Acl) -> String {
 }
 
 /// Whether a topic's ACL names one of these topics, other than by the wildcard.
-fn covered(acl: &Acl, all: &BTreeSet<&str>) -> bool {
+fn names_any_topic(acl: &Acl, all: &BTreeSet<&str>) -> bool {
     let first = all.range::<&str, _>(acl.name.as_str()..).next();
     first.is_some_and(|topic| match acl.pattern_type {
         PatternType::Literal => *topic == acl.name,
@@ -91,18 +91,18 @@ impl<'a> Plan<'a> {
         Self { mirror, rules, shared, changes: Vec::new(), items: Vec::new() }
     }
 
-    fn share(&mut self, item: Item) {
+    fn add_shared_item(&mut self, item: Item) {
         self.shared.insert(item.name.clone(), String::new());
         self.items.push(item);
     }
 
     /// Plans the changes to ACLs. Those of the `opened` topics are left alone: these are cut over,
     /// and their owners may clean up or fence the source.
-    fn acls(&mut self, theirs: &BTreeSet<Acl>, selected: &BTreeSet<&str>, opened: &BTreeSet<&str>) {
+    fn acls(&mut self, source_acls: &BTreeSet<Acl>, selected: &BTreeSet<&str>, opened: &BTreeSet<&str>) {
         let mirror = self.mirror;
-        let own = self.rules.acls();
+        let local_acls = self.rules.acls();
         let follows =
-            |acl: &&Acl| acl.resource_type != ResourceType::Topic || !covered(acl, opened);
+            |acl: &&Acl| acl.resource_type != ResourceType::Topic || !names_any_topic(acl, opened);
         let is_relevant = |acl: &&Acl| match acl.pattern_type {
             _ if acl.resource_type != ResourceType::Topic
                 || mirror.settings.patterns.is_empty() =>
@@ -110,37 +110,37 @@ impl<'a> Plan<'a> {
                 true
             }
             PatternType::Literal => acl.name == WILDCARD || mirror.settings.selects(&acl.name),
-            PatternType::Prefixed => covered(acl, selected),
+            PatternType::Prefixed => names_any_topic(acl, selected),
         };
         // Denials are added first, because a long list takes several metadata entries.
-        let mut wanted = Vec::from_iter(theirs.iter().filter(follows).filter(is_relevant));
+        let mut wanted = Vec::from_iter(source_acls.iter().filter(follows).filter(is_relevant));
         wanted.sort_dyn_by_key(|acl| acl.permission == Permission::Allow);
         for acl in wanted {
-            match exclusion(acl).filter(|_| !own.contains(acl)) {
+            match exclusion(acl).filter(|_| !local_acls.contains(acl)) {
                 Some(cause) if acl.check().is_err() => {
                     self.items.push(Item::left_out(name_of(acl), cause))
                 }
                 Some(cause) => self.items.push(Item::noted(name_of(acl), cause)),
                 None if exclusion(acl).is_some() => self.items.push(Item::equal(name_of(acl))),
                 None => {
-                    self.changes.extend((!own.contains(acl)).then(|| Change::AddAcl(acl.clone())));
-                    self.share(Item::equal(name_of(acl)));
+                    self.changes.extend((!local_acls.contains(acl)).then(|| Change::AddAcl(acl.clone())));
+                    self.add_shared_item(Item::equal(name_of(acl)));
                 }
             }
         }
         self.changes
-            .extend(mirror.acls.difference(theirs).filter(follows).cloned().map(Change::RemoveAcl));
-        let kept = own
+            .extend(mirror.acls.difference(source_acls).filter(follows).cloned().map(Change::RemoveAcl));
+        let kept = local_acls
             .iter()
             .map(|acl| &**acl)
-            .filter(|acl| !theirs.contains(*acl) && !mirror.acls.contains(*acl));
+            .filter(|acl| !source_acls.contains(*acl) && !mirror.acls.contains(*acl));
         for name in kept.filter(follows).filter(is_relevant).map(name_of) {
             let cause = "the source has removed it, but this mirror did not add it; remove it here with purlin acl remove";
             self.items.extend(self.shared.contains_key(&name).then(|| Item::left_out(name, cause)));
         }
     }
 
-    fn memberships(&mut self, theirs: &BTreeSet<Membership>, added: &Notes) {
+    fn memberships(&mut self, source_memberships: &BTreeSet<Membership>, added: &Notes) {
         let administers = |acl: &&Acl| {
             acl.resource_type == ResourceType::Cluster
                 && acl.permission == Permission::Allow
@@ -148,53 +148,53 @@ impl<'a> Plan<'a> {
         };
         let acls = self.rules.acls().iter().map(|acl| &**acl);
         let target = memberships::Target {
-            own: self.rules.memberships(),
+            local: self.rules.memberships(),
             added,
             shared: &self.shared,
             administrators: acls.filter(administers).filter_map(Acl::group).collect_tree(),
         };
-        let (changes, items) = target.follow(theirs);
+        let (changes, items) = target.follow(source_memberships);
         self.changes.extend(changes);
         for item in items {
-            if item.state == ItemState::Equal { self.share(item) } else { self.items.push(item) }
+            if item.state == ItemState::Equal { self.add_shared_item(item) } else { self.items.push(item) }
         }
     }
 
-    fn users(&mut self, theirs: &BTreeMap<String, Credentials>, is_super: impl Fn(&str) -> bool) {
-        let mut own = BTreeMap::<_, Credentials>::new();
+    fn users(&mut self, source_users: &BTreeMap<String, Credentials>, is_super: impl Fn(&str) -> bool) {
+        let mut local_users = BTreeMap::<_, Credentials>::new();
         let none = Credentials::new();
         for (user, mechanism, stored) in self.rules.credentials() {
-            own.entry(user.to_owned()).or_default().insert(mechanism, Some(stored.clone()));
+            local_users.entry(user.to_owned()).or_default().insert(mechanism, Some(stored.clone()));
         }
-        for user in BTreeSet::of(own.keys().chain(theirs.keys())) {
-            let [own, theirs] = [&own, theirs].map(|users| users.get(user).unwrap_or(&none));
+        for user in BTreeSet::of(local_users.keys().chain(source_users.keys())) {
+            let [local_users, source_users] = [&local_users, source_users].map(|users| users.get(user).unwrap_or(&none));
             if !is_super(user) {
-                self.user(user, own, theirs);
-            } else if own.is_empty() {
+                self.user(user, local_users, source_users);
+            } else if local_users.is_empty() {
                 let cause = "it is a super user here, so it is not copied; use purlin user create";
                 self.items.push(Item::noted(format!("user:{user}"), cause));
             }
         }
     }
 
-    fn user(&mut self, user: &str, own: &Credentials, theirs: &Credentials) {
+    fn user(&mut self, user: &str, local_credentials: &Credentials, source_credentials: &Credentials) {
         let name = format!("user:{user}");
-        let word = shell_word(user);
-        let is_ours = own.is_empty() || self.mirror.users.contains(user);
-        let is_readable = theirs.iter().all(|(by, credential)| {
-            credential.as_ref().is_some_and(|stored| stored.check(*by).is_ok())
+        let quoted_user = shell_word(user);
+        let is_managed = local_credentials.is_empty() || self.mirror.users.contains(user);
+        let is_readable = source_credentials.iter().all(|(scram, credential)| {
+            credential.as_ref().is_some_and(|stored| stored.check(*scram).is_ok())
         });
-        if is_ours && is_readable && own != theirs {
+        if is_managed && is_readable && local_credentials != source_credentials {
             // Removals come first: a removal ends the mirror's ownership of the user, and setting a
             // credential restores it.
-            let gone = own.keys().filter(|mechanism| !theirs.contains_key(*mechanism));
+            let gone = local_credentials.keys().filter(|mechanism| !source_credentials.contains_key(*mechanism));
             self.changes.extend(
-                gone.map(|by| Change::RemoveCredential { user: user.to_owned(), mechanism: *by }),
+                gone.map(|scram| Change::RemoveCredential { user: user.to_owned(), mechanism: *scram }),
             );
-            self.changes.extend(theirs.iter().filter_map(|(by, credential)| {
+            self.changes.extend(source_credentials.iter().filter_map(|(scram, credential)| {
                 Some(Change::SetCredential {
                     user: user.to_owned(),
-                    mechanism: *by,
+                    mechanism: *scram,
                     credential: credential.clone()?,
                 })
             }));
@@ -204,24 +204,24 @@ impl<'a> Plan<'a> {
             true => Item::noted,
             false => Item::left_out,
         };
-        if theirs.is_empty() && !is_ours && !self.shared.contains_key(&name) {
+        if source_credentials.is_empty() && !is_managed && !self.shared.contains_key(&name) {
             self.items.push(Item::noted(name, "only this cluster has it"));
-        } else if theirs.is_empty() {
+        } else if source_credentials.is_empty() {
             let cause = format!(
-                "the source has deleted it, but this mirror did not add it; run purlin user delete {word}"
+                "the source has deleted it, but this mirror did not add it; run purlin user delete {quoted_user}"
             );
-            self.items.extend((!is_ours).then(|| gap(name, cause)));
-        } else if !is_readable && own.is_empty() {
+            self.items.extend((!is_managed).then(|| gap(name, cause)));
+        } else if !is_readable && local_credentials.is_empty() {
             self.items.push(gap(
                 name,
                 format!(
-                    "the password of user '{user}' cannot be copied; run purlin user create {word}"
+                    "the password of user '{user}' cannot be copied; run purlin user create {quoted_user}"
                 ),
             ));
-        } else if is_readable && !is_ours && own != theirs {
-            self.share(gap(name, format!("it has a password of its own here; to take the source's, run purlin user delete {word}")));
+        } else if is_readable && !is_managed && local_credentials != source_credentials {
+            self.add_shared_item(gap(name, format!("it has a password of its own here; to take the source's, run purlin user delete {quoted_user}")));
         } else {
-            self.share(Item::equal(name));
+            self.add_shared_item(Item::equal(name));
         }
     }
 
@@ -270,7 +270,7 @@ pub(crate) async fn copy(
     };
     let mut plan = Plan::new(mirror, image.state().access(), shared);
     match members {
-        Ok(Some(theirs)) => plan.memberships(&theirs, added),
+        Ok(Some(of_source)) => plan.memberships(&of_source, added),
         Ok(None) => {}
         Err(error) => {
             plan.items.push(Item::left_out("memberships", error.to_string()).unwaivable())
@@ -298,11 +298,11 @@ pub(crate) async fn copy(
     }
     match or_empty(users) {
         Ok(users) => {
-            let mut theirs = BTreeMap::<_, Credentials>::new();
+            let mut of_source = BTreeMap::<_, Credentials>::new();
             for row in users {
-                theirs.entry(row.user).or_default().insert(row.mechanism, row.stored);
+                of_source.entry(row.user).or_default().insert(row.mechanism, row.stored);
             }
-            plan.users(&theirs, |user| policy.is_enabled() && !policy.restricts(&Principal::user(user)));
+            plan.users(&of_source, |user| policy.is_enabled() && !policy.restricts(&Principal::user(user)));
         }
         Err(error) => plan.unreadable("users", "users are not copied: the mirror's user needs Alter on a Purlin source cluster, or Describe on Kafka", &error),
     }

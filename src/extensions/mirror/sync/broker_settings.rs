@@ -33,7 +33,7 @@ const BOUNDS: [&str; 2] =
 
 /// How a setting's value here must relate to the source's for every application to keep working.
 #[derive(Clone, Copy)]
-enum Need {
+enum Requirement {
     /// The value must be no lower. A negative number stands for no limit.
     AtLeast,
     AtMost,
@@ -46,58 +46,58 @@ enum Need {
     Any,
 }
 
-/// Each setting, and what happens if the need is not met.
-const RULES: &[(&str, Need, &str)] = &[
-    (ALLOW_EVERYONE, Need::Same, "clients without ACLs get other rights"),
-    ("auto.create.topics.enable", Need::Enabled, "topics are not created on first use"),
-    ("compression.type", Need::Any, "new topics are compressed differently"),
-    ("connections.max.idle.ms", Need::Any, "idle connections last another time"),
-    ("delete.topic.enable", Need::Any, "the deletion of topics is handled differently"),
+/// Each setting, and what happens if its requirement is not met.
+const RULES: &[(&str, Requirement, &str)] = &[
+    (ALLOW_EVERYONE, Requirement::Same, "clients without ACLs get other rights"),
+    ("auto.create.topics.enable", Requirement::Enabled, "topics are not created on first use"),
+    ("compression.type", Requirement::Any, "new topics are compressed differently"),
+    ("connections.max.idle.ms", Requirement::Any, "idle connections last another time"),
+    ("delete.topic.enable", Requirement::Any, "the deletion of topics is handled differently"),
     (
         "errors.deadletterqueue.auto.create.topics.enable",
-        Need::Enabled,
+        Requirement::Enabled,
         "dead-letter topics are not created",
     ),
-    ("errors.deadletterqueue.topic.name.prefix", Need::Same, "dead-letter topics are refused"),
-    ("group.consumer.max.size", Need::AtLeast, "large groups are refused"),
-    ("group.consumer.session.timeout.ms", Need::Any, "consumers expire after another time"),
-    ("group.max.session.timeout.ms", Need::AtLeast, "consumers with long sessions cannot join"),
-    ("group.max.size", Need::AtLeast, "large groups are refused"),
-    ("group.min.session.timeout.ms", Need::AtMost, "consumers with short sessions cannot join"),
-    ("group.share.delivery.count.limit", Need::AtLeast, "queues give up on a record sooner"),
-    ("group.share.max.size", Need::AtLeast, "large share groups are refused"),
-    ("group.share.record.lock.duration.ms", Need::AtLeast, "slow jobs are delivered again"),
+    ("errors.deadletterqueue.topic.name.prefix", Requirement::Same, "dead-letter topics are refused"),
+    ("group.consumer.max.size", Requirement::AtLeast, "large groups are refused"),
+    ("group.consumer.session.timeout.ms", Requirement::Any, "consumers expire after another time"),
+    ("group.max.session.timeout.ms", Requirement::AtLeast, "consumers with long sessions cannot join"),
+    ("group.max.size", Requirement::AtLeast, "large groups are refused"),
+    ("group.min.session.timeout.ms", Requirement::AtMost, "consumers with short sessions cannot join"),
+    ("group.share.delivery.count.limit", Requirement::AtLeast, "queues give up on a record sooner"),
+    ("group.share.max.size", Requirement::AtLeast, "large share groups are refused"),
+    ("group.share.record.lock.duration.ms", Requirement::AtLeast, "slow jobs are delivered again"),
     (
         "group.streams.num.standby.replicas",
-        Need::Any,
+        Requirement::Any,
         "Streams gets another number of standby tasks",
     ),
-    ("log.cleaner.delete.retention.ms", Need::AtLeast, "new topics lose tombstones sooner"),
-    ("log.cleaner.min.compaction.lag.ms", Need::AtLeast, "new topics are compacted sooner"),
-    ("log.cleanup.policy", Need::Same, "new topics keep other records"),
-    (BOUNDS[0], Need::AtLeast, "new topics refuse records with late timestamps"),
-    (BOUNDS[1], Need::AtLeast, "new topics refuse records with old timestamps"),
-    ("log.message.timestamp.type", Need::Same, "new topics store other timestamps"),
-    ("log.retention.bytes", Need::AtLeast, "new topics keep fewer records"),
-    (RETENTION, Need::AtLeast, "new topics delete records sooner"),
-    ("message.max.bytes", Need::AtLeast, "new topics refuse large batches"),
-    ("num.partitions", Need::Any, "new topics get another number of partitions"),
-    ("offset.metadata.max.bytes", Need::AtLeast, "commits with much metadata are refused"),
-    ("offsets.retention.minutes", Need::AtLeast, "idle groups lose their offsets sooner"),
-    ("producer.id.expiration.ms", Need::AtLeast, "idle producers are forgotten sooner"),
-    (ACL_GROUPS, Need::Same, "the members of groups get other rights"),
-    ("purlin.http.allowed.origins", Need::Includes, "web pages are refused"),
-    (CONFLUENT_BYTES, Need::Same, "keys that are written through Confluent's routes can move"),
-    ("purlin.http.idempotency.ms", Need::AtLeast, "late retries are stored twice"),
-    ("purlin.oauthbearer.groups.claim.name", Need::Same, "tokens give other groups"),
-    ("socket.request.max.bytes", Need::AtLeast, "large requests are refused"),
+    ("log.cleaner.delete.retention.ms", Requirement::AtLeast, "new topics lose tombstones sooner"),
+    ("log.cleaner.min.compaction.lag.ms", Requirement::AtLeast, "new topics are compacted sooner"),
+    ("log.cleanup.policy", Requirement::Same, "new topics keep other records"),
+    (BOUNDS[0], Requirement::AtLeast, "new topics refuse records with late timestamps"),
+    (BOUNDS[1], Requirement::AtLeast, "new topics refuse records with old timestamps"),
+    ("log.message.timestamp.type", Requirement::Same, "new topics store other timestamps"),
+    ("log.retention.bytes", Requirement::AtLeast, "new topics keep fewer records"),
+    (RETENTION, Requirement::AtLeast, "new topics delete records sooner"),
+    ("message.max.bytes", Requirement::AtLeast, "new topics refuse large batches"),
+    ("num.partitions", Requirement::Any, "new topics get another number of partitions"),
+    ("offset.metadata.max.bytes", Requirement::AtLeast, "commits with much metadata are refused"),
+    ("offsets.retention.minutes", Requirement::AtLeast, "idle groups lose their offsets sooner"),
+    ("producer.id.expiration.ms", Requirement::AtLeast, "idle producers are forgotten sooner"),
+    (ACL_GROUPS, Requirement::Same, "the members of groups get other rights"),
+    ("purlin.http.allowed.origins", Requirement::Includes, "web pages are refused"),
+    (CONFLUENT_BYTES, Requirement::Same, "keys that are written through Confluent's routes can move"),
+    ("purlin.http.idempotency.ms", Requirement::AtLeast, "late retries are stored twice"),
+    ("purlin.oauthbearer.groups.claim.name", Requirement::Same, "tokens give other groups"),
+    ("socket.request.max.bytes", Requirement::AtLeast, "large requests are refused"),
     (
         "ssl.principal.mapping.rules",
-        Need::Same,
+        Requirement::Same,
         "certificates give other user names than the ACLs have",
     ),
-    ("transaction.max.timeout.ms", Need::AtLeast, "producers with long transactions cannot start"),
-    ("transactional.id.expiration.ms", Need::AtLeast, "idle transactional ids expire sooner"),
+    ("transaction.max.timeout.ms", Requirement::AtLeast, "producers with long transactions cannot start"),
+    ("transactional.id.expiration.ms", Requirement::AtLeast, "idle transactional ids expire sooner"),
 ];
 
 #[derive(Clone)]
@@ -111,18 +111,18 @@ struct Value {
 
 type Values = BTreeMap<String, Value>;
 
-impl Need {
-    fn is_met(self, own: &str, theirs: &str) -> bool {
+impl Requirement {
+    fn is_met(self, local: &str, at_source: &str) -> bool {
         let number = |text: &str| text.trim().parse::<i64>().ok();
-        let numbers = number(own).zip(number(theirs));
+        let numbers = number(local).zip(number(at_source));
         let limit = |value: i64| if value < 0 { i64::MAX } else { value };
-        own.eq_ignore_ascii_case(theirs)
+        local.eq_ignore_ascii_case(at_source)
             || match self {
-                Self::AtLeast => numbers.is_some_and(|(own, theirs)| limit(own) >= limit(theirs)),
-                Self::AtMost => numbers.is_some_and(|(own, theirs)| own <= theirs),
-                Self::Enabled => own.eq_ignore_ascii_case("true"),
-                Self::Includes => theirs.split(',').map(str::trim).all(|entry| {
-                    entry.is_empty() || own.split(',').any(|listed| listed.trim() == entry)
+                Self::AtLeast => numbers.is_some_and(|(local, at_source)| limit(local) >= limit(at_source)),
+                Self::AtMost => numbers.is_some_and(|(local, at_source)| local <= at_source),
+                Self::Enabled => local.eq_ignore_ascii_case("true"),
+                Self::Includes => at_source.split(',').map(str::trim).all(|entry| {
+                    entry.is_empty() || local.split(',').any(|listed| listed.trim() == entry)
                 }),
                 Self::Same | Self::Any => false,
             }
@@ -131,7 +131,7 @@ impl Need {
 
 /// Gives the values of older settings to those that replace them. An old default that an upgrade
 /// has stored still counts as a default, because nobody chose it.
-fn modernised(mut values: Values) -> Values {
+fn with_current_names(mut values: Values) -> Values {
     for (key, scale) in RETENTION_UNITS {
         if let Some(old) = values.remove(key)
             && let Ok(count) = old.text.parse::<i64>()
@@ -183,12 +183,12 @@ fn may_deny_by_default(values: &Values) -> bool {
 /// Returns an item for each compared setting. A difference between two products' defaults is only
 /// noted, since nobody has asked for either value. So is a value that is less strict here, since
 /// every application works with it.
-fn compare_values(own: Values, theirs: Values, opens_data: bool) -> Vec<Item> {
-    let own = modernised(own);
-    let mut theirs = modernised(theirs);
-    let authorises = [&own, &theirs].map(has_authorizer);
+fn compare_values(local: Values, at_source: Values, exposes_data: bool) -> Vec<Item> {
+    let local = with_current_names(local);
+    let mut at_source = with_current_names(at_source);
+    let authorises = [&local, &at_source].map(has_authorizer);
     // Kafka lists this setting only where it is set.
-    theirs.entry(ALLOW_EVERYONE.to_owned()).or_insert(Value {
+    at_source.entry(ALLOW_EVERYONE.to_owned()).or_insert(Value {
         text: "false".to_owned(),
         is_set: false,
         is_guessed: false,
@@ -203,43 +203,43 @@ fn compare_values(own: Values, theirs: Values, opens_data: bool) -> Vec<Item> {
                 command(AUTHORIZER, "standard")
             ),
         };
-        let state = if opens_data { ItemState::LeftOut } else { ItemState::Noted };
+        let state = if exposes_data { ItemState::LeftOut } else { ItemState::Noted };
         items.push(Item::new(state, AUTHORIZER_ITEM, cause));
     }
-    for (key, need, effect) in RULES {
+    for (key, requirement, effect) in RULES {
         let is_on = |values: &Values| values.get(*key).is_some_and(|value| value.text == "true");
         // Turning groups off here would take the rights of this cluster's own members.
-        if *key == ACL_GROUPS && is_on(&own) && !is_on(&theirs) {
+        if *key == ACL_GROUPS && is_on(&local) && !is_on(&at_source) {
             let cause = "only this cluster applies ACLs for groups, and so also any that it copies; see purlin acl list";
             items.push(Item::new(ItemState::Noted, format!("setting:{key}"), cause.to_owned()));
             continue;
         }
-        let Some((own, theirs)) = own.get(*key).zip(theirs.get(*key)) else { continue };
+        let Some((local, at_source)) = local.get(*key).zip(at_source.get(*key)) else { continue };
         let name = format!("setting:{key}");
-        let is_met = need.is_met(&own.text, &theirs.text);
+        let is_met = requirement.is_met(&local.text, &at_source.text);
         // Someone chose a limit at the source, which would be gone after the move.
-        let is_laxer = is_met && theirs.is_set && !need.is_met(&theirs.text, &own.text);
+        let is_laxer = is_met && at_source.is_set && !requirement.is_met(&at_source.text, &local.text);
         if (is_met && !is_laxer) || (*key == ALLOW_EVERYONE && !authorises[1]) {
             items.push(Item::equal(name));
             continue;
         }
         let effect = if is_laxer { "this cluster is less strict" } else { *effect };
-        let is_moot =
-            is_laxer || matches!(need, Need::Any) || (*key == ALLOW_EVERYONE && !authorises[0]);
-        let state = if !is_moot && (own.is_set || theirs.is_set) {
+        let is_harmless =
+            is_laxer || matches!(requirement, Requirement::Any) || (*key == ALLOW_EVERYONE && !authorises[0]);
+        let state = if !is_harmless && (local.is_set || at_source.is_set) {
             ItemState::LeftOut
         } else {
             ItemState::Noted
         };
-        let here = &own.text;
-        let there = &theirs.text;
-        let command = command(key, &theirs.text);
-        let here = if here.is_empty() { "empty" } else { here.as_str() };
-        let cause = match theirs.is_guessed {
+        let local_text = &local.text;
+        let source_text = &at_source.text;
+        let command = command(key, &at_source.text);
+        let local_text = if local_text.is_empty() { "empty" } else { local_text.as_str() };
+        let cause = match at_source.is_guessed {
             true => format!(
-                "Kafka hides its value, so look it up in server.properties; if it is {here}, as here, waive this item; only if it is {there}, {command}"
+                "Kafka hides its value, so look it up in server.properties; if it is {local_text}, as here, waive this item; only if it is {source_text}, {command}"
             ),
-            false => format!("it is {there} at the source and {here} here, so {effect}; {command}"),
+            false => format!("it is {source_text} at the source and {local_text} here, so {effect}; {command}"),
         };
         items.push(Item::new(state, name, cause));
     }
@@ -270,7 +270,7 @@ pub(crate) async fn compare(task: &Task, source: &Source) -> Result<Vec<Item>> {
         }
         configs => configs?,
     };
-    let theirs = configs.iter().filter_map(|config| {
+    let at_source = configs.iter().filter_map(|config| {
         let is_guessed = config.value.is_none() && config.name.as_str() == ALLOW_EVERYONE;
         let text = config.value.as_deref().or(is_guessed.then_some("true"))?.to_owned();
         Some((
@@ -281,7 +281,7 @@ pub(crate) async fn compare(task: &Task, source: &Source) -> Result<Vec<Item>> {
     let image = task.node.image();
     let host = &task.node.host;
     let layers = image.config_layers(None, host.node, &host.statics);
-    let own = keys.iter().filter_map(|key| {
+    let local = keys.iter().filter_map(|key| {
         if *key == CONFLUENT_BYTES {
             // Until the upgrade is finalised, its default can differ from the table's.
             let text = image.state().has_confluent_bytes().to_string();
@@ -293,16 +293,16 @@ pub(crate) async fn compare(task: &Task, source: &Source) -> Result<Vec<Item>> {
         let is_set = purlin_settings::broker(key)?.fixed_default().as_deref() != Some(&text);
         Some((key.to_string(), Value { text, is_set, is_guessed: false }))
     });
-    let own = own.filter(|(key, _)| key != ACL_GROUPS || !source.settings.without_access);
-    let mut own: Values = own.collect_tree();
+    let local = local.filter(|(key, _)| key != ACL_GROUPS || !source.settings.without_access);
+    let mut local: Values = local.collect_tree();
     let text = purlin_settings::broker::KEPT_SETTINGS.get(&layers).join(",");
-    own.insert(KEPT.to_owned(), Value { text, is_set: true, is_guessed: false });
-    let theirs: Values = theirs.collect_tree();
-    let opens_data = !source.settings.without_access
-        && has_authorizer(&theirs)
-        && !has_authorizer(&own)
-        && (may_deny_by_default(&theirs) || Box::pin(access::has_acls(source)).await?);
-    Ok(compare_values(own, theirs, opens_data))
+    local.insert(KEPT.to_owned(), Value { text, is_set: true, is_guessed: false });
+    let at_source: Values = at_source.collect_tree();
+    let exposes_data = !source.settings.without_access
+        && has_authorizer(&at_source)
+        && !has_authorizer(&local)
+        && (may_deny_by_default(&at_source) || Box::pin(access::has_acls(source)).await?);
+    Ok(compare_values(local, at_source, exposes_data))
 }
 
 #[cfg(test)]
@@ -310,7 +310,7 @@ mod tests {
     use super::*;
 
     /// A value in brackets is a default.
-    fn compared_item(own: &[(&str, &str)], theirs: &[(&str, &str)]) -> Item {
+    fn compared_item(local: &[(&str, &str)], at_source: &[(&str, &str)]) -> Item {
         let value = |(key, text): &(&str, &str)| {
             let is_set = !text.starts_with('(');
             (
@@ -318,7 +318,7 @@ mod tests {
                 Value { text: text.replace(['(', ')'], ""), is_set, is_guessed: false },
             )
         };
-        compare_values(own.iter().map(value).collect(), theirs.iter().map(value).collect(), false)
+        compare_values(local.iter().map(value).collect(), at_source.iter().map(value).collect(), false)
             .pop()
             .expect("an item")
     }
@@ -326,7 +326,7 @@ mod tests {
     #[test]
     fn only_a_stricter_value_that_someone_chose_is_a_gap() {
         assert!(RULES.iter().all(|(key, ..)| purlin_settings::broker(key).is_some()));
-        for (key, own, theirs, state) in [
+        for (key, local, at_source, state) in [
             ("transaction.max.timeout.ms", "(9)", "10", ItemState::LeftOut),
             ("transaction.max.timeout.ms", "(9)", "8", ItemState::Noted),
             ("transaction.max.timeout.ms", "(9)", "(8)", ItemState::Equal),
@@ -348,7 +348,7 @@ mod tests {
             (BOUNDS[0], "(9)", "(10)", ItemState::Noted),
             (ALLOW_EVERYONE, "(false)", "true", ItemState::Equal),
         ] {
-            assert_eq!(compared_item(&[(key, own)], &[(key, theirs)]).state, state, "{key}");
+            assert_eq!(compared_item(&[(key, local)], &[(key, at_source)]).state, state, "{key}");
         }
         // An older release lists only its other settings of the HTTP port.
         let older = [("purlin.http.idempotency.ms", "(9)")];

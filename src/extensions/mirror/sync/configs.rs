@@ -19,7 +19,7 @@ use std::collections::BTreeMap;
 pub(crate) struct Configs {
     pub(crate) copied: ConfigMap,
     /// The configs that are not copied, each as `KEY=VALUE`, with the reason.
-    pub(crate) left: Vec<String>,
+    pub(crate) skipped: Vec<String>,
     /// The configs whose values Purlin does not support, in the same form.
     pub(crate) refused: Vec<String>,
 }
@@ -45,12 +45,12 @@ pub(crate) async fn read(
             describe(source, names, None),
             describe(source, names, Some(&HIDDEN_CONFIGS))
         )?;
-        for (name, found) in listed {
-            let mut configs = sort(found, state);
+        for (name, topic_configs) in listed {
+            let mut configs = classify(topic_configs, state);
             // Offsets are kept, so dead letters and sinks' positions from before a restore hold for
             // the copy too.
-            let own = hidden.remove(&name).into_iter().flat_map(|configs| configs.own);
-            configs.copied.extend(own.filter(|(key, value)| {
+            let hidden_values = hidden.remove(&name).into_iter().flat_map(|configs| configs.own);
+            configs.copied.extend(hidden_values.filter(|(key, value)| {
                 HIDDEN_CONFIGS.contains(&key.as_str()) && state.accepts_topic_config(key, value)
             }));
             all.insert(name, configs);
@@ -80,7 +80,7 @@ fn split_timestamp_bound(effective: &mut ConfigMap) {
     }
 }
 
-fn sort(Described { own, of_broker, mut effective }: Described, state: &State) -> Configs {
+fn classify(Described { own, of_broker, mut effective }: Described, state: &State) -> Configs {
     split_timestamp_bound(&mut effective);
     let mut configs = Configs::default();
     for (key, value) in effective.into_iter().filter(|(key, _)| {
@@ -107,7 +107,7 @@ fn sort(Described { own, of_broker, mut effective }: Described, state: &State) -
                 continue;
             }
         };
-        configs.left.push(format!("{key}={value}: {reason}"));
+        configs.skipped.push(format!("{key}={value}: {reason}"));
     }
     purlin_settings::reconcile(&mut configs.copied);
     configs

@@ -20,7 +20,7 @@ use purlin_settings::group::{DEAD_LETTER_COPY, DEAD_LETTER_TOPIC};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The topics in which each of the source's groups has a position.
-pub(crate) type Readers<'a> = BTreeMap<&'a str, BTreeSet<&'a str>>;
+pub(crate) type TopicsByGroup<'a> = BTreeMap<&'a str, BTreeSet<&'a str>>;
 
 /// Copies the configs of the groups that read the topics `copying`, and returns items for those
 /// that are not copied. With a `preview` of a mirror that does not exist yet, it changes nothing.
@@ -48,7 +48,7 @@ pub(crate) async fn copy(
     let topics_of =
         |name: &str| queues.get(name).or(consumers.get(name)).filter(|topics| !topics.is_empty());
     names.retain(|name| {
-        !groups.is_closed(name)
+        !groups.is_unreadable(name)
             && topics_of(name)
                 .map_or(mirror.settings.patterns.is_empty(), |topics| !topics.is_disjoint(copying))
     });
@@ -63,12 +63,12 @@ pub(crate) async fn copy(
         let cause = "the mirror's user needs DescribeConfigs on the group";
         problems.extend(denied.map(|result| (result.resource_name.to_string(), cause.to_owned())));
         let mut rows = Vec::new();
-        for (group, theirs) in described(Resource::Group, response)? {
+        for (group, source_configs) in described(Resource::Group, response)? {
             let copied = mirror.group_configs.get(&group).cloned().unwrap_or_default();
-            let own = image.state().named_configs(&Named::Group(group.as_str().into()));
-            for (key, value) in own.into_iter().flatten() {
+            let local_configs = image.state().named_configs(&Named::Group(group.as_str().into()));
+            for (key, value) in local_configs.into_iter().flatten() {
                 if copied.get(key) != Some(value)
-                    && theirs.own.get(key).is_some_and(|current| current != value)
+                    && source_configs.own.get(key).is_some_and(|current| current != value)
                 {
                     items.push(Item::noted(
                         format!("group-config:{group}"),
@@ -76,7 +76,7 @@ pub(crate) async fn copy(
                     ));
                 }
             }
-            let (row, causes) = plan(task, &group, copied, &theirs.own);
+            let (row, causes) = plan(task, &group, copied, &source_configs.own);
             rows.extend(row.filter(|_| preview.is_none()));
             problems.extend(causes.into_iter().map(|cause| (group.clone(), cause)));
         }
@@ -107,7 +107,7 @@ fn plan(
     task: &Task,
     group: &str,
     copied: ConfigMap,
-    theirs: &ConfigMap,
+    source_configs: &ConfigMap,
 ) -> (Option<(String, NamedUpdate, ConfigMap)>, Vec<String>) {
     let image = task.node.image();
     let host = &task.node.host;
@@ -135,7 +135,7 @@ fn plan(
         let change = ConfigChange::Replace(all.collect());
         named::validate(image.state(), &broker, &resource, &change).map_err(|error| error.message)
     };
-    let (after, causes) = before.follow(theirs, |configs| validate(configs).err());
+    let (after, causes) = before.follow(source_configs, |configs| validate(configs).err());
     let update = (after != before).then(|| validate(&after.own).ok()).flatten();
     (update.map(|update| (group.to_owned(), update, after.copied)), causes)
 }
@@ -152,20 +152,20 @@ impl Configs {
     /// Takes as many of the source's values as `refuse` allows.
     fn follow<E>(
         &self,
-        theirs: &ConfigMap,
+        at_source: &ConfigMap,
         refuse: impl Fn(&ConfigMap) -> Option<E>,
     ) -> (Self, Vec<E>) {
-        let mut keys = BTreeSet::of(theirs.keys().chain(self.copied.keys()));
+        let mut keys = BTreeSet::of(at_source.keys().chain(self.copied.keys()));
         keys.retain(|key| {
-            let [own, copied, theirs] =
-                [&self.own, &self.copied, theirs].map(|configs| configs.get(*key));
+            let [own, copied, at_source] =
+                [&self.own, &self.copied, at_source].map(|configs| configs.get(*key));
             let follows = own.is_none() || own == copied;
-            follows && [own, copied] != [theirs; 2]
+            follows && [own, copied] != [at_source; 2]
         });
         let take = |mut configs: Self, key: &String| {
             for values in [&mut configs.own, &mut configs.copied] {
                 values.remove(key);
-                values.extend(theirs.get(key).map(|value| (key.clone(), value.clone())));
+                values.extend(at_source.get(key).map(|value| (key.clone(), value.clone())));
             }
             configs
         };

@@ -1,20 +1,20 @@
 //! Copies the positions of consumer groups and share groups, never beyond the copied records.
 
 use super::group_configs;
-use super::group_configs::Readers;
+use super::group_configs::TopicsByGroup;
 use super::redrives::{self, Redrives};
 use crate::api::items::{Item, ItemState};
 use crate::error::{Error, Result, fail};
 use crate::limits::{RETRY_TIMEOUT, ROWS_MAX};
 use crate::node::Task;
-use crate::node::calls::{self, Call, Copy};
+use crate::node::calls::{self, Call, GroupPositions};
 use crate::readiness::{self, group_items};
 use crate::source::{Source, same_topic, visibility};
 use futures::StreamExt;
 use purlin_admin_api::positions::{CommittedOffset, Positions, SharePosition};
 use purlin_base::ordered::{CollectTree as _, Tree as _};
 use purlin_base::protocol::{ErrorCode, Str};
-use purlin_base::types::{Offset, TopicId};
+use purlin_base::types::{Offset, PartitionId, TopicId};
 use purlin_client_core::admin::GroupListing;
 use purlin_client_core::bulk::{Group, ShareGroup};
 use purlin_client_core::requests::check;
@@ -23,7 +23,7 @@ use purlin_coordinator::group::{CopyMode, GroupType};
 use purlin_coordinator::share::{Refusal, Reset};
 use purlin_metadata::Image;
 use purlin_metadata::state::Topic;
-use purlin_metadata::state::mirror::{Link, NoteKind, PartitionId, Phase};
+use purlin_metadata::state::mirror::{Link, NoteKind, Phase};
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
@@ -45,7 +45,7 @@ pub(crate) struct SourceGroups {
     groups: Vec<Group>,
     shares: Vec<ShareGroup>,
     /// The listed groups that cannot be read, each with the cause.
-    closed: BTreeMap<String, String>,
+    unreadable: BTreeMap<String, String>,
     /// A gap, if the source's list of groups may be incomplete.
     unlisted: Option<Item>,
 }
@@ -61,14 +61,14 @@ impl SourceGroups {
             Box::pin(session.read_each_group(&listed)),
             Box::pin(session.read_each_share_group(&listed))
         )?;
-        all.groups = groups.into_iter().filter_map(|(name, group)| all.open(name, group)).collect();
-        all.shares = shares.into_iter().filter_map(|(name, group)| all.open(name, group)).collect();
+        all.groups = groups.into_iter().filter_map(|(name, group)| all.keep_if_readable(name, group)).collect();
+        all.shares = shares.into_iter().filter_map(|(name, group)| all.keep_if_readable(name, group)).collect();
         all.listed =
             listed.into_iter().map(|listing| (listing.group.clone(), listing)).collect_tree();
         Ok(all)
     }
 
-    fn open<T>(&mut self, name: String, read: Result<T, purlin_client_core::Error>) -> Option<T> {
+    fn keep_if_readable<T>(&mut self, name: String, read: Result<T, purlin_client_core::Error>) -> Option<T> {
         let cause = match read {
             Ok(group) => return Some(group),
             Err(error) if error.code() == Some(ErrorCode::GroupAuthorizationFailed) => {
@@ -76,16 +76,16 @@ impl SourceGroups {
             }
             Err(error) => error.to_string(),
         };
-        self.closed.insert(name, cause);
+        self.unreadable.insert(name, cause);
         None
     }
 
     pub(crate) fn count(&self) -> usize {
-        self.listed.len() - self.closed.len()
+        self.listed.len() - self.unreadable.len()
     }
 
-    pub(crate) fn is_closed(&self, group: &str) -> bool {
-        self.closed.contains_key(group)
+    pub(crate) fn is_unreadable(&self, group: &str) -> bool {
+        self.unreadable.contains_key(group)
     }
 
     /// The gaps for groups that cannot be read or listed. Their topics are unknown, so the gaps
@@ -94,10 +94,10 @@ impl SourceGroups {
         let gap = |(group, cause): (&String, _)| {
             Item::left_out(group_items::name(group), format!("its offsets are not copied: {cause}"))
         };
-        self.closed.iter().map(gap).chain(self.unlisted.clone()).collect()
+        self.unreadable.iter().map(gap).chain(self.unlisted.clone()).collect()
     }
 
-    pub(crate) fn consumers(&self) -> Readers<'_> {
+    pub(crate) fn consumers(&self) -> TopicsByGroup<'_> {
         self.groups
             .iter()
             .map(|group| {
@@ -106,7 +106,7 @@ impl SourceGroups {
             .collect_tree()
     }
 
-    pub(crate) fn queues(&self) -> Readers<'_> {
+    pub(crate) fn queues(&self) -> TopicsByGroup<'_> {
         self.shares
             .iter()
             .map(|group| {
@@ -158,13 +158,13 @@ impl SourceGroups {
     }
 
     /// The positions in the partitions that have a limit, lowered to it.
-    fn positions(&self, limits: &Limits) -> Positions {
+    fn positions(&self, limits: &PositionLimits) -> Positions {
         let limit =
             |topic: &str, index: i32| *limits.get(topic)?.get(usize::try_from(index).ok()?)?;
         let mut positions = Positions::default();
         for group in &self.groups {
             let rows = group.offsets.iter().filter_map(|committed| {
-                let ((topic_id, partition), end) = limit(&committed.topic, committed.partition)?;
+                let (PartitionId { topic_id, partition }, end) = limit(&committed.topic, committed.partition)?;
                 let topic = committed.topic.clone();
                 let metadata = committed.metadata.clone();
                 Some(CommittedOffset {
@@ -179,9 +179,9 @@ impl SourceGroups {
         }
         for group in &self.shares {
             let rows = group.partitions.iter().filter_map(|position| {
-                let ((topic_id, partition), end) = limit(&position.topic, position.partition)?;
+                let (PartitionId { topic_id, partition }, end) = limit(&position.topic, position.partition)?;
                 let finished = position.finished.iter().copied().map(Into::into).collect();
-                Some(below(
+                Some(clamp_share_position(
                     SharePosition { topic_id, partition, start: position.start, finished },
                     end,
                 ))
@@ -193,7 +193,7 @@ impl SourceGroups {
 }
 
 /// By topic and partition, the offset that no position may pass. `None` while it is unknown.
-type Limits = BTreeMap<String, Vec<Option<(PartitionId, Offset)>>>;
+type PositionLimits = BTreeMap<String, Vec<Option<(PartitionId, Offset)>>>;
 
 /// Why groups were not stored, by name.
 type Failures = BTreeMap<String, String>;
@@ -203,8 +203,8 @@ async fn limits(
     source: &Source,
     required: &[TopicId],
     redrives: &Redrives,
-) -> Result<Limits> {
-    let theirs = source.topics(None).await?;
+) -> Result<PositionLimits> {
+    let source_topics = source.topics(None).await?;
     let followed = || -> Vec<Topic> {
         let image = task.node.image();
         // Consumers may stay on the source for a while after a promotion.
@@ -213,7 +213,7 @@ async fn limits(
                 && (required.is_empty()
                     || required.contains(&topic.id)
                     || redrives.needs(topic.name.as_str()))
-                && same_topic(&theirs, topic.name.as_str(), link.source_id).is_ok()
+                && same_topic(&source_topics, topic.name.as_str(), link.source_id).is_ok()
         };
         image
             .state()
@@ -224,7 +224,7 @@ async fn limits(
     };
     let requested = followed();
     let ends = calls::ends(task, &requested, false).await;
-    let board = crate::status::gather(task).await;
+    let mirror_progress = crate::status::gather(task).await;
     if !required.is_empty()
         && ends.values().filter(|end| end.is_settled).count()
             < requested.iter().map(Topic::partition_count).sum()
@@ -233,17 +233,17 @@ async fn limits(
     }
     let topics = followed();
     let image = task.node.image();
-    let limit = |partition_id @ (id, index): PartitionId| {
+    let limit = |partition_id: PartitionId| {
         // If the source's log does not continue the copy, its offsets refer to other records.
         let is_current = !required.is_empty()
-            || board.partitions.get(&partition_id).is_some_and(|progress| progress.is_current);
+            || mirror_progress.partitions.get(&partition_id).is_some_and(|progress| progress.is_current);
         let copied = ends.get(&partition_id).filter(|_| is_current).map(|end| end.committed);
-        Some((partition_id, image.state().mirrors().link(id)?.fork(index).or(copied)?))
+        Some((partition_id, image.state().mirrors().link(partition_id.topic_id)?.fork(partition_id.partition).or(copied)?))
     };
     let of_topic = |topic: &Topic| {
         (
             topic.name.to_string(),
-            topic.partitions().map(|(index, _)| limit((topic.id, index))).collect(),
+            topic.partitions().map(|(index, _)| limit(PartitionId::new(topic.id, index))).collect(),
         )
     };
     Ok(topics.iter().map(of_topic).collect_tree())
@@ -253,19 +253,19 @@ async fn limits(
 /// are not cut over. If topics are `required`, it copies only the positions in those, and fails
 /// unless all of their leaders respond.
 pub(crate) async fn copy(task: &Task, source: &Source, required: &[TopicId]) -> Result<Vec<Item>> {
-    let theirs = SourceGroups::read(source).await?;
+    let source_groups = SourceGroups::read(source).await?;
     let image = task.node.image();
     let copying = image.state().mirrored(&task.name).filter(|(_, link)| link.phase.copies());
     let copying = BTreeSet::of(copying.map(|(topic, _)| topic.name.as_str()));
-    let configs = Box::pin(group_configs::copy(task, source, &theirs, &copying, None)).await;
+    let configs = Box::pin(group_configs::copy(task, source, &source_groups, &copying, None)).await;
     let mut items =
-        [theirs.gaps(), readiness::or_gap(source, "group-configs", configs).await?].concat();
-    let mut redrives = Redrives::among(&theirs.queues(), &image, required);
+        [source_groups.gaps(), readiness::failure_as_gap(source, "group-configs", configs).await?].concat();
+    let mut redrives = Redrives::among(&source_groups.queues(), &image, required);
     Box::pin(redrives.watch(task, source)).await?;
     let mut limits = limits(task, source, required, &redrives).await?;
-    let failed = Box::pin(write(task, &theirs, &limits, &redrives, required.is_empty())).await?;
+    let failed = Box::pin(write(task, &source_groups, &limits, &redrives, required.is_empty())).await?;
     limits.retain(|topic, _| copying.contains(topic.as_str()));
-    items.extend(read_back(task, &theirs, &limits, &failed).await?);
+    items.extend(compare_stored(task, &source_groups, &limits, &failed).await?);
     Ok(items)
 }
 
@@ -273,14 +273,14 @@ pub(crate) async fn copy(task: &Task, source: &Source, required: &[TopicId]) -> 
 /// in use at the source gets new positions, so that one which is deleted here stays deleted.
 async fn write(
     task: &Task,
-    theirs: &SourceGroups,
-    limits: &Limits,
+    source_groups: &SourceGroups,
+    limits: &PositionLimits,
     redrives: &Redrives,
     is_all: bool,
 ) -> Result<Failures> {
     let image = task.node.image();
-    let mut positions = theirs.positions(limits);
-    let mut digests = theirs.digests();
+    let mut positions = source_groups.positions(limits);
+    let mut digests = source_groups.digests();
     let mut replaced = Positions::default();
     let mut dormant = Positions::default();
     (replaced.shares, positions.shares) =
@@ -288,8 +288,8 @@ async fn write(
     positions.shares.retain(|group, _| !redrives.is_overrun(&image, group));
     let is_open =
         |topic| image.state().mirrors().link(topic).is_some_and(|link| link.phase == Phase::Open);
-    let before = task.board(|board| board.groups.clone());
-    for name in theirs.listed.keys().filter(|group| theirs.is_idle(group)) {
+    let before = task.with_progress(|mirror_progress| mirror_progress.groups.clone());
+    for name in source_groups.listed.keys().filter(|group| source_groups.is_idle(group)) {
         if before.as_ref().is_some_and(|before| before.get(name) != digests.get(name)) {
             continue;
         }
@@ -304,13 +304,13 @@ async fn write(
                 .insert(name.clone(), rows.extract_if(.., |row| is_open(row.topic_id)).collect());
         }
     }
-    let mut failed = send(task, positions, CopyMode::Follow, theirs).await?;
+    let mut failed = send(task, positions, CopyMode::Follow, source_groups).await?;
     if is_all {
         digests.retain(|group, _| !failed.contains_key(group));
-        task.board(|board| board.groups = Some(Arc::new(digests)));
+        task.with_progress(|mirror_progress| mirror_progress.groups = Some(Arc::new(digests)));
     }
-    failed.extend(send(task, replaced, CopyMode::Override, theirs).await?);
-    failed.extend(send(task, dormant, CopyMode::Refresh, theirs).await?);
+    failed.extend(send(task, replaced, CopyMode::Override, source_groups).await?);
+    failed.extend(send(task, dormant, CopyMode::Refresh, source_groups).await?);
     Ok(failed)
 }
 
@@ -320,7 +320,7 @@ fn offsets_of<'a>(
     image: &'a Image,
     all: &Positions,
     group: &str,
-    limits: &Limits,
+    limits: &PositionLimits,
 ) -> group_items::Offsets<'a> {
     let committed = all
         .offsets
@@ -354,21 +354,21 @@ async fn export(task: &Task, with_shares: bool) -> Result<Option<Positions>> {
             coordinators.export_offsets().await
         })
     };
-    task.node.on_data(export).await
+    task.node.on_data_runtime(export).await
 }
 
 /// Compares the stored positions with the source's, and returns the groups' items. A coordinator
 /// keeps what clients have committed here, so a position that was sent may not have been applied.
-async fn read_back(
+async fn compare_stored(
     task: &Task,
-    theirs: &SourceGroups,
-    limits: &Limits,
+    source_groups: &SourceGroups,
+    limits: &PositionLimits,
     failed: &Failures,
 ) -> Result<Vec<Item>> {
     if limits.is_empty() {
         return Ok(Vec::new());
     }
-    let Some(stored) = export(task, !theirs.shares.is_empty()).await? else {
+    let Some(stored) = export(task, !source_groups.shares.is_empty()).await? else {
         return Ok(vec![
             Item::new(
                 ItemState::Behind,
@@ -378,14 +378,14 @@ async fn read_back(
             .unwaivable(),
         ]);
     };
-    let sent = theirs.positions(limits);
+    let sent = source_groups.positions(limits);
     let image = task.node.image();
     let mut items = Vec::new();
-    let own =
-        stored.offsets.keys().chain(stored.shares.keys()).filter(|group| !theirs.is_closed(group));
-    let mut readers: Readers<'_> =
-        own.map(|group| (group.as_str(), BTreeSet::new())).collect_tree();
-    readers.extend(theirs.consumers().into_iter().chain(theirs.queues()));
+    let local_groups =
+        stored.offsets.keys().chain(stored.shares.keys()).filter(|group| !source_groups.is_unreadable(group));
+    let mut readers: TopicsByGroup<'_> =
+        local_groups.map(|group| (group.as_str(), BTreeSet::new())).collect_tree();
+    readers.extend(source_groups.consumers().into_iter().chain(source_groups.queues()));
     for (group, mut topics) in readers {
         topics.retain(|topic| limits.contains_key(*topic));
         let name = group_items::name(group);
@@ -394,7 +394,7 @@ async fn read_back(
             |state, cause: &str| Item::new(state, &name, cause).within(topics.iter().copied());
         if let Some(cause) = failed.get(group) {
             items.push(item(ItemState::LeftOut, cause));
-        } else if !redrives::advances_unjoined(group) {
+        } else if !redrives::is_redrive_group(group) {
             // Stopping the source's consumers for the cut-over must not close the gap.
             let was_gap =
                 image.state().mirrors().notes(&task.name, NoteKind::Gaps).contains_key(&name);
@@ -404,7 +404,7 @@ async fn read_back(
                 group,
                 &sent,
                 &stored,
-                was_gap || !theirs.is_idle(group),
+                was_gap || !source_groups.is_idle(group),
             ));
         }
         let waiting =
@@ -420,7 +420,7 @@ async fn read_back(
     Ok(items)
 }
 
-fn below(position: SharePosition, end: Offset) -> SharePosition {
+fn clamp_share_position(position: SharePosition, end: Offset) -> SharePosition {
     let finished = position
         .finished
         .iter()
@@ -431,10 +431,10 @@ fn below(position: SharePosition, end: Offset) -> SharePosition {
 }
 
 /// Lowers the positions of this cluster's groups to where the topics were last truncated. With
-/// `reclaims`, the groups follow the source again.
-pub(crate) async fn fit(task: &Task, topics: &[Topic], reclaims: bool) -> Result<()> {
+/// `follows_source`, the groups follow the source again.
+pub(crate) async fn clamp_positions(task: &Task, topics: &[Topic], follows_source: bool) -> Result<()> {
     // A share group cannot pass the end of a log, unless that is truncated.
-    let Some(mut positions) = export(task, reclaims).await? else {
+    let Some(mut positions) = export(task, follows_source).await? else {
         return fail("a group coordinator is unavailable");
     };
     let topics: BTreeMap<_, _> = topics.iter().map(|topic| (topic.id, topic)).collect_tree();
@@ -442,7 +442,7 @@ pub(crate) async fn fit(task: &Task, topics: &[Topic], reclaims: bool) -> Result
     for rows in positions.offsets.values_mut() {
         rows.retain_mut(|row| {
             end(row.topic_id, row.partition)
-                .filter(|end| reclaims || *end < row.offset)
+                .filter(|end| follows_source || *end < row.offset)
                 .map(|end| row.offset = row.offset.min(end))
                 .is_some()
         });
@@ -450,7 +450,7 @@ pub(crate) async fn fit(task: &Task, topics: &[Topic], reclaims: bool) -> Result
     for rows in positions.shares.values_mut() {
         *rows = rows
             .drain(..)
-            .filter_map(|row| end(row.topic_id, row.partition).map(|end| below(row, end)))
+            .filter_map(|row| end(row.topic_id, row.partition).map(|end| clamp_share_position(row, end)))
             .collect();
     }
     let mut failed = send(task, positions, CopyMode::Override, &SourceGroups::default()).await?;
@@ -461,11 +461,11 @@ async fn send(
     task: &Task,
     positions: Positions,
     mode: CopyMode,
-    theirs: &SourceGroups,
+    source_groups: &SourceGroups,
 ) -> Result<Failures> {
     let mut copies = Vec::new();
     for (group, rows) in &positions.offsets {
-        copies.extend(rows.chunks(ROWS_MAX).map(|rows| Copy {
+        copies.extend(rows.chunks(ROWS_MAX).map(|rows| GroupPositions {
             group: group.clone(),
             offsets: rows.to_vec(),
             shares: Vec::new(),
@@ -477,20 +477,20 @@ async fn send(
             .shares
             .into_iter()
             .filter(|group| !group.1.is_empty())
-            .map(|(group, shares)| Copy { group, offsets: Vec::new(), shares, mode }),
+            .map(|(group, shares)| GroupPositions { group, offsets: Vec::new(), shares, mode }),
     );
     let coordinators = &task.node.host.coordinators;
     if !copies.is_empty() {
-        let own = Arc::clone(coordinators);
-        task.node.on_data(async move { Ok(own.ensure_topic().await?) }).await?;
+        let coordinators_handle = Arc::clone(coordinators);
+        task.node.on_data_runtime(async move { Ok(coordinators_handle.ensure_topic().await?) }).await?;
     }
     // The topic may be new, or a coordinator may be loading.
     let deadline = Instant::now() + RETRY_TIMEOUT;
-    let send = async |copy: Copy| loop {
+    let send = async |copy: GroupPositions| loop {
         let leader = coordinators.partition_of(&copy.group).and_then(|index| {
             task.node.image().topic_by_name(OFFSETS_TOPIC)?.partition(index)?.leader
         });
-        let call = |reply| match theirs.type_of(&copy.group) {
+        let call = |reply| match source_groups.type_of(&copy.group) {
             Some(group_type) => Call::TypedGroup(copy.clone(), group_type, reply),
             None => Call::Group(copy.clone(), reply),
         };
@@ -513,7 +513,7 @@ async fn send(
 /// Stores a group's positions, on its coordinator. Returns a refusal that a retry would not change.
 pub(crate) async fn store(
     task: &Task,
-    copy: Copy,
+    copy: GroupPositions,
     group_type: Option<GroupType>,
 ) -> Result<Option<String>> {
     let mode = copy.mode;
@@ -541,7 +541,7 @@ pub(crate) async fn store(
     }
 }
 
-async fn store_shares(task: &Task, copy: Copy) -> Result<(), Refusal> {
+async fn store_shares(task: &Task, copy: GroupPositions) -> Result<(), Refusal> {
     let shares = task.node.host.coordinators.shares();
     let group = Str::from(copy.group);
     let image = task.node.image();
@@ -551,25 +551,25 @@ async fn store_shares(task: &Task, copy: Copy) -> Result<(), Refusal> {
     };
     let stored: BTreeMap<_, _> = stored
         .into_iter()
-        .map(|(position, _)| ((position.topic, position.partition), position))
+        .map(|(position, _)| (PartitionId::new(position.topic, position.partition), position))
         .collect_tree();
     let mut resets = Vec::new();
-    let is_redrive = redrives::advances_unjoined(&group);
+    let is_redrive = redrives::is_redrive_group(&group);
     for SharePosition { topic_id: topic, partition, start, finished } in copy.shares {
-        let own = stored.get(&(topic, partition)).filter(|position| position.start.is_some());
-        if copy.mode == CopyMode::Refresh && own.is_none() {
+        let stored_position = stored.get(&PartitionId::new(topic, partition)).filter(|position| position.start.is_some());
+        if copy.mode == CopyMode::Refresh && stored_position.is_none() {
             continue;
         }
         let has_moved =
-            (has_joined || is_redrive) && own.is_some() && copy.mode != CopyMode::Override;
+            (has_joined || is_redrive) && stored_position.is_some() && copy.mode != CopyMode::Override;
         // After a failback, every group has had members here. Records that either cluster has
         // finished stay finished.
         let merges =
             is_redrive || image.state().mirrors().link(topic).is_some_and(|link| link.is_failback);
-        let has_news =
-            !finished.is_empty() || own.is_none_or(|position| position.start < Some(start));
-        if (!has_moved || (merges && has_news))
-            && own.is_none_or(|position| {
+        let has_progress =
+            !finished.is_empty() || stored_position.is_none_or(|position| position.start < Some(start));
+        if (!has_moved || (merges && has_progress))
+            && stored_position.is_none_or(|position| {
                 (position.start, &position.finished) != (Some(start), &finished)
             })
         {

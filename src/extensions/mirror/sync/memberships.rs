@@ -36,12 +36,12 @@ pub(crate) async fn added_by(source: &Source, mirror: &str) -> Result<Notes> {
     if read(source).await?.is_none() {
         return Ok(Notes::new());
     }
-    Ok(source.ask(mirror, Command::AddedMemberships).await?.unwrap_or_default())
+    Ok(source.send_command(mirror, Command::AddedMemberships).await?.unwrap_or_default())
 }
 
 /// This cluster's side of the comparison. Pure.
 pub(crate) struct Target<'a> {
-    pub(crate) own: &'a Memberships,
+    pub(crate) local: &'a Memberships,
     /// The keys of the memberships that the mirror has added.
     pub(crate) added: &'a Notes,
     /// The names of the items that both clusters have had.
@@ -52,12 +52,12 @@ pub(crate) struct Target<'a> {
 
 impl Target<'_> {
     /// The changes, and each item's state after them.
-    pub(crate) fn follow(&self, theirs: &BTreeSet<Membership>) -> (Vec<Change>, Vec<Item>) {
+    pub(crate) fn follow(&self, at_source: &BTreeSet<Membership>) -> (Vec<Change>, Vec<Item>) {
         let mut changes = Vec::new();
         let mut items = Vec::new();
-        for membership in theirs {
-            let is_missing = !self.own.contains(membership);
-            match is_missing.then(|| self.obstacle(membership)).flatten() {
+        for membership in at_source {
+            let is_missing = !self.local.contains(membership);
+            match is_missing.then(|| self.refusal_cause(membership)).flatten() {
                 Some(cause) => items.push(Item::left_out(name_of(membership), cause)),
                 None => {
                     changes.extend(is_missing.then(|| Change::AddMembership(membership.clone())));
@@ -66,8 +66,8 @@ impl Target<'_> {
             }
         }
         let added = self.added.keys().filter_map(|key| Membership::from_key(key));
-        changes.extend(added.filter(|added| !theirs.contains(added)).map(Change::RemoveMembership));
-        for kept in self.own.iter().filter(|own| !theirs.contains(own)) {
+        changes.extend(added.filter(|added| !at_source.contains(added)).map(Change::RemoveMembership));
+        for kept in self.local.iter().filter(|local| !at_source.contains(local)) {
             if !self.added.contains_key(&kept.key()) && self.shared.contains_key(&name_of(kept)) {
                 let cause = format!(
                     "the source has removed it, but this mirror did not add it; run {}",
@@ -80,7 +80,7 @@ impl Target<'_> {
     }
 
     /// Why a membership of the source is not added.
-    fn obstacle(&self, membership: &Membership) -> Option<String> {
+    fn refusal_cause(&self, membership: &Membership) -> Option<String> {
         if membership.check().is_err() {
             return Some("it is not valid here".to_owned());
         }
@@ -112,7 +112,7 @@ mod tests {
             rules.apply(Change::AddMembership(one.clone()));
         }
         let target = Target {
-            own: rules.memberships(),
+            local: rules.memberships(),
             added: &notes("added", one.key()),
             shared: &notes("shared", name_of(&one)),
             administrators: is_in("administrators").then_some("g:2").into_iter().collect(),

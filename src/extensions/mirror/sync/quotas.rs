@@ -23,16 +23,16 @@ pub(crate) async fn compare(task: &Task, source: &Source) -> Result<Vec<Item>> {
     };
     let image = task.node.image();
     let client_id = &source.cluster.options().client_id;
-    let own = |quota: &Quota| {
+    let local_rate = |quota: &Quota| {
         image.state().access().quota(&quota.entity, quota.kind).map(|value| value.get())
     };
     Ok(quotas
         .iter()
-        .map(|quota| compare_quota(quota, own(quota), &source.settings, client_id))
+        .map(|quota| compare_quota(quota, local_rate(quota), &source.settings, client_id))
         .collect())
 }
 
-fn compare_quota(quota: &Quota, own: Option<f64>, settings: &Settings, client_id: &str) -> Item {
+fn compare_quota(quota: &Quota, local_rate: Option<f64>, settings: &Settings, client_id: &str) -> Item {
     let key = quota.kind.key();
     let rate = quota.rate.get();
     let parts = Vec::from_iter(quota.entity.parts());
@@ -50,12 +50,12 @@ fn compare_quota(quota: &Quota, own: Option<f64>, settings: &Settings, client_id
     let is_for_mirror = matches_mirror
         && (matches!(quota.kind, QuotaKind::Fetch | QuotaKind::Request)
             || parts.iter().any(|(_, name)| name.is_some()));
-    match own {
-        Some(own) if own.total_cmp(&rate).is_eq() => Item::equal(name),
-        Some(own) => Item::new(
+    match local_rate {
+        Some(local_rate) if local_rate.total_cmp(&rate).is_eq() => Item::equal(name),
+        Some(local_rate) => Item::new(
             if is_for_mirror { ItemState::Noted } else { ItemState::LeftOut },
             name,
-            format!("it is set to {own} here; for the source's value, run {command}"),
+            format!("it is set to {local_rate} here; for the source's value, run {command}"),
         ),
         None if is_for_mirror => Item::noted(
             name,

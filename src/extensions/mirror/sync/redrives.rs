@@ -1,7 +1,7 @@
 //! Decides when the position of a queue's redrive is copied. That position is in the dead-letter
 //! topic, but describes records of the queue's own topics, so it is cut over together with them.
 
-use super::group_configs::Readers;
+use super::group_configs::TopicsByGroup;
 use super::late_writes;
 use crate::error::Result;
 use crate::node::Task;
@@ -14,10 +14,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// Whether this is a redrive's group. A redrive advances it without joining it, in either cluster,
 /// so the two clusters' positions are merged.
-pub(crate) fn advances_unjoined(group: &str) -> bool {
+pub(crate) fn is_redrive_group(group: &str) -> bool {
     group.starts_with(REDRIVE_PREFIX)
 }
 
+/// The source's redrives, which send dead letters back to their queues.
 #[derive(Default)]
 pub(crate) struct Redrives {
     /// By the redrive's share group, the queue's topics in this cluster.
@@ -28,9 +29,9 @@ pub(crate) struct Redrives {
 }
 
 impl Redrives {
-    pub(crate) fn among(queues: &Readers<'_>, image: &Image, promoted: &[TopicId]) -> Self {
+    pub(crate) fn among(queues: &TopicsByGroup<'_>, image: &Image, promoted: &[TopicId]) -> Self {
         let mut all = Self::default();
-        for (group, letters) in queues {
+        for (group, dead_letter_topics) in queues {
             let Some(topics) =
                 group.strip_prefix(REDRIVE_PREFIX).and_then(|queue| queues.get(queue))
             else {
@@ -40,7 +41,7 @@ impl Redrives {
                 topics.iter().filter_map(|topic| Some(image.topic_by_name(topic)?.id)),
             );
             if ids.iter().any(|id| promoted.contains(id)) {
-                all.needed.extend(letters.iter().map(|topic| topic.to_string()));
+                all.needed.extend(dead_letter_topics.iter().map(|topic| topic.to_string()));
             }
             all.targets.insert(group.to_string(), ids);
         }
@@ -56,7 +57,7 @@ impl Redrives {
     /// backwards.
     pub(crate) fn is_at_source(&self, image: &Image, group: &str) -> bool {
         self.targets.contains_key(group)
-            && self.links(image, group).all(|found| found.is_some_and(|link| link.phase.copies()))
+            && self.links(image, group).all(|linked| linked.is_some_and(|link| link.phase.copies()))
     }
 
     /// Looks for late writes at the source. Call it after reading the positions, which may count

@@ -24,7 +24,7 @@ fn local(task: &Task) -> Registry {
         let node = Arc::clone(&node);
         let registry = Arc::clone(&node.registry);
         Box::pin(async move {
-            node.on_data(async move { Ok(registry.serve_own(request).await) })
+            node.on_data_runtime(async move { Ok(registry.serve_own(request).await) })
                 .await
                 .unwrap_or(Reply { status: 503, body: String::new() })
         })
@@ -87,7 +87,7 @@ pub(crate) async fn copy(
     dry_run: bool,
 ) -> Result<(Vec<Item>, usize)> {
     match Box::pin(try_copy(task, source, dry_run)).await {
-        Err(error) => Ok((readiness::or_gap(source, "subjects", Err(explain(error))).await?, 0)),
+        Err(error) => Ok((readiness::failure_as_gap(source, "subjects", Err(explain(error))).await?, 0)),
         copied => copied,
     }
 }

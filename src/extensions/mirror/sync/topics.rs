@@ -45,7 +45,7 @@ impl SourceTopics {
         );
         let mut source_topics = source_topics?;
         let image = task.node.image();
-        let mut hidden = readiness::or_gap(source, "topics", hidden).await?;
+        let mut hidden = readiness::failure_as_gap(source, "topics", hidden).await?;
         // A hidden topic that has a copy is either cut over, or listed as lost.
         hidden.retain(|gap| {
             !image
@@ -66,22 +66,22 @@ impl SourceTopics {
         items.extend(written_after_cutover(task, source, &image, &selected).await);
         let suspects =
             [recreated(task, &image, &selected), retired_by_name(task, &image, &selected)];
-        items.extend(with_records(source, &selected, suspects.concat()).await);
-        selected.retain(|name, theirs| {
+        items.extend(drop_empty_topics(source, &selected, suspects.concat()).await);
+        selected.retain(|name, source_topic| {
             let local = image.topic_by_name(name);
             if let Some(link) = local
                 .and_then(|topic| image.state().mirrors().link(topic.id))
                 .filter(|link| link.mirror.as_ref() == Some(&task.name))
             {
-                return link.phase.copies() && link.is_of(theirs.id);
+                return link.phase.copies() && link.is_of(source_topic.id);
             }
             if !source.settings.selects(name)
-                || task.mirror(&image).is_ok_and(|mirror| mirror.has_retired(name, theirs.id))
+                || task.mirror(&image).is_ok_and(|mirror| mirror.has_retired(name, source_topic.id))
             {
                 return false;
             }
             if lineages
-                .get(&theirs.id)
+                .get(&source_topic.id)
                 .is_some_and(|lineage| lineage.is_mirrored && lineage.clusters.contains(&own_id))
             {
                 cycle = Some(name.clone());
@@ -122,14 +122,14 @@ impl SourceTopics {
             .map_or_else(configs::keep_everything, |configs| configs.copied.clone())
     }
 
-    pub(crate) fn origin(&self, local_id: TopicId, theirs: &TopicInfo) -> Origin {
+    pub(crate) fn origin(&self, local_id: TopicId, source_topic: &TopicInfo) -> Origin {
         let earlier =
-            self.lineages.get(&theirs.id).into_iter().flat_map(|lineage| &lineage.clusters);
+            self.lineages.get(&source_topic.id).into_iter().flat_map(|lineage| &lineage.clusters);
         Origin {
             local_id,
-            source_id: theirs.id,
+            source_id: source_topic.id,
             lineage: earlier.chain([&self.source]).cloned().collect_tree(),
-            leader_epoch: theirs
+            leader_epoch: source_topic
                 .partitions
                 .iter()
                 .map(|partition| partition.leader_epoch)
@@ -138,7 +138,7 @@ impl SourceTopics {
             // them.
             config_keys: self
                 .configs
-                .get(&theirs.name)
+                .get(&source_topic.name)
                 .iter()
                 .flat_map(|configs| configs.copied.keys().cloned())
                 .collect_tree(),
@@ -160,29 +160,29 @@ impl SourceTopics {
         let config = &task.node.host.config;
         let mut new = Vec::new();
         let mut failed = Vec::new();
-        let mut forgotten = None;
-        for theirs in
+        let mut deletions_applied = None;
+        for source_topic in
             self.selected.values().filter(|topic| image.topic_by_name(&topic.name).is_none())
         {
             // The bucket keeps a deleted topic's objects under its id for a while.
             let is_usable =
-                !theirs.id.is_zero() && !image.state().bucket().deleted().contains_key(&theirs.id);
+                !source_topic.id.is_zero() && !image.state().bucket().deleted().contains_key(&source_topic.id);
             let origin =
-                self.origin(if is_usable { theirs.id } else { TopicId(rng::id_bytes()) }, theirs);
+                self.origin(if is_usable { source_topic.id } else { TopicId(rng::id_bytes()) }, source_topic);
             let was_here = origin.lineage.contains(&image.cluster_id().to_string())
                 || image
                     .state()
                     .mirrors()
                     .link(origin.local_id)
                     .is_some_and(|link| link.was_deleted);
-            if was_here && !validate_only && forgotten.is_none() {
-                forgotten = Some(await_deletions(task, &image).await);
+            if was_here && !validate_only && deletions_applied.is_none() {
+                deletions_applied = Some(await_deletions(task, &image).await);
             }
-            match &forgotten {
+            match &deletions_applied {
                 Some(Err(error)) if was_here => {
-                    failed.push(gap(&theirs.name, format!("it is not copied yet: {}", error.0)))
+                    failed.push(gap(&source_topic.name, format!("it is not copied yet: {}", error.0)))
                 }
-                _ => new.push((origin, theirs)),
+                _ => new.push((origin, source_topic)),
             }
         }
         for part in new.chunks(ROWS_MAX) {
@@ -234,8 +234,8 @@ impl SourceTopics {
         let mut origins = Vec::new();
         let mut grown = Vec::new();
         let mut resources = Vec::new();
-        for theirs in topics {
-            let Some(topic) = image.topic_by_name(&theirs.name) else { continue };
+        for source_topic in topics {
+            let Some(topic) = image.topic_by_name(&source_topic.name) else { continue };
             let Some(link) = image
                 .state()
                 .mirrors()
@@ -244,15 +244,15 @@ impl SourceTopics {
             else {
                 continue;
             };
-            let mut origin = self.origin(topic.id, theirs);
-            if theirs.partitions.len() > topic.partition_count() {
+            let mut origin = self.origin(topic.id, source_topic);
+            if source_topic.partitions.len() > topic.partition_count() {
                 grown.push(MorePartitions {
-                    name: theirs.name.clone(),
-                    count: theirs.partitions.len() as i32,
+                    name: source_topic.name.clone(),
+                    count: source_topic.partitions.len() as i32,
                     assignments: None,
                 });
             }
-            match self.configs.get(&theirs.name) {
+            match self.configs.get(&source_topic.name) {
                 // Earlier releases listed the placeholder configs as copied. Those keys are
                 // dropped.
                 None if link.config_keys.iter().eq(configs::keep_everything().keys()) => {}
@@ -369,19 +369,19 @@ async fn written_after_cutover(
     listed: &Topics,
 ) -> Vec<Item> {
     let mut links = BTreeMap::new();
-    let mut theirs = Topics::new();
+    let mut cut_over = Topics::new();
     for (topic, link) in
         image.state().mirrored(&task.name).filter(|(_, link)| link.phase == Phase::Open)
     {
-        if let Ok(found) = same_topic(listed, topic.name.as_str(), link.source_id) {
-            links.insert(found.name.clone(), link);
-            theirs.insert(found.name.clone(), Arc::clone(found));
+        if let Ok(source_topic) = same_topic(listed, topic.name.as_str(), link.source_id) {
+            links.insert(source_topic.name.clone(), link);
+            cut_over.insert(source_topic.name.clone(), Arc::clone(source_topic));
         }
     }
-    let mut ends = match source.offsets(&theirs, Bound::HighWatermark).await {
+    let mut ends = match source.offsets(&cut_over, Bound::HighWatermark).await {
         Ok(ends) => ends,
         Err(crate::error::Error(cause)) => {
-            return theirs.keys().map(|name| gap(name, &cause)).collect();
+            return cut_over.keys().map(|name| gap(name, &cause)).collect();
         }
     };
     ends.retain(|(topic, index), end| {
@@ -404,11 +404,11 @@ async fn written_after_cutover(
 /// The topics that were cut over, and whose name has another id at the source now.
 fn recreated(task: &Task, image: &Image, listed: &Topics) -> Vec<Item> {
     let cause = "the source has a new topic of this name, whose records are not copied; move its producers, send those records again and waive it";
-    let found = image.state().mirrored(&task.name).filter(|(topic, link)| {
+    let recreated_topics = image.state().mirrored(&task.name).filter(|(topic, link)| {
         link.phase == Phase::Open
-            && listed.get(topic.name.as_str()).is_some_and(|theirs| !link.is_of(theirs.id))
+            && listed.get(topic.name.as_str()).is_some_and(|source_topic| !link.is_of(source_topic.id))
     });
-    found.map(|(topic, _)| gap(topic.name.as_str(), cause)).collect()
+    recreated_topics.map(|(topic, _)| gap(topic.name.as_str(), cause)).collect()
 }
 
 /// The gaps for topics whose copy was deleted here, and which had no id at the source. Such a topic
@@ -421,23 +421,23 @@ fn retired_by_name(task: &Task, image: &Image, listed: &Topics) -> Vec<Item> {
             image.topic_by_name(name).and_then(|topic| image.state().mirrors().link(topic.id));
         link.is_some_and(|link| link.mirror.is_some())
     };
-    let found = listed.keys().filter(|name| {
+    let retired_names = listed.keys().filter(|name| {
         mirror.has_retired(name, TopicId::ZERO)
             && mirror.settings.selects(name)
             && !has_mirror(name)
     });
-    found.map(|name| gap(name, cause)).collect()
+    retired_names.map(|name| gap(name, cause)).collect()
 }
 
 /// Drops the items whose topics are known to be empty at the source. A consumer can create such a
 /// topic.
-async fn with_records(source: &Source, listed: &Topics, mut items: Vec<Item>) -> Vec<Item> {
+async fn drop_empty_topics(source: &Source, listed: &Topics, mut items: Vec<Item>) -> Vec<Item> {
     let names = items.iter().flat_map(|gap| &gap.topics);
-    let theirs: Topics =
+    let suspect_topics: Topics =
         names.filter_map(|name| Some((name.clone(), Arc::clone(listed.get(name)?)))).collect_tree();
-    if !theirs.is_empty()
-        && let Ok(starts) = source.offsets(&theirs, Bound::Start).await
-        && let Ok(mut ends) = source.offsets(&theirs, Bound::HighWatermark).await
+    if !suspect_topics.is_empty()
+        && let Ok(starts) = source.offsets(&suspect_topics, Bound::Start).await
+        && let Ok(mut ends) = source.offsets(&suspect_topics, Bound::HighWatermark).await
     {
         ends.retain(|topic_partition, end| starts.get(topic_partition) != Some(&*end));
         items.retain(|gap| ends.keys().any(|(topic, _)| gap.topics.contains(topic)));
@@ -449,7 +449,7 @@ async fn with_records(source: &Source, listed: &Topics, mut items: Vec<Item>) ->
 pub(crate) async fn new_source_topics(task: &Task, source: &Source) -> Result<Vec<Item>> {
     let listed = source.topics(None).await?;
     let image = task.node.image();
-    let mut items = with_records(source, &listed, recreated(task, &image, &listed)).await;
+    let mut items = drop_empty_topics(source, &listed, recreated(task, &image, &listed)).await;
     let mirror = task.mirror(&image)?;
     let new = listed.values().filter(|topic| {
         mirror.settings.selects(&topic.name)
@@ -478,11 +478,11 @@ fn unmatched(task: &Task, source: &Source, image: &Image, listed: &Topics) -> Ve
         }
     }
     let failed_over = state.mirrors().notes(mirror, NoteKind::FailoverGaps).keys();
-    for theirs in failed_over.filter_map(|name| listed.get(name.strip_prefix("topic:")?)) {
-        if task.mirror(image).is_ok_and(|mirror| mirror.has_retired(&theirs.name, theirs.id)) {
+    for source_topic in failed_over.filter_map(|name| listed.get(name.strip_prefix("topic:")?)) {
+        if task.mirror(image).is_ok_and(|mirror| mirror.has_retired(&source_topic.name, source_topic.id)) {
             let cause = "it was failed over and then deleted here; to copy it again, create another mirror for it";
-            items.push(image.topic_by_name(&theirs.name).map_or_else(
-                || gap(&theirs.name, cause),
+            items.push(image.topic_by_name(&source_topic.name).map_or_else(
+                || gap(&source_topic.name, cause),
                 |topic| name_conflict(image, topic, &source.id),
             ));
         }
