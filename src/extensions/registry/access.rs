@@ -1,6 +1,6 @@
 //! Authorises registry requests by ACLs, and audits changes.
 
-use super::route::{Listing, Needs, Op, Route, Verb};
+use super::route::{Listing, CallKind, Op, Route, Verb};
 use crate::state::{Error, Selector, code};
 use purlin_coordinator::SCHEMAS_TOPIC;
 use purlin_security::access::{
@@ -28,17 +28,17 @@ pub(super) struct Caller {
 
 /// A caller's rights under the current ACLs.
 #[derive(Debug, Clone)]
-pub(super) struct Rights(Option<Restricted>);
+pub(super) struct Rights(Option<AclContext>);
 
 #[derive(Debug, Clone)]
-struct Restricted {
+struct AclContext {
     policy: Policy,
     rules: Arc<Rules>,
     applies_groups: bool,
     session: Session,
 }
 
-impl Restricted {
+impl AclContext {
     fn enforced(&self) -> Enforced<'_> {
         Enforced { rules: &self.rules, applies_groups: self.applies_groups }
     }
@@ -70,7 +70,7 @@ impl Caller {
             let principal = Principal::user(&self.user);
             let listener = Arc::clone(&self.listener);
             let groups = self.groups.clone().unwrap_or_default();
-            Restricted {
+            AclContext {
                 policy,
                 rules: Arc::clone(metadata.image().state().access()),
                 applies_groups: self.groups.is_some(),
@@ -128,8 +128,8 @@ impl Rights {
 
     /// Checks an operation on a subject without auditing, for filtering listings.
     pub(super) fn allows(&self, operation: Operation, subject: &str) -> bool {
-        self.0.as_ref().is_none_or(|own| {
-            own.policy.allows(own.enforced(), &own.session, operation, Resource::subject(subject))
+        self.0.as_ref().is_none_or(|context| {
+            context.policy.allows(context.enforced(), &context.session, operation, Resource::subject(subject))
         })
     }
 
@@ -139,8 +139,8 @@ impl Rights {
         operation: Operation,
         resource: Resource<'_>,
     ) -> Result<(), Error> {
-        let Some(own @ Restricted { policy, session, .. }) = &self.0 else { return Ok(()) };
-        if policy.authorize(own.enforced(), session, operation, resource, REQUEST) {
+        let Some(context @ AclContext { policy, session, .. }) = &self.0 else { return Ok(()) };
+        if policy.authorize(context.enforced(), session, operation, resource, REQUEST) {
             return Ok(());
         }
         let user = &session.principal;
@@ -154,7 +154,7 @@ impl Rights {
         &self,
         subjects: impl Iterator<Item = &'a str>,
     ) -> Result<(), Error> {
-        let Some(Restricted { session, .. }) = &self.0 else { return Ok(()) };
+        let Some(AclContext { session, .. }) = &self.0 else { return Ok(()) };
         let mut denied = None;
         for subject in subjects {
             if self.allows(Operation::Read, subject) {
@@ -187,7 +187,7 @@ impl<'a> Audit<'a> {
         };
         let how = if route.flag("permanent") { ", permanently" } else { "" };
         let change = match &route.op {
-            _ if route.needs() == Needs::Read => None,
+            _ if route.call_kind() == CallKind::Read => None,
             Op::Register(name) => Some(("RegisterSchema", scope(name))),
             Op::DeleteSubject(name) => Some(("DeleteSubject", scope(name) + how)),
             Op::DeleteVersion(name, version) => {

@@ -1,19 +1,19 @@
 //! A schema together with its references, so that it can be parsed outside the shard's lock.
 
 use crate::state::subject::{Name, context_of, qualify, split_prefix};
-use crate::state::{Content, Error, Referenced, Store};
+use crate::state::{Content, Error, ReferencedSchemas, Store};
 use purlin_schema::{Reference, Schema};
 use std::sync::Arc;
 
 /// A schema with all that it refers to, ready to be parsed without the store.
 #[derive(Debug, Clone, serde::Serialize, serde::Deserialize)]
-pub(super) struct Bundle {
+pub(super) struct ResolvedSchema {
     pub(super) context: Name,
     pub(super) content: Arc<Content>,
-    pub(super) referenced: Referenced,
+    pub(super) referenced: ReferencedSchemas,
 }
 
-impl Bundle {
+impl ResolvedSchema {
     pub(super) fn new(store: &Store, context: &str, content: Arc<Content>) -> Result<Self, Error> {
         let referenced = store.referenced(context, &content.references)?;
         Ok(Self { context: context.into(), content, referenced })

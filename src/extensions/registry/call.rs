@@ -1,7 +1,7 @@
 //! The calls that a node makes to the registry's leader, and their responses.
 
 use crate::access::Caller;
-use crate::lookup::{Found, Lookup};
+use crate::lookup::{LookupResponse, Lookup};
 use crate::state::{Error, code};
 use purlin_admin_api::registry::Request;
 use purlin_security::access::TokenGroups;
@@ -50,7 +50,7 @@ impl Call {
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum ForwardResponse {
     Body(String),
-    Found(Found),
+    Found(LookupResponse),
 }
 
 impl ForwardResponse {
@@ -59,9 +59,9 @@ impl ForwardResponse {
         Ok(body)
     }
 
-    pub(super) fn into_found(self) -> Result<Found, Error> {
-        let Self::Found(found) = self else { return Err(unexpected_response()) };
-        Ok(found)
+    pub(super) fn into_lookup_response(self) -> Result<LookupResponse, Error> {
+        let Self::Found(response) = self else { return Err(unexpected_response()) };
+        Ok(response)
     }
 }
 

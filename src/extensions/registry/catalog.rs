@@ -5,7 +5,7 @@ use super::Registry;
 use super::access::Caller;
 use super::body::{from_json, reply};
 use super::call::Call;
-use super::route::{Needs, Route};
+use super::route::{CallKind, Route};
 use crate::limits::REQUEST_MS_MAX;
 use crate::state::Error;
 use purlin_admin_api::registry::{Reply, Request};
@@ -25,10 +25,10 @@ impl Registry {
     /// Serves a request of one of this node's mirrors.
     pub async fn serve_own(&self, request: Request) -> Reply {
         let result = async {
-            let needs = Route::parse(&request.method, &request.path)?.needs();
+            let call_kind = Route::parse(&request.method, &request.path)?.call_kind();
             let deadline = Instant::now() + Duration::from_millis(REQUEST_MS_MAX);
             self.forwarder
-                .on_leader(Call::Api { caller: Caller::node(), request }, needs, deadline)
+                .on_leader(Call::Api { caller: Caller::node(), request }, call_kind, deadline)
                 .await?
                 .into_body()
         };
@@ -44,7 +44,7 @@ impl Registry {
             let request = Request { method: "GET".to_owned(), path, body: String::new() };
             let call = Call::Api { caller: Caller::node(), request };
             let deadline = Instant::now() + Duration::from_millis(CATALOG_CALL_MS);
-            let body = self.forwarder.on_leader(call, Needs::Read, deadline).await?.into_body()?;
+            let body = self.forwarder.on_leader(call, CallKind::Read, deadline).await?.into_body()?;
             let page: Page = from_json(&body)?;
             entries.extend(page.entries);
             next = page.next.filter(|next| *next > after);

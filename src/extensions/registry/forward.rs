@@ -4,9 +4,9 @@ use crate::body::timed_out;
 use crate::call::{Call, ForwardResponse};
 use crate::leader::execute;
 use crate::limits::{CALLS_MAX, REQUEST_MS_MAX, RETRY_MS};
-use crate::route::Needs;
+use crate::route::CallKind;
 use crate::state::{Error, Schemas, View, code};
-use crate::work::Work;
+use crate::work::WorkerPools;
 use purlin_base::env::spawn;
 use purlin_base::env::turns::Turns;
 use purlin_base::types::{NodeId, PartitionIndex};
@@ -22,9 +22,9 @@ use tokio::time::{Instant, sleep, timeout_at};
 const CATCH_UP_MS_MAX: u64 = 2_000;
 
 #[derive(Serialize, Deserialize)]
-struct Forwarded<C>(C, Reply<Result<ForwardResponse, Error>>);
+struct ForwardedCall<C>(C, Reply<Result<ForwardResponse, Error>>);
 
-impl Message for Forwarded<&Call> {
+impl Message for ForwardedCall<&Call> {
     const SERVICE: Service = Service::Registry;
 
     fn limit(&self) -> Duration {
@@ -39,9 +39,9 @@ fn no_leader(cause: impl std::fmt::Display) -> Error {
 
 /// Limits the calls in flight, separately for reads, lookups and writes.
 #[derive(Debug)]
-struct Slots([Turns; 3]);
+struct CallLimits([Turns; 3]);
 
-impl Default for Slots {
+impl Default for CallLimits {
     fn default() -> Self {
         Self(std::array::from_fn(|_| Turns::new(CALLS_MAX, CALLS_MAX / 4 * 3)))
     }
@@ -52,13 +52,13 @@ impl Default for Slots {
 pub(super) struct Forwarder {
     host: Arc<Handles>,
     schemas: Arc<Schemas>,
-    work: Arc<Work>,
-    slots: Slots,
+    work: Arc<WorkerPools>,
+    slots: CallLimits,
 }
 
 impl Forwarder {
-    pub(super) fn new(host: Arc<Handles>, schemas: Arc<Schemas>, work: Arc<Work>) -> Self {
-        Self { host, schemas, work, slots: Slots::default() }
+    pub(super) fn new(host: Arc<Handles>, schemas: Arc<Schemas>, work: Arc<WorkerPools>) -> Self {
+        Self { host, schemas, work, slots: CallLimits::default() }
     }
 
     pub(super) fn has_topic(&self) -> bool {
@@ -69,19 +69,19 @@ impl Forwarder {
     pub(super) async fn on_leader(
         &self,
         call: Call,
-        needs: Needs,
+        call_kind: CallKind,
         deadline: Instant,
     ) -> Result<ForwardResponse, Error> {
         let pause = Duration::from_millis(RETRY_MS);
         loop {
-            let attempt = timeout_at(deadline, self.attempt(&call, needs, deadline)).await;
+            let attempt = timeout_at(deadline, self.attempt(&call, call_kind, deadline)).await;
             let error = match attempt.map_err(|_| timed_out())? {
                 Ok(response) => return Ok(response),
                 Err(error) => error,
             };
             let is_repeatable = match error.code {
                 code::NO_LEADER => true,
-                code::STORE | code::FORWARDING => needs != Needs::Deletion,
+                code::STORE | code::FORWARDING => call_kind != CallKind::Deletion,
                 _ => false,
             };
             if !is_repeatable || Instant::now() + 2 * pause >= deadline {
@@ -94,20 +94,20 @@ impl Forwarder {
     async fn attempt(
         &self,
         call: &Call,
-        needs: Needs,
+        call_kind: CallKind,
         deadline: Instant,
     ) -> Result<ForwardResponse, Error> {
-        let slots = match needs {
-            Needs::Read => &self.slots.0[0],
-            Needs::Lookup => &self.slots.0[1],
-            Needs::Write | Needs::Deletion => &self.slots.0[2],
+        let slots = match call_kind {
+            CallKind::Read => &self.slots.0[0],
+            CallKind::Lookup => &self.slots.0[1],
+            CallKind::Write | CallKind::Deletion => &self.slots.0[2],
         };
         let slot = slots.take(call.user()).await;
         if !self.has_topic() {
             self.catch_up().await?;
         }
         if !self.has_topic() {
-            if matches!(needs, Needs::Read | Needs::Lookup) {
+            if matches!(call_kind, CallKind::Read | CallKind::Lookup) {
                 return execute(&self.host, &self.work, &View::EMPTY, call, deadline).await;
             }
             self.schemas.ensure_topic().await.map_err(no_leader)?;
@@ -117,7 +117,7 @@ impl Forwarder {
             return execute(&self.host, &self.work, &self.schemas.view().await?, call, deadline)
                 .await;
         }
-        let request = purlin_rpc::Request::new(|reply| Forwarded(call, reply)).holding(slot);
+        let request = purlin_rpc::Request::new(|reply| ForwardedCall(call, reply)).holding(slot);
         let wait = deadline.saturating_duration_since(Instant::now());
         let sending = self.host.peers.call(leader, request.within(wait));
         // A leader that hangs is replaced long before the call's deadline.
@@ -158,7 +158,7 @@ impl Forwarder {
     /// Serves another node's call.
     pub(super) async fn serve_peer(self: &Arc<Self>, call: Payload) -> Result<Payload, Declined> {
         let this = Arc::clone(self);
-        let Forwarded::<Call>(call, reply) = call.decode()?;
+        let ForwardedCall::<Call>(call, reply) = call.decode()?;
         let call = call.received();
         let serving = spawn::run_on(self.host.peers.data(), "registry call", async move {
             let deadline = Instant::now() + Duration::from_millis(REQUEST_MS_MAX);

@@ -11,7 +11,7 @@ impl Registry {
     /// The memory of the schemas if this node leads the registry, and otherwise 0. May wait for the
     /// disk.
     pub fn memory_bytes(&self) -> usize {
-        self.schemas.figures().map_or(0, |figures| figures.bytes)
+        self.schemas.stats().map_or(0, |stats| stats.bytes)
     }
 
     /// The registry's health findings on this node. May wait for the disk.
@@ -31,7 +31,7 @@ impl Registry {
             let message = format!("the schema registry does not work: {cause}");
             add(codes::SCHEMA_REGISTRY_UNAVAILABLE, message);
         }
-        if self.schemas.figures().is_some_and(|figures| figures.bytes > STORE_BYTES_MAX / 10 * 9) {
+        if self.schemas.stats().is_some_and(|stats| stats.bytes > STORE_BYTES_MAX / 10 * 9) {
             let message = "the schema registry is over 90% full; hard-delete unused versions";
             add(codes::SCHEMA_REGISTRY_FULL, message.to_owned());
         }
@@ -53,14 +53,14 @@ impl Registry {
     /// Adds the registry's metrics to `out`. May wait for the disk.
     pub fn export_metrics(&self, out: &mut Page) {
         self.status.export_metrics(out);
-        let figures = self.schemas.figures();
+        let stats = self.schemas.stats();
         let help = "Whether this node leads the schema registry.";
-        out.flag("purlin_registry_leader", help, figures.is_some());
-        let figures = figures.unwrap_or_default();
-        out.gauge("purlin_registry_subjects", "Subjects, on the leader.", figures.subjects);
-        out.gauge("purlin_registry_versions", "Schema versions, on the leader.", figures.versions);
-        out.gauge("purlin_registry_bytes", "Size of the registry, on the leader.", figures.bytes);
+        out.flag("purlin_registry_leader", help, stats.is_some());
+        let stats = stats.unwrap_or_default();
+        out.gauge("purlin_registry_subjects", "Subjects, on the leader.", stats.subjects);
+        out.gauge("purlin_registry_versions", "Schema versions, on the leader.", stats.versions);
+        out.gauge("purlin_registry_bytes", "Size of the registry, on the leader.", stats.bytes);
         let help = "How long the leader took to load the registry.";
-        out.gauge("purlin_registry_load_seconds", help, figures.load_ms as f64 / 1000.0);
+        out.gauge("purlin_registry_load_seconds", help, stats.load_ms as f64 / 1000.0);
     }
 }

@@ -20,23 +20,24 @@ pub struct Port {
 
 /// Starts the registry on the current runtime. Its task ends with the node's shutdown.
 ///
-/// A node without a port still needs one, to validate records and to lead the registry's topic.
+/// A node without a port still needs a registry, to validate records and to lead the registry's
+/// topic.
 pub fn start(host: &Arc<Handles>, port: Option<Port>) -> (Arc<Registry>, JoinHandle<Option<()>>) {
     let shutdown = host.stop.clone();
     let url = port.as_ref().map(|port| port.url.clone());
     let registry = Arc::new(Registry::new(Arc::clone(host), url));
-    let own = Arc::clone(&registry);
+    let task_registry = Arc::clone(&registry);
     let task = spawn::spawn("schema registry", async move {
         let serving = async {
             let Some(port) = port else { return };
             let mut shutdown = shutdown.clone();
             tokio::select! {
-                () = http::serve(Arc::clone(&own), port.socket, port.guard) => {}
+                () = http::serve(Arc::clone(&task_registry), port.socket, port.guard) => {}
                 () = shutdown.wait() => {}
                 () = port.refresh => {}
             }
         };
-        tokio::join!(own.schemas.oversee(shutdown.clone()), serving);
+        tokio::join!(task_registry.schemas.run(shutdown.clone()), serving);
     });
     (registry, task)
 }

@@ -4,16 +4,16 @@ use crate::body::response_too_large;
 use crate::call::{Call, ForwardResponse};
 use crate::limits::RESPONSE_BYTES_MAX;
 use crate::lookup::find;
-use crate::route::{Needs, Op, Route};
+use crate::route::{CallKind, Op, Route};
 use crate::state::{Error, View};
-use crate::task::Task;
-use crate::work::Work;
+use crate::task::RequestHandler;
+use crate::work::WorkerPools;
 use purlin_broker::handles::Handles;
 use tokio::time::Instant;
 
 pub(super) async fn execute(
     host: &Handles,
-    work: &Work,
+    work: &WorkerPools,
     view: &View,
     call: &Call,
     deadline: Instant,
@@ -23,16 +23,16 @@ pub(super) async fn execute(
             (caller, request)
         }
         Call::Lookup(lookup) => {
-            let found = view.read(|store| find(store, lookup));
+            let response = view.read(|store| find(store, lookup));
             // A miss is certain only on the current leader.
-            let is_hit = found.as_ref().is_ok_and(|found| lookup.is_settled_by(found));
+            let is_hit = response.as_ref().is_ok_and(|response| lookup.is_settled_by(response));
             view.confirm(!is_hit).await?;
-            return found.map(ForwardResponse::Found);
+            return response.map(ForwardResponse::Found);
         }
     };
     let route = Route::parse(&request.method, &request.path)?;
     let rights = caller.rights(&host.metadata);
-    let task = Task {
+    let task = RequestHandler {
         view,
         work,
         route: &route,
@@ -47,7 +47,7 @@ pub(super) async fn execute(
         (Err(error), _) if error.status() >= 500 => {}
         // An id never changes its meaning, so consumers can read it without a quorum.
         (Ok(_), Op::SchemaById { .. } | Op::SchemaByGuid(_)) => view.confirm(false).await?,
-        (Ok(_), _) if route.needs() == Needs::Deletion => {}
+        (Ok(_), _) if route.call_kind() == CallKind::Deletion => {}
         _ => view.confirm(true).await?,
     }
     let body = result?;

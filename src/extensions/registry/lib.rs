@@ -57,7 +57,7 @@ use std::time::Duration;
 use task::transfer;
 use tokio::time::Instant;
 use validation::Validator;
-use work::Work;
+use work::WorkerPools;
 
 /// One node's part of the registry. Every node has one, with or without an HTTP port.
 #[derive(Debug)]
@@ -89,7 +89,7 @@ pub enum Url {
 impl Registry {
     fn new(host: Arc<Handles>, url: Option<Url>) -> Self {
         let schemas = Arc::new(Schemas::new(&host.coordinators));
-        let work = Arc::new(Work::default());
+        let work = Arc::new(WorkerPools::default());
         let status = Arc::new(Status::default());
         let forwarder =
             Arc::new(Forwarder::new(Arc::clone(&host), Arc::clone(&schemas), Arc::clone(&work)));
@@ -145,7 +145,7 @@ impl Registry {
         let audit = Audit::begin(session, &route);
         let deadline = Instant::now() + Duration::from_millis(REQUEST_MS_MAX);
         let call = Call::api(caller, request);
-        let result = self.forwarder.on_leader(call, route.needs(), deadline).await;
+        let result = self.forwarder.on_leader(call, route.call_kind(), deadline).await;
         let result = result.and_then(ForwardResponse::into_body);
         // A user's own costly requests can time out on a registry that works.
         if !(self.policy.restricts(&session.principal)
@@ -181,11 +181,11 @@ impl Registry {
                 let url = self.url.as_ref().and_then(|url| match url {
                     Url::Fixed(url) => Some(url.clone()),
                     Url::AnyHost { scheme, port } => {
-                        let own = image.broker(self.host.node)?;
+                        let broker = image.broker(self.host.node)?;
                         let listener =
-                            &own.endpoint(&session.listener).or(own.endpoints.first())?.listener;
+                            &broker.endpoint(&session.listener).or(broker.endpoints.first())?.listener;
                         let host =
-                            advertised::endpoint(image.state(), own, listener)?.into_owned().host;
+                            advertised::endpoint(image.state(), broker, listener)?.into_owned().host;
                         let address = purlin_settings::config::HostPort { host, port: *port };
                         Some(format!("{scheme}://{address}"))
                     }

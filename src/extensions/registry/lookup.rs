@@ -1,6 +1,6 @@
 //! Validation's request to the leader about a schema id, and the leader's response.
 
-use crate::bundle::Bundle;
+use crate::bundle::ResolvedSchema;
 use crate::state::subject::Name;
 use crate::state::{Error, SchemaEntry, Store, code};
 use purlin_base::ordered::{CollectTree as _, SortDyn as _, Tree};
@@ -46,20 +46,20 @@ pub(super) enum Subjects {
 
 /// The leader's response for an id that exists. Soft-deleted versions count.
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) struct Found {
+pub(super) struct LookupResponse {
     pub(super) subjects: BTreeSet<Name>,
-    pub(super) bundle: Option<Bundle>,
+    pub(super) bundle: Option<ResolvedSchema>,
 }
 
 impl Lookup {
     /// Whether no later registration could turn a rejection by this response into an acceptance.
-    pub(super) fn is_settled_by(&self, found: &Found) -> bool {
-        matches!(self.subjects, Subjects::Exactly(_)) && !found.subjects.is_empty()
+    pub(super) fn is_settled_by(&self, response: &LookupResponse) -> bool {
+        matches!(self.subjects, Subjects::Exactly(_)) && !response.subjects.is_empty()
     }
 }
 
 /// Handles a lookup, on the leader.
-pub(super) fn find(store: &Store, lookup: &Lookup) -> Result<Found, Error> {
+pub(super) fn find(store: &Store, lookup: &Lookup) -> Result<LookupResponse, Error> {
     let schemas: Vec<&SchemaEntry> = match lookup.id {
         Id::Number(id) => store.schema("", id).into_iter().collect(),
         Id::Guid(guid) => {
@@ -87,6 +87,6 @@ pub(super) fn find(store: &Store, lookup: &Lookup) -> Result<Found, Error> {
             names.into_iter().take(SUBJECTS_PER_ID_MAX).cloned().collect_tree()
         }
     };
-    let bundle = lookup.wants_schema.then(|| Bundle::new(store, "", content)).transpose()?;
-    Ok(Found { subjects, bundle })
+    let bundle = lookup.wants_schema.then(|| ResolvedSchema::new(store, "", content)).transpose()?;
+    Ok(LookupResponse { subjects, bundle })
 }

@@ -14,19 +14,20 @@ pub(super) struct Route {
     query: Vec<(String, String)>,
 }
 
+/// An operation of the REST API. `is_text_only` asks for the schema's text without JSON around it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Op {
     Probe(Probe),
     List(Listing),
     SchemaById {
         id: i32,
-        is_bare: bool,
+        is_text_only: bool,
     },
     SchemaByGuid(Guid),
     Version {
         subject: Name,
         version: Selector,
-        is_bare: bool,
+        is_text_only: bool,
     },
     Register(Name),
     LookUp(Name),
@@ -72,7 +73,7 @@ pub(super) enum Verb {
 
 /// The kind of a call to the leader, which decides its queue and whether it may be retried.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Needs {
+pub(super) enum CallKind {
     Read,
     /// A read for a produced batch, which must not queue behind clients' requests.
     Lookup,
@@ -131,7 +132,7 @@ fn operation(method: &str, path: &[&str], context: &str) -> Result<Option<Op>, E
         ("GET", ["subjects"]) => Op::List(Listing::Subjects),
         ("GET", ["schemas"]) => Op::List(Listing::Schemas),
         ("GET", ["schemas", "ids", n, rest @ ..]) => match rest {
-            [] | ["schema"] => Op::SchemaById { id: id(n)?, is_bare: !rest.is_empty() },
+            [] | ["schema"] => Op::SchemaById { id: id(n)?, is_text_only: !rest.is_empty() },
             ["versions"] => Op::List(Listing::VersionsOfId(id(n)?)),
             ["subjects"] => Op::List(Listing::SubjectsOfId(id(n)?)),
             _ => return Ok(None),
@@ -144,7 +145,7 @@ fn operation(method: &str, path: &[&str], context: &str) -> Result<Option<Op>, E
         ("POST", ["subjects", s, "versions"]) => Op::Register(name(s)?),
         ("GET", ["subjects", s, "versions", v, rest @ ..]) => match rest {
             [] | ["schema"] => {
-                Op::Version { subject: name(s)?, version: selector(v)?, is_bare: !rest.is_empty() }
+                Op::Version { subject: name(s)?, version: selector(v)?, is_text_only: !rest.is_empty() }
             }
             ["referencedby"] => Op::List(Listing::ReferencedBy(name(s)?, selector(v)?)),
             _ => return Ok(None),
@@ -211,17 +212,17 @@ impl Route {
         Ok(u64::try_from(text.parse::<i64>().map_err(invalid)?).ok())
     }
 
-    pub(super) fn needs(&self) -> Needs {
+    pub(super) fn call_kind(&self) -> CallKind {
         match self.op {
-            Op::Import if self.flag("dryRun") => Needs::Read,
+            Op::Import if self.flag("dryRun") => CallKind::Read,
             Op::Register(_) | Op::Config(_, Verb::Put) | Op::Mode(_, Verb::Put) | Op::Import => {
-                Needs::Write
+                CallKind::Write
             }
             Op::DeleteSubject(_)
             | Op::DeleteVersion(..)
             | Op::Config(_, Verb::Delete)
-            | Op::Mode(_, Verb::Delete) => Needs::Deletion,
-            _ => Needs::Read,
+            | Op::Mode(_, Verb::Delete) => CallKind::Deletion,
+            _ => CallKind::Read,
         }
     }
 }

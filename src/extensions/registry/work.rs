@@ -11,7 +11,7 @@ const SUBJECT_LOCKS: usize = 64;
 
 /// Bounds the slow work of a node.
 #[derive(Debug)]
-pub(super) struct Work {
+pub(super) struct WorkerPools {
     pub(super) parsing: WorkerPool,
     /// The pool for reads, which is separate so that slow comparisons do not delay them.
     pub(super) reading: WorkerPool,
@@ -22,7 +22,7 @@ pub(super) struct Work {
 #[derive(Debug)]
 pub(super) struct WorkerPool(Turns);
 
-impl Default for Work {
+impl Default for WorkerPools {
     fn default() -> Self {
         let pool = || WorkerPool(Turns::new(COMPUTATIONS_MAX + 1, COMPUTATIONS_MAX));
         let subjects = std::array::from_fn(|_| Mutex::new(()));
@@ -30,10 +30,10 @@ impl Default for Work {
     }
 }
 
-impl Work {
+impl WorkerPools {
     /// Locks a subject for a registration. Concurrent ones would keep invalidating each other's
     /// checks.
-    pub(super) async fn turn_of(&self, subject: &str) -> MutexGuard<'_, ()> {
+    pub(super) async fn lock_subject(&self, subject: &str) -> MutexGuard<'_, ()> {
         self.subjects[crc32c::crc32c(subject.as_bytes()) as usize % SUBJECT_LOCKS].lock().await
     }
 }

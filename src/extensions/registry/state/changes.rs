@@ -46,12 +46,12 @@ pub struct Registration {
     pub guid: Guid,
     pub id: Option<i32>,
     pub version: Option<i32>,
-    pub basis: Basis,
+    pub checked_state: CheckedState,
 }
 
 /// The state that a registration's checks saw.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Basis {
+pub struct CheckedState {
     revision: u64,
     pub config: Config,
     pub(crate) mode: Mode,
@@ -59,14 +59,14 @@ pub struct Basis {
     references: Vec<VersionEntry>,
 }
 
-impl Basis {
+impl CheckedState {
     pub fn new(store: &Store, subject: &str, references: Vec<VersionEntry>) -> Self {
         let config = store.config(subject);
         let mode = store.mode(subject);
         Self { revision: store.revision(subject), config, mode, references }
     }
 
-    fn holds(&self, store: &Store, subject: &str) -> bool {
+    fn is_current(&self, store: &Store, subject: &str) -> bool {
         let current = self
             .references
             .iter()
@@ -122,7 +122,7 @@ fn check_writable(mode: Mode, scope: &str) -> Result<(), Error> {
     Ok(())
 }
 
-/// Whether the mode accepts a new version, with or without a given id.
+/// Fails unless the mode accepts a new version, with or without a given id.
 pub fn check_mode(mode: Mode, subject: &str, has_id: bool) -> Result<(), Error> {
     check_writable(mode, subject)?;
     match (mode == Mode::Import, has_id) {
@@ -161,11 +161,11 @@ pub(super) fn decide(store: &Store, change: Change) -> Result<Plan, Error> {
 }
 
 fn register(store: &Store, registration: Registration) -> Result<Plan, Error> {
-    let Registration { subject, content, guid, id, version, basis } = registration;
-    if !basis.holds(store, &subject) {
+    let Registration { subject, content, guid, id, version, checked_state } = registration;
+    if !checked_state.is_current(store, &subject) {
         return Ok(Plan::of(Outcome::Outdated));
     }
-    check_mode(basis.mode, &subject, id.is_some())?;
+    check_mode(checked_state.mode, &subject, id.is_some())?;
     let context = context_of(&subject);
     let exhausted = |what| Error::new(code::NOT_PERMITTED, format!("No higher {what} is left."));
     let id = match id.or_else(|| store.ids_of(context, guid, &content).first().copied()) {
@@ -174,7 +174,7 @@ fn register(store: &Store, registration: Registration) -> Result<Plan, Error> {
     };
     let highest = store.versions(&subject, true).next_back().map_or(0, |entry| entry.version);
     let next = highest.checked_add(1);
-    if version.is_some() && version != next && basis.mode != Mode::Import {
+    if version.is_some() && version != next && checked_state.mode != Mode::Import {
         let message = format!("The version must be one more than the previous one, {highest}.");
         return Err(Error::new(code::INVALID_SCHEMA, message));
     }
@@ -191,12 +191,12 @@ fn register(store: &Store, registration: Registration) -> Result<Plan, Error> {
 }
 
 /// Whether `new` must be stored. Fails if its id means, or meant, another schema.
-fn is_new_schema(known: Option<&SchemaEntry>, new: &SchemaEntry) -> Result<bool, Error> {
-    let Some(known) = known else { return Ok(true) };
-    match (&known.content, &new.content) {
+fn is_new_schema(existing: Option<&SchemaEntry>, new: &SchemaEntry) -> Result<bool, Error> {
+    let Some(existing) = existing else { return Ok(true) };
+    match (&existing.content, &new.content) {
         (Some(old), Some(content)) if old == content => Ok(false),
-        (None, Some(_)) if known.guid == new.guid => Ok(true),
-        (_, None) if known.guid == new.guid => Ok(false),
+        (None, Some(_)) if existing.guid == new.guid => Ok(true),
+        (_, None) if existing.guid == new.guid => Ok(false),
         (old, _) => not_permitted(format!(
             "Id {}{} {} another schema in this registry, and an id is never reused.",
             new.id,
@@ -206,12 +206,12 @@ fn is_new_schema(known: Option<&SchemaEntry>, new: &SchemaEntry) -> Result<bool,
     }
 }
 
-fn check_version(known: Option<&VersionEntry>, new: &VersionEntry) -> Result<(), Error> {
-    match known.filter(|known| known.id != new.id) {
+fn check_version(existing: Option<&VersionEntry>, new: &VersionEntry) -> Result<(), Error> {
+    match existing.filter(|existing| existing.id != new.id) {
         None => Ok(()),
-        Some(known) => not_permitted(format!(
+        Some(existing) => not_permitted(format!(
             "Version {} of subject '{}' has id {} in this registry, not {}.",
-            new.version, new.subject, known.id, new.id
+            new.version, new.subject, existing.id, new.id
         )),
     }
 }
@@ -225,8 +225,8 @@ fn check_unreferenced(
     permanent: bool,
 ) -> Result<(), Error> {
     let mut referrers = store.referrers(subject, version);
-    let goes_too = |referrer: &VersionEntry| version.is_none() && referrer.subject == *subject;
-    match referrers.find(|referrer| (permanent || !referrer.deleted) && !goes_too(referrer)) {
+    let is_deleted_too = |referrer: &VersionEntry| version.is_none() && referrer.subject == *subject;
+    match referrers.find(|referrer| (permanent || !referrer.deleted) && !is_deleted_too(referrer)) {
         None => Ok(()),
         Some(referrer) => Err(Error::new(
             code::REFERENCED,
@@ -246,17 +246,17 @@ fn delete_version(
 ) -> Result<Plan, Error> {
     check_writable(store.mode(subject), subject)?;
     let deleted = permanent || selector != Selector::Latest;
-    let found = store.select(subject, selector, deleted)?;
-    if found.deleted != permanent {
+    let selected = store.select(subject, selector, deleted)?;
+    if selected.deleted != permanent {
         let (code, state) = match permanent {
             true => (code::VERSION_NOT_SOFT_DELETED, "must be soft-deleted first"),
             false => (code::VERSION_SOFT_DELETED, "is soft-deleted; add permanent=true"),
         };
-        let message = format!("Version {} of subject '{subject}' {state}.", found.version);
+        let message = format!("Version {} of subject '{subject}' {state}.", selected.version);
         return Err(Error::new(code, message));
     }
-    check_unreferenced(store, subject, Some(found.version), permanent)?;
-    Ok(delete(store, &[found], permanent, false))
+    check_unreferenced(store, subject, Some(selected.version), permanent)?;
+    Ok(delete(store, &[selected], permanent, false))
 }
 
 fn delete_subject(store: &Store, subject: &Name, permanent: bool) -> Result<Plan, Error> {
@@ -295,11 +295,11 @@ fn delete(store: &Store, versions: &[&VersionEntry], permanent: bool, has_more: 
             continue;
         }
         plan.writes.push((Key::Version(Arc::clone(&version.subject), version.version), None));
-        let goes = |referrer: &VersionEntry| {
+        let is_being_deleted = |referrer: &VersionEntry| {
             referrer.subject == version.subject && numbers.contains(&referrer.version)
         };
         if let Some(schema) = store.schema_of(version)
-            && store.uses(&schema.context, schema.id).all(goes)
+            && store.uses(&schema.context, schema.id).all(is_being_deleted)
         {
             plan.put(Entry::Schema(SchemaEntry { content: None, ..schema.clone() }));
         }
@@ -343,9 +343,9 @@ fn import(store: &Store, entries: Vec<Entry>, is_dry_run: bool) -> Result<Plan, 
     for entry in entries {
         let current = |key: &Key| added.get(key).cloned().or_else(|| Some(store.get(key)?.entry));
         let is_new = match (&entry, current(&entry.key())) {
-            (Entry::Schema(new), Some(Entry::Schema(known))) => is_new_schema(Some(&known), new)?,
-            (Entry::Version(new), Some(Entry::Version(known))) => {
-                check_version(Some(&known), new).map(|()| false)?
+            (Entry::Schema(new), Some(Entry::Schema(existing))) => is_new_schema(Some(&existing), new)?,
+            (Entry::Version(new), Some(Entry::Version(existing))) => {
+                check_version(Some(&existing), new).map(|()| false)?
             }
             // A dry run has not stored the earlier pages.
             (Entry::Version(new), None) if !is_dry_run => {
@@ -359,7 +359,7 @@ fn import(store: &Store, entries: Vec<Entry>, is_dry_run: bool) -> Result<Plan, 
                     }
                 }
             }
-            (_, known) => known.is_none(),
+            (_, existing) => existing.is_none(),
         };
         if is_new {
             added.insert(entry.key(), entry.clone());

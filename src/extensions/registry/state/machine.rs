@@ -2,7 +2,7 @@
 
 use super::Error;
 use super::changes::{self, Change, Outcome};
-use super::record::{Entry, Key, SchemaEntry, Stored};
+use super::record::{Entry, Key, SchemaEntry, StoredEntry};
 use super::store::Store;
 use purlin_coordinator::SCHEMAS_TOPIC;
 use purlin_coordinator::machine::{
@@ -39,10 +39,10 @@ impl SchemaShard {
     fn write(&mut self, key: &Key, entry: Option<Entry>) -> Encoded {
         // An id that an import revives gets a new serial, so that an export in progress lists it.
         let is_retired =
-            |old: &Stored| matches!(old.entry, Entry::Schema(SchemaEntry { content: None, .. }));
+            |old: &StoredEntry| matches!(old.entry, Entry::Schema(SchemaEntry { content: None, .. }));
         let kept = self.store.get(key).filter(|old| !is_retired(old));
         let serial = kept.map_or(self.store.last_serial + 1, |old| old.serial);
-        let value = entry.map(|entry| Stored { serial, entry });
+        let value = entry.map(|entry| StoredEntry { serial, entry });
         let record = key.encode(value.as_ref());
         self.store.set(key, value);
         record
@@ -58,7 +58,7 @@ impl Machine for SchemaShard {
     fn replay(&mut self, entry: machine::Entry) -> Result<(), ReplayError> {
         let machine::Entry::Record { key, value, .. } = entry else { return Ok(()) };
         let Some(key) = Key::decode(&key)? else { return Ok(()) };
-        let value = value.map(|json| serde_json::from_slice::<Stored>(&json)).transpose()?;
+        let value = value.map(|json| serde_json::from_slice::<StoredEntry>(&json)).transpose()?;
         if value.as_ref().is_some_and(|value| value.entry.key() != key) {
             return Err("its value belongs to another key".into());
         }

@@ -18,7 +18,7 @@ pub mod subject;
 #[cfg(test)]
 mod tests;
 
-pub use changes::Basis;
+pub use changes::CheckedState;
 pub use changes::Change;
 pub use changes::Outcome;
 pub use changes::Registration;
@@ -31,7 +31,7 @@ pub use record::Entry;
 pub use record::Mode;
 pub use record::SchemaEntry;
 pub use record::VersionEntry;
-pub use store::Referenced;
+pub use store::ReferencedSchemas;
 pub use store::Selector;
 pub use store::Store;
 
@@ -68,7 +68,7 @@ impl Driver<SchemaShard> for Loader {
 
 /// The loaded state, for metrics.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct Figures {
+pub struct StoreStats {
     pub subjects: usize,
     pub versions: usize,
     pub bytes: usize,
@@ -100,11 +100,11 @@ impl Schemas {
     }
 
     /// Follows the leadership and raises the replication factor, until the shutdown.
-    pub fn oversee(&self, shutdown: Shutdown) -> BoxFuture<'_, ()> {
-        Box::pin(self.oversee_unboxed(shutdown))
+    pub fn run(&self, shutdown: Shutdown) -> BoxFuture<'_, ()> {
+        Box::pin(self.run_unboxed(shutdown))
     }
 
-    async fn oversee_unboxed(&self, shutdown: Shutdown) {
+    async fn run_unboxed(&self, shutdown: Shutdown) {
         self.0.oversee(shutdown).await;
     }
 
@@ -119,11 +119,11 @@ impl Schemas {
         Ok(View(Some(shard)))
     }
 
-    /// `None` unless this node leads. Takes the shard's lock.
-    pub fn figures(&self) -> Option<Figures> {
+    /// The size of the state, or `None` unless this node leads. Takes the shard's lock.
+    pub fn stats(&self) -> Option<StoreStats> {
         self.0.all().first()?.inspect(|shard| {
             let (subjects, versions) = shard.store.counts();
-            Figures { subjects, versions, bytes: shard.store.bytes(), load_ms: shard.load_ms }
+            StoreStats { subjects, versions, bytes: shard.store.bytes(), load_ms: shard.load_ms }
         })
     }
 
@@ -142,11 +142,11 @@ impl View {
     pub const EMPTY: Self = Self(None);
 
     /// Looks at the state under the shard's lock. It may be ahead of the committed log, so what
-    /// `look` finds must not be reported before [`Self::confirm`] or [`Self::write`] succeeds.
-    pub fn read<T>(&self, look: impl FnOnce(&Store) -> Result<T, Error>) -> Result<T, Error> {
-        let Some(shard) = &self.0 else { return look(&Store::default()) };
-        let found = shard.inspect(|shard| look(&shard.store));
-        found.unwrap_or_else(|| Err(no_leader(purlin_coordinator::Error::Loading)))
+    /// `query` finds must not be reported before [`Self::confirm`] or [`Self::write`] succeeds.
+    pub fn read<T>(&self, query: impl FnOnce(&Store) -> Result<T, Error>) -> Result<T, Error> {
+        let Some(shard) = &self.0 else { return query(&Store::default()) };
+        let result = shard.inspect(|shard| query(&shard.store));
+        result.unwrap_or_else(|| Err(no_leader(purlin_coordinator::Error::Loading)))
     }
 
     /// Waits until all that was read is committed. With `must_be_current`, it also fails if

@@ -10,8 +10,8 @@ use purlin_schema::{Format, Guid, Level, Policy, Reference, Source};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
-/// What an entry is charged besides its text.
-const ENTRY_BYTES_AROUND: usize = 256;
+/// The bytes that an entry counts towards the size limit, in addition to its text.
+const ENTRY_OVERHEAD_BYTES: usize = 256;
 
 /// What an id stands for.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -134,7 +134,7 @@ pub(super) enum Key {
 
 /// A record's value.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Stored {
+pub(super) struct StoredEntry {
     /// The order of creation, in which an entry follows all that it depends on.
     pub(super) serial: u64,
     pub(super) entry: Entry,
@@ -150,21 +150,21 @@ impl Entry {
         }
     }
 
-    /// Its share of the registry's size.
+    /// The bytes that the entry counts towards the registry's size.
     pub fn bytes(&self) -> usize {
-        let own = match self {
+        let text_bytes = match self {
             Self::Schema(schema) => {
                 schema.context.len() + schema.content.as_deref().map_or(0, Content::bytes)
             }
             Self::Version(version) => version.subject.len(),
             Self::Config { scope, .. } | Self::Mode { scope, .. } => scope.len(),
         };
-        own + ENTRY_BYTES_AROUND
+        text_bytes + ENTRY_OVERHEAD_BYTES
     }
 
     /// Checks an entry that comes from an export.
     pub fn check(&self) -> Result<(), Error> {
-        let is_sound = match self {
+        let is_valid = match self {
             Self::Schema(schema) => {
                 let scope = subject::qualify(&schema.context, "");
                 subject::check_scope(&scope)?;
@@ -182,7 +182,7 @@ impl Entry {
             }
         };
         let corrupted = || format!("The entry {} of the export is damaged.", self.key().text());
-        is_sound.then_some(()).ok_or_else(|| Error::new(code::INVALID_SCHEMA, corrupted()))
+        is_valid.then_some(()).ok_or_else(|| Error::new(code::INVALID_SCHEMA, corrupted()))
     }
 }
 
@@ -214,8 +214,8 @@ impl Key {
         }))
     }
 
-    pub(super) fn encode(&self, value: Option<&Stored>) -> Encoded {
-        let json = |value: &Stored| serde_json::to_vec(value).expect("invariant: plain data");
+    pub(super) fn encode(&self, value: Option<&StoredEntry>) -> Encoded {
+        let json = |value: &StoredEntry| serde_json::to_vec(value).expect("invariant: plain data");
         Encoded { key: self.text().into(), value: value.map(|value| json(value).into()) }
     }
 }

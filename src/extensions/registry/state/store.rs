@@ -4,7 +4,7 @@
 //! some records and keeps others. It costs a few map operations, so loading n records takes O(n log
 //! n).
 
-use super::record::{Config, Content, Entry, Key, Mode, SchemaEntry, Stored, VersionEntry};
+use super::record::{Config, Content, Entry, Key, Mode, SchemaEntry, StoredEntry, VersionEntry};
 use super::subject::{self, Name, context_of, qualify};
 use super::{Error, code};
 use purlin_schema::limits::REFERENCES_MAX;
@@ -24,7 +24,7 @@ pub enum Selector {
 }
 
 /// The schemas that another one refers to, directly or not, by subject and version.
-pub type Referenced = BTreeMap<(Name, i32), Arc<Content>>;
+pub type ReferencedSchemas = BTreeMap<(Name, i32), Arc<Content>>;
 
 /// The registry's state.
 #[derive(Debug, Default)]
@@ -58,14 +58,14 @@ struct Subject {
 
 impl Store {
     /// Replaces or deletes an entry.
-    pub(super) fn set(&mut self, key: &Key, value: Option<Stored>) {
+    pub(super) fn set(&mut self, key: &Key, value: Option<StoredEntry>) {
         self.changes += 1;
         if let Some(old) = self.get(key) {
             self.order.remove(&old.serial);
             self.bytes -= old.entry.bytes();
             self.remove(old.entry);
         }
-        if let Some(Stored { serial, entry }) = value {
+        if let Some(StoredEntry { serial, entry }) = value {
             self.order.insert(serial, entry.key());
             self.last_serial = self.last_serial.max(serial);
             self.bytes += entry.bytes();
@@ -116,7 +116,7 @@ impl Store {
         }
     }
 
-    pub(super) fn get(&self, key: &Key) -> Option<Stored> {
+    pub(super) fn get(&self, key: &Key) -> Option<StoredEntry> {
         let (serial, entry) = match key {
             Key::Schema(context, id) => {
                 let (serial, schema) = self.schemas.get(&(Arc::clone(context), *id))?;
@@ -135,7 +135,7 @@ impl Store {
                 (serial, Entry::Mode { scope: Arc::clone(scope), mode })
             }
         };
-        Some(Stored { serial, entry })
+        Some(StoredEntry { serial, entry })
     }
 
     /// The entries that were created after `serial`, each with its serial.
@@ -256,10 +256,10 @@ impl Store {
                 .next_back()
                 .ok_or_else(|| Error::no_subject(subject)),
             Selector::Number(number) => {
-                let found =
+                let entry =
                     self.version(subject, number).filter(|version| deleted || !version.deleted);
                 let missing = || format!("Version {number} not found.");
-                found.ok_or_else(|| Error::new(code::NO_VERSION, missing()))
+                entry.ok_or_else(|| Error::new(code::NO_VERSION, missing()))
             }
         }
     }
@@ -297,23 +297,23 @@ impl Store {
     }
 
     /// Resolves `references` transitively. A missing one is left out, for the parser to report.
-    pub fn referenced(&self, context: &str, references: &[Reference]) -> Result<Referenced, Error> {
+    pub fn referenced(&self, context: &str, references: &[Reference]) -> Result<ReferencedSchemas, Error> {
         let target = |context: &str, reference: &Reference| {
             (qualify(context, &reference.subject), reference.version)
         };
         let mut pending: Vec<_> =
             references.iter().map(|reference| target(context, reference)).collect();
-        let mut found = Referenced::new();
+        let mut resolved = ReferencedSchemas::new();
         let mut bytes = 0;
         while let Some(key) = pending.pop() {
-            let version = self.version(&key.0, key.1).filter(|_| !found.contains_key(&key));
+            let version = self.version(&key.0, key.1).filter(|_| !resolved.contains_key(&key));
             let Some(content) =
                 version.and_then(|version| self.schema_of(version)?.content.as_ref())
             else {
                 continue;
             };
             bytes += content.bytes();
-            if found.len() == REFERENCES_MAX || bytes > REFERENCED_BYTES_MAX {
+            if resolved.len() == REFERENCES_MAX || bytes > REFERENCED_BYTES_MAX {
                 let message = format!(
                     "A schema may refer to {REFERENCES_MAX} others, of {REFERENCED_BYTES_MAX} bytes."
                 );
@@ -322,9 +322,9 @@ impl Store {
             pending.extend(
                 content.references.iter().map(|reference| target(context_of(&key.0), reference)),
             );
-            found.insert(key, Arc::clone(content));
+            resolved.insert(key, Arc::clone(content));
         }
-        Ok(found)
+        Ok(resolved)
     }
 
     /// What is set on exactly this scope.

@@ -28,8 +28,8 @@ pub fn context_of(subject: &str) -> &str {
 
 /// The stored form of `text`, which is in `context` unless it names its own.
 pub fn qualify(context: &str, text: &str) -> Name {
-    let (own, name) = split_prefix(text);
-    match own.unwrap_or(context) {
+    let (named_context, name) = split_prefix(text);
+    match named_context.unwrap_or(context) {
         "" => name.into(),
         context => format!(":{context}:{name}").into(),
     }

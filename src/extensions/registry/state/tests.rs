@@ -28,10 +28,10 @@ impl Logged {
     }
 
     fn registration(&self, subject: &str, content: Arc<Content>) -> Change {
-        let basis = Basis::new(&self.shard.store, subject, Vec::new());
+        let checked_state = CheckedState::new(&self.shard.store, subject, Vec::new());
         let subject = subject.into();
         let guid = content.guid();
-        let registration = Registration { subject, content, guid, id: None, version: None, basis };
+        let registration = Registration { subject, content, guid, id: None, version: None, checked_state };
         Change::Register(Box::new(registration))
     }
 

@@ -9,15 +9,15 @@ use crate::access::Rights;
 use crate::body::to_json;
 use crate::route::{Op, Route};
 use crate::state::{Change, Error, Outcome, View, code};
-use crate::work::Work;
+use crate::work::WorkerPools;
 use purlin_coordinator::Coordinators;
 use std::sync::Arc;
 use tokio::time::Instant;
 
 /// One request, on the leader.
-pub(super) struct Task<'a> {
+pub(super) struct RequestHandler<'a> {
     pub(super) view: &'a View,
-    pub(super) work: &'a Work,
+    pub(super) work: &'a WorkerPools,
     pub(super) route: &'a Route,
     pub(super) rights: Rights,
     pub(super) user: &'a str,
@@ -26,16 +26,16 @@ pub(super) struct Task<'a> {
     pub(super) deadline: Instant,
 }
 
-impl Task<'_> {
+impl RequestHandler<'_> {
     pub(super) async fn run(&self) -> Result<String, Error> {
         let permanent = self.route.flag("permanent");
         match &self.route.op {
             Op::Probe(_) => Err(Error::new(code::NO_ROUTE, "Probes are not forwarded.")),
             Op::List(listing) => self.list(listing.clone()).await,
-            Op::SchemaById { id, is_bare } => self.schema_by_id(*id, *is_bare).await,
+            Op::SchemaById { id, is_text_only } => self.schema_by_id(*id, *is_text_only).await,
             Op::SchemaByGuid(guid) => self.schema_by_guid(*guid).await,
-            Op::Version { subject, version, is_bare } => {
-                self.version(subject, *version, *is_bare).await
+            Op::Version { subject, version, is_text_only } => {
+                self.version(subject, *version, *is_text_only).await
             }
             Op::Register(subject) => self.register(subject).await,
             Op::LookUp(subject) => self.look_up(subject).await,

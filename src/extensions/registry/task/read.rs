@@ -1,9 +1,9 @@
 //! Serves reads of schemas and versions, and listings.
 
-use super::Task;
+use super::RequestHandler;
 use crate::access::Rights;
 use crate::body::{response_too_large, to_json};
-use crate::bundle::Bundle;
+use crate::bundle::ResolvedSchema;
 use crate::limits::RESPONSE_BYTES_MAX;
 use crate::route::{Listing, Route};
 use crate::state::subject::{Name, context_of, qualify, split_prefix};
@@ -26,9 +26,10 @@ pub(crate) struct Item {
     pub(crate) content: Arc<Content>,
 }
 
+/// The JSON form of an `Item`.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Shown<'a> {
+struct SchemaResponse<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     subject: Option<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -65,11 +66,11 @@ impl Item {
         Ok(Self { version: Some(version.clone()), ..Self::of_schema(store.schema_of(version))? })
     }
 
-    fn shown(&self) -> Shown<'_> {
+    fn to_response(&self) -> SchemaResponse<'_> {
         let version = self.version.as_ref();
         let content = &*self.content;
         let raw = |json| serde_json::from_str(json).ok();
-        Shown {
+        SchemaResponse {
             subject: version.map(|entry| &*entry.subject),
             version: version.map(|entry| entry.version),
             id: version.map(|_| self.id),
@@ -88,41 +89,41 @@ impl Item {
 /// The context of the id in a request: that of its `subject` parameter, or of its path. If neither
 /// names one, it is the first context in which that subject has the id, or the default.
 fn context_of_id(store: &Store, route: &Route, id: i32) -> Name {
-    let (own, name) = split_prefix(route.text("subject").unwrap_or_default());
-    if let Some(context) = own.or(route.context.as_deref()) {
+    let (named_context, name) = split_prefix(route.text("subject").unwrap_or_default());
+    if let Some(context) = named_context.or(route.context.as_deref()) {
         return context.into();
     }
-    let has_it = |context: &&Name| store.uses_under(&qualify(context, name), id).next().is_some();
-    let found = if name.is_empty() { None } else { store.contexts().find(has_it) };
-    found.cloned().unwrap_or_else(|| "".into())
+    let has_id = |context: &&Name| store.uses_under(&qualify(context, name), id).next().is_some();
+    let first_context = if name.is_empty() { None } else { store.contexts().find(has_id) };
+    first_context.cloned().unwrap_or_else(|| "".into())
 }
 
-impl Task<'_> {
+impl RequestHandler<'_> {
     /// Renders an item in the requested `format`.
-    pub(crate) async fn show(
+    pub(crate) async fn render(
         &self,
         item: &Item,
         context: &str,
-        is_bare: bool,
+        is_text_only: bool,
     ) -> Result<String, Error> {
         let mut serialized = None;
         if self.route.text("format") == Some("serialized")
             && item.content.schema_type == Format::Protobuf
         {
             let content = Arc::clone(&item.content);
-            let bundle = self.view.read(|store| Bundle::new(store, context, content))?;
+            let bundle = self.view.read(|store| ResolvedSchema::new(store, context, content))?;
             serialized =
                 self.work.reading.run(self.user, move || Ok(bundle.parse()?.serialized())).await?;
         }
-        let mut shown = item.shown();
-        shown.schema = serialized.as_deref().unwrap_or(shown.schema);
+        let mut response = item.to_response();
+        response.schema = serialized.as_deref().unwrap_or(response.schema);
         if self.route.flag("fetchMaxId") {
-            shown.max_id = Some(self.view.read(|store| Ok(store.highest_id(context)))?);
+            response.max_id = Some(self.view.read(|store| Ok(store.highest_id(context)))?);
         }
-        Ok(if is_bare { shown.schema.to_owned() } else { to_json(&shown) })
+        Ok(if is_text_only { response.schema.to_owned() } else { to_json(&response) })
     }
 
-    pub(crate) async fn schema_by_id(&self, id: i32, is_bare: bool) -> Result<String, Error> {
+    pub(crate) async fn schema_by_id(&self, id: i32, is_text_only: bool) -> Result<String, Error> {
         let (item, context) = self.view.read(|store| {
             let context = context_of_id(store, self.route, id);
             let missing = |_| Error::new(code::NO_SCHEMA, format!("Schema {id} not found."));
@@ -131,7 +132,7 @@ impl Task<'_> {
                 .require_read_of_any(store.uses(&context, id).map(|version| &*version.subject))?;
             Ok((item, context))
         })?;
-        self.show(&item, &context, is_bare).await
+        self.render(&item, &context, is_text_only).await
     }
 
     pub(crate) async fn schema_by_guid(&self, guid: Guid) -> Result<String, Error> {
@@ -142,20 +143,20 @@ impl Task<'_> {
             self.rights.require_read_of_any(uses.map(|version| &*version.subject))?;
             Ok((Item::of_schema(Some(schema))?, Arc::clone(&schema.context)))
         })?;
-        self.show(&item, &context, false).await
+        self.render(&item, &context, false).await
     }
 
     pub(crate) async fn version(
         &self,
         subject: &str,
         version: Selector,
-        is_bare: bool,
+        is_text_only: bool,
     ) -> Result<String, Error> {
         let deleted = self.route.flag("deleted");
         let item = self
             .view
             .read(|store| Item::of_version(store, store.select(subject, version, deleted)?))?;
-        self.show(&item, context_of(subject), is_bare).await
+        self.render(&item, context_of(subject), is_text_only).await
     }
 
     pub(crate) async fn list(&self, listing: Listing) -> Result<String, Error> {
@@ -181,7 +182,7 @@ impl Lister {
         match listing {
             Listing::Contexts => {
                 let subjects = self.subjects(true)?;
-                let visible = subjects.iter().filter(|(name, _)| self.sees(name));
+                let visible = subjects.iter().filter(|(name, _)| self.may_describe(name));
                 let named =
                     visible.map(|(name, _)| context_of(name)).filter(|context| !context.is_empty());
                 let mut all: BTreeSet<&str> = named.chain(["."]).collect_tree();
@@ -192,7 +193,7 @@ impl Lister {
             Listing::Subjects => {
                 let subjects = self.subjects(self.wants_deleted())?;
                 let wanted = subjects.iter().filter(|(name, is_live)| {
-                    !(*is_live && self.route.flag("deletedOnly")) && self.sees(name)
+                    !(*is_live && self.route.flag("deletedOnly")) && self.may_describe(name)
                 });
                 self.page(wanted.map(|(name, _)| to_json(name)))
             }
@@ -233,12 +234,12 @@ impl Lister {
             Listing::IdsOfGuid(guid) => {
                 let ids: Vec<(Name, i32)> = self.view.read(|store| {
                     store.with_guid(*guid).next().ok_or_else(no_schema)?;
-                    let seen = store.with_guid(*guid).filter(|schema| {
+                    let visible_schemas = store.with_guid(*guid).filter(|schema| {
                         store
                             .uses(&schema.context, schema.id)
-                            .any(|version| self.sees(&version.subject))
+                            .any(|version| self.may_describe(&version.subject))
                     });
-                    Ok(seen.map(|schema| (Arc::clone(&schema.context), schema.id)).collect())
+                    Ok(visible_schemas.map(|schema| (Arc::clone(&schema.context), schema.id)).collect())
                 })?;
                 self.page(ids.iter().map(|(context, id)| {
                     let context: &str = if context.is_empty() { "." } else { context };
@@ -248,7 +249,7 @@ impl Lister {
         }
     }
 
-    fn sees(&self, subject: &str) -> bool {
+    fn may_describe(&self, subject: &str) -> bool {
         self.rights.allows(Operation::Describe, subject)
     }
 
@@ -292,7 +293,7 @@ impl Lister {
                 .map(|version| Item::of_version(store, version))
                 .collect()
         })?;
-        array(items.iter().map(|item| to_json(&item.shown())))
+        array(items.iter().map(|item| to_json(&item.to_response())))
     }
 
     /// The versions of an id that the caller may see.
@@ -307,7 +308,7 @@ impl Lister {
                 .cloned()
                 .collect())
         })?;
-        uses.retain(|version| self.sees(&version.subject));
+        uses.retain(|version| self.may_describe(&version.subject));
         Ok(uses)
     }
 

@@ -1,15 +1,15 @@
 //! Requests that carry a schema: registration, look-up and compatibility tests.
 
-use super::Task;
+use super::RequestHandler;
 use super::read::{Item, no_schema};
 use crate::body::{from_json, timed_out};
-use crate::bundle::Bundle;
+use crate::bundle::ResolvedSchema;
 use crate::limits::MESSAGES_MAX;
 use crate::route::Op;
 use crate::state::limits::STORE_BYTES_MAX;
 use crate::state::subject::{Name, context_of, qualify};
 use crate::state::{
-    Basis, Change, Config, Content, Error, Mode, Outcome, Registration, Selector, Store,
+    CheckedState, Change, Config, Content, Error, Mode, Outcome, Registration, Selector, Store,
     VersionEntry, View, check_mode, code,
 };
 use purlin_schema::limits::{REFERENCES_MAX, TEXT_BYTES_MAX};
@@ -38,7 +38,7 @@ struct Body {
 }
 
 /// The schema of a request, as it was sent.
-struct Sent {
+struct SubmittedSchema {
     content: Content,
     id: Option<i32>,
     version: Option<i32>,
@@ -54,10 +54,11 @@ struct Candidate {
     forms: Vec<Form>,
     /// The forms that version 0.1.1 stored, if they differ. They mislead Java clients, so a
     /// registration replaces them.
-    former: Vec<Form>,
-    basis: Basis,
+    legacy_forms: Vec<Form>,
+    checked_state: CheckedState,
 }
 
+/// One spelling of a schema, such as its normalized one, with the GUID of that text.
 type Form = (Guid, Arc<Content>);
 
 fn invalid(cause: impl std::fmt::Display) -> Error {
@@ -80,7 +81,7 @@ fn annotation(name: &str, json: Option<Box<RawValue>>) -> Result<Option<String>,
     Ok(value.map(|value| value.to_string()))
 }
 
-impl Sent {
+impl SubmittedSchema {
     fn read(body: &str) -> Result<Self, Error> {
         let body: Body = from_json(body)?;
         let schema_type = match body.schema_type.as_deref() {
@@ -113,34 +114,34 @@ impl Candidate {
         &self,
         store: &'a Store,
         subject: &'a Name,
-        or_former: bool,
+        with_legacy_forms: bool,
     ) -> Vec<&'a VersionEntry> {
         let context = context_of(subject);
         let ids = self
             .forms
             .iter()
-            .chain(self.former.iter().filter(|_| or_former))
+            .chain(self.legacy_forms.iter().filter(|_| with_legacy_forms))
             .flat_map(|(guid, form)| store.ids_of(context, *guid, form));
         ids.flat_map(|id| store.uses_under(subject, id).rev()).collect()
     }
 }
 
-/// The versions of a subject that differ from `sent` only in spacing and comments.
+/// The versions of a subject that differ from `submitted` only in spacing and comments.
 fn equivalent_versions(
     view: &View,
     subject: &str,
-    sent: &Content,
+    submitted: &Content,
     deadline: Instant,
 ) -> Result<Vec<Form>, Error> {
     let mut all: Vec<Form> = view.read(|store| {
         let schemas = store.versions(subject, true).filter_map(|version| store.schema_of(version));
         Ok(schemas.filter_map(|schema| Some((schema.guid, schema.content.clone()?))).collect())
     })?;
-    let tokens = sent.source().tokens();
-    all.retain(|(_, held)| {
+    let tokens = submitted.source().tokens();
+    all.retain(|(_, stored)| {
         Instant::now() < deadline
-            && **held == Content { schema: Arc::clone(&held.schema), ..sent.clone() }
-            && held.source().tokens() == tokens
+            && **stored == Content { schema: Arc::clone(&stored.schema), ..submitted.clone() }
+            && stored.source().tokens() == tokens
     });
     Ok(all)
 }
@@ -155,10 +156,10 @@ fn predecessors(store: &Store, subject: &str, level: Level) -> Vec<VersionEntry>
     store.versions(subject, false).rev().take(count).cloned().collect()
 }
 
-impl Task<'_> {
-    async fn sent(&self) -> Result<Sent, Error> {
+impl RequestHandler<'_> {
+    async fn read_body(&self) -> Result<SubmittedSchema, Error> {
         let body = self.body.to_owned();
-        self.work.parsing.run(self.user, move || Sent::read(&body)).await
+        self.work.parsing.run(self.user, move || SubmittedSchema::read(&body)).await
     }
 
     /// Resolves the references, and parses the schema. One that `is_known` to some registry may
@@ -166,16 +167,16 @@ impl Task<'_> {
     async fn candidate(
         &self,
         subject: &Name,
-        sent: &Sent,
+        submitted: &SubmittedSchema,
         is_known: bool,
     ) -> Result<Candidate, Error> {
         let context = context_of(subject);
-        for reference in &sent.content.references {
+        for reference in &submitted.content.references {
             let name = qualify(context, &reference.subject);
             self.rights.require(Operation::Read, Resource::subject(&name))?;
         }
-        let mut content = sent.content.clone();
-        let (bundle, basis) = self.view.read(|store| {
+        let mut content = submitted.content.clone();
+        let (bundle, checked_state) = self.view.read(|store| {
             let mut targets = Vec::new();
             for reference in &mut content.references {
                 let name = qualify(context, &reference.subject);
@@ -191,13 +192,13 @@ impl Task<'_> {
                 reference.version = target.version;
                 targets.push(target.clone());
             }
-            let basis = Basis::new(store, subject, targets);
-            Ok((Bundle::new(store, context, Arc::new(content))?, basis))
+            let checked_state = CheckedState::new(store, subject, targets);
+            Ok((ResolvedSchema::new(store, context, Arc::new(content))?, checked_state))
         })?;
         // An imported schema keeps its form, because records can name it by its GUID.
         let is_import = is_known && matches!(self.route.op, Op::Register(_));
         let normalize =
-            self.route.flag("normalize") || (!is_import && basis.config.normalize == Some(true));
+            self.route.flag("normalize") || (!is_import && checked_state.config.normalize == Some(true));
         let view = self.view.clone();
         let subject = Arc::clone(subject);
         let deadline = self.deadline;
@@ -214,7 +215,7 @@ impl Task<'_> {
                 (content.guid(), Arc::new(content))
             };
             let mut forms = Vec::new();
-            let mut former = Vec::new();
+            let mut legacy_forms = Vec::new();
             if let Ok(schema) = &lenient {
                 // A normalized text has another plain form: that of proto2 gains a `syntax` line.
                 let is_normal = schema.stored(true) == bundle.content.source();
@@ -224,7 +225,7 @@ impl Task<'_> {
                 {
                     let stored = schema.stored(normalize);
                     let before = schema.stored_with_map_fields(normalize);
-                    former.extend((before != stored).then(|| form(before)));
+                    legacy_forms.extend((before != stored).then(|| form(before)));
                     forms.push(form(stored));
                 }
             }
@@ -232,7 +233,7 @@ impl Task<'_> {
                 forms.push(form(bundle.content.source()));
                 forms.extend(equivalent_versions(&view, &subject, &bundle.content, deadline)?);
             }
-            Ok(Candidate { schema, unparsable: lenient.err(), forms, former, basis })
+            Ok(Candidate { schema, unparsable: lenient.err(), forms, legacy_forms, checked_state })
         };
         self.work.parsing.run(self.user, parse).await
     }
@@ -261,7 +262,7 @@ impl Task<'_> {
                     let content =
                         store.schema_of(&version).and_then(|schema| schema.content.clone());
                     let context = context_of(&version.subject);
-                    content.map(|content| Bundle::new(store, context, content)).transpose()
+                    content.map(|content| ResolvedSchema::new(store, context, content)).transpose()
                 })?;
                 // The version may have been hard-deleted meanwhile.
                 let Some(old) = old else { continue };
@@ -284,39 +285,39 @@ impl Task<'_> {
     }
 
     pub(crate) async fn register(&self, subject: &Name) -> Result<String, Error> {
-        let sent = self.sent().await?;
-        let _turn = self.work.turn_of(subject).await;
+        let submitted = self.read_body().await?;
+        let _turn = self.work.lock_subject(subject).await;
         loop {
-            if let Some(item) = self.try_register(subject, &sent).await? {
-                return self.show(&item, context_of(subject), false).await;
+            if let Some(item) = self.try_register(subject, &submitted).await? {
+                return self.render(&item, context_of(subject), false).await;
             }
         }
     }
 
     /// Makes one attempt to register. Returns `None` if the state changed during the checks.
-    async fn try_register(&self, subject: &Name, sent: &Sent) -> Result<Option<Item>, Error> {
+    async fn try_register(&self, subject: &Name, submitted: &SubmittedSchema) -> Result<Option<Item>, Error> {
         let mode = self.view.read(|store| Ok(store.mode(subject)))?;
         // Some clients write 0 for a missing id. Only an import can mean it.
-        let id = sent.id.filter(|id| *id > 0 || mode == Mode::Import);
+        let id = submitted.id.filter(|id| *id > 0 || mode == Mode::Import);
         let allowed = check_mode(mode, subject, id.is_some());
-        let candidate = match self.candidate(subject, sent, id.is_some()).await {
+        let candidate = match self.candidate(subject, submitted, id.is_some()).await {
             Err(error) if error.status() < 500 => return allowed.and(Err(error)),
             other => other?,
         };
-        let config = candidate.basis.config;
+        let config = candidate.checked_state.config;
         let (existing, predecessors) = self.view.read(|store| {
-            let is_it = |entry: &&VersionEntry| {
+            let is_match = |entry: &&VersionEntry| {
                 !entry.deleted
                     && id.is_none_or(|id| id == entry.id)
-                    && sent.version.is_none_or(|version| version == entry.version)
+                    && submitted.version.is_none_or(|version| version == entry.version)
             };
             let existing =
-                candidate.existing(store, subject, mode != Mode::ReadWrite).into_iter().find(is_it);
-            // A schema that is stored in a former form needs no new compatibility check.
-            let is_held =
+                candidate.existing(store, subject, mode != Mode::ReadWrite).into_iter().find(is_match);
+            // A schema that is stored in a legacy form needs no new compatibility check.
+            let is_stored =
                 candidate.existing(store, subject, true).iter().any(|version| !version.deleted);
             let level = config.level.filter(|_| {
-                id.is_none() && existing.is_none() && (candidate.former.is_empty() || !is_held)
+                id.is_none() && existing.is_none() && (candidate.legacy_forms.is_empty() || !is_stored)
             });
             Ok((
                 existing.map(|version| Item::of_version(store, version)).transpose()?,
@@ -343,14 +344,14 @@ impl Task<'_> {
             );
             return Err(Error::new(code::INCOMPATIBLE, message));
         }
-        let Candidate { mut forms, basis, .. } = candidate;
+        let Candidate { mut forms, checked_state, .. } = candidate;
         let (guid, content) = forms.swap_remove(0);
-        let is_crowded = self.view.read(|store| Ok(store.bytes() > STORE_BYTES_MAX / 4 * 3))?;
+        let is_nearly_full = self.view.read(|store| Ok(store.bytes() > STORE_BYTES_MAX / 4 * 3))?;
         if self.rights.is_restricted()
             && !self.coordinators.admit(
                 Principal::user(self.user).as_str(),
                 content.bytes(),
-                is_crowded,
+                is_nearly_full,
             )
         {
             return Err(Error::new(
@@ -363,8 +364,8 @@ impl Task<'_> {
             content: Arc::clone(&content),
             guid,
             id,
-            version: sent.version,
-            basis,
+            version: submitted.version,
+            checked_state,
         };
         Ok(match self.view.write(Change::Register(Box::new(registration))).await? {
             Outcome::Registered(version) => {
@@ -376,20 +377,20 @@ impl Task<'_> {
 
     pub(crate) async fn look_up(&self, subject: &Name) -> Result<String, Error> {
         let deleted = self.route.flag("deleted");
-        let sent = self.sent().await?;
+        let submitted = self.read_body().await?;
         self.view.read(|store| store.select(subject, Selector::Latest, deleted).map(drop))?;
-        let candidate = self.candidate(subject, &sent, true).await?;
+        let candidate = self.candidate(subject, &submitted, true).await?;
         let item = self.view.read(|store| {
             let all = candidate.existing(store, subject, true).into_iter();
-            let found = all
+            let best_match = all
                 .filter(|version| deleted || !version.deleted)
                 .min_by_key(|version| version.deleted);
             Item::of_version(
                 store,
-                found.ok_or_else(|| candidate.unparsable.clone().unwrap_or_else(no_schema))?,
+                best_match.ok_or_else(|| candidate.unparsable.clone().unwrap_or_else(no_schema))?,
             )
         })?;
-        self.show(&item, context_of(subject), false).await
+        self.render(&item, context_of(subject), false).await
     }
 
     pub(crate) async fn check(
@@ -397,7 +398,7 @@ impl Task<'_> {
         subject: &Name,
         version: Option<Selector>,
     ) -> Result<String, Error> {
-        let sent = self.sent().await?;
+        let submitted = self.read_body().await?;
         let (config, versions) = self.view.read(|store| {
             let config = store.config(subject);
             let versions = match version {
@@ -410,13 +411,13 @@ impl Task<'_> {
             };
             Ok((config, versions))
         })?;
-        let candidate = self.candidate(subject, &sent, false).await?;
-        let is_held = |store: &Store| {
+        let candidate = self.candidate(subject, &submitted, false).await?;
+        let is_stored = |store: &Store| {
             Ok(candidate.existing(store, subject, true).iter().any(|version| !version.deleted))
         };
         let messages = match &candidate.schema {
             Ok(schema) => self.conflicts(schema, versions, config).await?,
-            Err(_) if self.view.read(is_held)? => Vec::new(),
+            Err(_) if self.view.read(is_stored)? => Vec::new(),
             Err(error) => return Err(error.clone()),
         };
         let mut result = json!({ "is_compatible": messages.is_empty() });

@@ -1,6 +1,6 @@
 //! Serves `/config` and `/mode`, which read and change the settings of a scope.
 
-use super::Task;
+use super::RequestHandler;
 use crate::body::{from_json, to_json};
 use crate::route::Verb;
 use crate::state::subject::Name;
@@ -79,7 +79,7 @@ fn read_mode(body: &str) -> Result<Mode, Error> {
     })
 }
 
-impl Task<'_> {
+impl RequestHandler<'_> {
     /// Fails unless the scope has a setting of its own, or the request accepts an inherited one.
     fn check_present(&self, scope: &str, verb: Verb, is_set: bool, code: u32) -> Result<(), Error> {
         match verb {

@@ -3,7 +3,7 @@
 //! Entries are listed in the order of their creation. So each follows all that it depends on, also
 //! if the registry changes between two pages.
 
-use super::Task;
+use super::RequestHandler;
 use crate::body::{from_json, to_json};
 use crate::state::limits::ENTRIES_PER_STEP_MAX;
 use crate::state::{Change, Entry, Error, Outcome, code};
@@ -24,7 +24,7 @@ pub(crate) fn empty_page() -> String {
     to_json(&Page::default())
 }
 
-impl Task<'_> {
+impl RequestHandler<'_> {
     pub(crate) async fn export(&self) -> Result<String, Error> {
         let view = self.view.clone();
         let after = self.route.number("after")?.unwrap_or(0);

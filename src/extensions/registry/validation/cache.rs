@@ -18,13 +18,13 @@ const KNOWN_BYTES_MAX: usize = 32 * 1024 * 1024;
 
 /// An id that is registered.
 #[derive(Debug)]
-pub(super) struct Known {
+pub(super) struct RegisteredSchema {
     pub(super) subjects: BTreeSet<Name>,
     pub(super) schema: Option<Schema>,
     pub(super) text_bytes: usize,
 }
 
-impl Known {
+impl RegisteredSchema {
     fn bytes(&self) -> usize {
         self.text_bytes + self.subjects.iter().map(|name| name.len()).sum::<usize>()
     }
@@ -36,30 +36,30 @@ pub(super) struct Cache(Mutex<Entries>);
 #[derive(Debug, Default)]
 struct Entries {
     /// The cached responses, each with the time of its last check.
-    known: HashMap<Lookup, (Arc<Known>, Instant)>,
+    registered: HashMap<Lookup, (Arc<RegisteredSchema>, Instant)>,
     bytes: usize,
 }
 
 impl Cache {
     /// An entry, and whether the caller must check it again. Only one caller at a time has to.
-    pub(super) fn get(&self, lookup: &Lookup) -> Option<(Arc<Known>, bool)> {
+    pub(super) fn get(&self, lookup: &Lookup) -> Option<(Arc<RegisteredSchema>, bool)> {
         let mut entries = self.0.lock();
-        let (known, checked) = entries.known.get_mut(lookup)?;
+        let (registered, checked) = entries.registered.get_mut(lookup)?;
         let is_due = checked.elapsed() >= Duration::from_millis(REVALIDATE_MS);
         if is_due {
             *checked = Instant::now();
         }
-        Some((Arc::clone(known), is_due))
+        Some((Arc::clone(registered), is_due))
     }
 
-    pub(super) fn insert(&self, lookup: Lookup, known: Arc<Known>) {
+    pub(super) fn insert(&self, lookup: Lookup, registered: Arc<RegisteredSchema>) {
         let mut entries = self.0.lock();
         entries.remove(&lookup);
-        if entries.known.len() >= KNOWN_IDS_MAX || entries.bytes + known.bytes() > KNOWN_BYTES_MAX {
+        if entries.registered.len() >= KNOWN_IDS_MAX || entries.bytes + registered.bytes() > KNOWN_BYTES_MAX {
             *entries = Entries::default();
         }
-        entries.bytes += known.bytes();
-        entries.known.insert(lookup, (known, Instant::now()));
+        entries.bytes += registered.bytes();
+        entries.registered.insert(lookup, (registered, Instant::now()));
     }
 
     pub(super) fn forget(&self, lookup: &Lookup) {
@@ -69,6 +69,6 @@ impl Cache {
 
 impl Entries {
     fn remove(&mut self, lookup: &Lookup) {
-        self.bytes -= self.known.remove(lookup).map_or(0, |(known, _)| known.bytes());
+        self.bytes -= self.registered.remove(lookup).map_or(0, |(registered, _)| registered.bytes());
     }
 }

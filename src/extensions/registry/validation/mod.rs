@@ -10,12 +10,12 @@ use crate::body::timed_out;
 use crate::call::Call;
 use crate::forward::Forwarder;
 use crate::limits::DECOMPRESSED_BYTES_MAX;
-use crate::lookup::{Found, Lookup};
-use crate::route::Needs;
+use crate::lookup::{LookupResponse, Lookup};
+use crate::route::CallKind;
 use crate::state::Error;
 use crate::status::Status;
-use crate::work::Work;
-use cache::{Cache, Known};
+use crate::work::WorkerPools;
+use cache::{Cache, RegisteredSchema};
 use purlin_base::env::sync::Mutex;
 use purlin_base::env::usage;
 use purlin_base::protocol::records::{BatchError, BatchHeader, unpack_records};
@@ -26,7 +26,7 @@ use purlin_broker::limits::BATCH_CPU_MS_MAX;
 use purlin_metadata::state::configs::validation::Validation;
 use purlin_schema::{Exceeded, WorkBudget};
 use purlin_storage::Incoming;
-use scan::{Missing, Scan};
+use scan::{PendingLookup, Scan};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -44,19 +44,19 @@ const REVALIDATE_WAIT_MS: u64 = 100;
 const POSTPONED_MAX: usize = 10_000;
 
 /// One producer in one partition, during one leadership.
-type Writer = (ProducerId, ProducerEpoch, TopicPartition, Option<LeaderEpoch>);
+type ProducerKey = (ProducerId, ProducerEpoch, TopicPartition, Option<LeaderEpoch>);
 
 /// A node's state for validation.
 #[derive(Debug)]
 pub(super) struct Validator {
     host: Arc<Handles>,
     forwarder: Arc<Forwarder>,
-    work: Arc<Work>,
+    work: Arc<WorkerPools>,
     status: Arc<Status>,
     cache: Cache,
     /// The first sequence that a producer was told to send again. A log accepts any sequence from
     /// a producer that is new to it, so a later batch with a known id could overtake that one.
-    postponed: Mutex<BTreeMap<Writer, i32>>,
+    postponed: Mutex<BTreeMap<ProducerKey, i32>>,
     /// Until when lookups fail at once, and why.
     paused: Mutex<Option<(Instant, Error)>>,
 }
@@ -65,7 +65,7 @@ impl Validator {
     pub(super) fn new(
         host: Arc<Handles>,
         forwarder: Arc<Forwarder>,
-        work: Arc<Work>,
+        work: Arc<WorkerPools>,
         status: Arc<Status>,
     ) -> Self {
         Self {
@@ -88,7 +88,7 @@ impl Validator {
     ) -> Result<(), Rejection> {
         // The log rejects a malformed or corrupt batch, with the same error on every topic.
         let Ok(header) = BatchHeader::parse(batch) else { return Ok(()) };
-        let writer = || -> Writer {
+        let writer = || -> ProducerKey {
             let epoch =
                 self.host.metadata.image().partition(partition).map(|state| state.leader_epoch);
             (header.producer_id, header.producer_epoch, partition.clone(), epoch)
@@ -170,7 +170,7 @@ impl Validator {
                     Err(error) if error.status() >= 500 => {
                         return Err(Rejection::Unavailable(error.message));
                     }
-                    result => scan.learn(&missing, result.map_err(|error| error.message)),
+                    result => scan.record_lookup(&missing, result.map_err(|error| error.message)),
                 }
             }
         }
@@ -179,22 +179,22 @@ impl Validator {
     /// Asks the leader about an id, and updates the cache.
     async fn resolve(
         &self,
-        missing: &Missing,
+        missing: &PendingLookup,
         owner: &str,
         deadline: Instant,
-    ) -> Result<Arc<Known>, Error> {
-        let Missing { lookup, stale, .. } = missing;
+    ) -> Result<Arc<RegisteredSchema>, Error> {
+        let PendingLookup { lookup, stale, .. } = missing;
         let cache = &self.cache;
         let soon = Instant::now() + Duration::from_millis(REVALIDATE_WAIT_MS);
         let requested =
             Lookup { wants_schema: lookup.wants_schema && stale.is_none(), ..lookup.clone() };
-        let found = match (
+        let response = match (
             self.query(requested, if stale.is_some() { soon } else { deadline }).await,
             stale,
         ) {
-            (Ok(found), _) => found,
+            (Ok(response), _) => response,
             // The stale entry is used, so that producers keep working while the registry is down.
-            (Err(error), Some(known)) if error.status() >= 500 => return Ok(Arc::clone(known)),
+            (Err(error), Some(registered)) if error.status() >= 500 => return Ok(Arc::clone(registered)),
             (Err(error), _) if error.status() >= 500 => {
                 self.status.note(Some(&error));
                 let until = Instant::now() + Duration::from_millis(VALIDATION_PAUSE_MS);
@@ -207,20 +207,20 @@ impl Validator {
             }
         };
         self.status.note(None);
-        let (schema, bytes) = match (found.bundle, stale) {
+        let (schema, bytes) = match (response.bundle, stale) {
             (Some(bundle), _) => {
                 let bytes = bundle.bytes();
                 (Some(self.work.reading.run(owner, move || bundle.parse()).await?), bytes)
             }
-            (None, Some(known)) => (known.schema.clone(), known.text_bytes),
+            (None, Some(registered)) => (registered.schema.clone(), registered.text_bytes),
             (None, None) => (None, 0),
         };
-        let known = Arc::new(Known { subjects: found.subjects, schema, text_bytes: bytes });
-        cache.insert(lookup.clone(), Arc::clone(&known));
-        Ok(known)
+        let registered = Arc::new(RegisteredSchema { subjects: response.subjects, schema, text_bytes: bytes });
+        cache.insert(lookup.clone(), Arc::clone(&registered));
+        Ok(registered)
     }
 
-    async fn query(&self, lookup: Lookup, deadline: Instant) -> Result<Found, Error> {
+    async fn query(&self, lookup: Lookup, deadline: Instant) -> Result<LookupResponse, Error> {
         {
             let mut paused = self.paused.lock();
             paused.take_if(|(until, _)| *until <= Instant::now());
@@ -231,6 +231,6 @@ impl Validator {
         if Instant::now() >= deadline {
             return Err(timed_out());
         }
-        self.forwarder.on_leader(Call::Lookup(lookup), Needs::Lookup, deadline).await?.into_found()
+        self.forwarder.on_leader(Call::Lookup(lookup), CallKind::Lookup, deadline).await?.into_lookup_response()
     }
 }

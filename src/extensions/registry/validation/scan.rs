@@ -1,6 +1,6 @@
 //! One pass over a batch's records, without waiting for anything.
 
-use super::cache::{Cache, Known};
+use super::cache::{Cache, RegisteredSchema};
 use crate::lookup::{Lookup, Subjects};
 use purlin_base::protocol::records::{BatchError, RecordView};
 use purlin_metadata::state::configs::validation::{SubjectStrategy, Validation};
@@ -20,11 +20,11 @@ const PREFIX_BYTES: usize = 5;
 pub(super) struct Scan<'a> {
     cache: &'a Cache,
     /// The checks of keys and of values, each `None` if the topic does not validate them.
-    parts: [Option<Part>; 2],
+    parts: [Option<FieldValidator>; 2],
 }
 
 /// The checks of a batch's keys, or of its values.
-struct Part {
+struct FieldValidator {
     index: usize,
     subjects: Subjects,
     is_full: bool,
@@ -37,35 +37,35 @@ struct Part {
 }
 
 enum SchemaLookup {
-    Cached(Arc<Known>),
+    Cached(Arc<RegisteredSchema>),
     /// The leader's response for this batch.
-    Fresh(Result<Arc<Known>, String>),
+    Fresh(Result<Arc<RegisteredSchema>, String>),
     Requested,
 }
 
 /// An id that the leader must be asked about.
-pub(super) struct Missing {
+pub(super) struct PendingLookup {
     part: usize,
     id: SchemaId,
     pub(super) lookup: Lookup,
     /// A cached response that is due for a check.
-    pub(super) stale: Option<Arc<Known>>,
+    pub(super) stale: Option<Arc<RegisteredSchema>>,
 }
 
 #[derive(Default)]
-pub(super) struct Pass {
+pub(super) struct PassResult {
     /// Each record's index in the batch, and the reason.
     pub(super) rejected: Vec<(usize, String)>,
-    pub(super) missing: Vec<Missing>,
+    pub(super) missing: Vec<PendingLookup>,
 }
 
 impl<'a> Scan<'a> {
     pub(super) fn new(topic: &str, rules: Validation, cache: &'a Cache) -> Self {
-        let part = |index: usize, strategy| Part {
+        let part = |index: usize, strategy| FieldValidator {
             index,
             subjects: match strategy {
                 SubjectStrategy::TopicName => {
-                    Subjects::Exactly(format!("{topic}-{}", NAMES[index]).into())
+                    Subjects::Exactly(format!("{topic}-{}", FIELD_NAMES[index]).into())
                 }
                 SubjectStrategy::RecordName => Subjects::Prefixed("".into()),
                 SubjectStrategy::TopicRecordName => Subjects::Prefixed(format!("{topic}-").into()),
@@ -81,11 +81,11 @@ impl<'a> Scan<'a> {
         }
     }
 
-    pub(super) fn learn(&mut self, missing: &Missing, response: Result<Arc<Known>, String>) {
+    pub(super) fn record_lookup(&mut self, missing: &PendingLookup, response: Result<Arc<RegisteredSchema>, String>) {
         if let Some(part) = &mut self.parts[missing.part] {
             // A stale response may stand in for the leader's, and must not reject a record.
             let lookup = match response {
-                Ok(known) if missing.stale.is_some() => SchemaLookup::Cached(known),
+                Ok(registered) if missing.stale.is_some() => SchemaLookup::Cached(registered),
                 response => SchemaLookup::Fresh(response),
             };
             part.ids.insert(missing.id, lookup);
@@ -99,8 +99,8 @@ impl<'a> Scan<'a> {
         mut records: &[u8],
         count: usize,
         budget: &WorkBudget<'_>,
-    ) -> Result<Pass, BatchError> {
-        let mut pass = Pass::default();
+    ) -> Result<PassResult, BatchError> {
+        let mut pass = PassResult::default();
         for index in 0..count {
             let record = RecordView::take(&mut records)?;
             for (part, data) in self.parts.iter_mut().zip([record.key, record.value]) {
@@ -115,7 +115,7 @@ impl<'a> Scan<'a> {
                 let header = record.last_header([KEY_HEADER, VALUE_HEADER][part.index])?;
                 if let Err(reason) = part.check(self.cache, header, data, budget, &mut pass.missing)
                 {
-                    let reason = format!("the {} is invalid: {reason}", NAMES[part.index]);
+                    let reason = format!("the {} is invalid: {reason}", FIELD_NAMES[part.index]);
                     pass.rejected.push((index, reason));
                     break;
                 }
@@ -131,16 +131,16 @@ impl<'a> Scan<'a> {
     }
 }
 
-const NAMES: [&str; 2] = ["key", "value"];
+const FIELD_NAMES: [&str; 2] = ["key", "value"];
 
-impl Part {
+impl FieldValidator {
     fn lookup(&self, id: SchemaId) -> Lookup {
         let wants_schema = self.is_full || matches!(self.subjects, Subjects::Prefixed(_));
         Lookup { id: id.into(), subjects: self.subjects.clone(), wants_schema }
     }
 
-    fn request(&mut self, id: SchemaId, stale: Option<Arc<Known>>, missing: &mut Vec<Missing>) {
-        missing.push(Missing { part: self.index, id, lookup: self.lookup(id), stale });
+    fn request(&mut self, id: SchemaId, stale: Option<Arc<RegisteredSchema>>, missing: &mut Vec<PendingLookup>) {
+        missing.push(PendingLookup { part: self.index, id, lookup: self.lookup(id), stale });
         self.ids.insert(id, SchemaLookup::Requested);
     }
 
@@ -151,24 +151,24 @@ impl Part {
         header: Option<&[u8]>,
         data: &[u8],
         budget: &WorkBudget<'_>,
-        missing: &mut Vec<Missing>,
+        missing: &mut Vec<PendingLookup>,
     ) -> Result<(), String> {
         let framed = Framed::parse(header, data).map_err(|error| error.to_string())?;
         let id = framed.id;
         if !self.ids.contains_key(&id) {
             match cache.get(&self.lookup(id)) {
-                Some((known, false)) => _ = self.ids.insert(id, SchemaLookup::Cached(known)),
-                stale => self.request(id, stale.map(|(known, _)| known), missing),
+                Some((registered, false)) => _ = self.ids.insert(id, SchemaLookup::Cached(registered)),
+                stale => self.request(id, stale.map(|(registered, _)| registered), missing),
             }
         }
         let explain = |cause: &dyn std::fmt::Display| format!("schema {id}: {cause}");
-        let (known, is_fresh) = match self.ids.get(&id) {
+        let (registered, is_fresh) = match self.ids.get(&id) {
             None | Some(SchemaLookup::Requested) => return Ok(()),
-            Some(SchemaLookup::Cached(known)) => (known, false),
-            Some(SchemaLookup::Fresh(Ok(known))) => (known, true),
+            Some(SchemaLookup::Cached(registered)) => (registered, false),
+            Some(SchemaLookup::Fresh(Ok(registered))) => (registered, true),
             Some(SchemaLookup::Fresh(Err(cause))) => return Err(explain(cause)),
         };
-        let Some(schema) = &known.schema else {
+        let Some(schema) = &registered.schema else {
             if header.is_none() && matches!(id, SchemaId::Id(_)) {
                 self.accepted_prefix = data.first_chunk().copied();
             }
@@ -181,7 +181,7 @@ impl Part {
             let name = schema.record_name(&body.path);
             let name = name.ok_or_else(|| explain(&"the subject strategy needs a named record"))?;
             let subject = format!("{prefix}{name}");
-            if !known.subjects.contains(subject.as_str()) {
+            if !registered.subjects.contains(subject.as_str()) {
                 if is_fresh {
                     return Err(explain(&format!(
                         "it is not registered under subject '{subject}'"
