@@ -20,10 +20,10 @@ use std::process::Command;
 use std::time::Duration;
 
 /// The file in the results directory that holds all measurements.
-const OUTCOME: &str = "outcome.json";
+const OUTCOME_FILE: &str = "outcome.json";
 
 /// The file that holds the report's charts without the HTML page.
-const SHEET: &str = "report.svg";
+const CHARTS_FILE: &str = "report.svg";
 
 /// Flags of `bench`.
 #[derive(Debug, clap::Args)]
@@ -145,7 +145,7 @@ impl BenchArgs {
         if self.pid.iter().collect_tree::<BTreeSet<_>>().len() < self.pid.len() {
             return Err(Failure::Usage("--pid: a process is named twice".to_owned()));
         }
-        let words: Vec<String> = purlin_terminal::command_config::arguments().skip(1).collect();
+        let arguments: Vec<String> = purlin_terminal::command_config::arguments().skip(1).collect();
         Ok(Options {
             topic: self.topic.clone(),
             partitions: self.partitions,
@@ -184,7 +184,7 @@ impl BenchArgs {
                 ..ConsumerOptions::default()
             },
             watched: self.pid.clone(),
-            command: format!("purlin {}: {}", env!("CARGO_PKG_VERSION"), words.join(" ")),
+            command: format!("purlin {}: {}", env!("CARGO_PKG_VERSION"), arguments.join(" ")),
         })
     }
 }
@@ -202,9 +202,9 @@ pub fn run(args: &BenchArgs) -> Result<(), Failure> {
     let name = || PathBuf::from(format!("bench-{}-{}", SystemClock.now(), std::process::id()));
     let folder = args.dir.clone().unwrap_or_else(name);
     // The directory is created first, so that no run ends with results that cannot be saved.
-    let made = std::fs::create_dir_all(&folder);
-    made.map_err(|error| Failure::plain(format!("--dir {}: {error}", folder.display())))?;
-    if folder.join(OUTCOME).exists() {
+    let created = std::fs::create_dir_all(&folder);
+    created.map_err(|error| Failure::plain(format!("--dir {}: {error}", folder.display())))?;
+    if folder.join(OUTCOME_FILE).exists() {
         let text = format!("--dir {}: results are there already; name another", folder.display());
         return Err(Failure::plain(text));
     }
@@ -225,13 +225,13 @@ pub fn run(args: &BenchArgs) -> Result<(), Failure> {
     let report = result?;
     let outcome = &report.outcome;
     let json = serde_json::to_vec_pretty(outcome).map_err(std::io::Error::from)?;
-    std::fs::write(folder.join(OUTCOME), json)?;
+    std::fs::write(folder.join(OUTCOME_FILE), json)?;
     std::fs::write(folder.join("report.html"), &report.page)?;
-    std::fs::write(folder.join(SHEET), &report.sheet)?;
+    std::fs::write(folder.join(CHARTS_FILE), &report.sheet)?;
     args.output.one(outcome, |outcome| Ok(outcome.summary()))?;
     note(&format!("results: {}", folder.join("report.html").display()));
     if args.png {
-        rasterise(&["--output", "report.png", SHEET], &folder)?;
+        rasterise(&["--output", "report.png", CHARTS_FILE], &folder)?;
     }
     if !outcome.is_whole() {
         return Err(Failure::plain("records failed, are missing or came twice"));
@@ -241,10 +241,10 @@ pub fn run(args: &BenchArgs) -> Result<(), Failure> {
 
 /// Runs librsvg's converter in a directory. An external tool keeps fonts and a rasteriser out of
 /// the node's binary.
-fn rasterise(words: &[&str], folder: &Path) -> Result<(), Failure> {
-    let cause = match Command::new("rsvg-convert").args(words).current_dir(folder).output() {
-        Ok(done) if done.status.success() => return Ok(()),
-        Ok(done) => String::from_utf8_lossy(&done.stderr).trim().to_owned(),
+fn rasterise(arguments: &[&str], folder: &Path) -> Result<(), Failure> {
+    let cause = match Command::new("rsvg-convert").args(arguments).current_dir(folder).output() {
+        Ok(output) if output.status.success() => return Ok(()),
+        Ok(output) => String::from_utf8_lossy(&output.stderr).trim().to_owned(),
         Err(error) => format!("{error}; install it (Debian: apt-get install librsvg2-bin)"),
     };
     Err(Failure::plain(format!("--png: rsvg-convert: {cause}")))

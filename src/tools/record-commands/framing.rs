@@ -126,26 +126,26 @@ impl<R: Read> Frames<R> {
     /// Takes one frame from the buffer, and consumes no bytes until the whole frame is there.
     fn take_frame(&mut self) -> io::Result<Option<Frame>> {
         match self.framing.clone() {
-            Framing::Delimiter(delimiter) => self.delimited(&delimiter),
+            Framing::Delimiter(delimiter) => self.take_delimited(&delimiter),
             Framing::Length => {
-                if !self.have(1)? {
+                if !self.fill_to(1)? {
                     return Ok(None);
                 }
-                self.counted(0)?;
-                Ok(Some(Frame { key: None, value: self.take_counted() }))
+                self.buffer_prefixed_field(0)?;
+                Ok(Some(Frame { key: None, value: self.take_prefixed_field() }))
             }
             Framing::KeyedLength => {
-                if !self.have(1)? {
+                if !self.fill_to(1)? {
                     return Ok(None);
                 }
-                let value_at = self.counted(0)?;
-                self.counted(value_at)?;
-                Ok(Some(Frame { key: self.take_counted(), value: self.take_counted() }))
+                let value_at = self.buffer_prefixed_field(0)?;
+                self.buffer_prefixed_field(value_at)?;
+                Ok(Some(Frame { key: self.take_prefixed_field(), value: self.take_prefixed_field() }))
             }
         }
     }
 
-    fn delimited(&mut self, delimiter: &[u8]) -> io::Result<Option<Frame>> {
+    fn take_delimited(&mut self, delimiter: &[u8]) -> io::Result<Option<Frame>> {
         loop {
             if let Some(at) = find(&self.buffer[self.searched..], delimiter) {
                 let value = self.buffer.split_to(self.searched + at).freeze();
@@ -167,8 +167,8 @@ impl<R: Read> Frames<R> {
     }
 
     /// Buffers the whole field whose length prefix is at `at`, and returns the position of its end.
-    fn counted(&mut self, at: usize) -> io::Result<usize> {
-        if !self.have(at + 4)? {
+    fn buffer_prefixed_field(&mut self, at: usize) -> io::Result<usize> {
+        if !self.fill_to(at + 4)? {
             return Err(truncated_error());
         }
         let length = (&self.buffer[at..]).get_i32();
@@ -179,20 +179,20 @@ impl<R: Read> Frames<R> {
             .ok()
             .filter(|length| *length <= purlin_client_core::limits::CLIENT_RECORD_BYTES_MAX)
             .ok_or_else(|| too_long(length as u32 as usize))?;
-        if !self.have(at + 4 + length)? {
+        if !self.fill_to(at + 4 + length)? {
             return Err(truncated_error());
         }
         Ok(at + 4 + length)
     }
 
-    /// Takes a field that [`Self::counted`] has buffered.
-    fn take_counted(&mut self) -> Option<Bytes> {
+    /// Takes a field that [`Self::buffer_prefixed_field`] has buffered.
+    fn take_prefixed_field(&mut self) -> Option<Bytes> {
         let length = usize::try_from(self.buffer.get_i32()).ok()?;
         Some(self.buffer.split_to(length).freeze())
     }
 
     /// Reads until the buffer has `count` bytes. Returns false if the stream ends first.
-    fn have(&mut self, count: usize) -> io::Result<bool> {
+    fn fill_to(&mut self, count: usize) -> io::Result<bool> {
         while self.buffer.len() < count {
             if self.fill()? == 0 {
                 return Ok(false);
@@ -208,15 +208,15 @@ impl<R: Read> Frames<R> {
         if !self.may_read {
             return Err(io::ErrorKind::WouldBlock.into());
         }
-        let have = self.buffer.len();
-        self.buffer.resize(have + CLI_READ_BYTES, 0);
+        let buffered = self.buffer.len();
+        self.buffer.resize(buffered + CLI_READ_BYTES, 0);
         let count = loop {
-            match self.from.read(&mut self.buffer[have..]) {
+            match self.from.read(&mut self.buffer[buffered..]) {
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
                 result => break result,
             }
         };
-        self.buffer.truncate(have + count.as_ref().map_or(0, |count| *count));
+        self.buffer.truncate(buffered + count.as_ref().map_or(0, |count| *count));
         let count = count?;
         self.ended = count == 0;
         Ok(count)
@@ -236,21 +236,21 @@ fn find(bytes: &[u8], delimiter: &[u8]) -> Option<usize> {
 }
 
 fn truncated_error() -> io::Error {
-    let what = "the input ends inside a record; is it framed as --framing says?";
-    io::Error::new(io::ErrorKind::InvalidData, what)
+    let message = "the input ends inside a record; is it framed as --framing says?";
+    io::Error::new(io::ErrorKind::InvalidData, message)
 }
 
 fn too_long(length: usize) -> io::Error {
-    let what = format!(
+    let message = format!(
         "a record of {length} bytes or more is above the limit of {}; is the input framed as \
          --framing or --delimiter says?",
         purlin_client_core::limits::CLIENT_RECORD_BYTES_MAX
     );
-    io::Error::new(io::ErrorKind::InvalidData, what)
+    io::Error::new(io::ErrorKind::InvalidData, message)
 }
 
 /// Writes a field, preceded by its length, or -1 for null.
-pub(crate) fn write_counted(out: &mut impl Write, field: Option<&[u8]>) -> io::Result<()> {
+pub(crate) fn write_length_prefixed(out: &mut impl Write, field: Option<&[u8]>) -> io::Result<()> {
     let length = match field {
         None => -1,
         Some(field) => i32::try_from(field.len()).map_err(|_| too_long(field.len()))?,
@@ -303,8 +303,8 @@ mod tests {
     fn lengths_carry_any_bytes_and_null() {
         let mut bytes = Vec::new();
         for value in [Some(&b"a\n\0"[..]), None, Some(b"")] {
-            write_counted(&mut bytes, Some(b"k")).expect("to memory");
-            write_counted(&mut bytes, value).expect("to memory");
+            write_length_prefixed(&mut bytes, Some(b"k")).expect("to memory");
+            write_length_prefixed(&mut bytes, value).expect("to memory");
         }
         let read = values(&bytes, Framing::KeyedLength);
         assert_eq!(read, [Some(b"a\n\0".to_vec()), None, Some(vec![])]);

@@ -4,7 +4,7 @@ mod check;
 mod export;
 mod missing;
 
-pub use check::hold_stopped;
+pub use check::lock_stopped_data_dir;
 
 use bytes::Bytes;
 use purlin_base::env::disk::RealDisk;
@@ -103,9 +103,9 @@ fn dump_all(args: &DumpArgs, out: &mut impl Write) -> Result<u64, Failure> {
         for entry in entries {
             let mut entry = entry.map_err(|error| Failure::plain(error.to_string()))?;
             if let Entry::Record(RecordEntry { value: Some(value), .. }) = &mut entry
-                && let Some(safe) = without_login(value)
+                && let Some(redacted) = without_login(value)
             {
-                *value = safe.into();
+                *value = redacted.into();
             }
             problems += u64::from(matches!(entry, Entry::Problem { .. }));
             match args.output.format {
@@ -183,7 +183,7 @@ fn put_bytes(object: &mut Map<String, Value>, field: &str, bytes: Option<&Bytes>
     }
 }
 
-/// An entry as a line for people.
+/// Formats an entry as a human-readable line.
 fn line(entry: &Entry, metadata: bool) -> String {
     match entry {
         Entry::Batch(batch) => batch_line(batch),
@@ -242,7 +242,7 @@ fn batch_line(batch: &BatchEntry) -> String {
 }
 
 fn record_line(record: &RecordEntry) -> String {
-    let shown = |bytes: Option<&Bytes>| {
+    let quoted = |bytes: Option<&Bytes>| {
         bytes.map_or("null".to_owned(), |bytes| format!("\"{}\"", bytes.escape_ascii()))
     };
     let mut line = format!("  record offset {} timestamp {}", record.offset, record.timestamp);
@@ -254,9 +254,9 @@ fn record_line(record: &RecordEntry) -> String {
     }
     for (key, value) in &record.headers {
         let key = key.escape_ascii();
-        line.push_str(&format!(" header {key}={}", shown(value.as_ref())));
+        line.push_str(&format!(" header {key}={}", quoted(value.as_ref())));
     }
-    format!("{line} key {} value {}", shown(record.key.as_ref()), shown(record.value.as_ref()))
+    format!("{line} key {} value {}", quoted(record.key.as_ref()), quoted(record.value.as_ref()))
 }
 
 fn producer_line(producer: &ProducerEntry) -> String {

@@ -35,13 +35,13 @@ impl Template {
     /// The template has an unknown placeholder or escape, which the message names.
     pub(crate) fn parse(text: &str) -> Result<Self, String> {
         let mut pieces = Vec::new();
-        let mut plain = Vec::new();
+        let mut literal = Vec::new();
         let mut rest = text;
         while let Some(at) = rest.find(['%', '\\']) {
-            plain.extend_from_slice(&rest.as_bytes()[..at]);
+            literal.extend_from_slice(&rest.as_bytes()[..at]);
             let after = &rest[at + 1..];
             if rest[at..].starts_with('\\') {
-                rest = unescape_one(after, &mut plain)?;
+                rest = unescape_one(after, &mut literal)?;
                 continue;
             }
             let mut characters = after.chars();
@@ -61,19 +61,19 @@ impl Template {
                 None => return Err("a '%' stands at the end; write %% for one".to_owned()),
             };
             match piece {
-                None => plain.push(b'%'),
+                None => literal.push(b'%'),
                 Some(piece) => {
-                    if !plain.is_empty() {
-                        pieces.push(Piece::Text(std::mem::take(&mut plain)));
+                    if !literal.is_empty() {
+                        pieces.push(Piece::Text(std::mem::take(&mut literal)));
                     }
                     pieces.push(piece);
                 }
             }
             rest = characters.as_str();
         }
-        plain.extend_from_slice(rest.as_bytes());
-        if !plain.is_empty() {
-            pieces.push(Piece::Text(plain));
+        literal.extend_from_slice(rest.as_bytes());
+        if !literal.is_empty() {
+            pieces.push(Piece::Text(literal));
         }
         Ok(Self(pieces))
     }

@@ -7,15 +7,16 @@ use purlin_records::typed::{Decoder, NumberFormats, Numbers, Part};
 use purlin_terminal::failure::{Failure, warn};
 use purlin_terminal::text::counted;
 
+/// Decodes keys and values, and counts the records for which that fails.
 pub(super) struct Decoding {
     decoder: Decoder,
     parts: Vec<Part>,
-    /// Records with a part that could not be decoded.
+    /// The number of records whose key or value could not be decoded.
     failed: usize,
 }
 
 impl Decoding {
-    /// `None` if nothing is to be decoded.
+    /// Returns `None` if neither keys nor values are to be decoded.
     pub(super) fn new(registry: Option<Registry>, formats: NumberFormats) -> Option<Self> {
         let mut parts = vec![Part::Key, Part::Value];
         parts.retain(|part| registry.is_some() || formats.of(*part).is_some());

@@ -174,10 +174,10 @@ enum CommitWhen {
 const FLUSH_EVERY: Duration = Duration::from_secs(1);
 
 /// How often to check whether stdout still has a reader.
-const READER_LOOK: Duration = Duration::from_millis(500);
+const READER_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// How long after an interrupt the last write may take.
-const STUCK_AFTER: Duration = Duration::from_secs(1);
+const EXIT_GRACE_PERIOD: Duration = Duration::from_secs(1);
 
 pub fn run(mut args: ConsumeArgs) -> Result<(), Failure> {
     args.check_topics()?;
@@ -211,14 +211,14 @@ impl ConsumeArgs {
     }
 
     fn start(&self) -> Result<StartAt, Failure> {
-        let bad = |why: String| Failure::Usage(format!("--offset: {why}"));
+        let invalid = |why: String| Failure::Usage(format!("--offset: {why}"));
         match self.offset.as_deref() {
             _ if self.from_beginning => Ok(StartAt::Earliest),
             None if self.exit_at_end || self.group.is_some() => Ok(StartAt::Earliest),
             None => Ok(StartAt::Latest),
-            Some(text) => match start_at(text, SystemClock.now()).map_err(bad)? {
+            Some(text) => match start_at(text, SystemClock.now()).map_err(invalid)? {
                 StartAt::Offset(_) if self.group.is_some() || self.share.is_some() => {
-                    Err(bad(format!(
+                    Err(invalid(format!(
                         "a group resumes at its committed offsets; purlin group seek GROUP --to {} moves it",
                         shell_word(text)
                     )))
@@ -241,7 +241,7 @@ impl ConsumeArgs {
 
     fn printer(&self) -> Result<Printer, Failure> {
         match self.output {
-            Some(JsonForm::Json) => return Ok(Printer::Json { begun: false }),
+            Some(JsonForm::Json) => return Ok(Printer::Json { has_records: false }),
             Some(JsonForm::Jsonl) => return Ok(Printer::Jsonl),
             None => {}
         }
@@ -288,23 +288,23 @@ async fn consume(
     let mut source = Source::open(&cluster, &args, start, until).await?;
     let mut sink = Sink::new(&args, printer, decoding, filter);
     let mut interrupts = Interrupts::listen()?;
-    let last_resort = spawn::spawn("last-resort", leave_a_full_pipe(interrupts.clone()));
+    let exit_watchdog = spawn::spawn("last-resort", exit_after_interrupt(interrupts.clone()));
     let result = until_stopped(print_all(&mut source, &mut sink), &mut interrupts).await;
     if let Some((topic, partition, offset)) = sink.unfinished() {
         // The unprinted rest of the batch must not be committed.
         source.seek(&topic, partition, offset);
     }
-    let complete = sink.check_complete();
+    let completeness = sink.check_complete();
     // What was read before an error is printed before the error.
     let written = sink.finish();
-    last_resort.abort();
+    exit_watchdog.abort();
     if written.is_ok() {
-        source.printed();
+        source.mark_printed();
     }
     let closed = source.close(result.is_ok() && written.is_ok(), interrupts).await;
     match result.and(written.map_err(Failure::from)).and(closed) {
         // A filter failure is reported even after a closed pipe, since a match may be missing.
-        Ok(()) | Err(Failure::ClosedPipe) if complete.is_err() => complete,
+        Ok(()) | Err(Failure::ClosedPipe) if completeness.is_err() => completeness,
         outcome => outcome,
     }
 }
@@ -317,16 +317,16 @@ async fn until_stopped(
     tokio::select! {
         result = printing => result,
         () = interrupts.wait(1) => Ok(()),
-        () = reader_gone() => Err(io::Error::from(io::ErrorKind::BrokenPipe).into()),
+        () = wait_for_closed_stdout() => Err(io::Error::from(io::ErrorKind::BrokenPipe).into()),
     }
 }
 
 /// Waits until stdout has no reader. On an idle topic no write would reveal that, and the group
 /// would keep assigning partitions to a member that cannot print them.
-async fn reader_gone() {
+async fn wait_for_closed_stdout() {
     let stdout = io::stdout();
     loop {
-        tokio::time::sleep(READER_LOOK).await;
+        tokio::time::sleep(READER_CHECK_INTERVAL).await;
         // `poll` reports errors even with no flags set. On a pipe, an error means that the read end
         // is closed.
         let mut poll_fds = [PollFd::new(&stdout, PollFlags::empty())];
@@ -339,21 +339,21 @@ async fn reader_gone() {
 }
 
 /// Exits the process shortly after an interrupt, in case it is blocked writing to a full pipe.
-async fn leave_a_full_pipe(mut interrupts: Interrupts) {
+async fn exit_after_interrupt(mut interrupts: Interrupts) {
     interrupts.wait(1).await;
-    tokio::time::sleep(STUCK_AFTER).await;
+    tokio::time::sleep(EXIT_GRACE_PERIOD).await;
     std::process::exit(1);
 }
 
 async fn print_all(source: &mut Source, sink: &mut Sink) -> Result<(), Failure> {
-    let mut flushed = Instant::now();
+    let mut flushed_at = Instant::now();
     while !sink.is_full() {
         let batch = match source.next().await? {
             Next::Records(batch) => batch,
             Next::Revoking => {
                 sink.flush()?;
-                source.printed();
-                source.revoking().await?;
+                source.mark_printed();
+                source.commit_before_revoke().await?;
                 continue;
             }
             Next::End => return Ok(()),
@@ -363,10 +363,10 @@ async fn print_all(source: &mut Source, sink: &mut Sink) -> Result<(), Failure> 
             break;
         }
         // Flush when no more records are ready, so that the reader sees them without delay.
-        if !source.has_ready() || flushed.elapsed() >= FLUSH_EVERY {
+        if !source.has_ready() || flushed_at.elapsed() >= FLUSH_EVERY {
             sink.flush()?;
-            source.printed();
-            flushed = Instant::now();
+            source.mark_printed();
+            flushed_at = Instant::now();
         }
         // Yielding lets an interrupt be handled even if the next batch is always ready.
         tokio::task::yield_now().await;

@@ -1,6 +1,6 @@
 //! How `consume` prints records.
 
-use crate::framing::{Framing, write_counted};
+use crate::framing::{Framing, write_length_prefixed};
 use crate::template::Template;
 use purlin_client_core::consumer::ConsumerRecord;
 use purlin_records::json_record::{self, Schemas};
@@ -9,7 +9,7 @@ use std::io::{self, Write};
 /// How a record is printed.
 #[derive(Debug)]
 pub(super) enum Printer {
-    Json { begun: bool },
+    Json { has_records: bool },
     Jsonl,
     Template(Template),
     Framed { framing: Framing, key_delimiter: Option<Vec<u8>> },
@@ -25,9 +25,9 @@ impl Printer {
         out: &mut impl Write,
     ) -> io::Result<()> {
         match self {
-            Self::Json { begun } => {
-                out.write_all(if *begun { b",\n" } else { b"[\n" })?;
-                *begun = true;
+            Self::Json { has_records } => {
+                out.write_all(if *has_records { b",\n" } else { b"[\n" })?;
+                *has_records = true;
                 json_record::write(record, schemas, out)
             }
             Self::Jsonl => {
@@ -37,7 +37,7 @@ impl Printer {
             Self::Template(template) => template.write(record, null, out),
             Self::Framed { framing, key_delimiter } => {
                 if *framing == Framing::KeyedLength {
-                    write_counted(out, record.key.as_deref())?;
+                    write_length_prefixed(out, record.key.as_deref())?;
                 } else if let Some(delimiter) = key_delimiter {
                     out.write_all(record.key.as_deref().unwrap_or(null))?;
                     out.write_all(delimiter)?;
@@ -48,7 +48,7 @@ impl Printer {
                         out.write_all(delimiter)
                     }
                     Framing::Length | Framing::KeyedLength => {
-                        write_counted(out, record.value.as_deref())
+                        write_length_prefixed(out, record.value.as_deref())
                     }
                 }
             }
@@ -58,8 +58,8 @@ impl Printer {
     /// Writes what follows the last record: the end of the JSON list, if there is one.
     pub(super) fn finish(&self, out: &mut impl Write) -> io::Result<()> {
         match self {
-            Self::Json { begun: true } => out.write_all(b"\n]\n"),
-            Self::Json { begun: false } => out.write_all(b"[]\n"),
+            Self::Json { has_records: true } => out.write_all(b"\n]\n"),
+            Self::Json { has_records: false } => out.write_all(b"[]\n"),
             _ => Ok(()),
         }
     }

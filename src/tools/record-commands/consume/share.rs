@@ -1,7 +1,7 @@
 //! `consume --share`: records from a queue, each accepted only after it was written out.
 
 use super::sink::Sink;
-use super::{ConsumeArgs, leave_a_full_pipe, until_stopped};
+use super::{ConsumeArgs, exit_after_interrupt, until_stopped};
 use purlin_base::env::spawn;
 use purlin_base::ordered::CollectTree as _;
 use purlin_base::protocol::ErrorCode;
@@ -33,6 +33,7 @@ const CONFIG_WAIT: Duration = Duration::from_secs(5);
 
 type Offsets = BTreeMap<TopicPartition, Offset>;
 
+/// A member of a share group, and the state that `consume` keeps for it.
 pub(super) struct Queue {
     consumer: ShareConsumer,
     admin: Admin,
@@ -40,14 +41,14 @@ pub(super) struct Queue {
     records_max: usize,
     /// With `--exit-at-end`, the end offset of each partition when the command started.
     ends: Option<Offsets>,
-    unconfirmed: Unconfirmed,
+    unconfirmed: UnconfirmedAccepts,
 }
 
 /// Counts the records that were printed, but whose accept the broker did not confirm.
 #[derive(Default)]
-struct Unconfirmed(usize);
+struct UnconfirmedAccepts(usize);
 
-impl Unconfirmed {
+impl UnconfirmedAccepts {
     fn add(&mut self, commit: &Commit) {
         for (ack, error) in commit.failed.iter().filter(|(ack, _)| ack.kind == AckKind::Accept) {
             if self.0 == 0 {
@@ -62,7 +63,7 @@ impl Unconfirmed {
 }
 
 /// Starts the group at `start` in the partitions where it has no position.
-async fn seed(
+async fn init_start_offsets(
     cluster: &Arc<Cluster>,
     args: &ConsumeArgs,
     group: &str,
@@ -75,21 +76,21 @@ async fn seed(
     }
     let progress = lookup.progress().into_iter();
     let mut offsets: Offsets =
-        progress.map(|at| ((at.topic.to_string(), at.partition), at.position)).collect_tree();
-    let keep_new = async |offsets: &mut Offsets| {
+        progress.map(|entry| ((entry.topic.to_string(), entry.partition), entry.position)).collect_tree();
+    let retain_unstarted = async |offsets: &mut Offsets| {
         let known = or_no_group(admin.share_offsets(group).await)?;
         offsets.retain(|topic_partition, _| {
-            known.get(topic_partition).is_none_or(|at| at.start.is_none())
+            known.get(topic_partition).is_none_or(|entry| entry.start.is_none())
         });
         Ok::<_, Error>(!offsets.is_empty())
     };
-    if !keep_new(&mut offsets).await? {
+    if !retain_unstarted(&mut offsets).await? {
         return Ok(());
     }
     match admin.seek_share_group(group, &offsets).await {
         Err(error) if error.code() == Some(ErrorCode::NonEmptyGroup) => {
             // Another member that started at the same time may have set the offsets.
-            if !keep_new(&mut offsets).await? || starts_there(cluster, group, start).await {
+            if !retain_unstarted(&mut offsets).await? || reset_config_matches(cluster, group, start).await {
                 return Ok(());
             }
             Err(Failure::new(
@@ -107,18 +108,18 @@ async fn seed(
 }
 
 /// Whether the group's own config is known to mean `start`.
-async fn starts_there(cluster: &Arc<Cluster>, group: &str, start: StartAt) -> bool {
+async fn reset_config_matches(cluster: &Arc<Cluster>, group: &str, start: StartAt) -> bool {
     const KEY: &str = SHARE_AUTO_OFFSET_RESET.name;
-    let meant = match start {
+    let expected = match start {
         StartAt::Earliest => "earliest",
         StartAt::Latest => "latest",
         _ => return false,
     };
     let bulk = Bulk::new(Arc::clone(cluster), CONFIG_WAIT);
     let agrees =
-        |configs: Described| configs.effective.get(KEY).is_some_and(|value| value == meant);
-    let found = bulk.describe(Resource::Group, &[group], Some(&[KEY]), agrees).await;
-    found.is_ok_and(|groups| groups.get(group) == Some(&true))
+        |configs: Described| configs.effective.get(KEY).is_some_and(|value| value == expected);
+    let described = bulk.describe(Resource::Group, &[group], Some(&[KEY]), agrees).await;
+    described.is_ok_and(|groups| groups.get(group) == Some(&true))
 }
 
 impl Queue {
@@ -135,14 +136,14 @@ impl Queue {
             if args.exit_at_end {
                 let isolation = Isolation::ReadCommitted;
                 let lookup = Lookup { cluster, topic, isolation, accepts_read_only: false };
-                let found = lookup.ends(&(0..).take(count).collect::<Vec<_>>()).await?;
-                ends.extend(found.into_iter().map(|(at, end)| ((topic.clone(), at), end.offset)));
+                let end_offsets = lookup.ends(&(0..).take(count).collect::<Vec<_>>()).await?;
+                ends.extend(end_offsets.into_iter().map(|(partition, end)| ((topic.clone(), partition), end.offset)));
             }
         }
         match start {
-            Some(start) => seed(cluster, args, group, start).await?,
+            Some(start) => init_start_offsets(cluster, args, group, start).await?,
             None if !args.quiet
-                && or_no_group(admin.share_offsets(group).await).is_ok_and(|at| at.is_empty()) =>
+                && or_no_group(admin.share_offsets(group).await).is_ok_and(|offsets| offsets.is_empty()) =>
             {
                 note(&format!(
                     "share group '{group}' is new, and starts where its share.auto.offset.reset \
@@ -159,17 +160,17 @@ impl Queue {
             group: group.to_owned(),
             records_max,
             ends: args.exit_at_end.then_some(ends),
-            unconfirmed: Unconfirmed::default(),
+            unconfirmed: UnconfirmedAccepts::default(),
         })
     }
 
     /// Prints until the end, and leaves the group. Records that were not printed are released.
     pub(super) async fn print(mut self, mut sink: Sink) -> Result<(), Failure> {
         let mut interrupts = Interrupts::listen()?;
-        let last_resort = spawn::spawn("last-resort", leave_a_full_pipe(interrupts.clone()));
+        let exit_watchdog = spawn::spawn("last-resort", exit_after_interrupt(interrupts.clone()));
         let result = until_stopped(self.print_all(&mut sink), &mut interrupts).await;
         let written = sink.finish();
-        last_resort.abort();
+        exit_watchdog.abort();
         let Self { consumer, mut unconfirmed, .. } = self;
         let commit = tokio::select! {
             commit = consumer.close() => commit,
@@ -187,42 +188,42 @@ impl Queue {
     }
 
     async fn print_all(&mut self, sink: &mut Sink) -> Result<(), Failure> {
-        let mut looked = Instant::now();
+        let mut end_checked_at = Instant::now();
         while !sink.is_full() {
             // Fetch no more than will be printed, because each fetch raises a record's delivery
             // count.
-            let wanted = usize::try_from(sink.wanted()).unwrap_or(usize::MAX);
-            self.consumer.set_records_max(wanted.min(self.records_max));
+            let remaining_count = usize::try_from(sink.remaining_count()).unwrap_or(usize::MAX);
+            self.consumer.set_records_max(remaining_count.min(self.records_max));
             let records = self.consumer.poll(POLL).await?;
-            let mut committed = Instant::now();
-            let mut locked = Instant::now();
-            for (index, one) in records.iter().enumerate() {
-                match sink.print_now(one.record.clone()).await? {
-                    true => self.consumer.accept(one),
-                    false => self.consumer.reject(one),
+            let mut committed_at = Instant::now();
+            let mut locked_at = Instant::now();
+            for (index, acquired) in records.iter().enumerate() {
+                match sink.print_now(acquired.record.clone()).await? {
+                    true => self.consumer.accept(acquired),
+                    false => self.consumer.reject(acquired),
                 }
                 if sink.is_full() {
                     return Ok(());
                 }
                 let is_expiring =
-                    self.consumer.lock_duration().is_some_and(|lock| locked.elapsed() > lock / 3);
+                    self.consumer.lock_duration().is_some_and(|lock| locked_at.elapsed() > lock / 3);
                 if is_expiring {
                     records[index + 1..].iter().for_each(|later| self.consumer.renew(later));
-                    locked = Instant::now();
+                    locked_at = Instant::now();
                 }
-                if is_expiring || committed.elapsed() >= COMMIT_EVERY {
+                if is_expiring || committed_at.elapsed() >= COMMIT_EVERY {
                     self.unconfirmed.add(&self.consumer.commit().await);
-                    committed = Instant::now();
+                    committed_at = Instant::now();
                 }
             }
             self.unconfirmed.add(&self.consumer.commit().await);
             // The end is also checked periodically, because polls may never be empty on a busy
             // topic.
-            if records.is_empty() || looked.elapsed() >= POLL {
+            if records.is_empty() || end_checked_at.elapsed() >= POLL {
                 if self.is_at_end().await? {
                     break;
                 }
-                looked = Instant::now();
+                end_checked_at = Instant::now();
             }
         }
         Ok(())
@@ -232,9 +233,9 @@ impl Queue {
     async fn is_at_end(&self) -> Result<bool, Failure> {
         let Some(ends) = &self.ends else { return Ok(false) };
         let known = or_no_group(self.admin.share_offsets(&self.group).await)?;
-        let is_done = |at: &ShareOffset, end| at.lag == Some(0) || at.start >= Some(end);
+        let is_done = |share_offset: &ShareOffset, end| share_offset.lag == Some(0) || share_offset.start >= Some(end);
         Ok(ends.iter().all(|(topic_partition, end)| {
-            known.get(topic_partition).is_some_and(|at| is_done(at, *end))
+            known.get(topic_partition).is_some_and(|share_offset| is_done(share_offset, *end))
         }))
     }
 }

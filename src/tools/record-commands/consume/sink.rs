@@ -1,11 +1,11 @@
-//! Where `consume` puts records: through the decoder and the filter, onto stdout.
+//! The output of `consume`: decodes and filters records, and writes them to stdout.
 
 use super::ConsumeArgs;
 use super::decode::Decoding;
 use super::printer::Printer;
 use bytes::Bytes;
 use purlin_base::types::Offset;
-use purlin_client_core::consumer::{Batch, ConsumerRecord};
+use purlin_client_core::consumer::{AssignedPartition, Batch, ConsumerRecord};
 use purlin_records::jq::Filter;
 use purlin_records::json_record::Schemas;
 use purlin_terminal::failure::{Failure, warn};
@@ -19,11 +19,11 @@ use std::sync::Arc;
 /// What becomes of a record that makes the filter fail.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum OnFailure {
-    /// The other records are still searched, as jq does it, and the command fails at its end.
-    GoOn,
+    /// The other records are still filtered, as in jq, and the command fails at its end.
+    Continue,
     /// The command fails before the record, because the group would otherwise skip it for good.
     Stop,
-    /// The job is rejected, which `--drop-unmatched` has asked for.
+    /// The share group's record is rejected, as `--drop-unmatched` requests.
     Reject,
 }
 
@@ -39,7 +39,7 @@ pub(super) struct Sink {
     /// Whether the records and the progress line share a terminal.
     shares_terminal: bool,
     /// How many more records `--count` allows.
-    left: u64,
+    remaining: u64,
     /// How many records of a share group the filter did not select.
     unselected: usize,
     /// Whether the filter's warning has been printed.
@@ -48,9 +48,9 @@ pub(super) struct Sink {
     /// Whether the first failure is still to be shown at once, because the command may never end.
     reports_failure: bool,
     /// The partition of the batch in progress.
-    topic_partition: Option<(Arc<str>, i32)>,
+    topic_partition: Option<AssignedPartition>,
     /// In that partition, the records before this offset are printed or filtered out.
-    done_to: Offset,
+    resume_offset: Offset,
 }
 
 impl Sink {
@@ -61,12 +61,12 @@ impl Sink {
         filter: Option<Filter>,
     ) -> Self {
         let is_terminal = io::stdout().is_terminal();
-        // Unfiltered records on a terminal are progress enough.
+        // Unfiltered records on a terminal show the progress themselves.
         let shows_progress = !args.quiet && (!is_terminal || filter.is_some());
         let on_failure = match (&args.share, &args.group) {
             (Some(_), _) => OnFailure::Reject,
             (None, Some(_)) => OnFailure::Stop,
-            (None, None) => OnFailure::GoOn,
+            (None, None) => OnFailure::Continue,
         };
         let has_end = args.exit_at_end || args.until.is_some();
         Self {
@@ -78,34 +78,34 @@ impl Sink {
             schemas: BTreeMap::new(),
             progress: Progress::new(shows_progress),
             shares_terminal: shows_progress && is_terminal,
-            left: args.count.unwrap_or(u64::MAX),
+            remaining: args.count.unwrap_or(u64::MAX),
             unselected: 0,
             has_warned: false,
             on_failure,
-            reports_failure: on_failure == OnFailure::GoOn && !has_end,
+            reports_failure: on_failure == OnFailure::Continue && !has_end,
             topic_partition: None,
-            done_to: Offset::ZERO,
+            resume_offset: Offset::ZERO,
         }
     }
 
     /// Whether no more records may be printed.
     pub(super) fn is_full(&self) -> bool {
-        self.left == 0
+        self.remaining == 0
     }
 
     /// How many more records `--count` allows.
-    pub(super) fn wanted(&self) -> u64 {
-        self.left
+    pub(super) fn remaining_count(&self) -> u64 {
+        self.remaining
     }
 
     /// Where to resume after [`Self::print`] failed, was cancelled or reached the count.
     pub(super) fn unfinished(&self) -> Option<(Arc<str>, i32, Offset)> {
-        self.topic_partition.clone().map(|(topic, partition)| (topic, partition, self.done_to))
+        self.topic_partition.clone().map(|(topic, partition)| (topic, partition, self.resume_offset))
     }
 
     /// Prints a batch, up to as many records as are left.
     pub(super) async fn print(&mut self, batch: Batch) -> Result<(), Failure> {
-        (self.topic_partition, self.done_to) = (Some(batch.place()), batch.from());
+        (self.topic_partition, self.resume_offset) = (Some(batch.place()), batch.from());
         for record in batch {
             let record = match record {
                 Ok(record) => record,
@@ -128,11 +128,11 @@ impl Sink {
         let failures =
             |sink: &Self| sink.filter.as_ref().and_then(Filter::failures).map(|(count, _)| count);
         let before = failures(self);
-        let left = self.left;
+        let remaining = self.remaining;
         self.add(record).await?;
         self.print_matches().await?;
         self.flush()?;
-        self.unselected += usize::from(self.left == left && failures(self) == before);
+        self.unselected += usize::from(self.remaining == remaining && failures(self) == before);
         Ok(failures(self) == before)
     }
 
@@ -156,20 +156,20 @@ impl Sink {
 
     /// Prints the matches among the records that the filter holds.
     async fn print_matches(&mut self) -> Result<(), Failure> {
-        while self.left > 0
+        while self.remaining > 0
             && let Some(filter) = &mut self.filter
             && let Some((record, is_match)) = filter.next().await?
         {
             if self.on_failure == OnFailure::Stop && filter.failures().is_some() {
-                self.done_to = record.offset;
-                self.left = 0;
+                self.resume_offset = record.offset;
+                self.remaining = 0;
                 break;
             }
             if is_match {
                 let schemas = self.schemas.remove(&record.offset).unwrap_or_default();
                 self.write(&record, schemas)?;
             }
-            self.done_to = record.offset.next();
+            self.resume_offset = record.offset.next();
         }
         self.schemas.clear();
         if let Some(warning) = self.filter.as_ref().and_then(Filter::warning)
@@ -190,8 +190,8 @@ impl Sink {
 
     fn write(&mut self, record: &ConsumerRecord, schemas: Schemas) -> io::Result<()> {
         self.printer.write(record, schemas, self.null, &mut self.out)?;
-        self.done_to = record.offset.next();
-        self.left -= 1;
+        self.resume_offset = record.offset.next();
+        self.remaining -= 1;
         Ok(())
     }
 

@@ -24,7 +24,7 @@ const SEARCH_MAX: Duration = Duration::from_secs(5);
 /// The consumer that supplies the records.
 pub(super) enum Source {
     /// A consumer without a group.
-    Alone(Box<Consumer>),
+    Standalone(Box<Consumer>),
     /// A member of a consumer group, and when it commits what was printed.
     Group(Box<GroupConsumer>, CommitWhen),
 }
@@ -69,17 +69,17 @@ impl Source {
         let mut read_only = Vec::new();
         for topic in &args.topics {
             let all = consumer.progress();
-            let chosen: Vec<i32> =
-                all.iter().filter(|at| *at.topic == **topic).map(|at| at.partition).collect();
+            let selected: Vec<i32> =
+                all.iter().filter(|progress| *progress.topic == **topic).map(|progress| progress.partition).collect();
             let name = |partition| format!("{topic}-{partition}");
             if !args.exit_at_end {
-                let found = chosen.into_iter().filter(|one| cluster.is_read_only(topic, *one));
-                read_only.extend(found.map(name));
+                let read_only_partitions = selected.into_iter().filter(|partition| cluster.is_read_only(topic, *partition));
+                read_only.extend(read_only_partitions.map(name));
                 continue;
             }
             let isolation = args.isolation();
             let lookup = Lookup { cluster, topic, isolation, accepts_read_only: true };
-            for (partition, end) in lookup.ends_before(&chosen, until).await? {
+            for (partition, end) in lookup.ends_before(&selected, until).await? {
                 consumer.stop_at(topic, partition, end.offset);
                 read_only.extend(end.is_provisional.then(|| name(partition)));
             }
@@ -95,19 +95,19 @@ impl Source {
         if read_only.is_empty() {
             warn_of_open_transactions(cluster, args, until).await;
         }
-        Ok(Self::Alone(Box::new(consumer)))
+        Ok(Self::Standalone(Box::new(consumer)))
     }
 
     pub(super) async fn next(&mut self) -> Result<Next, Failure> {
         match self {
-            Self::Alone(consumer) => Ok(consumer.next().await?.map_or(Next::End, Next::Records)),
+            Self::Standalone(consumer) => Ok(consumer.next().await?.map_or(Next::End, Next::Records)),
             Self::Group(consumer, _) => Ok(consumer.next().await?),
         }
     }
 
     pub(super) fn has_ready(&self) -> bool {
         match self {
-            Self::Alone(consumer) => consumer.has_ready(),
+            Self::Standalone(consumer) => consumer.has_ready(),
             Self::Group(consumer, _) => consumer.has_ready(),
         }
     }
@@ -115,13 +115,13 @@ impl Source {
     /// Rewinds to `offset`, because the records from there on were read but not printed.
     pub(super) fn seek(&mut self, topic: &Arc<str>, partition: i32, offset: Offset) {
         match self {
-            Self::Alone(consumer) => consumer.seek(topic, partition, offset),
+            Self::Standalone(consumer) => consumer.seek(topic, partition, offset),
             Self::Group(consumer, _) => consumer.seek(topic, partition, offset),
         }
     }
 
     /// Marks all records returned so far as printed and flushed, so that they may be committed.
-    pub(super) fn printed(&mut self) {
+    pub(super) fn mark_printed(&mut self) {
         if let Self::Group(consumer, _) = self {
             consumer.done();
         }
@@ -129,19 +129,20 @@ impl Source {
 
     /// Commits before partitions are revoked, with `--commit end`. All records returned so far must
     /// have been printed.
-    pub(super) async fn revoking(&mut self) -> Result<(), Failure> {
+    pub(super) async fn commit_before_revoke(&mut self) -> Result<(), Failure> {
         match self {
             Self::Group(consumer, CommitWhen::End) => Ok(consumer.commit().await?),
             _ => Ok(()),
         }
     }
 
-    /// Commits what was printed, and leaves the group. `well` is whether the command succeeded.
-    pub(super) async fn close(self, well: bool, mut interrupts: Interrupts) -> Result<(), Failure> {
+    /// Commits what was printed, and leaves the group. With `--commit end`, it commits only if the
+    /// command succeeded.
+    pub(super) async fn close(self, has_succeeded: bool, mut interrupts: Interrupts) -> Result<(), Failure> {
         let Self::Group(mut consumer, when) = self else { return Ok(()) };
         let closing = async {
             let committed = match when {
-                CommitWhen::End if well => consumer.commit().await,
+                CommitWhen::End if has_succeeded => consumer.commit().await,
                 _ => Ok(()),
             };
             consumer.close().await.and(committed)
@@ -180,11 +181,11 @@ async fn warn_of_open_transactions(cluster: &Cluster, args: &ConsumeArgs, until:
 async fn warn_if_held_back(
     cluster: &Cluster,
     topic: &str,
-    chosen: &[i32],
+    selected: &[i32],
     until: Option<StartAt>,
 ) -> Option<()> {
     let count = cluster.require_topic(topic).await.ok()?.partitions.len();
-    let is_chosen = |index: &i32| chosen.is_empty() || chosen.contains(index);
+    let is_chosen = |index: &i32| selected.is_empty() || selected.contains(index);
     let partitions = Vec::from_iter((0..).take(count).filter(is_chosen));
     let ends = |isolation| {
         Lookup { cluster, topic, isolation, accepts_read_only: true }
@@ -192,18 +193,18 @@ async fn warn_if_held_back(
     };
     // The high watermarks are read first, so that a record that arrives between the two requests
     // does not seem hidden by a transaction.
-    let written = ends(Isolation::ReadUncommitted).await.ok()?;
-    let stable = ends(Isolation::ReadCommitted).await.ok()?;
-    let held = stable
+    let high_watermarks = ends(Isolation::ReadUncommitted).await.ok()?;
+    let stable_offsets = ends(Isolation::ReadCommitted).await.ok()?;
+    let held_back = stable_offsets
         .iter()
-        .filter(|(index, end)| written.get(index).is_some_and(|all| end.offset < all.offset));
-    let held = Vec::from_iter(
-        held.map(|(index, end)| format!("{topic}-{index} at offset {}", end.offset)),
+        .filter(|(index, end)| high_watermarks.get(index).is_some_and(|all| end.offset < all.offset));
+    let held_back = Vec::from_iter(
+        held_back.map(|(index, end)| format!("{topic}-{index} at offset {}", end.offset)),
     );
-    (!held.is_empty()).then(|| {
+    (!held_back.is_empty()).then(|| {
         warn(&format!(
             "an open transaction hides the later records of {}; see purlin txn list",
-            name_some(&held)
+            name_some(&held_back)
         ));
     })
 }

@@ -111,7 +111,7 @@ pub(super) fn repair(args: &RepairArgs) -> Result<(), Failure> {
 }
 
 fn check(args: &VerifyArgs, apply: bool) -> Result<Vec<Row>, Failure> {
-    let _lock = hold_stopped(&args.data_dir)?;
+    let _lock = lock_stopped_data_dir(&args.data_dir)?;
     let disk: Arc<dyn Disk> = Arc::new(RealDisk);
     let logs = OfflineLogs::new(Arc::clone(&disk), &args.data_dir);
     let logs = logs.map_err(|error| Failure::new(error.to_string(), "check the disk"))?;
@@ -136,7 +136,7 @@ fn check(args: &VerifyArgs, apply: bool) -> Result<Vec<Row>, Failure> {
     for (done, name) in names.iter().enumerate() {
         status.show(&format!("checking {name} ({} of {})", done + 1, names.len()));
         match check_partition(&logs, name, apply) {
-            Ok(found) => rows.extend(found),
+            Ok(partition_rows) => rows.extend(partition_rows),
             Err(error) => rows.push(Row::new(name, Status::Failed, error.to_string())),
         }
     }
@@ -173,22 +173,22 @@ impl Drop for Held {
 }
 
 /// Locks a data directory, so that no node can start on it. Fails if a node is running there.
-pub fn hold_stopped(dir: &Path) -> Result<Held, Failure> {
-    let shown = dir.display();
+pub fn lock_stopped_data_dir(dir: &Path) -> Result<Held, Failure> {
+    let display_path = dir.display();
     if !dir.join(META_PROPERTIES).exists() {
         return Err(Failure::new(
-            format!("{shown} has no {META_PROPERTIES}"),
+            format!("{display_path} has no {META_PROPERTIES}"),
             "name a node's data directory",
         ));
     }
     match lock::hold(&dir.join("lock")) {
         Ok(LockOutcome::Held(lock)) => Ok(Held { dir: dir.to_owned(), _lock: lock }),
         Ok(LockOutcome::HeldByOther(holder)) => Err(Failure::new(
-            format!("{shown} is in use by {holder}"),
+            format!("{display_path} is in use by {holder}"),
             "stop the node first; `purlin cluster health` shows what a running node has found",
         )),
         Err(error) => {
-            Err(Failure::new(format!("cannot lock {shown}: {error}"), "check its permissions"))
+            Err(Failure::new(format!("cannot lock {display_path}: {error}"), "check its permissions"))
         }
     }
 }
@@ -212,15 +212,15 @@ fn check_metadata(disk: &Arc<dyn Disk>, dir: &Path, apply: bool) -> Row {
 /// Returns a row for each corrupt range of the write-ahead log. The partitions' rows show whether
 /// records are affected.
 fn check_wal(logs: &OfflineLogs, apply: bool) -> Vec<Row> {
-    let found = logs.wal_corruptions();
+    let corruptions = logs.wal_corruptions();
     if apply
-        && !found.is_empty()
+        && !corruptions.is_empty()
         && let Err(error) = logs.replay_wal(Arc::new(SystemClock))
     {
         return vec![Row::new(&"wal", Status::Failed, error.to_string())];
     }
     let status = if apply { Status::Repaired } else { Status::Corrupt };
-    let rows = found.into_iter().map(|(path, bytes)| {
+    let rows = corruptions.into_iter().map(|(path, bytes)| {
         let detail = format!("bytes {} to {} of {}", bytes.start, bytes.end, path.display());
         let repair = "quarantine the bytes and replay the intact entries";
         Row { repair: Some(repair.to_owned()), ..Row::new(&"wal", status, detail) }
@@ -233,25 +233,25 @@ fn check_partition(
     name: &TopicPartition,
     apply: bool,
 ) -> Result<Vec<Row>, purlin_storage::Error> {
-    let found = logs.inspect(name)?;
+    let inspection = logs.inspect(name)?;
     let row = |status, detail, from: i64, upto: i64| Row {
         first_offset: (from < upto).then_some(from),
         last_offset: (from < upto).then_some(upto - 1),
         ..Row::new(name, status, detail)
     };
-    if found.is_intact() {
+    if inspection.is_intact() {
         return Ok(vec![row(
             Status::Ok,
-            format!("{} bytes", found.intact_bytes),
-            found.start.0,
-            found.end.0,
+            format!("{} bytes", inspection.intact_bytes),
+            inspection.start.0,
+            inspection.end.0,
         )]);
     }
     if apply {
         logs.repair(name, Arc::new(SystemClock))?;
     }
-    if found.corruption.is_empty() {
-        let (detail, repair) = match found.is_missing {
+    if inspection.corruption.is_empty() {
+        let (detail, repair) = match inspection.is_missing {
             true => ("the directory is missing, but no records are", "create it again"),
             false => ("a segment has bad blocks, but no records in them", "rewrite it"),
         };
@@ -259,9 +259,9 @@ fn check_partition(
         let row = Row::new(name, status, detail.to_owned());
         return Ok(vec![Row { repair: Some(repair.to_owned()), ..row }]);
     }
-    let rows = found.corruption.iter().map(|corruption| {
+    let rows = inspection.corruption.iter().map(|corruption| {
         let (status, detail, repair) = match corruption.kind {
-            CorruptionKind::Corrupt if found.is_missing => {
+            CorruptionKind::Corrupt if inspection.is_missing => {
                 (Status::Corrupt, "the directory is missing", "create it and skip the offsets")
             }
             CorruptionKind::Corrupt => (

@@ -5,7 +5,7 @@
 //! the cluster counts as missing: the export may be too long, but is never too short.
 
 use super::export::{self, records};
-use super::hold_stopped;
+use super::lock_stopped_data_dir;
 use purlin_base::env::clock::SystemClock;
 use purlin_base::env::disk::RealDisk;
 use purlin_base::ordered::SortDyn as _;
@@ -25,25 +25,25 @@ use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 
-/// Exports the `chosen` partitions, or else all but those of internal topics.
+/// Exports the `selected` partitions, or else all but those of internal topics.
 pub(super) async fn export(
     data_dir: &Path,
-    chosen: &[TopicPartition],
+    selected: &[TopicPartition],
     connect: &Connect,
 ) -> Result<(), Failure> {
-    let _lock = hold_stopped(data_dir)?;
+    let _lock = lock_stopped_data_dir(data_dir)?;
     let cluster = connect.cluster().await?;
     let unreadable =
         |error: purlin_storage::Error| Failure::new(error.to_string(), "check the disk");
     let logs = OfflineLogs::new(Arc::new(RealDisk), data_dir).map_err(unreadable)?;
     // After a crash, the newest records are only in the write-ahead log.
     logs.replay_wal(Arc::new(SystemClock)).map_err(unreadable)?;
-    if let Some(name) = chosen.iter().find(|name| !logs.partitions().contains(name)) {
+    if let Some(name) = selected.iter().find(|name| !logs.partitions().contains(name)) {
         let cause = format!("{} has no replica of {name}", data_dir.display());
         return Err(Failure::new(cause, "check --partition"));
     }
-    let mut names = if chosen.is_empty() { logs.partitions() } else { chosen }.to_vec();
-    names.retain(|name| !chosen.is_empty() || !name.topic.as_str().starts_with("__"));
+    let mut names = if selected.is_empty() { logs.partitions() } else { selected }.to_vec();
+    names.retain(|name| !selected.is_empty() || !name.topic.as_str().starts_with("__"));
     names.sort_dyn();
     let mut out = BufWriter::with_capacity(CLI_WRITE_BUFFER_BYTES, io::stdout());
     for name in &names {
@@ -100,9 +100,9 @@ impl<'a> Remote<'a> {
             Err(error) => return Err(error),
         }
         let find = async |query| {
-            let found =
+            let offsets =
                 list_offsets(cluster, topic, &[index], query, Isolation::ReadUncommitted).await?;
-            Ok::<_, Error>(found.get(&index).copied().unwrap_or(Offset::ZERO))
+            Ok::<_, Error>(offsets.get(&index).copied().unwrap_or(Offset::ZERO))
         };
         let offsets = find(OffsetQuery::Earliest).await?..find(OffsetQuery::Latest).await?;
         Ok(Some(Self { cluster, name, offsets }))

@@ -2,7 +2,7 @@
 //!
 //! Encoding takes most of the time, and the cluster is idle meanwhile, so several threads share it.
 
-use super::input::{self, Chunk, Input, Shape};
+use super::input::{self, Chunk, Input, RecordSettings};
 use purlin_base::env::sync::Mutex;
 use purlin_base::protocol::records::{BatchBuilder, Compression};
 use purlin_base::types::TimestampMs;
@@ -15,25 +15,25 @@ use purlin_terminal::limits::{CLI_HANDOVERS_MAX, CLI_LARGE_RECORD_BYTES};
 use std::sync::atomic::{AtomicBool, AtomicI32, Ordering::Relaxed};
 use std::sync::mpsc::sync_channel;
 
-/// Threads on which `purlin produce` checks a file.
+/// The most threads on which `purlin produce` checks a file.
 const CLI_CHECK_THREADS_MAX: usize = 4;
 
 /// The limits of the producer and the topic, against which records are checked before sending.
 #[derive(Debug)]
-pub(super) struct Acceptance {
+pub(super) struct RecordLimits {
     buffer_bytes: usize,
     compression: Compression,
     /// The topic's `max.message.bytes`.
     message_bytes_max: Option<usize>,
     partitions: Option<usize>,
     needs_key: bool,
-    /// Whether a large record was met while the topic's limit was unknown.
-    met_large: AtomicBool,
+    /// Whether a large record was seen while the topic's limit was unknown.
+    has_large_record: AtomicBool,
     /// The highest partition that a record has named.
-    met_partition: AtomicI32,
+    highest_partition: AtomicI32,
 }
 
-impl Acceptance {
+impl RecordLimits {
     /// The producer's limits alone, for a topic that does not exist yet.
     pub(super) fn of_new_topic(options: &ProducerOptions) -> Self {
         Self {
@@ -42,23 +42,23 @@ impl Acceptance {
             message_bytes_max: None,
             partitions: None,
             needs_key: false,
-            met_large: AtomicBool::new(false),
-            met_partition: AtomicI32::new(0),
+            has_large_record: AtomicBool::new(false),
+            highest_partition: AtomicI32::new(0),
         }
     }
 
     /// Whether all records that passed this check are certain to pass the limits of `topic` too.
     pub(super) fn implies(&self, topic: &Self) -> bool {
-        let named = usize::try_from(self.met_partition.load(Relaxed)).unwrap_or(0);
-        !self.met_large.load(Relaxed)
+        let highest = usize::try_from(self.highest_partition.load(Relaxed)).unwrap_or(0);
+        !self.has_large_record.load(Relaxed)
             && !topic.needs_key
-            && topic.fitting_bytes() >= self.fitting_bytes()
-            && topic.partitions.is_none_or(|count| named < count)
+            && topic.safe_record_bytes() >= self.safe_record_bytes()
+            && topic.partitions.is_none_or(|count| highest < count)
     }
 
     /// Warns if a record was large enough for the unknown limit to matter.
     pub(super) fn warn_of_unchecked(&self, topic: &str) {
-        if self.met_large.load(Relaxed) {
+        if self.has_large_record.load(Relaxed) {
             warn(&format!(
                 "large records were not checked against the limit of '{topic}', because that needs \
                  DescribeConfigs on it; if one is refused, the load stops part-way"
@@ -93,7 +93,7 @@ impl Acceptance {
     }
 
     /// The size below which a record certainly fits, so that its batch need not be built.
-    pub(super) fn fitting_bytes(&self) -> usize {
+    pub(super) fn safe_record_bytes(&self) -> usize {
         self.message_bytes_max.unwrap_or(2 * CLI_LARGE_RECORD_BYTES).min(self.buffer_bytes) / 2
     }
 
@@ -115,19 +115,19 @@ impl Acceptance {
         if bytes > self.buffer_bytes {
             return Err(Error::RecordTooLarge { bytes, bytes_max: self.buffer_bytes }.into());
         }
-        if self.message_bytes_max.is_none() && bytes > self.fitting_bytes() {
-            self.met_large.store(true, Relaxed);
+        if self.message_bytes_max.is_none() && bytes > self.safe_record_bytes() {
+            self.has_large_record.store(true, Relaxed);
         }
         if let Some(partition) = record.partition {
-            self.met_partition.fetch_max(partition, Relaxed);
+            self.highest_partition.fetch_max(partition, Relaxed);
         }
-        if let Some(most) = self
+        if let Some(limit) = self
             .message_bytes_max
-            .filter(|most| bytes > *most / 2 && self.batch_bytes(record) > *most)
+            .filter(|limit| bytes > *limit / 2 && self.batch_bytes(record) > *limit)
         {
             return Err(Failure::new(
                 format!(
-                    "the record would get MESSAGE_TOO_LARGE: it has {bytes} bytes, and '{topic}' has max.message.bytes={most}"
+                    "the record would get MESSAGE_TOO_LARGE: it has {bytes} bytes, and '{topic}' has max.message.bytes={limit}"
                 ),
                 format!(
                     "compress it with -z zstd; or purlin topic alter {topic} -c max.message.bytes=BYTES"
@@ -153,8 +153,8 @@ impl Acceptance {
 /// Fails with the first record of the regular files that would stop the load.
 pub(super) fn files(
     inputs: &mut [Input],
-    shape: &Shape,
-    acceptance: &Acceptance,
+    settings: &RecordSettings,
+    record_limits: &RecordLimits,
 ) -> Result<(), Failure> {
     let (sender, receiver) = sync_channel::<(usize, Chunk)>(CLI_HANDOVERS_MAX);
     let receiver = Mutex::new(receiver);
@@ -163,7 +163,7 @@ pub(super) fn files(
     let work = || {
         let next = || receiver.lock().recv();
         while let Ok((index, chunk)) = next() {
-            if let Err(failure) = check_chunk(chunk, shape, acceptance) {
+            if let Err(failure) = check_chunk(chunk, settings, record_limits) {
                 let mut first = first_failure();
                 if first.as_ref().is_none_or(|(earliest, _)| index < *earliest) {
                     *first = Some((index, failure));
@@ -177,7 +177,7 @@ pub(super) fn files(
             scope.spawn(work);
         }
         let mut count = 0;
-        let read = input::check_all(inputs, shape, acceptance, &mut |chunk| {
+        let read = input::check_all(inputs, settings, record_limits, &mut |chunk| {
             count += 1;
             first_failure().is_none() && sender.send((count, chunk)).is_ok()
         });
@@ -186,18 +186,18 @@ pub(super) fn files(
         read
     });
     // The reader stops at its own error, so any that a worker found comes before it.
-    let found = first_failure().take();
+    let worker_failure = first_failure().take();
     // A single record cannot leave a partial load, so it is left to the cluster's own validation.
-    let found = found.filter(|_| !(matches!(read, Ok(1)) && inputs.iter().all(Input::is_regular)));
-    found.map(|(_, failure)| failure).or(read.err().flatten()).map_or(Ok(()), Err)
+    let worker_failure = worker_failure.filter(|_| !(matches!(read, Ok(1)) && inputs.iter().all(Input::is_regular)));
+    worker_failure.map(|(_, failure)| failure).or(read.err().flatten()).map_or(Ok(()), Err)
 }
 
-fn check_chunk(chunk: Chunk, shape: &Shape, acceptance: &Acceptance) -> Result<(), Failure> {
+fn check_chunk(chunk: Chunk, settings: &RecordSettings, record_limits: &RecordLimits) -> Result<(), Failure> {
     chunk.records.into_iter().try_for_each(|(origin, mut record)| {
-        let encoded = shape
+        let encoded = settings
             .encoders
-            .apply(&mut record, shape.csv.as_ref(), &WorkBudget::unlimited())
+            .apply(&mut record, settings.csv.as_ref(), &WorkBudget::unlimited())
             .map_err(Failure::plain);
-        encoded.and_then(|_| acceptance.check(&record)).map_err(|failure| origin.locate(failure))
+        encoded.and_then(|_| record_limits.check(&record)).map_err(|failure| origin.locate(failure))
     })
 }

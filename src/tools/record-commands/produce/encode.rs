@@ -69,8 +69,8 @@ impl SchemaArgs {
 
     pub(super) fn check(&self) -> Result<(), Failure> {
         if self.registry.is_given() && !self.is_used() {
-            let what = "--schema-registry needs --schema SUBJECT or --key-schema SUBJECT";
-            return Err(Failure::Usage(what.to_owned()));
+            let message = "--schema-registry needs --schema SUBJECT or --key-schema SUBJECT";
+            return Err(Failure::Usage(message.to_owned()));
         }
         Ok(())
     }

@@ -15,11 +15,11 @@ use purlin_settings::topic::{CLEANUP_POLICY, MESSAGE_TIMESTAMP_TYPE, RETENTION_M
 use purlin_terminal::failure::Failure;
 
 /// Kafka's default of `retention.ms`, which is assumed for a topic whose configs cannot be read.
-const USUAL_RETENTION: RetentionTime = RetentionTime { ms: 7 * 24 * 3_600_000 };
+const DEFAULT_RETENTION: RetentionTime = RetentionTime { ms: 7 * 24 * 3_600_000 };
 
 /// Where the retention was found.
 #[derive(Debug, Clone, Copy)]
-pub(super) enum Basis {
+pub(super) enum RetentionSource {
     Topic,
     /// The topic is yet to be created, with the cluster's defaults.
     Defaults,
@@ -30,24 +30,25 @@ pub(super) enum Basis {
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Expiry {
     retention: RetentionTime,
-    basis: Basis,
+    source: RetentionSource,
 }
 
 impl Expiry {
-    /// `None` if the timestamps that are sent do not decide when the topic deletes its records.
+    /// Reads the topic's retention. Returns `None` if the timestamps that are sent do not decide
+    /// when the topic deletes its records.
     pub(super) async fn of(bulk: &Bulk, topic: &str) -> Result<Option<Self>, Error> {
         let read = async || configs(&bulk.admin, topic).await;
-        let (configs, basis) = match bulk.retrying(Some(&[]), read).await {
-            Err(error) if !error.is_retriable() => (Configs::new(), Basis::Assumed),
+        let (configs, source) = match bulk.retrying(Some(&[]), read).await {
+            Err(error) if !error.is_retriable() => (Configs::new(), RetentionSource::Assumed),
             result => result?,
         };
         if !configs.contains_key(RETENTION_MS.name) {
-            return Ok(Some(Self { retention: USUAL_RETENTION, basis: Basis::Assumed }));
+            return Ok(Some(Self { retention: DEFAULT_RETENTION, source: RetentionSource::Assumed }));
         }
         let kind = configs.get(MESSAGE_TIMESTAMP_TYPE.name);
         let keeps_timestamps = kind.is_none_or(|kind| kind != "LogAppendTime");
         let retention = retention(&configs).filter(|_| keeps_timestamps);
-        Ok(retention.map(|retention| Self { retention, basis }))
+        Ok(retention.map(|retention| Self { retention, source }))
     }
 
     pub(super) fn check(self, topic: &str, timestamp_ms: i64) -> Result<(), Failure> {
@@ -57,51 +58,51 @@ impl Expiry {
         }
         let age = span::rounded(now.0 - timestamp_ms);
         let retention = span::rounded(self.retention.ms);
-        let (fate, keep) = match self.basis {
-            Basis::Topic => (
+        let (effect, remedy) = match self.source {
+            RetentionSource::Topic => (
                 format!("'{topic}' deletes records after {retention}"),
                 format!("purlin topic alter {topic} -c retention.ms=-1 to keep such records"),
             ),
-            Basis::Defaults => (
+            RetentionSource::Defaults => (
                 format!("a new topic deletes records after {retention}"),
                 format!("purlin topic create {topic} -c retention.ms=-1 to keep such records"),
             ),
-            Basis::Assumed => (
+            RetentionSource::Assumed => (
                 format!("'{topic}' may delete records after the usual {retention}"),
                 "a login with DescribeConfigs on the topic, to check its retention".to_owned(),
             ),
         };
-        let mut cause = format!("the timestamp {timestamp_ms} is {age} old, and {fate}");
-        if let Some((unit, meant)) = unit_mistaken_for_ms(timestamp_ms) {
-            cause += &format!("; it looks like {unit}, which are {meant} in milliseconds");
+        let mut cause = format!("the timestamp {timestamp_ms} is {age} old, and {effect}");
+        if let Some((unit, intended_ms)) = unit_mistaken_for_ms(timestamp_ms) {
+            cause += &format!("; it looks like {unit}, which are {intended_ms} in milliseconds");
         }
         let next = format!(
-            "{keep}; or --timestamp -0s to give them the present time; or --allow-expired to send \
+            "{remedy}; or --timestamp -0s to give them the present time; or --allow-expired to send \
              them anyway"
         );
         Err(Failure::new(cause, next))
     }
 }
 
-/// `None` unless a topic with these configs deletes records by their age.
+/// The retention of a topic with these configs, or `None` if it does not delete records by age.
 pub(super) fn retention(configs: &Configs) -> Option<RetentionTime> {
     let deletes = configs.get(CLEANUP_POLICY.name)?.contains("delete");
     RetentionTime::of(configs.get(RETENTION_MS.name)?.parse().ok()?, deletes)
 }
 
 /// The configs that the topic has, or that it would get.
-pub(super) async fn configs(admin: &Admin, topic: &str) -> Result<(Configs, Basis), Error> {
+pub(super) async fn configs(admin: &Admin, topic: &str) -> Result<(Configs, RetentionSource), Error> {
     match admin.describe_configs(&Resource::Topic(topic.to_owned()), false).await {
         Err(error) if error.code() == Some(ErrorCode::UnknownTopicOrPartition) => {
             match admin.configs_if_created(topic).await {
                 // This broker's metadata does not have the topic yet, so the caller retries.
                 Err(exists) if exists.code() == Some(ErrorCode::TopicAlreadyExists) => Err(error),
-                configs => Ok((configs?, Basis::Defaults)),
+                configs => Ok((configs?, RetentionSource::Defaults)),
             }
         }
         entries => {
             let set = entries?.into_iter().filter_map(|entry| Some((entry.name, entry.value?)));
-            Ok((set.collect_tree(), Basis::Topic))
+            Ok((set.collect_tree(), RetentionSource::Topic))
         }
     }
 }

@@ -3,7 +3,7 @@
 mod lines;
 mod rows;
 
-use super::check::Acceptance;
+use super::check::RecordLimits;
 use super::expiry::Expiry;
 use crate::framing::{Frame, Frames, Framing};
 use bytes::Bytes;
@@ -23,14 +23,14 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use tokio::sync::{mpsc, oneshot};
 
-/// Records that `purlin produce` hands from its reader to its producer at once.
+/// The most records in one chunk that the reader passes to the producer.
 const CLI_RECORDS_PER_HANDOVER: usize = 1024;
 /// The size in bytes at which a chunk of records is handed over, even if it has fewer records.
 const CLI_BYTES_PER_HANDOVER: usize = 256 * 1024;
 
 /// The settings by which input frames become records.
 #[derive(Debug)]
-pub(super) struct Shape {
+pub(super) struct RecordSettings {
     pub(super) topic: Arc<str>,
     pub(super) json: bool,
     pub(super) csv: Option<purlin_records::typed::csv::Options>,
@@ -123,32 +123,32 @@ pub(super) fn open(files: &[PathBuf]) -> Result<Vec<Input>, Failure> {
         if path.as_os_str() == "-" {
             return stdin();
         }
-        let shown = path.display().to_string();
-        let unreadable = |error| Failure::new(format!("{shown}: {error}"), "check the path");
+        let display_path = path.display().to_string();
+        let unreadable = |error| Failure::new(format!("{display_path}: {error}"), "check the path");
         let file = File::open(path).map_err(unreadable)?;
         if file.metadata().is_ok_and(|metadata| metadata.is_dir()) {
             return Err(unreadable(io::ErrorKind::IsADirectory.into()));
         }
-        Ok(Input::new(&shown, file))
+        Ok(Input::new(&display_path, file))
     };
     files.iter().map(open).collect()
 }
 
 /// Why reading ended early. `None` means that the receiver takes no more records.
-pub(super) type Stop = Option<Failure>;
+pub(super) type StopReason = Option<Failure>;
 
 /// Reads all inputs to their end, or until the channel closes. Signals `plain_json` if the first
 /// value is JSON and values are not being encoded.
 pub(super) fn read_all(
     mut inputs: Vec<Input>,
-    shape: &Shape,
+    settings: &RecordSettings,
     sender: &mpsc::Sender<Result<Chunk, Failure>>,
     plain_json: oneshot::Sender<()>,
 ) {
-    if let Some(warning) = shape.timestamp_ms.and_then(lines::timestamp_warning) {
+    if let Some(warning) = settings.timestamp_ms.and_then(lines::timestamp_warning) {
         warn(&warning);
     }
-    let mut plain_json = (!shape.encoders.has_value()).then_some(plain_json);
+    let mut plain_json = (!settings.encoders.has_value()).then_some(plain_json);
     let mut deliver = |chunk: Chunk| {
         let is_json = |(_, record): &(_, ProducerRecord)| {
             record.value.as_ref().is_some_and(|value| value.starts_with(b"{"))
@@ -161,7 +161,7 @@ pub(super) fn read_all(
         }
         sender.blocking_send(Ok(chunk)).is_ok()
     };
-    let mut pass = Pass::new(shape, None, &mut deliver);
+    let mut pass = Pass::new(settings, None, &mut deliver);
     let read = inputs.iter_mut().try_for_each(|input| pass.read(input));
     if let Err(Some(failure)) = read.and_then(|()| pass.finish()) {
         // If the channel is closed, the command has already stopped reading it.
@@ -173,11 +173,11 @@ pub(super) fn read_all(
 /// the number of records.
 pub(super) fn check_all(
     inputs: &mut [Input],
-    shape: &Shape,
-    acceptance: &Acceptance,
+    settings: &RecordSettings,
+    record_limits: &RecordLimits,
     deliver: &mut dyn FnMut(Chunk) -> bool,
-) -> Result<u64, Stop> {
-    let mut pass = Pass::new(shape, Some(acceptance), deliver);
+) -> Result<u64, StopReason> {
+    let mut pass = Pass::new(settings, Some(record_limits), deliver);
     for input in inputs {
         let Some(start) = input.start else { continue };
         pass.read(input)?;
@@ -188,9 +188,9 @@ pub(super) fn check_all(
 
 /// One reading of the inputs: to check them, or to send them.
 struct Pass<'a> {
-    shape: &'a Shape,
+    settings: &'a RecordSettings,
     /// The limits to check. It is `None` in the pass that sends.
-    acceptance: Option<&'a Acceptance>,
+    record_limits: Option<&'a RecordLimits>,
     /// How many records have been read so far, including the skipped ones.
     records: u64,
     chunk: Chunk,
@@ -200,40 +200,40 @@ struct Pass<'a> {
 
 impl<'a> Pass<'a> {
     fn new(
-        shape: &'a Shape,
-        acceptance: Option<&'a Acceptance>,
+        settings: &'a RecordSettings,
+        record_limits: Option<&'a RecordLimits>,
         deliver: &'a mut dyn FnMut(Chunk) -> bool,
     ) -> Self {
-        Self { shape, acceptance, records: 0, chunk: Chunk::default(), deliver }
+        Self { settings, record_limits, records: 0, chunk: Chunk::default(), deliver }
     }
 
-    fn read(&mut self, input: &mut Input) -> Result<(), Stop> {
-        let shape = self.shape;
+    fn read(&mut self, input: &mut Input) -> Result<(), StopReason> {
+        let settings = self.settings;
         // A regular file is read twice, and its warnings were printed in the checking pass.
         let lines =
-            Lines::new(shape, input.name.clone(), self.acceptance.is_none() && input.is_regular());
-        let Some(options) = shape.csv.clone() else { return self.read_frames(input, lines) };
-        let reader = match self.acceptance {
-            Some(acceptance) if !shape.encoders.has_any() && shape.headers.is_empty() => {
-                Reader::checking(options, acceptance.fitting_bytes())
+            Lines::new(settings, input.name.clone(), self.record_limits.is_none() && input.is_regular());
+        let Some(options) = settings.csv.clone() else { return self.read_frames(input, lines) };
+        let reader = match self.record_limits {
+            Some(record_limits) if !settings.encoders.has_any() && settings.headers.is_empty() => {
+                Reader::checking(options, record_limits.safe_record_bytes())
             }
             _ => Reader::new(options),
         };
         rows::read(input, reader, lines, self)
     }
 
-    fn read_frames(&mut self, input: &mut Input, mut lines: Lines<'_>) -> Result<(), Stop> {
-        let shape = self.shape;
+    fn read_frames(&mut self, input: &mut Input, mut lines: Lines<'_>) -> Result<(), StopReason> {
+        let settings = self.settings;
         let name = input.name.clone();
-        let mut frames = Frames::new(input.reader(), shape.framing.clone());
-        // With a schema, blank lines are no records.
-        let counts_lines = shape.encoders.has_value() && lines::is_lines(&shape.framing);
+        let mut frames = Frames::new(input.reader(), settings.framing.clone());
+        // With a schema, blank lines are skipped, so positions count lines and not records.
+        let counts_lines = settings.encoders.has_value() && lines::is_lines(&settings.framing);
         let unit = if counts_lines { "line" } else { "record" };
         for number in 1.. {
             let mut next = frames.next_buffered();
             if matches!(next, Ok(None)) {
                 // The next read may block, so the records read so far are sent first.
-                self.hand_over()?;
+                self.deliver_chunk()?;
                 next = frames.next_frame();
             }
             match next {
@@ -252,10 +252,10 @@ impl<'a> Pass<'a> {
 
     /// Counts a CSV row that is known to fit, without building its record. Returns false if the row
     /// lacks a key that the topic needs, so that it must be checked in full.
-    fn pass_over(&mut self, has_key: bool) -> bool {
-        let is_fine = has_key || !self.acceptance.is_some_and(Acceptance::needs_key);
-        self.records += u64::from(is_fine);
-        is_fine
+    fn count_unbuilt_row(&mut self, has_key: bool) -> bool {
+        let is_accepted = has_key || !self.record_limits.is_some_and(RecordLimits::needs_key);
+        self.records += u64::from(is_accepted);
+        is_accepted
     }
 
     fn add(
@@ -263,7 +263,7 @@ impl<'a> Pass<'a> {
         lines: &mut Lines<'_>,
         origin: InputPosition,
         frame: Frame,
-    ) -> Result<(), Stop> {
+    ) -> Result<(), StopReason> {
         let bytes =
             frame.key.as_ref().map_or(0, Bytes::len) + frame.value.as_ref().map_or(0, Bytes::len);
         let record = match self.record(lines, origin.number, frame) {
@@ -271,14 +271,14 @@ impl<'a> Pass<'a> {
             Ok(None) => return Ok(()),
             Err(cause) => return self.refuse(format!("{origin}: {cause}")),
         };
-        if let Err(failure) = self.shape.check_expiry(record.timestamp_ms) {
-            return self.hand_over().and(Err(Some(origin.locate(failure))));
+        if let Err(failure) = self.settings.check_expiry(record.timestamp_ms) {
+            return self.deliver_chunk().and(Err(Some(origin.locate(failure))));
         }
         // The size of a row is that of its value.
-        let row_bytes = record.value.as_ref().filter(|_| self.shape.csv.is_some()).map(Bytes::len);
+        let row_bytes = record.value.as_ref().filter(|_| self.settings.csv.is_some()).map(Bytes::len);
         self.chunk.bytes += row_bytes.unwrap_or(bytes) as u64;
         self.chunk.records.push((origin, record));
-        if self.chunk.is_full() { self.hand_over() } else { Ok(()) }
+        if self.chunk.is_full() { self.deliver_chunk() } else { Ok(()) }
     }
 
     /// Builds the record of frame `number`. Returns `None` for a blank line of JSON input, and for
@@ -289,25 +289,25 @@ impl<'a> Pass<'a> {
         number: u64,
         mut frame: Frame,
     ) -> Result<Option<ProducerRecord>, String> {
-        let shape = self.shape;
-        if shape.csv.is_none() && lines::is_lines(&shape.framing) {
+        let settings = self.settings;
+        if settings.csv.is_none() && lines::is_lines(&settings.framing) {
             frame.value = Some(lines.clean(number, frame.value.unwrap_or_default())?);
         }
         let length = frame.value.as_ref().map_or(0, Bytes::len);
-        let Some(mut record) = shape.record(frame)? else { return Ok(None) };
+        let Some(mut record) = settings.record(frame)? else { return Ok(None) };
         self.records += 1;
-        if self.records <= shape.skipped {
+        if self.records <= settings.skipped {
             return Ok(None);
         }
         let unsplit = record.key.is_none() && record.value.as_ref().map_or(0, Bytes::len) == length;
-        if unsplit && shape.key_delimiter.is_some() {
+        if unsplit && settings.key_delimiter.is_some() {
             lines.lacks_key(number, length == 0);
         }
         lines.check_timestamp(number, &record);
         lines.check_quotes(number, &record);
-        if self.acceptance.is_none()
+        if self.record_limits.is_none()
             && let Some(warning) =
-                shape.encoders.apply(&mut record, shape.csv.as_ref(), &WorkBudget::unlimited())?
+                settings.encoders.apply(&mut record, settings.csv.as_ref(), &WorkBudget::unlimited())?
         {
             lines.warn_of_field(number, &warning);
         }
@@ -315,36 +315,36 @@ impl<'a> Pass<'a> {
     }
 
     /// Delivers the records read so far, and then fails with `cause`.
-    fn refuse(&mut self, cause: String) -> Result<(), Stop> {
-        self.hand_over().and(Err(Some(Failure::plain(cause))))
+    fn refuse(&mut self, cause: String) -> Result<(), StopReason> {
+        self.deliver_chunk().and(Err(Some(Failure::plain(cause))))
     }
 
     /// Delivers the current chunk, if it has records. Fails if the receiver takes no more.
-    fn hand_over(&mut self) -> Result<(), Stop> {
-        let goes_on =
+    fn deliver_chunk(&mut self) -> Result<(), StopReason> {
+        let continues =
             self.chunk.records.is_empty() || (self.deliver)(std::mem::take(&mut self.chunk));
-        if goes_on { Ok(()) } else { Err(None) }
+        if continues { Ok(()) } else { Err(None) }
     }
 
-    fn finish(&self) -> Result<(), Stop> {
-        let skipped = self.shape.skipped;
-        let found = self.records;
-        if found >= skipped {
+    fn finish(&self) -> Result<(), StopReason> {
+        let skipped = self.settings.skipped;
+        let total = self.records;
+        if total >= skipped {
             return Ok(());
         }
         Err(Some(Failure::plain(format!(
-            "--skip {skipped} is more than the {found} records of the input"
+            "--skip {skipped} is more than the {total} records of the input"
         ))))
     }
 }
 
-impl Shape {
+impl RecordSettings {
     pub(super) fn check_expiry(&self, timestamp_ms: Option<i64>) -> Result<(), Failure> {
         let known = self.expiry.zip(timestamp_ms);
         known.map_or(Ok(()), |(expiry, timestamp_ms)| expiry.check(&self.topic, timestamp_ms))
     }
 
-    /// The record of a frame; nothing for a blank line of JSON input.
+    /// Builds the record of a frame. Returns `None` for a blank line of JSON input.
     fn record(&self, frame: Frame) -> Result<Option<ProducerRecord>, String> {
         if self.json {
             return self.record_of_json(frame);
@@ -384,13 +384,13 @@ impl Shape {
             return Ok(None);
         }
         let read = json_record::read(&line, self.encoders.typed())?;
-        let named = read.partition.filter(|_| !self.ignore_partition);
+        let json_partition = read.partition.filter(|_| !self.ignore_partition);
         let empty = |bytes: &Bytes| self.null_empty && bytes.is_empty();
         let mut headers = read.headers;
         headers.extend_from_slice(&self.headers);
         Ok(Some(ProducerRecord {
             topic: self.topic.clone(),
-            partition: self.partition.or(named),
+            partition: self.partition.or(json_partition),
             timestamp_ms: self.timestamp_ms.or(read.timestamp_ms),
             key: read.key.filter(|key| !empty(key)).or_else(|| self.key.clone()),
             value: read.value.filter(|value| !empty(value)),
@@ -400,16 +400,16 @@ impl Shape {
 }
 
 fn position(bytes: &[u8], delimiter: &[u8], from: usize) -> Option<usize> {
-    let found = bytes.get(from..)?.windows(delimiter.len()).position(|window| window == delimiter);
-    found.map(|at| from + at)
+    let relative = bytes.get(from..)?.windows(delimiter.len()).position(|window| window == delimiter);
+    relative.map(|at| from + at)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn shape() -> Shape {
-        Shape {
+    fn settings() -> RecordSettings {
+        RecordSettings {
             schedule: Default::default(),
             topic: Arc::from("t"),
             json: false,
@@ -428,32 +428,32 @@ mod tests {
         }
     }
 
-    fn record(shape: &Shape, value: &'static str) -> ProducerRecord {
+    fn record(settings: &RecordSettings, value: &'static str) -> ProducerRecord {
         let frame = Frame { key: None, value: Some(Bytes::from(value)) };
-        shape.record(frame).expect("valid").expect("a record")
+        settings.record(frame).expect("valid").expect("a record")
     }
 
     #[test]
     fn keys_end_at_the_first_delimiter_and_empty_values_are_tombstones() {
-        let shape = shape();
-        let keyed = record(&shape, "k::v::w");
+        let settings = settings();
+        let keyed = record(&settings, "k::v::w");
         assert_eq!(keyed.key.as_deref(), Some(&b"k"[..]));
         assert_eq!(keyed.value.as_deref(), Some(&b"v::w"[..]));
-        let tombstone = record(&shape, "k::");
+        let tombstone = record(&settings, "k::");
         assert_eq!((tombstone.key.as_deref(), tombstone.value), (Some(&b"k"[..]), None));
-        let plain = record(&shape, "no delimiter");
+        let plain = record(&settings, "no delimiter");
         assert_eq!((plain.key, plain.value.as_deref()), (None, Some(&b"no delimiter"[..])));
     }
 
     #[test]
     fn json_lines_keep_their_partition_unless_told_otherwise() {
-        let mut shape = Shape { json: true, key_delimiter: None, ..shape() };
+        let mut settings = RecordSettings { json: true, key_delimiter: None, ..settings() };
         let line = r#"{"partition":4,"timestamp":5,"key":"k","value":"v"}"#;
-        assert_eq!(record(&shape, line).partition, Some(4));
-        shape.ignore_partition = true;
-        let free = record(&shape, line);
+        assert_eq!(record(&settings, line).partition, Some(4));
+        settings.ignore_partition = true;
+        let free = record(&settings, line);
         assert_eq!((free.partition, free.timestamp_ms), (None, Some(5)));
         let blank = Frame { key: None, value: Some(Bytes::from("  ")) };
-        assert_eq!(shape.record(blank), Ok(None));
+        assert_eq!(settings.record(blank), Ok(None));
     }
 }

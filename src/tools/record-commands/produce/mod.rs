@@ -12,10 +12,10 @@ mod transactional;
 use super::framing::FramingArgs;
 use super::sending::{AcksName, Codec};
 use bytes::Bytes;
-use check::Acceptance;
+use check::RecordLimits;
 use encode::SchemaArgs;
 use expiry::Expiry;
-use input::{Input, Shape};
+use input::{Input, RecordSettings};
 use purlin_base::env::clock::{Clock as _, SystemClock};
 use purlin_base::env::spawn;
 use purlin_base::protocol::records::Header;
@@ -200,20 +200,20 @@ impl ProduceArgs {
                 || self.key_delimiter.is_some()
                 || self.schemas.formats.get().value.is_some())
         {
-            let what = "CSV takes --key-column and --csv-delimiter, and its values are objects: leave \
+            let message = "CSV takes --key-column and --csv-delimiter, and its values are objects: leave \
                         --framing, --delimiter, --nul, --key-delimiter and --value-format out";
-            return Err(Failure::Usage(what.to_owned()));
+            return Err(Failure::Usage(message.to_owned()));
         }
         Ok(is_csv.then(|| self.csv.options(self.schemas.has_schema())))
     }
 
-    fn shape(&self) -> Result<Shape, Failure> {
+    fn settings(&self) -> Result<RecordSettings, Failure> {
         self.schemas.check()?;
         let json = self.input == InputKind::Jsonl;
         if json && (self.framing.is_given() || self.key_delimiter.is_some()) {
-            let what = "JSON lines name their keys themselves, one record per line: leave \
+            let message = "JSON lines name their keys themselves, one record per line: leave \
                         --framing, --delimiter, --nul and --key-delimiter out";
-            return Err(Failure::Usage(what.to_owned()));
+            return Err(Failure::Usage(message.to_owned()));
         }
         let key_delimiter = match &self.key_delimiter {
             None => None,
@@ -242,7 +242,7 @@ impl ProduceArgs {
                 ));
             }
             let bytes = |text: &str| Bytes::copy_from_slice(text.as_bytes());
-            // Without '=' the header is null, as kcat has it.
+            // Without '=' the header's value is null, as in kcat.
             let value = text.contains('=').then(|| bytes(value));
             headers.push(Header { key: bytes(key), value });
         }
@@ -254,7 +254,7 @@ impl ProduceArgs {
                     .0,
             ),
         };
-        Ok(Shape {
+        Ok(RecordSettings {
             topic: Arc::from(self.topic.as_str()),
             json,
             csv: self.csv()?,
@@ -275,15 +275,15 @@ impl ProduceArgs {
 }
 
 pub fn run(args: ProduceArgs) -> Result<(), Failure> {
-    let shape = args.shape()?;
+    let settings = args.settings()?;
     // The files are opened first, so that a missing one is found before anything is sent.
     let inputs = input::open(&args.files)?;
-    block_on(produce(args, shape, inputs))
+    block_on(produce(args, settings, inputs))
 }
 
 async fn produce(
     args: ProduceArgs,
-    mut shape: Shape,
+    mut settings: RecordSettings,
     mut inputs: Vec<Input>,
 ) -> Result<(), Failure> {
     let cluster = args.cluster.connect.cluster().await?;
@@ -302,37 +302,37 @@ async fn produce(
             );
         }
     }
-    if !args.allow_expired && (shape.json || shape.timestamp_ms.is_some()) {
+    if !args.allow_expired && (settings.json || settings.timestamp_ms.is_some()) {
         let bulk = Bulk::new(cluster.clone(), Duration::from_secs(args.timeout));
-        shape.expiry = Expiry::of(&bulk, &args.topic).await?;
-        shape.check_expiry(shape.timestamp_ms)?;
+        settings.expiry = Expiry::of(&bulk, &args.topic).await?;
+        settings.check_expiry(settings.timestamp_ms)?;
     }
-    shape.encoders = args.schemas.encoders(&args.cluster.connect, &cluster).await?;
-    let mut passed = None;
+    settings.encoders = args.schemas.encoders(&args.cluster.connect, &cluster).await?;
+    let mut checked_limits = None;
     // The checks need the topic's configs, but a bad file must not leave a new topic behind.
     if args.create && (has_files || args.schedule.is_given()) {
         cluster.refresh(Some(&[&args.topic])).await?;
         if has_files && cluster.topic(&args.topic).is_none_or(|topic| topic.partitions.is_empty()) {
-            let mut acceptance = Acceptance::of_new_topic(&args.options());
-            (inputs, shape, acceptance) = check_files(inputs, shape, acceptance).await?;
-            passed = Some(acceptance);
+            let mut record_limits = RecordLimits::of_new_topic(&args.options());
+            (inputs, settings, record_limits) = check_files(inputs, settings, record_limits).await?;
+            checked_limits = Some(record_limits);
         }
         partitions = Some(cluster.require_or_create_topic(&args.topic).await?.partitions.len());
     }
     args.schedule.check(&admin, &args.topic).await?;
     if has_files {
-        let mut acceptance =
-            Acceptance::of(&admin, &args.topic, partitions, &args.options()).await?;
-        if !passed.is_some_and(|passed| passed.implies(&acceptance)) {
-            (inputs, shape, acceptance) = check_files(inputs, shape, acceptance).await?;
-            acceptance.warn_of_unchecked(&args.topic);
+        let mut record_limits =
+            RecordLimits::of(&admin, &args.topic, partitions, &args.options()).await?;
+        if !checked_limits.is_some_and(|checked_limits| checked_limits.implies(&record_limits)) {
+            (inputs, settings, record_limits) = check_files(inputs, settings, record_limits).await?;
+            record_limits.warn_of_unchecked(&args.topic);
         }
     }
     let (plain_json, has_plain_json) = oneshot::channel();
     let (ended, has_ended) = oneshot::channel::<()>();
     let sending = async {
         let _ended = ended;
-        send(&args, &cluster, shape, inputs, plain_json).await
+        send(&args, &cluster, settings, inputs, plain_json).await
     };
     let warning = async {
         tokio::select! {
@@ -347,12 +347,12 @@ async fn produce(
 /// Checks the regular files on another thread, and gives the arguments back.
 async fn check_files(
     mut inputs: Vec<Input>,
-    shape: Shape,
-    acceptance: Acceptance,
-) -> Result<(Vec<Input>, Shape, Acceptance), Failure> {
-    let check = move || match check::files(&mut inputs, &shape, &acceptance) {
-        Ok(()) => Ok((inputs, shape, acceptance)),
-        Err(failure) => Err(plain::with_count(failure, 0, shape.skipped)),
+    settings: RecordSettings,
+    record_limits: RecordLimits,
+) -> Result<(Vec<Input>, RecordSettings, RecordLimits), Failure> {
+    let check = move || match check::files(&mut inputs, &settings, &record_limits) {
+        Ok(()) => Ok((inputs, settings, record_limits)),
+        Err(failure) => Err(plain::with_sent_count(failure, 0, settings.skipped)),
     };
     let checked = spawn::blocking("check input", check).await;
     checked.ok_or_else(|| Failure::plain("the check of the input failed"))?
@@ -361,14 +361,14 @@ async fn check_files(
 async fn send(
     args: &ProduceArgs,
     cluster: &Arc<Cluster>,
-    shape: Shape,
+    settings: RecordSettings,
     inputs: Vec<Input>,
     plain_json: oneshot::Sender<()>,
 ) -> Result<(), Failure> {
     let is_finite = inputs.iter().all(Input::is_regular);
     let (sender, chunks) = mpsc::channel(limits::CLI_HANDOVERS_MAX);
     let read = || {
-        spawn::thread("read-input", move || input::read_all(inputs, &shape, &sender, plain_json))
+        spawn::thread("read-input", move || input::read_all(inputs, &settings, &sender, plain_json))
     };
     if let Some(options) = args.transaction.options(args.options()) {
         let producer = transactional::init(cluster.clone(), options).await?;

@@ -1,6 +1,6 @@
 //! `purlin produce` without a transaction. A failure reports how many records were stored.
 
-use super::check::Acceptance;
+use super::check::RecordLimits;
 use super::input::Chunk;
 use super::{ProduceArgs, explain};
 use purlin_client_core::{Admin, Producer};
@@ -22,23 +22,23 @@ pub(super) async fn produce(
 ) -> Result<(), Failure> {
     let mut progress = Progress::new(!args.quiet);
     let mut interrupts = Interrupts::listen()?;
-    let first = interrupts.clone();
-    let feeding = async {
-        let fed = feed(args, admin, producer, &mut chunks, &mut progress, first).await;
+    let first_interrupt = interrupts.clone();
+    let sending = async {
+        let send_result = send_chunks(args, admin, producer, &mut chunks, &mut progress, first_interrupt).await;
         producer.flush().await;
-        fed
+        send_result
     };
     // After one interrupt, the records already read are still delivered. A second ends the wait.
-    let fed = tokio::select! {
-        fed = feeding => Some(fed),
+    let send_result = tokio::select! {
+        send_result = sending => Some(send_result),
         () = interrupts.wait(2) => None,
     };
     progress.line.finish();
-    match fed {
+    match send_result {
         Some(Ok(true)) if is_finite => {
-            conclude(args, producer, &progress, Err(Failure::plain("interrupted")))
+            report_outcome(args, producer, &progress, Err(Failure::plain("interrupted")))
         }
-        Some(fed) => conclude(args, producer, &progress, fed),
+        Some(send_result) => report_outcome(args, producer, &progress, send_result),
         None => {
             let acknowledged = producer.totals().acknowledged;
             Err(Failure::plain(format!("interrupted with {acknowledged} records acknowledged")))
@@ -46,8 +46,8 @@ pub(super) async fn produce(
     }
 }
 
-/// Sends what the reader hands over, and says whether an interrupt ended that.
-async fn feed(
+/// Sends the reader's chunks, and returns whether an interrupt ended the input.
+async fn send_chunks(
     args: &ProduceArgs,
     admin: &Admin,
     producer: &Producer,
@@ -56,12 +56,12 @@ async fn feed(
     mut interrupts: Interrupts,
 ) -> Result<bool, Failure> {
     let mut interrupted = false;
-    let mut acceptance = None;
+    let mut record_limits = None;
     loop {
         let chunk = tokio::select! {
             chunk = chunks.recv() => chunk,
             () = interrupts.wait(1), if !interrupted => {
-                // What the reader handed over before is still taken.
+                // The chunks that are already in the channel are still sent.
                 chunks.close();
                 interrupted = true;
                 continue;
@@ -73,14 +73,14 @@ async fn feed(
         for (origin, record) in records {
             // A large record is checked here, because the cluster would refuse it only after later
             // records have been stored.
-            if acceptance.is_none() && record.bytes_max() > CLI_LARGE_RECORD_BYTES {
+            if record_limits.is_none() && record.bytes_max() > CLI_LARGE_RECORD_BYTES {
                 // A failed lookup is ignored and repeated for the next large record, so that the
                 // producer's timeout governs an outage.
-                acceptance = Acceptance::of(admin, &args.topic, None, &args.options()).await.ok();
+                record_limits = RecordLimits::of(admin, &args.topic, None, &args.options()).await.ok();
             }
-            acceptance
+            record_limits
                 .iter()
-                .try_for_each(|acceptance| acceptance.check(&record))
+                .try_for_each(|record_limits| record_limits.check(&record))
                 .map_err(|error| origin.locate(error))?;
             producer.send(record).await.map_err(|error| origin.locate(explain(error)))?;
         }
@@ -92,26 +92,26 @@ async fn feed(
     }
 }
 
-fn conclude(
+fn report_outcome(
     args: &ProduceArgs,
     producer: &Producer,
     progress: &Progress,
-    fed: Result<bool, Failure>,
+    send_result: Result<bool, Failure>,
 ) -> Result<(), Failure> {
     let totals = producer.totals();
     if let Some(error) = totals.first_error {
         let failure = explain(error);
         let Failure::Failed { cause, next } = failure else { return Err(failure) };
-        let done = totals.acknowledged;
-        let not = totals.failed;
-        let cause = format!("{cause} ({done} records acknowledged, {not} not)");
-        let unordered = (done > 0).then_some(
+        let acknowledged = totals.acknowledged;
+        let failed = totals.failed;
+        let cause = format!("{cause} ({acknowledged} records acknowledged, {failed} not)");
+        let unordered = (acknowledged > 0).then_some(
             "the stored records need not be the first ones, so empty the topic before you load them \
              again; a load with --transactional-id and --commit-every can be continued",
         );
-        return Err(Failure::Failed { cause, next: then(next, unordered) });
+        return Err(Failure::Failed { cause, next: join_advice(next, unordered) });
     }
-    let interrupted = fed.map_err(|failure| with_count(failure, totals.acknowledged, args.skip))?;
+    let interrupted = send_result.map_err(|failure| with_sent_count(failure, totals.acknowledged, args.skip))?;
     if !args.quiet {
         let interrupted = if interrupted { "interrupted; " } else { "" };
         let mut text = format!("{interrupted}{} to '{}'", progress.text(), args.topic);
@@ -124,25 +124,25 @@ fn conclude(
 }
 
 /// Adds to a failure how many records were `sent` after the `skipped` ones, and how to resume.
-pub(super) fn with_count(failure: Failure, sent: u64, skipped: u64) -> Failure {
+pub(super) fn with_sent_count(failure: Failure, sent: u64, skipped: u64) -> Failure {
     let Failure::Failed { cause, next } = failure else { return failure };
     let count = match sent {
         0 => "nothing was sent".to_owned(),
         1 => "1 record was sent".to_owned(),
         _ => format!("{} were sent", counted(sent as usize, "record")),
     };
-    Failure::Failed { cause: format!("{cause} ({count})"), next: then_resume(next, sent, skipped) }
+    Failure::Failed { cause: format!("{cause} ({count})"), next: with_resume_advice(next, sent, skipped) }
 }
 
 /// Appends the advice to resume with `--skip`, if any records were `sent`.
-pub(super) fn then_resume(next: Option<String>, sent: u64, skipped: u64) -> Option<String> {
+pub(super) fn with_resume_advice(next: Option<String>, sent: u64, skipped: u64) -> Option<String> {
     let resume =
         format!("to go on without repeats, pass the input again with --skip {}", skipped + sent);
-    then(next, (sent > 0).then_some(&resume))
+    join_advice(next, (sent > 0).then_some(&resume))
 }
 
 /// Joins two optional pieces of advice.
-fn then(first: Option<String>, second: Option<&str>) -> Option<String> {
+fn join_advice(first: Option<String>, second: Option<&str>) -> Option<String> {
     first
         .into_iter()
         .chain(second.map(str::to_owned))

@@ -24,8 +24,8 @@ pub(super) struct Schedule {
 
 fn time(text: &str) -> Result<i64, String> {
     match text.trim().parse().ok().and_then(unit_mistaken_for_ms) {
-        Some((unit, meant)) => {
-            Err(format!("it looks like {unit}; write milliseconds, as in {meant}"))
+        Some((unit, intended_ms)) => {
+            Err(format!("it looks like {unit}; write milliseconds, as in {intended_ms}"))
         }
         None => absolute_time(text).map(|time| time.0),
     }
@@ -72,7 +72,7 @@ impl Schedule {
         }
         let configs = expiry::configs(admin, topic).await.ok();
         match configs.and_then(|(configs, _)| expiry::retention(&configs)) {
-            Some(kept @ RetentionTime { ms }) if kept.ends_within(wait_ms) => Err(Failure::new(
+            Some(retention @ RetentionTime { ms }) if retention.ends_within(wait_ms) => Err(Failure::new(
                 format!(
                     "topic '{topic}' has retention.ms={ms}, and would delete the records before their time"
                 ),

@@ -31,7 +31,7 @@ pub(super) struct TransactionArgs {
 }
 
 impl TransactionArgs {
-    /// `None` without `--transactional-id`.
+    /// The options of the transactional producer, or `None` without `--transactional-id`.
     pub(super) fn options(&self, producer: ProducerOptions) -> Option<TransactionOptions> {
         let mut options = TransactionOptions::new(self.transactional_id.as_ref()?);
         options.timeout_ms = self.transaction_timeout.saturating_mul(1000);
@@ -53,11 +53,12 @@ pub(super) async fn init(
     })
 }
 
+/// Sends records in transactions, and counts what was committed.
 struct Writer {
     producer: TransactionalProducer,
     progress: Progress,
     commit_every: Option<u64>,
-    /// Records of the open transaction.
+    /// The number of records in the open transaction.
     pending: u64,
     committed: u64,
     transactions: usize,
@@ -101,13 +102,13 @@ pub(super) async fn produce(
         () = interrupts.wait(2) => false,
     };
     let Failure::Failed { cause, next } = failure else { return Err(failure) };
-    let fate = if writer.is_in_doubt && !aborted { "in doubt" } else { "aborted" };
+    let outcome = if writer.is_in_doubt && !aborted { "in doubt" } else { "aborted" };
     let committed = writer.committed;
     let pending = writer.pending;
-    let cause = format!("{cause} ({committed} records committed, {pending} {fate})");
+    let cause = format!("{cause} ({committed} records committed, {pending} {outcome})");
     let is_certain = aborted || !writer.is_in_doubt;
     let next =
-        if is_certain { super::plain::then_resume(next, committed, args.skip) } else { next };
+        if is_certain { super::plain::with_resume_advice(next, committed, args.skip) } else { next };
     Err(Failure::Failed { cause, next })
 }
 

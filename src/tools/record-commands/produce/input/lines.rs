@@ -2,7 +2,7 @@
 //!
 //! Only keyed lines and JSON lines are text. Other input is sent byte for byte.
 
-use super::Shape;
+use super::RecordSettings;
 use crate::framing::Framing;
 use bytes::Bytes;
 use purlin_base::encoding::{is_wide, without_bom};
@@ -14,14 +14,14 @@ use std::sync::Arc;
 
 /// The state of one input. Each kind of warning is given once.
 pub(super) struct Lines<'a> {
-    shape: &'a Shape,
+    settings: &'a RecordSettings,
     name: Arc<str>,
     /// Whether warnings are suppressed, because the checking pass has already printed them.
     is_quiet: bool,
     /// Whether the file's first line ended in CRLF.
     crlf: bool,
     warned_of_cr: bool,
-    warned_of_mark: bool,
+    warned_of_bom: bool,
     warned_of_quote: bool,
     warned_of_field: bool,
     warned_of_timestamp: bool,
@@ -29,15 +29,15 @@ pub(super) struct Lines<'a> {
 }
 
 impl<'a> Lines<'a> {
-    pub(super) fn new(shape: &'a Shape, name: Arc<str>, is_quiet: bool) -> Self {
-        let warned_of_timestamp = shape.timestamp_ms.is_some();
+    pub(super) fn new(settings: &'a RecordSettings, name: Arc<str>, is_quiet: bool) -> Self {
+        let warned_of_timestamp = settings.timestamp_ms.is_some();
         Self {
-            shape,
+            settings,
             name,
             is_quiet,
             crlf: false,
             warned_of_cr: false,
-            warned_of_mark: false,
+            warned_of_bom: false,
             warned_of_quote: false,
             warned_of_field: false,
             warned_of_timestamp,
@@ -56,8 +56,8 @@ impl<'a> Lines<'a> {
     /// # Errors
     /// The input is not text in a usable encoding.
     pub(super) fn clean(&mut self, number: u64, mut line: Bytes) -> Result<Bytes, String> {
-        let keyed = self.shape.key_delimiter.is_some();
-        let is_text = keyed || self.shape.json || self.shape.encoders.has_value();
+        let keyed = self.settings.key_delimiter.is_some();
+        let is_text = keyed || self.settings.json || self.settings.encoders.has_value();
         if number == 1 {
             if is_wide(&line) {
                 return Err(
@@ -74,9 +74,9 @@ impl<'a> Lines<'a> {
             }
             self.crlf = line.ends_with(b"\r");
         }
-        let mark_bytes = line.len() - without_bom(&line).len();
+        let bom_bytes = line.len() - without_bom(&line).len();
         if !is_text {
-            if mark_bytes > 0 && !std::mem::replace(&mut self.warned_of_mark, true) {
+            if bom_bytes > 0 && !std::mem::replace(&mut self.warned_of_bom, true) {
                 self.warn(&format!(
                     "{}, line {number}: it starts with a byte order mark; it is sent as it is",
                     self.name
@@ -85,19 +85,19 @@ impl<'a> Lines<'a> {
             return Ok(line);
         }
         // Concatenated files have a mark on later lines too, and each has its own line ends.
-        if mark_bytes > 0 {
-            line = line.slice(mark_bytes..);
+        if bom_bytes > 0 {
+            line = line.slice(bom_bytes..);
             self.crlf = line.ends_with(b"\r");
         }
         if !keyed {
             return Ok(line);
         }
-        let mark = "\u{feff}".as_bytes();
-        if !self.warned_of_mark
-            && line.contains(&mark[0])
-            && line.windows(mark.len()).any(|window| window == mark)
+        let bom = "\u{feff}".as_bytes();
+        if !self.warned_of_bom
+            && line.contains(&bom[0])
+            && line.windows(bom.len()).any(|window| window == bom)
         {
-            self.warned_of_mark = true;
+            self.warned_of_bom = true;
             self.warn(&format!(
                 "{}, line {number}: a byte order mark is kept in the record; if files were joined, \
                  the first lacks its final newline",
@@ -122,8 +122,8 @@ impl<'a> Lines<'a> {
     pub(super) fn lacks_key(&mut self, number: u64, is_empty: bool) {
         self.without_key += 1;
         if self.without_key == 1 {
-            let delimiter = self.shape.key_delimiter.as_deref().unwrap_or_default();
-            let unit = if is_lines(&self.shape.framing) { "line" } else { "record" };
+            let delimiter = self.settings.key_delimiter.as_deref().unwrap_or_default();
+            let unit = if is_lines(&self.settings.framing) { "line" } else { "record" };
             let sent = if is_empty { "an empty record" } else { "a record" };
             self.warn(&format!(
                 "{}, {unit} {number}: no key delimiter '{}', so it is sent as {sent} without a key",
@@ -144,7 +144,7 @@ impl<'a> Lines<'a> {
 
     /// Warns if a key delimiter or a line end has cut through a quoted CSV cell.
     pub(super) fn check_quotes(&mut self, number: u64, record: &ProducerRecord) {
-        let Some(&[delimiter @ (b',' | b';' | b'\t' | b'|')]) = self.shape.key_delimiter.as_deref()
+        let Some(&[delimiter @ (b',' | b';' | b'\t' | b'|')]) = self.settings.key_delimiter.as_deref()
         else {
             return;
         };
@@ -186,14 +186,14 @@ pub(super) fn is_lines(framing: &Framing) -> bool {
 }
 
 pub(super) fn timestamp_warning(ms: i64) -> Option<String> {
-    let (unit, meant) = unit_mistaken_for_ms(ms)?;
-    let effect = if meant > ms {
+    let (unit, intended_ms) = unit_mistaken_for_ms(ms)?;
+    let effect = if intended_ms > ms {
         "in 1970, and retention may delete it at once"
     } else {
         "far in the future"
     };
     Some(format!(
         "timestamp {ms} looks like {unit}, but is read as milliseconds: the record is dated \
-         {effect}; did you mean {meant}?"
+         {effect}; did you mean {intended_ms}?"
     ))
 }
