@@ -144,20 +144,20 @@ fn show(args: &ShowArgs) -> Result<(), Failure> {
     };
     let mut rows: Vec<Row> = OWN_KEYS.into_iter().map(|key| row(key, None)).collect();
     for definition in settings::definitions() {
-        let given = values.contains_key(definition.name());
+        let is_set = values.contains_key(definition.name());
         let mut row = row(definition.name(), definition.fixed_default().as_deref());
         if definition.kind == ConfigKind::Password {
             row.value = row.value.map(|_| "(hidden)".to_owned());
-        } else if !given && follows_cluster_size(definition.name()) {
+        } else if !is_set && follows_cluster_size(definition.name()) {
             row.value = None;
             row.source = "default (depends on the cluster's size)".to_owned();
         }
-        if given || args.all {
+        if is_set || args.all {
             rows.push(row);
         }
     }
-    let of_listeners = values.keys().filter(|key| split_listener_key(key).is_some());
-    rows.extend(of_listeners.map(|key| row(key, None)));
+    let listener_keys = values.keys().filter(|key| split_listener_key(key).is_some());
+    rows.extend(listener_keys.map(|key| row(key, None)));
     args.inputs.output.rows(&["key", "value", "source", "reloadable"], &rows)
 }
 

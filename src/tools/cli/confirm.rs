@@ -1,4 +1,4 @@
-//! Says what a change puts at risk, and asks before it.
+//! Shows what a change puts at risk, and asks the user to confirm it.
 
 use purlin_admin_api::risks::Risk;
 use purlin_client_core::admin::assessment::{Assessment, Assessor};
@@ -12,31 +12,31 @@ const ANSWER_BYTES_MAX: u64 = 256;
 
 /// Whether stderr is a terminal. If it is not, commands skip the requests that assess a change's
 /// risks.
-pub(super) fn is_watched() -> bool {
+pub(super) fn is_stderr_terminal() -> bool {
     io::stderr().is_terminal()
 }
 
 /// Whether a person typed this command. An interactive shell gives each command a process group of its
 /// own, while the commands of a script share the script's, also on a terminal.
-pub(super) fn is_typed() -> bool {
+pub(super) fn is_run_interactively() -> bool {
     use rustix::process::{getpgid, getpgrp, getppid};
     getppid().is_none_or(|parent| getpgid(Some(parent)) != Ok(getpgrp()))
 }
 
 /// Shows a risk on a terminal.
-pub(super) fn state(risk: Risk) {
-    if is_watched() {
+pub(super) fn show_risk(risk: Risk) {
+    if is_stderr_terminal() {
         note(risk.text);
     }
 }
 
 /// Fails if the cluster will refuse any of the changes. Otherwise shows on a terminal what they
 /// destroy, and how to undo that.
-pub(super) fn state_all(assessments: &[Assessment]) -> Result<(), Failure> {
-    if let Some(refusal) = assessments.iter().find_map(|one| one.refusal.as_ref()) {
+pub(super) fn show_assessments(assessments: &[Assessment]) -> Result<(), Failure> {
+    if let Some(refusal) = assessments.iter().find_map(|assessment| assessment.refusal.as_ref()) {
         return Err(Failure::plain(refusal));
     }
-    for Assessment { effects, undo, .. } in assessments.iter().filter(|_| is_watched()) {
+    for Assessment { effects, undo, .. } in assessments.iter().filter(|_| is_stderr_terminal()) {
         let sentences = effects.iter().chain(undo.iter().map(|undo| &undo.text));
         sentences.for_each(|sentence| note(&printable(sentence)));
         if let Some(command) = undo.as_ref().and_then(|undo| undo.command.as_ref()) {
@@ -53,7 +53,7 @@ pub(super) async fn assess_configs(
     resource: &Resource,
     changes: &[ConfigChange],
 ) -> Result<Assessment, Failure> {
-    if !is_watched() || changes.is_empty() {
+    if !is_stderr_terminal() || changes.is_empty() {
         return Ok(Assessment::default());
     }
     // An invalid change needs no confirmation. The real request reports why it is refused.
@@ -72,29 +72,30 @@ pub(super) struct Confirm {
 }
 
 impl Confirm {
-    /// Whether [`Self::ask`] would prompt the user.
-    pub(super) fn can_ask(&self) -> bool {
+    /// Whether [`Self::prompt`] would prompt the user.
+    pub(super) fn can_prompt(&self) -> bool {
         !self.yes && io::stdin().is_terminal() && io::stderr().is_terminal()
     }
 
-    /// Shows the risk, and asks unless a script runs the command.
-    pub(super) fn ask_despite(&self, risk: Risk, question: &str) -> Result<(), Failure> {
-        state(risk);
-        if is_typed() { self.ask(question) } else { Ok(()) }
+    /// Shows the risk, and prompts for confirmation unless a script runs the command.
+    pub(super) fn confirm_risk(&self, risk: Risk, question: &str) -> Result<(), Failure> {
+        show_risk(risk);
+        if is_run_interactively() { self.prompt(question) } else { Ok(()) }
     }
 
-    /// As [`state_all`], and asks unless the changes are harmless, or a script runs the command.
+    /// Shows the assessments, and prompts for confirmation unless the changes are harmless or a
+    /// script runs the command. Fails if the cluster will refuse a change.
     pub(super) fn review(&self, assessments: &[Assessment]) -> Result<(), Failure> {
-        state_all(assessments)?;
-        let is_harmless = assessments.iter().all(|one| one.effects.is_empty());
-        if is_harmless || !is_typed() { Ok(()) } else { self.ask("Continue?") }
+        show_assessments(assessments)?;
+        let is_harmless = assessments.iter().all(|assessment| assessment.effects.is_empty());
+        if is_harmless || !is_run_interactively() { Ok(()) } else { self.prompt("Continue?") }
     }
 
     /// Prompts the user, and fails unless the answer is yes. It succeeds without a prompt with
     /// `--yes` or without a terminal. On a terminal it prompts even in a script, as existing
     /// scripts expect.
-    pub(super) fn ask(&self, question: &str) -> Result<(), Failure> {
-        if !self.can_ask() {
+    pub(super) fn prompt(&self, question: &str) -> Result<(), Failure> {
+        if !self.can_prompt() {
             return Ok(());
         }
         write!(io::stderr(), "{} [y/N] ", printable(question))?;

@@ -4,28 +4,28 @@
 use purlin_client_core::Admin;
 use purlin_terminal::failure::Failure;
 
-/// What is listed.
+/// A kind of item that coordinators manage.
 #[derive(Clone, Copy)]
-pub(super) enum Listed {
+pub(super) enum CoordinatedKind {
     Groups,
     Transactions,
 }
 
-impl Listed {
+impl CoordinatedKind {
     /// Fails if a partition of the internal topic that stores these items has no leader.
     pub(super) async fn ensure_complete(self, admin: &Admin) -> Result<(), Failure> {
         // All topics are listed, because naming the internal topic would count as a denied request
         // for a user who may not see it.
         let topics = admin.all_topics().await?;
-        let (absent, what) = match self {
+        let (leaderless, kind_name) = match self {
             Self::Groups => (topics.absent_group_coordinators(), "groups"),
             Self::Transactions => (topics.absent_transaction_coordinators(), "transactions"),
         };
-        if absent.is_empty() {
+        if leaderless.is_empty() {
             return Ok(());
         }
         Err(Failure::new(
-            format!("this list may be incomplete: a partition that stores {what} has no leader"),
+            format!("this list may be incomplete: a partition that stores {kind_name} has no leader"),
             "purlin cluster health",
         ))
     }

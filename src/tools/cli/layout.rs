@@ -17,7 +17,7 @@ use purlin_terminal::failure::Failure;
 pub(super) async fn layout(admin: &Admin) -> Result<Layout, Failure> {
     let cluster = admin.describe_cluster().await?;
     // A move may end or begin around the listing of topics, so moves are read on both sides of it.
-    let earlier = admin.moving().await?;
+    let moving_before = admin.moving().await?;
     let topics = admin.all_topics().await?;
     let moving = admin.moving().await?;
     let mut brokers = Vec::new();
@@ -31,19 +31,19 @@ pub(super) async fn layout(admin: &Admin) -> Result<Layout, Failure> {
     }
     let mut partitions = Vec::new();
     for topic in topics.topics.values() {
-        for (number, one) in (0_i32..).zip(&topic.partitions) {
+        for (number, info) in (0_i32..).zip(&topic.partitions) {
             let key = (topic.name.clone(), number);
-            let mut replicas = one.replicas.clone();
-            if let Some(way) = moving.get(&key).or_else(|| earlier.get(&key)) {
-                replicas.extend(way.adding.iter().filter(|node| !one.replicas.contains(node)));
-                replicas.retain(|node| !way.removing.contains(node));
+            let mut replicas = info.replicas.clone();
+            if let Some(reassignment) = moving.get(&key).or_else(|| moving_before.get(&key)) {
+                replicas.extend(reassignment.adding.iter().filter(|node| !info.replicas.contains(node)));
+                replicas.retain(|node| !reassignment.removing.contains(node));
             }
             partitions.push(LayoutPartition {
                 topic: topic.name.clone(),
                 partition: PartitionIndex(number),
                 replicas,
-                isr: one.isr.clone(),
-                leader: one.leader,
+                isr: info.isr.clone(),
+                leader: info.leader,
                 reassigning: moving.contains_key(&key),
             });
         }
@@ -55,44 +55,44 @@ pub(super) async fn layout(admin: &Admin) -> Result<Layout, Failure> {
 /// be read.
 async fn takes_no_replicas(admin: &Admin, node: NodeId) -> bool {
     let entries = admin.describe_configs(&Resource::Broker(Some(node)), false).await;
-    let drains = |entry: &purlin_client_core::admin::ConfigEntry| {
+    let blocks_replicas = |entry: &purlin_client_core::admin::ConfigEntry| {
         let flags = [(DRAIN, "true"), (MAINTENANCE.name, "true"), (CORDONED_LOG_DIRS.name, "*")];
         flags.contains(&(&entry.name, entry.value.as_deref().unwrap_or_default()))
     };
-    entries.is_ok_and(|entries| entries.iter().any(drains))
+    entries.is_ok_and(|entries| entries.iter().any(blocks_replicas))
 }
 
 /// Starts the planned moves and, if `wait` is set, waits until all are done. The moves continue if
 /// the command ends first.
-pub(super) async fn carry_out(
+pub(super) async fn execute_plan(
     admin: &Admin,
-    what: &str,
+    activity: &str,
     plan: &[Reassignment],
     wait: bool,
 ) -> Result<(), Failure> {
-    for part in plan.chunks(REASSIGNMENTS_PER_REQUEST_MAX) {
-        let moves: Vec<Move> = part
+    for chunk in plan.chunks(REASSIGNMENTS_PER_REQUEST_MAX) {
+        let moves: Vec<Move> = chunk
             .iter()
-            .map(|one| Move {
-                topic: one.topic.clone(),
-                partition: one.partition.0,
-                replicas: one.replicas.clone(),
+            .map(|planned| Move {
+                topic: planned.topic.clone(),
+                partition: planned.partition.0,
+                replicas: planned.replicas.clone(),
             })
             .collect();
-        let undecided = |error| {
+        let change_failure = |error| {
             Failure::of_change(error, "purlin topic describe, for the replicas of each partition")
         };
-        for outcome in admin.replicas().reassign_planned(&moves).await.map_err(undecided)? {
+        for outcome in admin.replicas().reassign_planned(&moves).await.map_err(change_failure)? {
             match outcome {
                 // The topic was deleted after the plan was made.
                 Err(error) if error.code() == Some(ErrorCode::UnknownTopicOrPartition) => {}
-                outcome => outcome.map_err(undecided)?,
+                outcome => outcome.map_err(change_failure)?,
             }
         }
     }
     if !wait {
         return Ok(());
     }
-    let open = plan.iter().map(|one| (one.topic.clone(), one.partition.0)).collect_tree();
-    wait_for_moves(admin, what, open).await
+    let pending = plan.iter().map(|planned| (planned.topic.clone(), planned.partition.0)).collect_tree();
+    wait_for_moves(admin, activity, pending).await
 }

@@ -137,7 +137,7 @@ pub fn run() -> ExitCode {
         match paths::parse::<Purlin>(node::with_image_command(std::env::args_os().collect())) {
             Ok(parsed) => parsed,
             Err(error) => {
-                // Help and version go to stdout and are no failure; a closed pipe is none either.
+                // Help and version output is not a failure, and neither is a closed pipe.
                 let _ = error.print();
                 return ExitCode::from(if error.use_stderr() { 2 } else { 0 });
             }

@@ -7,10 +7,10 @@ use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::util::SubscriberInitExt as _;
 use tracing_subscriber::{EnvFilter, Layer as _, fmt, reload};
 
-/// Libraries that warn of normal events: openraft of late messages and, at every heartbeat, of an
-/// absent member; fuser of each unmount; `object_store` of each retry. Purlin logs what matters of
-/// that itself.
-const LIBRARIES: &str = "openraft=error,openraft::replication=off,openraft::raft=off,\
+/// Log filters for libraries that warn of normal events: openraft of late messages and, at every
+/// heartbeat, of an absent member; fuser of each unmount; `object_store` of each retry. Purlin logs
+/// the important ones itself.
+const LIBRARY_FILTERS: &str = "openraft=error,openraft::replication=off,openraft::raft=off,\
     openraft::core=off,sled=warn,tarpc=off,fuser=off,pg_walstream=warn,object_store=warn";
 
 /// The form of log lines.
@@ -38,12 +38,11 @@ fn format(text: &str) -> Result<LogFormat, String> {
     }
 }
 
-/// Starts logging. The default level is `info` if the process `serves` as a node, and `warn` for a
-/// command.
-pub(super) fn start(flags: &LogFlags, serves: bool) {
-    let default = format!("{},{LIBRARIES}", if serves { "info" } else { "warn" });
+/// Starts logging. The default level is `info` for a node, and `warn` for any other command.
+pub(super) fn start(flags: &LogFlags, is_node: bool) {
+    let default = format!("{},{LIBRARY_FILTERS}", if is_node { "info" } else { "warn" });
     let filter = match std::env::var("PURLIN_LOG") {
-        Ok(wanted) if !wanted.is_empty() => EnvFilter::try_new(format!("tarpc=off,{wanted}"))
+        Ok(requested) if !requested.is_empty() => EnvFilter::try_new(format!("tarpc=off,{requested}"))
             .unwrap_or_else(|error| {
                 let _ = writeln!(io::stderr(), "PURLIN_LOG is ignored: {error}");
                 EnvFilter::new(&default)
@@ -58,7 +57,7 @@ pub(super) fn start(flags: &LogFlags, serves: bool) {
         LogFormat::Text => lines
             .fmt_fields(EscapedFields)
             .with_ansi(io::stderr().is_terminal())
-            .with_target(serves)
+            .with_target(is_node)
             .boxed(),
         LogFormat::Json => lines.json().flatten_event(true).with_span_list(false).boxed(),
     };

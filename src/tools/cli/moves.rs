@@ -1,4 +1,4 @@
-//! Follows the moves of replicas, and shows how far they are.
+//! Tracks partition reassignments, and shows their progress.
 
 use futures::future::join_all;
 use purlin_admin_api::span;
@@ -14,7 +14,7 @@ use std::io::IsTerminal as _;
 use std::time::{Duration, Instant};
 
 /// The pause between two polls of work that goes on in the cluster.
-pub(super) const LOOK_EVERY: Duration = Duration::from_millis(200);
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// How long a move may show no progress before the command says so.
 const STUCK_AFTER: Duration = Duration::from_secs(30);
@@ -42,7 +42,7 @@ pub(super) fn rate(text: &str) -> Result<u64, String> {
 
 /// The progress of moves: the bytes that the new replicas have, and the total that they need.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(super) struct Copied {
+pub(super) struct CopyProgress {
     pub(super) bytes: u64,
     pub(super) total: u64,
 }
@@ -50,7 +50,7 @@ pub(super) struct Copied {
 /// The replicas of each node that has reported them.
 type Sizes = BTreeMap<NodeId, BTreeMap<TopicPartition, ReplicaUsage>>;
 
-impl Copied {
+impl CopyProgress {
     /// Measures one move. Returns `None` unless every new replica's node, and a node with an old
     /// replica, have reported their sizes.
     fn of(topic_partition: &TopicPartition, adding: &[NodeId], sizes: &Sizes) -> Option<Self> {
@@ -66,18 +66,18 @@ impl Copied {
         Some(copied)
     }
 
-    /// The sum of the measured moves, of which those that are not `open` have ended. `None` if an
-    /// open one has not been measured.
+    /// Sums the measured moves, and counts those that are not `pending` as complete. Returns `None`
+    /// if a pending move has not been measured.
     fn sum(
         measured: &BTreeMap<TopicPartition, Self>,
-        open: &BTreeSet<TopicPartition>,
+        pending: &BTreeSet<TopicPartition>,
     ) -> Option<Self> {
         let mut sum = Self::default();
         for (topic_partition, copied) in measured {
-            sum.bytes += if open.contains(topic_partition) { copied.bytes } else { copied.total };
+            sum.bytes += if pending.contains(topic_partition) { copied.bytes } else { copied.total };
             sum.total += copied.total;
         }
-        open.iter().all(|topic_partition| measured.contains_key(topic_partition)).then_some(sum)
+        pending.iter().all(|topic_partition| measured.contains_key(topic_partition)).then_some(sum)
     }
 }
 
@@ -85,7 +85,7 @@ impl Copied {
 pub(super) async fn measure(
     admin: &Admin,
     moving: &BTreeMap<TopicPartition, Moving>,
-) -> BTreeMap<TopicPartition, Copied> {
+) -> BTreeMap<TopicPartition, CopyProgress> {
     if moving.is_empty() {
         return BTreeMap::new();
     }
@@ -98,20 +98,20 @@ pub(super) async fn measure(
     let sizes: Sizes = join_all(live.map(query)).await.into_iter().flatten().collect_tree();
     moving
         .iter()
-        .filter_map(|(topic_partition, way)| {
-            Some((topic_partition.clone(), Copied::of(topic_partition, &way.adding, &sizes)?))
+        .filter_map(|(topic_partition, reassignment)| {
+            Some((topic_partition.clone(), CopyProgress::of(topic_partition, &reassignment.adding, &sizes)?))
         })
         .collect_tree()
 }
 
 /// Estimates the time left from how fast the remaining bytes have shrunk.
 #[derive(Debug, Default)]
-struct Pace {
+struct TimeEstimator {
     /// When the most bytes remained, and how many.
     peak: Option<(Instant, u64)>,
 }
 
-impl Pace {
+impl TimeEstimator {
     fn time_left(&mut self, remaining: u64, now: Instant) -> Option<Duration> {
         // A plan or a partition that has grown makes the earlier figure meaningless.
         self.peak.take_if(|(_, peak)| remaining > *peak);
@@ -120,27 +120,27 @@ impl Pace {
         if elapsed < ESTIMATE_AFTER || remaining == 0 || remaining == peak {
             return None;
         }
-        let share = remaining as f64 / (peak - remaining) as f64;
-        Duration::try_from_secs_f64(elapsed.as_secs_f64() * share).ok()
+        let ratio = remaining as f64 / (peak - remaining) as f64;
+        Duration::try_from_secs_f64(elapsed.as_secs_f64() * ratio).ok()
     }
 }
 
 /// Shows progress on stderr: as a line that changes on a terminal, and otherwise as a new line
 /// every [`REPORT_EVERY`].
-pub(super) struct Reporter {
+pub(super) struct ProgressReporter {
     line: StatusLine,
     reported: Instant,
-    pace: Pace,
+    estimator: TimeEstimator,
 }
 
-impl Reporter {
+impl ProgressReporter {
     pub(super) fn start() -> Self {
-        Self { line: StatusLine::new(), reported: Instant::now(), pace: Pace::default() }
+        Self { line: StatusLine::new(), reported: Instant::now(), estimator: TimeEstimator::default() }
     }
 
     /// Adds the time left to `text`, once the `remaining` bytes allow an estimate.
     pub(super) fn show(&mut self, text: &str, remaining: Option<u64>) {
-        let left = remaining.and_then(|bytes| self.pace.time_left(bytes, Instant::now()));
+        let left = remaining.and_then(|bytes| self.estimator.time_left(bytes, Instant::now()));
         let text = match left.and_then(|left| i64::try_from(left.as_millis()).ok()) {
             Some(ms) => format!("{text}; about {} left", span::rounded(ms.max(1_000))),
             None => text.to_owned(),
@@ -153,14 +153,14 @@ impl Reporter {
     }
 }
 
-impl Drop for Reporter {
+impl Drop for ProgressReporter {
     fn drop(&mut self) {
         self.line.finish();
     }
 }
 
 /// Formats progress, as in `1 of 3 partitions done, 2.0 MB of 9.0 MB copied`.
-pub(super) fn progress_text(done: u64, total: u64, copied: Option<Copied>) -> String {
+pub(super) fn progress_text(done: u64, total: u64, copied: Option<CopyProgress>) -> String {
     let bytes = copied.map(|copied| {
         let bytes = bytes_for_people(copied.bytes);
         format!(", {bytes} of {} copied", bytes_for_people(copied.total))
@@ -171,46 +171,46 @@ pub(super) fn progress_text(done: u64, total: u64, copied: Option<Copied>) -> St
 /// Waits until none of these partitions is being reassigned.
 pub(super) async fn wait_for_moves(
     admin: &Admin,
-    what: &str,
-    mut open: BTreeSet<TopicPartition>,
+    activity: &str,
+    mut pending: BTreeSet<TopicPartition>,
 ) -> Result<(), Failure> {
-    let total = open.len();
-    let mut reporter = Reporter::start();
+    let total = pending.len();
+    let mut reporter = ProgressReporter::start();
     let mut measured = BTreeMap::new();
     let mut measure_at = Instant::now() + MEASURE_EVERY;
-    let mut last = (total, None);
+    let mut last_progress = (total, None);
     // This is when to warn that the moves make no progress, or `None` after the warning.
     let mut warn_at = Some(Instant::now() + STUCK_AFTER);
     loop {
         let mut moving = admin.moving().await?;
-        open.retain(|topic_partition| moving.contains_key(topic_partition));
-        let Some((topic, number)) = open.first() else { return Ok(()) };
+        pending.retain(|topic_partition| moving.contains_key(topic_partition));
+        let Some((topic, number)) = pending.first() else { return Ok(()) };
         if Instant::now() >= measure_at {
-            let began = Instant::now();
-            moving.retain(|topic_partition, _| open.contains(topic_partition));
+            let started_at = Instant::now();
+            moving.retain(|topic_partition, _| pending.contains(topic_partition));
             measured.extend(measure(admin, &moving).await);
             // Nodes list all their replicas, so a large cluster is asked less often.
-            measure_at = Instant::now() + MEASURE_EVERY.max(began.elapsed() * 5);
+            measure_at = Instant::now() + MEASURE_EVERY.max(started_at.elapsed() * 5);
         }
-        let copied = Copied::sum(&measured, &open);
-        let reached = (open.len(), copied.map(|copied| copied.bytes));
-        if reached != last {
-            last = reached;
+        let copied = CopyProgress::sum(&measured, &pending);
+        let progress = (pending.len(), copied.map(|copied| copied.bytes));
+        if progress != last_progress {
+            last_progress = progress;
             warn_at = Some(Instant::now() + STUCK_AFTER);
         }
-        let text = progress_text((total - open.len()) as u64, total as u64, copied);
+        let text = progress_text((total - pending.len()) as u64, total as u64, copied);
         let remaining = copied.map(|copied| copied.total - copied.bytes);
-        reporter.show(&format!("{what}: {text}"), remaining);
+        reporter.show(&format!("{activity}: {text}"), remaining);
         if warn_at.take_if(|due| Instant::now() >= *due).is_some() {
             let first = format!("{topic}-{number}");
             purlin_base::warn!(
-                "{what}: {} partitions are still being copied ({} among them); it goes on also when \
+                "{activity}: {} partitions are still being copied ({} among them); it goes on also when \
                  this command is interrupted: purlin partition reassignments shows how far each is",
-                open.len(),
+                pending.len(),
                 first
             );
         }
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
@@ -244,34 +244,34 @@ mod tests {
             (NodeId(4), BTreeMap::new()),
         ]);
         let copied = |number, adding: &[i32]| {
-            Copied::of(
+            CopyProgress::of(
                 &topic_partition(number),
                 &Vec::from_iter(adding.iter().copied().map(NodeId)),
                 &sizes,
             )
         };
-        assert_eq!(copied(0, &[3, 4]), Some(Copied { bytes: 250, total: 2_000 }));
-        assert_eq!(copied(0, &[2]), Some(Copied { bytes: 900, total: 900 }));
+        assert_eq!(copied(0, &[3, 4]), Some(CopyProgress { bytes: 250, total: 2_000 }));
+        assert_eq!(copied(0, &[2]), Some(CopyProgress { bytes: 900, total: 900 }));
         assert_eq!(copied(0, &[3, 5]), None, "a new replica's node is silent");
         assert_eq!(copied(1, &[3]), None, "no old replica is known");
     }
 
     #[test]
     fn a_move_that_has_ended_counts_whole_and_an_unknown_one_hides_the_bytes() {
-        let half = Copied { bytes: 500, total: 1_000 };
+        let half = CopyProgress { bytes: 500, total: 1_000 };
         let measured = BTreeMap::from([(topic_partition(0), half), (topic_partition(1), half)]);
-        let text = |open| progress_text(1, 2, Copied::sum(&measured, &BTreeSet::from([open])));
+        let text = |pending| progress_text(1, 2, CopyProgress::sum(&measured, &BTreeSet::from([pending])));
         assert_eq!(text(topic_partition(1)), "1 of 2 partitions done, 1.5 kB of 2.0 kB copied");
         assert_eq!(text(topic_partition(2)), "1 of 2 partitions done");
     }
 
     #[test]
     fn the_time_left_follows_the_pace_and_is_unknown_without_one() {
-        let began = Instant::now();
-        let mut pace = Pace::default();
+        let started_at = Instant::now();
+        let mut estimator = TimeEstimator::default();
         let mut left = |remaining: u64, seconds: u64| {
-            let now = began + Duration::from_secs(seconds);
-            pace.time_left(remaining, now).map(|left| left.as_secs())
+            let now = started_at + Duration::from_secs(seconds);
+            estimator.time_left(remaining, now).map(|left| left.as_secs())
         };
         assert_eq!(left(1_000, 0), None);
         assert_eq!(left(900, 1), None, "it is too early");

@@ -15,8 +15,8 @@ pub(super) fn parse<T: Parser>(arguments: Vec<OsString>) -> Result<T, Error> {
     let advise = |error| advise_positional(error, &T::command(), &arguments);
     let mut matches = T::command().try_get_matches_from(&arguments).map_err(advise)?;
     let home = PathBuf::from(std::env::var_os("HOME").unwrap_or_default());
-    let given = paths(&matches);
-    let expand = |word| expand_argument(word, &given, &home).unwrap_or_else(|| word.clone());
+    let given_paths = paths(&matches);
+    let expand = |word| expand_argument(word, &given_paths, &home).unwrap_or_else(|| word.clone());
     let expanded = Vec::from_iter(arguments.iter().map(expand));
     if expanded != arguments {
         matches = T::command().try_get_matches_from(expanded)?;
@@ -41,15 +41,15 @@ pub(super) fn parse<T: Parser>(arguments: Vec<OsString>) -> Result<T, Error> {
 
 /// The arguments that are local paths, including those of flags that also accept a bucket's URL.
 fn paths(matches: &ArgMatches) -> Vec<&PathBuf> {
-    let own = matches.ids().filter_map(|id| matches.try_get_many::<PathBuf>(id.as_str()).ok()?);
+    let direct = matches.ids().filter_map(|id| matches.try_get_many::<PathBuf>(id.as_str()).ok()?);
     let locations =
         matches.ids().filter_map(|id| matches.try_get_many::<Location>(id.as_str()).ok()?);
     let directories = locations.flatten().filter_map(|location| match location {
         Location::Directory(path) => Some(path),
         Location::Bucket(_) => None,
     });
-    let below = matches.subcommand().into_iter().flat_map(|(_, below)| paths(below));
-    own.flatten().chain(directories).chain(below).collect()
+    let nested = matches.subcommand().into_iter().flat_map(|(_, nested)| paths(nested));
+    direct.flatten().chain(directories).chain(nested).collect()
 }
 
 /// Expands a leading `~` in a path argument. A shell does not do that in `--file=~/a` or within
@@ -73,9 +73,9 @@ fn advise_positional(mut error: Error, root: &Command, arguments: &[OsString]) -
     let command =
         words.fold(root, |command, word| command.find_subcommand(word).unwrap_or(command));
     let mut values = command.get_positionals().filter_map(Arg::get_value_names).flatten();
-    let takes_it = values
+    let is_positional = values
         .any(|value| value.split('[').next().is_some_and(|value| value.eq_ignore_ascii_case(name)));
-    if error.kind() == ErrorKind::UnknownArgument && takes_it {
+    if error.kind() == ErrorKind::UnknownArgument && is_positional {
         let tip = format!("leave out '{flag}', and give the {name} alone");
         error.remove(ContextKind::SuggestedArg);
         error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![tip.into()]));

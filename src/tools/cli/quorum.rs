@@ -26,9 +26,9 @@ use tokio::time::{sleep, timeout};
 const RESPONSE_MAX: Duration = Duration::from_secs(3);
 /// How long the quorum may take to reach its new size.
 const CHANGE_MAX: Duration = Duration::from_secs(30);
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-const SHOW: &str = "purlin quorum";
+const SHOW_COMMAND: &str = "purlin quorum";
 const VOTER: &str = "voter";
 const LEARNER: &str = "learner";
 
@@ -157,7 +157,7 @@ struct Responses {
     /// brokers.
     views: BTreeMap<NodeId, Option<QuorumView>>,
     /// The controller's description of the quorum.
-    described: Option<QuorumInfo>,
+    description: Option<QuorumInfo>,
 }
 
 impl Responses {
@@ -169,16 +169,16 @@ impl Responses {
         let mut requested = brokers.clone();
         requested.retain(|broker| !is_superseded(broker, &brokers));
         let describing = timeout(RESPONSE_MAX, admin.describe_quorum());
-        let (described, reports) = tokio::join!(describing, admin.nodes().reports(&requested));
-        let described = match described {
+        let (description, reports) = tokio::join!(describing, admin.nodes().reports(&requested));
+        let description = match description {
             Ok(Err(error)) if error.code() == Some(ErrorCode::ClusterAuthorizationFailed) => {
                 return Err(error.into());
             }
             other => other.ok().and_then(Result::ok),
         };
         let racks = brokers.into_iter().map(|broker| (broker.id, broker.rack));
-        let views = reports.into_iter().map(|(id, one)| (id, one.and_then(|one| one.quorum)));
-        Ok(Self { racks: racks.collect_tree(), views: views.collect_tree(), described })
+        let views = reports.into_iter().map(|(id, report)| (id, report.and_then(|report| report.quorum)));
+        Ok(Self { racks: racks.collect_tree(), views: views.collect_tree(), description })
     }
 
     fn view_of(&self, node: NodeId) -> Option<&QuorumView> {
@@ -192,16 +192,16 @@ impl Responses {
 
     /// The description, unless it is from a controller that has lost its majority. Such a node
     /// goes on describing the quorum.
-    fn led(&self) -> Option<&QuorumInfo> {
-        let described = self.described.as_ref()?;
-        self.view_of(described.leader?).is_none_or(|view| view.is_controller).then_some(described)
+    fn current_quorum(&self) -> Option<&QuorumInfo> {
+        let description = self.description.as_ref()?;
+        self.view_of(description.leader?).is_none_or(|view| view.is_controller).then_some(description)
     }
 
     fn roles(&self) -> BTreeMap<NodeId, Option<&'static str>> {
         let mut roles: BTreeMap<_, _> = self.racks.keys().map(|id| (*id, None)).collect_tree();
-        if let Some(led) = self.led() {
-            roles.extend(led.voters.iter().map(|member| (member.id, Some(VOTER))));
-            roles.extend(led.learners.iter().map(|member| (member.id, Some(LEARNER))));
+        if let Some(current_quorum) = self.current_quorum() {
+            roles.extend(current_quorum.voters.iter().map(|member| (member.id, Some(VOTER))));
+            roles.extend(current_quorum.learners.iter().map(|member| (member.id, Some(LEARNER))));
         } else if let Some(view) = self.best_view() {
             roles.extend(view.voters.iter().map(|id| (*id, Some(VOTER))));
             roles.extend(view.learners.iter().map(|id| (*id, Some(LEARNER))));
@@ -210,32 +210,32 @@ impl Responses {
     }
 
     fn quorum(&self) -> Quorum {
-        let led = self.led();
-        let controller = led.and_then(|led| led.leader);
-        let tracked = |id: NodeId| {
-            let led = led?;
-            led.voters.iter().chain(&led.learners).find(|member| member.id == id)
+        let current_quorum = self.current_quorum();
+        let controller = current_quorum.and_then(|current_quorum| current_quorum.leader);
+        let member_info = |id: NodeId| {
+            let current_quorum = current_quorum?;
+            current_quorum.voters.iter().chain(&current_quorum.learners).find(|member| member.id == id)
         };
         // Lag and last contact are measured against the controller's own entry, so that only its
         // clock matters.
-        let head = controller.and_then(tracked);
-        let behind = |ahead: Option<i64>, own: Option<i64>| Some((ahead? - own?).max(0));
+        let controller_entry = controller.and_then(member_info);
+        let behind = |controller_value: Option<i64>, value: Option<i64>| Some((controller_value? - value?).max(0));
         let member = |(node, role): (NodeId, Option<&'static str>)| {
-            let log_end = tracked(node).and_then(|member| member.log_end);
-            let heard_at_ms = tracked(node).and_then(|member| member.heard_at_ms);
+            let log_end = member_info(node).and_then(|member| member.log_end);
+            let heard_at_ms = member_info(node).and_then(|member| member.heard_at_ms);
             Member {
                 node,
                 role,
                 rack: self.racks.get(&node).cloned().flatten(),
                 reachable: self.views.contains_key(&node),
                 log_end: log_end.or(self.view_of(node).map(|view| view.log_end.cast_signed())),
-                lag: behind(head.and_then(|head| head.log_end), log_end),
-                last_contact_ms: behind(head.and_then(|head| head.heard_at_ms), heard_at_ms),
+                lag: behind(controller_entry.and_then(|controller_entry| controller_entry.log_end), log_end),
+                last_contact_ms: behind(controller_entry.and_then(|controller_entry| controller_entry.heard_at_ms), heard_at_ms),
             }
         };
         Quorum {
             controller,
-            term: led.map(|led| led.term),
+            term: current_quorum.map(|current_quorum| current_quorum.term),
             voters_target: self.best_view().and_then(|view| view.voters_target),
             nodes: self.roles().into_iter().map(member).collect(),
         }
@@ -249,10 +249,10 @@ impl Quorum {
 
     /// How many voters the quorum can have now, at most `target`. The number is odd, and a learner
     /// counts only if it is reachable.
-    fn attainable(&self, target: usize) -> usize {
-        let able =
+    fn achievable_voters(&self, target: usize) -> usize {
+        let eligible =
             self.nodes.iter().filter(|member| member.role == Some(VOTER) || member.reachable);
-        target.min(able.count().saturating_sub(1) | 1)
+        target.min(eligible.count().saturating_sub(1) | 1)
     }
 }
 
@@ -265,7 +265,7 @@ async fn show(args: ClusterArgs) -> Result<(), Failure> {
 fn as_text(quorum: &Quorum) -> Result<String, Failure> {
     let headline = match quorum.controller.zip(quorum.term) {
         Some((node, term)) => {
-            let size = size_in_words(quorum.voters(), quorum.voters_target);
+            let size = size_text(quorum.voters(), quorum.voters_target);
             format!("controller {node} (term {term}), {size}")
         }
         None => "no controller responds; the roles are the last known ones".to_owned(),
@@ -274,7 +274,7 @@ fn as_text(quorum: &Quorum) -> Result<String, Failure> {
     Ok(format!("{headline}\n\n{}", table(&columns, &quorum.nodes)?))
 }
 
-fn size_in_words(voters: usize, target: Option<usize>) -> String {
+fn size_text(voters: usize, target: Option<usize>) -> String {
     let present = counted(voters, VOTER);
     match target {
         Some(target) if target > voters => {
@@ -285,7 +285,7 @@ fn size_in_words(voters: usize, target: Option<usize>) -> String {
 }
 
 #[derive(Serialize)]
-struct Changed {
+struct VoterCountReport {
     voters_target: usize,
     /// The present number of voters.
     voters: usize,
@@ -306,24 +306,24 @@ async fn set_voters(args: SetVotersArgs) -> Result<(), Failure> {
     let target = args.count;
     let mut voters = quorum.voters();
     if target < voters && args.dry_run {
-        confirm::state(risks::FEWER_VOTERS);
+        confirm::show_risk(risks::FEWER_VOTERS);
     } else if target < voters {
         let question = format!("Shrink the quorum from {voters} voters to {target}?");
-        args.confirm.ask_despite(risks::FEWER_VOTERS, &question)?;
+        args.confirm.confirm_risk(risks::FEWER_VOTERS, &question)?;
     }
     let change = [ConfigChange::Set(METADATA_VOTERS_TARGET.to_string(), target.to_string())];
     let stored = admin.alter_configs(&Resource::Broker(None), &change, args.dry_run).await;
-    stored.map_err(|error| Failure::of_change(error, SHOW))?;
-    let attainable = quorum.attainable(target);
+    stored.map_err(|error| Failure::of_change(error, SHOW_COMMAND))?;
+    let achievable_voters = quorum.achievable_voters(target);
     let text = if args.dry_run {
-        let size = size_in_words(attainable, Some(target));
+        let size = size_text(achievable_voters, Some(target));
         format!("the quorum would have {size}; nothing was changed")
     } else {
-        voters = wait_for_voters(&admin, attainable..=target).await?;
-        format!("the quorum has {}", size_in_words(voters, Some(target)))
+        voters = wait_for_voters(&admin, achievable_voters..=target).await?;
+        format!("the quorum has {}", size_text(voters, Some(target)))
     };
     let changed = !args.dry_run && quorum.voters_target != Some(target);
-    args.cluster.output.done(&Changed { voters_target: target, voters, changed }, &text)
+    args.cluster.output.done(&VoterCountReport { voters_target: target, voters, changed }, &text)
 }
 
 /// Waits until the number of voters is in the `expected` range, and returns it.
@@ -332,7 +332,7 @@ async fn wait_for_voters(admin: &Admin, expected: RangeInclusive<usize>) -> Resu
         loop {
             match admin.describe_quorum().await.map(|quorum| quorum.voters.len()) {
                 Ok(voters) if expected.contains(&voters) => return voters,
-                _ => sleep(LOOK_EVERY).await,
+                _ => sleep(POLL_INTERVAL).await,
             }
         }
     };
@@ -342,7 +342,7 @@ async fn wait_for_voters(admin: &Admin, expected: RangeInclusive<usize>) -> Resu
              trying, and needs nodes that are up to date",
             CHANGE_MAX.as_secs()
         );
-        Failure::new(cause, SHOW)
+        Failure::new(cause, SHOW_COMMAND)
     })
 }
 
@@ -365,9 +365,9 @@ async fn move_vote(args: MoveVoteArgs) -> Result<(), Failure> {
     let version = admin.features().metadata_version().await?;
     version.require(Feature::StoredVoters, "moving a vote").map_err(Failure::plain)?;
     let outcome = admin.operations().move_vote(VoteMove { from, to }, args.dry_run).await;
-    let outcome = outcome.map_err(|error| Failure::of_change(error, SHOW))?;
+    let outcome = outcome.map_err(|error| Failure::of_change(error, SHOW_COMMAND))?;
     let changed = !args.dry_run && matches!(outcome, Some(MoveOutcome::Moved(_)));
-    let (what, voters) = match outcome {
+    let (prefix, voters) = match outcome {
         Some(MoveOutcome::Moved(voters)) if changed => {
             (format!("moved the vote of node {from} to node {to}; the voters are"), voters)
         }
@@ -381,12 +381,12 @@ async fn move_vote(args: MoveVoteArgs) -> Result<(), Failure> {
         None => return Err(Failure::plain("this broker cannot move a vote; upgrade it")),
     };
     let ids: Vec<String> = voters.iter().map(NodeId::to_string).collect();
-    let text = format!("{what} {}", ids.join(", "));
+    let text = format!("{prefix} {}", ids.join(", "));
     args.cluster.output.done(&Moved { from, to, voters, changed }, &text)
 }
 
 #[derive(Serialize)]
-struct HandedOver {
+struct ControllerMoveReport {
     from: NodeId,
     to: NodeId,
     changed: bool,
@@ -396,9 +396,9 @@ async fn move_controller(args: MoveControllerArgs) -> Result<(), Failure> {
     let admin = args.cluster.admin_to_change().await?;
     let version = admin.features().metadata_version().await?;
     version.require(Feature::LeaderTransfer, "moving the controller").map_err(Failure::plain)?;
-    let order = ControllerMove { to: args.to.map(NodeId) };
-    let outcome = admin.operations().move_controller(order, args.dry_run).await;
-    let (from, to) = match outcome.map_err(|error| Failure::of_change(error, SHOW))? {
+    let request = ControllerMove { to: args.to.map(NodeId) };
+    let outcome = admin.operations().move_controller(request, args.dry_run).await;
+    let (from, to) = match outcome.map_err(|error| Failure::of_change(error, SHOW_COMMAND))? {
         Some(ControllerOutcome::Moved { from, to }) => (from, to),
         Some(ControllerOutcome::Unchanged(node)) => (node, node),
         Some(ControllerOutcome::Failed(reason)) => return Err(Failure::plain(reason)),
@@ -412,7 +412,7 @@ async fn move_controller(args: MoveControllerArgs) -> Result<(), Failure> {
     } else {
         format!("nothing was changed; the controller would move from node {from} to node {to}")
     };
-    args.cluster.output.done(&HandedOver { from, to, changed }, &text)
+    args.cluster.output.done(&ControllerMoveReport { from, to, changed }, &text)
 }
 
 #[cfg(test)]
@@ -437,7 +437,7 @@ mod tests {
             heard_at_ms,
             caught_up_at_ms: None,
         };
-        let described = QuorumInfo {
+        let description = QuorumInfo {
             leader: Some(NodeId(1)),
             term: 7,
             high_watermark: 40,
@@ -454,7 +454,7 @@ mod tests {
                 (NodeId(1), Some(view(is_controller, 40))),
                 (NodeId(2), Some(view(false, 39))),
             ]),
-            described: Some(described),
+            description: Some(description),
         }
     }
 
@@ -475,7 +475,7 @@ mod tests {
     #[test]
     fn without_a_controller_only_what_the_nodes_know_of_themselves_is_shown() {
         let deposed = responses(false);
-        let silent = Responses { described: None, ..responses(false) };
+        let silent = Responses { description: None, ..responses(false) };
         for quorum in [deposed.quorum(), silent.quorum()] {
             assert_eq!(quorum.controller, None);
             assert_eq!(column(&quorum, "role"), json!(["voter", "voter", "voter", "learner"]));
@@ -489,11 +489,11 @@ mod tests {
     #[test]
     fn a_change_waits_only_for_the_voters_that_the_cluster_can_have() {
         let mut responses = responses(true);
-        assert_eq!([1, 3, 5].map(|target| responses.quorum().attainable(target)), [1, 3, 3]);
+        assert_eq!([1, 3, 5].map(|target| responses.quorum().achievable_voters(target)), [1, 3, 3]);
         responses.racks.insert(NodeId(5), None);
         responses.views.insert(NodeId(5), None);
-        assert_eq!(responses.quorum().attainable(5), 3, "node 4 is down");
+        assert_eq!(responses.quorum().achievable_voters(5), 3, "node 4 is down");
         responses.views.insert(NodeId(4), None);
-        assert_eq!(responses.quorum().attainable(5), 5);
+        assert_eq!(responses.quorum().achievable_voters(5), 5);
     }
 }

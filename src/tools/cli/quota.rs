@@ -10,7 +10,7 @@ use serde::Serialize;
 use std::collections::BTreeMap;
 
 /// The command that shows the current state, which error messages suggest.
-const LOOK: &str = "purlin quota list";
+const SHOW_COMMAND: &str = "purlin quota list";
 
 /// Commands about quotas.
 #[derive(Debug, clap::Subcommand)]
@@ -162,7 +162,7 @@ async fn set(args: SetArgs) -> Result<(), Failure> {
     let values = args.quotas.iter().map(|(kind, rate)| (*kind, Some(rate.get()))).collect();
     let admin = args.cluster.admin().await?;
     let altered = admin.quotas().alter(&[(entity.clone(), values)]).await;
-    altered.map_err(|error| Failure::of_change(error, LOOK))?;
+    altered.map_err(|error| Failure::of_change(error, SHOW_COMMAND))?;
     let quota = |&(kind, rate)| Quota { entity: entity.clone(), kind, rate };
     print(&args.cluster.output, Some("set:"), &args.quotas.iter().map(quota).collect::<Vec<_>>())
 }
@@ -175,22 +175,22 @@ async fn remove(args: RemoveArgs) -> Result<(), Failure> {
         quota.entity == entity && (args.keys.is_empty() || args.keys.contains(&quota.kind))
     });
     if quotas.is_empty() {
-        return Err(Failure::new(format!("there is no such quota for {entity}"), LOOK));
+        return Err(Failure::new(format!("there is no such quota for {entity}"), SHOW_COMMAND));
     }
     let values = quotas.iter().map(|quota| (quota.kind, None)).collect();
     admin
         .quotas().alter(&[(entity, values)])
         .await
-        .map_err(|error| Failure::of_change(error, LOOK))?;
+        .map_err(|error| Failure::of_change(error, SHOW_COMMAND))?;
     print(&args.cluster.output, Some("removed:"), &quotas)
 }
 
 async fn list(args: ListArgs) -> Result<(), Failure> {
-    let wanted = args.entity.parts().next().map(|_| args.entity.entity()).transpose()?;
+    let filter = args.entity.parts().next().map(|_| args.entity.entity()).transpose()?;
     let mut quotas = args.cluster.admin().await?.quotas().list().await?;
     quotas.retain(|quota| {
-        let mut parts = wanted.iter().flat_map(Entity::parts);
-        parts.all(|part| quota.entity.parts().any(|own| own == part))
+        let mut parts = filter.iter().flat_map(Entity::parts);
+        parts.all(|part| quota.entity.parts().any(|entity_part| entity_part == part))
     });
     print(&args.cluster.output, None, &quotas)
 }

@@ -16,10 +16,10 @@ pub(super) struct Selection {
 impl Selection {
     /// Parses the values of `--topic`.
     pub(super) fn parse_all(texts: &[String]) -> Result<Vec<Self>, Failure> {
-        let wrong = |text: &String| {
+        let invalid = |text: &String| {
             Failure::Usage(format!("--topic '{text}' is neither TOPIC nor TOPIC:0,1,…"))
         };
-        let parse = |text: &String| Self::parse(text).ok_or_else(|| wrong(text));
+        let parse = |text: &String| Self::parse(text).ok_or_else(|| invalid(text));
         texts.iter().map(parse).collect()
     }
 
@@ -50,15 +50,15 @@ pub(super) async fn resolve(
     admin: &Admin,
     selections: &[Selection],
 ) -> Result<BTreeMap<String, Vec<i32>>, Failure> {
-    let mut chosen: BTreeMap<String, Vec<i32>> = BTreeMap::new();
+    let mut selected: BTreeMap<String, Vec<i32>> = BTreeMap::new();
     for Selection { topic, partitions } in selections {
         let info = admin.topic(topic).await?;
         let count = info.partitions.len();
-        if let Some(wrong) = partitions.iter().find(|number| info.partition(**number).is_none()) {
+        if let Some(invalid) = partitions.iter().find(|number| info.partition(**number).is_none()) {
             let topic = topic.clone();
-            return Err(Error::UnknownPartition { topic, partition: *wrong, count }.into());
+            return Err(Error::UnknownPartition { topic, partition: *invalid, count }.into());
         }
-        let all = chosen.entry(topic.clone()).or_default();
+        let all = selected.entry(topic.clone()).or_default();
         match partitions.as_slice() {
             [] => all.extend(0..count as i32),
             some => all.extend(some),
@@ -66,7 +66,7 @@ pub(super) async fn resolve(
         all.sort_dyn();
         all.dedup();
     }
-    Ok(chosen)
+    Ok(selected)
 }
 
 #[cfg(test)]

@@ -58,16 +58,16 @@ const LAG_SECONDS: u64 = 20;
 const NONE: &str = "none";
 
 /// The message at the first interrupt.
-const EARLY: &str = "ending early; interrupt again to end at once";
+const FIRST_INTERRUPT_MESSAGE: &str = "ending early; interrupt again to end at once";
 
 /// The message at the second interrupt.
-const UNJUDGED: &str =
+const SECOND_INTERRUPT_MESSAGE: &str =
     "interrupted before the history was checked; what nodes stored is left with the results";
 
 /// How often to check whether the child process has ended.
-const LOOK_EVERY: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// What `--faults` takes.
+/// The values that `--faults` accepts.
 fn fault_names() -> PossibleValuesParser {
     let all = PossibleValue::new(ALL).help("All single faults that are possible, except clock");
     let none = PossibleValue::new(NONE).help("Nothing");
@@ -83,7 +83,7 @@ fn fault_names() -> PossibleValuesParser {
     )
 }
 
-/// What `--workload` takes.
+/// The values that `--workload` accepts.
 fn workload_names() -> PossibleValuesParser {
     let txn = PossibleValue::new(TXN)
         .help("Transactions send, read and commit offsets; producers abort, crash and are fenced");
@@ -104,9 +104,9 @@ fn workload_names() -> PossibleValuesParser {
 /// Whether the swarm of this seed includes the fault. Every swarm includes `kill`, so that none is
 /// empty, and `bucket`, which applies only if the run has a bucket.
 fn is_in_swarm(name: &str, seed: u64) -> bool {
-    let own = u64::from(crc32c::crc32c(name.as_bytes())) << 32;
+    let name_hash = u64::from(crc32c::crc32c(name.as_bytes())) << 32;
     [FaultKind::Kill.name(), Scenario::Bucket.name()].contains(&name)
-        || rng::Seeded::new(seed ^ own).chance(50)
+        || rng::Seeded::new(seed ^ name_hash).chance(50)
 }
 
 /// Flags of `torture`.
@@ -248,13 +248,13 @@ enum TortureCommand {
 }
 
 pub(super) fn run(args: TortureArgs) -> Result<u8, Failure> {
-    let done = match &args.command {
+    let outcome = match &args.command {
         Some(TortureCommand::Check { history, report }) => {
             check_history(history, report.as_deref())
         }
-        None => run_or_enter(&args),
+        None => run_test(&args),
     };
-    match done {
+    match outcome {
         Err(usage @ Failure::Usage(_)) => Err(usage),
         // Any other failure is the test's own, and says nothing about the cluster.
         Err(failure) => Ok(inconclusive(&failure)),
@@ -264,7 +264,7 @@ pub(super) fn run(args: TortureArgs) -> Result<u8, Failure> {
 
 /// Checks a saved history.
 fn check_history(path: &Path, page_path: Option<&Path>) -> Result<u8, Failure> {
-    let shown = path.display();
+    let display_path = path.display();
     let is_history = |other: &Path| {
         other.canonicalize().is_ok_and(|canonical| path.canonicalize().ok() == Some(canonical))
     };
@@ -273,9 +273,9 @@ fn check_history(path: &Path, page_path: Option<&Path>) -> Result<u8, Failure> {
             "--report would overwrite the history; name another file".to_owned(),
         ));
     }
-    let file = File::open(path).map_err(|error| Failure::plain(format!("{shown}: {error}")))?;
+    let file = File::open(path).map_err(|error| Failure::plain(format!("{display_path}: {error}")))?;
     let ops = history::parse(BufReader::new(file));
-    let ops = ops.map_err(|error| Failure::plain(format!("{shown}: {error}")))?;
+    let ops = ops.map_err(|error| Failure::plain(format!("{display_path}: {error}")))?;
     let results = check::check(&ops, Bounds::default());
     print_notice(format!("{}{}", check::rare_states(&ops), report::summary(&results)).trim_end());
     if let Some(page_path) = page_path
@@ -287,17 +287,17 @@ fn check_history(path: &Path, page_path: Option<&Path>) -> Result<u8, Failure> {
             return Ok(code);
         }
     }
-    Ok(code_of(&results))
+    Ok(exit_code(&results))
 }
 
 /// Runs the test. If it can have namespaces of its own, it runs this command again inside them.
-fn run_or_enter(args: &TortureArgs) -> Result<u8, Failure> {
+fn run_test(args: &TortureArgs) -> Result<u8, Failure> {
     let seed = args.seed.unwrap_or_else(|| u64::from(rng::positive_i32().unsigned_abs()));
     let faults = args.faults(seed)?;
     args.check_routine()?;
     if args.cluster.is_none() && args.inside.is_none() && !args.unprivileged && !args.is_routine() {
         match network::missing() {
-            None => return enter(seed),
+            None => return rerun_in_namespaces(seed),
             Some(missing) if args.file_system.is_some() => {
                 return Err(Failure::Usage(format!("--file-system takes {missing}")));
             }
@@ -308,39 +308,39 @@ fn run_or_enter(args: &TortureArgs) -> Result<u8, Failure> {
     }
     let options = args.options(faults, seed)?;
     note(&format!("again: {}", options.again));
-    let (checked, rare_states) = block_on(async {
+    let (check_results, rare_states) = block_on(async {
         let mut interrupts = Interrupts::listen()?;
         let (trigger, stop) = shutdown::channel();
         if args.inside.is_some() {
             end_with_stdin(trigger)?;
         } else {
             interrupts.at_first(move || {
-                note(EARLY);
+                note(FIRST_INTERRUPT_MESSAGE);
                 trigger.begin();
             });
         }
-        let begun = Instant::now();
+        let started_at = Instant::now();
         let mut print_notice = |step: &str| {
-            note(&format!("{:>5.1} s  {step}", begun.elapsed().as_secs_f64()));
+            note(&format!("{:>5.1} s  {step}", started_at.elapsed().as_secs_f64()));
         };
         let running = purlin_torture::run(&options, stop, &mut print_notice);
         tokio::select! {
-            checked = running => checked.map_err(|error| match error {
+            check_results = running => check_results.map_err(|error| match error {
                 Error::Occupied(_) => Failure::Usage(error.to_string()),
                 error => Failure::plain(error.to_string()),
             }),
-            () = interrupts.wait(2) => Err(Failure::plain(UNJUDGED)),
+            () = interrupts.wait(2) => Err(Failure::plain(SECOND_INTERRUPT_MESSAGE)),
         }
     })?;
     let results = options.folder.join("report.html");
     print_notice(&format!(
         "{rare_states}{}{}results: {}\nagain:   {}",
-        report::summary(&checked),
-        args.not_injected(&checked),
+        report::summary(&check_results),
+        args.not_injected(&check_results),
         results.display(),
         options.again
     ));
-    Ok(code_of(&checked))
+    Ok(exit_code(&check_results))
 }
 
 /// Reports a failure that left the run without a result, and returns the exit code for that.
@@ -349,7 +349,7 @@ fn inconclusive(failure: &Failure) -> u8 {
     INCONCLUSIVE
 }
 
-fn code_of(results: &CheckResults) -> u8 {
+fn exit_code(results: &CheckResults) -> u8 {
     match (results.is_good(), results.caveats.is_empty()) {
         (false, _) => 1,
         (true, false) => INCONCLUSIVE,
@@ -358,7 +358,7 @@ fn code_of(results: &CheckResults) -> u8 {
 }
 
 /// The shell command that repeats this run.
-fn again(seed: u64) -> String {
+fn repeat_command(seed: u64) -> String {
     // `sudo` sets this variable, so the repetition needs `sudo` too.
     let sudo = std::env::var_os("SUDO_COMMAND").map(|_| "sudo".to_owned());
     let mut words: Vec<String> =
@@ -379,7 +379,7 @@ fn is_seed(word: &str) -> bool {
 }
 
 /// A directory that no run has used yet.
-fn free_folder(seed: u64) -> PathBuf {
+fn unused_folder(seed: u64) -> PathBuf {
     let names = (2..).map(|number| format!("torture-{seed}-{number}"));
     let mut names = iter::once(format!("torture-{seed}")).chain(names).map(PathBuf::from);
     names.find(|name| !name.exists()).unwrap_or_default()
@@ -397,34 +397,34 @@ fn end_with_stdin(trigger: Trigger) -> Result<(), Failure> {
 }
 
 /// Runs the same command in namespaces of its own.
-fn enter(seed: u64) -> Result<u8, Failure> {
+fn rerun_in_namespaces(seed: u64) -> Result<u8, Failure> {
     let words = std::env::args_os().skip(1);
-    let more = ["--inside".into(), again(seed).into(), "--seed".into(), seed.to_string().into()];
+    let extra_words = ["--inside".into(), repeat_command(seed).into(), "--seed".into(), seed.to_string().into()];
     let has_seed = std::env::args().any(|word| is_seed(&word));
-    let more = more.into_iter().take(if has_seed { 2 } else { 4 });
-    let mut inside = network::enter(words.chain(more))?;
+    let extra_words = extra_words.into_iter().take(if has_seed { 2 } else { 4 });
+    let mut child = network::enter(words.chain(extra_words))?;
     // Closing the child's stdin asks it to end early.
-    let mut child_stdin = inside.stdin.take();
+    let mut child_stdin = child.stdin.take();
     block_on(async {
         let mut interrupts = Interrupts::listen()?;
         let mut second = interrupts.clone();
         loop {
-            if let Some(status) = inside.try_wait()? {
+            if let Some(status) = child.try_wait()? {
                 let code = status.code().and_then(|code| u8::try_from(code).ok());
                 return code.ok_or_else(|| Failure::plain(format!("the run was ended: {status}")));
             }
-            let look = tokio::time::sleep(LOOK_EVERY);
+            let poll_delay = tokio::time::sleep(POLL_INTERVAL);
             tokio::select! {
-                () = look => {}
+                () = poll_delay => {}
                 () = interrupts.wait(1), if child_stdin.is_some() => {
-                    note(EARLY);
+                    note(FIRST_INTERRUPT_MESSAGE);
                     child_stdin = None;
                 }
                 () = second.wait(2) => {
-                    // Its namespaces go with it, and all that runs there.
-                    inside.kill()?;
-                    inside.wait()?;
-                    return Err(Failure::plain(UNJUDGED));
+                    // Killing the child also removes its namespaces, and every process in them.
+                    child.kill()?;
+                    child.wait()?;
+                    return Err(Failure::plain(SECOND_INTERRUPT_MESSAGE));
                 }
             }
         }
@@ -433,7 +433,7 @@ fn enter(seed: u64) -> Result<u8, Failure> {
 
 impl TortureArgs {
     fn faults(&self, seed: u64) -> Result<Vec<FaultKind>, Failure> {
-        let has = |name: &str| self.faults.iter().any(|wanted| wanted == name);
+        let has = |name: &str| self.faults.iter().any(|requested| requested == name);
         if let Some(alone) = [NONE, ROUTINE].into_iter().find(|name| has(name)) {
             return match self.faults.as_slice() {
                 [_] => Ok(Vec::new()),
@@ -442,11 +442,11 @@ impl TortureArgs {
         }
         let wants_usual = self.faults.is_empty() || has(ALL);
         let all = FaultKind::ALL.iter().copied();
-        let swarms = |kind: &FaultKind| {
+        let is_drawn = |kind: &FaultKind| {
             has(SWARM) && SWARM_SINGLES.contains(kind) && is_in_swarm(kind.name(), seed)
         };
         Ok(all
-            .filter(|kind| has(kind.name()) || swarms(kind) || wants_usual && kind.is_usual())
+            .filter(|kind| has(kind.name()) || is_drawn(kind) || wants_usual && kind.is_usual())
             .collect())
     }
 
@@ -519,24 +519,24 @@ impl TortureArgs {
 
     /// Keeps the faults that this cluster supports. Fails if one that the user named is not
     /// supported.
-    fn possible<F: Copy>(
+    fn supported_faults<F: Copy>(
         &self,
         mut faults: Vec<F>,
         name: fn(F) -> &'static str,
-        lacks: impl Fn(F) -> Option<String>,
+        missing_requirement: impl Fn(F) -> Option<String>,
     ) -> Result<Vec<F>, Failure> {
         let mut left_out: BTreeMap<String, Vec<&str>> = BTreeMap::new();
         faults.retain(|fault| {
-            let lacks = lacks(*fault);
-            let is_possible = lacks.is_none();
-            if let Some(lacks) = lacks {
-                left_out.entry(lacks).or_default().push(name(*fault));
+            let missing_requirement = missing_requirement(*fault);
+            let is_possible = missing_requirement.is_none();
+            if let Some(missing_requirement) = missing_requirement {
+                left_out.entry(missing_requirement).or_default().push(name(*fault));
             }
             is_possible
         });
-        for (lacks, names) in left_out {
-            let text = format!("{} takes {lacks}", names.join(", "));
-            if names.iter().any(|name| self.faults.iter().any(|wanted| wanted == name)) {
+        for (missing_requirement, names) in left_out {
+            let text = format!("{} takes {missing_requirement}", names.join(", "));
+            if names.iter().any(|name| self.faults.iter().any(|requested| requested == name)) {
                 return Err(Failure::Usage(text));
             }
             note(&format!("left out: {text}"));
@@ -544,17 +544,17 @@ impl TortureArgs {
         Ok(faults)
     }
 
-    fn has_workload(&self, wanted: &str) -> bool {
-        self.workload.iter().any(|name| name == wanted)
+    fn has_workload(&self, requested: &str) -> bool {
+        self.workload.iter().any(|name| name == requested)
     }
 
-    /// Refuses flags that this kind of cluster, or this machine, cannot follow.
+    /// Refuses flags that this kind of cluster, or this machine, does not support.
     fn check_setup(&self) -> Result<(), Failure> {
         if self.mirror && !self.has_workload(STATE) {
             return Err(Failure::Usage(format!("--mirror needs --workload {STATE}")));
         }
-        let own_only = [STATE, SHARE].into_iter().find(|name| self.has_workload(name));
-        if let Some(name) = own_only.filter(|_| self.cluster.is_some()) {
+        let needs_own_nodes = [STATE, SHARE].into_iter().find(|name| self.has_workload(name));
+        if let Some(name) = needs_own_nodes.filter(|_| self.cluster.is_some()) {
             let text = format!("the workload {name} needs its own nodes; leave --cluster out");
             return Err(Failure::Usage(text));
         }
@@ -569,9 +569,9 @@ impl TortureArgs {
     }
 
     /// The composed faults of the run.
-    fn scenarios(&self, own: &Own, seed: u64) -> Result<Vec<Scenario>, Failure> {
+    fn scenarios(&self, own_cluster: &Own, seed: u64) -> Result<Vec<Scenario>, Failure> {
         let has_state = self.has_workload(STATE);
-        let has = |name: &str| self.faults.iter().any(|wanted| wanted == name);
+        let has = |name: &str| self.faults.iter().any(|requested| requested == name);
         let mut scenarios = Scenario::value_variants().to_vec();
         scenarios.retain(|scenario| {
             let is_drawn = has(COMPOSED) || has(SWARM) && is_in_swarm(scenario.name(), seed);
@@ -583,7 +583,7 @@ impl TortureArgs {
             return Err(Failure::Usage(text));
         }
         let replaces =
-            |one: &&Scenario| matches!(one, Scenario::ReplacedVoter | Scenario::NodeRemoval);
+            |scenario: &&Scenario| matches!(scenario, Scenario::ReplacedVoter | Scenario::NodeRemoval);
         if let Some(scenario) = scenarios.iter().find(replaces).filter(|_| has_state) {
             let text = format!("{} replaces a node; leave --workload {STATE} out", scenario.name());
             return Err(Failure::Usage(text));
@@ -592,13 +592,13 @@ impl TortureArgs {
             let text = "boot-clock goes back to before the certificates; leave --secure out";
             return Err(Failure::Usage(text.to_owned()));
         }
-        let lacks =
-            |scenario: Scenario| scenario.lacks(own).or_else(|| self.missing_flag(scenario));
+        let missing_requirement =
+            |scenario: Scenario| scenario.lacks(own_cluster).or_else(|| self.missing_flag(scenario));
         if !scenarios.is_empty() && !self.target.is_empty() {
             let text = "composed faults choose their own nodes; leave --target out";
             return Err(Failure::Usage(text.to_owned()));
         }
-        self.possible(scenarios, Scenario::name, lacks)
+        self.supported_faults(scenarios, Scenario::name, missing_requirement)
     }
 
     fn options(&self, faults: Vec<FaultKind>, seed: u64) -> Result<Options, Failure> {
@@ -609,34 +609,34 @@ impl TortureArgs {
                 (Target::External(addresses), Vec::new())
             }
             None => {
-                let own = Own {
+                let own_cluster = Own {
                     nodes: usize::from(self.nodes),
                     settings: self.set.clone(),
                     mutant: self.mutant.clone(),
                     uses_namespaces: self.inside.is_some(),
                     file_system: self.file_system,
                 };
-                purlin_node::check_settings(&own.settings)?;
-                if own.mutant.is_some()
+                purlin_node::check_settings(&own_cluster.settings)?;
+                if own_cluster.mutant.is_some()
                     && self.binary.is_none()
                     && !purlin_base::development::HAS_BUGS
                 {
                     let text = "this build has no known bugs: build with `--features mutants`";
                     return Err(Failure::Usage(text.to_owned()));
                 }
-                let faults = self.possible(faults, FaultKind::name, |fault| {
+                let faults = self.supported_faults(faults, FaultKind::name, |fault| {
                     let hits =
                         self.target.is_empty() || self.target.iter().any(|who| fault.can_hit(*who));
                     fault
-                        .lacks(&own)
+                        .lacks(&own_cluster)
                         .or_else(|| (!hits).then(|| "another --target, or none".to_owned()))
                 })?;
-                (Target::Own(own), faults)
+                (Target::Own(own_cluster), faults)
             }
         };
         self.check_setup()?;
         let (scenarios, security) = match &target {
-            Target::Own(own) => (self.scenarios(own, seed)?, Security::default()),
+            Target::Own(own_cluster) => (self.scenarios(own_cluster, seed)?, Security::default()),
             Target::External(_) => (Vec::new(), self.client.load()?.security),
         };
         let resolve = |path: &PathBuf| {
@@ -646,7 +646,7 @@ impl TortureArgs {
         let routine = self.routine();
         let rotates =
             routine.as_ref().is_some_and(|routine| routine.chores.contains(&Chore::Certificates));
-        let folder = self.dir.clone().unwrap_or_else(|| free_folder(seed));
+        let folder = self.dir.clone().unwrap_or_else(|| unused_folder(seed));
         Ok(Options {
             target,
             binary: self.binary.as_ref().map(resolve).transpose()?,
@@ -670,7 +670,7 @@ impl TortureArgs {
             workloads: match self.workload.as_slice() {
                 [] if self.is_routine() => Vec::new(),
                 [] => Workload::ALL.to_vec(),
-                some => some.iter().filter_map(|one| Workload::from_str(one, false).ok()).collect(),
+                some => some.iter().filter_map(|name| Workload::from_str(name, false).ok()).collect(),
             },
             time: Duration::from_secs(self.time),
             interval: Duration::from_secs(self.interval),
@@ -682,7 +682,7 @@ impl TortureArgs {
             librdkafka: false,
             seed,
             folder: std::path::absolute(folder)?,
-            again: self.inside.clone().unwrap_or_else(|| again(seed)),
+            again: self.inside.clone().unwrap_or_else(|| repeat_command(seed)),
             bounds: Bounds::default(),
         })
     }

@@ -1,6 +1,6 @@
 //! `purlin txn`: lists, describes and aborts transactions, including hanging ones.
 
-use super::coordinated::Listed;
+use super::coordinated::CoordinatedKind;
 use purlin_base::env::clock::{Clock as _, SystemClock};
 use purlin_base::protocol::ErrorCode;
 use purlin_base::types::text::shell_word;
@@ -111,20 +111,20 @@ struct IdRow {
 
 async fn list(args: ListArgs) -> Result<(), Failure> {
     let admin = args.cluster.admin().await?;
-    let is_wanted = |state: &&str| args.state.iter().any(|one| one.eq_ignore_ascii_case(state));
+    let is_wanted = |state: &&str| args.state.iter().any(|requested| requested.eq_ignore_ascii_case(state));
     let mut filter = TransactionFilter::default();
     filter.states = STATES.into_iter().filter(is_wanted).map(str::to_owned).collect();
     filter.older_than_ms = args.older_than.map(|seconds| seconds.saturating_mul(1000));
-    let complete = Listed::Transactions.ensure_complete(&admin).await;
-    let rows = admin.list_transactions(&filter).await?.into_iter().map(|one| IdRow {
-        transactional_id: one.transactional_id,
-        state: one.state,
-        producer_id: one.producer_id.0,
-        coordinator: one.coordinator.0,
+    let completeness = CoordinatedKind::Transactions.ensure_complete(&admin).await;
+    let rows = admin.list_transactions(&filter).await?.into_iter().map(|listing| IdRow {
+        transactional_id: listing.transactional_id,
+        state: listing.state,
+        producer_id: listing.producer_id.0,
+        coordinator: listing.coordinator.0,
     });
     let columns = ["transactional_id", "state", "producer_id", "coordinator"];
     args.cluster.output.rows(&columns, &rows.collect::<Vec<_>>())?;
-    complete
+    completeness
 }
 
 #[derive(Serialize)]
@@ -141,13 +141,13 @@ struct HangingRow {
 async fn list_hanging(args: ListArgs) -> Result<(), Failure> {
     let admin = args.cluster.admin().await?;
     let hanging = admin.hanging_transactions(args.topic.as_deref()).await?;
-    let rows = hanging.into_iter().map(|one| HangingRow {
-        topic: one.topic,
-        partition: one.partition,
-        start_offset: one.start_offset.0,
-        producer_id: one.producer_id.0,
-        producer_epoch: one.producer_epoch.0,
-        idle_ms: one.last_timestamp.map(age_ms),
+    let rows = hanging.into_iter().map(|transaction| HangingRow {
+        topic: transaction.topic,
+        partition: transaction.partition,
+        start_offset: transaction.start_offset.0,
+        producer_id: transaction.producer_id.0,
+        producer_epoch: transaction.producer_epoch.0,
+        idle_ms: transaction.last_timestamp.map(age_ms),
     });
     let columns =
         ["topic", "partition", "start_offset", "producer_id", "producer_epoch", "idle_ms"];
@@ -219,8 +219,8 @@ async fn find(admin: &Admin, id: &str) -> Result<TransactionInfo, Failure> {
         Err(error) if error.code() == Some(ErrorCode::TransactionalIdNotFound) => {
             let all = TransactionFilter::default();
             let known = admin.list_transactions(&all).await.unwrap_or_default();
-            let near = did_you_mean(id, known.iter().map(|one| one.transactional_id.as_str()));
-            let cause = format!("transactional id '{id}' does not exist{near}");
+            let suggestion = did_you_mean(id, known.iter().map(|listing| listing.transactional_id.as_str()));
+            let cause = format!("transactional id '{id}' does not exist{suggestion}");
             Err(Failure::new(printable(&cause), "purlin txn list"))
         }
         described => Ok(described?),
@@ -240,19 +240,19 @@ async fn abort(args: AbortArgs) -> Result<(), Failure> {
 
 async fn abort_by_id(admin: &Admin, id: &str, output: &Output) -> Result<(), Failure> {
     let result = |aborted: bool| json!({ "transactional_id": id, "aborted": aborted });
-    let shown = printable(id);
+    let printable_id = printable(id);
     let state = find(admin, id).await?.state;
     if state != ONGOING {
         return output.done(
             &result(false),
-            &format!("'{shown}' has no open transaction; its state is {state}"),
+            &format!("'{printable_id}' has no open transaction; its state is {state}"),
         );
     }
-    let look = format!("purlin txn describe {}", shell_word(id));
-    admin.fence_producer(id).await.map_err(|error| Failure::of_change(error, &look))?;
+    let show_command = format!("purlin txn describe {}", shell_word(id));
+    admin.fence_producer(id).await.map_err(|error| Failure::of_change(error, &show_command))?;
     output.done(
         &result(true),
-        &format!("fenced the producer of '{shown}'; its open transaction is aborted"),
+        &format!("fenced the producer of '{printable_id}'; its open transaction is aborted"),
     )
 }
 
@@ -262,26 +262,26 @@ async fn abort_hanging(
     txn_start: (i32, Offset),
     output: &Output,
 ) -> Result<(), Failure> {
-    let shown = format!("offset {} of {topic}-{}", txn_start.1, txn_start.0);
-    let look = format!("purlin txn list --hanging --topic {}", shell_word(topic));
+    let location = format!("offset {} of {topic}-{}", txn_start.1, txn_start.0);
+    let show_command = format!("purlin txn list --hanging --topic {}", shell_word(topic));
     let hanging = admin.hanging_transactions(Some(topic)).await?;
-    if let Some(one) = hanging.iter().find(|one| (one.partition, one.start_offset) == txn_start) {
-        admin.abort_hanging(one).await.map_err(|error| Failure::of_change(error, &look))?;
+    if let Some(transaction) = hanging.iter().find(|transaction| (transaction.partition, transaction.start_offset) == txn_start) {
+        admin.abort_hanging(transaction).await.map_err(|error| Failure::of_change(error, &show_command))?;
         let result = json!({ "topic": topic, "partition": txn_start.0, "start_offset": txn_start.1.0, "aborted": true });
-        return output.done(&result, &format!("aborted the transaction at {shown}"));
+        return output.done(&result, &format!("aborted the transaction at {location}"));
     }
     let open = admin.open_transactions(Some(topic)).await?;
-    let Some(one) = open.iter().find(|one| (one.partition, one.start_offset) == txn_start) else {
-        return Err(Failure::new(format!("no open transaction starts at {shown}"), look));
+    let Some(transaction) = open.iter().find(|transaction| (transaction.partition, transaction.start_offset) == txn_start) else {
+        return Err(Failure::new(format!("no open transaction starts at {location}"), show_command));
     };
     let mut filter = TransactionFilter::default();
-    filter.producer_ids = vec![one.producer_id];
+    filter.producer_ids = vec![transaction.producer_id];
     let owner = admin.list_transactions(&filter).await?.pop();
     Err(Failure::new(
         format!(
-            "the transaction at {shown} is not hanging; aborting it in one partition would break \
+            "the transaction at {location} is not hanging; aborting it in one partition would break \
              its atomicity"
         ),
-        owner.map_or(look, |one| format!("purlin txn abort {}", shell_word(&one.transactional_id))),
+        owner.map_or(show_command, |transaction| format!("purlin txn abort {}", shell_word(&transaction.transactional_id))),
     ))
 }

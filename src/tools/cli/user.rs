@@ -24,7 +24,7 @@ use std::path::{Path, PathBuf};
 use zeroize::Zeroizing;
 
 /// The command that shows the current state, which error messages suggest.
-const LOOK: &str = "purlin user list";
+const SHOW_COMMAND: &str = "purlin user list";
 
 /// Commands about SCRAM users.
 #[derive(Debug, clap::Subcommand)]
@@ -130,7 +130,7 @@ fn read_password(path: &Path) -> Result<Secret, Failure> {
 }
 
 /// The user's mechanisms, and the names of all users.
-async fn look_up(admin: &Admin, name: &str) -> Result<(Vec<ScramMechanism>, Vec<String>), Failure> {
+async fn look_up_user(admin: &Admin, name: &str) -> Result<(Vec<ScramMechanism>, Vec<String>), Failure> {
     let all = admin.users().list().await?;
     let mechanisms = all
         .iter()
@@ -142,7 +142,7 @@ async fn look_up(admin: &Admin, name: &str) -> Result<(Vec<ScramMechanism>, Vec<
 
 fn unknown(name: &str, known: &[String]) -> Failure {
     let hint = did_you_mean(name, known.iter().map(String::as_str));
-    Failure::new(format!("user '{name}' does not exist{hint}"), LOOK)
+    Failure::new(format!("user '{name}' does not exist{hint}"), SHOW_COMMAND)
 }
 
 async fn set_password(args: PasswordArgs, creates: bool) -> Result<(), Failure> {
@@ -153,7 +153,7 @@ async fn set_password(args: PasswordArgs, creates: bool) -> Result<(), Failure> 
     };
     let cluster = args.cluster.connect.cluster_to_change().await?;
     let admin = Admin::new(cluster.clone());
-    let (existing, known) = look_up(&admin, name).await?;
+    let (existing, known) = look_up_user(&admin, name).await?;
     if creates && !existing.is_empty() {
         let next = "purlin user set-password, to replace its password";
         return Err(Failure::new(format!("user '{name}' already exists"), next));
@@ -162,7 +162,7 @@ async fn set_password(args: PasswordArgs, creates: bool) -> Result<(), Failure> 
         return Err(unknown(name, &known));
     }
     if !creates {
-        confirm::state(risks::SET_PASSWORD);
+        confirm::show_risk(risks::SET_PASSWORD);
     }
     // The file comes first: a failure must not leave a user whose password nobody has.
     let file = args.client_file.as_deref();
@@ -174,7 +174,7 @@ async fn set_password(args: PasswordArgs, creates: bool) -> Result<(), Failure> 
         if let Some(path) = file.filter(|_| !error.is_outcome_unknown()) {
             let _ = std::fs::remove_file(path);
         }
-        return Err(Failure::of_change(error, LOOK));
+        return Err(Failure::of_change(error, SHOW_COMMAND));
     }
     let generated = (args.password_file.is_none() && file.is_none()).then(|| password.expose());
     let file = file.map(|path| path.display().to_string());
@@ -202,12 +202,12 @@ async fn list(args: ClusterArgs) -> Result<(), Failure> {
     let admin = args.admin().await?;
     let all = admin.users().list().await?;
     let stored = admin.users().memberships().await?.unwrap_or_default();
-    let rows = all.chunk_by(|a, b| a.user == b.user).filter_map(|own| {
+    let rows = all.chunk_by(|a, b| a.user == b.user).filter_map(|credentials| {
         Some(Row {
-            user: &own.first()?.user,
-            mechanisms: own.iter().map(|credential| credential.mechanism.name()).collect(),
-            iterations: own.iter().map(|credential| credential.iterations).collect(),
-            groups: stored.groups_of(&own.first()?.user).collect(),
+            user: &credentials.first()?.user,
+            mechanisms: credentials.iter().map(|credential| credential.mechanism.name()).collect(),
+            iterations: credentials.iter().map(|credential| credential.iterations).collect(),
+            groups: stored.groups_of(&credentials.first()?.user).collect(),
         })
     });
     let mut columns = vec!["user", "mechanisms", "iterations"];
@@ -224,7 +224,7 @@ async fn delete(args: DeleteArgs) -> Result<(), Failure> {
         return Err(Failure::new(cause, "log in as another administrator to delete this user"));
     }
     let admin = Admin::new(cluster);
-    let (mechanisms, known) = look_up(&admin, name).await?;
+    let (mechanisms, known) = look_up_user(&admin, name).await?;
     if mechanisms.is_empty() {
         return Err(unknown(name, &known));
     }
@@ -233,8 +233,8 @@ async fn delete(args: DeleteArgs) -> Result<(), Failure> {
     // A cluster without an authoriser fails this request, which counts as no ACLs.
     let acls = admin.acls().list(&filter).await.map_or(0, |acls| acls.len());
     let groups = admin.users().memberships().await?.unwrap_or_default().groups_of(name).count();
-    args.confirm.ask_despite(risks::DELETE_USER, &format!("Delete user {name}?"))?;
-    admin.users().delete(name, &mechanisms).await.map_err(|error| Failure::of_change(error, LOOK))?;
+    args.confirm.confirm_risk(risks::DELETE_USER, &format!("Delete user {name}?"))?;
+    admin.users().delete(name, &mechanisms).await.map_err(|error| Failure::of_change(error, SHOW_COMMAND))?;
     if acls > 0 {
         warn(
             "the user's ACLs remain, and apply to a new user, token or certificate of that name; \

@@ -49,13 +49,13 @@ struct AccessDecision<'a> {
 }
 
 pub(super) async fn run(args: CheckArgs) -> Result<(), Failure> {
-    let mut questions = Vec::new();
+    let mut requests = Vec::new();
     for (kind, name) in args.resources.all() {
-        let operations = args.operations.on(kind, false).map_err(Failure::Usage)?;
-        questions
+        let operations = args.operations.for_resource(kind, false).map_err(Failure::Usage)?;
+        requests
             .extend(operations.into_iter().map(|operation| (operation, Resource { kind, name })));
     }
-    if questions.is_empty() || questions.iter().any(|(operation, _)| *operation == Operation::All) {
+    if requests.is_empty() || requests.iter().any(|(operation, _)| *operation == Operation::All) {
         let usage = "name a --topic, --group, --transactional-id, --subject or --cluster, and specific operations";
         return Err(Failure::Usage(usage.to_owned()));
     }
@@ -71,14 +71,14 @@ pub(super) async fn run(args: CheckArgs) -> Result<(), Failure> {
         groups: TokenGroups::new(args.user_group.iter().map(String::as_str), false),
     };
     super::warn_of_groups_as_users(std::slice::from_ref(&args.user));
-    let is_own = |acl: &Acl| match acl.group() {
+    let applies_to_user = |acl: &Acl| match acl.group() {
         Some(group) => applies_groups && enforced.is_member(&session, group),
         None => [args.user.as_str(), "User:*"].contains(&&*acl.principal),
     };
-    if args.host.is_none() && rules.acls().iter().any(|acl| acl.host != WILDCARD && is_own(acl)) {
+    if args.host.is_none() && rules.acls().iter().any(|acl| acl.host != WILDCARD && applies_to_user(acl)) {
         warn("some of this user's ACLs depend on the client's address; add --host");
     }
-    let decisions = questions.into_iter().map(|(operation, resource)| {
+    let decisions = requests.into_iter().map(|(operation, resource)| {
         let decision = decide(&policy, enforced, &session, operation, resource);
         AccessDecision {
             allowed: decision.is_allowed(),
@@ -147,7 +147,7 @@ fn decide<'a>(
 /// of nodes that differ.
 async fn policy(admin: &Admin) -> Result<Policy, Failure> {
     let cluster = admin.describe_cluster().await?;
-    let of = async |node| {
+    let read_settings = async |node| {
         let configs = admin.describe_configs(&admin::Resource::Broker(Some(node)), false).await?;
         let value = |name: &str| configs.iter().find(|entry| entry.name == name)?.value.as_deref();
         let applies_groups =
@@ -157,9 +157,9 @@ async fn policy(admin: &Admin) -> Result<Policy, Failure> {
     let nodes = || cluster.brokers.iter().filter(|broker| !broker.fenced).map(|broker| broker.id);
     let no_node = || Failure::new("the cluster lists no node", "purlin cluster health");
     let controller = cluster.controller.or(nodes().next()).ok_or_else(no_node)?;
-    let settings = of(controller).await?;
+    let settings = read_settings(controller).await?;
     for node in nodes().filter(|node| *node != controller) {
-        if of(node).await.is_ok_and(|other| other != settings) {
+        if read_settings(node).await.is_ok_and(|other| other != settings) {
             warn(&format!(
                 "node {node} has other authorizer settings than node {controller}, whose are used here"
             ));

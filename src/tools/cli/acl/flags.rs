@@ -113,28 +113,28 @@ impl OperationFlags {
     }
 
     /// The operations for one type of resource. A producer needs Create only for new topics.
-    pub(super) fn on(&self, kind: ResourceType, creates: bool) -> Result<Vec<Operation>, String> {
+    pub(super) fn for_resource(&self, kind: ResourceType, includes_create: bool) -> Result<Vec<Operation>, String> {
         use Operation::{Create, Describe, Read, Write};
-        let mut all = self.operation.clone();
+        let mut operations = self.operation.clone();
         if self.producer && matches!(kind, ResourceType::Topic | ResourceType::TransactionalId) {
-            all.extend([Write, Describe]);
-            all.extend((creates && kind == ResourceType::Topic).then_some(Create));
+            operations.extend([Write, Describe]);
+            operations.extend((includes_create && kind == ResourceType::Topic).then_some(Create));
         }
         match kind {
-            ResourceType::Topic if self.consumer => all.extend([Read, Describe]),
-            ResourceType::Group if self.consumer => all.push(Read),
+            ResourceType::Topic if self.consumer => operations.extend([Read, Describe]),
+            ResourceType::Group if self.consumer => operations.push(Read),
             _ => {}
         }
         if kind == ResourceType::Subject && (self.producer || self.consumer) {
-            all.push(Read);
-            all.extend(self.producer.then_some(Write));
+            operations.push(Read);
+            operations.extend(self.producer.then_some(Write));
         }
-        all.sort_dyn();
-        all.dedup();
-        if all.is_empty() {
+        operations.sort_dyn();
+        operations.dedup();
+        if operations.is_empty() {
             return Err(format!("no operation is given for the {kind}; add --operation"));
         }
-        Ok(all)
+        Ok(operations)
     }
 }
 
@@ -206,7 +206,7 @@ impl AclFlags {
         let mut filters = Vec::new();
         for resource in or_any(&self.resources.all()) {
             let operations = match resource {
-                Some((kind, _)) if !self.operations.is_empty() => self.operations.on(kind, true)?,
+                Some((kind, _)) if !self.operations.is_empty() => self.operations.for_resource(kind, true)?,
                 _ => self.operations.operation.clone(),
             };
             let base = AclFilter {

@@ -16,7 +16,7 @@ use purlin_terminal::text::counted;
 use serde::Serialize;
 
 /// The command that shows the current state, which error messages suggest.
-const LOOK: &str = "purlin acl list";
+const SHOW_COMMAND: &str = "purlin acl list";
 
 /// Commands about ACLs.
 #[derive(Debug, clap::Subcommand)]
@@ -108,15 +108,15 @@ fn print(output: &Output, verb: Option<&str>, acls: &[Acl]) -> Result<(), Failur
     output.rows(&columns, &acls.iter().map(Row::from).collect::<Vec<_>>())
 }
 
-async fn matching(admin: &Admin, filters: &[AclFilter]) -> Result<Vec<Acl>, Failure> {
+async fn matching_acls(admin: &Admin, filters: &[AclFilter]) -> Result<Vec<Acl>, Failure> {
     let mut acls = admin.acls().list(&AclFilter::default()).await?;
     acls.retain(|acl| filters.iter().any(|filter| filter.matches(acl)));
     Ok(acls)
 }
 
-fn state_risk(acls: &[Acl], permission: Permission, risk: Risk) {
+fn show_risk_if_any(acls: &[Acl], permission: Permission, risk: Risk) {
     if acls.iter().any(|acl| acl.permission == permission) {
-        confirm::state(risk);
+        confirm::show_risk(risk);
     }
 }
 
@@ -129,7 +129,7 @@ fn warn_of_groups_as_users(users: &[Principal]) {
 
 /// Warns if there are ACLs for groups that the cluster does not enforce. A failed request is
 /// ignored, since only the warning depends on it.
-async fn warn_of_idle_acls(admin: &Admin, acls: &[Acl]) {
+async fn warn_of_unenforced_acls(admin: &Admin, acls: &[Acl]) {
     if acls.iter().any(|acl| acl.group().is_some())
         && let Ok(stored) = admin.users().memberships().await
     {
@@ -157,14 +157,14 @@ async fn add(args: AddArgs) -> Result<(), Failure> {
         .first()
         .map(|acl| acl.principal.clone())
         .filter(|first| acls.iter().all(|acl| acl.principal == *first));
-    let before =
+    let existing =
         admin.acls().list(&AclFilter { principal, ..AclFilter::default() }).await.unwrap_or_default();
-    state_risk(&acls, Permission::Deny, risks::ADD_DENY);
-    admin.acls().create(&acls).await.map_err(|error| Failure::of_change(error, LOOK))?;
-    warn_of_idle_acls(&admin, &acls).await;
-    let verb = match acls.iter().filter(|acl| before.contains(acl)).count() {
+    show_risk_if_any(&acls, Permission::Deny, risks::ADD_DENY);
+    admin.acls().create(&acls).await.map_err(|error| Failure::of_change(error, SHOW_COMMAND))?;
+    warn_of_unenforced_acls(&admin, &acls).await;
+    let verb = match acls.iter().filter(|acl| existing.contains(acl)).count() {
         0 => "added".to_owned(),
-        old => format!("{old} existed already; added {} of", acls.len() - old),
+        duplicates => format!("{duplicates} existed already; added {} of", acls.len() - duplicates),
     };
     print(&args.cluster.output, Some(&verb), &acls)
 }
@@ -173,31 +173,31 @@ async fn remove(args: RemoveArgs) -> Result<(), Failure> {
     let filters = args.acls.to_remove().map_err(Failure::Usage)?;
     warn_of_groups_as_users(&args.acls.user);
     let admin = args.cluster.admin_to_change().await?;
-    let acls = matching(&admin, &filters).await?;
+    let acls = matching_acls(&admin, &filters).await?;
     if !args.acls.user.is_empty() {
         warn_of_memberships(&admin, &args.acls.user).await;
     }
     if acls.is_empty() {
-        let next = format!("{LOOK}; a prefix needs --prefix, and a Deny needs --deny");
+        let next = format!("{SHOW_COMMAND}; a prefix needs --prefix, and a Deny needs --deny");
         return Err(Failure::new("no ACL matches", next));
     }
     // Warn of matching ACLs that remain, so that a forgotten --prefix does not look like a
     // revocation.
     let widen =
         |filter: &AclFilter| AclFilter { name_match: NameMatch::Selecting, ..filter.clone() };
-    let mut others = matching(&admin, &filters.iter().map(widen).collect::<Vec<_>>()).await?;
+    let mut others = matching_acls(&admin, &filters.iter().map(widen).collect::<Vec<_>>()).await?;
     others.retain(|acl| !acls.contains(acl));
     if !others.is_empty() {
         let count = counted(others.len(), "ACL");
-        warn(&format!("this keeps {count} that also match by another pattern; {LOOK}"));
+        warn(&format!("this keeps {count} that also match by another pattern; {SHOW_COMMAND}"));
     }
     if args.dry_run {
         return print(&args.cluster.output, Some("would remove"), &acls);
     }
-    state_risk(&acls, Permission::Allow, risks::REMOVE_ALLOW);
-    state_risk(&acls, Permission::Deny, risks::REMOVE_DENY);
-    args.confirm.ask(&format!("Remove {}?", counted(acls.len(), "ACL")))?;
-    admin.acls().delete(&acls).await.map_err(|error| Failure::of_change(error, LOOK))?;
+    show_risk_if_any(&acls, Permission::Allow, risks::REMOVE_ALLOW);
+    show_risk_if_any(&acls, Permission::Deny, risks::REMOVE_DENY);
+    args.confirm.prompt(&format!("Remove {}?", counted(acls.len(), "ACL")))?;
+    admin.acls().delete(&acls).await.map_err(|error| Failure::of_change(error, SHOW_COMMAND))?;
     print(&args.cluster.output, Some("removed"), &acls)
 }
 
@@ -205,7 +205,7 @@ async fn list(args: AddArgs) -> Result<(), Failure> {
     let filters = args.acls.to_list().map_err(Failure::Usage)?;
     warn_of_groups_as_users(&args.acls.user);
     let admin = args.cluster.admin().await?;
-    let acls = matching(&admin, &filters).await?;
-    warn_of_idle_acls(&admin, &acls).await;
+    let acls = matching_acls(&admin, &filters).await?;
+    warn_of_unenforced_acls(&admin, &acls).await;
     print(&args.cluster.output, None, &acls)
 }

@@ -120,15 +120,15 @@ pub(crate) async fn with_progress<T: Serialize>(
 ) -> Result<(), Failure> {
     let line = StatusLine::new();
     let phase = Cell::new(("", Instant::now()));
-    let drawn = Cell::new(Instant::now());
+    let drawn_at = Cell::new(Instant::now());
     let observer = |progress: Progress| {
         let is_new = phase.get().0 != progress.phase;
         if is_new {
             phase.set((progress.phase, Instant::now()));
         }
-        if is_new || drawn.get().elapsed() >= DRAW_INTERVAL {
+        if is_new || drawn_at.get().elapsed() >= DRAW_INTERVAL {
             line.show(&progress_text(progress, phase.get().1.elapsed()));
-            drawn.set(Instant::now());
+            drawn_at.set(Instant::now());
         }
     };
     let meter = Meter::new(&observer);
@@ -157,7 +157,7 @@ pub(super) fn contents(summary: &Summary) -> String {
     contents_with(summary, &format!("{records}, {}", bytes_for_people(summary.bytes)))
 }
 
-/// As [`contents`], with another text for the records.
+/// Describes a snapshot's contents, with `records` in place of the record count and size.
 pub(super) fn contents_with(summary: &Summary, records: &str) -> String {
     let optional = [
         (summary.share_groups, "share group"),
@@ -183,9 +183,9 @@ pub(super) async fn run(args: BackupArgs) -> Result<(), Failure> {
     if args.verify {
         store.open_for_reading().await?;
         let work = async |meter: &Meter<'_>| {
-            Ok(Verified { snapshots: purlin_backup::verify(&store, args.snapshot, meter).await? })
+            Ok(VerifyReport { snapshots: purlin_backup::verify(&store, args.snapshot, meter).await? })
         };
-        return with_progress(output, work, Verified::as_text).await;
+        return with_progress(output, work, VerifyReport::as_text).await;
     }
     let options = BackupOptions {
         full: args.full,
@@ -220,11 +220,11 @@ pub(super) async fn run(args: BackupArgs) -> Result<(), Failure> {
 }
 
 #[derive(Serialize)]
-struct Verified {
+struct VerifyReport {
     snapshots: Vec<Summary>,
 }
 
-impl Verified {
+impl VerifyReport {
     fn as_text(&self) -> Result<String, Failure> {
         #[derive(Serialize)]
         struct Row {

@@ -50,13 +50,13 @@ pub(super) async fn run(command: BucketCommand) -> Result<(), Failure> {
     };
     let admin = cluster.admin_to_change().await?;
     let planned = resolve(&admin, choice, true).await?;
-    let replaced = replaced(&admin, &planned).await?;
-    if let Some(first) = replaced.first().filter(|_| yes && !may_replace) {
+    let replaced_ranges = replaced_ranges(&admin, &planned).await?;
+    if let Some(first) = replaced_ranges.first().filter(|_| yes && !may_replace) {
         let next = "--replace-records, or `purlin cluster bucket leave` to keep them";
         return Err(Failure::new(printable(first), next));
     }
-    let done = if yes { resolve(&admin, choice, false).await? } else { planned };
-    let effects = [done.sentences, replaced].concat();
+    let result = if yes { resolve(&admin, choice, false).await? } else { planned };
+    let effects = [result.sentences, replaced_ranges].concat();
     let mut text: String =
         effects.iter().map(|effect| format!("- {}\n", printable(effect))).collect();
     text += if yes {
@@ -79,20 +79,20 @@ async fn resolve(admin: &Admin, choice: Resolution, is_dry_run: bool) -> Result<
 
 /// Returns a sentence for each partition that would lose records. A partition whose end is unknown,
 /// as without a leader, is assumed to lose some. Fails if such a partition's topic is protected.
-async fn replaced(admin: &Admin, effects: &Effects) -> Result<Vec<String>, Failure> {
+async fn replaced_ranges(admin: &Admin, effects: &Effects) -> Result<Vec<String>, Failure> {
     let mut sentences = Vec::new();
     for (topic, partitions) in &effects.replaced {
-        let own = admin.offsets(topic).await?;
+        let local_offsets = admin.offsets(topic).await?;
         let refusal = Assessor::new(admin).refusal(topic).await;
         for (index, offsets) in partitions {
-            let own_end = own.get(index).map_or(Offset(i64::MAX), |(_, end)| *end);
+            let local_end = local_offsets.get(index).map_or(Offset(i64::MAX), |(_, end)| *end);
             let first = offsets.start;
-            let last = own_end.min(offsets.end).plus(-1);
+            let last = local_end.min(offsets.end).plus(-1);
             if first <= last {
                 if let Some(refusal) = &refusal {
                     return Err(Failure::plain(refusal));
                 }
-                let tail = if own_end > offsets.end {
+                let tail = if local_end > offsets.end {
                     "; any later records stay, and may repeat some of the bucket's"
                 } else {
                     ""

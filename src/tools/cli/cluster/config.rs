@@ -1,7 +1,7 @@
 //! `purlin cluster config get|set|unset`: broker settings of a running cluster.
 
 use super::ClusterArgs;
-use crate::confirm::{Confirm, assess_configs, state_all};
+use crate::confirm::{Confirm, assess_configs, show_assessments};
 use purlin_base::ordered::SortDyn as _;
 use purlin_base::protocol::ErrorCode;
 use purlin_base::types::NodeId;
@@ -14,7 +14,7 @@ use purlin_settings::ChangeOutcome;
 use purlin_terminal::failure::Failure;
 use serde::Serialize;
 
-const ALL: &str = "purlin cluster config get --all, which lists every setting";
+const LIST_ALL_ADVICE: &str = "purlin cluster config get --all, which lists every setting";
 
 /// Commands about the broker settings of a running cluster.
 #[derive(Debug, clap::Subcommand)]
@@ -102,12 +102,12 @@ pub(super) async fn run(command: ConfigCommand) -> Result<(), Failure> {
     }
 }
 
-/// The nodes to ask: the named one, or all that are not fenced.
+/// The nodes to query: the named one, or else all that are not fenced.
 async fn nodes(admin: &Admin, named: Option<i32>) -> Result<Vec<NodeId>, Failure> {
     let brokers = admin.describe_cluster().await?.brokers;
     match named.map(NodeId) {
-        None => Ok(brokers.iter().filter(|one| !one.fenced).map(|one| one.id).collect()),
-        Some(node) if brokers.iter().any(|one| one.id == node) => Ok(vec![node]),
+        None => Ok(brokers.iter().filter(|broker| !broker.fenced).map(|broker| broker.id).collect()),
+        Some(node) if brokers.iter().any(|broker| broker.id == node) => Ok(vec![node]),
         Some(node) => {
             Err(Failure::new(format!("the cluster has no node {node}"), "purlin node list"))
         }
@@ -115,7 +115,7 @@ async fn nodes(admin: &Admin, named: Option<i32>) -> Result<Vec<NodeId>, Failure
 }
 
 fn unknown<'a>(key: &str, known: impl Iterator<Item = &'a str>) -> Failure {
-    Failure::new(format!("brokers have no setting '{key}'{}", did_you_mean(key, known)), ALL)
+    Failure::new(format!("brokers have no setting '{key}'{}", did_you_mean(key, known)), LIST_ALL_ADVICE)
 }
 
 /// One value of a setting, and the nodes that have it.
@@ -165,7 +165,7 @@ async fn get(args: GetArgs) -> Result<(), Failure> {
 }
 
 #[derive(Serialize)]
-struct Changed<'a> {
+struct ChangeRow<'a> {
     key: &'a str,
     /// The new value, or `None` if the setting was removed.
     value: Option<&'a str>,
@@ -182,48 +182,48 @@ async fn change(changes: Vec<ConfigChange>, args: ChangeArgs) -> Result<(), Fail
     let resource = Resource::Broker(args.node.map(NodeId));
     // Brokers accept the removal of any key, so a misspelled one would seem to succeed.
     if let Some(ConfigChange::Delete(key)) =
-        changes.iter().find(|one| definition(one.name()).is_none())
+        changes.iter().find(|change| definition(change.name()).is_none())
         && admin.describe_configs(&resource, false).await?.iter().all(|entry| entry.name != *key)
     {
         return Err(unknown(key, known().map(|row| row.name())));
     }
     let assessment = [assess_configs(&admin, &resource, &changes).await?];
     if args.dry_run {
-        state_all(&assessment)?;
+        show_assessments(&assessment)?;
     } else {
         args.confirm.review(&assessment)?;
     }
     if let Err(error) = admin.alter_configs(&resource, &changes, args.dry_run).await {
         let advice =
-            changes.iter().find_map(|one| match purlin_settings::change_outcome(one.name())? {
-                ChangeOutcome::Refused(instead) if matches!(one, ConfigChange::Set(..)) => {
-                    Some((one.name(), instead))
+            changes.iter().find_map(|change| match purlin_settings::change_outcome(change.name())? {
+                ChangeOutcome::Refused(alternative) if matches!(change, ConfigChange::Set(..)) => {
+                    Some((change.name(), alternative))
                 }
                 _ => None,
             });
         return Err(match (error.code(), advice) {
-            (Some(ErrorCode::InvalidConfig | ErrorCode::InvalidRequest), Some((key, instead))) => {
-                Failure::new(format!("{key} cannot be changed while the node runs"), instead)
+            (Some(ErrorCode::InvalidConfig | ErrorCode::InvalidRequest), Some((key, alternative))) => {
+                Failure::new(format!("{key} cannot be changed while the node runs"), alternative)
             }
             (Some(ErrorCode::InvalidConfig), _) => {
                 let keys = changes.iter().map(ConfigChange::name);
                 let mut unknown = keys.filter(|key| definition(key).is_none());
-                let near = unknown.find_map(|key| nearest(key, known().map(|row| row.name())));
-                let near = near.map(|near| format!("; did you mean '{near}'?"));
-                Failure::new(format!("{error}{}", near.unwrap_or_default()), ALL)
+                let suggestion = unknown.find_map(|key| nearest(key, known().map(|row| row.name())));
+                let suggestion = suggestion.map(|suggestion| format!("; did you mean '{suggestion}'?"));
+                Failure::new(format!("{error}{}", suggestion.unwrap_or_default()), LIST_ALL_ADVICE)
             }
             _ => Failure::of_change(error, "purlin cluster config get"),
         });
     }
-    let rows = changes.iter().map(|one| {
-        let is_secret = definition(one.name())
+    let rows = changes.iter().map(|change| {
+        let is_secret = definition(change.name())
             .is_some_and(|definition| definition.kind == ConfigKind::Password);
-        let value = match one {
+        let value = match change {
             ConfigChange::Set(..) if is_secret => Some("(hidden)"),
             ConfigChange::Set(_, value) => Some(value.as_str()),
             _ => None,
         };
-        Changed { key: one.name(), value, node: args.node, changed: !args.dry_run }
+        ChangeRow { key: change.name(), value, node: args.node, changed: !args.dry_run }
     });
     args.cluster.output.rows(&["key", "value", "node", "changed"], &rows.collect::<Vec<_>>())
 }

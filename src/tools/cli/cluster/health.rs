@@ -14,8 +14,8 @@ use purlin_terminal::text::counted;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long the check of the bootstrap addresses waits. The health check, which runs at the same
-/// time, waits as long for a silent node.
+/// The timeout of the check for bootstrap addresses that belong to another cluster. The health
+/// check, which runs at the same time, waits as long for a node that does not respond.
 const FOREIGN_CHECK_WAIT: Duration = Duration::from_secs(2);
 
 /// Flags of `cluster health`.
@@ -60,16 +60,16 @@ pub(super) async fn run(args: HealthArgs) -> Result<(), Failure> {
 /// The health of the cluster and of the bootstrap list, and the next step if it is not healthy.
 pub(super) async fn assess(cluster: &Arc<Cluster>) -> Result<(Health, String), Failure> {
     let admin = Admin::new(Arc::clone(cluster));
-    let (health, found) =
+    let (health, conflict) =
         tokio::join!(admin.health().assess(), foreign_addresses::find(cluster, FOREIGN_CHECK_WAIT));
     let mut health = health?;
-    let Some(found) = found else {
+    let Some(conflict) = conflict else {
         let next = next_steps(&health);
         return Ok((health, next));
     };
-    let cause = Cause::Finding(NodeId::NONE, SEED_CONFLICT.finding(&found.cause));
+    let cause = Cause::Finding(NodeId::NONE, SEED_CONFLICT.finding(&conflict.cause));
     health.cures.insert(0, cause.advice());
-    health.reasons.insert(0, Reason { text: found.cause, cause });
+    health.reasons.insert(0, Reason { text: conflict.cause, cause });
     if health.healthy {
         (health.healthy, health.status) = (false, "degraded");
     }
@@ -80,10 +80,10 @@ pub(super) async fn assess(cluster: &Arc<Cluster>) -> Result<(Health, String), F
 fn next_steps(health: &Health) -> String {
     let mut steps = Vec::new();
     // A recovery throttle is only a warning, but it explains why replicas are out of sync.
-    let throttle = health.findings.iter().find(|one| one.finding.code == RECOVERY_THROTTLED.name);
-    let throttle = throttle.map(|one| Cause::Finding(one.node, one.finding.clone()).advice());
-    let cures = health.reasons.iter().map(|reason| reason.cause.advice());
-    for Advice { next, command, .. } in throttle.into_iter().chain(cures) {
+    let throttle = health.findings.iter().find(|reported| reported.finding.code == RECOVERY_THROTTLED.name);
+    let throttle = throttle.map(|reported| Cause::Finding(reported.node, reported.finding.clone()).advice());
+    let remedies = health.reasons.iter().map(|reason| reason.cause.advice());
+    for Advice { next, command, .. } in throttle.into_iter().chain(remedies) {
         for step in next.into_iter().chain(command.map(|command| format!("  {command}"))) {
             if !steps.contains(&step) {
                 steps.push(step);
@@ -107,14 +107,14 @@ pub(super) fn as_text(health: &Health) -> String {
     for warning in &health.warnings {
         text.push_str(&format!("  warning: {}\n", printable(&warning.text)));
     }
-    for one in health.findings.iter().filter(|one| one.finding.impact == Impact::Notice) {
-        text.push_str(&format!("  warning: {}\n", printable(&sentence(one.node, &one.finding))));
+    for reported in health.findings.iter().filter(|reported| reported.finding.impact == Impact::Notice) {
+        text.push_str(&format!("  warning: {}\n", printable(&sentence(reported.node, &reported.finding))));
     }
     if !health.works.is_empty() {
         text.push_str(if health.healthy { "works:\n" } else { "still works:\n" });
     }
-    for one in &health.works {
-        text.push_str(&format!("  {one}\n"));
+    for capability in &health.works {
+        text.push_str(&format!("  {capability}\n"));
     }
     text
 }

@@ -2,7 +2,7 @@
 //! runs by itself.
 
 use super::ClusterArgs;
-use crate::moves::{Copied, LOOK_EVERY, Reporter, progress_text, rate};
+use crate::moves::{CopyProgress, POLL_INTERVAL, ProgressReporter, progress_text, rate};
 use purlin_admin_api::rebalance::{
     DownState, HealingStatus, MoveRow, NodeRow, Order, Phase, Preview, Progress, Status, Work,
 };
@@ -17,8 +17,8 @@ use purlin_terminal::text::{bytes_for_people, counted};
 use serde::Serialize;
 use std::time::{Duration, Instant};
 
-const STATUS: &str = "purlin cluster rebalance --status";
-const CANCEL: &str = "purlin cluster rebalance --cancel";
+const STATUS_COMMAND: &str = "purlin cluster rebalance --status";
+const CANCEL_COMMAND: &str = "purlin cluster rebalance --cancel";
 
 /// How long the cluster may be unreachable before the command stops waiting.
 const UNREACHABLE_MAX: Duration = Duration::from_secs(60);
@@ -59,47 +59,47 @@ enum Switch {
 pub(super) async fn run(args: RebalanceArgs) -> Result<(), Failure> {
     let admin = args.cluster.admin_to_change().await?;
     let output = &args.cluster.output;
-    let undecided = |error| Failure::of_change(error, STATUS);
+    let change_failure = |error| Failure::of_change(error, STATUS_COMMAND);
     if args.dry_run {
         return output.one(&admin.rebalancer().preview().await?, preview_text);
     }
     if let Some(switch) = args.auto {
         let value = (switch == Switch::On).to_string();
         let set = [ConfigChange::Set(REBALANCE_AUTO_ENABLE.to_string(), value)];
-        admin.alter_configs(&Resource::Broker(None), &set, false).await.map_err(undecided)?;
+        admin.alter_configs(&Resource::Broker(None), &set, false).await.map_err(change_failure)?;
     }
     if args.status || args.auto.is_some() {
         return output.one(&admin.rebalancer().status().await?, status_text);
     }
     if args.cancel {
-        let status = admin.rebalancer().submit(&Order::Cancel).await.map_err(undecided)?;
+        let status = admin.rebalancer().submit(&Order::Cancel).await.map_err(change_failure)?;
         return output.one(&status, status_text);
     }
     let start = Order::Start { throttle: args.throttle };
-    let status = admin.rebalancer().submit(&start).await.map_err(undecided)?;
+    let status = admin.rebalancer().submit(&start).await.map_err(change_failure)?;
     if args.no_wait {
         return output.one(&status, |status| {
-            Ok(format!("rebalance {} is running; to follow it: {STATUS}\n", status.run))
+            Ok(format!("rebalance {} is running; to follow it: {STATUS_COMMAND}\n", status.run))
         });
     }
     if output.format == Format::Table {
-        note(&format!("rebalancing; it continues if this command is interrupted ({CANCEL})"));
+        note(&format!("rebalancing; it continues if this command is interrupted ({CANCEL_COMMAND})"));
     }
     finish(&admin, output, wait(&admin, status).await?).await
 }
 
 /// Waits until no rebalance is running, and returns the last status.
 async fn wait(admin: &Admin, mut status: Status) -> Result<Status, Failure> {
-    let mut reporter = Reporter::start();
-    let mut responded = Instant::now();
+    let mut reporter = ProgressReporter::start();
+    let mut responded_at = Instant::now();
     while status.state == Phase::Running {
         reporter.show(&progress(&status), Some(status.remaining.bytes));
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
         match admin.rebalancer().status().await {
             // A broker with older metadata may not know of this run yet.
-            Ok(found) if found.run >= status.run => (status, responded) = (found, Instant::now()),
-            Err(error) if !error.is_retriable() || responded.elapsed() > UNREACHABLE_MAX => {
-                return Err(Failure::new(format!("{error}; the rebalance continues"), STATUS));
+            Ok(latest) if latest.run >= status.run => (status, responded_at) = (latest, Instant::now()),
+            Err(error) if !error.is_retriable() || responded_at.elapsed() > UNREACHABLE_MAX => {
+                return Err(Failure::new(format!("{error}; the rebalance continues"), STATUS_COMMAND));
             }
             _ => {}
         }
@@ -119,9 +119,9 @@ async fn finish(admin: &Admin, output: &Output, status: Status) -> Result<(), Fa
     output.one(&outcome, |Outcome { status, left }| {
         let mut text = format!("{}\n", headline(status));
         if let Some(left) = left {
-            text += &format!("\n{}{}", node_table(&left.nodes, false)?, exceptions(left));
+            text += &format!("\n{}{}", node_table(&left.nodes, false)?, exclusions_text(left));
             if !left.moves.is_empty() {
-                text += &format!("another rebalance would change {}\n", amount(left.total));
+                text += &format!("another rebalance would change {}\n", work_text(left.total));
             }
         }
         Ok(text)
@@ -132,7 +132,7 @@ async fn finish(admin: &Admin, output: &Output, status: Status) -> Result<(), Fa
     Ok(())
 }
 
-fn amount(work: Work) -> String {
+fn work_text(work: Work) -> String {
     let count = |count: u64, noun| counted(usize::try_from(count).unwrap_or(usize::MAX), noun);
     format!(
         "{} ({} to copy, {})",
@@ -147,7 +147,7 @@ fn progress(status: &Status) -> String {
     let total = status.done + status.remaining;
     let waiting =
         status.waiting_for.as_deref().map(|what| format!("; waiting for {}", printable(what)));
-    let copied = Copied { bytes: done.bytes, total: total.bytes };
+    let copied = CopyProgress { bytes: done.bytes, total: total.bytes };
     progress_text(done.partitions, total.partitions, Some(copied)) + &waiting.unwrap_or_default()
 }
 
@@ -179,7 +179,7 @@ fn status_text(status: &Status) -> Result<String, Failure> {
     Ok(text)
 }
 
-fn span(ms: u64) -> String {
+fn duration_text(ms: u64) -> String {
     match ms.div_ceil(1_000) {
         seconds @ ..120 => format!("{seconds} s"),
         seconds => format!("{} min", seconds.div_ceil(60)),
@@ -189,10 +189,10 @@ fn span(ms: u64) -> String {
 /// Describes automatic healing: the node timeout, and a line for each node that is down or in
 /// maintenance, for each full disk, and for replicas that share a rack.
 fn healing_text(healing: &HealingStatus) -> String {
-    let is_paused = healing.down.iter().any(|one| one.state == DownState::Paused);
+    let is_paused = healing.down.iter().any(|down_node| down_node.state == DownState::Paused);
     let mut lines = vec![match healing.node_timeout_ms {
         Some(_) if is_paused => "replacing dead nodes is paused".to_owned(),
-        Some(ms) => format!("a node that is down for {} is replaced", span(ms)),
+        Some(ms) => format!("a node that is down for {} is replaced", duration_text(ms)),
         None => "replacing dead nodes is off".to_owned(),
     }];
     let replicas = |progress: &Progress| {
@@ -206,18 +206,18 @@ fn healing_text(healing: &HealingStatus) -> String {
         )
     };
     lines.extend(healing.maintenance.iter().map(|node| format!("node {node} is in maintenance")));
-    for one in &healing.down {
-        let outlook = match one.state {
+    for down_node in &healing.down {
+        let state_text = match down_node.state {
             DownState::Maintenance => continue,
             DownState::Kept => "it keeps its replicas".to_owned(),
             DownState::Waiting => {
-                format!("it is replaced in {}", span(one.remaining_ms.unwrap_or(0)))
+                format!("it is replaced in {}", duration_text(down_node.remaining_ms.unwrap_or(0)))
             }
             DownState::Paused => "too many nodes went down together to replace it".to_owned(),
-            DownState::Replacing => replicas(&one.progress),
+            DownState::Replacing => replicas(&down_node.progress),
             DownState::Replaced => "it has been replaced".to_owned(),
         };
-        lines.push(format!("node {} is down: {outlook}", one.node));
+        lines.push(format!("node {} is down: {state_text}", down_node.node));
     }
     for disk in &healing.disks {
         let action = if disk.sheds { replicas(&disk.progress) } else { "shedding is off".into() };
@@ -234,19 +234,19 @@ fn healing_text(healing: &HealingStatus) -> String {
 
 fn preview_text(preview: &Preview) -> Result<String, Failure> {
     let nodes = node_table(&preview.nodes, true)?;
-    let exceptions = exceptions(preview);
+    let exclusions_text = exclusions_text(preview);
     if preview.moves.is_empty() {
-        return Ok(format!("{nodes}{exceptions}\nnothing to move\n"));
+        return Ok(format!("{nodes}{exclusions_text}\nnothing to move\n"));
     }
     Ok(format!(
-        "{}\n{nodes}{exceptions}\na rebalance would change {}; nothing was changed\n",
+        "{}\n{nodes}{exclusions_text}\na rebalance would change {}; nothing was changed\n",
         move_table(&preview.moves)?,
-        amount(preview.total)
+        work_text(preview.total)
     ))
 }
 
 /// Lists the nodes, partitions and sizes that the plan could not take into account, one per line.
-fn exceptions(preview: &Preview) -> String {
+fn exclusions_text(preview: &Preview) -> String {
     let mut lines = Vec::new();
     for row in preview.nodes.iter().filter(|row| !row.eligible) {
         lines.push(format!("node {} is left out: it is down, drained or cordoned", row.node));
@@ -274,12 +274,12 @@ fn move_table(moves: &[MoveRow]) -> Result<String, Failure> {
         to: &'a [NodeId],
         copy: Option<String>,
     }
-    let rows = moves.iter().map(|one| Row {
-        topic: &one.topic,
-        partition: one.partition,
-        from: &one.from,
-        to: &one.to,
-        copy: one.to.iter().any(|id| !one.from.contains(id)).then(|| bytes_for_people(one.bytes)),
+    let rows = moves.iter().map(|planned| Row {
+        topic: &planned.topic,
+        partition: planned.partition,
+        from: &planned.from,
+        to: &planned.to,
+        copy: planned.to.iter().any(|id| !planned.from.contains(id)).then(|| bytes_for_people(planned.bytes)),
     });
     table(&["topic", "partition", "from", "to", "copy"], &rows.collect::<Vec<_>>())
 }

@@ -187,22 +187,22 @@ fn listing_text(listing: &Listing) -> Result<String, Failure> {
 }
 
 /// Describes the restore point, topics and offsets of a restore from tiered storage.
-fn statement(report: &RestoreReport) -> Result<String, Failure> {
+fn tier_summary(report: &RestoreReport) -> Result<String, Failure> {
     let Some(tier) = &report.tier else { return Ok(String::new()) };
-    let basis = match (tier.at_ms.map(date), tier.point_ms.map(date)) {
+    let restore_point_text = match (tier.at_ms.map(date), tier.point_ms.map(date)) {
         (Some(at), Some(point)) => format!("for {at}, from the restore point of {point} on"),
         (Some(at), None) => format!("for {at}, which is before the first restore point"),
         (None, Some(point)) => format!("from the restore point of {point}"),
         (None, None) => "from the last uploads, without a restore point".to_owned(),
     };
-    let rows = report.offsets.chunk_by(|one, next| one.topic == next.topic).map(|topic| {
+    let rows = report.offsets.chunk_by(|previous, next| previous.topic == next.topic).map(|topic| {
         let ranges = topic.iter().map(|offsets| match offsets.start < offsets.end {
             true => format!("{}-{}", offsets.start, offsets.end.plus(-1)),
             false => "none".to_owned(),
         });
         json!({"topic": topic[0].topic, "offsets_by_partition": Vec::from_iter(ranges).join(" ")})
     });
-    Ok(format!("{basis}:\n{}", table(&["topic", "offsets_by_partition"], &Vec::from_iter(rows))?))
+    Ok(format!("{restore_point_text}:\n{}", table(&["topic", "offsets_by_partition"], &Vec::from_iter(rows))?))
 }
 
 fn as_text(report: &RestoreReport) -> Result<String, Failure> {
@@ -224,10 +224,10 @@ fn as_text(report: &RestoreReport) -> Result<String, Failure> {
     };
     let notes = report.tier.iter().flat_map(|tier| &tier.notes);
     let notes: String = notes.map(|note| format!("- {}\n", printable(note))).collect();
-    let statement = statement(report)?;
+    let tier_summary = tier_summary(report)?;
     if report.dry_run {
         return Ok(format!(
-            "{source} can be restored into cluster {target}: {contents}\n{notes}{statement}nothing was changed\n"
+            "{source} can be restored into cluster {target}: {contents}\n{notes}{tier_summary}nothing was changed\n"
         ));
     }
     let verb = if report.resumed { "resumed and restored" } else { "restored" };
@@ -236,5 +236,5 @@ fn as_text(report: &RestoreReport) -> Result<String, Failure> {
         let count = counted(report.aborted_transactions, "open transaction");
         text += &format!("aborted {count}, counted per partition\n");
     }
-    Ok(text + &statement)
+    Ok(text + &tier_summary)
 }

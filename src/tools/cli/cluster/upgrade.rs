@@ -9,10 +9,10 @@ use purlin_terminal::failure::Failure;
 use purlin_terminal::output::table;
 use serde::Serialize;
 
-const STATUS: &str = "purlin cluster upgrade status";
+const STATUS_COMMAND: &str = "purlin cluster upgrade status";
 
-/// The oldest version that a cluster can run.
-const OLDEST: i64 = MetadataVersion::PREVIOUS.level() as i64;
+/// The oldest metadata version that a cluster can run.
+const OLDEST_VERSION: i64 = MetadataVersion::PREVIOUS.level() as i64;
 
 /// Commands about the metadata version.
 #[derive(Debug, clap::Subcommand)]
@@ -30,7 +30,7 @@ pub(crate) enum UpgradeCommand {
 #[derive(Debug, clap::Args)]
 pub(crate) struct FinalizeArgs {
     /// The metadata version to finalise [default: the latest]
-    #[arg(long, value_name = "VERSION", value_parser = clap::value_parser!(i16).range(OLDEST..))]
+    #[arg(long, value_name = "VERSION", value_parser = clap::value_parser!(i16).range(OLDEST_VERSION..))]
     to: Option<i16>,
     /// Check that every node supports it, and change nothing
     #[arg(long)]
@@ -78,7 +78,7 @@ async fn status(admin: &Admin) -> Result<Status, Failure> {
     let versions = report.versions.clone();
     // A node of the previous release reports no such settings, so take them from one that does.
     let current = reports.values().flatten().filter(|other| other.finalized == report.finalized);
-    let kept = current.map(|other| &other.kept).find(|kept| !kept.is_empty());
+    let settings_to_store = current.map(|other| &other.kept).find(|settings| !settings.is_empty());
     let latest = versions.iter().filter_map(|v| v.max).fold(MetadataVersion::LATEST, Ord::max);
     let row = |versions: NodeVersions| NodeRow {
         reachable: reports.contains_key(&versions.node),
@@ -88,7 +88,7 @@ async fn status(admin: &Admin) -> Result<Status, Failure> {
         finalized: report.finalized,
         latest,
         nodes: versions.into_iter().map(row).collect(),
-        kept: kept.cloned().unwrap_or_default(),
+        kept: settings_to_store.cloned().unwrap_or_default(),
     })
 }
 
@@ -111,28 +111,28 @@ async fn finalize(args: FinalizeArgs) -> Result<(), Failure> {
     let text = if target == current {
         format!("the cluster is at metadata version {current} already\n")
     } else {
-        admin.features().finalize(target, args.dry_run).await.map_err(|e| Failure::of_change(e, STATUS))?;
+        admin.features().finalize(target, args.dry_run).await.map_err(|e| Failure::of_change(e, STATUS_COMMAND))?;
         if args.dry_run {
-            let kept = listed("finalising would store", &status.kept);
-            format!("every node supports metadata version {target}; nothing was changed\n{kept}")
+            let settings_to_store = setting_lines("finalising would store", &status.kept);
+            format!("every node supports metadata version {target}; nothing was changed\n{settings_to_store}")
         } else {
             status.finalized = target;
-            let kept = listed("stored", &status.kept);
-            format!("finalised metadata version {target} (was {current})\n{kept}")
+            let settings_to_store = setting_lines("stored", &status.kept);
+            format!("finalised metadata version {target} (was {current})\n{settings_to_store}")
         }
     };
     args.cluster.output.one(&status, |_| Ok(text))
 }
 
-/// Formats a line for each setting in `kept`, starting with `verb`.
-fn listed(verb: &str, kept: &[String]) -> String {
-    let lines: Vec<String> = kept.iter().map(|setting| format!("{verb} {setting}\n")).collect();
+/// Formats a line for each setting, starting with `verb`.
+fn setting_lines(verb: &str, settings_to_store: &[String]) -> String {
+    let lines: Vec<String> = settings_to_store.iter().map(|setting| format!("{verb} {setting}\n")).collect();
     lines.concat()
 }
 
 fn as_text(status: &Status) -> Result<String, Failure> {
-    let Status { finalized, latest, nodes, kept } = status;
-    let kept = listed("finalising will store", kept);
+    let Status { finalized, latest, nodes, kept: settings_to_store } = status;
+    let settings_to_store = setting_lines("finalising will store", settings_to_store);
     let behind = nodes.iter().filter(|row| row.versions.max < Some(*latest));
     let behind: Vec<String> = behind.map(|row| format!("node {}", row.versions.node)).collect();
     let next = if finalized == latest {
@@ -143,5 +143,5 @@ fn as_text(status: &Status) -> Result<String, Failure> {
         format!("next: restart with the new binary: {}", name_some(&behind))
     };
     let nodes = table(&["node", "min", "max", "reachable"], nodes)?;
-    Ok(format!("metadata version {finalized}, latest {latest}\n\n{nodes}\n{kept}{next}\n"))
+    Ok(format!("metadata version {finalized}, latest {latest}\n\n{nodes}\n{settings_to_store}{next}\n"))
 }

@@ -97,14 +97,14 @@ async fn verify_all(
         Ok::<_, Error>(Row { topic: target.topic, partition: target.partition, outcome })
     };
     let verify_one = &verify_one;
-    let in_turn = |targets: Vec<Target>| async move {
+    let verify_sequentially = |targets: Vec<Target>| async move {
         let mut rows = Vec::new();
         for target in targets {
             rows.push(verify_one(target).await?);
         }
         Ok::<_, Error>(rows)
     };
-    let by_leader = try_join_all(by_leader.into_values().map(in_turn)).await?;
+    let by_leader = try_join_all(by_leader.into_values().map(verify_sequentially)).await?;
     let mut rows: Vec<Row> = by_leader.into_iter().flatten().collect();
     rows.sort_dyn_by(|a, b| (&a.topic, a.partition).cmp(&(&b.topic, b.partition)));
     Ok(rows)
@@ -134,7 +134,7 @@ fn summary(rows: &[Row]) -> String {
 
 /// The failure for the most serious result, or `None` if no partition has a problem.
 fn failure(rows: &[Row]) -> Option<Failure> {
-    let gravest_first = [
+    let by_severity = [
         (
             Status::Disputed,
             "differ, and there is no majority; nothing was discarded",
@@ -151,21 +151,21 @@ fn failure(rows: &[Row]) -> Option<Failure> {
             "purlin cluster health; then run this command again",
         ),
     ];
-    let (status, cause, next) = gravest_first.into_iter().find(|row| count(rows, row.0) > 0)?;
+    let (status, cause, next) = by_severity.into_iter().find(|row| count(rows, row.0) > 0)?;
     let partitions = counted(count(rows, status), "partition");
     Some(Failure::new(format!("the replicas of {partitions} {cause}"), next))
 }
 
 fn tier_failure(rows: &[Row]) -> Option<Failure> {
     let count = |status| rows.iter().filter(|row| row.outcome.tier == Some(status)).count();
-    let gravest_first = [
+    let by_severity = [
         (
             TierStatus::Damaged,
             "are missing or corrupt; only records that are still on disk can be uploaded again",
         ),
         (TierStatus::Incomplete, "could not all be checked"),
     ];
-    let (status, cause) = gravest_first.into_iter().find(|row| count(row.0) > 0)?;
+    let (status, cause) = by_severity.into_iter().find(|row| count(row.0) > 0)?;
     Some(Failure::new(
         format!("objects of {} {cause}", counted(count(status), "partition")),
         "purlin cluster health; then run this command again",

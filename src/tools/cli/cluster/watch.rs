@@ -26,7 +26,7 @@ pub(super) async fn run(args: &HealthArgs) -> Result<(), Failure> {
 async fn print_changes(args: &HealthArgs) -> Result<(), Failure> {
     let output = &args.cluster.output;
     let mut cluster = None;
-    let mut shown = String::new();
+    let mut last_printed = String::new();
     loop {
         let (mut report, text, healthy) = match check(args, &mut cluster).await {
             Ok(health) => (json!(health), as_text(&health), health.healthy),
@@ -38,16 +38,16 @@ async fn print_changes(args: &HealthArgs) -> Result<(), Failure> {
                     false,
                 )
             }
-            Err(misuse) => return Err(misuse),
+            Err(usage_error) => return Err(usage_error),
         };
         let current =
             if output.format == Format::Table { text.clone() } else { report.to_string() };
-        if current != shown {
+        if current != last_printed {
             let now = jiff::Timestamp::from_millisecond(SystemClock.now().0).unwrap_or_default();
             let time = format!("{now:.0}");
             report["time"] = json!(time);
             output.one(&report, |_| Ok(format!("{time} {text}")))?;
-            shown = current;
+            last_printed = current;
         }
         if healthy && args.until_healthy {
             return Ok(());
@@ -56,14 +56,14 @@ async fn print_changes(args: &HealthArgs) -> Result<(), Failure> {
     }
 }
 
-/// Runs one check. The connections are kept in `kept` between checks, and dropped after a failure.
-async fn check(args: &HealthArgs, kept: &mut Option<Arc<Cluster>>) -> Result<Health, Failure> {
-    let cluster = match kept.take() {
+/// Runs one check. `cached` holds the connections between checks, and is cleared after a failure.
+async fn check(args: &HealthArgs, cached: &mut Option<Arc<Cluster>>) -> Result<Health, Failure> {
+    let cluster = match cached.take() {
         Some(cluster) => cluster,
         None => args.cluster.connect.first_cluster().await?,
     };
     let (health, _) = assess(&cluster).await?;
-    *kept = Some(cluster);
+    *cached = Some(cluster);
     Ok(health)
 }
 

@@ -3,12 +3,12 @@
 use clap::{Arg, Command};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Kind {
+pub(super) enum NameKind {
     Topic,
     Group,
 }
 
-impl Kind {
+impl NameKind {
     fn of(argument: &Arg) -> Option<Self> {
         let value = argument.get_value_names().and_then(|names| names.first());
         let value = value.and_then(|name| name.split('[').next());
@@ -26,8 +26,9 @@ struct Word {
     text: String,
     /// The quote that is still open at its end.
     quote: Option<char>,
-    /// How much of `text` bash keeps: it completes only what follows `=`, `:` or an open quote.
-    kept: usize,
+    /// The length of the prefix of `text` that bash does not replace. It completes only what
+    /// follows `=`, `:` or an open quote.
+    prefix_len: usize,
 }
 
 /// Splits a line into its finished words and the word at the cursor, which may be empty.
@@ -35,7 +36,7 @@ fn split(line: &str) -> (Vec<String>, Word) {
     let mut words = Vec::new();
     let mut word = Word::default();
     let mut has_begun = false;
-    let mut kept_unquoted = 0;
+    let mut unquoted_prefix_len = 0;
     let mut characters = line.chars();
     while let Some(character) = characters.next() {
         match (word.quote, character) {
@@ -46,16 +47,16 @@ fn split(line: &str) -> (Vec<String>, Word) {
             }
             (None, '\'' | '"') => {
                 word.quote = Some(character);
-                kept_unquoted = std::mem::replace(&mut word.kept, word.text.len());
+                unquoted_prefix_len = std::mem::replace(&mut word.prefix_len, word.text.len());
             }
-            (Some(open), _) if open == character => (word.quote, word.kept) = (None, kept_unquoted),
+            (Some(open), _) if open == character => (word.quote, word.prefix_len) = (None, unquoted_prefix_len),
             (None | Some('"'), '\\') => match characters.next() {
                 Some('\n') | None => continue,
                 Some(escaped) => word.text.push(escaped),
             },
             (None, '=' | ':') => {
                 word.text.push(character);
-                word.kept = word.text.len();
+                word.prefix_len = word.text.len();
             }
             _ => word.text.push(character),
         }
@@ -69,22 +70,22 @@ fn option<'a>(command: &'a Command, word: &'a str) -> Option<(&'a Arg, Option<&'
     let mut arguments = command.get_arguments();
     if let Some(long) = word.strip_prefix("--") {
         let (name, value) = long.split_once('=').map_or((long, None), |(a, b)| (a, Some(b)));
-        let is_named = |one: &&Arg| {
-            one.get_long() == Some(name)
-                || one.get_all_aliases().unwrap_or_default().contains(&name)
+        let is_named = |arg: &&Arg| {
+            arg.get_long() == Some(name)
+                || arg.get_all_aliases().unwrap_or_default().contains(&name)
         };
         return Some((arguments.find(is_named)?, value));
     }
     let mut letters = word.strip_prefix('-')?.chars();
     let short = letters.next()?;
     let value = Some(letters.as_str()).filter(|rest| !rest.is_empty());
-    Some((arguments.find(|one| one.get_short() == Some(short))?, value))
+    Some((arguments.find(|arg| arg.get_short() == Some(short))?, value))
 }
 
 /// The name that is being typed.
 #[derive(Debug)]
-pub(super) struct Wanted {
-    pub(super) kind: Kind,
+pub(super) struct PartialName {
+    pub(super) kind: NameKind,
     /// What precedes the name in its word, such as `--topic=`.
     pub(super) flag: String,
     /// The part of the name that has been typed.
@@ -94,13 +95,13 @@ pub(super) struct Wanted {
     word: Word,
 }
 
-impl Wanted {
+impl PartialName {
     /// Finds the name that is being typed at the end of `line`, if there is one. `connect` defines
     /// the flags that choose a cluster.
     pub(super) fn at_end_of(line: &str, mut root: Command, connect: &Command) -> Option<Self> {
         root.build();
         let (words, word) = split(line);
-        let connects = |one: &Arg| connect.get_arguments().any(|own| own.get_id() == one.get_id());
+        let is_connection_flag = |arg: &Arg| connect.get_arguments().any(|connect_arg| connect_arg.get_id() == arg.get_id());
         let mut command = &root;
         let mut path = Vec::new();
         let mut connection = Vec::new();
@@ -119,24 +120,24 @@ impl Wanted {
         for text in words.iter().skip_while(|text| text.contains('=')).skip(1) {
             let named = option(command, text).filter(|_| has_options);
             if let Some(argument) = pending.take() {
-                connection.extend(connects(argument).then(|| text.clone()));
+                connection.extend(is_connection_flag(argument).then(|| text.clone()));
             } else if let Some((argument, value)) = named {
-                connection.extend(connects(argument).then(|| text.clone()));
+                connection.extend(is_connection_flag(argument).then(|| text.clone()));
                 pending =
                     (value.is_none() && argument.get_action().takes_values()).then_some(argument);
             } else if has_options && text.starts_with('-') {
                 has_options = text != "--";
-            } else if let Some(below) = command.find_subcommand(text) {
-                command = below;
-                path.push(below.get_name());
+            } else if let Some(subcommand) = command.find_subcommand(text) {
+                command = subcommand;
+                path.push(subcommand.get_name());
             } else {
                 operands += 1;
             }
         }
         // These commands take names that are new, or that belong to another cluster or a backup.
-        let is_foreign =
+        let takes_unlisted_names =
             matches!(path[..], ["topic" | "mirror", "create"] | ["cluster", "restore"]);
-        if !command.get_arguments().any(connects) || is_foreign {
+        if !command.get_arguments().any(is_connection_flag) || takes_unlisted_names {
             return None;
         }
         let (argument, start) = match pending {
@@ -146,20 +147,20 @@ impl Wanted {
                 (argument, value?)
             }
             None => {
-                let repeats = |one: &&Arg| one.get_num_args().is_some_and(|n| n.max_values() > 1);
+                let repeats = |arg: &&Arg| arg.get_num_args().is_some_and(|n| n.max_values() > 1);
                 let last = command.get_positionals().last().filter(repeats);
                 (command.get_positionals().nth(operands).or(last)?, word.text.as_str())
             }
         };
         let flag = word.text.strip_suffix(start)?.to_owned();
-        Some(Self { kind: Kind::of(argument)?, flag, start: start.to_owned(), connection, word })
+        Some(Self { kind: NameKind::of(argument)?, flag, start: start.to_owned(), connection, word })
     }
 
     /// What bash has to insert for a name, which it does not quote itself. `None` if the open quote
     /// cannot hold the name.
     pub(super) fn for_bash(&self, name: &str) -> Option<String> {
         let whole = format!("{}{name}", self.flag);
-        let rest = whole.get(self.word.kept..)?;
+        let rest = whole.get(self.word.prefix_len..)?;
         match self.word.quote {
             Some('\'') => (!rest.contains('\'')).then(|| rest.to_owned()),
             Some(_) => (!rest.contains(['"', '$', '`', '\\', '!'])).then(|| rest.to_owned()),
@@ -181,57 +182,57 @@ impl Wanted {
 
 #[cfg(test)]
 mod tests {
-    use super::super::Typed;
+    use super::super::ConnectionFlags;
     use super::*;
     use crate::Purlin;
     use clap::CommandFactory as _;
 
-    fn wanted(line: &str) -> Option<Wanted> {
-        Wanted::at_end_of(&format!("purlin {line}"), Purlin::command(), &Typed::command())
+    fn partial(line: &str) -> Option<PartialName> {
+        PartialName::at_end_of(&format!("purlin {line}"), Purlin::command(), &ConnectionFlags::command())
     }
 
     #[test]
     fn names_are_offered_wherever_a_command_takes_an_existing_one() {
         for (line, expected) in [
-            ("topic delete ", Some((Kind::Topic, ""))),
-            ("topic delete a --yes or", Some((Kind::Topic, "or"))),
-            ("topic delete-records --before -3 o", Some((Kind::Topic, "o"))),
+            ("topic delete ", Some((NameKind::Topic, ""))),
+            ("topic delete a --yes or", Some((NameKind::Topic, "or"))),
+            ("topic delete-records --before -3 o", Some((NameKind::Topic, "o"))),
             ("topic alter a ", None),
             ("topic create ", None),
             ("mirror create m --from b --topic ", None),
             ("topic del", None),
             ("topic delete --y", None),
             ("topic delete -b ", None),
-            ("consume t -g bi", Some((Kind::Group, "bi"))),
-            ("consume t --group=bi", Some((Kind::Group, "bi"))),
-            ("group seek g --to latest -t ", Some((Kind::Topic, ""))),
-            ("group describe 'my g", Some((Kind::Group, "my g"))),
-            ("group describe -- -x", Some((Kind::Group, "-x"))),
-            ("acl add --user a --topic ", Some((Kind::Topic, ""))),
+            ("consume t -g bi", Some((NameKind::Group, "bi"))),
+            ("consume t --group=bi", Some((NameKind::Group, "bi"))),
+            ("group seek g --to latest -t ", Some((NameKind::Topic, ""))),
+            ("group describe 'my g", Some((NameKind::Group, "my g"))),
+            ("group describe -- -x", Some((NameKind::Group, "-x"))),
+            ("acl add --user a --topic ", Some((NameKind::Topic, ""))),
             ("dev --topic ", None),
         ] {
-            let found = wanted(line);
-            assert_eq!(found.as_ref().map(|one| (one.kind, &*one.start)), expected, "{line}");
+            let found = partial(line);
+            assert_eq!(found.as_ref().map(|arg| (arg.kind, &*arg.start)), expected, "{line}");
         }
     }
 
     #[test]
     fn the_typed_flags_choose_the_cluster() {
-        let found = wanted("consume -n 1 -b h:1 --context=\"a b\" -X k=v ").expect("a topic");
+        let found = partial("consume -n 1 -b h:1 --context=\"a b\" -X k=v ").expect("a topic");
         assert_eq!(found.connection, ["-b", "h:1", "--context=a b", "-X", "k=v"]);
     }
 
     #[test]
     fn bash_gets_the_rest_of_its_word_as_text() {
-        for (typed, name, expected) in [
+        for (flags, name, expected) in [
             ("-g ", "a $(b)", Some(r"a\ \$\(b\)")),
             ("--group=a", "ab", Some("ab")),
             ("-g a:", "a:b", Some("b")),
             ("-g 'a ", "a $b", Some("a $b")),
             ("-g \"a", "a$b", None),
         ] {
-            let found = wanted(&format!("consume t {typed}")).expect(typed);
-            assert_eq!(found.for_bash(name).as_deref(), expected, "{typed}");
+            let found = partial(&format!("consume t {flags}")).expect(flags);
+            assert_eq!(found.for_bash(name).as_deref(), expected, "{flags}");
         }
     }
 }

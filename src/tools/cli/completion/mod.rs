@@ -5,7 +5,7 @@ mod line;
 
 use clap::CommandFactory as _;
 use clap_complete::Shell;
-use line::{Kind, Wanted};
+use line::{NameKind, PartialName};
 use purlin_base::types::text::is_unprintable;
 use purlin_client_core::Admin;
 use purlin_terminal::connect::{Connect, block_on};
@@ -70,7 +70,7 @@ pub(super) struct CompletionArgs {
 
 /// The flags of the typed command that choose its cluster.
 #[derive(Debug, clap::Parser)]
-struct Typed {
+struct ConnectionFlags {
     #[command(flatten)]
     connect: Connect,
 }
@@ -79,8 +79,8 @@ struct Typed {
 pub(super) fn run(args: &CompletionArgs, purlin: clap::Command) -> Result<u8, Failure> {
     let text = match &args.line {
         None => script(args.shell, purlin),
-        Some(line) => match Wanted::at_end_of(line, purlin, &Typed::command()) {
-            Some(wanted) => candidates(&wanted, args.shell),
+        Some(line) => match PartialName::at_end_of(line, purlin, &ConnectionFlags::command()) {
+            Some(partial) => candidates(&partial, args.shell),
             None => return Ok(NOT_A_NAME),
         },
     };
@@ -101,32 +101,32 @@ fn script(shell: Shell, mut purlin: clap::Command) -> String {
 }
 
 /// The matching names, one per line. The list is empty if the cluster cannot be queried.
-fn candidates(wanted: &Wanted, shell: Shell) -> String {
+fn candidates(partial: &PartialName, shell: Shell) -> String {
     let lookup = async {
-        tokio::time::timeout(LOOKUP_MAX, names(wanted)).await.unwrap_or_else(|_| Ok(Vec::new()))
+        tokio::time::timeout(LOOKUP_MAX, names(partial)).await.unwrap_or_else(|_| Ok(Vec::new()))
     };
     let mut names = block_on(lookup).unwrap_or_default();
-    let shows_internal = wanted.start.starts_with('_');
+    let shows_internal = partial.start.starts_with('_');
     names.retain(|name| {
-        name.starts_with(&wanted.start)
+        name.starts_with(&partial.start)
             && (shows_internal || !name.starts_with("__"))
             && !name.contains(is_unprintable)
     });
     let word = |name: &String| match shell {
-        Shell::Bash => wanted.for_bash(name),
-        Shell::Zsh => Some(format!("{}{name}", wanted.flag)),
+        Shell::Bash => partial.for_bash(name),
+        Shell::Zsh => Some(format!("{}{name}", partial.flag)),
         _ => Some(name.clone()),
     };
     names.iter().filter_map(word).map(|word| word + "\n").collect()
 }
 
-async fn names(wanted: &Wanted) -> Result<Vec<String>, Failure> {
-    let words = ["purlin"].into_iter().chain(wanted.connection.iter().map(String::as_str));
-    let typed: Typed = super::paths::parse(words.map(Into::into).collect())
+async fn names(partial: &PartialName) -> Result<Vec<String>, Failure> {
+    let words = ["purlin"].into_iter().chain(partial.connection.iter().map(String::as_str));
+    let flags: ConnectionFlags = super::paths::parse(words.map(Into::into).collect())
         .map_err(|error| Failure::Usage(error.to_string()))?;
-    let admin = Admin::new(typed.connect.first_cluster().await?);
-    Ok(match wanted.kind {
-        Kind::Topic => admin.all_topics().await?.topics.into_keys().collect(),
-        Kind::Group => admin.list_groups().await?.into_iter().map(|one| one.group).collect(),
+    let admin = Admin::new(flags.connect.first_cluster().await?);
+    Ok(match partial.kind {
+        NameKind::Topic => admin.all_topics().await?.topics.into_keys().collect(),
+        NameKind::Group => admin.list_groups().await?.into_iter().map(|listing| listing.group).collect(),
     })
 }

@@ -16,7 +16,7 @@ use tokio::sync::mpsc;
 
 /// The variables that are removed from the command's environment, because they would lead `purlin`
 /// or the application to another cluster.
-const REMOVED: [&str; 6] = [
+const REMOVED_VARIABLES: [&str; 6] = [
     "PURLIN_COMMAND_CONFIG",
     "PURLIN_HTTP_URL",
     "PURLIN_SASL_USERNAME",
@@ -57,7 +57,7 @@ impl Signals {
 }
 
 /// The code that a shell reports for a signal.
-pub(super) fn code_of(signal: i32) -> u8 {
+pub(super) fn signal_exit_code(signal: i32) -> u8 {
     128 | signal as u8
 }
 
@@ -87,7 +87,7 @@ impl Command {
         cluster: &Summary,
     ) -> io::Result<Self> {
         let mut command = std::process::Command::new(program);
-        for name in REMOVED {
+        for name in REMOVED_VARIABLES {
             command.env_remove(name);
         }
         // The empty name turns the user's current context off, so nothing warns that the variables override it.
@@ -110,7 +110,7 @@ impl Command {
                 signal = signals.next() => signal,
                 exit = first_exit(std::slice::from_mut(&mut self.child)) => {
                     let (_, status) = exit?;
-                    return Ok(status.signal().map_or(status.code().unwrap_or(1) as u8, code_of));
+                    return Ok(status.signal().map_or(status.code().unwrap_or(1) as u8, signal_exit_code));
                 }
             };
             // SIGCONT follows, because a stopped command could not react to the signal.

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 const POLL: Duration = Duration::from_millis(200);
 
+/// The parent process that started `dev` as a test fixture.
 pub(super) struct Fixture(Pid);
 
 impl Fixture {

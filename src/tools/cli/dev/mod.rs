@@ -8,7 +8,7 @@ mod secure;
 mod serve;
 mod settings;
 
-use chaos::Met;
+use chaos::FaultTracker;
 use command::{Command, Signals};
 use fixture::Fixture;
 use nodes::Nodes;
@@ -128,8 +128,8 @@ impl Summary {
         let bootstrap = nodes.bootstrap();
         let login = nodes.login();
         let scheme = if login.is_some() { "https" } else { "http" };
-        let schema_registry = first.registry.map(|at| format!("{scheme}://{at}"));
-        let http = first.http.map(|at| format!("{scheme}://{at}"));
+        let schema_registry = first.registry.map(|address| format!("{scheme}://{address}"));
+        let http = first.http.map(|address| format!("{scheme}://{address}"));
         let variables = [
             ("PURLIN_HTTP_URL", http.as_ref()),
             ("PURLIN_BOOTSTRAP", Some(&bootstrap)),
@@ -168,17 +168,17 @@ pub(super) fn run(args: &DevArgs) -> Result<u8, Failure> {
     }
     let mut settings = Settings::sort(&args.set)?;
     if args.chaos {
-        settings.hasten_heartbeats();
+        settings.shorten_heartbeat_interval();
     }
     let seed =
         args.chaos.then(|| args.seed.unwrap_or_else(|| rng::positive_i32().unsigned_abs().into()));
     purlin_terminal::connect::block_on(async {
         let mut signals = Signals::listen()?;
-        let met = Met::new();
-        let mut nodes = Nodes::new(args, &settings, seed, met.clone())?;
+        let tracker = FaultTracker::new();
+        let mut nodes = Nodes::new(args, &settings, seed, tracker.clone())?;
         tokio::select! {
             started = start(args, &settings, &mut nodes) => started?,
-            (signal, _) = signals.next() => return Ok(command::code_of(signal.as_raw())),
+            (signal, _) = signals.next() => return Ok(command::signal_exit_code(signal.as_raw())),
         }
         let summary = Summary::of(&nodes, seed)?;
         if let Some(seed) = seed {
@@ -201,7 +201,7 @@ pub(super) fn run(args: &DevArgs) -> Result<u8, Failure> {
                 }
             },
             None => {
-                say(args, &nodes, &summary)?;
+                print_summary(args, &nodes, &summary)?;
                 None
             }
         };
@@ -218,7 +218,7 @@ pub(super) fn run(args: &DevArgs) -> Result<u8, Failure> {
         };
         let cluster = async {
             match seed {
-                Some(seed) => chaos::run(&mut nodes, &met, seed).await,
+                Some(seed) => chaos::run(&mut nodes, &tracker, seed).await,
                 None => nodes.watch().await,
             }
         };
@@ -230,7 +230,7 @@ pub(super) fn run(args: &DevArgs) -> Result<u8, Failure> {
         drop(command);
         nodes.finish().await;
         if args.chaos {
-            met.summarise();
+            tracker.summarise();
         }
         Ok(code)
     })
@@ -240,12 +240,12 @@ async fn start(args: &DevArgs, settings: &Settings, nodes: &mut Nodes) -> Result
     for _ in 0..args.nodes {
         nodes.add().await?;
     }
-    if args.topics.is_empty() && settings.of_cluster.is_empty() {
+    if args.topics.is_empty() && settings.cluster_settings.is_empty() {
         return Ok(());
     }
     let admin = Admin::new(nodes.connect().await?);
-    if !settings.of_cluster.is_empty() {
-        admin.alter_configs(&Resource::Broker(None), &settings.of_cluster, false).await?;
+    if !settings.cluster_settings.is_empty() {
+        admin.alter_configs(&Resource::Broker(None), &settings.cluster_settings, false).await?;
     }
     for topic in &args.topics {
         admin.create_topic(topic, false).await?;
@@ -254,7 +254,7 @@ async fn start(args: &DevArgs, settings: &Settings, nodes: &mut Nodes) -> Result
 }
 
 /// Prints how to reach the cluster, as text or as one line of JSON.
-fn say(args: &DevArgs, nodes: &Nodes, summary: &Summary) -> Result<(), Failure> {
+fn print_summary(args: &DevArgs, nodes: &Nodes, summary: &Summary) -> Result<(), Failure> {
     let mut out = std::io::stdout().lock();
     if !matches!(args.output.format, Format::Table) {
         // The JSON is one line, because the output stays open and the reader sees no end of file.

@@ -1,9 +1,9 @@
 //! The processes and the directory of a throw-away cluster. Dropping `Nodes` removes both.
 
 use super::DevArgs;
-use super::chaos::{CLIENT_ID, Event, Met};
+use super::chaos::{CLIENT_ID, Event, FaultTracker};
 use super::secure::{self, Login};
-use super::serve::{self, Addresses, Order, Reply, Report, Start, Started};
+use super::serve::{self, Addresses, NodeSpec, StartResult, Report, Start, StartedNode};
 use super::settings::Settings;
 use purlin_base::env::disk::{Disk as _, RealDisk};
 use purlin_base::env::{rng, spawn};
@@ -42,12 +42,12 @@ pub(super) struct Nodes {
     password: Option<String>,
     /// The seed of `--chaos`. If there is one, the nodes log only if `PURLIN_LOG` is set.
     seed: Option<u64>,
-    met: Met,
+    tracker: FaultTracker,
     /// Whether the cluster serves tests. Its nodes then ignore settings in the environment, which
     /// could name another cluster's address or bucket.
     is_for_tests: bool,
     children: Vec<Child>,
-    started: Vec<Started>,
+    started: Vec<StartedNode>,
     /// For each node's index, the task that reads its reports and returns how many connections it
     /// left open.
     readers: BTreeMap<usize, JoinHandle<Option<usize>>>,
@@ -59,7 +59,7 @@ impl Nodes {
         args: &DevArgs,
         settings: &Settings,
         seed: Option<u64>,
-        met: Met,
+        tracker: FaultTracker,
     ) -> Result<Self, Failure> {
         let name = DirectoryId(rng::id_bytes()).to_string();
         let directory = serve::directory(&name);
@@ -69,11 +69,11 @@ impl Nodes {
         Ok(Self {
             name,
             directory,
-            settings: settings.of_nodes.clone(),
+            settings: settings.node_settings.clone(),
             protocols: settings.protocols.clone(),
             password: args.secure.then(secure::new_password),
             seed,
-            met,
+            tracker,
             is_for_tests: args.chaos
                 || !args.command.is_empty()
                 || args.output.format != Format::Table,
@@ -88,7 +88,7 @@ impl Nodes {
         &self.directory
     }
 
-    pub(super) fn started(&self) -> &[Started] {
+    pub(super) fn started(&self) -> &[StartedNode] {
         &self.started
     }
 
@@ -109,7 +109,7 @@ impl Nodes {
             .started
             .iter()
             .map(|node| node.addresses.reachable().kafka)
-            .map(|at| Address::new(at.ip().to_string(), at.port()))
+            .map(|address| Address::new(address.ip().to_string(), address.port()))
             .collect();
         let options = ClusterOptions {
             bootstrap,
@@ -131,7 +131,7 @@ impl Nodes {
             let all = [kafka, rpc, admin].into_iter().chain(registry).chain(http);
             // A failed reservation is ignored, since it matters only if another program takes the
             // port.
-            self.reservations.extend(all.flat_map(reserve));
+            self.reservations.extend(all.flat_map(reserve_port));
         }
         self.started.push(started);
         Ok(())
@@ -165,27 +165,27 @@ impl Nodes {
             .spawn()
     }
 
-    fn print_line(&mut self, index: usize, line: &str) -> io::Result<()> {
+    fn send_line(&mut self, index: usize, line: &str) -> io::Result<()> {
         writeln!(self.children[index].stdin.as_ref().expect("invariant: it is piped"), "{line}")
     }
 
-    async fn start(&mut self, index: usize, start: Start) -> Reply {
-        let order = Order {
+    async fn start(&mut self, index: usize, start: Start) -> StartResult {
+        let spec = NodeSpec {
             cluster: self.name.clone(),
             index,
             start,
             settings: self.settings.clone(),
             password: self.password.clone(),
             seed: self.seed,
-            lost: self.met.lost_apis(),
+            lost: self.tracker.lost_apis(),
             protocols: self.protocols.clone(),
         };
         let reply = async {
-            self.print_line(index, &serde_json::to_string(&order).ok()?).ok()?;
+            self.send_line(index, &serde_json::to_string(&spec).ok()?).ok()?;
             let stdout =
                 pipe::Receiver::from_owned_fd(self.children[index].stdout.take()?.into()).ok()?;
             let (ready, reply) = oneshot::channel();
-            let reading = read_reports(stdout, index + 1, ready, self.met.clone());
+            let reading = read_reports(stdout, index + 1, ready, self.tracker.clone());
             self.readers.insert(index, spawn::spawn("reports", reading));
             reply.await.ok()
         };
@@ -193,7 +193,7 @@ impl Nodes {
             .await
             .ok()
             .flatten()
-            .unwrap_or_else(|| Err(failed(index, "did not start")))
+            .unwrap_or_else(|| Err(node_failure(index, "did not start")))
     }
 
     /// Stops a node, and starts it on the same ports after `downtime`.
@@ -203,16 +203,16 @@ impl Nodes {
         is_clean: bool,
         downtime: Duration,
     ) -> Result<(), Failure> {
-        if is_clean && self.print_line(index, "stop").is_ok() {
+        if is_clean && self.send_line(index, "stop").is_ok() {
             let _ = timeout(TIMEOUT, super::command::first_exit(&mut self.children[index..=index]))
                 .await;
         }
         self.children[index].kill()?;
         self.children[index].wait()?;
         if let Some(reader) = self.readers.remove(&index)
-            && let Ok(Ok(Some(open))) = timeout(REPORTS_TIMEOUT, reader).await
+            && let Ok(Ok(Some(open_connections))) = timeout(REPORTS_TIMEOUT, reader).await
         {
-            self.met.add_broken(open);
+            self.tracker.add_broken_connections(open_connections);
         }
         sleep(downtime).await;
         self.children[index] = self.spawn()?;
@@ -229,7 +229,7 @@ impl Nodes {
     /// Fails when a node ends by itself.
     pub(super) async fn watch(&mut self) -> Result<Infallible, Failure> {
         let (index, status) = super::command::first_exit(&mut self.children).await?;
-        Err(failed(index, &format!("ended with {status}")))
+        Err(node_failure(index, &format!("ended with {status}")))
     }
 }
 
@@ -238,12 +238,12 @@ impl Nodes {
 async fn read_reports(
     stdout: pipe::Receiver,
     node: usize,
-    ready: oneshot::Sender<Reply>,
-    met: Met,
+    ready: oneshot::Sender<StartResult>,
+    tracker: FaultTracker,
 ) -> usize {
     let mut lines = BufReader::new(stdout).lines();
     let mut ready = Some(ready);
-    let mut open = 0_usize;
+    let mut open_connections = 0_usize;
     while let Ok(Some(line)) = lines.next_line().await {
         match serde_json::from_str(&line) {
             Ok(Report::Ready(reply)) => {
@@ -253,26 +253,26 @@ async fn read_reports(
             }
             Ok(Report::Seen(event)) => {
                 match event {
-                    Event::Connected => open += 1,
-                    Event::Disconnected { .. } => open = open.saturating_sub(1),
+                    Event::Connected => open_connections += 1,
+                    Event::Disconnected { .. } => open_connections = open_connections.saturating_sub(1),
                     _ => {}
                 }
-                met.record(node, event);
+                tracker.record(node, event);
             }
             // A kill can cut the last line short.
             Err(_) => {}
         }
     }
-    open
+    open_connections
 }
 
-fn failed(index: usize, how: &str) -> Failure {
-    Failure::new(format!("node {} {how}", index + 1), "PURLIN_LOG=info, for its log")
+fn node_failure(index: usize, cause: &str) -> Failure {
+    Failure::new(format!("node {} {cause}", index + 1), "PURLIN_LOG=info, for its log")
 }
 
 /// Binds a node's port, so that no other program takes it while the node is down. Connections to
 /// the port are refused during that time.
-fn reserve(address: SocketAddr) -> io::Result<TcpSocket> {
+fn reserve_port(address: SocketAddr) -> io::Result<TcpSocket> {
     let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
     socket.set_reuseaddr(true)?;
     socket.set_reuseport(true)?;

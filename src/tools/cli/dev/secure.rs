@@ -53,7 +53,7 @@ impl Login {
         directory: &Path,
         bootstrap: &str,
     ) -> Result<Vec<(String, String)>, Failure> {
-        let own: String = self.0.iter().map(|(key, value)| format!("{key}={value}\n")).collect();
+        let librdkafka: String = self.0.iter().map(|(key, value)| format!("{key}={value}\n")).collect();
         let java = self.security()?.to_java(&[]).map_err(Failure::plain)?;
         let write = |name: &str, lines: &str| {
             let path = directory.join(name);
@@ -61,9 +61,9 @@ impl Login {
             replace(&path, text.as_bytes(), PRIVATE).map_err(|error| Failure::plain(error.0))?;
             Ok::<_, Failure>(path.display().to_string())
         };
-        let own_file = write("client.properties", &own)?;
+        let librdkafka_file = write("client.properties", &librdkafka)?;
         let files = ["PURLIN_COMMAND_CONFIG", "KAFKA_CLIENT_CONFIG", "KCAT_CONFIG"]
-            .map(|name| (name.to_owned(), own_file.clone()))
+            .map(|name| (name.to_owned(), librdkafka_file.clone()))
             .into_iter()
             .chain([("KAFKA_JAVA_CLIENT_CONFIG".to_owned(), write("java.properties", &java)?)]);
         let jaas = java.lines().filter_map(|line| line.split_once('='));

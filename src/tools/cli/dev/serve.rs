@@ -1,7 +1,7 @@
 //! One node of `purlin dev`, in a process of its own so that it can be killed.
 //!
-//! It reads an [`Order`] from stdin, and prints [`Report`]s. Another line stops it cleanly. The end of stdin
-//! means that its parent was killed.
+//! It reads a [`NodeSpec`] from stdin, and prints [`Report`]s. A second line on stdin stops it
+//! cleanly. The end of stdin means that its parent was killed.
 
 use super::chaos::{Event, NodeTap};
 use super::{DevArgs, secure};
@@ -46,19 +46,20 @@ pub(super) struct Addresses {
 impl Addresses {
     /// Replaces each wildcard address with the loopback address, so that a client can connect.
     pub(super) fn reachable(self) -> Self {
-        let reach = |at: SocketAddr| {
-            if at.ip().is_unspecified() { SocketAddr::new(LOOPBACK, at.port()) } else { at }
+        let to_reachable = |address: SocketAddr| {
+            if address.ip().is_unspecified() { SocketAddr::new(LOOPBACK, address.port()) } else { address }
         };
         Self {
-            kafka: reach(self.kafka),
+            kafka: to_reachable(self.kafka),
             rpc: self.rpc,
-            admin: reach(self.admin),
-            registry: self.registry.map(reach),
-            http: self.http.map(reach),
+            admin: to_reachable(self.admin),
+            registry: self.registry.map(to_reachable),
+            http: self.http.map(to_reachable),
         }
     }
 }
 
+/// How a node starts: as the first of a cluster, by joining a seed, or on its earlier addresses.
 #[derive(Serialize, Deserialize)]
 pub(super) enum Start {
     Init,
@@ -66,8 +67,9 @@ pub(super) enum Start {
     Again(Addresses),
 }
 
+/// What the parent process sends to a node to start it.
 #[derive(Serialize, Deserialize)]
-pub(super) struct Order {
+pub(super) struct NodeSpec {
     pub(super) cluster: String,
     pub(super) index: usize,
     pub(super) start: Start,
@@ -84,17 +86,17 @@ pub(super) struct Order {
 }
 
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) struct Started {
+pub(super) struct StartedNode {
     pub(super) addresses: Addresses,
     pub(super) ready_line: String,
 }
 
-pub(super) type Reply = Result<Started, Failure>;
+pub(super) type StartResult = Result<StartedNode, Failure>;
 
 /// One line of a node's output.
 #[derive(Serialize, Deserialize)]
 pub(super) enum Report {
-    Ready(Reply),
+    Ready(StartResult),
     Seen(Event),
 }
 
@@ -125,9 +127,9 @@ pub(super) fn has_reserved_ports(seed: Option<u64>) -> bool {
 
 pub(super) fn run(args: &DevArgs) -> Result<u8, Failure> {
     let mut lines = io::stdin().lines();
-    let order: Order = serde_json::from_str(&lines.next().transpose()?.unwrap_or_default())
+    let spec: NodeSpec = serde_json::from_str(&lines.next().transpose()?.unwrap_or_default())
         .map_err(io::Error::from)?;
-    let (node, reply): (_, Reply) = match start(args, &order) {
+    let (node, reply): (_, StartResult) = match start(args, &spec) {
         Ok(node) => {
             let addresses = Addresses {
                 kafka: node.kafka_address(),
@@ -137,7 +139,7 @@ pub(super) fn run(args: &DevArgs) -> Result<u8, Failure> {
                 http: node.http_address(),
             };
             let ready_line = node.basic_ready_line();
-            (Some(node), Ok(Started { addresses, ready_line }))
+            (Some(node), Ok(StartedNode { addresses, ready_line }))
         }
         Err(failure) => (None, Err(failure)),
     };
@@ -148,7 +150,7 @@ pub(super) fn run(args: &DevArgs) -> Result<u8, Failure> {
         // Logging is turned off, or the node would report its vanishing peers and files as faults.
         loggers::set(loggers::levels().into_keys().map(|name| (name, Some("OFF"))).collect());
         node.into_iter().for_each(RunningNode::abandon);
-        remove(&directory(&order.cluster));
+        remove(&directory(&spec.cluster));
     }
     Ok(0)
 }
@@ -164,7 +166,7 @@ fn remove(directory: &Path) {
     }
 }
 
-fn start(args: &DevArgs, order: &Order) -> Result<RunningNode, Failure> {
+fn start(args: &DevArgs, spec: &NodeSpec) -> Result<RunningNode, Failure> {
     // A published port does not lead to a container's loopback address.
     let is_published = purlin_node::image::is_inside() && args.command.is_empty();
     let ip =
@@ -172,38 +174,38 @@ fn start(args: &DevArgs, order: &Order) -> Result<RunningNode, Failure> {
     let advertise = match &args.advertise {
         Some(first) => Some(HostPort {
             host: first.host.clone(),
-            port: first.port.saturating_add(order.index as u16),
+            port: first.port.saturating_add(spec.index as u16),
         }),
         None => ip.is_unspecified().then(|| HostPort { host: LOOPBACK.to_string(), port: 0 }),
     };
     // A `--chaos` fixture avoids the usual ports. If they are not reserved, the next fixture would
     // take them while a node is down.
-    let is_chaotic_fixture = args.chaos && args.output.format != Format::Table;
-    let usual = |port| {
-        SocketAddr::new(ip, if args.command.is_empty() && !is_chaotic_fixture { port } else { 0 })
+    let is_chaos_fixture = args.chaos && args.output.format != Format::Table;
+    let default_address = |port| {
+        SocketAddr::new(ip, if args.command.is_empty() && !is_chaos_fixture { port } else { 0 })
     };
-    let first = |port| usual(if order.index == 0 { port } else { 0 });
+    let first = |port| default_address(if spec.index == 0 { port } else { 0 });
     let new = Addresses {
-        kafka: usual(KAFKA_PORT + order.index as u16),
+        kafka: default_address(KAFKA_PORT + spec.index as u16),
         rpc: SocketAddr::new(LOOPBACK, 0),
         admin: first(ADMIN_PORT),
         registry: Some(first(REGISTRY_PORT)),
         http: Some(first(HTTP_PORT)),
     };
-    let (mode, seed, mut at) = match order.start {
+    let (mode, seed, mut addresses) = match spec.start {
         Start::Init => (StartMode::Init, None, new),
         Start::Join(seed) => (StartMode::Join, Some(seed.to_string()), new),
         Start::Again(old) => (StartMode::Start, None, old),
     };
-    let is_new = !matches!(order.start, Start::Again(_));
+    let is_new = !matches!(spec.start, Start::Again(_));
     loop {
         let flags = NodeFlags {
             seed: seed.clone(),
-            data_dir: Some(data_dir(&order.cluster, order.index)),
-            kafka: Some(at.kafka.to_string()),
-            rpc: Some(at.rpc.to_string()),
-            admin: Some(at.admin.to_string()),
-            set: order.settings.clone(),
+            data_dir: Some(data_dir(&spec.cluster, spec.index)),
+            kafka: Some(addresses.kafka.to_string()),
+            rpc: Some(addresses.rpc.to_string()),
+            admin: Some(addresses.admin.to_string()),
+            set: spec.settings.clone(),
             ..NodeFlags::default()
         };
         let mut config = purlin_node::load_config(mode, &flags)?;
@@ -220,27 +222,27 @@ fn start(args: &DevArgs, order: &Order) -> Result<RunningNode, Failure> {
         if CONSOLE_ACTIONS_ENABLE.get(&config.broker).is_none() {
             config.broker.set(CONSOLE_ACTIONS_ENABLE.name, "true");
         }
-        if let Some(protocols) = &order.protocols {
+        if let Some(protocols) = &spec.protocols {
             config.broker.set(GROUP_COORDINATOR_REBALANCE_PROTOCOLS.name, protocols);
         }
-        for (setting, flag, otherwise) in [
-            (SCHEMA_REGISTRY_LISTENER.name, &args.schema_registry, at.registry),
-            (HTTP_LISTENER.name, &args.http, at.http),
+        for (setting, flag, fallback) in [
+            (SCHEMA_REGISTRY_LISTENER.name, &args.schema_registry, addresses.registry),
+            (HTTP_LISTENER.name, &args.http, addresses.http),
         ] {
-            let given = flag.as_deref().or(config.broker.get(setting));
-            let given = given
-                .filter(|address| address.is_empty() || (is_new && order.index == 0))
+            let configured = flag.as_deref().or(config.broker.get(setting));
+            let configured = configured
+                .filter(|address| address.is_empty() || (is_new && spec.index == 0))
                 .map(str::to_owned);
             config.broker.set(
                 setting,
-                &given.or(otherwise.map(|address| address.to_string())).unwrap_or_default(),
+                &configured.or(fallback.map(|address| address.to_string())).unwrap_or_default(),
             );
         }
-        let result = throwaway::start(config, options(order, is_new)?);
-        let mut movable = [&mut at.kafka, &mut at.admin]
+        let result = throwaway::start(config, options(spec, is_new)?);
+        let mut movable = [&mut addresses.kafka, &mut addresses.admin]
             .into_iter()
-            .chain(&mut at.registry)
-            .chain(&mut at.http)
+            .chain(&mut addresses.registry)
+            .chain(&mut addresses.http)
             .filter(|address| is_new && address.port() > 0);
         if let Err(purlin_node::Error::PortTaken { address, .. }) = &result
             && let Some(taken) = movable.find(|listener| listener.to_string() == *address)
@@ -252,14 +254,14 @@ fn start(args: &DevArgs, order: &Order) -> Result<RunningNode, Failure> {
     }
 }
 
-fn options(order: &Order, is_new: bool) -> Result<throwaway::Options, Failure> {
+fn options(spec: &NodeSpec, is_new: bool) -> Result<throwaway::Options, Failure> {
     // Only the first start needs the password, because a secure directory stays secure.
-    let password = order.password.as_deref().filter(|_| is_new);
-    let tap = |seed: u64| Arc::new(NodeTap::new(seed ^ order.index as u64, &order.lost)) as _;
+    let password = spec.password.as_deref().filter(|_| is_new);
+    let tap = |seed: u64| Arc::new(NodeTap::new(seed ^ spec.index as u64, &spec.lost)) as _;
     Ok(throwaway::Options {
         security: password.map(secure::node_options).transpose()?.unwrap_or_default(),
-        tap: order.seed.map(tap),
-        ports: match has_reserved_ports(order.seed) {
+        tap: spec.seed.map(tap),
+        ports: match has_reserved_ports(spec.seed) {
             false => Ports::Exclusive,
             true if is_new => Ports::Reservable,
             true => Ports::Reserved,

@@ -12,7 +12,7 @@ use purlin_terminal::units::config_value;
 /// Prefixes of Kafka's settings for parts that Purlin lacks, or that `dev` sets up by itself. Login
 /// and certificate settings are not listed, because a security test must not pass without them.
 #[rustfmt::skip]
-const WITHOUT_EFFECT: &[&str] = &[
+const IGNORED_PREFIXES: &[&str] = &[
     "add.partitions.to.txn.", "background.threads", "broker.id", "cluster.id", "confluent.",
     "control.plane.", "controlled.shutdown.", "controller.", "delete.records.purgatory.",
     "early.start.listeners", "fetch.purgatory.", "group.consumer.assignment.",
@@ -34,9 +34,9 @@ const WITHOUT_EFFECT: &[&str] = &[
 pub(super) struct Settings {
     /// The settings of each node, as `KEY=VALUE`. The nodes check these, and suggest a name for one
     /// that is unknown.
-    pub(super) of_nodes: Vec<String>,
+    pub(super) node_settings: Vec<String>,
     /// The settings that all nodes must agree on, which are stored in the metadata.
-    pub(super) of_cluster: Vec<ConfigChange>,
+    pub(super) cluster_settings: Vec<ConfigChange>,
     /// The value of `group.coordinator.rebalance.protocols`, which only the nodes of `dev` accept.
     pub(super) protocols: Option<String>,
 }
@@ -48,15 +48,15 @@ impl Settings {
         for pair in pairs {
             match pair.split_once('=').map(|(key, value)| (key.trim(), value.trim())) {
                 Some((key, value)) if belongs_to_cluster(key) => {
-                    let value = checked(key, value).map_err(Failure::Usage)?;
-                    settings.of_cluster.retain(|setting| setting.name() != key);
-                    settings.of_cluster.push(ConfigChange::Set(key.to_owned(), value));
+                    let value = validated_value(key, value).map_err(Failure::Usage)?;
+                    settings.cluster_settings.retain(|setting| setting.name() != key);
+                    settings.cluster_settings.push(ConfigChange::Set(key.to_owned(), value));
                 }
                 Some((REBALANCE_PROTOCOLS, value)) => {
                     settings.protocols = Some(protocols(value).map_err(Failure::Usage)?);
                 }
                 Some((key, _)) if has_no_effect(key) => ignored.push(key),
-                _ => settings.of_nodes.push(pair.clone()),
+                _ => settings.node_settings.push(pair.clone()),
             }
         }
         if !ignored.is_empty() {
@@ -67,15 +67,15 @@ impl Settings {
 
     /// Shortens the heartbeat interval of KIP-848 groups, unless the user has tuned them. A member
     /// learns of a rebalance from a heartbeat, and could otherwise miss a brief one.
-    pub(super) fn hasten_heartbeats(&mut self) {
-        if !self.of_nodes.iter().any(|setting| setting.trim_start().starts_with("group.consumer."))
+    pub(super) fn shorten_heartbeat_interval(&mut self) {
+        if !self.node_settings.iter().any(|setting| setting.trim_start().starts_with("group.consumer."))
         {
-            self.of_nodes.push("group.consumer.heartbeat.interval.ms=1000".to_owned());
+            self.node_settings.push("group.consumer.heartbeat.interval.ms=1000".to_owned());
         }
     }
 }
 
-fn checked(key: &str, value: &str) -> Result<String, String> {
+fn validated_value(key: &str, value: &str) -> Result<String, String> {
     let value = config_value(key, value)?;
     definitions()
         .filter(|row| row.name() == key)
@@ -95,6 +95,6 @@ fn protocols(value: &str) -> Result<String, String> {
 /// probably a misspelling.
 fn has_no_effect(key: &str) -> bool {
     let mut names = definitions().map(Setting::name).chain([REBALANCE_PROTOCOLS]);
-    WITHOUT_EFFECT.iter().any(|start| key.starts_with(start))
+    IGNORED_PREFIXES.iter().any(|start| key.starts_with(start))
         && !names.any(|name| strsim::osa_distance(key, name) <= 2)
 }

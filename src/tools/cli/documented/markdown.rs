@@ -13,15 +13,15 @@ pub(super) struct Snippet {
 pub(super) fn snippets(page: &str) -> Vec<Snippet> {
     let lines: Vec<Line<'_>> = (1..).zip(page.lines().map(str::trim)).collect();
     let mut rest = lines.as_slice();
-    let mut found = Vec::new();
+    let mut all_snippets = Vec::new();
     loop {
         let fence = rest.iter().position(|(_, text)| text.starts_with("```"));
         let (prose, fenced) = rest.split_at(fence.unwrap_or(rest.len()));
-        found.extend(prose.split(|(_, text)| text.is_empty()).flat_map(mentions));
-        let Some((&(_, opening), inside)) = fenced.split_first() else { return found };
+        all_snippets.extend(prose.split(|(_, text)| text.is_empty()).flat_map(mentions));
+        let Some((&(_, opening), inside)) = fenced.split_first() else { return all_snippets };
         let language = opening.trim_start_matches('`');
-        let (block, after) = until(inside, &opening[..opening.len() - language.len()]);
-        found.extend(match language.split_whitespace().next() {
+        let (block, after) = split_at_line(inside, &opening[..opening.len() - language.len()]);
+        all_snippets.extend(match language.split_whitespace().next() {
             _ if block.iter().any(|(_, text)| after_prompt(text).is_some()) => {
                 single_commands(block, after_prompt)
             }
@@ -33,9 +33,9 @@ pub(super) fn snippets(page: &str) -> Vec<Snippet> {
 }
 
 /// The lines before and after the line `end`.
-fn until<'a>(lines: &'a [Line<'a>], end: &str) -> (&'a [Line<'a>], &'a [Line<'a>]) {
-    let at = lines.iter().position(|(_, text)| *text == end).unwrap_or(lines.len());
-    (&lines[..at], lines.get(at + 1..).unwrap_or_default())
+fn split_at_line<'a>(lines: &'a [Line<'a>], end: &str) -> (&'a [Line<'a>], &'a [Line<'a>]) {
+    let index = lines.iter().position(|(_, text)| *text == end).unwrap_or(lines.len());
+    (&lines[..index], lines.get(index + 1..).unwrap_or_default())
 }
 
 fn joined(lines: &[Line<'_>]) -> String {
@@ -46,12 +46,12 @@ fn mentions(paragraph: &[Line<'_>]) -> Vec<Snippet> {
     let Some(&(first, _)) = paragraph.first() else { return Vec::new() };
     let whole = joined(paragraph);
     let mut rest = whole.as_str();
-    let mut found = Vec::new();
+    let mut snippets = Vec::new();
     while let Some(start) = rest.find('`') {
         let inside = rest[start..].trim_start_matches('`');
         let ticks = &rest[start..rest.len() - inside.len()];
         let (code, after) = inside.split_once(ticks).unwrap_or(("", inside));
-        found.push(Snippet {
+        snippets.push(Snippet {
             line: first + whole[..whole.len() - inside.len()].matches('\n').count(),
             // A table's cell escapes its pipes.
             text: code.replace('\n', " ").replace("\\|", "|"),
@@ -59,7 +59,7 @@ fn mentions(paragraph: &[Line<'_>]) -> Vec<Snippet> {
         });
         rest = after;
     }
-    found
+    snippets
 }
 
 /// Here-documents are read apart from their script, because their quotes need not be balanced.
@@ -68,11 +68,11 @@ fn script(lines: &[Line<'_>]) -> Vec<Snippet> {
     let opening = (1..).zip(lines).find_map(|(count, (_, text))| Some((count, end_marker(text)?)));
     let (count, marker) = opening.unwrap_or((lines.len(), ""));
     let (commands, rest) = lines.split_at(count);
-    let (document, after) = until(rest, marker);
-    let mut found = vec![Snippet { line, text: joined(commands), is_mention: false }];
-    found.extend(single_commands(document, embedded));
-    found.extend(script(after));
-    found
+    let (document, after) = split_at_line(rest, marker);
+    let mut snippets = vec![Snippet { line, text: joined(commands), is_mention: false }];
+    snippets.extend(single_commands(document, embedded));
+    snippets.extend(script(after));
+    snippets
 }
 
 fn end_marker(text: &str) -> Option<&str> {
@@ -95,7 +95,7 @@ fn embedded(text: &str) -> Option<&str> {
 
 /// The lines that `command` selects, each with its continuation lines.
 fn single_commands(lines: &[Line<'_>], command: fn(&str) -> Option<&str>) -> Vec<Snippet> {
-    let mut found = Vec::new();
+    let mut snippets = Vec::new();
     let mut rest = lines.iter().copied().peekable();
     while let Some((line, first)) = rest.next() {
         let Some(mut text) = command(first).map(str::to_owned) else { continue };
@@ -104,9 +104,9 @@ fn single_commands(lines: &[Line<'_>], command: fn(&str) -> Option<&str>) -> Vec
             text.push(' ');
             text.push_str(more.strip_prefix("> ").unwrap_or(more));
         }
-        found.push(Snippet { line, text, is_mention: false });
+        snippets.push(Snippet { line, text, is_mention: false });
     }
-    found
+    snippets
 }
 
 fn continues(command: &str, next: &str) -> bool {

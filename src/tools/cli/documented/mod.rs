@@ -54,7 +54,7 @@ const READ_ONLY: &[&str] = &[
 #[derive(Default)]
 struct Findings {
     checked: usize,
-    faults: Vec<String>,
+    errors: Vec<String>,
 }
 
 impl Findings {
@@ -67,37 +67,37 @@ impl Findings {
     fn check_shell(&mut self, name: &str, text: &str, first_line: usize, is_mention: bool) {
         for (line, args) in parser::calls(text, first_line) {
             self.checked += 1;
-            if let Some(fault) = parser::fault(&args, is_mention) {
-                self.faults.push(format!("{name}:{line}: `purlin {}`: {fault}", args.join(" ")));
+            if let Some(parse_error) = parser::parse_error(&args, is_mention) {
+                self.errors.push(format!("{name}:{line}: `purlin {}`: {parse_error}", args.join(" ")));
             }
         }
     }
 
-    /// The minimum shows that commands are still being found.
+    /// Asserts that all commands parse, and that at least `minimum` were found.
     fn assert_clean(&self, minimum: usize) {
-        assert!(self.faults.is_empty(), "The parser refuses:\n  {}\n", self.faults.join("\n  "));
+        assert!(self.errors.is_empty(), "The parser refuses:\n  {}\n", self.errors.join("\n  "));
         assert!(self.checked >= minimum, "only {} commands were found", self.checked);
     }
 }
 
-fn pages_below(folder: &Path, found: &mut Vec<PathBuf>) {
+fn pages_below(folder: &Path, pages: &mut Vec<PathBuf>) {
     for entry in std::fs::read_dir(folder).expect("a folder of the manual") {
         let path = entry.expect("a directory entry").path();
         if path.is_dir() {
-            pages_below(&path, found);
+            pages_below(&path, pages);
         } else if path.extension().is_some_and(|extension| extension == "md") {
-            found.push(path);
+            pages.push(path);
         }
     }
 }
 
 /// A command and the visible ones below it, each with its words after `purlin`.
-fn tree<'a>(name: &str, command: &'a Command) -> Vec<(String, &'a Command)> {
-    let mut found = vec![(name.to_owned(), command)];
-    for below in command.get_subcommands().filter(|below| !below.is_hide_set()) {
-        found.extend(tree(format!("{name} {}", below.get_name()).trim_start(), below));
+fn command_tree<'a>(name: &str, command: &'a Command) -> Vec<(String, &'a Command)> {
+    let mut commands = vec![(name.to_owned(), command)];
+    for subcommand in command.get_subcommands().filter(|subcommand| !subcommand.is_hide_set()) {
+        commands.extend(command_tree(format!("{name} {}", subcommand.get_name()).trim_start(), subcommand));
     }
-    found
+    commands
 }
 
 /// The text after the flags, from its heading `Examples:` on if it has one.
@@ -123,7 +123,7 @@ fn every_command_in_the_manual_parses() {
 #[test]
 fn every_command_in_the_help_parses() {
     let mut findings = Findings::default();
-    for (name, command) in tree("", &PARSER) {
+    for (name, command) in command_tree("", &PARSER) {
         findings.check_shell(&format!("examples of `{name}`"), &examples(command), 1, false);
         let flags = command.get_arguments().flat_map(|arg| [arg.get_help(), arg.get_long_help()]);
         for text in flags.chain([command.get_about(), command.get_after_help()]).flatten() {
@@ -140,23 +140,23 @@ fn every_command_in_the_help_parses() {
 
 #[test]
 fn every_command_that_changes_something_has_an_example() {
-    let commands = tree("", &PARSER);
-    let mut faults = Vec::new();
+    let commands = command_tree("", &PARSER);
+    let mut errors = Vec::new();
     for (name, command) in &commands {
-        let own: Vec<String> = name.split(' ').map(str::to_owned).collect();
+        let words: Vec<String> = name.split(' ').map(str::to_owned).collect();
         let calls = parser::calls(&examples(command), 1);
         let is_exempt = command.is_subcommand_required_set() || READ_ONLY.contains(&name.as_str());
-        if !is_exempt && !calls.iter().any(|(_, args)| args.starts_with(&own)) {
-            faults
+        if !is_exempt && !calls.iter().any(|(_, args)| args.starts_with(&words)) {
+            errors
                 .push(format!("`{name}`: add an example to `after_help`, or list it in READ_ONLY"));
         }
     }
     for listed in READ_ONLY {
         if !commands.iter().any(|(name, _)| name == listed) {
-            faults.push(format!("`{listed}` is in READ_ONLY, but is not a command"));
+            errors.push(format!("`{listed}` is in READ_ONLY, but is not a command"));
         }
     }
-    assert!(faults.is_empty(), "\n  {}\n", faults.join("\n  "));
+    assert!(errors.is_empty(), "\n  {}\n", errors.join("\n  "));
 }
 
 #[test]
@@ -195,9 +195,9 @@ fn a_planted_flag_is_found_wherever_a_command_stands() {
         (1, "| `purlin topic list -o FORMAT FLAG \\| wc -l` |"),
     ] {
         findings_of(&page.replace("FLAG", "--internal")).assert_clean(1);
-        let faults = findings_of(&page.replace("FLAG", "--planted")).faults;
-        assert_eq!(faults.len(), 1, "{page}: {faults:?}");
-        assert!(faults[0].starts_with(&format!("page:{line}: ")), "{page}: {faults:?}");
+        let errors = findings_of(&page.replace("FLAG", "--planted")).errors;
+        assert_eq!(errors.len(), 1, "{page}: {errors:?}");
+        assert!(errors[0].starts_with(&format!("page:{line}: ")), "{page}: {errors:?}");
     }
 }
 
@@ -212,8 +212,8 @@ fn wrong_commands_are_all_reported_in_blocks_and_inline() {
         "purlin topic list extra",
         "purlin consume logs --from-beginning --offset 3",
     ] {
-        let faults = findings_of(&format!("`{command}`\n```sh\n{command}\n```")).faults;
-        assert_eq!(faults.len(), 2, "{command}: {faults:?}");
+        let errors = findings_of(&format!("`{command}`\n```sh\n{command}\n```")).errors;
+        assert_eq!(errors.len(), 2, "{command}: {errors:?}");
     }
 }
 
@@ -221,7 +221,7 @@ fn wrong_commands_are_all_reported_in_blocks_and_inline() {
 fn only_a_mention_may_be_incomplete() {
     for command in ["purlin topic", "purlin topic create", "purlin cluster restore DIR --at"] {
         findings_of(&format!("`{command}`")).assert_clean(1);
-        assert_eq!(findings_of(&format!("```sh\n{command}\n```")).faults.len(), 1, "{command}");
+        assert_eq!(findings_of(&format!("```sh\n{command}\n```")).errors.len(), 1, "{command}");
     }
 }
 

@@ -12,7 +12,7 @@ pub(super) static PARSER: LazyLock<Command> =
     LazyLock::new(|| map_args(Purlin::command(), &|arg: Arg| arg.env(None::<&'static str>)));
 
 fn map_args(command: Command, change: &dyn Fn(Arg) -> Arg) -> Command {
-    command.mut_args(change).mut_subcommands(|below| map_args(below, change))
+    command.mut_args(change).mut_subcommands(|subcommand| map_args(subcommand, change))
 }
 
 /// The line and the arguments of each `purlin` command in a text that begins on `line`.
@@ -26,23 +26,23 @@ fn calls_in(all: &[String], line: usize) -> Vec<(usize, Vec<String>)> {
     let words = shell::without_prefixes(all);
     // `purlin dev` and `kubectl exec` take another command after `--`.
     let dashes = words.iter().position(|word| word == "--");
-    let mut found = dashes.map(|at| calls_in(&words[at + 1..], line)).unwrap_or_default();
+    let mut invocations = dashes.map(|index| calls_in(&words[index + 1..], line)).unwrap_or_default();
     match words {
         // The quoted command of `ssh` or `sh -c`.
-        [script] if all.len() > 1 && script.contains(' ') => found.extend(calls(script, line)),
+        [script] if all.len() > 1 && script.contains(' ') => invocations.extend(calls(script, line)),
         // A line of a manifest, or the output of `--version`.
         [program, next, ..]
             if is_purlin(program) && (next == "=" || next.starts_with(char::is_numeric)) => {}
-        [program, args @ ..] if is_purlin(program) => found.push((line, args.to_vec())),
+        [program, args @ ..] if is_purlin(program) => invocations.push((line, args.to_vec())),
         // After any other program, `purlin` may name a user or an image, so a command must follow.
         _ => {
             let start = words[..dashes.unwrap_or(words.len())].windows(2).position(|pair| {
                 is_purlin(&pair[0]) && PARSER.find_subcommand(pair[1].as_str()).is_some()
             });
-            found.extend(start.map(|at| (line, words[at + 1..].to_vec())));
+            invocations.extend(start.map(|index| (line, words[index + 1..].to_vec())));
         }
     }
-    found
+    invocations
 }
 
 /// Whether the shell or the reader replaces part of the word, as in `$MAIN` or `TOPIC:N`.
@@ -53,8 +53,8 @@ fn is_placeholder(word: &str) -> bool {
             .any(|part| part.starts_with(char::is_uppercase) && !part.contains(char::is_lowercase))
 }
 
-/// The parser's objection to the arguments, if it has one.
-pub(super) fn fault(args: &[String], is_mention: bool) -> Option<String> {
+/// The parser's error for these arguments, if there is one.
+pub(super) fn parse_error(args: &[String], is_mention: bool) -> Option<String> {
     let words = args.iter().map(|word| word.trim_matches(['[', ']']));
     let words: Vec<&str> = words.filter(|word| !matches!(*word, "…" | "...")).collect();
     check(&words, is_mention || words.len() < args.len()).err()
@@ -118,16 +118,16 @@ fn accept_any_value(arg: Arg, shown: &str) -> Arg {
 /// Whether a placeholder stands for a command that takes the other words: `purlin COMMAND --help`.
 fn fits_some_command(words: &[&str]) -> bool {
     let mut command: &Command = &PARSER;
-    for (at, word) in words.iter().copied().enumerate() {
-        let Some(below) = command.find_subcommand(word) else {
+    for (index, word) in words.iter().copied().enumerate() {
+        let Some(subcommand) = command.find_subcommand(word) else {
             return is_placeholder(word)
                 && command.get_subcommands().any(|candidate| {
                     let mut filled = words.to_vec();
-                    filled[at] = candidate.get_name();
+                    filled[index] = candidate.get_name();
                     check(&filled, true).is_ok()
                 });
         };
-        command = below;
+        command = subcommand;
     }
     false
 }

@@ -5,38 +5,38 @@ use std::str::Chars;
 
 /// A command without its quotes and redirections.
 #[derive(Default)]
-pub(super) struct Simple {
+pub(super) struct SimpleCommand {
     pub(super) line: usize,
     pub(super) words: Vec<String>,
 }
 
 /// The commands of a text that begins on `line`, including those inside `$(…)`.
-pub(super) fn commands(text: &str, line: usize) -> Vec<Simple> {
-    let mut lexer = Lexer { rest: text.chars().peekable(), line, found: Vec::new() };
+pub(super) fn commands(text: &str, line: usize) -> Vec<SimpleCommand> {
+    let mut lexer = Lexer { rest: text.chars().peekable(), line, commands: Vec::new() };
     lexer.list(false);
-    lexer.found
+    lexer.commands
 }
 
 struct Lexer<'a> {
     rest: Peekable<Chars<'a>>,
     line: usize,
-    found: Vec<Simple>,
+    commands: Vec<SimpleCommand>,
 }
 
 impl Lexer<'_> {
-    fn take_if(&mut self, wanted: impl Fn(char) -> bool) -> Option<char> {
-        let letter = self.rest.next_if(|letter| wanted(*letter))?;
+    fn take_if(&mut self, predicate: impl Fn(char) -> bool) -> Option<char> {
+        let letter = self.rest.next_if(|letter| predicate(*letter))?;
         self.line += usize::from(letter == '\n');
         Some(letter)
     }
 
-    fn skip(&mut self, wanted: impl Fn(char) -> bool + Copy) {
-        while self.take_if(wanted).is_some() {}
+    fn skip(&mut self, predicate: impl Fn(char) -> bool + Copy) {
+        while self.take_if(predicate).is_some() {}
     }
 
     /// Reads to the end of the text or, if `nested`, to the closing parenthesis.
     fn list(&mut self, nested: bool) {
-        let mut command = Simple::default();
+        let mut command = SimpleCommand::default();
         while let Some(letter) = self.rest.peek().copied() {
             match letter {
                 ' ' | '\t' => self.skip(|next| next == letter),
@@ -52,7 +52,7 @@ impl Lexer<'_> {
                 }
                 '\n' | ';' | '|' | '&' | '(' | ')' => {
                     self.take_if(|_| true);
-                    self.found.push(std::mem::take(&mut command));
+                    self.commands.push(std::mem::take(&mut command));
                     match letter {
                         '(' => self.list(true),
                         ')' if nested => return,
@@ -67,7 +67,7 @@ impl Lexer<'_> {
                 }
             }
         }
-        self.found.push(command);
+        self.commands.push(command);
     }
 
     /// The next word, or `None` for a line continuation or the descriptor of `2>file`.
@@ -116,11 +116,11 @@ pub(super) fn without_prefixes(words: &[String]) -> &[String] {
         return without_prefixes(rest);
     }
     let has = |list: &str, word: &str| list.split(' ').any(|listed| listed == word);
-    let Some(&(_, valued, operands)) = PREFIXES.iter().find(|(names, ..)| has(names, first)) else {
+    let Some(&(_, value_flags, operands)) = PREFIXES.iter().find(|(names, ..)| has(names, first)) else {
         return words;
     };
     while let Some(flag) = rest.first().filter(|word| word.starts_with('-')) {
-        rest = rest.get(1 + usize::from(has(valued, flag))..).unwrap_or_default();
+        rest = rest.get(1 + usize::from(has(value_flags, flag))..).unwrap_or_default();
     }
     without_prefixes(rest.get(operands..).unwrap_or_default())
 }

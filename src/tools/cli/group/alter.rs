@@ -1,6 +1,6 @@
 //! `purlin group alter`: sets and resets the configs of a group.
 
-use super::changed;
+use super::change_failure;
 use crate::topic::changes_of;
 use purlin_base::protocol::ErrorCode;
 use purlin_client_core::admin::ConfigChange;
@@ -33,7 +33,7 @@ pub(crate) struct AlterArgs {
 }
 
 #[derive(Serialize)]
-struct Altered<'a> {
+struct AlterReport<'a> {
     group: &'a str,
     configs: Vec<&'a str>,
 }
@@ -48,8 +48,8 @@ pub(super) async fn run(args: AlterArgs) -> Result<(), Failure> {
     let names = || known.iter().map(|entry| entry.name.as_str());
     let is_unknown = |key: &&String| !known.is_empty() && !names().any(|name| name == *key);
     if let Some(key) = args.delete_configs.iter().find(is_unknown) {
-        let near = did_you_mean(key, names());
-        return Err(Failure::plain(format!("groups have no config '{key}'{near}")));
+        let suggestion = did_you_mean(key, names());
+        return Err(Failure::plain(format!("groups have no config '{key}'{suggestion}")));
     }
     match admin.alter_group_configs(group, &changes, false).await {
         // The default advice for this error is about topic configs.
@@ -59,8 +59,8 @@ pub(super) async fn run(args: AlterArgs) -> Result<(), Failure> {
                 "docs/using/QUEUES.md, for the configs of share groups",
             ));
         }
-        result => result.map_err(changed(group))?,
+        result => result.map_err(change_failure(group))?,
     }
-    let altered = Altered { group, configs: changes.iter().map(ConfigChange::name).collect() };
+    let altered = AlterReport { group, configs: changes.iter().map(ConfigChange::name).collect() };
     args.cluster.output.done(&altered, &format!("group '{group}' is altered"))
 }

@@ -1,6 +1,6 @@
 //! `purlin group describe`: shows a group's offsets, lag and members.
 
-use super::{explained, position_columns, share_position};
+use super::{group_failure, position_columns, share_position};
 use purlin_admin_api::lag::GroupPosition;
 use purlin_base::ordered::CollectTree as _;
 use purlin_client_core::Admin;
@@ -53,7 +53,7 @@ struct ConfigRow {
 
 /// The fields of a partition that only a share group has.
 #[derive(Serialize)]
-struct Shared {
+struct ShareFields {
     /// The group has finished every record before this offset.
     start_offset: Option<i64>,
     /// How many members fetch from the partition.
@@ -74,7 +74,7 @@ struct PartitionRow {
     host: Option<String>,
     member: Option<String>,
     #[serde(flatten)]
-    shared: Option<Shared>,
+    shared: Option<ShareFields>,
 }
 
 #[derive(Serialize)]
@@ -98,7 +98,7 @@ pub(super) async fn run(args: DescribeArgs) -> Result<(), Failure> {
     for group in &args.groups {
         let info = match admin.describe_group(group).await {
             Ok(info) => info,
-            Err(error) => return Err(explained(&admin, group, error, Failure::from).await),
+            Err(error) => return Err(group_failure(&admin, group, error, Failure::from).await),
         };
         descriptions.push(describe(&admin, &positions, info).await?);
     }
@@ -117,15 +117,15 @@ async fn committed_rows(
     for topic_partition in all {
         let (topic, partition) = topic_partition;
         let range = positions.range(topic_partition).await;
-        let at = committed.get(topic_partition);
+        let commit = committed.get(topic_partition);
         let owner = owners.get(topic_partition);
         partitions.push(PartitionRow {
             topic: topic.clone(),
             partition: *partition,
-            committed: at.map(|at| at.committed.0),
+            committed: commit.map(|commit| commit.committed.0),
             log_start_offset: range.map(|(start, _)| start.0),
             log_end_offset: range.map(|(_, end)| end.0),
-            position: at.map(|at| at.position).unwrap_or_default(),
+            position: commit.map(|commit| commit.position).unwrap_or_default(),
             client: owner.map(|owner| owner.client_id.clone()),
             host: owner.map(|owner| owner.host.clone()),
             member: owner.map(|owner| owner.id.clone()),
@@ -141,7 +141,7 @@ async fn share_rows(
     info: &GroupInfo,
 ) -> Result<Vec<PartitionRow>, Failure> {
     let mut partitions = Vec::new();
-    for (topic_partition, at) in admin.share_offsets(&info.group).await? {
+    for (topic_partition, share_offset) in admin.share_offsets(&info.group).await? {
         let range = positions.range(&topic_partition).await;
         let members = info
             .members
@@ -154,11 +154,11 @@ async fn share_rows(
             committed: None,
             log_start_offset: range.map(|(start, _)| start.0),
             log_end_offset: range.map(|(_, end)| end.0),
-            position: share_position(at.lag),
+            position: share_position(share_offset.lag),
             client: None,
             host: None,
             member: None,
-            shared: Some(Shared { start_offset: at.start.map(|start| start.0), members }),
+            shared: Some(ShareFields { start_offset: share_offset.start.map(|start| start.0), members }),
         });
     }
     Ok(partitions)
@@ -179,8 +179,8 @@ async fn describe(
     } else {
         (committed_rows(positions, &info).await?, None)
     };
-    let has_begun = |row: &&PartitionRow| row.committed.or(row.position.lag).is_some();
-    let total = GroupPosition::total(partitions.iter().filter(has_begun).map(|row| row.position));
+    let has_position = |row: &&PartitionRow| row.committed.or(row.position.lag).is_some();
+    let total = GroupPosition::total(partitions.iter().filter(has_position).map(|row| row.position));
     if let Some(problem) = streams::problem(admin, &info).await {
         purlin_terminal::failure::warn(&problem);
     }

@@ -6,7 +6,7 @@ mod redrive;
 mod seek;
 
 use super::confirm::Confirm;
-use super::coordinated::Listed;
+use super::coordinated::CoordinatedKind;
 use super::selection::Selection;
 use futures::StreamExt as _;
 use purlin_admin_api::lag::GroupPosition;
@@ -108,20 +108,20 @@ fn share_position(lag: Option<i64>) -> GroupPosition {
 
 async fn list(args: ClusterArgs) -> Result<(), Failure> {
     let admin = args.admin().await?;
-    let complete = Listed::Groups.ensure_complete(&admin).await;
+    let completeness = CoordinatedKind::Groups.ensure_complete(&admin).await;
     let groups = admin.list_groups().await?;
     let positions = PositionReader::new(&admin);
     let row = async |group: GroupListing| {
         // A group may be deleted after it was listed, so errors leave its columns empty.
         let (partitions, position) = if group.kind.as_deref() == Some(SHARE) {
             let shared = admin.share_offsets(&group.group).await.ok();
-            let lags = shared.iter().flatten().filter_map(|(_, at)| at.lag);
+            let lags = shared.iter().flatten().filter_map(|(_, entry)| entry.lag);
             let lag = lags.reduce(|sum, lag| sum + lag);
             (shared.map(|all| all.len()), share_position(lag))
         } else {
-            let found = positions.of(&group.group).await.ok();
-            let total = GroupPosition::total(found.iter().flatten().map(|(_, at)| at.position));
-            (found.map(|all| all.len()), total)
+            let committed = positions.of(&group.group).await.ok();
+            let total = GroupPosition::total(committed.iter().flatten().map(|(_, entry)| entry.position));
+            (committed.map(|all| all.len()), total)
         };
         GroupRow {
             group: group.group,
@@ -138,7 +138,7 @@ async fn list(args: ClusterArgs) -> Result<(), Failure> {
     let mut columns = vec!["group", "type", "state", "coordinator", "partitions"];
     columns.extend(position_columns(rows.iter().map(|row| row.position)));
     args.output.rows(&columns, &rows)?;
-    complete
+    completeness
 }
 
 #[derive(Serialize)]
@@ -152,25 +152,25 @@ async fn delete(args: DeleteArgs) -> Result<(), Failure> {
     let topics = Selection::parse_all(&args.topics)?;
     let admin = args.cluster.admin_to_change().await?;
     let is_named = |listed: &GroupListing| args.groups.contains(&listed.group);
-    if super::confirm::is_watched()
+    if super::confirm::is_stderr_terminal()
         && admin.list_groups().await.ok().is_none_or(|all| all.iter().any(is_named))
     {
-        args.confirm.ask_despite(risks::DELETE_GROUP, "Continue?")?;
+        args.confirm.confirm_risk(risks::DELETE_GROUP, "Continue?")?;
     }
     let mut rows = Vec::new();
-    let mut failed = None;
+    let mut last_failure = None;
     for group in &args.groups {
         let deleted = delete_one(&admin, group, &topics, &args).await;
         rows.push(DeletedRow { group, deleted: matches!(deleted, Ok(true)) });
-        // One that can't be deleted is no reason to keep the others.
+        // A failure to delete one group does not stop the deletion of the others.
         if let Err(failure) = deleted
-            && let Some(earlier) = failed.replace(failure)
+            && let Some(earlier) = last_failure.replace(failure)
         {
             earlier.report();
         }
     }
     let printed = args.cluster.output.steps(&rows);
-    failed.map_or(printed, Err)
+    last_failure.map_or(printed, Err)
 }
 
 async fn delete_one(
@@ -179,15 +179,15 @@ async fn delete_one(
     topics: &[Selection],
     args: &DeleteArgs,
 ) -> Result<bool, Failure> {
-    let shown = printable(group);
+    let printable_name = printable(group);
     let if_exists = args.if_exists;
     let mut existed = true;
     let deleted = if topics.is_empty() {
         admin.delete_group(group).await
     } else if admin.describe_share_group(group).await.is_ok() {
-        if topics.iter().any(|wanted| !wanted.partitions.is_empty()) {
+        if topics.iter().any(|selection| !selection.partitions.is_empty()) {
             return Err(Failure::new(
-                format!("'{shown}' is a share group, whose offsets are deleted by whole topics"),
+                format!("'{printable_name}' is a share group, whose offsets are deleted by whole topics"),
                 format!("--topic TOPIC, or purlin group seek {}", shell_word(group)),
             ));
         }
@@ -199,7 +199,7 @@ async fn delete_one(
         existed = !chosen.is_empty();
         if !existed && !if_exists {
             return Err(Failure::new(
-                format!("group '{shown}' has no offsets there"),
+                format!("group '{printable_name}' has no offsets there"),
                 format!("purlin group describe {}", shell_word(group)),
             ));
         }
@@ -207,12 +207,12 @@ async fn delete_one(
     } else {
         let committed = admin.committed(group).await?;
         let is_chosen = |(topic, partition): &TopicPartition| {
-            topics.iter().any(|wanted| wanted.has(topic, *partition))
+            topics.iter().any(|selection| selection.has(topic, *partition))
         };
         let chosen: Vec<_> = committed.into_keys().filter(is_chosen).collect();
         if chosen.is_empty() && !if_exists {
             return Err(Failure::new(
-                format!("group '{shown}' has committed nothing there"),
+                format!("group '{printable_name}' has committed nothing there"),
                 format!("purlin group describe {}", shell_word(group)),
             ));
         }
@@ -221,42 +221,42 @@ async fn delete_one(
     };
     match deleted {
         Ok(()) if topics.is_empty() => {
-            args.cluster.output.step(&format!("group '{shown}' is deleted"))
+            args.cluster.output.step(&format!("group '{printable_name}' is deleted"))
         }
         Ok(()) => {
-            args.cluster.output.step(&format!("group '{shown}' has forgotten its offsets there"))
+            args.cluster.output.step(&format!("group '{printable_name}' has forgotten its offsets there"))
         }
         Err(error) if if_exists && error.code() == Some(ErrorCode::GroupIdNotFound) => {
             existed = false
         }
-        Err(error) => return Err(explained(admin, group, error, changed(group)).await),
+        Err(error) => return Err(group_failure(admin, group, error, change_failure(group)).await),
     }
     Ok(existed)
 }
 
-/// Returns the conversion, for [`explained`], of an error from a request that changes a group.
-fn changed(group: &str) -> impl FnOnce(Error) -> Failure {
-    let look = format!("purlin group describe {}", shell_word(group));
-    move |error| Failure::of_change(error, &look)
+/// Returns the conversion, for [`group_failure`], of an error from a request that changes a group.
+fn change_failure(group: &str) -> impl FnOnce(Error) -> Failure {
+    let show_command = format!("purlin group describe {}", shell_word(group));
+    move |error| Failure::of_change(error, &show_command)
 }
 
-/// Converts an error about a group into a failure with advice. `other` converts the errors that are
-/// not specific to groups.
-async fn explained(
+/// Converts an error about a group into a failure with advice. `fallback` converts the errors that
+/// are not specific to groups.
+async fn group_failure(
     admin: &Admin,
     group: &str,
     error: Error,
-    other: impl FnOnce(Error) -> Failure,
+    fallback: impl FnOnce(Error) -> Failure,
 ) -> Failure {
     match error.code() {
         Some(ErrorCode::GroupIdNotFound) => {
             let known = admin.list_groups().await.unwrap_or_default();
-            let near = did_you_mean(group, known.iter().map(|one| one.group.as_str()));
+            let suggestion = did_you_mean(group, known.iter().map(|listing| listing.group.as_str()));
             let group = printable(group);
-            Failure::new(format!("group '{group}' does not exist{near}"), "purlin group list")
+            Failure::new(format!("group '{group}' does not exist{suggestion}"), "purlin group list")
         }
         // A commit from a non-member gets `UnknownMemberId` if the group has members.
-        Some(ErrorCode::NonEmptyGroup | ErrorCode::UnknownMemberId) => has_members(group, None),
+        Some(ErrorCode::NonEmptyGroup | ErrorCode::UnknownMemberId) => has_members_failure(group, None),
         Some(ErrorCode::GroupSubscribedToTopic) => Failure::new(
             format!("group '{group}' has members that read this topic"),
             format!(
@@ -264,12 +264,12 @@ async fn explained(
                 shell_word(group)
             ),
         ),
-        _ => other(error),
+        _ => fallback(error),
     }
 }
 
 /// The failure for changing a group that has members, which would keep their own positions.
-fn has_members(group: &str, count: Option<usize>) -> Failure {
+fn has_members_failure(group: &str, count: Option<usize>) -> Failure {
     let members = match count {
         Some(count) => purlin_terminal::text::counted(count, "member"),
         None => "members".to_owned(),

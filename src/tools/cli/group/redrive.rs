@@ -1,6 +1,6 @@
 //! `purlin group redrive`: sends a share group's dead letters back to their source partitions.
 
-use super::explained;
+use super::group_failure;
 use purlin_base::protocol::ErrorCode;
 use purlin_client_core::Admin;
 use purlin_client_core::redrive::{DeadLetters, Options, Report, Row, Stopped, TOPIC_CONFIG};
@@ -48,11 +48,11 @@ pub(super) async fn run(args: RedriveArgs) -> Result<(), Failure> {
             let cause = format!("'{group}' is a {} group, and has no dead letters", info.kind);
             return Err(Failure::new(cause, "purlin group list"));
         }
-        Err(error) => return Err(explained(&admin, &group, error, Failure::from).await),
+        Err(error) => return Err(group_failure(&admin, &group, error, Failure::from).await),
     }
 
-    let letters = DeadLetters::open(cluster, &group, args.from).await?;
-    let letters = letters.ok_or_else(|| {
+    let dead_letters = DeadLetters::open(cluster, &group, args.from).await?;
+    let dead_letters = dead_letters.ok_or_else(|| {
         Failure::new(format!("group '{group}' has no {TOPIC_CONFIG}"), "--from TOPIC")
     })?;
     let options = Options {
@@ -61,12 +61,12 @@ pub(super) async fn run(args: RedriveArgs) -> Result<(), Failure> {
         discards: args.discard_skipped,
         ..Options::default()
     };
-    crate::confirm::state(purlin_admin_api::risks::REDRIVE);
+    crate::confirm::show_risk(purlin_admin_api::risks::REDRIVE);
     let status = StatusLine::new();
     let progress = |report: &Report| {
         status.show(&counted(report.total(|row| row.dead_letters), "dead letter"))
     };
-    let report = letters.redrive(options, &progress).await;
+    let report = dead_letters.redrive(options, &progress).await;
     status.finish();
     let report = report.map_err(|error| match error {
         Stopped::Client(error) if !error.is_retriable() => error.into(),
@@ -119,31 +119,31 @@ pub(super) async fn run(args: RedriveArgs) -> Result<(), Failure> {
     ))
 }
 
-fn warn_of_skipped(group: &str, report: &Report, is_for_good: bool) {
-    let say = |count, which: &str, advice: &str| match counted(count, "dead letter") {
+fn warn_of_skipped(group: &str, report: &Report, is_discarding: bool) {
+    let warn_of = |count, reason: &str, advice: &str| match counted(count, "dead letter") {
         _ if count == 0 => {}
-        letters if is_for_good => warn(&format!("skipped {letters} {which}")),
-        letters => warn(&format!("skipped {letters} {which}; {advice}")),
+        dead_letters if is_discarding => warn(&format!("skipped {dead_letters} {reason}")),
+        dead_letters => warn(&format!("skipped {dead_letters} {reason}; {advice}")),
     };
-    let copies = format!(
+    let missing_advice = format!(
         "--discard-skipped gives up such letters, and purlin group alter {group} -c \
          errors.deadletterqueue.copy.record.enable=true keeps copies of jobs that fail before their removal"
     );
-    say(report.total(|row| row.missing), "whose record is gone from its topic", &copies);
-    let force = "--force sends such records, and --discard-skipped gives them up";
-    say(
+    warn_of(report.total(|row| row.missing), "whose record is gone from its topic", &missing_advice);
+    let force_advice = "--force sends such records, and --discard-skipped gives them up";
+    warn_of(
         report.total(|row| row.uncommitted),
         "whose transaction is not known to have committed",
-        force,
+        force_advice,
     );
-    say(
+    warn_of(
         report.total(|row| row.superseded),
         "whose key may have been deleted or written since",
-        force,
+        force_advice,
     );
     for (topic, count) in &report.foreign {
-        let which =
+        let reason =
             format!("of '{}', which group '{group}' does not consume", topic.escape_debug());
-        say(*count, &which, "start a worker on that topic, and run the command again");
+        warn_of(*count, &reason, "start a worker on that topic, and run the command again");
     }
 }

@@ -1,6 +1,6 @@
 //! `purlin group seek`: changes the offsets of a group that has no members.
 
-use super::{changed, explained, has_members};
+use super::{change_failure, group_failure, has_members_failure};
 use crate::selection::{self, Selection};
 use purlin_admin_api::lag::lag;
 use purlin_base::env::clock::{Clock as _, SystemClock};
@@ -71,18 +71,18 @@ pub(super) async fn run(args: SeekArgs) -> Result<(), Failure> {
             return Err(Failure::new(cause, "leave --share out"));
         }
         Ok(info) if !info.members.is_empty() => {
-            return Err(has_members(group, Some(info.members.len())));
+            return Err(has_members_failure(group, Some(info.members.len())));
         }
         Ok(info) => info.kind == SHARE,
         // With topics named, a group can be given its offsets before it first reads.
         Err(error) if error.code() == Some(ErrorCode::GroupIdNotFound) && !topics.is_empty() => {
             args.share
         }
-        Err(error) => return Err(explained(&admin, group, error, Failure::from).await),
+        Err(error) => return Err(group_failure(&admin, group, error, Failure::from).await),
     };
     let committed = positions(&admin, group, is_share).await?;
-    let chosen = chosen(&admin, &topics, committed.keys()).await?;
-    if chosen.is_empty() {
+    let selected_partitions = selected_partitions(&admin, &topics, committed.keys()).await?;
+    if selected_partitions.is_empty() {
         return Err(Failure::new(
             format!("group '{group}' has committed nothing yet"),
             format!(
@@ -93,24 +93,24 @@ pub(super) async fn run(args: SeekArgs) -> Result<(), Failure> {
         ));
     }
     let mut offsets: BTreeMap<TopicPartition, Offset> = BTreeMap::new();
-    for (topic, partitions) in &chosen {
+    for (topic, partitions) in &selected_partitions {
         if let StartAt::Offset(count) = start
             && args.to.trim().starts_with('+')
         {
-            offsets.extend(skipped(&admin, &committed, topic, partitions, count.0).await?);
+            offsets.extend(advanced_offsets(&admin, &committed, topic, partitions, count.0).await?);
             continue;
         }
-        let found = admin.find_offsets(topic, partitions, start).await?;
-        offsets.extend(found.into_iter().map(|(number, to)| ((topic.clone(), number), to)));
+        let resolved = admin.find_offsets(topic, partitions, start).await?;
+        offsets.extend(resolved.into_iter().map(|(number, to)| ((topic.clone(), number), to)));
     }
-    crate::confirm::state(purlin_admin_api::risks::RESET_OFFSETS);
-    let moved = match (args.dry_run, is_share) {
+    crate::confirm::show_risk(purlin_admin_api::risks::RESET_OFFSETS);
+    let result = match (args.dry_run, is_share) {
         (true, _) => Ok(()),
         (false, true) => admin.seek_share_group(group, &offsets).await,
         (false, false) => admin.commit(group, &offsets).await,
     };
-    if let Err(error) = moved {
-        return Err(explained(&admin, group, error, changed(group)).await);
+    if let Err(error) = result {
+        return Err(group_failure(&admin, group, error, change_failure(group)).await);
     }
     let positions = PositionReader::new(&admin);
     let mut rows = Vec::new();
@@ -137,15 +137,15 @@ async fn positions(admin: &Admin, group: &str, is_share: bool) -> Result<Positio
         let committed = admin.committed(group).await?;
         return Ok(committed
             .into_iter()
-            .map(|(topic_partition, at)| (topic_partition, Some(at.offset)))
+            .map(|(topic_partition, entry)| (topic_partition, Some(entry.offset)))
             .collect_tree());
     }
-    let found = requests::or_no_group(admin.share_offsets(group).await)?;
-    Ok(found.into_iter().map(|(topic_partition, at)| (topic_partition, at.start)).collect_tree())
+    let share_offsets = requests::or_no_group(admin.share_offsets(group).await)?;
+    Ok(share_offsets.into_iter().map(|(topic_partition, entry)| (topic_partition, entry.start)).collect_tree())
 }
 
 /// The offsets `count` past the committed ones, but within the log.
-async fn skipped(
+async fn advanced_offsets(
     admin: &Admin,
     committed: &Positions,
     topic: &str,
@@ -170,7 +170,7 @@ async fn skipped(
 }
 
 /// The partitions to change, by topic: those named, or else those in which the group has offsets.
-async fn chosen(
+async fn selected_partitions(
     admin: &Admin,
     topics: &[Selection],
     committed: impl Iterator<Item = &TopicPartition>,

@@ -1,7 +1,8 @@
-//! `purlin mirror promote` and `failover`. The cluster finishes either without this command.
+//! `purlin mirror promote` and `failover`. Once either has begun, the cluster completes it even if
+//! this command ends.
 
-use super::fence::{self, Fencing};
-use super::{Mirror, Named, POLL, WAIT_MAX, show, texts};
+use super::fence::{self, FenceFlags};
+use super::{Mirror, MirrorArgs, POLL, WAIT_MAX, show, pattern_strings};
 use crate::confirm::Confirm;
 use purlin_mirror::api::{Command, Description, ItemState, Readiness, Scope, State, check_waiver};
 use purlin_terminal::failure::{Failure, warn};
@@ -18,7 +19,7 @@ pub(crate) struct Args {
     #[command(flatten)]
     confirm: Confirm,
     #[command(flatten)]
-    pub(super) mirror: Named,
+    pub(super) mirror: MirrorArgs,
 }
 
 #[derive(Debug, clap::Args)]
@@ -35,39 +36,39 @@ pub(super) async fn promote(PromoteArgs { waive, args }: PromoteArgs) -> Result<
 }
 
 /// Describes the mirror as if it had only the topics that match `patterns`, if there are any.
-async fn chosen(mirror: &Mirror<'_>, patterns: &[glob::Pattern]) -> Result<Description, Failure> {
-    let mut found = mirror.describe().await?;
+async fn describe_matching(mirror: &Mirror<'_>, patterns: &[glob::Pattern]) -> Result<Description, Failure> {
+    let mut description = mirror.describe().await?;
     if !patterns.is_empty() {
-        found.topics.retain(|topic| patterns.iter().any(|pattern| pattern.matches(&topic.topic)));
-        found.state = found.topics.iter().map(|topic| topic.state).max().unwrap_or(found.state);
-        found.lag = found.topics.iter().fold(Default::default(), |all, topic| topic.lag.and(all));
+        description.topics.retain(|topic| patterns.iter().any(|pattern| pattern.matches(&topic.topic)));
+        description.state = description.topics.iter().map(|topic| topic.state).max().unwrap_or(description.state);
+        description.lag = description.topics.iter().fold(Default::default(), |all, topic| topic.lag.and(all));
     }
-    Ok(found)
+    Ok(description)
 }
 
 /// Starts a promotion, or a failover if one is given, and waits until the topics accept writes.
 pub(super) async fn finish(
     mirror: &Mirror<'_>,
     patterns: &[glob::Pattern],
-    failover: Option<Fencing>,
+    failover: Option<FenceFlags>,
 ) -> Result<Description, Failure> {
     let is_planned = failover.is_none();
     match failover {
-        None => mirror.query::<()>(|| Command::Promote(texts(patterns))).await?,
-        Some(fencing) => fencing.fail_over(mirror, &texts(patterns)).await?,
+        None => mirror.query::<()>(|| Command::Promote(pattern_strings(patterns))).await?,
+        Some(fencing) => fencing.fail_over(mirror, &pattern_strings(patterns)).await?,
     }
     let line = StatusLine::new();
-    let mut advanced = Instant::now();
+    let mut progressed_at = Instant::now();
     let outcome = loop {
-        let found = chosen(mirror, patterns).await?;
-        match (found.state, &found.refusal) {
-            (state, _) if state.is_open() => break Ok(found),
+        let description = describe_matching(mirror, patterns).await?;
+        match (description.state, &description.refusal) {
+            (state, _) if state.is_open() => break Ok(description),
             // A cluster with a controller times out a promotion itself, so keep waiting.
             (State::Promoting, _)
                 if mirror.cluster.refresh(Some(&[])).await.is_ok()
                     && mirror.cluster.snapshot().controller.is_some() =>
             {
-                advanced = Instant::now()
+                progressed_at = Instant::now()
             }
             (state, Some(cause)) if is_planned && state < State::Promoting => {
                 break Err(Failure::new(
@@ -75,15 +76,15 @@ pub(super) async fn finish(
                     "fix that and run it again; mirroring goes on. If the source is lost: purlin mirror failover",
                 ));
             }
-            _ if advanced.elapsed() > WAIT_MAX => {
+            _ if progressed_at.elapsed() > WAIT_MAX => {
                 break Err(Failure::new(
-                    format!("the cut-over is not finished: {}", show::progress(&found)),
+                    format!("the cut-over is not finished: {}", show::progress(&description)),
                     "purlin cluster health; the cluster finishes it when it can",
                 ));
             }
             _ => {}
         }
-        line.show(&show::progress(&found));
+        line.show(&show::progress(&description));
         tokio::time::sleep(POLL).await;
     };
     line.finish();
@@ -92,24 +93,24 @@ pub(super) async fn finish(
 
 pub(super) async fn run(
     args: Args,
-    failover: Option<Fencing>,
+    failover: Option<FenceFlags>,
     waive: Vec<String>,
 ) -> Result<(), Failure> {
     let is_planned = failover.is_none();
     let mirror = args.mirror.open_to_change().await?;
     let name = &args.mirror.name;
-    let before = chosen(&mirror, &args.topics).await?;
+    let before = describe_matching(&mirror, &args.topics).await?;
     let topics = counted(before.topics.len(), "topic");
-    // A promotion checks the gaps afresh, and names them itself.
+    // Gaps are left out for a promotion, which checks them again and reports them itself.
     let problems = if is_planned { show::other_problems(&before) } else { before.problems.clone() };
     problems.iter().for_each(|problem| warn(&printable(problem)));
-    let mut list = before.readiness.clone();
-    if is_planned && list.is_some() {
+    let mut checklist = before.readiness.clone();
+    if is_planned && checklist.is_some() {
         // Unlike the description's list, this one has the values and the commands that set them.
-        let scope = Scope { topics: texts(&args.topics), waivers: Vec::new() };
-        list = mirror.query::<Readiness>(|| Command::Readiness(scope.clone())).await.ok().or(list);
+        let scope = Scope { topics: pattern_strings(&args.topics), waivers: Vec::new() };
+        checklist = mirror.query::<Readiness>(|| Command::Readiness(scope.clone())).await.ok().or(checklist);
     }
-    let noted = list.iter().flat_map(|readiness| readiness.with(ItemState::Noted));
+    let noted = checklist.iter().flat_map(|readiness| readiness.with(ItemState::Noted));
     noted
         .filter(|check| matches!(check.kind(), "group" | "setting" | "quota" | "user"))
         .for_each(|check| warn(&printable(&check.to_string())));
@@ -122,7 +123,7 @@ pub(super) async fn run(
         let verify = args.mirror.common.connect.suggest(&format!("purlin mirror verify {name}"));
         return Err(Failure::new(cause, format!("{verify}, to see what they lack")));
     }
-    args.confirm.ask(&match is_planned {
+    args.confirm.prompt(&match is_planned {
         true => format!("Stop copying {topics} of mirror {name}, and accept writes here?"),
         false => format!(
             "Fail over {topics} of mirror {name}? It is {} s behind. {}",
@@ -135,12 +136,12 @@ pub(super) async fn run(
     let topics = counted(after.topics.len(), "topic");
     // A failover by someone else can overtake this promotion. Comparing the counts excludes topics
     // that were failed over earlier.
-    let [earlier, now] = [&before, &after].map(|mirror| {
+    let [failed_over_before, failed_over_after] = [&before, &after].map(|mirror| {
         mirror.topics.iter().filter(|topic| topic.state == State::FailedOver).count()
     });
-    let promoted = counted(after.topics.len() - now, "topic");
+    let promoted = counted(after.topics.len() - failed_over_after, "topic");
     let mut text = format!("promoted {promoted} of mirror {name}; point the clients here\n");
-    if !is_planned || now > earlier {
+    if !is_planned || failed_over_after > failed_over_before {
         after.lag.lag_seconds = before.lag.lag_seconds;
         text = format!(
             "failed over {topics} of mirror {name}; the last known lag was {} and {} s\n",
@@ -152,8 +153,8 @@ pub(super) async fn run(
     for topic in &after.topics {
         for row in &topic.partitions {
             let label = format!("{}-{}", topic.topic, row.partition);
-            text.extend(row.aborted.iter().map(|at| {
-                format!("aborted the open transaction of {label} that began at offset {at}\n")
+            text.extend(row.aborted.iter().map(|offset| {
+                format!("aborted the open transaction of {label} that began at offset {offset}\n")
             }));
         }
     }

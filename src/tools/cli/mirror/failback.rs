@@ -2,7 +2,7 @@
 //! interrupted run can be repeated. A partition's "fork" is the offset at which the two clusters'
 //! logs diverge.
 
-use super::{Mirror, Named, addresses, failback_plan, login};
+use super::{Mirror, MirrorArgs, addresses, failback_plan, login};
 use crate::cluster::backup::{location, with_progress};
 use crate::confirm::Confirm;
 use purlin_backup::{BackupOptions, Meter, Session, Store, TopicFilter};
@@ -53,7 +53,7 @@ pub(crate) struct Args {
     #[command(flatten)]
     confirm: Confirm,
     #[command(flatten)]
-    pub(super) mirror: Named,
+    pub(super) mirror: MirrorArgs,
 }
 
 #[derive(Default, Serialize)]
@@ -102,13 +102,13 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
         ));
     }
     let old = Mirror { cluster, name };
-    let is_ours = |topic: &str| mirror.topics.iter().any(|mirrored| mirrored.topic == topic);
+    let is_mirrored = |topic: &str| mirror.topics.iter().any(|mirrored| mirrored.topic == topic);
     let is_done = old.find().await?.is_some_and(|reverse| {
         !reverse.state.is_open()
             && Some(reverse.source_cluster) == new.cluster.snapshot().cluster_id
-            && reverse.topics.iter().any(|topic| is_ours(&topic.topic))
+            && reverse.topics.iter().any(|topic| is_mirrored(&topic.topic))
     });
-    let turn = Turn::new(&args, &mirror, [&old, &new])?;
+    let failback = Failback::new(&args, &mirror, [&old, &new])?;
     let mut outcome = Outcome {
         name: name.clone(),
         bootstrap: from.clone(),
@@ -118,23 +118,23 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
     if !is_done {
         check_unused(&old, &mirror).await?;
         check_unprotected(&old, &mirror).await?;
-        outcome.plan = turn.preview().await?;
+        outcome.plan = failback.preview().await?;
     }
     if args.dry_run {
         return args.mirror.common.output.done(&outcome, "neither cluster was changed");
     }
-    args.confirm.ask(&format!(
+    args.confirm.prompt(&format!(
         "Make {} of {from} read-only? {}",
         counted(mirror.topics.len(), "topic"),
         purlin_admin_api::risks::FAIL_BACK.text
     ))?;
     let work = async |meter: &Meter<'_>| {
         if !is_done {
-            turn.carry_out(meter, &mut outcome).await?;
+            failback.execute_plan(meter, &mut outcome).await?;
         }
         new.change::<()>(Command::Delete).await?;
-        let began = std::time::Instant::now();
-        while old.describe().await?.state == State::FailingBack && began.elapsed() < super::WAIT_MAX
+        let started_at = std::time::Instant::now();
+        while old.describe().await?.state == State::FailingBack && started_at.elapsed() < super::WAIT_MAX
         {
             tokio::time::sleep(super::POLL).await;
         }
@@ -167,8 +167,8 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
 /// then follow every deletion at the new source.
 async fn check_unprotected(old: &Mirror<'_>, mirror: &Description) -> Result<(), Failure> {
     let admin = Admin::new(old.cluster.clone());
-    for one in &mirror.topics {
-        if let Some(refusal) = Assessor::new(&admin).refusal(&one.topic).await {
+    for mirrored in &mirror.topics {
+        if let Some(refusal) = Assessor::new(&admin).refusal(&mirrored.topic).await {
             let next = "protect the topic on this cluster instead, and run this again";
             return Err(Failure::new(format!("at the old source, {refusal}"), next));
         }
@@ -180,7 +180,7 @@ async fn check_unprotected(old: &Mirror<'_>, mirror: &Description) -> Result<(),
 /// would skip the records that replace those it has read.
 async fn check_unused(old: &Mirror<'_>, mirror: &Description) -> Result<(), Failure> {
     let admin = Admin::new(old.cluster.clone());
-    let ours = BTreeSet::of(mirror.topics.iter().map(|topic| &topic.topic));
+    let mirrored_topics = BTreeSet::of(mirror.topics.iter().map(|topic| &topic.topic));
     for listed in
         admin.list_groups().await?.iter().filter(|group| group.state.as_deref() != Some("Empty"))
     {
@@ -190,7 +190,7 @@ async fn check_unused(old: &Mirror<'_>, mirror: &Description) -> Result<(), Fail
         };
         for member in &group.members {
             if let Some((topic, _)) =
-                member.partitions.iter().find(|(topic, _)| ours.contains(topic))
+                member.partitions.iter().find(|(topic, _)| mirrored_topics.contains(topic))
             {
                 return Err(Failure::new(
                     printable(&format!(
@@ -208,7 +208,7 @@ async fn check_unused(old: &Mirror<'_>, mirror: &Description) -> Result<(), Fail
     }
     let selection = Settings { patterns: mirror.patterns.clone(), ..Settings::default() };
     for topic in admin.all_topics().await?.topics.values().filter(|topic| {
-        !topic.internal && selection.selects(&topic.name) && !ours.contains(&topic.name)
+        !topic.internal && selection.selects(&topic.name) && !mirrored_topics.contains(&topic.name)
     }) {
         warn(&printable(&format!(
             "topic '{}' of the old source has no copy here, and stays as it is",
@@ -220,7 +220,7 @@ async fn check_unused(old: &Mirror<'_>, mirror: &Description) -> Result<(), Fail
 
 /// Lowers `forks` to 0 where the old source was rolled back below them. Returns where the backup of
 /// each partition begins.
-async fn starts_of(
+async fn backup_starts(
     topic: &TopicRow,
     forks: &mut [Offset],
     ends: &[Offset],
@@ -244,7 +244,7 @@ async fn starts_of(
 }
 
 /// The steps that reverse one mirror.
-struct Turn<'a> {
+struct Failback<'a> {
     args: &'a Args,
     mirror: &'a Description,
     old: &'a Mirror<'a>,
@@ -259,8 +259,8 @@ fn source_id(topic: &TopicRow) -> TopicId {
     TopicId::parse(&topic.source_topic_id).unwrap_or(TopicId::ZERO)
 }
 
-/// The starts of the topics that have records to save.
-fn unsaved(split: &Split, ends: &TopicOffsets) -> TopicOffsets {
+/// The backup start offsets of the topics that have records to save.
+fn starts_to_save(split: &Split, ends: &TopicOffsets) -> TopicOffsets {
     let mut starts = split.starts.clone();
     starts.retain(|topic, starts| {
         starts.iter().zip(ends.get(topic).into_iter().flatten()).any(|(start, end)| start < end)
@@ -275,16 +275,16 @@ async fn open_store(location: &Location) -> Result<Store, Failure> {
     Ok(store)
 }
 
-impl<'a> Turn<'a> {
+impl<'a> Failback<'a> {
     fn new(
         args: &'a Args,
         mirror: &'a Description,
         [old, new]: [&'a Mirror<'a>; 2],
     ) -> Result<Self, Failure> {
-        let own = new.cluster.snapshot();
+        let snapshot = new.cluster.snapshot();
         let mut settings = Settings {
             from: args.to.clone().unwrap_or_else(|| {
-                Vec::from_iter(own.brokers.values().map(|broker| broker.address.to_string()))
+                Vec::from_iter(snapshot.brokers.values().map(|broker| broker.address.to_string()))
                     .join(",")
             }),
             login: login::read(args.to_config.as_deref())?,
@@ -298,7 +298,7 @@ impl<'a> Turn<'a> {
                 settings.patterns.push(topic.topic.clone());
             }
         }
-        Ok(Self { args, mirror, old, new, cluster: own.cluster_id.unwrap_or_default(), settings })
+        Ok(Self { args, mirror, old, new, cluster: snapshot.cluster_id.unwrap_or_default(), settings })
     }
 
     fn command(&self, Split { forks, starts }: Split, dry_run: bool) -> Command {
@@ -316,7 +316,7 @@ impl<'a> Turn<'a> {
                 topic.partitions.iter().map(|partition| partition.fork.unwrap_or_default()),
             );
             if let Some(ends) = ends.get(&topic.topic) {
-                let starts = starts_of(topic, &mut forks, ends, [self.old, self.new]).await?;
+                let starts = backup_starts(topic, &mut forks, ends, [self.old, self.new]).await?;
                 split.starts.insert(topic.topic.clone(), starts);
             }
             split.forks.push((source_id(topic), forks));
@@ -326,7 +326,7 @@ impl<'a> Turn<'a> {
 
     /// The old source's current high watermarks, which may still grow because it is not yet
     /// read-only.
-    async fn present_ends(&self) -> Result<TopicOffsets, Failure> {
+    async fn current_end_offsets(&self) -> Result<TopicOffsets, Failure> {
         let bulk = Bulk::new(self.old.cluster.clone(), super::WAIT_MAX);
         let listed = bulk.admin.all_topics().await?.topics;
         let partitions: Vec<_> = (self.mirror.topics.iter())
@@ -342,12 +342,12 @@ impl<'a> Turn<'a> {
 
     /// Has the old source check the failback in a dry run, and shows the plan. It changes nothing.
     async fn preview(&self) -> Result<Option<Vec<failback_plan::Row>>, Failure> {
-        let ends = self.present_ends().await?;
+        let ends = self.current_end_offsets().await?;
         let split = self.split(&ends).await?;
         let checked = self.old.change::<Vec<String>>(self.command(split.clone(), true)).await;
         let flag =
             printable(&format!("-b {}", self.args.from.as_ref().unwrap_or(&self.mirror.from)));
-        let afresh = checked.map_err(|failure| match failure {
+        let recopied = checked.map_err(|failure| match failure {
             Failure::Failed { cause, next: None } => Failure::new(
                 format!(
                     "the old source cannot mirror this cluster: {}",
@@ -361,14 +361,14 @@ impl<'a> Turn<'a> {
             ),
             other => other,
         })?;
-        if !unsaved(&split, &ends).is_empty() {
+        if !starts_to_save(&split, &ends).is_empty() {
             self.check_store().await?;
         }
         match failback_plan::read([self.old, self.new], &self.settings, &split).await {
             // An older release cannot report the sizes, which must not prevent the failback.
             Err(Failure::Failed { cause, .. }) if site::is_unsupported(&cause) => {
                 warn(&format!("the size of this failback is unknown: {cause}"));
-                afresh
+                recopied
                     .iter()
                     .for_each(|name| warn(&printable(&format!("all of {name} has to be copied"))));
                 Ok(None)
@@ -382,13 +382,14 @@ impl<'a> Turn<'a> {
         }
     }
 
-    async fn carry_out(&self, meter: &Meter<'_>, outcome: &mut Outcome) -> Result<(), Failure> {
+    /// Makes the old source read-only, saves the records that only it has, and reverses the mirror.
+    async fn execute_plan(&self, meter: &Meter<'_>, outcome: &mut Outcome) -> Result<(), Failure> {
         meter.begin("checking", 0);
         let topics = self.mirror.topics.iter().map(source_id).collect();
         let to = Some(self.cluster.clone());
         let ends: TopicOffsets = self.old.change(Command::Move { topics, to }).await?;
         let split = self.split(&ends).await?;
-        let starts = unsaved(&split, &ends);
+        let starts = starts_to_save(&split, &ends);
         if !starts.is_empty() {
             self.save(starts, meter, outcome).await?;
         }

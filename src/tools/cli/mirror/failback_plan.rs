@@ -23,7 +23,7 @@ pub(super) struct Row {
     partitions_afresh: usize,
 }
 
-/// The topics with anything to save or to copy.
+/// Returns a row for each topic that has records to save or to copy.
 pub(super) async fn read(
     [old, new]: [&Mirror<'_>; 2],
     settings: &Settings,
@@ -50,12 +50,12 @@ pub(super) async fn read(
         .chain(added);
     let saved = sizes(old, &split.starts).await?;
     let copied = sizes(new, &copied.collect_tree()).await?;
-    let afresh = BTreeMap::of(
+    let recopied = BTreeMap::of(
         truncations.iter().map(|truncation| (&truncation.topic, truncation.afresh.len())),
     );
     let rows = copied.into_iter().map(|(topic, to_copy)| Row {
         to_save: saved.get(&topic).copied().unwrap_or_default(),
-        partitions_afresh: afresh.get(&topic).copied().unwrap_or(0),
+        partitions_afresh: recopied.get(&topic).copied().unwrap_or(0),
         to_copy,
         topic,
     });
@@ -69,7 +69,7 @@ async fn sizes(
     site.query(|| Command::Site(Request::Sizes(starts.clone()))).await
 }
 
-fn amount(size: Size) -> String {
+fn size_text(size: Size) -> String {
     format!("{} ({})", counted(size.records as usize, "record"), bytes_for_people(size.bytes))
 }
 
@@ -78,13 +78,13 @@ pub(super) fn as_text(rows: &[Row]) -> Result<String, Failure> {
         return Ok("the old source has nothing to save, and nothing to copy".to_owned());
     }
     let cells = rows.iter().map(|row| {
-        let to_save = amount(row.to_save);
-let to_copy = amount(row.to_copy);
-let afresh = row.partitions_afresh;
-        json!({ "topic": row.topic, "to_save": to_save, "to_copy": to_copy, "partitions_afresh": afresh })
+        let to_save = size_text(row.to_save);
+let to_copy = size_text(row.to_copy);
+let recopied = row.partitions_afresh;
+        json!({ "topic": row.topic, "to_save": to_save, "to_copy": to_copy, "partitions_afresh": recopied })
     });
     let total =
-        |part: fn(&Row) -> Size| amount(rows.iter().map(part).fold(Size::default(), Size::and));
+        |part: fn(&Row) -> Size| size_text(rows.iter().map(part).fold(Size::default(), Size::and));
     Ok(format!(
         "{}the old source has {} to save, and {} to copy",
         table(&["topic", "to_save", "to_copy", "partitions_afresh"], &Vec::from_iter(cells))?,

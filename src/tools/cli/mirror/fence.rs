@@ -7,7 +7,7 @@ use purlin_terminal::failure::Failure;
 use purlin_terminal::output::printable;
 
 #[derive(Debug, Clone, Copy, clap::Args)]
-pub(crate) struct Fencing {
+pub(crate) struct FenceFlags {
     /// Never make the source refuse writes, as in a rehearsal [default: if the source works now]
     #[arg(long, conflicts_with = "fence_source")]
     keep_source: bool,
@@ -16,7 +16,7 @@ pub(crate) struct Fencing {
     fence_source: bool,
 }
 
-impl Fencing {
+impl FenceFlags {
     pub(super) const KEEP: Self = Self { keep_source: true, fence_source: false };
 
     pub(super) async fn fail_over(
@@ -43,9 +43,9 @@ impl Fencing {
 pub(super) fn outcome(mirror: &Description) -> String {
     if mirror.fences.is_empty() {
         // A cluster of an older release reports no fences.
-        let is_open = mirror.topics.iter().any(|topic| topic.state == State::FailedOver);
+        let has_failed_over = mirror.topics.iter().any(|topic| topic.state == State::FailedOver);
         let text = "the source is not fenced; --fence-source does that\n";
-        return if is_open { text.to_owned() } else { String::new() };
+        return if has_failed_over { text.to_owned() } else { String::new() };
     }
     let mut text: String =
         mirror.fences.iter().map(|fence| format!("{}\n", printable(fence))).collect();

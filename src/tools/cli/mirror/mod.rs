@@ -37,11 +37,11 @@ pub(super) enum MirrorCommand {
     /// Stop copying for now
     #[command(after_help = "Examples:\n  \
         purlin mirror pause old")]
-    Pause(Named),
+    Pause(MirrorArgs),
     /// Continue copying, and check stopped partitions again
     #[command(after_help = "Examples:\n  \
         purlin mirror resume old")]
-    Resume(Named),
+    Resume(MirrorArgs),
     /// Change a mirror's address, login, topics, rate or waivers
     #[command(after_help = "Examples:\n  \
         purlin mirror update old --max-rate 50MB\n  \
@@ -66,7 +66,7 @@ pub(super) enum MirrorCommand {
         purlin mirror failover main -b standby:9092 --keep-source  # a rehearsal")]
     Failover {
         #[command(flatten)]
-        fencing: fence::Fencing,
+        fencing: fence::FenceFlags,
         #[command(flatten)]
         args: cutover::Args,
     },
@@ -75,7 +75,7 @@ pub(super) enum MirrorCommand {
 }
 
 #[derive(Debug, clap::Args)]
-pub(super) struct Named {
+pub(super) struct MirrorArgs {
     /// The mirror's name
     name: String,
     #[command(flatten)]
@@ -83,7 +83,7 @@ pub(super) struct Named {
 }
 
 #[derive(Debug, clap::Args)]
-struct Choices {
+struct CopyFlags {
     /// A client properties file with the source's TLS, SASL and schema.registry.* settings
     #[arg(long, value_name = "FILE")]
     from_config: Option<PathBuf>,
@@ -110,12 +110,12 @@ pub(super) struct CreateArgs {
     #[arg(long, value_name = "HOST:PORT,…", value_parser = addresses)]
     from: String,
     #[command(flatten)]
-    choices: Choices,
+    copy_flags: CopyFlags,
     /// Only report sizes, and what would not be copied
     #[arg(long)]
     dry_run: bool,
     #[command(flatten)]
-    mirror: Named,
+    mirror: MirrorArgs,
 }
 
 #[derive(Debug, clap::Args)]
@@ -131,9 +131,9 @@ pub(super) struct UpdateArgs {
     #[arg(long, value_name = "ITEM")]
     unwaive: Vec<String>,
     #[command(flatten)]
-    choices: Choices,
+    copy_flags: CopyFlags,
     #[command(flatten)]
-    mirror: Named,
+    mirror: MirrorArgs,
 }
 
 #[derive(Debug, clap::Args)]
@@ -141,14 +141,14 @@ pub(super) struct DeleteArgs {
     #[command(flatten)]
     confirm: Confirm,
     #[command(flatten)]
-    mirror: Named,
+    mirror: MirrorArgs,
 }
 
 fn addresses(text: &str) -> Result<String, String> {
     Address::parse_list(text).map(|_| text.to_owned()).map_err(|error| error.to_string())
 }
 
-fn texts(patterns: &[glob::Pattern]) -> Vec<String> {
+fn pattern_strings(patterns: &[glob::Pattern]) -> Vec<String> {
     patterns.iter().map(ToString::to_string).collect()
 }
 
@@ -164,12 +164,12 @@ impl Mirror<'_> {
         &self,
         command: impl Fn() -> Command,
     ) -> Result<T, Failure> {
-        let ask = || api::ask(&self.cluster, self.name, command());
-        Retry::new(Backoff::every(POLL), WAIT_MAX).run(ask).await.map_err(explain)
+        let send = || api::ask(&self.cluster, self.name, command());
+        Retry::new(Backoff::every(POLL), WAIT_MAX).run(send).await.map_err(to_failure)
     }
 
     async fn change<T: DeserializeOwned>(&self, command: Command) -> Result<T, Failure> {
-        api::ask(&self.cluster, self.name, command).await.map_err(explain)
+        api::ask(&self.cluster, self.name, command).await.map_err(to_failure)
     }
 
     async fn waive(&self, add: Vec<String>, remove: Vec<String>) -> Result<(), Failure> {
@@ -199,14 +199,14 @@ pub(super) async fn refusal(cluster: &Cluster, topic: &str) -> Option<Failure> {
     Some(Failure::plain(printable(&all.into_iter().find(|lineage| lineage.topic == id)?.refusal?)))
 }
 
-fn explain(error: Error) -> Failure {
+fn to_failure(error: Error) -> Failure {
     match error {
         Error::Refused { message: Some(cause), .. } => Failure::plain(show::refusal(&cause)),
         other => Failure::of_change(other, "purlin mirror list"),
     }
 }
 
-impl Named {
+impl MirrorArgs {
     async fn open(&self) -> Result<Mirror<'_>, Failure> {
         Ok(Mirror { cluster: self.common.connect.cluster().await?, name: &self.name })
     }
@@ -216,15 +216,15 @@ impl Named {
         self.open().await
     }
 
-    async fn change(&self, command: Command, done: &str) -> Result<(), Failure> {
+    async fn change(&self, command: Command, verb: &str) -> Result<(), Failure> {
         self.open_to_change().await?.change::<()>(command).await?;
-        self.report(done)
+        self.report(verb)
     }
 
-    fn report(&self, done: &str) -> Result<(), Failure> {
+    fn report(&self, verb: &str) -> Result<(), Failure> {
         self.common.output.done(
-            &json!({ "name": self.name, done: true }),
-            &format!("{done} mirror {}", self.name),
+            &json!({ "name": self.name, verb: true }),
+            &format!("{verb} mirror {}", self.name),
         )
     }
 }
@@ -269,25 +269,25 @@ pub(super) fn run(command: MirrorCommand) -> Result<(), Failure> {
 }
 
 async fn create(
-    CreateArgs { from, choices, dry_run, mirror: args }: CreateArgs,
+    CreateArgs { from, copy_flags, dry_run, mirror: args }: CreateArgs,
 ) -> Result<(), Failure> {
     let settings = Settings {
         from,
-        login: login::read(choices.from_config.as_deref())?,
-        patterns: texts(&choices.topics),
-        max_rate: choices.max_rate.filter(|rate| *rate > 0),
-        without_access: choices.without_access == Some(true),
-        without_schemas: choices.without_schemas == Some(true),
+        login: login::read(copy_flags.from_config.as_deref())?,
+        patterns: pattern_strings(&copy_flags.topics),
+        max_rate: copy_flags.max_rate.filter(|rate| *rate > 0),
+        without_access: copy_flags.without_access == Some(true),
+        without_schemas: copy_flags.without_schemas == Some(true),
     };
     let mirror = args.open_to_change().await?;
     let line = StatusLine::new();
     line.show("reading the source");
     let report = mirror.change::<Report>(Command::Create { settings, dry_run }).await;
     line.show("creating topics");
-    let is_late =
+    let is_sync_pending =
         report.is_ok() && !dry_run && mirror.change::<Vec<String>>(Command::Sync).await.is_err();
     line.finish();
-    if is_late {
+    if is_sync_pending {
         let describe =
             args.common.connect.suggest(&format!("purlin mirror describe {}", args.name));
         warn(&format!("the topics are not created yet; see {describe}"));
@@ -296,11 +296,11 @@ async fn create(
 }
 
 async fn update(
-    UpdateArgs { from, waive, unwaive, choices, mirror: args }: UpdateArgs,
+    UpdateArgs { from, waive, unwaive, copy_flags, mirror: args }: UpdateArgs,
 ) -> Result<(), Failure> {
-    let Choices { from_config, topics, max_rate, without_access, without_schemas } = choices;
+    let CopyFlags { from_config, topics, max_rate, without_access, without_schemas } = copy_flags;
     let login = from_config.map(|path| login::read(Some(&path))).transpose()?;
-    let patterns = Some(texts(&topics)).filter(|patterns| !patterns.is_empty());
+    let patterns = Some(pattern_strings(&topics)).filter(|patterns| !patterns.is_empty());
     let update = Update { from, login, patterns, max_rate, without_access, without_schemas };
     let mirror = args.open_to_change().await?;
     mirror.change::<()>(Command::Update(update)).await?;
@@ -311,16 +311,16 @@ async fn update(
 async fn delete(DeleteArgs { confirm, mirror: args }: DeleteArgs) -> Result<(), Failure> {
     let mirror = args.open_to_change().await?;
     let name = &args.name;
-    let found = mirror.find().await?;
-    confirm.ask(&match found {
+    let description = mirror.find().await?;
+    confirm.prompt(&match description {
         Some(_) => format!("Delete mirror {name}? {}", purlin_admin_api::risks::DELETE_MIRROR.text),
         None => format!("Let the topics that mirror {name} moved away accept writes here again?"),
     })?;
-    if found.as_ref().is_some_and(|mirror| !mirror.state.is_open()) {
-        cutover::finish(&mirror, &[], Some(fence::Fencing::KEEP)).await?;
+    if description.as_ref().is_some_and(|mirror| !mirror.state.is_open()) {
+        cutover::finish(&mirror, &[], Some(fence::FenceFlags::KEEP)).await?;
     }
     mirror.change::<()>(Command::Delete).await?;
-    let text = match found {
+    let text = match description {
         Some(_) => format!("deleted mirror {name}; its topics stay"),
         None => format!("the topics that mirror {name} moved away accept writes again"),
     };

@@ -1,6 +1,6 @@
 //! The commands that only report: `list`, `describe` and the migration report.
 
-use super::{ClusterArgs, Mirror, Named, POLL};
+use super::{ClusterArgs, Mirror, MirrorArgs, POLL};
 use purlin_base::ordered::Tree as _;
 use purlin_mirror::api::{
     self, Command, Description, ItemState, Lineage, Readiness, Report, State,
@@ -20,10 +20,10 @@ pub(crate) struct DescribeArgs {
     #[arg(long)]
     wait: bool,
     #[command(flatten)]
-    pub(super) mirror: Named,
+    pub(super) mirror: MirrorArgs,
 }
 
-pub(super) fn listed(title: &str, items: impl IntoIterator<Item = impl ToString>) -> String {
+pub(super) fn titled_list(title: &str, items: impl IntoIterator<Item = impl ToString>) -> String {
     let lines: String =
         items.into_iter().map(|line| format!("  {}\n", printable(&line.to_string()))).collect();
     if lines.is_empty() { lines } else { format!("\n{title}:\n{lines}") }
@@ -43,10 +43,10 @@ pub(super) fn other_problems(mirror: &Description) -> Vec<String> {
 }
 
 pub(super) fn accepted_gaps(mirror: &Description) -> String {
-    listed("missing at the failover", &mirror.failover_gaps) + &listed("waivers", &mirror.waivers)
+    titled_list("missing at the failover", &mirror.failover_gaps) + &titled_list("waivers", &mirror.waivers)
 }
 
-fn readiness(args: &Named, list: &Readiness) -> String {
+fn readiness(args: &MirrorArgs, list: &Readiness) -> String {
     let equal = list.equal.iter().filter(|(kind, _)| *kind != "setting");
     let equal = Vec::from_iter(
         equal.map(|(kind, count)| counted(*count, if kind == "acl" { "ACL" } else { kind })),
@@ -61,20 +61,20 @@ fn readiness(args: &Named, list: &Readiness) -> String {
     let advice = api::how_to_waive(&args.name, list.with(ItemState::LeftOut))
         .map(|command| args.common.connect.suggest(&command));
     text +=
-        &listed("left out", list.with(ItemState::LeftOut).map(ToString::to_string).chain(advice));
+        &titled_list("left out", list.with(ItemState::LeftOut).map(ToString::to_string).chain(advice));
     for (title, state) in
         [("behind", ItemState::Behind), ("waived", ItemState::Waived), ("noted", ItemState::Noted)]
     {
-        text += &listed(title, list.with(state));
+        text += &titled_list(title, list.with(state));
     }
     text.extend((list.omitted > 0).then(|| format!("  and {} more\n", list.omitted)));
     text
 }
 
 pub(super) async fn list(args: ClusterArgs) -> Result<(), Failure> {
-    let any = Mirror { cluster: args.connect.cluster().await?, name: "" };
-    let all: Vec<Description> = any.query(|| Command::List).await?;
-    let moved = any
+    let client = Mirror { cluster: args.connect.cluster().await?, name: "" };
+    let all: Vec<Description> = client.query(|| Command::List).await?;
+    let moved = client
         .query::<Vec<Lineage>>(|| Command::Lineages)
         .await?
         .into_iter()
@@ -99,18 +99,18 @@ pub(super) async fn list(args: ClusterArgs) -> Result<(), Failure> {
 }
 
 pub(super) fn progress(mirror: &Description) -> String {
-    let left = format!("{} left", counted(mirror.lag.lag_records as usize, "record"));
+    let remaining = format!("{} left", counted(mirror.lag.lag_records as usize, "record"));
     mirror
         .problems
         .first()
-        .map_or(left.clone(), |problem| format!("{left}; {}", printable(problem)))
+        .map_or(remaining.clone(), |problem| format!("{remaining}; {}", printable(problem)))
 }
 
 pub(super) async fn describe(args: DescribeArgs) -> Result<(), Failure> {
     let mirror = args.mirror.open().await?;
     let line = StatusLine::new();
-    let mut found = mirror.describe().await?;
-    let mut worked = std::time::Instant::now();
+    let mut description = mirror.describe().await?;
+    let mut healthy_at = std::time::Instant::now();
     let is_behind = |mirror: &Description| {
         mirror.lag.lag_seconds >= 2.0
             || mirror
@@ -120,20 +120,20 @@ pub(super) async fn describe(args: DescribeArgs) -> Result<(), Failure> {
                 .any(|partition| !partition.has_caught_up && !partition.state.is_open())
     };
     while args.wait
-        && is_behind(&found)
-        && !matches!(found.state, State::Paused | State::Stopped)
-        && worked.elapsed() < super::WAIT_MAX
+        && is_behind(&description)
+        && !matches!(description.state, State::Paused | State::Stopped)
+        && healthy_at.elapsed() < super::WAIT_MAX
     {
-        line.show(&progress(&found));
+        line.show(&progress(&description));
         tokio::time::sleep(2 * POLL).await;
-        found = mirror.describe().await?;
-        if found.state != State::Failing {
-            worked = std::time::Instant::now();
+        description = mirror.describe().await?;
+        if description.state != State::Failing {
+            healthy_at = std::time::Instant::now();
         }
     }
     line.finish();
-    args.mirror.common.output.one(&found, |mirror| as_text(mirror, &args))?;
-    if args.wait && is_behind(&found) {
+    args.mirror.common.output.one(&description, |mirror| as_text(mirror, &args))?;
+    if args.wait && is_behind(&description) {
         Err(Failure::plain("the mirror does not catch up"))
     } else {
         Ok(())
@@ -165,7 +165,7 @@ fn as_text(mirror: &Description, args: &DescribeArgs) -> Result<String, Failure>
     } else {
         table(&["topic", "partition_count", "state", "lag_records", "lag_seconds"], &mirror.topics)?
     };
-    let facts = [
+    let fields = [
         ("mirror", mirror.name.clone()),
         ("state", json!(mirror.state).as_str().unwrap_or_default().to_owned()),
         ("from", format!("{} (cluster {})", mirror.from, mirror.source_cluster)),
@@ -188,36 +188,36 @@ fn as_text(mirror: &Description, args: &DescribeArgs) -> Result<String, Failure>
             ),
         ),
     ];
-    let facts = facts.into_iter().chain(mirror.fences.iter().map(|fence| ("fence", fence.clone())));
+    let fields = fields.into_iter().chain(mirror.fences.iter().map(|fence| ("fence", fence.clone())));
     let head: String =
-        facts.map(|(title, value)| format!("{title:8}{}\n", printable(&value))).collect();
+        fields.map(|(title, value)| format!("{title:8}{}\n", printable(&value))).collect();
     let list = mirror.readiness.as_ref().map(|list| match mirror.state.is_open() {
         true => {
-            let is_news = |name: &str| mirror.failover_gaps.iter().all(|gap| gap.name != name);
-            listed("left out", list.with(ItemState::LeftOut).filter(|check| is_news(&check.name)))
-                + &listed("noted", list.with(ItemState::Noted))
+            let is_unlisted = |name: &str| mirror.failover_gaps.iter().all(|gap| gap.name != name);
+            titled_list("left out", list.with(ItemState::LeftOut).filter(|check| is_unlisted(&check.name)))
+                + &titled_list("noted", list.with(ItemState::Noted))
         }
         false => readiness(&args.mirror, list),
     });
     Ok(format!(
         "{head}\n{rows}{}{}{}{}",
-        listed("problems", other_problems(mirror)),
+        titled_list("problems", other_problems(mirror)),
         list.unwrap_or_default(),
         accepted_gaps(mirror),
-        listed(
+        titled_list(
             "the last promotion changed nothing",
             mirror.refusal.iter().flat_map(|refusal| refusal.split(api::GAP_SEPARATOR))
         )
     ))
 }
 
-pub(super) fn report(args: &Named, report: &Report, dry_run: bool) -> Result<(), Failure> {
+pub(super) fn report(args: &MirrorArgs, report: &Report, dry_run: bool) -> Result<(), Failure> {
     let mut all = json!(report);
     (all["name"], all["dry_run"]) = (json!(args.name), json!(dry_run));
     args.common.output.one(&all, |_| report_as_text(args, report, dry_run))
 }
 
-fn report_as_text(args: &Named, report: &Report, dry_run: bool) -> Result<String, Failure> {
+fn report_as_text(args: &MirrorArgs, report: &Report, dry_run: bool) -> Result<String, Failure> {
     let name = &args.name;
     let counts = [
         (report.topics.len(), "topic"),
@@ -227,27 +227,27 @@ fn report_as_text(args: &Named, report: &Report, dry_run: bool) -> Result<String
     ];
     let counts = counts.map(|(count, noun)| counted(count, noun)).join(", ");
     let size = report.topics.iter().map(|topic| topic.bytes).sum::<Option<u64>>();
-    let in_words = |bytes, is_estimate| {
+    let size_text = |bytes, is_estimate| {
         format!("{}{}", if is_estimate { "about " } else { "" }, bytes_for_people(bytes))
     };
     let is_estimate = report.topics.iter().any(|topic| topic.is_estimate);
     let size = size
-        .map_or(String::new(), |bytes| format!("; {} per replica", in_words(bytes, is_estimate)));
+        .map_or(String::new(), |bytes| format!("; {} per replica", size_text(bytes, is_estimate)));
     let gaps = Vec::from_iter(report.gaps.iter().map(ToString::to_string));
     let others = report.not_copied.iter().filter(|omission| !gaps.contains(omission));
-    let left =
-        listed("to fix or waive before a cut-over", &gaps) + &listed("not carried over", others);
+    let omissions =
+        titled_list("to fix or waive before a cut-over", &gaps) + &titled_list("not carried over", others);
     if !dry_run {
         let next = args.common.connect.suggest(&format!("purlin mirror describe {name} --wait"));
         return Ok(format!(
-            "created mirror {name}: {counts}{size}\n{left}\nfollow it with: {next}\n"
+            "created mirror {name}: {counts}{size}\n{omissions}\nfollow it with: {next}\n"
         ));
     }
     let rows = report.topics.iter().map(|topic| {
         let mut row = json!(topic);
-        row["size"] = json!(topic.bytes.map(|bytes| in_words(bytes, topic.is_estimate)));
+        row["size"] = json!(topic.bytes.map(|bytes| size_text(bytes, topic.is_estimate)));
         row
     });
     let rows = table(&["topic", "partitions", "records", "size"], &Vec::from_iter(rows))?;
-    Ok(format!("{rows}\nmirror {name} would copy {counts}{size}\n{left}"))
+    Ok(format!("{rows}\nmirror {name} would copy {counts}{size}\n{omissions}"))
 }

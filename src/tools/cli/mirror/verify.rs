@@ -1,8 +1,8 @@
 //! `purlin mirror verify`: compares the records with the source's, and then checks the readiness
 //! list for groups, schemas, access and settings.
 
-use super::show::listed;
-use super::{Mirror, Named, POLL, WAIT_MAX, texts};
+use super::show::titled_list;
+use super::{Mirror, MirrorArgs, POLL, WAIT_MAX, pattern_strings};
 use purlin_mirror::api::{self, Command, Item, ItemState, Readiness, Scope, Verification};
 use purlin_terminal::failure::Failure;
 use purlin_terminal::output::printable;
@@ -24,7 +24,7 @@ pub(crate) struct Args {
     #[arg(long, value_name = "ITEM", value_parser = api::check_waiver)]
     waive: Vec<String>,
     #[command(flatten)]
-    pub(super) mirror: Named,
+    pub(super) mirror: MirrorArgs,
 }
 
 /// The items that count as differences. A topic that is only behind does not, since its records may
@@ -37,20 +37,20 @@ fn gaps(list: &Readiness) -> impl Iterator<Item = &Item> {
 
 /// Reads the readiness list. If `waits` is set, it polls for a limited time while the first gap is
 /// only behind.
-async fn settled(
+async fn poll_readiness(
     mirror: &Mirror<'_>,
     scope: &Scope,
     waits: bool,
     line: &StatusLine,
 ) -> Result<Readiness, Failure> {
-    let began = Instant::now();
+    let started_at = Instant::now();
     loop {
         let list: Readiness = mirror.query(|| Command::Readiness(scope.clone())).await?;
         let limit = |gap: &Item| if gap.name == "subjects" { REGISTRY_WAIT_MAX } else { WAIT_MAX };
         // While the registry is being read, the states of its subjects are those of an earlier round.
         let first = gaps(&list).find(|gap| gap.kind() != "subject").cloned();
         match first
-            .filter(|gap| waits && gap.state == ItemState::Behind && began.elapsed() < limit(gap))
+            .filter(|gap| waits && gap.state == ItemState::Behind && started_at.elapsed() < limit(gap))
         {
             Some(item) => line.show(&printable(&item.to_string())),
             None => return Ok(list),
@@ -64,18 +64,18 @@ async fn compare(
     mirror: &Mirror<'_>,
     line: &StatusLine,
 ) -> Result<(Verification, Readiness), Failure> {
-    let scope = Scope { topics: texts(&args.topics), waivers: args.waive.clone() };
+    let scope = Scope { topics: pattern_strings(&args.topics), waivers: args.waive.clone() };
     let mut expected: BTreeMap<String, usize> = mirror.query(|| Command::Expected).await?;
     let left_out: Vec<String> = mirror.query(|| Command::Sync).await?;
-    let mut found = mirror.describe().await?;
+    let mut description = mirror.describe().await?;
     let id = purlin_base::env::rng::positive_i32();
     // An older cluster has no readiness list. With `--topic` or `--waive`, the newer request is
     // sent anyway, and that cluster refuses it.
-    let has_list = found.readiness.is_some() || !args.topics.is_empty() || !args.waive.is_empty();
-    found.topics.retain(|row| {
+    let has_list = description.readiness.is_some() || !args.topics.is_empty() || !args.waive.is_empty();
+    description.topics.retain(|row| {
         args.topics.is_empty() || args.topics.iter().any(|pattern| pattern.matches(&row.topic))
     });
-    let total: usize = found.topics.iter().map(|topic| topic.partition_count).sum();
+    let total: usize = description.topics.iter().map(|topic| topic.partition_count).sum();
     let poll = || {
         if has_list {
             Command::VerifyRecords(id, scope.topics.clone())
@@ -96,8 +96,8 @@ async fn compare(
         return Err(Failure::new("leaders changed during the comparison", "run it again"));
     }
     expected.retain(|name, count| {
-        let at = found.topics.binary_search_by(|topic| topic.topic.cmp(name));
-        at.map_or(!has_list, |at| found.topics[at].partition_count < *count)
+        let index = description.topics.binary_search_by(|topic| topic.topic.cmp(name));
+        index.map_or(!has_list, |index| description.topics[index].partition_count < *count)
     });
     records.differences.extend(expected.iter().map(|(name, count)| {
         format!("{name}: the source has {}, and the copy fewer", counted(*count, "partition"))
@@ -108,8 +108,8 @@ async fn compare(
     }
     // Group offsets never pass the copied records, so they can be complete only now.
     mirror.query::<Vec<String>>(|| Command::Sync).await?;
-    let list = settled(mirror, &scope, records.differences.is_empty(), line).await?;
-    let known = found
+    let list = poll_readiness(mirror, &scope, records.differences.is_empty(), line).await?;
+    let known = description
         .topics
         .iter()
         .map(|topic| &topic.topic)
@@ -149,9 +149,9 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
             if differences.is_empty() { "equal" } else { "compared" },
             counted(partitions, "partition"),
             counted(records as usize, "record"),
-            listed("differences", &differences),
-            listed("waived", list.with(ItemState::Waived)),
-            listed("noted", list.with(ItemState::Noted)),
+            titled_list("differences", &differences),
+            titled_list("waived", list.with(ItemState::Waived)),
+            titled_list("noted", list.with(ItemState::Noted)),
         ))
     })?;
     let next = match api::how_to_waive(name, gaps(&list)) {

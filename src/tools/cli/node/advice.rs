@@ -31,21 +31,21 @@ impl<'a> Adviser<'a> {
         Self { layout, maintenance, node }
     }
 
-    /// The cause and the next step, for the first kind of obstacle.
-    pub(super) fn on_removal(&self, obstacles: &BTreeSet<Obstacle>) -> (String, String) {
+    /// Returns the cause of a refused removal and the next step, for the first kind of blocker.
+    pub(super) fn on_removal(&self, blockers: &BTreeSet<Obstacle>) -> (String, String) {
         use Obstacle::{Alone, NoSource, TooFewNodes, Unavailable, Unknown};
         let node = self.node;
-        let first = obstacles.first().unwrap_or(&Unknown);
-        let topics = obstacles.iter().filter_map(|obstacle| match (first, obstacle) {
+        let first = blockers.first().unwrap_or(&Unknown);
+        let topics = blockers.iter().filter_map(|blocker| match (first, blocker) {
             (NoSource(_), NoSource(topic)) | (TooFewNodes(_), TooFewNodes(topic)) => Some(topic),
-            (Unavailable(one, _), Unavailable(other, topic)) if one == other => Some(topic),
+            (Unavailable(first_node, _), Unavailable(other, topic)) if first_node == other => Some(topic),
             _ => None,
         });
         let topics: BTreeSet<&str> = topics.map(String::as_str).collect_tree();
         let names = name_some(&Vec::from_iter(topics.iter().map(|topic| format!("'{topic}'"))));
         match first {
             Unknown => ("the cluster has no such node".to_owned(), "purlin node list".to_owned()),
-            Alone => ("no other node is active".to_owned(), self.get_another_node()),
+            Alone => ("no other node is active".to_owned(), self.another_node_advice()),
             NoSource(_) => (
                 format!("partitions of {names} have no leader to copy from"),
                 "start the nodes that hold them; if those are lost for good, give up their records \
@@ -54,22 +54,22 @@ impl<'a> Adviser<'a> {
                     .to_owned(),
             ),
             Unavailable(other, _) => {
-                let (state, step) = self.bring_back(*other);
+                let (state, step) = self.reactivation_advice(*other);
                 let mut next = format!("{step}; or {ADD_A_NODE}");
                 if !self.is_active(*other) {
                     // Two lost nodes would each wait for the removal of the other.
-                    let instead = match self.is_active(node) {
+                    let alternative = match self.is_active(node) {
                         true => format!("purlin node remove {other}"),
-                        false => alter(&topics, self.usable().count().max(1)).join(" && "),
+                        false => alter_commands(&topics, self.usable_nodes().count().max(1)).join(" && "),
                     };
-                    next += &format!("; if node {other} is lost for good, first run {instead}");
+                    next += &format!("; if node {other} is lost for good, first run {alternative}");
                 }
                 (format!("node {other} is {state}, and is needed for replicas of {names}"), next)
             }
             TooFewNodes(_) => (
                 format!(
                     "{} would remain, too few for the replication factor of {names}",
-                    counted(self.others().count(), "node")
+                    counted(self.other_nodes().count(), "node")
                 ),
                 format!("purlin node remove {node} --lower-replication-factor; or {ADD_A_NODE}"),
             ),
@@ -79,45 +79,45 @@ impl<'a> Adviser<'a> {
     /// The next step for a drained node that still leads.
     pub(super) fn on_drain(&self) -> String {
         let partitions = &self.layout.partitions;
-        let led = || partitions.iter().filter(|one| one.leader == Some(self.node));
-        let usable: Vec<NodeId> = self.usable().map(|broker| broker.id).collect();
-        if usable.is_empty() {
-            return self.get_another_node();
+        let led_partitions = || partitions.iter().filter(|partition| partition.leader == Some(self.node));
+        let usable_nodes: Vec<NodeId> = self.usable_nodes().map(|broker| broker.id).collect();
+        if usable_nodes.is_empty() {
+            return self.another_node_advice();
         }
-        let single: BTreeSet<&str> = led()
-            .filter(|one| one.replicas.len() == 1)
-            .map(|one| one.topic.as_str())
+        let single_replica_topics: BTreeSet<&str> = led_partitions()
+            .filter(|partition| partition.replicas.len() == 1)
+            .map(|partition| partition.topic.as_str())
             .collect_tree();
-        if !single.is_empty() {
-            let factor = (usable.len() + 1).min(REPLICAS_ADVISED);
-            let lowers_none = partitions.iter().all(|one| one.replicas.len() <= factor);
-            if single.len() > COMMANDS_MAX && lowers_none {
+        if !single_replica_topics.is_empty() {
+            let factor = (usable_nodes.len() + 1).min(REPLICAS_ADVISED);
+            let lowers_none = partitions.iter().all(|partition| partition.replicas.len() <= factor);
+            if single_replica_topics.len() > COMMANDS_MAX && lowers_none {
                 return format!("purlin topic alter --all --replication-factor {factor}");
             }
-            return alter(&single, factor).join("; ");
+            return alter_commands(&single_replica_topics, factor).join("; ");
         }
-        if led().all(|one| one.isr.iter().any(|id| usable.contains(id))) {
+        if led_partitions().all(|partition| partition.isr.iter().any(|id| usable_nodes.contains(id))) {
             let node = self.node;
             return format!(
                 "purlin node drain {node}, to wait again; the followers are behind, and take over once they have caught up"
             );
         }
-        let stuck = led().filter(|one| !one.replicas.iter().any(|id| usable.contains(id)));
-        match stuck.flat_map(|one| &one.replicas).find(|id| **id != self.node) {
-            Some(other) => self.bring_back(*other).1,
+        let stuck = led_partitions().filter(|partition| !partition.replicas.iter().any(|id| usable_nodes.contains(id)));
+        match stuck.flat_map(|partition| &partition.replicas).find(|id| **id != self.node) {
+            Some(other) => self.reactivation_advice(*other).1,
             None => {
                 "purlin cluster health --until-healthy, while other replicas catch up".to_owned()
             }
         }
     }
 
-    fn others(&self) -> impl Iterator<Item = &LayoutBroker> {
+    fn other_nodes(&self) -> impl Iterator<Item = &LayoutBroker> {
         self.layout.brokers.iter().filter(|broker| broker.id != self.node)
     }
 
     /// The other nodes that can lead and take replicas.
-    fn usable(&self) -> impl Iterator<Item = &LayoutBroker> {
-        self.others().filter(|broker| broker.active && !broker.draining)
+    fn usable_nodes(&self) -> impl Iterator<Item = &LayoutBroker> {
+        self.other_nodes().filter(|broker| broker.active && !broker.draining)
     }
 
     fn is_active(&self, node: NodeId) -> bool {
@@ -125,13 +125,13 @@ impl<'a> Adviser<'a> {
     }
 
     /// The step that makes another node usable: bring one back, or add one.
-    fn get_another_node(&self) -> String {
-        let nearest = self.others().min_by_key(|broker| !broker.active);
-        nearest.map_or_else(|| ADD_A_NODE.to_owned(), |broker| self.bring_back(broker.id).1)
+    fn another_node_advice(&self) -> String {
+        let nearest = self.other_nodes().min_by_key(|broker| !broker.active);
+        nearest.map_or_else(|| ADD_A_NODE.to_owned(), |broker| self.reactivation_advice(broker.id).1)
     }
 
     /// The state of a node that is not usable, and the step that ends it.
-    fn bring_back(&self, node: NodeId) -> (&'static str, String) {
+    fn reactivation_advice(&self, node: NodeId) -> (&'static str, String) {
         if !self.is_active(node) {
             ("down", format!("start node {node}"))
         } else if self.maintenance.contains(&node) {
@@ -142,7 +142,7 @@ impl<'a> Adviser<'a> {
     }
 }
 
-fn alter(topics: &BTreeSet<&str>, factor: usize) -> Vec<String> {
+fn alter_commands(topics: &BTreeSet<&str>, factor: usize) -> Vec<String> {
     let command = |topic| format!("purlin topic alter {topic} --replication-factor {factor}");
     topics.iter().take(COMMANDS_MAX).map(command).collect()
 }

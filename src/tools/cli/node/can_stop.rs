@@ -1,10 +1,10 @@
-//! `purlin node can-stop`: asks whether the cluster can spare some nodes. `drain`, `maintenance`
-//! and `remove` use the same check.
+//! `purlin node can-stop`: checks whether some nodes can stop without harming availability.
+//! `drain`, `maintenance` and `remove` use the same check.
 
 mod guard;
 mod older;
 
-pub(super) use guard::{Force, Guard};
+pub(super) use guard::{ForceFlag, StopGuard};
 
 use purlin_base::types::NodeId;
 use purlin_base::types::text::{printable, shell_word};
@@ -51,30 +51,30 @@ pub(super) async fn run(args: CanStopArgs) -> Result<(), Failure> {
         None => Target::Nodes(args.nodes.iter().copied().map(NodeId).collect()),
     };
     let timeout = Duration::from_secs(if args.wait { args.timeout } else { 0 });
-    let obstacle = |response: &StopCheckResponse| {
+    let wait_reason = |response: &StopCheckResponse| {
         let decision = response.decision(args.allow_unavoidable).ok()?;
         decision.reasons.first().filter(|_| decision.waiting_helps).cloned()
     };
-    let response = poll(&admin, &StopCheckRequest::new(target.clone()), timeout, &obstacle).await?;
+    let response = poll(&admin, &StopCheckRequest::new(target.clone()), timeout, &wait_reason).await?;
     let decision = response.decision(args.allow_unavoidable).map_err(Failure::Usage)?;
-    let shown = args.cluster.output.one(&decision, |decision| Ok(text(&target, decision)));
+    let printed = args.cluster.output.one(&decision, |decision| Ok(text(&target, decision)));
     if decision.can_stop {
-        return shown;
+        return printed;
     }
     // A closed pipe exits with 0, which must not turn a no into a yes.
     let mut cause = format!("{} cannot stop now", name(&target));
     if args.wait && decision.waiting_helps {
         cause += &format!(", after a wait of {} s", args.timeout);
     }
-    let again = format!("purlin node can-stop {}", words(&target));
+    let retry_command = format!("purlin node can-stop {}", target_arguments(&target));
     let next = match &decision.costs {
         None => "purlin cluster health".to_owned(),
         Some(cost) if decision.waiting_helps => {
             let flag = if args.allow_unavoidable { " --allow-unavoidable" } else { "" };
-            format!("{}{again} --wait{flag}", steps(cost))
+            format!("{}{retry_command} --wait{flag}", prerequisite_steps(cost))
         }
         Some(_) => format!(
-            "{again} --allow-unavoidable, to accept that; or stop fewer nodes at once, or add \
+            "{retry_command} --allow-unavoidable, to accept that; or stop fewer nodes at once, or add \
              nodes and replicas"
         ),
     };
@@ -96,13 +96,13 @@ fn text(target: &Target, decision: &StopDecision) -> String {
 fn name(target: &Target) -> String {
     match target {
         Target::Rack(rack) => format!("rack {rack}"),
-        Target::Nodes(ids) if ids.len() == 1 => format!("node {}", words(target)),
-        Target::Nodes(_) => format!("nodes {}", words(target).replace(' ', ", ")),
+        Target::Nodes(ids) if ids.len() == 1 => format!("node {}", target_arguments(target)),
+        Target::Nodes(_) => format!("nodes {}", target_arguments(target).replace(' ', ", ")),
     }
 }
 
 /// The target as arguments of the command.
-fn words(target: &Target) -> String {
+fn target_arguments(target: &Target) -> String {
     match target {
         Target::Rack(rack) => format!("--rack {}", shell_word(rack)),
         Target::Nodes(ids) => ids.iter().map(ToString::to_string).collect::<Vec<_>>().join(" "),
@@ -110,28 +110,28 @@ fn words(target: &Target) -> String {
 }
 
 /// What the operator must do before waiting can end, each step followed by a semicolon.
-fn steps(cost: &StopCost) -> String {
-    let mut steps: Vec<String> = Vec::new();
+fn prerequisite_steps(cost: &StopCost) -> String {
+    let mut prerequisite_steps: Vec<String> = Vec::new();
     for (node, absence) in cost.waits_for() {
         let step = match absence {
             Absence::Down => format!("start node {node}; "),
             Absence::Maintenance => format!("end the maintenance of node {node}; "),
             _ => continue,
         };
-        if !steps.contains(&step) {
-            steps.push(step);
+        if !prerequisite_steps.contains(&step) {
+            prerequisite_steps.push(step);
         }
     }
-    steps.concat()
+    prerequisite_steps.concat()
 }
 
 /// Runs the stop check once. If the node does not support it, the command computes the result.
 pub(super) async fn query(
     admin: &Admin,
-    question: &StopCheckRequest,
+    request: &StopCheckRequest,
 ) -> Result<StopCheckResponse, Error> {
-    let Some(json) = admin.nodes().stop_check(question).await? else {
-        return older::response(admin, question).await;
+    let Some(json) = admin.nodes().stop_check(request).await? else {
+        return older::response(admin, request).await;
     };
     Ok(serde_json::from_slice(&json).unwrap_or_else(|error| {
         StopCheckResponse::Unknown(format!(
@@ -140,27 +140,27 @@ pub(super) async fn query(
     }))
 }
 
-/// Polls until the response has no `obstacle` that is worth waiting for, or `timeout` ends.
+/// Repeats the stop check until `wait_reason` returns `None` for the response, or `timeout` passes.
 async fn poll(
     admin: &Admin,
-    question: &StopCheckRequest,
+    request: &StopCheckRequest,
     timeout: Duration,
-    obstacle: &dyn Fn(&StopCheckResponse) -> Option<String>,
+    wait_reason: &dyn Fn(&StopCheckResponse) -> Option<String>,
 ) -> Result<StopCheckResponse, Error> {
     let line = StatusLine::new();
-    let begun = Instant::now();
+    let started_at = Instant::now();
     loop {
-        let outcome = query(admin, question).await;
-        let found = match &outcome {
-            Ok(response) => obstacle(response),
+        let outcome = query(admin, request).await;
+        let reason = match &outcome {
+            Ok(response) => wait_reason(response),
             // The node that was asked may be the one that is being restarted.
             Err(error) => error.is_retriable().then(|| error.to_string()),
         };
-        let Some(found) = found.filter(|_| begun.elapsed() < timeout) else {
+        let Some(reason) = reason.filter(|_| started_at.elapsed() < timeout) else {
             line.finish();
             return outcome;
         };
-        line.show(&printable(&found));
+        line.show(&printable(&reason));
         tokio::time::sleep(CHECK_EVERY).await;
     }
 }

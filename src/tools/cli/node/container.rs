@@ -20,11 +20,11 @@ pub(crate) fn with_image_command(mut arguments: Vec<OsString>) -> Vec<OsString> 
         first => first,
     };
     let first = first.and_then(|word| word.strip_prefix("--")?.split('=').next());
-    let is_of_node = |name: &str| {
+    let is_node_flag = |name: &str| {
         let flags = <InitFlags as clap::Args>::augment_args(clap::Command::new("container"));
         flags.get_arguments().any(|flag| flag.get_long() == Some(name))
     };
-    if image::is_inside() && first.is_some_and(is_of_node) {
+    if image::is_inside() && first.is_some_and(is_node_flag) {
         arguments.splice(1..1, ["node", "container"].map(OsString::from));
     }
     arguments

@@ -1,18 +1,18 @@
 //! `purlin node separate` and `purlin node confirm-move`: make a copied data directory part of a
 //! new cluster, or let it replace its original.
 
-use super::recover::{DRY_RUN, Moved, Outcome, address, fates, or_none};
+use super::recover::{DRY_RUN, ClusterMove, Outcome, address, partition_table, or_none};
 use purlin_base::types::NodeId;
 use purlin_base::types::text::shell_word;
 use purlin_node::recover::{Plan, Stopped, list};
-use purlin_record_commands::log::hold_stopped;
+use purlin_record_commands::log::lock_stopped_data_dir;
 use purlin_settings::config::HostPort;
 use purlin_terminal::failure::Failure;
 use purlin_terminal::output::Output;
 use serde_json::json;
 use std::path::PathBuf;
 
-const START: &str = "Start the node with its own addresses, not with those of its original. The advertised \
+const START_ADVICE: &str = "Start the node with its own addresses, not with those of its original. The advertised \
     addresses are removed from node.toml; change them in your variables and config file too.";
 
 /// Flags of `node separate`.
@@ -45,7 +45,7 @@ pub(crate) struct ConfirmMoveArgs {
 }
 
 pub(super) fn confirm_move(args: &ConfirmMoveArgs) -> Result<(), Failure> {
-    let _lock = hold_stopped(&args.data_dir)?;
+    let _lock = lock_stopped_data_dir(&args.data_dir)?;
     let node = Stopped::open(&args.data_dir)?;
     let was_barred = node.confirm_move()?;
     let id = node.identity().node_id;
@@ -58,21 +58,21 @@ pub(super) fn confirm_move(args: &ConfirmMoveArgs) -> Result<(), Failure> {
 }
 
 pub(super) async fn separate(args: SeparateArgs) -> Result<(), Failure> {
-    let _lock = hold_stopped(&args.data_dir)?;
+    let _lock = lock_stopped_data_dir(&args.data_dir)?;
     let node = Stopped::open(&args.data_dir)?;
     if let Some(seed) = &args.seed {
         return join(&args, &node, seed).await;
     }
-    let found = node.metadata()?;
+    let metadata = node.metadata()?;
     let keep: Vec<NodeId> = args.keep.iter().copied().map(NodeId).collect();
-    let plan = node.plan_separation(&found, &keep)?;
-    let new_cluster = args.yes.then(|| node.separate(&found, &plan)).transpose()?;
+    let plan = node.plan_separation(&metadata, &keep)?;
+    let new_cluster = args.yes.then(|| node.separate(&metadata, &plan)).transpose()?;
     let new_cluster = new_cluster.map(|id| id.to_string());
     let outcome = Outcome { plan, applied: args.yes, new_cluster };
     args.output.one(&outcome, |outcome| {
         let next = match &outcome.new_cluster {
             Some(cluster) => next_steps(&outcome.plan, cluster),
-            None => choices(&args, &outcome.plan),
+            None => dry_run_advice(&args, &outcome.plan),
         };
         Ok(describe(&outcome.plan)? + "\n" + &next)
     })
@@ -83,8 +83,8 @@ async fn join(args: &SeparateArgs, node: &Stopped, seed: &HostPort) -> Result<()
     if args.yes {
         node.join_separated(seed, separated).await?;
     }
-    let moved = Moved::new(node, separated, args.yes);
-    args.output.one(&moved, |moved| Ok(moved.describe("This copy of node", "separated", START)))
+    let moved = ClusterMove::new(node, separated, args.yes);
+    args.output.one(&moved, |moved| Ok(moved.describe("This copy of node", "separated", START_ADVICE)))
 }
 
 fn describe(plan: &Plan) -> Result<String, Failure> {
@@ -100,7 +100,7 @@ fn describe(plan: &Plan) -> Result<String, Failure> {
         plan.metadata_index,
         or_none(&plan.survivors),
         or_none(&plan.removed),
-        fates(plan)?,
+        partition_table(plan)?,
     );
     for fault in &plan.metadata_faults {
         text += &format!("Metadata changes may be missing: {fault}\n");
@@ -109,7 +109,7 @@ fn describe(plan: &Plan) -> Result<String, Failure> {
 }
 
 /// The text that ends a dry run: the commands that the user can run next.
-fn choices(args: &SeparateArgs, plan: &Plan) -> String {
+fn dry_run_advice(args: &SeparateArgs, plan: &Plan) -> String {
     if plan.removed.is_empty() || !plan.survivors.is_empty() {
         return format!("{DRY_RUN}\n");
     }
@@ -125,7 +125,7 @@ fn choices(args: &SeparateArgs, plan: &Plan) -> String {
 }
 
 fn next_steps(plan: &Plan, cluster: &str) -> String {
-    let mut text = format!("Separated as cluster {cluster}.\n{START}\n");
+    let mut text = format!("Separated as cluster {cluster}.\n{START_ADVICE}\n");
     if !plan.survivors.is_empty() {
         text += &format!(
             "Then stop each other copy ({}), run this on it, and start it:\n  \

@@ -1,10 +1,10 @@
 //! `purlin node drain`: moves leadership away from a node, and keeps it away.
 
 use super::advice::Adviser;
-use super::can_stop::{Force, Guard};
+use super::can_stop::{ForceFlag, StopGuard};
 use super::name_some;
 use crate::layout::layout;
-use crate::moves::LOOK_EVERY;
+use crate::moves::POLL_INTERVAL;
 use purlin_base::types::NodeId;
 use purlin_client_core::admin::{ConfigChange, Resource};
 use purlin_client_core::cluster::Snapshot;
@@ -19,10 +19,10 @@ use serde_json::json;
 use std::time::{Duration, Instant};
 
 /// How long leaderships may take to move.
-const MOVE_MAX: Duration = Duration::from_secs(30);
+const LEADER_MOVE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// How long `unmark` waits for the node's configs, to learn whether its other flag is set.
-const HINT_MAX: Duration = Duration::from_secs(2);
+/// How long `clear_flag` waits for the node's configs, to learn whether its other flag is set.
+const CONFIGS_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Flags of `node drain`.
 #[derive(Debug, clap::Args)]
@@ -34,7 +34,7 @@ pub(crate) struct DrainArgs {
     #[arg(long)]
     undo: bool,
     #[command(flatten)]
-    force: Force,
+    force: ForceFlag,
     #[command(flatten)]
     cluster: ClusterArgs,
 }
@@ -42,9 +42,9 @@ pub(crate) struct DrainArgs {
 pub(super) async fn run(args: DrainArgs) -> Result<(), Failure> {
     let admin = args.cluster.admin_to_change().await?;
     let node = NodeId(args.node);
-    require(&admin, node).await?;
+    require_node(&admin, node).await?;
     if args.undo {
-        let text = if unmark(&admin, node, DRAIN).await? {
+        let text = if clear_flag(&admin, node, DRAIN).await? {
             format!("node {node} may lead again")
         } else {
             format!(
@@ -54,11 +54,11 @@ pub(super) async fn run(args: DrainArgs) -> Result<(), Failure> {
         };
         return args.cluster.output.done(&json!({ "node": node, "draining": false }), &text);
     }
-    Guard::from(args.force).require(&admin, &[node]).await?;
-    mark(&admin, node, DRAIN).await?;
-    let kept = wait(&admin, node).await?;
-    let result = json!({ "node": node, "draining": true, "still_leads": kept });
-    if kept.is_empty() {
+    StopGuard::from(args.force).require(&admin, &[node]).await?;
+    set_flag(&admin, node, DRAIN).await?;
+    let still_led = wait_for_leader_moves(&admin, node).await?;
+    let result = json!({ "node": node, "draining": true, "still_leads": still_led });
+    if still_led.is_empty() {
         return args.cluster.output.done(
             &result,
             &format!("node {node} leads nothing; to undo: purlin node drain {node} --undo"),
@@ -70,15 +70,15 @@ pub(super) async fn run(args: DrainArgs) -> Result<(), Failure> {
     Err(Failure::new(
         format!(
             "node {node} goes on leading {}, which no other replica can take over: {}",
-            counted(kept.len(), "partition"),
-            name_some(&kept)
+            counted(still_led.len(), "partition"),
+            name_some(&still_led)
         ),
         Adviser::new(&layout, &healing.maintenance, node).on_drain(),
     ))
 }
 
 /// Fails unless the cluster has the node.
-pub(super) async fn require(admin: &Admin, node: NodeId) -> Result<(), Failure> {
+pub(super) async fn require_node(admin: &Admin, node: NodeId) -> Result<(), Failure> {
     let cluster = admin.describe_cluster().await?;
     if cluster.brokers.iter().any(|broker| broker.id == node) {
         return Ok(());
@@ -89,56 +89,56 @@ pub(super) async fn require(admin: &Admin, node: NodeId) -> Result<(), Failure> 
 }
 
 /// Sets one of the flags that keep a node from leading.
-pub(super) async fn mark(admin: &Admin, node: NodeId, flag: &str) -> Result<(), Failure> {
+pub(super) async fn set_flag(admin: &Admin, node: NodeId, flag: &str) -> Result<(), Failure> {
     let change = [ConfigChange::Set(flag.to_owned(), "true".to_owned())];
     let resource = Resource::Broker(Some(node));
-    admin.alter_configs(&resource, &change, false).await.map_err(|error| undecided(error, node))
+    admin.alter_configs(&resource, &change, false).await.map_err(|error| change_failure(error, node))
 }
 
 /// Clears the drain or maintenance flag, and returns whether the node may lead now.
-pub(super) async fn unmark(admin: &Admin, node: NodeId, flag: &str) -> Result<bool, Failure> {
+pub(super) async fn clear_flag(admin: &Admin, node: NodeId, flag: &str) -> Result<bool, Failure> {
     let resource = Resource::Broker(Some(node));
     let change = [ConfigChange::Delete(flag.to_owned())];
-    admin.alter_configs(&resource, &change, false).await.map_err(|error| undecided(error, node))?;
+    admin.alter_configs(&resource, &change, false).await.map_err(|error| change_failure(error, node))?;
     // The node gets its preferred leaderships back now, and not at the controller's next check.
-    admin.elect_preferred(None).await.map_err(|error| undecided(error, node))?;
+    admin.elect_preferred(None).await.map_err(|error| change_failure(error, node))?;
     // The node may be down. The flag is already cleared, so a failure only affects the message.
-    let configs = tokio::time::timeout(HINT_MAX, admin.describe_configs(&resource, false)).await;
+    let configs = tokio::time::timeout(CONFIGS_TIMEOUT, admin.describe_configs(&resource, false)).await;
     let configs = configs.ok().and_then(Result::ok).unwrap_or_default();
     let other = if flag == DRAIN { MAINTENANCE.name } else { DRAIN };
     Ok(!configs.iter().any(|entry| entry.name == other && entry.value.as_deref() == Some("true")))
 }
 
 /// Converts the error of a change to the node, whose outcome may be unknown.
-fn undecided(error: Error, node: NodeId) -> Failure {
+fn change_failure(error: Error, node: NodeId) -> Failure {
     Failure::of_change(error, &format!("purlin node list, for the state of node {node}"))
 }
 
-/// Waits, for at most `MOVE_MAX`, until the node leads nothing that another could lead. Returns the
-/// partitions that it still leads.
-pub(super) async fn wait(admin: &Admin, node: NodeId) -> Result<Vec<String>, Failure> {
+/// Waits, for at most `LEADER_MOVE_TIMEOUT`, until the node leads nothing that another could lead.
+/// Returns the partitions that it still leads.
+pub(super) async fn wait_for_leader_moves(admin: &Admin, node: NodeId) -> Result<Vec<String>, Failure> {
     let line = StatusLine::new();
-    let begun = Instant::now();
+    let started_at = Instant::now();
     loop {
-        let (movable, kept) = led(&admin.all_topics().await?, node);
-        if movable == 0 || begun.elapsed() > MOVE_MAX {
+        let (movable, still_led) = led_partitions(&admin.all_topics().await?, node);
+        if movable == 0 || started_at.elapsed() > LEADER_MOVE_TIMEOUT {
             line.finish();
-            return Ok(kept);
+            return Ok(still_led);
         }
         line.show(&format!("node {node} still leads {}", counted(movable, "partition")));
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
 /// Returns how many of the partitions that the node leads have another in-sync replica, and the
 /// names of all that it leads.
-fn led(topics: &Snapshot, node: NodeId) -> (usize, Vec<String>) {
+fn led_partitions(topics: &Snapshot, node: NodeId) -> (usize, Vec<String>) {
     let mut movable = 0;
     let mut names = Vec::new();
     for topic in topics.topics.values() {
-        for (number, one) in topic.partitions.iter().enumerate() {
-            if one.leader == Some(node) {
-                movable += usize::from(one.isr.len() > 1);
+        for (number, partition) in topic.partitions.iter().enumerate() {
+            if partition.leader == Some(node) {
+                movable += usize::from(partition.isr.len() > 1);
                 names.push(format!("{}-{number}", topic.name));
             }
         }

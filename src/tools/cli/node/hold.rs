@@ -15,9 +15,9 @@ use purlin_terminal::progress::note;
 use serde_json::json;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
-use steps::{Hold, Step};
+use steps::{HoldState, Step};
 
-const LOOK_EVERY: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Flags of `node hold`.
 #[derive(Debug, clap::Args)]
@@ -43,20 +43,20 @@ pub(crate) struct HoldArgs {
 pub(super) async fn run(args: HoldArgs) -> Result<(), Failure> {
     let api = Api::new(&args.scale_url, &args.credentials);
     let api = api.map_err(|error| Failure::plain(error.to_string()))?;
-    let begun = Instant::now();
-    let mut hold = Hold::default();
-    let mut last = String::new();
+    let started_at = Instant::now();
+    let mut hold = HoldState::default();
+    let mut last_text = String::new();
     loop {
-        let text = match advance(&args, &api, &mut hold, begun.elapsed()).await {
+        let text = match advance(&args, &api, &mut hold, started_at.elapsed()).await {
             Ok(None) => return Ok(()),
             Ok(Some(text)) => text,
             Err(error) => format!("the next step has failed, and is tried again: {error}"),
         };
-        if text != last {
+        if text != last_text {
             note(&text);
-            last = text;
+            last_text = text;
         }
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
@@ -64,7 +64,7 @@ pub(super) async fn run(args: HoldArgs) -> Result<(), Failure> {
 async fn advance(
     args: &HoldArgs,
     api: &Api<'_>,
-    hold: &mut Hold,
+    hold: &mut HoldState,
     now: Duration,
 ) -> Result<Option<String>, ApiError> {
     let set = api.stateful_set().await?;
@@ -85,9 +85,9 @@ async fn advance(
             api.set_strategy(&set, json!({ "type": "OnDelete" })).await?;
             "a pod that is deleted now starts with the new image and settings".to_owned()
         }
-        Step::Replace(due) => {
+        Step::Replace(outdated) => {
             let mut lines = Vec::new();
-            for pod in due {
+            for pod in outdated {
                 api.delete(pod).await?;
                 lines.push(format!("pod {} is not ready, so it is updated first", pod.name));
             }

@@ -52,12 +52,12 @@ pub(super) struct StatefulSet {
 impl StatefulSet {
     pub(super) fn of(object: &Value) -> Self {
         let status = &object["status"];
-        let is_seen = status["observedGeneration"] == object["metadata"]["generation"];
-        let is_kept = object["metadata"]["deletionTimestamp"].is_null();
+        let is_observed = status["observedGeneration"] == object["metadata"]["generation"];
+        let is_live = object["metadata"]["deletionTimestamp"].is_null();
         let strategy = &object["spec"]["updateStrategy"];
         Self {
-            replicas: object["spec"]["replicas"].as_u64().filter(|_| is_kept).unwrap_or(0),
-            revision: status["updateRevision"].as_str().filter(|_| is_seen).map(str::to_owned),
+            replicas: object["spec"]["replicas"].as_u64().filter(|_| is_live).unwrap_or(0),
+            revision: status["updateRevision"].as_str().filter(|_| is_observed).map(str::to_owned),
             partition: strategy["rollingUpdate"]["partition"].as_u64().unwrap_or(0),
             is_on_delete: strategy["type"] == "OnDelete",
             available: status["availableReplicas"].as_u64().unwrap_or(0),
@@ -66,7 +66,7 @@ impl StatefulSet {
     }
 
     /// Whether the pod is known to be outdated, and has not been deleted yet.
-    pub(super) fn is_to_replace(&self, pod: &Pod) -> bool {
+    pub(super) fn needs_replacement(&self, pod: &Pod) -> bool {
         !pod.is_terminating && self.revision.as_ref().is_some_and(|new| *new != pod.revision)
     }
 }
@@ -89,7 +89,7 @@ impl Pod {
             name: text(&metadata["name"]),
             uid: text(&metadata["uid"]),
             revision: text(&metadata["labels"]["controller-revision-hash"]),
-            is_ready: conditions.any(|one| one["type"] == "Ready" && one["status"] == "True"),
+            is_ready: conditions.any(|condition| condition["type"] == "Ready" && condition["status"] == "True"),
             is_terminating: !metadata["deletionTimestamp"].is_null(),
         }
     }
@@ -158,8 +158,8 @@ impl<'a> Api<'a> {
         strategy: Value,
     ) -> Result<(), ApiError> {
         let expected = Field { path: "/metadata/generation", value: set.generation.into() };
-        let wanted = Field { path: "/spec/updateStrategy", value: strategy };
-        self.change(self.set_url(), expected, wanted).await
+        let desired = Field { path: "/spec/updateStrategy", value: strategy };
+        self.change(self.set_url(), expected, desired).await
     }
 
     /// Scales a Deployment to zero, unless it is of another `revision` of the Helm release.
@@ -170,17 +170,17 @@ impl<'a> Api<'a> {
         self.change(&url, expected, Field { path: "/spec/replicas", value: 0.into() }).await
     }
 
-    /// Sets the field `wanted` if the field `expected` has its value, and keeps Helm as the field's
-    /// owner.
+    /// Sets the field `desired` if the field `expected` has its value, and keeps Helm as the
+    /// field's owner.
     ///
     /// Whoever changes a field becomes its owner. Helm's next server-side apply would then fail with a
     /// conflict if it sets the field, and keep our value if it omits it. So a second patch restores
     /// the owners, which the first cannot do.
-    async fn change(&self, url: &str, expected: Field, wanted: Field) -> Result<(), ApiError> {
+    async fn change(&self, url: &str, expected: Field, desired: Field) -> Result<(), ApiError> {
         let object = self.call(url, Request::Get).await?;
         let patch = json!([
             { "op": "test", "path": expected.path, "value": expected.value },
-            { "op": "replace", "path": wanted.path, "value": wanted.value },
+            { "op": "replace", "path": desired.path, "value": desired.value },
         ]);
         // A patch that fails may have been applied all the same, as after a timeout.
         let changed = self.call(url, Request::Patch(patch)).await;

@@ -94,7 +94,7 @@ fn healing_state(
     broker: &ClusterBroker,
     state: &'static str,
 ) -> &'static str {
-    match healing.down.iter().find(|one| one.node == broker.id).map(|one| one.state) {
+    match healing.down.iter().find(|down_node| down_node.node == broker.id).map(|down_node| down_node.state) {
         _ if state == "read-only" => state,
         _ if healing.maintenance.contains(&broker.id) => "maintenance",
         Some(DownState::Replacing) => "replacing",
@@ -110,12 +110,12 @@ async fn row(
     quorum: Option<&QuorumInfo>,
     topics: &Snapshot,
 ) -> NodeRow {
-    let about = async {
+    let details = async {
         let resource = Resource::Broker(Some(broker.id));
         (admin.describe_configs(&resource, false).await.ok(), admin.usage(broker.id).await.ok())
     };
     let reported = async {
-        if broker.fenced { None } else { tokio::time::timeout(REPORT_TIMEOUT, about).await.ok() }
+        if broker.fenced { None } else { tokio::time::timeout(REPORT_TIMEOUT, details).await.ok() }
     };
     let (reported, mut reports) =
         tokio::join!(reported, admin.nodes().reports(std::slice::from_ref(broker)));
@@ -129,11 +129,11 @@ async fn row(
     };
     let partitions = || topics.topics.values().flat_map(|topic| &topic.partitions);
     let role = quorum.and_then(|quorum| {
-        let among = |members: &[purlin_client_core::admin::QuorumMember]| {
+        let is_among = |members: &[purlin_client_core::admin::QuorumMember]| {
             members.iter().any(|member| member.id == broker.id)
         };
-        let learner = among(&quorum.learners).then_some("learner");
-        if among(&quorum.voters) { Some("voter") } else { learner }
+        let learner = is_among(&quorum.learners).then_some("learner");
+        if is_among(&quorum.voters) { Some("voter") } else { learner }
     });
     NodeRow {
         node: broker.id.0,
@@ -151,10 +151,10 @@ async fn row(
         role,
         version: config(VERSION),
         leaders: partitions()
-            .filter(|one| one.leader == Some(broker.id) && !one.is_read_only())
+            .filter(|partition| partition.leader == Some(broker.id) && !partition.is_read_only())
             .count(),
-        replicas: partitions().filter(|one| one.replicas.contains(&broker.id)).count(),
-        lag: usage.map(|usage| usage.values().map(|one| one.lag).sum()),
+        replicas: partitions().filter(|partition| partition.replicas.contains(&broker.id)).count(),
+        lag: usage.map(|usage| usage.values().map(|replica| replica.lag).sum()),
         findings: findings.into_iter().fold(Vec::new(), |mut codes, finding| {
             codes.extend((!codes.contains(&finding.code)).then_some(finding.code));
             codes

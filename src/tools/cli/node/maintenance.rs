@@ -1,6 +1,6 @@
 //! `purlin node maintenance`: drains a node, and keeps it from being replaced while it is down.
 
-use super::can_stop::{Force, Guard};
+use super::can_stop::{ForceFlag, StopGuard};
 use super::{drain, name_some};
 use purlin_base::types::NodeId;
 use purlin_settings::broker::MAINTENANCE;
@@ -20,7 +20,7 @@ pub(crate) struct MaintenanceArgs {
     #[arg(long)]
     undo: bool,
     #[command(flatten)]
-    force: Force,
+    force: ForceFlag,
     #[command(flatten)]
     cluster: ClusterArgs,
 }
@@ -28,32 +28,32 @@ pub(crate) struct MaintenanceArgs {
 pub(super) async fn run(args: MaintenanceArgs) -> Result<(), Failure> {
     let admin = args.cluster.admin_to_change().await?;
     let node = NodeId(args.node);
-    drain::require(&admin, node).await?;
+    drain::require_node(&admin, node).await?;
     if args.undo {
-        let may_lead = drain::unmark(&admin, node, MAINTENANCE.name).await?;
+        let may_lead = drain::clear_flag(&admin, node, MAINTENANCE.name).await?;
         let mut text = format!("node {node} is out of maintenance");
         if !may_lead {
             text += &format!(", but still drained; to end that: purlin node drain {node} --undo");
         }
         return args.cluster.output.done(&json!({ "node": node, "maintenance": false }), &text);
     }
-    let guard = Guard::from(args.force);
+    let guard = StopGuard::from(args.force);
     guard.require(&admin, &[node]).await?;
     let was_marked = admin.health().healing().await.maintenance.contains(&node);
-    drain::mark(&admin, node, MAINTENANCE.name).await?;
+    drain::set_flag(&admin, node, MAINTENANCE.name).await?;
     if !was_marked && let Some(refusal) = guard.concurrent_maintenance(&admin, node).await {
-        drain::unmark(&admin, node, MAINTENANCE.name).await?;
+        drain::clear_flag(&admin, node, MAINTENANCE.name).await?;
         return Err(refusal);
     }
-    let kept = drain::wait(&admin, node).await?;
-    if !kept.is_empty() {
+    let still_led = drain::wait_for_leader_moves(&admin, node).await?;
+    if !still_led.is_empty() {
         note(&format!(
             "node {node} still leads {} with no other replica in sync, offline while it is down: {}",
-            counted(kept.len(), "partition"),
-            name_some(&kept)
+            counted(still_led.len(), "partition"),
+            name_some(&still_led)
         ));
     }
-    let result = json!({ "node": node, "maintenance": true, "still_leads": kept });
+    let result = json!({ "node": node, "maintenance": true, "still_leads": still_led });
     let text =
         format!("node {node} is in maintenance; to end it: purlin node maintenance {node} --undo");
     args.cluster.output.done(&result, &text)

@@ -10,19 +10,19 @@ use purlin_terminal::failure::Failure;
 /// Creates the cluster if this node is the first seed and a majority of the seeds have none; otherwise joins.
 pub(super) fn serve(seeds: &[String], new: &NewNode) -> Result<(), Failure> {
     let address = |text: &str| HostPort::parse(&text.trim().to_ascii_lowercase());
-    let own = new.node.advertise_rpc.as_deref().and_then(address);
-    let is_own = |seed: &str| own.is_some() && address(seed) == own;
+    let own_address = new.node.advertise_rpc.as_deref().and_then(address);
+    let is_own = |seed: &str| own_address.is_some() && address(seed) == own_address;
     let seeds =
         || seeds.iter().flat_map(|list| list.split(',')).filter(|seed| !seed.trim().is_empty());
     // The node's own address is left out, because it would not respond before the node has joined.
     let mut others: Vec<String> = seeds().filter(|seed| !is_own(seed)).map(str::to_owned).collect();
-    let counted = others.len();
+    let configured_count = others.len();
     // `kubectl scale` adds pods without changing the seeds, and those may hold the cluster.
-    let later = std::env::var(LATER_SEEDS_VARIABLE).unwrap_or_default();
+    let later_seeds = std::env::var(LATER_SEEDS_VARIABLE).unwrap_or_default();
     others.extend(
-        later.split(',').filter(|seed| !seed.is_empty() && !is_own(seed)).map(str::to_owned),
+        later_seeds.split(',').filter(|seed| !seed.is_empty() && !is_own(seed)).map(str::to_owned),
     );
-    let seeding = Seeding { is_patient: true, uncounted: others.len() - counted };
+    let seeding = Seeding { is_patient: true, uncounted: others.len() - configured_count };
     let launch = Launch { seeding, ..new.launch() };
     let flags = with_seeds(new.node.clone(), &others);
     let security = new.secure.clone().options(false)?;
@@ -40,7 +40,7 @@ pub(super) fn init_or_join(
     if !is_first {
         return settings::serve(StartMode::Join, flags, security, launch);
     }
-    let briefly = Launch { seeding: Seeding { is_patient: false, ..launch.seeding }, ..launch };
+    let without_waiting = Launch { seeding: Seeding { is_patient: false, ..launch.seeding }, ..launch };
     loop {
         match settings::serve(StartMode::Init, flags.clone(), security.clone(), launch) {
             // The failed attempt has not touched the data directory, so the node can still join.
@@ -49,7 +49,7 @@ pub(super) fn init_or_join(
             }
             result => return result,
         }
-        match settings::serve(StartMode::Join, flags.clone(), security.clone(), briefly) {
+        match settings::serve(StartMode::Join, flags.clone(), security.clone(), without_waiting) {
             // That cluster may be gone, and the other seeds would then wait for this node to create
             // one, so start over.
             Err(error @ Error::NoSeedResponds { .. }) => purlin_base::warn!(%error, "trying again"),

@@ -5,9 +5,9 @@
 //! replica of a partition. If the cluster is broken, the job fails only if a surplus pod still runs
 //! a node, since the rollback may be what repairs the cluster.
 
-use super::can_stop::Guard;
-use super::pre_stop::Surplus;
-use super::remove::{self, Choices};
+use super::can_stop::StopGuard;
+use super::pre_stop::SurplusPods;
+use super::remove::{self, RemovalOptions};
 use futures::future::join_all;
 use purlin_client_core::Admin;
 use purlin_client_core::admin::ClusterBroker;
@@ -62,13 +62,13 @@ pub(crate) struct PreScaleArgs {
 /// Removes the nodes of the pods beyond the size.
 pub(super) async fn run(args: PreScaleArgs) -> Result<(), Failure> {
     let PreScaleArgs { stateful_set: set, replicas, domain, port, mut cluster, .. } = args;
-    let surplus = Surplus { set: &set, domain: &domain, replicas: replicas.into() };
+    let surplus = SurplusPods { set: &set, domain: &domain, replicas: replicas.into() };
     let host = |ordinal| format!("{set}-{ordinal}.{domain}");
-    let runs = async |ordinal| {
+    let runs_node = async |ordinal| {
         let connected = timeout(CONNECT_MAX, TcpStream::connect((host(ordinal), port))).await;
         matches!(connected, Ok(Ok(_)))
     };
-    let mut hosts: Vec<_> = running(runs).await.into_iter().map(host).collect();
+    let mut hosts: Vec<_> = running_pods(runs_node).await.into_iter().map(host).collect();
     if hosts.is_empty() {
         note("no pod runs a node, so none is removed");
         return Ok(());
@@ -84,9 +84,9 @@ pub(super) async fn run(args: PreScaleArgs) -> Result<(), Failure> {
         let brokers = admin.describe_cluster().await?.brokers;
         Ok((admin, brokers))
     };
-    let silent = |_| Err(Failure::plain("the cluster does not respond"));
+    let timed_out = |_| Err(Failure::plain("the cluster does not respond"));
     let response = match all_are_down {
-        true => timeout(RESPONSE_MAX, query).await.unwrap_or_else(silent),
+        true => timeout(RESPONSE_MAX, query).await.unwrap_or_else(timed_out),
         false => query.await,
     };
     let advise = |hosts: &[String]| {
@@ -98,7 +98,7 @@ pub(super) async fn run(args: PreScaleArgs) -> Result<(), Failure> {
     };
     let (admin, brokers) = match response {
         Err(failure) if all_are_down => {
-            go_on(&failure);
+            report_and_continue(&failure);
             return Ok(());
         }
         response => response.inspect_err(|_| advise(&hosts))?,
@@ -109,16 +109,16 @@ pub(super) async fn run(args: PreScaleArgs) -> Result<(), Failure> {
     if hosts.is_empty() {
         return Ok(());
     }
-    let is_whole = wait_for_restarts(&admin, &surplus).await;
-    let guard = Guard::ON.with_timeout(CATCH_UP_MAX);
-    let choices =
-        Choices { cluster: &cluster, lower_replication_factor: false, dry_run: false, guard };
-    let removed = remove::remove_hosts(&admin, choices, &|host| surplus.has_host(host)).await;
+    let have_all_restarted = wait_for_restarts(&admin, &surplus).await;
+    let guard = StopGuard::ON.with_timeout(CATCH_UP_MAX);
+    let options =
+        RemovalOptions { cluster: &cluster, lower_replication_factor: false, dry_run: false, guard };
+    let removed = remove::remove_hosts(&admin, options, &|host| surplus.has_host(host)).await;
     if let Err(failure) = &removed
         && all_are_down
-        && !(is_whole && remove::quorum(&admin, None).await.is_some())
+        && !(have_all_restarted && remove::quorum(&admin, None).await.is_some())
     {
-        go_on(failure);
+        report_and_continue(failure);
         return Ok(());
     }
     let (result, text) = removed.inspect_err(|_| advise(&hosts))?;
@@ -126,8 +126,8 @@ pub(super) async fn run(args: PreScaleArgs) -> Result<(), Failure> {
 }
 
 /// Reports a failure, and warns that the rollback or sync continues despite it.
-fn go_on(despite: &Failure) {
-    despite.report();
+fn report_and_continue(failure: &Failure) {
+    failure.report();
     warn(
         "no pod that goes is running, so the change goes on; see purlin cluster health afterwards",
     );
@@ -152,12 +152,12 @@ async fn fetch_ca(secret_file: &Path, seeds: &[String]) -> Result<String, Failur
 /// Waits until all pods that stay run their nodes, and returns false on a timeout. A rollback often
 /// interrupts a rolling update, and replicas cannot move to a node that is down. After a timeout,
 /// the removal decides whether the running nodes are enough.
-async fn wait_for_restarts(admin: &Admin, surplus: &Surplus<'_>) -> bool {
+async fn wait_for_restarts(admin: &Admin, surplus: &SurplusPods<'_>) -> bool {
     let restarts = async {
         while !admin
             .describe_cluster()
             .await
-            .is_ok_and(|cluster| all_run(&cluster.brokers, surplus))
+            .is_ok_and(|cluster| are_kept_pods_running(&cluster.brokers, surplus))
         {
             sleep(RESTART_PAUSE).await;
         }
@@ -167,28 +167,28 @@ async fn wait_for_restarts(admin: &Admin, surplus: &Surplus<'_>) -> bool {
 
 /// Whether each pod that stays runs a node. A pod that lost its volume also has a fenced earlier
 /// node at the same host, which is ignored.
-fn all_run(brokers: &[ClusterBroker], surplus: &Surplus<'_>) -> bool {
-    let runs =
+fn are_kept_pods_running(brokers: &[ClusterBroker], surplus: &SurplusPods<'_>) -> bool {
+    let runs_node =
         |host: &str| brokers.iter().any(|broker| broker.address.host == host && !broker.fenced);
     brokers
         .iter()
         .map(|broker| &broker.address.host)
-        .all(|host| surplus.has_host(host) || runs(host))
+        .all(|host| surplus.has_host(host) || runs_node(host))
 }
 
-/// The ordinals whose pod `runs` a node.
-async fn running(runs: impl AsyncFn(u32) -> bool) -> Vec<u32> {
-    let mut found = Vec::new();
+/// The ordinals of the pods that run a node.
+async fn running_pods(runs_node: impl AsyncFn(u32) -> bool) -> Vec<u32> {
+    let mut running_ordinals = Vec::new();
     for start in (0..u16::MAX.into()).step_by(PODS_AT_ONCE as usize) {
         let ordinals = start..start + PODS_AT_ONCE;
-        let responses = join_all(ordinals.clone().map(|ordinal| runs(ordinal))).await;
-        let before = found.len();
-        found.extend(ordinals.zip(responses).filter_map(|(ordinal, runs)| runs.then_some(ordinal)));
-        if found.len() == before {
+        let responses = join_all(ordinals.clone().map(|ordinal| runs_node(ordinal))).await;
+        let before = running_ordinals.len();
+        running_ordinals.extend(ordinals.zip(responses).filter_map(|(ordinal, runs_node)| runs_node.then_some(ordinal)));
+        if running_ordinals.len() == before {
             break;
         }
     }
-    found
+    running_ordinals
 }
 
 #[cfg(test)]
@@ -197,13 +197,13 @@ mod tests {
 
     #[tokio::test]
     async fn a_pod_that_is_down_hides_no_later_one() {
-        let runs = async |ordinal| [0, 2, 4, 18, 20].contains(&ordinal);
-        assert_eq!(running(runs).await, [0, 2, 4, 18, 20]);
+        let runs_node = async |ordinal| [0, 2, 4, 18, 20].contains(&ordinal);
+        assert_eq!(running_pods(runs_node).await, [0, 2, 4, 18, 20]);
     }
 
     #[test]
     fn only_a_pod_that_stays_and_runs_no_node_is_awaited() {
-        let all_run = |nodes: &[(u32, bool)]| {
+        let are_kept_pods_running = |nodes: &[(u32, bool)]| {
             let broker = |&(ordinal, fenced): &(u32, bool)| ClusterBroker {
                 id: purlin_base::types::NodeId(1),
                 address: purlin_client_core::Address {
@@ -214,10 +214,10 @@ mod tests {
                 fenced,
             };
             let brokers: Vec<_> = nodes.iter().map(broker).collect();
-            all_run(&brokers, &Surplus { set: "log", domain: "prod", replicas: 2 })
+            are_kept_pods_running(&brokers, &SurplusPods { set: "log", domain: "prod", replicas: 2 })
         };
-        assert!(!all_run(&[(0, false), (1, true)]));
-        assert!(all_run(&[(0, false), (1, true), (1, false)]));
-        assert!(all_run(&[(0, false), (1, false), (2, true)]));
+        assert!(!are_kept_pods_running(&[(0, false), (1, true)]));
+        assert!(are_kept_pods_running(&[(0, false), (1, true), (1, false)]));
+        assert!(are_kept_pods_running(&[(0, false), (1, false), (2, true)]));
     }
 }

@@ -5,10 +5,10 @@
 
 mod update;
 
-use super::can_stop::Guard;
+use super::can_stop::StopGuard;
 use super::drain;
 use super::kubernetes::{Api, ApiError};
-use super::remove::{self, Choices};
+use super::remove::{self, RemovalOptions};
 use purlin_client_core::Admin;
 use purlin_metadata::state::configs::DRAIN;
 use purlin_terminal::connect::ClusterArgs;
@@ -45,13 +45,13 @@ pub(crate) struct PreStopArgs {
 
 /// The pods that a StatefulSet no longer has.
 #[derive(Debug)]
-pub(super) struct Surplus<'a> {
+pub(super) struct SurplusPods<'a> {
     pub(super) set: &'a str,
     pub(super) domain: &'a str,
     pub(super) replicas: u64,
 }
 
-impl Surplus<'_> {
+impl SurplusPods<'_> {
     /// Whether the pod's ordinal is beyond the set's size. At size zero no pod is surplus, because
     /// that only pauses the cluster.
     fn has_pod(&self, pod: &str) -> bool {
@@ -96,28 +96,28 @@ async fn leave_if_surplus(args: &PreStopArgs, pod: &str, log: &mut Log<'_>) -> R
     let Some((set, _)) = pod.rsplit_once('-') else {
         return Err(Failure::Usage("POD_NAME does not name a pod of a StatefulSet".to_owned()));
     };
-    let unknown = |cause: ApiError| {
+    let unknown_size = |cause: ApiError| {
         let cause = format!("cannot tell whether this pod is scaled away: {cause}");
         Failure::new(cause, "if it is, run purlin node remove in another pod")
     };
-    let api = Api::new(&args.scale_url, &args.credentials).map_err(unknown)?;
-    let turn = update::Turn::new(args, &api, set, pod);
+    let api = Api::new(&args.scale_url, &args.credentials).map_err(unknown_size)?;
+    let waiter = update::StopWaiter::new(args, &api, set, pod);
     if args.keep_node {
-        turn.wait(log).await;
+        waiter.wait(log).await;
         return Ok(());
     }
     let replicas = match api.replicas().await {
         // An update that turns `scaleDown.drain` off revokes the right to read the size, but the
         // pod must still wait for its turn.
         Err(error @ ApiError::Denied(_)) => {
-            turn.wait(log).await;
-            return Err(unknown(error));
+            waiter.wait(log).await;
+            return Err(unknown_size(error));
         }
-        size => size.map_err(unknown)?,
+        size => size.map_err(unknown_size)?,
     };
-    let mut surplus = Surplus { set, domain: &args.domain, replicas };
+    let mut surplus = SurplusPods { set, domain: &args.domain, replicas };
     if !surplus.has_pod(pod) {
-        surplus.replicas = turn.wait(log).await.unwrap_or(replicas);
+        surplus.replicas = waiter.wait(log).await.unwrap_or(replicas);
     }
     if !surplus.has_pod(pod) {
         return Ok(());
@@ -126,20 +126,20 @@ async fn leave_if_surplus(args: &PreStopArgs, pod: &str, log: &mut Log<'_>) -> R
     let admin = connect(&args.cluster).await?;
     // The stop check is off, since the pod stops anyway and a refusal would leave its replicas
     // behind.
-    let guard = Guard::OFF;
-    let choices =
-        Choices { cluster: &args.cluster, lower_replication_factor: false, dry_run: false, guard };
+    let guard = StopGuard::OFF;
+    let options =
+        RemovalOptions { cluster: &args.cluster, lower_replication_factor: false, dry_run: false, guard };
     while surplus.has_pod(pod) {
         let is_surplus = |host: &str| surplus.has_host(host);
         let size = tokio::select! {
             size = next_size(&api, surplus.replicas) => size,
-            outcome = remove::remove_hosts(&admin, choices, &is_surplus) => {
+            outcome = remove::remove_hosts(&admin, options, &is_surplus) => {
                 let Err(failure) = outcome else { return Ok(()) };
                 // The other surplus pods do the same work, so this may only be a race with them.
                 log.write("this pod keeps running until its node is removed", Some(&failure));
                 sleep(RETRY_PAUSE).await;
                 match api.replicas().await {
-                    Err(error @ ApiError::Denied(_)) => return Err(unknown(error)),
+                    Err(error @ ApiError::Denied(_)) => return Err(unknown_size(error)),
                     size => size.unwrap_or(surplus.replicas),
                 }
             }
@@ -149,8 +149,8 @@ async fn leave_if_surplus(args: &PreStopArgs, pod: &str, log: &mut Log<'_>) -> R
     log.write("the StatefulSet was scaled again, so this pod keeps its node", None);
     let host = format!("{pod}.{}", args.domain);
     let brokers = admin.describe_cluster().await?.brokers;
-    for own in brokers.iter().filter(|broker| broker.address.host == host && surplus.replicas > 0) {
-        drain::unmark(&admin, own.id, DRAIN).await?;
+    for own_broker in brokers.iter().filter(|broker| broker.address.host == host && surplus.replicas > 0) {
+        drain::clear_flag(&admin, own_broker.id, DRAIN).await?;
     }
     Ok(())
 }
@@ -158,20 +158,20 @@ async fn leave_if_surplus(args: &PreStopArgs, pod: &str, log: &mut Log<'_>) -> R
 /// Connects, and retries only for `CONNECT_MAX`. A pod that has never joined has no login, and must
 /// not wait for its whole grace period.
 async fn connect(cluster: &ClusterArgs) -> Result<Admin, Failure> {
-    let began = Instant::now();
+    let started_at = Instant::now();
     loop {
         match cluster.admin_to_change().await {
-            Err(_) if began.elapsed() < CONNECT_MAX => sleep(RETRY_PAUSE).await,
+            Err(_) if started_at.elapsed() < CONNECT_MAX => sleep(RETRY_PAUSE).await,
             outcome => return outcome,
         }
     }
 }
 
 /// Waits until the StatefulSet is known to have another size.
-async fn next_size(api: &Api<'_>, present: u64) -> u64 {
+async fn next_size(api: &Api<'_>, current: u64) -> u64 {
     loop {
         sleep(RETRY_PAUSE).await;
-        if let Some(size) = api.replicas().await.ok().filter(|size| *size != present) {
+        if let Some(size) = api.replicas().await.ok().filter(|size| *size != current) {
             return size;
         }
     }
@@ -183,7 +183,7 @@ mod tests {
 
     #[test]
     fn only_the_hosts_of_pods_beyond_the_size_are_surplus() {
-        let surplus = Surplus { set: "my-log", domain: "nodes.prod", replicas: 3 };
+        let surplus = SurplusPods { set: "my-log", domain: "nodes.prod", replicas: 3 };
         for (host, is_surplus) in [
             ("my-log-3.nodes.prod", true),
             ("my-log-10.nodes.prod", true),
@@ -194,6 +194,6 @@ mod tests {
         ] {
             assert_eq!(surplus.has_host(host), is_surplus, "{host}");
         }
-        assert!(!Surplus { replicas: 0, ..surplus }.has_pod("my-log-3"));
+        assert!(!SurplusPods { replicas: 0, ..surplus }.has_pod("my-log-3"));
     }
 }

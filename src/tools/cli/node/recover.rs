@@ -4,7 +4,7 @@
 use purlin_base::types::text::shell_word;
 use purlin_base::types::{ClusterId, NodeId, TopicPartition};
 use purlin_node::recover::{Plan, Stopped, TopicPlan, list};
-use purlin_record_commands::log::hold_stopped;
+use purlin_record_commands::log::lock_stopped_data_dir;
 use purlin_settings::config::HostPort;
 use purlin_terminal::failure::Failure;
 use purlin_terminal::output::{Output, printable, table};
@@ -51,20 +51,20 @@ pub(super) struct Outcome {
 }
 
 pub(super) async fn run(args: RecoverArgs) -> Result<(), Failure> {
-    let _lock = hold_stopped(&args.data_dir)?;
+    let _lock = lock_stopped_data_dir(&args.data_dir)?;
     let node = Stopped::open(&args.data_dir)?;
     if let Some(seed) = &args.seed {
         return rejoin(&args, &node, seed).await;
     }
-    let found = node.metadata()?;
+    let metadata = node.metadata()?;
     let keep: Vec<NodeId> = args.keep.iter().copied().map(NodeId).collect();
     let status = StatusLine::new();
     let show = |name: &TopicPartition| status.show(&format!("checking {name}"));
-    let plan = node.plan(&found, &keep, if args.no_verify { None } else { Some(&show) }).await;
+    let plan = node.plan(&metadata, &keep, if args.no_verify { None } else { Some(&show) }).await;
     status.finish();
     let mut plan = plan?;
-    node.read_bucket(&found, &mut plan, args.instance_credentials).await;
-    let new_cluster = args.yes.then(|| node.recover(&found, &plan)).transpose()?;
+    node.read_bucket(&metadata, &mut plan, args.instance_credentials).await;
+    let new_cluster = args.yes.then(|| node.recover(&metadata, &plan)).transpose()?;
     let new_cluster = new_cluster.map(|id| id.to_string());
     let outcome = Outcome { plan, applied: args.yes, new_cluster };
     args.output
@@ -76,20 +76,20 @@ async fn rejoin(args: &RecoverArgs, node: &Stopped, seed: &HostPort) -> Result<(
     if args.yes {
         node.rejoin(seed, recovered).await?;
     }
-    let moved = Moved::new(node, recovered, args.yes);
+    let moved = ClusterMove::new(node, recovered, args.yes);
     args.output.one(&moved, |moved| Ok(moved.describe("Node", "recovered", &start_command(args))))
 }
 
 /// The move of a stopped node to the cluster that was recovered or separated from its own.
 #[derive(Serialize)]
-pub(super) struct Moved {
+pub(super) struct ClusterMove {
     node: NodeId,
     cluster: String,
     new_cluster: String,
     applied: bool,
 }
 
-impl Moved {
+impl ClusterMove {
     pub(super) fn new(node: &Stopped, new_cluster: ClusterId, applied: bool) -> Self {
         let cluster = node.identity().cluster_id.to_string();
         let new_cluster = new_cluster.to_string();
@@ -119,7 +119,7 @@ pub(super) fn or_none(ids: &[NodeId]) -> String {
 }
 
 /// The table of what becomes of each partition.
-pub(super) fn fates(plan: &Plan) -> Result<String, Failure> {
+pub(super) fn partition_table(plan: &Plan) -> Result<String, Failure> {
     let row = |topic: &TopicPlan| {
         let [kept, stale, lost] =
             [&topic.kept, &topic.stale, &topic.lost].map(|partitions| ranges(partitions));
@@ -144,7 +144,7 @@ fn describe(plan: &Plan) -> Result<String, Failure> {
         or_none(&plan.survivors),
         or_none(&plan.removed),
     );
-    text += &fates(plan)?;
+    text += &partition_table(plan)?;
     text += "All topics and configs remain. Group offsets are kept as far as __consumer_offsets is.\n\
              Anything written or changed after this node last heard from the majority may be lost.\n\
              That includes revocations: check users and ACLs afterwards.\n";

@@ -1,10 +1,10 @@
 //! `purlin node remove`: drains a node, moves its replicas away, and unregisters it.
 
 use super::advice::Adviser;
-use super::can_stop::{Force, Guard};
+use super::can_stop::{ForceFlag, StopGuard};
 use super::{drain, name_some};
-use crate::layout::{carry_out, layout};
-use crate::moves::LOOK_EVERY;
+use crate::layout::{execute_plan, layout};
+use crate::moves::POLL_INTERVAL;
 use purlin_admin_api::findings::NO_CONTROLLER;
 use purlin_admin_api::health::Report;
 use purlin_base::ordered::{CollectTree as _, SortDyn as _};
@@ -52,21 +52,21 @@ pub(crate) struct RemoveArgs {
     #[arg(long)]
     dry_run: bool,
     #[command(flatten)]
-    force: Force,
+    force: ForceFlag,
     #[command(flatten)]
     cluster: ClusterArgs,
 }
 
 /// How nodes are removed.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Choices<'a> {
+pub(super) struct RemovalOptions<'a> {
     pub(super) cluster: &'a ClusterArgs,
     pub(super) lower_replication_factor: bool,
     pub(super) dry_run: bool,
-    pub(super) guard: Guard,
+    pub(super) guard: StopGuard,
 }
 
-/// What has to move off the node.
+/// The reassignments that move all replicas off the node.
 #[derive(Default)]
 struct Plan {
     moves: Vec<Reassignment>,
@@ -77,16 +77,16 @@ struct Plan {
 pub(super) async fn run(args: RemoveArgs) -> Result<(), Failure> {
     let admin = args.cluster.admin_to_change().await?;
     let RemoveArgs { ref cluster, lower_replication_factor, dry_run, .. } = args;
-    let choices = Choices { cluster, lower_replication_factor, dry_run, guard: args.force.into() };
+    let options = RemovalOptions { cluster, lower_replication_factor, dry_run, guard: args.force.into() };
     let (result, text) = match args.node {
-        Some(node) => remove(&admin, choices, NodeId(node)).await?,
+        Some(node) => remove(&admin, options, NodeId(node)).await?,
         None => {
             if !args.if_exists {
                 require_hosts(&admin, &args.host).await?;
             }
             let is_named =
                 |host: &str| args.host.iter().any(|named| named.eq_ignore_ascii_case(host));
-            remove_hosts(&admin, choices, &is_named).await?
+            remove_hosts(&admin, options, &is_named).await?
         }
     };
     match args.dry_run {
@@ -101,7 +101,7 @@ type Outcome = (serde_json::Value, String);
 async fn require_hosts(admin: &Admin, hosts: &[String]) -> Result<(), Failure> {
     let brokers = admin.describe_cluster().await?.brokers;
     let is_unknown =
-        |host: &&String| !brokers.iter().any(|one| one.address.host.eq_ignore_ascii_case(host));
+        |host: &&String| !brokers.iter().any(|broker| broker.address.host.eq_ignore_ascii_case(host));
     hosts.iter().find(is_unknown).map_or(Ok(()), |host| {
         Err(Failure::new(
             format!("no node advertises the host {host} (nothing was changed)"),
@@ -110,10 +110,10 @@ async fn require_hosts(admin: &Admin, hosts: &[String]) -> Result<(), Failure> {
     })
 }
 
-/// Removes every node whose advertised host `is_named`.
+/// Removes every node whose advertised host satisfies `is_named`.
 pub(super) async fn remove_hosts(
     admin: &Admin,
-    args: Choices<'_>,
+    args: RemovalOptions<'_>,
     is_named: &dyn Fn(&str) -> bool,
 ) -> Result<Outcome, Failure> {
     let mut removed = Vec::new();
@@ -123,9 +123,9 @@ pub(super) async fn remove_hosts(
         brokers.retain(|broker| !removed.contains(&broker.id));
         // Nothing can move to a node that is down, so those go first.
         brokers.sort_dyn_by_key(|broker| !broker.fenced);
-        let (going, staying): (Vec<_>, Vec<_>) =
+        let (leaving, staying): (Vec<_>, Vec<_>) =
             brokers.iter().partition(|broker| is_named(&broker.address.host));
-        if going.is_empty() {
+        if leaving.is_empty() {
             let text =
                 format!("{} removed; no node is at these hosts", counted(removed.len(), "node"));
             return Ok((json!({ "nodes": removed, "removed": true }), text));
@@ -150,15 +150,15 @@ pub(super) async fn remove_hosts(
                 "start the nodes that are down; or lower the factor, with purlin topic alter or --lower-replication-factor",
             ));
         }
-        let ids: Vec<NodeId> = going.iter().map(|broker| broker.id).collect();
+        let ids: Vec<NodeId> = leaving.iter().map(|broker| broker.id).collect();
         args.guard.awaiting_moves().require(admin, &ids).await?;
         // All are drained first, so that no replica moves to a node that is removed next. That is
         // skipped if a factor must be lowered, which needs those nodes as targets.
-        for broker in going.iter().filter(|_| too_large.is_empty()) {
-            drain::mark(admin, broker.id, DRAIN).await?;
+        for broker in leaving.iter().filter(|_| too_large.is_empty()) {
+            drain::set_flag(admin, broker.id, DRAIN).await?;
         }
-        for broker in going {
-            note(&remove(admin, Choices { guard: Guard::OFF, ..args }, broker.id).await?.1);
+        for broker in leaving {
+            note(&remove(admin, RemovalOptions { guard: StopGuard::OFF, ..args }, broker.id).await?.1);
             removed.push(broker.id);
         }
     }
@@ -188,13 +188,13 @@ fn is_internal(topics: &BTreeMap<String, Arc<TopicInfo>>, name: &str) -> bool {
     name == PIPELINES_TOPIC || topics.get(name).is_some_and(|topic| topic.internal)
 }
 
-async fn remove(admin: &Admin, args: Choices<'_>, node: NodeId) -> Result<Outcome, Failure> {
+async fn remove(admin: &Admin, args: RemovalOptions<'_>, node: NodeId) -> Result<Outcome, Failure> {
     let reports = reports(admin).await?;
     require_controller(admin, &reports, node).await?;
     // A node whose join was interrupted has an id, but is no broker and holds nothing.
     let mut members = reports.iter().flat_map(|report| &report.versions);
-    let is_broker = match drain::require(admin, node).await {
-        Err(_) if members.any(|one| one.node == node && one.max.is_none()) => false,
+    let is_broker = match drain::require_node(admin, node).await {
+        Err(_) if members.any(|member| member.node == node && member.max.is_none()) => false,
         known => known.map(|()| true)?,
     };
     require_describe(admin).await?;
@@ -207,7 +207,7 @@ async fn remove(admin: &Admin, args: Choices<'_>, node: NodeId) -> Result<Outcom
     }
     let moves: Vec<_> = plan
         .iter()
-        .map(|one| json!({ "topic": one.topic, "partition": one.partition.0, "to": one.replicas }))
+        .map(|planned| json!({ "topic": planned.topic, "partition": planned.partition.0, "to": planned.replicas }))
         .collect();
     let result =
         json!({ "node": node, "removed": !args.dry_run, "moves": moves, "lowered": lowered });
@@ -218,20 +218,21 @@ async fn remove(admin: &Admin, args: Choices<'_>, node: NodeId) -> Result<Outcom
     }
     if args.dry_run {
         let mut text = String::new();
-        for one in &plan {
+        for planned in &plan {
             let ids =
                 |ids: &[NodeId]| ids.iter().map(ToString::to_string).collect::<Vec<_>>().join(",");
-            let to = one.replicas.as_deref().map_or_else(String::new, ids);
-            text += &format!("{}-{} -> {to}\n", one.topic, one.partition);
+            let to = planned.replicas.as_deref().map_or_else(String::new, ids);
+            text += &format!("{}-{} -> {to}\n", planned.topic, planned.partition);
         }
         return Ok((result, text));
     }
     if is_broker {
-        vacate(admin, args, node).await?;
+        move_replicas_off(admin, args, node).await?;
     }
     let unregistered = admin.unregister(node).await;
     unregistered.map_err(|error| Failure::of_change(error, "purlin node list"))?;
-    // Also waits for the successor of a removed controller, so that the next command finds one.
+    // This also waits for the successor of a removed controller, so that the next command finds
+    // one.
     if let Some(quorum) = quorum(admin, Some(node)).await
         && let [voter] = quorum.voters.as_slice()
         && quorum.learners.iter().any(|learner| learner.id != node)
@@ -266,7 +267,7 @@ async fn require_describe(admin: &Admin) -> Result<(), Failure> {
     }
 }
 
-/// What the live nodes say about themselves and the cluster's members.
+/// Fetches the report of each live node about itself and the cluster's members.
 async fn reports(admin: &Admin) -> Result<Vec<Report>, Failure> {
     let mut brokers = admin.describe_cluster().await?.brokers;
     brokers.retain(|broker| !broker.fenced);
@@ -280,7 +281,7 @@ async fn require_controller(
     node: NodeId,
 ) -> Result<(), Failure> {
     let mut findings = reports.iter().flat_map(|report| &report.findings);
-    if !findings.any(|one| one.code == NO_CONTROLLER.name) || quorum(admin, None).await.is_some() {
+    if !findings.any(|finding| finding.code == NO_CONTROLLER.name) || quorum(admin, None).await.is_some() {
         return Ok(());
     }
     Err(Failure::new(
@@ -292,32 +293,34 @@ async fn require_controller(
     ))
 }
 
-/// The metadata quorum, once it has a leader other than `former`. `None` if that takes too long.
-pub(super) async fn quorum(admin: &Admin, former: Option<NodeId>) -> Option<QuorumInfo> {
-    let led = async {
+/// The metadata quorum, once it has a leader other than `former_leader`. `None` if that takes too
+/// long.
+pub(super) async fn quorum(admin: &Admin, former_leader: Option<NodeId>) -> Option<QuorumInfo> {
+    let elected = async {
         loop {
             match admin.describe_quorum().await {
-                Ok(quorum) if quorum.leader.is_some() && quorum.leader != former => return quorum,
-                _ => tokio::time::sleep(LOOK_EVERY).await,
+                Ok(quorum) if quorum.leader.is_some() && quorum.leader != former_leader => return quorum,
+                _ => tokio::time::sleep(POLL_INTERVAL).await,
             }
         }
     };
-    tokio::time::timeout(ELECTION_MAX, led).await.ok()
+    tokio::time::timeout(ELECTION_MAX, elected).await.ok()
 }
 
 /// Drains the node, and moves every replica off it. The drain also keeps the controller from adding
 /// replicas of the internal topics to it again.
-async fn vacate(admin: &Admin, args: Choices<'_>, node: NodeId) -> Result<(), Failure> {
+async fn move_replicas_off(admin: &Admin, args: RemovalOptions<'_>, node: NodeId) -> Result<(), Failure> {
     // From here on the node gets no new replicas, and leads only what no other node can.
-    drain::mark(admin, node, DRAIN).await?;
-    let so_far = format!(
+    drain::set_flag(admin, node, DRAIN).await?;
+    let changes_made = format!(
         "it is drained, and the replicas that were moved stay where they are; to let it lead again: \
          purlin node drain {node} --undo"
     );
     for rounds in 1.. {
-        // Planned again after the drain: a rebalance may have moved replicas since the first look.
-        let plan = plan(admin, args, node, &so_far).await?.moves;
-        if plan.is_empty() && !wait_for_departures(admin, node).await? {
+        // The moves are planned again after the drain, because a rebalance may have moved replicas
+        // since the first plan.
+        let plan = plan(admin, args, node, &changes_made).await?.moves;
+        if plan.is_empty() && !wait_for_outgoing_moves(admin, node).await? {
             break;
         }
         if rounds > ROUNDS_MAX {
@@ -326,13 +329,13 @@ async fn vacate(admin: &Admin, args: Choices<'_>, node: NodeId) -> Result<(), Fa
                 "the same command again, once fewer topics are being created",
             ));
         }
-        carry_out(admin, &format!("moving replicas off node {node}"), &plan, true).await?;
+        execute_plan(admin, &format!("moving replicas off node {node}"), &plan, true).await?;
     }
     Ok(())
 }
 
 /// Waits for moves off the node that this command did not start. Returns whether there were any.
-async fn wait_for_departures(admin: &Admin, node: NodeId) -> Result<bool, Failure> {
+async fn wait_for_outgoing_moves(admin: &Admin, node: NodeId) -> Result<bool, Failure> {
     let line = StatusLine::new();
     let mut waited = false;
     loop {
@@ -343,28 +346,29 @@ async fn wait_for_departures(admin: &Admin, node: NodeId) -> Result<bool, Failur
         }
         waited = true;
         line.show(&format!("{} still moving off node {node}", counted(leaving, "replica")));
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
-/// Plans the moves. `so_far` describes what has been changed already, for the message of a refusal.
+/// Plans the moves. `changes_made` describes what has been changed already, for the message of a
+/// refusal.
 async fn plan(
     admin: &Admin,
-    args: Choices<'_>,
+    args: RemovalOptions<'_>,
     node: NodeId,
-    so_far: &str,
+    changes_made: &str,
 ) -> Result<Plan, Failure> {
     let layout = layout(admin).await?;
     let healing = admin.health().healing().await;
     let topics = admin.all_topics().await?.topics;
     let may_lower = |name: &str| args.lower_replication_factor || is_internal(&topics, name);
     let moves =
-        removal::plan(&layout, &healing.weights, node, &may_lower).map_err(|obstacles| {
+        removal::plan(&layout, &healing.weights, node, &may_lower).map_err(|blockers| {
             let (cause, next) =
-                Adviser::new(&layout, &healing.maintenance, node).on_removal(&obstacles);
-            Failure::new(format!("node {node} cannot be removed: {cause} ({so_far})"), next)
+                Adviser::new(&layout, &healing.maintenance, node).on_removal(&blockers);
+            Failure::new(format!("node {node} cannot be removed: {cause} ({changes_made})"), next)
         })?;
-    let everywhere =
-        layout.partitions.iter().filter(|one| one.replicas.len() >= layout.brokers.len());
-    Ok(Plan { moves, lowered: everywhere.map(|one| one.topic.clone()).collect_tree() })
+    let on_every_node =
+        layout.partitions.iter().filter(|partition| partition.replicas.len() >= layout.brokers.len());
+    Ok(Plan { moves, lowered: on_every_node.map(|partition| partition.topic.clone()).collect_tree() })
 }

@@ -63,40 +63,40 @@ fn hidden(text: &str) -> Result<Secret, Infallible> {
     Ok(Secret::new(text))
 }
 
-fn usage(source: &str, problem: impl std::fmt::Display) -> Failure {
+fn usage_error(source: &str, problem: impl std::fmt::Display) -> Failure {
     Failure::Usage(format!("{source}: {problem}"))
 }
 
 fn variable(name: &str) -> Result<Option<String>, Failure> {
     let value = std::env::var_os(name).filter(|value| !value.is_empty());
-    value.map(|value| value.into_string().map_err(|_| usage(name, "it is not UTF-8"))).transpose()
+    value.map(|value| value.into_string().map_err(|_| usage_error(name, "it is not UTF-8"))).transpose()
 }
 
-fn switch(flag: bool, name: &str) -> Result<bool, Failure> {
+fn boolean_setting(flag: bool, name: &str) -> Result<bool, Failure> {
     match variable(name)?.map(|value| value.trim().to_ascii_lowercase()).as_deref() {
         Some("true" | "1" | "yes" | "on") => Ok(true),
         None | Some("false" | "0" | "no" | "off") => Ok(flag),
-        Some(_) => Err(usage(name, "write true or false")),
+        Some(_) => Err(usage_error(name, "write true or false")),
     }
 }
 
 /// The path from a flag or else a variable. It is made absolute, because it is stored for later
 /// starts.
 fn path(flag: Option<PathBuf>, name: &str) -> Result<Option<PathBuf>, Failure> {
-    let given = flag.or(variable(name)?.map(PathBuf::from));
-    Ok(given.map(std::path::absolute).transpose()?)
+    let configured = flag.or(variable(name)?.map(PathBuf::from));
+    Ok(configured.map(std::path::absolute).transpose()?)
 }
 
 /// Reads a secret from the flag's file, or else from the variable `NAME_FILE` or `NAME`.
 fn secret(flag: Option<PathBuf>, name: &str) -> Result<Option<Secret>, Failure> {
     let file_name = format!("{name}_FILE");
-    let direct = variable(name)?.filter(|_| flag.is_none()).map(Secret::new);
-    match (path(flag, &file_name)?, direct) {
-        (Some(_), Some(_)) => Err(usage(name, format!("{file_name} is set too; keep one"))),
+    let inline = variable(name)?.filter(|_| flag.is_none()).map(Secret::new);
+    match (path(flag, &file_name)?, inline) {
+        (Some(_), Some(_)) => Err(usage_error(name, format!("{file_name} is set too; keep one"))),
         (Some(path), None) => {
             Secret::read(&path).map(Some).map_err(|e| Failure::Usage(e.to_string()))
         }
-        (None, direct) => Ok(direct),
+        (None, inline) => Ok(inline),
     }
 }
 
@@ -106,8 +106,8 @@ pub(super) fn seconds(text: &str, allowed: RangeInclusive<i64>) -> Result<i64, S
         .ok_or("write a number and a unit, such as 30s, 15m, 24h or 7d")?;
     let min = allowed.start();
     let max_days = allowed.end() / 86_400;
-    let outside = || format!("it must be from {min}s to {max_days}d");
-    Some(span_ms / 1000).filter(|span_s| allowed.contains(span_s)).ok_or_else(outside)
+    let out_of_range = || format!("it must be from {min}s to {max_days}d");
+    Some(span_ms / 1000).filter(|span_s| allowed.contains(span_s)).ok_or_else(out_of_range)
 }
 
 /// Checks that the password fits on one line of `admin.properties`, which has no escapes.
@@ -119,7 +119,7 @@ fn checked_password(password: Secret) -> Result<Secret, Failure> {
         || text.contains("${")
     {
         let problem = "it must be one non-empty line, without surrounding spaces or `${`";
-        return Err(usage("the admin password", problem));
+        return Err(usage_error("the admin password", problem));
     }
     Ok(password)
 }
@@ -130,7 +130,7 @@ fn names(flags: Vec<String>) -> Result<Vec<String>, Failure> {
     let names = lists.iter().flat_map(|list| list.split(',')).map(str::trim);
     let check = |name: &str| match ServerName::try_from(name.strip_prefix("*.").unwrap_or(name)) {
         Ok(_) => Ok(name.to_owned()),
-        Err(_) => Err(usage("--cert-name", format!("'{name}' is not a host name or IP address"))),
+        Err(_) => Err(usage_error("--cert-name", format!("'{name}' is not a host name or IP address"))),
     };
     names.filter(|name| !name.is_empty()).map(check).collect()
 }
@@ -165,22 +165,22 @@ impl SecureFlags {
             _ => return Err(Failure::Usage("--peer-cert and --peer-ca go together".to_owned())),
         };
         let options = Options {
-            is_secure: switch(self.secure, "PURLIN_SECURE")?,
+            is_secure: boolean_setting(self.secure, "PURLIN_SECURE")?,
             token: token.map_err(|error| Failure::Usage(error.0))?,
             secret: cluster_secret.map_err(|error| Failure::Usage(error.0))?,
             admin_password: password.map(checked_password).transpose()?,
             admin_password_file,
             names: names(self.cert_name)?,
-            lifetime_s: lifetime_s.transpose().map_err(|why| usage("--cert-lifetime", why))?,
+            lifetime_s: lifetime_s.transpose().map_err(|why| usage_error("--cert-lifetime", why))?,
             files,
-            allows_plaintext: switch(self.allow_plaintext, "PURLIN_ALLOW_PLAINTEXT")?,
+            allows_plaintext: boolean_setting(self.allow_plaintext, "PURLIN_ALLOW_PLAINTEXT")?,
             creates_ca,
             resets_admin: false,
         };
         let is_built_in = creates_ca || options.token.is_some() || options.secret.is_some();
         if is_built_in && options.files.is_some() {
             let problem = "tokens, a cluster secret and --create-ca are for the built-in CA only";
-            return Err(usage("--peer-cert", problem));
+            return Err(usage_error("--peer-cert", problem));
         }
         Ok(options)
     }

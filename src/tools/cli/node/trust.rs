@@ -70,7 +70,7 @@ pub(super) async fn token(args: TokenArgs) -> Result<(), Failure> {
 }
 
 pub(super) async fn ca(command: CaCommand) -> Result<(), Failure> {
-    let (what, request, only_pem, cluster) = match command {
+    let (activity, request, only_pem, cluster) = match command {
         CaCommand::Show { pem, cluster } => ("describing the CA", Request::Describe, pem, cluster),
         CaCommand::Rotate { finish, cluster } => {
             cluster.connect.show_context()?;
@@ -78,19 +78,19 @@ pub(super) async fn ca(command: CaCommand) -> Result<(), Failure> {
             ("rotating the CA", request, false, cluster)
         }
     };
-    let response = cluster.admin().await?.operations().trust(what, request).await?;
-    let Some(Response::Authorities(found)) = response else { return Err(unsupported()) };
-    cluster.output.one(&found, |authorities| {
+    let response = cluster.admin().await?.operations().trust(activity, request).await?;
+    let Some(Response::Authorities(authorities)) = response else { return Err(unsupported()) };
+    cluster.output.one(&authorities, |authorities| {
         if only_pem { Ok(authorities.pem.clone()) } else { describe(authorities) }
     })
 }
 
-fn describe(found: &Authorities) -> Result<String, Failure> {
-    let mut text = table(&["sha256", "expires", "signs"], &found.authorities)?;
-    for node in &found.waiting_for {
+fn describe(authorities: &Authorities) -> Result<String, Failure> {
+    let mut text = table(&["sha256", "expires", "signs"], &authorities.authorities)?;
+    for node in &authorities.waiting_for {
         text += &format!("waiting for {node}\n");
     }
-    text += match found.stage {
+    text += match authorities.stage {
         Stage::Stable => "",
         Stage::Announced => {
             "\nA rotation is in progress. Give every client both CAs, and then finish it:\n  \

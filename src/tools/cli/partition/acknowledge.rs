@@ -38,10 +38,10 @@ struct Row {
 pub(super) async fn run(args: AcknowledgeArgs) -> Result<(), Failure> {
     let cluster = args.cluster.connect.cluster_to_change().await?;
     let admin = Admin::new(Arc::clone(&cluster));
-    let chosen = (!args.all).then_some(selection::resolve(&admin, &args.topics).await?);
+    let selected = (!args.all).then_some(selection::resolve(&admin, &args.topics).await?);
     let mut cleared = BTreeSet::new();
     for node in cluster.snapshot().brokers.keys() {
-        cleared.extend(admin.audits().acknowledge_loss(*node, chosen.clone()).await?);
+        cleared.extend(admin.audits().acknowledge_loss(*node, selected.clone()).await?);
     }
     let rows: Vec<_> =
         cleared.into_iter().map(|(topic, partition)| Row { topic, partition }).collect();

@@ -41,13 +41,13 @@ struct Row {
 
 pub(super) async fn run(args: ElectArgs) -> Result<(), Failure> {
     let admin = args.cluster.admin_to_change().await?;
-    let chosen = selection::resolve(&admin, &args.topics).await?;
+    let selected = selection::resolve(&admin, &args.topics).await?;
     if args.unclean {
-        crate::confirm::state(risks::ELECT_UNCLEAN);
-        args.confirm.ask("Continue?")?;
+        crate::confirm::show_risk(risks::ELECT_UNCLEAN);
+        args.confirm.prompt("Continue?")?;
     }
-    let chosen = (!args.all).then_some(&chosen);
-    let outcomes = admin.replicas().elect_leaders(chosen, args.unclean, "electing leaders").await;
+    let selected = (!args.all).then_some(&selected);
+    let outcomes = admin.replicas().elect_leaders(selected, args.unclean, "electing leaders").await;
     let outcomes =
         outcomes.map_err(|error| Failure::of_change(error, "purlin topic describe TOPIC"))?;
     let mut rows = Vec::new();

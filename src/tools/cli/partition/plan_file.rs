@@ -59,9 +59,9 @@ fn parse(bytes: &[u8]) -> Result<Vec<Move>, String> {
         return Err("the plan names no partition".to_owned());
     }
     let mut seen = BTreeSet::new();
-    if let Some(one) = plan.partitions.iter().find(|one| !seen.insert((&one.topic, one.partition)))
+    if let Some(entry) = plan.partitions.iter().find(|entry| !seen.insert((&entry.topic, entry.partition)))
     {
-        return Err(format!("{}-{} is listed twice", one.topic, one.partition));
+        return Err(format!("{}-{} is listed twice", entry.topic, entry.partition));
     }
     let to_move =
         |Entry { topic, partition, replicas }| Move { topic, partition, replicas: Some(replicas) };

@@ -4,7 +4,7 @@ use super::plan_file;
 use super::throttle::Throttle;
 use crate::confirm::{self, Confirm};
 use crate::limits::REASSIGNMENTS_PER_REQUEST_MAX;
-use crate::moves::{LOOK_EVERY, measure, rate, wait_for_moves};
+use crate::moves::{POLL_INTERVAL, measure, rate, wait_for_moves};
 use crate::selection::{self, Selection};
 use purlin_admin_api::risks;
 use purlin_base::ordered::CollectTree as _;
@@ -20,11 +20,11 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 /// The command that shows the current state, which error messages suggest.
-const LOOK: &str = "purlin partition reassignments";
+const SHOW_COMMAND: &str = "purlin partition reassignments";
 
-/// How often the replicas of a finished move are compared with the plan, before the move counts as
-/// superseded.
-const SETTLE_ROUNDS_MAX: usize = 25;
+/// How many times the replicas of a finished move are compared with the plan, before the move
+/// counts as superseded.
+const COMPARISON_ROUNDS_MAX: usize = 25;
 
 /// Flags of `partition reassign`.
 #[derive(Debug, clap::Args)]
@@ -89,15 +89,15 @@ pub(super) async fn run(args: ReassignArgs) -> Result<(), Failure> {
     let admin = args.cluster.admin_to_change().await?;
     let moves = match from_file {
         Some(moves) => moves,
-        None => selected(&admin, &args).await?,
+        None => selected_moves(&admin, &args).await?,
     };
     let mut rows = check(&admin, &moves).await?;
     if let Some(bytes_per_second) = args.throttle {
         throttle_of(rows.iter(), bytes_per_second).check(&admin).await?;
     }
-    match lowering(&rows) {
-        Some(_) if args.dry_run => confirm::state(risks::LOWER_REPLICATION),
-        Some(question) => args.confirm.ask_despite(risks::LOWER_REPLICATION, &question)?,
+    match replica_reduction_question(&rows) {
+        Some(_) if args.dry_run => confirm::show_risk(risks::LOWER_REPLICATION),
+        Some(question) => args.confirm.confirm_risk(risks::LOWER_REPLICATION, &question)?,
         None => {}
     }
     let mut failure = None;
@@ -117,23 +117,23 @@ pub(super) async fn run(args: ReassignArgs) -> Result<(), Failure> {
         rows => table(&["topic", "partition", "from", "to", "state"], rows),
     })?;
     if rows.iter().any(|row| row.state == "superseded") {
-        failure.get_or_insert(Failure::new("a move was cancelled or replaced meanwhile", LOOK));
+        failure.get_or_insert(Failure::new("a move was cancelled or replaced meanwhile", SHOW_COMMAND));
     }
     failure.map_or(Ok(()), Err)
 }
 
 /// The question to ask, if any partition would end with fewer replicas than it has.
-fn lowering(rows: &[Row]) -> Option<String> {
+fn replica_reduction_question(rows: &[Row]) -> Option<String> {
     let mut lowered = rows.iter().filter_map(|row| {
-        let wanted = row.to.as_ref()?.len();
-        (wanted < row.original.len()).then_some((row, wanted))
+        let target_count = row.to.as_ref()?.len();
+        (target_count < row.original.len()).then_some((row, target_count))
     });
-    let (Row { topic, partition, original, .. }, wanted) = lowered.next()?;
+    let (Row { topic, partition, original, .. }, target_count) = lowered.next()?;
     let others = match lowered.count() {
         0 => String::new(),
         count => format!(", and lower {} too", counted(count, "other partition")),
     };
-    Some(format!("Lower {topic}-{partition} from {} replicas to {wanted}{others}?", original.len()))
+    Some(format!("Lower {topic}-{partition} from {} replicas to {target_count}{others}?", original.len()))
 }
 
 /// Builds a throttle for the moves that add a replica. The others copy nothing.
@@ -147,16 +147,16 @@ fn throttle_of<'a>(rows: impl Iterator<Item = &'a Row>, bytes_per_second: u64) -
     throttle
 }
 
-async fn selected(admin: &Admin, args: &ReassignArgs) -> Result<Vec<Move>, Failure> {
+async fn selected_moves(admin: &Admin, args: &ReassignArgs) -> Result<Vec<Move>, Failure> {
     let replicas = (!args.cancel).then(|| args.to.clone());
     let mut moves = Vec::new();
     for (topic, partitions) in selection::resolve(admin, &args.topics).await? {
-        let one = |partition| Move { topic: topic.clone(), partition, replicas: replicas.clone() };
-        moves.extend(partitions.into_iter().map(one));
+        let to_move = |partition| Move { topic: topic.clone(), partition, replicas: replicas.clone() };
+        moves.extend(partitions.into_iter().map(to_move));
     }
     if args.cancel {
         let moving = admin.moving().await?;
-        moves.retain(|one| moving.contains_key(&(one.topic.clone(), one.partition)));
+        moves.retain(|planned| moving.contains_key(&(planned.topic.clone(), planned.partition)));
     }
     Ok(moves)
 }
@@ -164,7 +164,7 @@ async fn selected(admin: &Admin, args: &ReassignArgs) -> Result<Vec<Move>, Failu
 /// Checks the whole plan before any of it starts.
 async fn check(admin: &Admin, moves: &[Move]) -> Result<Vec<Row>, Failure> {
     let nodes: BTreeSet<NodeId> =
-        admin.describe_cluster().await?.brokers.iter().map(|one| one.id).collect_tree();
+        admin.describe_cluster().await?.brokers.iter().map(|broker| broker.id).collect_tree();
     let topics = admin.all_topics().await?.topics;
     let moving = admin.moving().await?;
     let mut rows = Vec::new();
@@ -193,8 +193,8 @@ async fn check(admin: &Admin, moves: &[Move]) -> Result<Vec<Row>, Failure> {
         }
         let from = current.replicas.clone();
         let mut original = from.clone();
-        if let Some(way) = moving.get(&(topic.clone(), partition)) {
-            original.retain(|node| !way.adding.contains(node));
+        if let Some(reassignment) = moving.get(&(topic.clone(), partition)) {
+            original.retain(|node| !reassignment.adding.contains(node));
         }
         rows.push(Row {
             topic,
@@ -221,7 +221,7 @@ async fn start(admin: &Admin, moves: &[Move], rows: &mut [Row]) -> Option<Failur
                 Ok(()) => row.state = if row.to.is_some() { "started" } else { "cancelled" },
                 Err(error) => {
                     (row.state, row.error) = ("failed", Some(error.to_string()));
-                    failure.get_or_insert(Failure::of_change(error, LOOK));
+                    failure.get_or_insert(Failure::of_change(error, SHOW_COMMAND));
                 }
             }
         }
@@ -229,7 +229,7 @@ async fn start(admin: &Admin, moves: &[Move], rows: &mut [Row]) -> Option<Failur
     failure
 }
 
-/// As [`start`], once the throttle is in place.
+/// Sets the throttle, and then starts the moves.
 async fn start_throttled(
     admin: &Admin,
     moves: &[Move],
@@ -237,7 +237,7 @@ async fn start_throttled(
     bytes_per_second: u64,
 ) -> Result<Option<Failure>, Failure> {
     let throttle = throttle_of(rows.iter(), bytes_per_second);
-    let outcome = match throttle.impose(admin).await {
+    let outcome = match throttle.apply(admin).await {
         Ok(()) => Ok(start(admin, moves, rows).await),
         Err(failure) => Err(failure),
     };
@@ -245,7 +245,7 @@ async fn start_throttled(
     // its entry, which ends with that move.
     let unmoved = rows.iter().filter(|row| row.state != "started" && row.from == row.original);
     let unused = throttle_of(unmoved, bytes_per_second);
-    unused.withdraw(admin).await;
+    unused.remove(admin).await;
     outcome
 }
 
@@ -256,21 +256,21 @@ async fn finish(admin: &Admin, rows: &mut [Row]) -> Result<(), Failure> {
         rows.iter().filter(|row| row.state == "started").map(topic_partition).collect_tree();
     wait_for_moves(admin, "reassigning", started).await?;
     // The broker that describes topics may be behind the one that accepted or listed the moves.
-    for _ in 0..SETTLE_ROUNDS_MAX {
+    for _ in 0..COMPARISON_ROUNDS_MAX {
         let topics = admin.all_topics().await?.topics;
         for row in rows.iter_mut().filter(|row| row.state == "started") {
-            let now = topics.get(&row.topic).and_then(|topic| topic.partition(row.partition));
-            if now.map(|now| &now.replicas) == row.to.as_ref() {
+            let current = topics.get(&row.topic).and_then(|topic| topic.partition(row.partition));
+            if current.map(|current| &current.replicas) == row.to.as_ref() {
                 row.state = "done";
             }
         }
-        let open: BTreeSet<_> =
+        let pending: BTreeSet<_> =
             rows.iter().filter(|row| row.state == "started").map(topic_partition).collect_tree();
-        if open.is_empty() {
+        if pending.is_empty() {
             return Ok(());
         }
-        tokio::time::sleep(LOOK_EVERY).await;
-        wait_for_moves(admin, "reassigning", open).await?;
+        tokio::time::sleep(POLL_INTERVAL).await;
+        wait_for_moves(admin, "reassigning", pending).await?;
     }
     rows.iter_mut().filter(|row| row.state == "started").for_each(|row| row.state = "superseded");
     Ok(())
@@ -301,18 +301,18 @@ struct MovingRow {
 pub(super) async fn list(args: ListArgs) -> Result<(), Failure> {
     let admin = args.cluster.admin().await?;
     if args.wait {
-        let open = admin.moving().await?.into_keys().collect_tree();
-        wait_for_moves(&admin, "reassigning", open).await?;
+        let pending = admin.moving().await?.into_keys().collect_tree();
+        wait_for_moves(&admin, "reassigning", pending).await?;
     }
     let moving = admin.moving().await?;
     let measured = measure(&admin, &moving).await;
-    let rows = moving.into_iter().map(|(topic_partition, way)| {
+    let rows = moving.into_iter().map(|(topic_partition, reassignment)| {
         let copied = measured.get(&topic_partition);
         MovingRow {
             topic: topic_partition.0,
             partition: topic_partition.1,
-            adding: way.adding,
-            removing: way.removing,
+            adding: reassignment.adding,
+            removing: reassignment.removing,
             bytes_copied: copied.map(|copied| copied.bytes),
             bytes_total: copied.map(|copied| copied.total),
         }
@@ -341,13 +341,13 @@ mod tests {
 
     #[test]
     fn only_a_plan_with_fewer_replicas_is_questioned() {
-        assert_eq!(lowering(&[row(Some(&[4, 5, 6])), row(Some(&[1, 2, 3, 4])), row(None)]), None);
+        assert_eq!(replica_reduction_question(&[row(Some(&[4, 5, 6])), row(Some(&[1, 2, 3, 4])), row(None)]), None);
         assert_eq!(
-            lowering(&[row(Some(&[4, 5, 6])), row(Some(&[6]))]).as_deref(),
+            replica_reduction_question(&[row(Some(&[4, 5, 6])), row(Some(&[6]))]).as_deref(),
             Some("Lower orders-3 from 3 replicas to 1?")
         );
         assert_eq!(
-            lowering(&[row(Some(&[1, 2])), row(Some(&[6]))]).as_deref(),
+            replica_reduction_question(&[row(Some(&[1, 2])), row(Some(&[6]))]).as_deref(),
             Some("Lower orders-3 from 3 replicas to 2, and lower 1 other partition too?")
         );
     }

@@ -29,36 +29,36 @@ impl Throttle {
     pub(super) async fn check(&self, admin: &Admin) -> Result<(), Failure> {
         for (topic, partitions) in &self.topics {
             let resource = Resource::Topic(topic.clone());
-            let changes = [self.listing(partitions)];
-            admin.alter_configs(&resource, &changes, true).await.map_err(refused)?;
+            let changes = [self.append_change(partitions)];
+            admin.alter_configs(&resource, &changes, true).await.map_err(throttle_failure)?;
         }
         Ok(())
     }
 
     /// Sets the throttle. An earlier rate is deleted only after this one is in place, so that a
     /// running move is never unthrottled.
-    pub(super) async fn impose(&self, admin: &Admin) -> Result<(), Failure> {
+    pub(super) async fn apply(&self, admin: &Admin) -> Result<(), Failure> {
         for (topic, partitions) in &self.topics {
             let resource = Resource::Topic(topic.clone());
-            let list = list_of(admin, &resource).await.map_err(refused)?;
+            let list = read_rate_list(admin, &resource).await.map_err(throttle_failure)?;
             for change in
-                [self.listing(partitions)].into_iter().chain(self.replacing(&list, partitions))
+                [self.append_change(partitions)].into_iter().chain(self.remove_old_rates_change(&list, partitions))
             {
-                admin.alter_configs(&resource, &[change], false).await.map_err(refused)?;
+                admin.alter_configs(&resource, &[change], false).await.map_err(throttle_failure)?;
             }
         }
         Ok(())
     }
 
     /// Deletes the entries, which would otherwise slow the next move of their partitions.
-    pub(super) async fn withdraw(&self, admin: &Admin) {
+    pub(super) async fn remove(&self, admin: &Admin) {
         for (topic, partitions) in &self.topics {
             let resource = Resource::Topic(topic.clone());
-            let withdrawn = async {
-                let change = self.unlisting(&list_of(admin, &resource).await?, partitions);
+            let removal = async {
+                let change = self.remove_change(&read_rate_list(admin, &resource).await?, partitions);
                 admin.alter_configs(&resource, &[change], false).await
             };
-            if let Err(error) = withdrawn.await {
+            if let Err(error) = removal.await {
                 warn(&format!("{LIST} of topic {topic} may still list moves that failed: {error}"));
             }
         }
@@ -69,12 +69,12 @@ impl Throttle {
     }
 
     /// The change that appends this throttle's entries to a topic's list.
-    fn listing(&self, partitions: &BTreeSet<i32>) -> ConfigChange {
+    fn append_change(&self, partitions: &BTreeSet<i32>) -> ConfigChange {
         ConfigChange::Append(LIST.to_string(), self.entries(partitions).join(","))
     }
 
     /// The change that deletes the other rates of these partitions, if `list` has any.
-    fn replacing(&self, list: &str, partitions: &BTreeSet<i32>) -> Option<ConfigChange> {
+    fn remove_old_rates_change(&self, list: &str, partitions: &BTreeSet<i32>) -> Option<ConfigChange> {
         let is_replaced = |entry: &&str| {
             partition_rate(entry).is_some_and(|(index, rate)| {
                 partitions.contains(&index.0) && rate != self.bytes_per_second
@@ -85,22 +85,22 @@ impl Throttle {
     }
 
     /// The change that deletes this throttle's entries from `list`, and keeps those of other moves.
-    fn unlisting(&self, list: &str, partitions: &BTreeSet<i32>) -> ConfigChange {
+    fn remove_change(&self, list: &str, partitions: &BTreeSet<i32>) -> ConfigChange {
         let entries = self.entries(partitions);
-        if list.split(',').all(|entry| entries.iter().any(|ours| ours == entry.trim())) {
+        if list.split(',').all(|entry| entries.iter().any(|own_entry| own_entry == entry.trim())) {
             return ConfigChange::Delete(LIST.to_string());
         }
         ConfigChange::Subtract(LIST.to_string(), entries.join(","))
     }
 }
 
-async fn list_of(admin: &Admin, topic: &Resource) -> Result<String, Error> {
+async fn read_rate_list(admin: &Admin, topic: &Resource) -> Result<String, Error> {
     let configs = admin.describe_configs(topic, false).await?;
     let list = configs.into_iter().find(|config| config.name == LIST.name);
     Ok(list.and_then(|config| config.value).unwrap_or_default())
 }
 
-fn refused(error: Error) -> Failure {
+fn throttle_failure(error: Error) -> Failure {
     Failure::new(
         format!("the throttle cannot be set, so no move was started: {error}"),
         "leave out --throttle; or, if the list is too long, move fewer partitions of a topic at a time",
@@ -114,13 +114,13 @@ mod tests {
     #[test]
     fn a_throttle_changes_only_the_entries_of_its_partitions() {
         let throttle = Throttle::new(50);
-        let ours = BTreeSet::from([0, 1]);
+        let own_entry = BTreeSet::from([0, 1]);
         let subtract = |entries: &str| ConfigChange::Subtract(LIST.to_string(), entries.to_owned());
         let append = ConfigChange::Append(LIST.to_string(), "0:50,1:50".to_owned());
-        assert_eq!(throttle.listing(&ours), append);
-        assert_eq!(throttle.replacing("", &ours), None);
-        assert_eq!(throttle.replacing("0:50,1:9,7:9", &ours), Some(subtract("1:9")));
-        assert_eq!(throttle.unlisting("7:9,0:50,1:50", &ours), subtract("0:50,1:50"));
-        assert_eq!(throttle.unlisting("0:50,1:50", &ours), ConfigChange::Delete(LIST.to_string()));
+        assert_eq!(throttle.append_change(&own_entry), append);
+        assert_eq!(throttle.remove_old_rates_change("", &own_entry), None);
+        assert_eq!(throttle.remove_old_rates_change("0:50,1:9,7:9", &own_entry), Some(subtract("1:9")));
+        assert_eq!(throttle.remove_change("7:9,0:50,1:50", &own_entry), subtract("0:50,1:50"));
+        assert_eq!(throttle.remove_change("0:50,1:50", &own_entry), ConfigChange::Delete(LIST.to_string()));
     }
 }

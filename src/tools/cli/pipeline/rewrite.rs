@@ -29,26 +29,26 @@ pub(crate) struct RewriteArgs {
 pub(super) async fn run(args: RewriteArgs) -> Result<(), Failure> {
     let pipeline = super::load(&args.file)?;
     let cluster = args.cluster.connect.cluster().await?;
-    let text = |done: &Rewritten| {
+    let text = |report: &Rewritten| {
         format!(
             "{} {} of {} ({})",
             if args.dry_run { "would rewrite" } else { "rewrote" },
-            done.files,
-            counted(done.examined as usize, "file"),
-            bytes_for_people(done.bytes)
+            report.files,
+            counted(report.examined as usize, "file"),
+            bytes_for_people(report.bytes)
         )
     };
     let line = StatusLine::new();
-    let request = Rewrite { is_dry_run: args.dry_run, progress: &|done| line.show(&text(done)) };
+    let request = Rewrite { is_dry_run: args.dry_run, progress: &|report| line.show(&text(report)) };
     let result = purlin_pipelines::rewrite(&cluster, &pipeline, args.force, request).await;
     line.finish();
-    let done = result?;
-    args.cluster.output.done(&done, &text(&done))?;
-    if done.left == 0 {
+    let report = result?;
+    args.cluster.output.done(&report, &text(&report))?;
+    if report.left == 0 {
         return Ok(());
     }
     Err(Failure::plain(format!(
         "{} cannot be rewritten by this pipeline; see the warnings above",
-        counted(done.left as usize, "file")
+        counted(report.left as usize, "file")
     )))
 }

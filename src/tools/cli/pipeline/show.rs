@@ -23,7 +23,7 @@ pub(super) fn description(description: &Description) -> Result<String, Failure> 
     let stuck = || statuses.iter().filter_map(|status| status.stuck.as_ref());
     let stuck_records = stuck().map(|stuck| stuck.records).fold(0, u64::saturating_add);
     if stuck_records > 0 {
-        field("stuck", &(counted(stuck_records as usize, "record") + &blockage(stuck())));
+        field("stuck", &(counted(stuck_records as usize, "record") + &pause_text(stuck())));
     }
     // Only instances in the pipeline's state count, since one that has ended may have been followed
     // by one that works.
@@ -70,7 +70,7 @@ pub(super) fn description(description: &Description) -> Result<String, Failure> 
 }
 
 /// The end of the `stuck` line, which says whether and where stuck records have paused reading.
-fn blockage<'a>(stuck: impl Iterator<Item = &'a Stuck>) -> String {
+fn pause_text<'a>(stuck: impl Iterator<Item = &'a Stuck>) -> String {
     let blocking: Vec<&Stuck> = stuck.filter(|stuck| stuck.blocks_reading).collect();
     if blocking.is_empty() {
         return String::new();
@@ -96,7 +96,7 @@ fn instance(status: &Status) -> serde_json::Value {
 }
 
 fn time(ms: i64) -> String {
-    jiff::Timestamp::from_second(ms / 1000).map_or_else(|_| ms.to_string(), |at| at.to_string())
+    jiff::Timestamp::from_second(ms / 1000).map_or_else(|_| ms.to_string(), |timestamp| timestamp.to_string())
 }
 
 pub(super) fn deleted(deleted: &Deleted) -> String {

@@ -1,6 +1,6 @@
 //! `purlin schema delete`: deletes a subject or a version, softly or permanently.
 
-use super::{Common, about, subject_name};
+use super::{CommonFlags, with_subject_advice, subject_name};
 use crate::confirm::Confirm;
 use purlin_base::types::text::shell_word;
 use purlin_records::schema_client::Selector;
@@ -25,59 +25,59 @@ pub(crate) struct DeleteArgs {
     #[command(flatten)]
     confirm: Confirm,
     #[command(flatten)]
-    common: Common,
+    common: CommonFlags,
 }
 
 pub(super) async fn run(args: DeleteArgs) -> Result<(), Failure> {
     let subject = args.subject.as_str();
     let registry = args.common.open_to_change().await?;
     // These are the subject's version numbers, each with whether it is soft-deleted.
-    let mut chosen = match registry.numbers(subject).await {
+    let mut selected = match registry.numbers(subject).await {
         // A user may have the right to delete, and none to read.
         Err(error) if error.is_forbidden() && args.number != Some(Selector::Latest) => None,
-        result => Some(about(&registry, subject, result).await?),
+        result => Some(with_subject_advice(&registry, subject, result).await?),
     };
     let number = match args.number {
         Some(Selector::Number(number)) => Some(number),
         // `latest` is resolved first, so that a retried request cannot delete a second version.
         Some(Selector::Latest) => {
             let latest = registry.version(subject, Selector::Latest, false).await;
-            Some(about(&registry, subject, latest).await?.version)
+            Some(with_subject_advice(&registry, subject, latest).await?.version)
         }
         None => None,
     };
-    let mut what = match number {
+    let mut target = match number {
         Some(number) => format!("'{subject}' version {number}"),
         None => format!("subject '{subject}'"),
     };
-    if let Some(chosen) = &mut chosen {
-        chosen.retain(|(one, _)| number.is_none_or(|number| number == *one));
-        if chosen.is_empty() {
+    if let Some(selected) = &mut selected {
+        selected.retain(|(version, _)| number.is_none_or(|number| number == *version));
+        if selected.is_empty() {
             let next = format!("purlin schema list {} --deleted", shell_word(subject));
-            return Err(Failure::new(format!("{what} does not exist"), next));
+            return Err(Failure::new(format!("{target} does not exist"), next));
         }
-        chosen.retain(|(_, is_deleted)| args.permanent || !is_deleted);
-        if chosen.is_empty() {
+        selected.retain(|(_, is_deleted)| args.permanent || !is_deleted);
+        if selected.is_empty() {
             let next = "--permanent, to remove it for good";
-            return Err(Failure::new(format!("{what} is already deleted"), next));
+            return Err(Failure::new(format!("{target} is already deleted"), next));
         }
         if number.is_none() {
-            what = format!("{what} with {}", counted(chosen.len(), "version"));
+            target = format!("{target} with {}", counted(selected.len(), "version"));
         }
     }
-    args.confirm.ask(&match args.permanent {
-        true => format!("Delete {what} for good? {}", purlin_admin_api::risks::DELETE_SCHEMA.text),
-        false => format!("Delete {what}? Records that use it stay readable."),
+    args.confirm.prompt(&match args.permanent {
+        true => format!("Delete {target} for good? {}", purlin_admin_api::risks::DELETE_SCHEMA.text),
+        false => format!("Delete {target}? Records that use it stay readable."),
     })?;
     match registry.delete(subject, number, false).await {
         Err(error) if args.permanent && error.is_not_found() => {}
-        result => about(&registry, subject, result).await?,
+        result => with_subject_advice(&registry, subject, result).await?,
     }
     if args.permanent {
-        about(&registry, subject, registry.delete(subject, number, true).await).await?;
+        with_subject_advice(&registry, subject, registry.delete(subject, number, true).await).await?;
     }
-    let versions = chosen.map(|all| all.into_iter().map(|(one, _)| one).collect::<Vec<_>>());
+    let versions = selected.map(|all| all.into_iter().map(|(version, _)| version).collect::<Vec<_>>());
     let result = json!({ "subject": subject, "versions": versions, "permanent": args.permanent });
-    let how = if args.permanent { " permanently" } else { "" };
-    args.common.output.done(&result, &format!("deleted {what}{how}"))
+    let suffix = if args.permanent { " permanently" } else { "" };
+    args.common.output.done(&result, &format!("deleted {target}{suffix}"))
 }

@@ -1,6 +1,6 @@
 //! A schema file with its format and references. Only the named file is ever read.
 
-use super::about;
+use super::with_subject_advice;
 use purlin_base::types::text::shell_word;
 use purlin_records::schema_client::{Error, Registry, Selector, beside, optional};
 use purlin_schema::limits::TEXT_BYTES_MAX;
@@ -24,21 +24,21 @@ enum FormatName {
     Json,
 }
 
-/// What `--reference` names.
+/// A parsed `--reference` argument.
 #[derive(Debug, Clone)]
-struct Named {
+struct ReferenceArg {
     name: String,
     subject: String,
     version: Selector,
 }
 
-fn named(text: &str) -> Result<Named, &'static str> {
+fn named(text: &str) -> Result<ReferenceArg, &'static str> {
     let pair = text.split_once('=').filter(|(name, rest)| !name.is_empty() && !rest.is_empty());
     let (name, rest) = pair.ok_or("write NAME=SUBJECT or NAME=SUBJECT:VERSION")?;
     let versioned =
         rest.rsplit_once(':').and_then(|(subject, version)| Some((subject, version.parse().ok()?)));
     let (subject, version) = versioned.unwrap_or((rest, Selector::Latest));
-    Ok(Named { name: name.to_owned(), subject: subject.to_owned(), version })
+    Ok(ReferenceArg { name: name.to_owned(), subject: subject.to_owned(), version })
 }
 
 /// How a schema file is read.
@@ -56,7 +56,7 @@ pub(super) struct FileFlags {
     /// Where an Avro type, a Protobuf import or a JSON $ref is registered; may be repeated
     /// [default: as in the subject's latest version, or else the subject of that name]
     #[arg(short = 'r', long = "reference", value_name = "NAME=SUBJECT[:VERSION]", value_parser = named)]
-    references: Vec<Named>,
+    references: Vec<ReferenceArg>,
 }
 
 pub(super) struct SchemaFile {
@@ -65,12 +65,12 @@ pub(super) struct SchemaFile {
     /// Whether neither a flag nor the extension names the format.
     is_guessed: bool,
     text: String,
-    references: Vec<Named>,
+    references: Vec<ReferenceArg>,
 }
 
 /// If the text is a saved registry request or response, returns the jq filter that extracts its
 /// schema. Such an object would otherwise pass as a JSON Schema that accepts every value.
-fn envelope(text: &str) -> Option<&'static str> {
+fn extraction_filter(text: &str) -> Option<&'static str> {
     let root: Value = serde_json::from_str(text).ok()?;
     let is_schema =
         ["type", "$schema", "$ref", "properties"].iter().any(|key| root.get(*key).is_some());
@@ -106,7 +106,7 @@ impl FileFlags {
         let is_guessed =
             self.kind.is_none() && !["avsc", "avro", "proto"].into_iter().any(has_extension);
         if self.kind.is_none()
-            && let Some(filter) = envelope(&text)
+            && let Some(filter) = extraction_filter(&text)
         {
             return Err(Failure::new(
                 format!("{name} holds a schema in a JSON string, as a registry's API does"),
@@ -134,10 +134,10 @@ impl SchemaFile {
         subject: &str,
     ) -> Result<Source, Failure> {
         let mut references = Vec::new();
-        for Named { name, subject: given, version } in &self.references {
+        for ReferenceArg { name, subject: given, version } in &self.references {
             let other = beside(subject, given);
-            let found = registry.version(&other, *version, false).await;
-            let version = about(registry, &other, found).await?.version;
+            let result = registry.version(&other, *version, false).await;
+            let version = with_subject_advice(registry, &other, result).await?.version;
             references.push(Reference { name: name.clone(), subject: given.clone(), version });
         }
         // A user may have the right to register, and none to read.
@@ -150,20 +150,20 @@ impl SchemaFile {
         let current = latest(subject).await?.map(|current| current.source);
         // Avro and JSON Schema can look alike: `{"type": "string"}` is both.
         let format = match (current.as_ref().map(|current| current.format), self.format) {
-            (Some(own @ (Format::Avro | Format::Json)), Format::Avro | Format::Json)
+            (Some(current_format @ (Format::Avro | Format::Json)), Format::Avro | Format::Json)
                 if self.is_guessed =>
             {
-                own
+                current_format
             }
             _ => self.format,
         };
-        let mut needed = purlin_schema::imports(format, &self.text);
-        needed.retain(|name| references.iter().all(|given| given.name != *name));
-        let earlier = current.map(|current| current.references).unwrap_or_default();
-        for name in needed {
+        let mut imports = purlin_schema::imports(format, &self.text);
+        imports.retain(|name| references.iter().all(|given| given.name != *name));
+        let previous = current.map(|current| current.references).unwrap_or_default();
+        for name in imports {
             let other = beside(subject, &name);
-            let reference = match earlier.iter().find(|earlier| earlier.name == name) {
-                Some(earlier) => Some(earlier.clone()),
+            let reference = match previous.iter().find(|previous| previous.name == name) {
+                Some(previous) => Some(previous.clone()),
                 None if other == subject => None,
                 None => (latest(&other).await?).map(|latest| Reference {
                     name,
@@ -192,7 +192,7 @@ impl SchemaFile {
             )
         });
         let is_implied =
-            |one: &&Reference| self.references.iter().all(|reference| reference.name != one.name);
+            |candidate: &&Reference| self.references.iter().all(|reference| reference.name != candidate.name);
         let reference = reference.or_else(|| {
             let implied = source.references.iter().find(is_implied)?;
             Some(format!(
@@ -208,7 +208,7 @@ impl SchemaFile {
     }
 }
 
-/// A line about a reference.
+/// Describes a reference in one line.
 pub(super) fn describe(Reference { name, subject, version }: &Reference) -> String {
     format!("{name} refers to '{subject}' version {version}")
 }

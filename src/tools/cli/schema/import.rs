@@ -1,6 +1,6 @@
 //! `purlin schema import`: copies another registry's schemas, with their ids.
 
-use super::Common;
+use super::CommonFlags;
 use purlin_records::schema_client::import::{Contents, Plan};
 use purlin_records::schema_client::{Error, Mode, Outside, Registry};
 use purlin_settings::config::read_client_file;
@@ -35,7 +35,7 @@ pub(crate) struct ImportArgs {
     #[arg(long)]
     keep_import_mode: bool,
     #[command(flatten)]
-    common: Common,
+    common: CommonFlags,
 }
 
 /// Omits the arguments, because the URL may hold a password.
@@ -60,10 +60,10 @@ impl ImportArgs {
     }
 }
 
-fn listed(problems: &[impl ToString]) -> String {
+fn problem_lines(problems: &[impl ToString]) -> String {
     let mut problems = Vec::from_iter(problems.iter().map(ToString::to_string));
     problems.dedup();
-    let mut text: String = problems.iter().take(LISTED_MAX).map(|one| format!("\n{one}")).collect();
+    let mut text: String = problems.iter().take(LISTED_MAX).map(|problem| format!("\n{problem}")).collect();
     if problems.len() > LISTED_MAX {
         text.push_str(&format!("\nand {} more", problems.len() - LISTED_MAX));
     }
@@ -99,7 +99,7 @@ pub(super) async fn run(args: ImportArgs) -> Result<(), Failure> {
     if !plan.skipped.is_empty() {
         warn(&format!(
             "these settings are not supported, and not copied:{}",
-            listed(&plan.skipped)
+            problem_lines(&plan.skipped)
         ));
     }
     let result = json!({
@@ -140,7 +140,7 @@ async fn copy(
         return Err(Failure::new(
             format!(
                 "nothing was copied, because ids or modes conflict:{}",
-                listed(&plan.conflicts)
+                problem_lines(&plan.conflicts)
             ),
             "import into a registry in which no client has registered yet",
         ));
@@ -149,13 +149,13 @@ async fn copy(
         status.finish();
         warn(&format!(
             "these versions keep their ids, but Purlin cannot decode their records:{}",
-            listed(&plan.unparsable)
+            problem_lines(&plan.unparsable)
         ));
     }
     if args.dry_run && !plan.refused.is_empty() {
         return Err(Failure::plain(format!(
             "all would be copied, except:{}",
-            listed(&plan.refused)
+            problem_lines(&plan.refused)
         )));
     }
     if args.dry_run {
@@ -168,7 +168,7 @@ async fn copy(
             target.set_mode(None, mode, true).await?;
             return Ok((subjects, plan));
         }
-        Ok(refusals) => format!("all was copied, except:{}", listed(&refusals)),
+        Ok(refusals) => format!("all was copied, except:{}", problem_lines(&refusals)),
         Err(error) if error.is_forbidden() => return Err(error.into()),
         Err(error) => format!("the import is incomplete: {error}"),
     };

@@ -46,7 +46,7 @@ pub(super) enum SchemaCommand {
 
 /// The flags that these commands share.
 #[derive(Debug, clap::Args)]
-struct Common {
+struct CommonFlags {
     #[command(flatten)]
     registry: RegistryFlag,
     #[command(flatten)]
@@ -55,7 +55,7 @@ struct Common {
     output: Output,
 }
 
-impl Common {
+impl CommonFlags {
     /// Opens the registry. It connects to the cluster only if no outside registry is named.
     async fn open(&self) -> Result<Registry, Failure> {
         match self.registry.outside(&self.connect)? {
@@ -90,7 +90,7 @@ pub(super) fn run(command: SchemaCommand) -> Result<(), Failure> {
 
 /// Converts the result of a request about `subject`, adding advice if the subject or version is
 /// unknown.
-async fn about<T>(
+async fn with_subject_advice<T>(
     registry: &Registry,
     subject: &str,
     result: Result<T, Error>,

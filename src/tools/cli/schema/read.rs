@@ -1,7 +1,7 @@
 //! `purlin schema list`, `show` and `diff`.
 
 use super::file::{FileFlags, describe};
-use super::{Common, about, subject_name};
+use super::{CommonFlags, with_subject_advice, subject_name};
 use futures::{StreamExt as _, TryStreamExt as _};
 use purlin_records::json_record::id_value;
 use purlin_records::limits::schema_client::READS_MAX;
@@ -29,7 +29,7 @@ pub(crate) struct ListArgs {
     #[arg(long)]
     deleted: bool,
     #[command(flatten)]
-    common: Common,
+    common: CommonFlags,
 }
 
 /// Flags of `schema show`.
@@ -51,7 +51,7 @@ pub(crate) struct ShowArgs {
     #[arg(long, value_parser = schema_id, conflicts_with_all = ["subject", "number"])]
     id: Option<SchemaId>,
     #[command(flatten)]
-    common: Common,
+    common: CommonFlags,
 }
 
 /// Flags of `schema diff`.
@@ -78,7 +78,7 @@ pub(crate) struct DiffArgs {
     #[arg(long)]
     exit_code: bool,
     #[command(flatten)]
-    common: Common,
+    common: CommonFlags,
 }
 
 fn schema_id(text: &str) -> Result<SchemaId, &'static str> {
@@ -122,10 +122,10 @@ pub(super) async fn list(args: ListArgs) -> Result<(), Failure> {
     let rows: Vec<Value> = match &args.subject {
         Some(subject) => {
             if !args.deleted {
-                about(&registry, subject, registry.versions(subject, false).await).await?;
+                with_subject_advice(&registry, subject, registry.versions(subject, false).await).await?;
             }
-            let all = about(&registry, subject, registry.history(subject).await).await?;
-            all.iter().filter(|one| args.deleted || !one.is_deleted).map(row).collect()
+            let all = with_subject_advice(&registry, subject, registry.history(subject).await).await?;
+            all.iter().filter(|version| args.deleted || !version.is_deleted).map(row).collect()
         }
         None => {
             let mut names = registry.subjects(args.deleted).await?;
@@ -140,8 +140,8 @@ pub(super) async fn list(args: ListArgs) -> Result<(), Failure> {
 
 /// Fetches a version. One that is given by number is found even if it is soft-deleted.
 async fn find(registry: &Registry, subject: &str, version: Selector) -> Result<Version, Failure> {
-    let found = registry.version(subject, version, version != Selector::Latest).await;
-    about(registry, subject, found).await
+    let result = registry.version(subject, version, version != Selector::Latest).await;
+    with_subject_advice(registry, subject, result).await
 }
 
 pub(super) async fn show(args: ShowArgs) -> Result<(), Failure> {
@@ -150,12 +150,12 @@ pub(super) async fn show(args: ShowArgs) -> Result<(), Failure> {
         Some(id) => {
             let source = registry.source(id).await?;
             let subject_versions = registry.subject_versions(id).await.unwrap_or_default();
-            let users = subject_versions
+            let uses = subject_versions
                 .iter()
                 .map(|(name, number)| format!(", '{name}' version {number}"));
-            let heading = format!("{id}{}", users.collect::<String>());
+            let heading = format!("{id}{}", uses.collect::<String>());
             let versions =
-                subject_versions.iter().map(|(name, at)| json!({ "subject": name, "version": at }));
+                subject_versions.iter().map(|(name, number)| json!({ "subject": name, "version": number }));
             let result = json!({
                 "id": id_value(id),
                 "format": source.format,
@@ -166,12 +166,12 @@ pub(super) async fn show(args: ShowArgs) -> Result<(), Failure> {
         }
         None => {
             let subject = args.subject.as_deref().unwrap_or_default();
-            let found = find(&registry, subject, args.number.unwrap_or(Selector::Latest)).await?;
-            let deleted = if found.is_deleted { ", deleted" } else { "" };
+            let version = find(&registry, subject, args.number.unwrap_or(Selector::Latest)).await?;
+            let deleted = if version.is_deleted { ", deleted" } else { "" };
             let heading =
-                format!("'{subject}' version {}, id {}{deleted}", found.version, found.id);
-            let result = row(&found);
-            (found.source, result, heading)
+                format!("'{subject}' version {}, id {}{deleted}", version.version, version.id);
+            let result = row(&version);
+            (version.source, result, heading)
         }
     };
     result["schema"] = Value::from(&*source.text);
@@ -185,7 +185,7 @@ pub(super) async fn show(args: ShowArgs) -> Result<(), Failure> {
 }
 
 /// The schema as this client prints it, so that two registries' layouts do not count as a change.
-async fn reprinted(registry: &Registry, subject: &str, source: Source) -> Source {
+async fn reformatted(registry: &Registry, subject: &str, source: Source) -> Source {
     registry.parse(subject, &source).await.map_or(source, |schema| schema.stored(false))
 }
 
@@ -210,11 +210,11 @@ pub(super) async fn diff(args: DiffArgs) -> Result<(), Failure> {
             };
             let new_label = label(&new);
             let old = find(&registry, subject, old).await?;
-            (old, reprinted(&registry, subject, new.source).await, new_label)
+            (old, reformatted(&registry, subject, new.source).await, new_label)
         }
     };
     let old_label = label(&old);
-    let lines = purlin_schema::diff(&reprinted(&registry, subject, old.source).await, &new);
+    let lines = purlin_schema::diff(&reformatted(&registry, subject, old.source).await, &new);
     let differs = lines.iter().any(|line| line.change != Change::Same);
     let result = json!({ "old": old_label, "new": new_label, "differs": differs, "lines": lines });
     args.common.output.one(&result, |_| {
@@ -235,8 +235,8 @@ pub(super) async fn diff(args: DiffArgs) -> Result<(), Failure> {
 
 async fn previous(registry: &Registry, of: &Version) -> Result<Selector, Failure> {
     let numbers = registry.versions(&of.subject, false).await?;
-    let found = numbers.into_iter().rfind(|number| *number < of.version);
-    found.map(Selector::Number).ok_or_else(|| {
+    let earlier = numbers.into_iter().rfind(|number| *number < of.version);
+    earlier.map(Selector::Number).ok_or_else(|| {
         let cause = format!("'{}' has only version {}", of.subject, of.version);
         Failure::new(cause, "--file FILE, to compare it with a file")
     })

@@ -1,7 +1,7 @@
 //! `purlin schema register` and `purlin schema check`.
 
 use super::file::{FileFlags, describe};
-use super::{Common, about, subject_name};
+use super::{CommonFlags, with_subject_advice, subject_name};
 use purlin_base::types::text::shell_word;
 use purlin_records::schema_client::{Error, Registry, Selector};
 use purlin_schema::{Level, Source};
@@ -26,7 +26,7 @@ pub(crate) struct RegisterArgs {
     #[arg(long)]
     normalize: bool,
     #[command(flatten)]
-    common: Common,
+    common: CommonFlags,
 }
 
 /// Flags of `schema check`.
@@ -47,11 +47,11 @@ pub(crate) struct CheckArgs {
     #[command(flatten)]
     flags: FileFlags,
     #[command(flatten)]
-    common: Common,
+    common: CommonFlags,
 }
 
-/// Warnings about parts of the schema that do not work as they seem to, and about values that the
-/// change from `version` alters. Those that need a read that the user may not make are left out.
+/// Returns warnings about misleading parts of the schema, and about values that the change from
+/// `version` alters. A warning is left out if the user may not read what it needs.
 async fn warnings(
     registry: &Registry,
     subject: &str,
@@ -95,7 +95,7 @@ pub(super) async fn register(args: RegisterArgs) -> Result<(), Failure> {
     let id = id.map_err(|error| file.failure(&source, error))?;
     warnings.iter().for_each(|warning| warn(&format!("{}: {warning}", file.name)));
     let created = before.is_none();
-    let version = if created { look_up().await } else { before }.map(|found| found.version);
+    let version = if created { look_up().await } else { before }.map(|registered| registered.version);
     source.references.iter().for_each(|reference| output.step(&describe(reference)));
     let version_text = version.map(|number| format!(" version {number}")).unwrap_or_default();
     let verb = if created { "registered" } else { "already registered as" };
@@ -131,7 +131,7 @@ pub(super) async fn check(args: CheckArgs) -> Result<(), Failure> {
     };
     let reasons = match reasons {
         Err(error) if !error.is_not_found() => return Err(file.failure(&source, error)),
-        result => about(&registry, subject, result).await?,
+        result => with_subject_advice(&registry, subject, result).await?,
     };
     for warning in
         warnings(&registry, subject, &source, args.number.or(Some(Selector::Latest))).await

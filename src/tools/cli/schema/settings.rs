@@ -1,6 +1,6 @@
 //! `purlin schema compatibility` and `purlin schema mode`.
 
-use super::{Common, subject_name};
+use super::{CommonFlags, subject_name};
 use purlin_records::schema_client::{Config, Mode, Registry};
 use purlin_records::spelling::did_you_mean;
 use purlin_schema::{Level, Policy};
@@ -30,7 +30,7 @@ pub(crate) struct CompatibilityArgs {
     #[arg(long, conflicts_with_all = ["set", "policy", "normalize"])]
     reset: bool,
     #[command(flatten)]
-    common: Common,
+    common: CommonFlags,
 }
 
 /// Flags of `schema mode`.
@@ -49,7 +49,7 @@ pub(crate) struct ModeArgs {
     #[arg(long, conflicts_with = "set", requires = "subject")]
     reset: bool,
     #[command(flatten)]
-    common: Common,
+    common: CommonFlags,
 }
 
 fn level(text: &str) -> Result<Level, String> {
@@ -62,9 +62,9 @@ fn policy(text: &str) -> Result<Policy, &'static str> {
 }
 
 fn mode_named(text: &str) -> Result<Mode, String> {
-    let plain = text.replace(['-', '_'], "");
-    let found = Mode::ALL.into_iter().find(|mode| mode.name().eq_ignore_ascii_case(&plain));
-    found.ok_or_else(|| format!("the modes are {}", Mode::ALL.map(Mode::name).join(", ")))
+    let normalized = text.replace(['-', '_'], "");
+    let matched = Mode::ALL.into_iter().find(|mode| mode.name().eq_ignore_ascii_case(&normalized));
+    matched.ok_or_else(|| format!("the modes are {}", Mode::ALL.map(Mode::name).join(", ")))
 }
 
 /// Warns if the subject has no schema. That is no error, since settings may precede its first
@@ -81,7 +81,7 @@ async fn warn_if_unknown(registry: &Registry, subject: Option<&str>) {
     }
 }
 
-fn print(common: &Common, columns: &[&str], row: &Value) -> Result<(), Failure> {
+fn print(common: &CommonFlags, columns: &[&str], row: &Value) -> Result<(), Failure> {
     let columns = &columns[usize::from(row["subject"].is_null())..];
     common.output.one(row, |row| table(columns, std::slice::from_ref(row)))
 }
@@ -104,13 +104,13 @@ pub(super) async fn compatibility(args: CompatibilityArgs) -> Result<(), Failure
     } else if !changes.is_empty() {
         registry.set_config(subject, &changes).await?;
     }
-    let own = registry.config(subject).await?;
-    let is_own = subject.is_some() && own.contains_key("compatibility");
+    let own_config = registry.config(subject).await?;
+    let is_own = subject.is_some() && own_config.contains_key("compatibility");
     let mut config = match subject {
         Some(subject) => registry.effective_config(subject).await?,
         None => Config::new(),
     };
-    config.extend(own);
+    config.extend(own_config);
     warn_if_unknown(&registry, subject).await;
     let row = json!({
         "subject": subject,
@@ -133,11 +133,11 @@ pub(super) async fn mode(args: ModeArgs) -> Result<(), Failure> {
         (None, Some(subject)) if args.reset => registry.reset_mode(subject).await?,
         _ => {}
     }
-    let own = registry.mode(subject).await?;
-    let source = if subject.is_some() && own.is_some() { "subject" } else { "registry" };
-    let mode = match (own, subject) {
+    let own_mode = registry.mode(subject).await?;
+    let source = if subject.is_some() && own_mode.is_some() { "subject" } else { "registry" };
+    let mode = match (own_mode, subject) {
         (None, Some(subject)) => registry.effective_mode(subject).await?,
-        (own, _) => own,
+        (own_mode, _) => own_mode,
     };
     warn_if_unknown(&registry, subject).await;
     let mode = mode.as_deref().unwrap_or(Mode::ReadWrite.name());

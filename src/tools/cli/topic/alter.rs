@@ -2,7 +2,7 @@
 
 use super::{changes_of, refuse_unknown, with_key_suggestion};
 use crate::confirm::{Confirm, assess_configs};
-use crate::layout::{carry_out, layout};
+use crate::layout::{execute_plan, layout};
 use purlin_admin_api::rebalance::{Order, Phase};
 use purlin_admin_api::risks;
 use purlin_base::types::version::Feature;
@@ -69,7 +69,7 @@ pub(crate) struct AlterArgs {
 
 /// The changes that were made. A field is `None` if it was not changed.
 #[derive(Serialize)]
-struct Altered<'a> {
+struct AlterReport<'a> {
     /// The topic, or `None` with `--all`.
     topic: Option<&'a str>,
     configs: Vec<&'a str>,
@@ -87,7 +87,7 @@ pub(super) async fn run(args: AlterArgs) -> Result<(), Failure> {
     changes.extend(changes_of("subtract", &args.subtract, ConfigChange::Subtract)?);
     let cluster = args.cluster.connect.cluster_to_change().await?;
     let admin = Admin::new(cluster.clone());
-    let mut altered = Altered {
+    let mut altered = AlterReport {
         topic: args.topic.as_deref(),
         configs: changes.iter().map(ConfigChange::name).collect(),
         partitions: args.partitions,
@@ -96,20 +96,20 @@ pub(super) async fn run(args: AlterArgs) -> Result<(), Failure> {
         reassigned: 0,
     };
     let Some(topic) = &args.topic else {
-        altered.reassigned = replicate(&admin, None, &args).await?;
+        altered.reassigned = set_replication_factor(&admin, None, &args).await?;
         return args.cluster.output.one(&altered, |_| Ok(String::new()));
     };
     let known = cluster.require_topic(topic).await?;
-    let present = known.partitions.len();
+    let current_count = known.partitions.len();
     refuse_unknown(&admin, &args.delete_configs).await?;
-    let look = format!("purlin topic describe {topic}");
+    let show_command = format!("purlin topic describe {topic}");
     let resource = Resource::Topic(topic.clone());
     let mut assessment = assess_configs(&admin, &resource, &changes).await?;
-    if args.partitions.is_some_and(|count| count as usize > present) {
+    if args.partitions.is_some_and(|count| count as usize > current_count) {
         assessment.effects.insert(0, risks::ADD_PARTITIONS.text.to_owned());
     }
     let replicas = known.partitions.iter().map(|partition| partition.replicas.len()).max();
-    if args.replication_factor.is_some_and(|wanted| Some(wanted as usize) < replicas) {
+    if args.replication_factor.is_some_and(|factor| Some(factor as usize) < replicas) {
         assessment.effects.push(risks::LOWER_REPLICATION.text.to_owned());
     }
     args.confirm.review(&[assessment])?;
@@ -117,40 +117,40 @@ pub(super) async fn run(args: AlterArgs) -> Result<(), Failure> {
         && let Err(error) = admin.alter_configs(&resource, &changes, false).await
     {
         let keys = changes.iter().map(ConfigChange::name);
-        return Err(with_key_suggestion(&admin, error, keys, Some(&look)).await);
+        return Err(with_key_suggestion(&admin, error, keys, Some(&show_command)).await);
     }
     if let Some(count) = args.partitions {
         let added = admin.add_partitions(topic, count).await;
-        added.map_err(|error| Failure::of_change(error, &look))?;
+        added.map_err(|error| Failure::of_change(error, &show_command))?;
     }
     if args.pin || args.unpin {
-        let order = Order::Pin { topic: topic.clone(), pinned: args.pin };
-        admin.rebalancer().submit(&order).await.map_err(|error| Failure::of_change(error, &look))?;
+        let request = Order::Pin { topic: topic.clone(), pinned: args.pin };
+        admin.rebalancer().submit(&request).await.map_err(|error| Failure::of_change(error, &show_command))?;
     }
-    altered.reassigned = replicate(&admin, Some(topic), &args).await?;
+    altered.reassigned = set_replication_factor(&admin, Some(topic), &args).await?;
     args.cluster.output.done(&altered, &format!("topic '{topic}' is altered"))
 }
 
 /// Gives the partitions of a topic, or of all, the wanted number of replicas, and counts those that change.
-async fn replicate(
+async fn set_replication_factor(
     admin: &Admin,
     topic: Option<&String>,
     args: &AlterArgs,
 ) -> Result<usize, Failure> {
-    let Some(wanted) = args.replication_factor else { return Ok(0) };
-    let what = format!("raising or lowering to {wanted} replicas");
+    let Some(factor) = args.replication_factor else { return Ok(0) };
+    let activity = format!("raising or lowering to {factor} replicas");
     if admin.features().metadata_version().await?.supports(Feature::GrowingReplication) {
         // The plan is checked first, so that a refused factor does not stop the topic's factor from
         // growing as nodes join.
-        plan(admin, topic, wanted).await?;
-        let kept = admin.rebalancer().submit(&Order::KeepFactor { topic: topic.cloned() }).await;
-        kept.map_err(|error| Failure::of_change(error, "purlin topic describe"))?;
+        plan(admin, topic, factor).await?;
+        let submitted = admin.rebalancer().submit(&Order::KeepFactor { topic: topic.cloned() }).await;
+        submitted.map_err(|error| Failure::of_change(error, "purlin topic describe"))?;
     }
     let mut changed = std::collections::BTreeSet::new();
     for _ in 0..ROUNDS_MAX {
-        let (plan, raced) = plan(admin, topic, wanted).await?;
-        carry_out(admin, &what, &plan, !args.no_wait).await?;
-        changed.extend(plan.into_iter().map(|one| (one.topic, one.partition.0)));
+        let (plan, raced) = plan(admin, topic, factor).await?;
+        execute_plan(admin, &activity, &plan, !args.no_wait).await?;
+        changed.extend(plan.into_iter().map(|planned| (planned.topic, planned.partition.0)));
         if !raced {
             break;
         }
@@ -161,9 +161,9 @@ async fn replicate(
         elected.map_err(|error| Failure::of_change(error, "purlin node list"))?;
     }
     let name = topic.map_or_else(|| "every topic".to_owned(), |topic| format!("topic '{topic}'"));
-    let done = if args.no_wait { "is on its way to" } else { "has" };
+    let verb = if args.no_wait { "is on its way to" } else { "has" };
     let count = changed.len();
-    let text = format!("{name} {done} {wanted} replicas of each partition ({count} changed)");
+    let text = format!("{name} {verb} {factor} replicas of each partition ({count} changed)");
     args.cluster.output.step(&text);
     Ok(count)
 }
@@ -186,8 +186,8 @@ async fn plan(
     let moving = admin.moving().await?;
     let mut awaited = Vec::new();
     for partition in &mut layout.partitions {
-        let way = moving.get(&(partition.topic.clone(), partition.partition.0));
-        let only_grows = way.is_none_or(|way| way.removing.is_empty());
+        let reassignment = moving.get(&(partition.topic.clone(), partition.partition.0));
+        let only_grows = reassignment.is_none_or(|reassignment| reassignment.removing.is_empty());
         if partition.reassigning
             && only_grows
             && i16::try_from(partition.replicas.len()) == Ok(factor)

@@ -1,6 +1,6 @@
 //! `purlin topic delete-records`: deletes the records before an offset or a time.
 
-use crate::confirm::{Confirm, is_watched, state_all};
+use crate::confirm::{Confirm, is_stderr_terminal, show_assessments};
 use crate::selection::{self, Selection};
 use purlin_base::env::clock::{Clock as _, SystemClock};
 use purlin_base::ordered::CollectTree as _;
@@ -60,11 +60,11 @@ pub(super) async fn run(args: DeleteRecordsArgs) -> Result<(), Failure> {
         if partitions.iter().any(|partition| cluster.is_read_only(&topic, *partition)) {
             return Err(no_quorum());
         }
-        let found = async {
+        let lookup = async {
             let offsets = admin.find_offsets(&topic, &partitions, before).await?;
             Ok((admin.offsets(&topic).await?, offsets))
         };
-        match found.await {
+        match lookup.await {
             Ok((ranges, offsets)) => plan.push((ranges, offsets, topic)),
             Err(error) => return Err(lookup_failure(&admin, error).await),
         }
@@ -74,7 +74,7 @@ pub(super) async fn run(args: DeleteRecordsArgs) -> Result<(), Failure> {
         assessments.push(assess(&admin, topic, ranges, offsets, args.dry_run).await);
     }
     if args.dry_run {
-        state_all(&assessments)?;
+        show_assessments(&assessments)?;
     } else {
         args.confirm.review(&assessments)?;
     }
@@ -84,8 +84,8 @@ pub(super) async fn run(args: DeleteRecordsArgs) -> Result<(), Failure> {
         let outcomes = if args.dry_run {
             offsets.into_iter().map(|(partition, offset)| (partition, Ok(offset))).collect_tree()
         } else {
-            let delete = async |keeps| admin.deletions().delete_saved_records(&topic, &offsets, keeps).await;
-            super::delete_saved(&args.confirm, assessment, delete).await
+            let delete = async |keeps_unsaved| admin.deletions().delete_saved_records(&topic, &offsets, keeps_unsaved).await;
+            super::delete_checking_unsaved(&args.confirm, assessment, delete).await
         };
         for (partition, outcome) in outcomes {
             let from = ranges.get(&partition).map(|(start, _)| start.0);
@@ -109,17 +109,17 @@ pub(super) async fn run(args: DeleteRecordsArgs) -> Result<(), Failure> {
 async fn assess(
     admin: &Admin,
     topic: &str,
-    held: &BTreeMap<i32, (Offset, Offset)>,
+    ranges: &BTreeMap<i32, (Offset, Offset)>,
     before: &BTreeMap<i32, Offset>,
     is_dry_run: bool,
 ) -> Assessment {
     let assessor = Assessor::new(admin);
-    if !is_watched() {
+    if !is_stderr_terminal() {
         let refusal = if is_dry_run { assessor.refusal(topic).await } else { None };
         return Assessment { refusal, ..Assessment::default() };
     }
     let deleted = |(partition, end): (&i32, &Offset)| {
-        (*partition, held.get(partition).map_or(Offset::ZERO, |(start, _)| *start)..*end)
+        (*partition, ranges.get(partition).map_or(Offset::ZERO, |(start, _)| *start)..*end)
     };
     assessor.record_deletion(topic, before.iter().map(deleted).collect_tree()).await
 }

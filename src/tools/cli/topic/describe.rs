@@ -79,8 +79,8 @@ pub(super) async fn run(args: DescribeArgs) -> Result<(), Failure> {
             true => super::all_configs(&admin, name).await?,
             false => admin.describe_configs(&Resource::Topic(name.clone()), false).await?,
         };
-        let shown = |entry: &ConfigEntry| args.all || entry.source == "topic";
-        let configs = configs.into_iter().filter(shown).map(config_row).collect();
+        let is_shown = |entry: &ConfigEntry| args.all || entry.source == "topic";
+        let configs = configs.into_iter().filter(is_shown).map(config_row).collect();
         descriptions.push(Description {
             topic: name.clone(),
             id: (!topic.id.is_zero()).then(|| topic.id.to_string()),
@@ -130,7 +130,7 @@ async fn partition_rows(
         let leader = partition.leader.map(|leader| leader.0);
         let range = offsets.get(&index);
         let state = states.iter().find(|state| state.partition == index);
-        let way = moving.get(&(topic.name.clone(), index));
+        let reassignment = moving.get(&(topic.name.clone(), index));
         PartitionRow {
             partition: number,
             leader,
@@ -139,8 +139,8 @@ async fn partition_rows(
             isr: ids(&partition.isr),
             elr: state.map_or_else(Vec::new, |state| ids(&state.elr)),
             offline: ids(&partition.offline),
-            adding: way.map_or_else(Vec::new, |way| ids(&way.adding)),
-            removing: way.map_or_else(Vec::new, |way| ids(&way.removing)),
+            adding: reassignment.map_or_else(Vec::new, |reassignment| ids(&reassignment.adding)),
+            removing: reassignment.map_or_else(Vec::new, |reassignment| ids(&reassignment.removing)),
             pinned: pins.binary_search(&index).is_ok(),
             soft_pin: soft_pins.binary_search(&index).is_ok(),
             log_start_offset: range.map(|(start, _)| start.0),
@@ -153,7 +153,7 @@ async fn partition_rows(
 }
 
 /// Tests whether a partition has a value in an optional column.
-type IsSo = fn(&PartitionRow) -> bool;
+type HasValue = fn(&PartitionRow) -> bool;
 
 fn describe_as_text(description: &Description, all: bool) -> Result<String, Failure> {
     let id = description.id.as_deref().unwrap_or("-");
@@ -161,7 +161,7 @@ fn describe_as_text(description: &Description, all: bool) -> Result<String, Fail
     let mut text = format!("topic {} (id {id}{internal})\n\n", description.topic);
     let mut columns = vec!["partition", "leader", "leader_epoch", "replicas", "isr"];
     // These columns are usually empty, so they are shown only if a partition has a value.
-    let rare: [(&str, IsSo); 6] = [
+    let optional_columns: [(&str, HasValue); 6] = [
         ("elr", |row| !row.elr.is_empty()),
         ("offline", |row| !row.offline.is_empty()),
         ("adding", |row| !row.adding.is_empty()),
@@ -169,8 +169,8 @@ fn describe_as_text(description: &Description, all: bool) -> Result<String, Fail
         ("pinned", |row| row.pinned),
         ("soft_pin", |row| row.soft_pin),
     ];
-    for (column, is_so) in rare {
-        if description.partitions.iter().any(is_so) {
+    for (column, has_value) in optional_columns {
+        if description.partitions.iter().any(has_value) {
             columns.push(column);
         }
     }

@@ -4,7 +4,7 @@ mod alter;
 mod delete_records;
 mod describe;
 
-use super::confirm::{Confirm, is_watched};
+use super::confirm::{Confirm, is_stderr_terminal};
 use purlin_base::ordered::SortDyn as _;
 use purlin_base::protocol::ErrorCode;
 use purlin_client_core::admin::assessment::{Assessment, Assessor};
@@ -158,9 +158,9 @@ async fn create(args: CreateArgs) -> Result<(), Failure> {
         let name = &topic.name;
         let row = |created: Option<CreatedTopic>| CreatedRow {
             topic: name.clone(),
-            id: created.as_ref().filter(|one| !one.id.is_zero()).map(|one| one.id.to_string()),
-            partitions: created.as_ref().and_then(|one| one.partitions),
-            replication_factor: created.as_ref().and_then(|one| one.replication_factor),
+            id: created.as_ref().filter(|created| !created.id.is_zero()).map(|created| created.id.to_string()),
+            partitions: created.as_ref().and_then(|created| created.partitions),
+            replication_factor: created.as_ref().and_then(|created| created.replication_factor),
             created: created.is_some() && !args.dry_run,
         };
         match admin.create_topic(topic, args.dry_run).await {
@@ -175,8 +175,8 @@ async fn create(args: CreateArgs) -> Result<(), Failure> {
                     print_created(&args.cluster.output, &rows)?;
                 }
                 let keys = configs.iter().map(|(key, _)| key.as_str());
-                let look = (!args.dry_run).then(|| format!("purlin topic describe {name}"));
-                return Err(with_key_suggestion(&admin, error, keys, look.as_deref()).await);
+                let show_command = (!args.dry_run).then(|| format!("purlin topic describe {name}"));
+                return Err(with_key_suggestion(&admin, error, keys, show_command.as_deref()).await);
             }
         }
     }
@@ -187,17 +187,17 @@ fn print_created(output: &Output, rows: &[CreatedRow]) -> Result<(), Failure> {
     output.rows(&["topic", "id", "partitions", "replication_factor", "created"], rows)
 }
 
-/// Converts an error, and suggests the nearest key if a config is unknown. `look` is the command
-/// that shows whether a change of unknown outcome was made, and is `None` for a dry run.
+/// Converts an error, and suggests the nearest key if a config is unknown. `show_command` is the
+/// command that shows whether a change of unknown outcome was made, and is `None` for a dry run.
 async fn with_key_suggestion<'a>(
     admin: &Admin,
     error: Error,
     keys: impl Iterator<Item = &'a str>,
-    look: Option<&str>,
+    show_command: Option<&str>,
 ) -> Failure {
     if error.code() != Some(ErrorCode::InvalidConfig) {
-        return match look {
-            Some(look) => Failure::of_change(error, look),
+        return match show_command {
+            Some(show_command) => Failure::of_change(error, show_command),
             None => error.into(),
         };
     }
@@ -206,9 +206,9 @@ async fn with_key_suggestion<'a>(
     if let Failure::Failed { cause, .. } = &mut failure
         && !cause.contains("did you mean")
     {
-        for wrong in keys.filter(|key| !known.is_empty() && !known.iter().any(|k| k == key)) {
-            if let Some(near) = nearest(wrong, known.iter().map(String::as_str)) {
-                cause.push_str(&format!("; for '{wrong}', did you mean '{near}'?"));
+        for unknown_key in keys.filter(|key| !known.is_empty() && !known.iter().any(|k| k == key)) {
+            if let Some(suggestion) = nearest(unknown_key, known.iter().map(String::as_str)) {
+                cause.push_str(&format!("; for '{unknown_key}', did you mean '{suggestion}'?"));
             }
         }
     }
@@ -221,31 +221,31 @@ async fn refuse_unknown(admin: &Admin, keys: &[String]) -> Result<(), Failure> {
         return Ok(());
     }
     let known = known_keys(admin).await;
-    let Some(wrong) = keys.iter().find(|key| !known.is_empty() && !known.contains(key)) else {
+    let Some(unknown_key) = keys.iter().find(|key| !known.is_empty() && !known.contains(key)) else {
         return Ok(());
     };
-    let near = did_you_mean(wrong, known.iter().map(String::as_str));
+    let suggestion = did_you_mean(unknown_key, known.iter().map(String::as_str));
     Err(Failure::new(
-        format!("topics have no setting '{wrong}'{near}"),
+        format!("topics have no setting '{unknown_key}'{suggestion}"),
         "purlin topic describe TOPIC --all, which lists every setting",
     ))
 }
 
-/// The settings that topics have, learned from any topic; none when there is no topic.
+/// The names of all topic configs, read from any topic. The list is empty if there is no topic.
 async fn known_keys(admin: &Admin) -> Vec<String> {
     let Ok(snapshot) = admin.all_topics().await else { return Vec::new() };
-    let Some(any) = snapshot.topics.keys().next() else { return Vec::new() };
-    all_configs(admin, any).await.unwrap_or_default().into_iter().map(|entry| entry.name).collect()
+    let Some(any_topic) = snapshot.topics.keys().next() else { return Vec::new() };
+    all_configs(admin, any_topic).await.unwrap_or_default().into_iter().map(|entry| entry.name).collect()
 }
 
 /// A topic's configs, plus the defaults of those that Purlin lists only where they are set.
 async fn all_configs(admin: &Admin, topic: &str) -> Result<Vec<ConfigEntry>, Failure> {
     let mut entries = admin.describe_configs(&Resource::Topic(topic.to_owned()), true).await?;
     if admin.features().is_purlin().await? {
-        let own = purlin_settings::TOPIC
+        let unlisted = purlin_settings::TOPIC
             .iter()
             .filter(|definition| definition.listed == Listed::WhereSet);
-        entries.extend(own.map(|definition| ConfigEntry {
+        entries.extend(unlisted.map(|definition| ConfigEntry {
             name: definition.name().to_owned(),
             value: definition.default.map(str::to_owned),
             source: "default",
@@ -253,8 +253,8 @@ async fn all_configs(admin: &Admin, topic: &str) -> Result<Vec<ConfigEntry>, Fai
             documentation: Some(definition.doc.to_owned()),
         }));
         // The sort is stable, so `dedup_by` keeps the cluster's entry and drops the default.
-        entries.sort_dyn_by(|one, other| one.name.cmp(&other.name));
-        entries.dedup_by(|one, other| one.name == other.name);
+        entries.sort_dyn_by(|entry, other| entry.name.cmp(&other.name));
+        entries.dedup_by(|entry, other| entry.name == other.name);
     }
     Ok(entries)
 }
@@ -283,13 +283,13 @@ impl TopicRow {
             replication_factor: replicas().min().unwrap_or(0),
             replication_factor_max: replicas().max().unwrap_or(0),
             internal: topic.internal,
-            under_replicated: replication.iter().filter(|one| one.is_under_replicated).count(),
-            leaderless: topic.partitions.iter().filter(|one| one.leader.is_none()).count(),
+            under_replicated: replication.iter().filter(|partition| partition.is_under_replicated).count(),
+            leaderless: topic.partitions.iter().filter(|partition| partition.leader.is_none()).count(),
         }
     }
 
     /// The row for a table, which shows unequal numbers of replicas as a range.
-    fn shown(&self) -> serde_json::Value {
+    fn table_row(&self) -> serde_json::Value {
         let mut row = serde_json::json!(self);
         if self.replication_factor < self.replication_factor_max {
             let range = format!("{}-{}", self.replication_factor, self.replication_factor_max);
@@ -309,7 +309,7 @@ async fn list(args: ListArgs) -> Result<(), Failure> {
         .map(|topic| TopicRow::new(topic, &moves))
         .collect();
     let columns = ["topic", "partitions", "replication_factor", "under_replicated", "leaderless"];
-    let text = || table(&columns, &Vec::from_iter(rows.iter().map(TopicRow::shown)));
+    let text = || table(&columns, &Vec::from_iter(rows.iter().map(TopicRow::table_row)));
     args.cluster.output.list(&rows, text)
 }
 
@@ -321,16 +321,17 @@ struct DeletedRow<'a> {
 
 async fn delete(args: DeleteArgs) -> Result<(), Failure> {
     let admin = args.cluster.admin_to_change().await?;
-    let known = if is_watched() { admin.all_topics().await?.topics } else { Default::default() };
+    let known = if is_stderr_terminal() { admin.all_topics().await?.topics } else { Default::default() };
     let mut assessments = Vec::new();
     for name in &args.topics {
-        if let Some(holds) = internal_contents(name) {
+        if let Some(contents) = internal_contents(name) {
             purlin_terminal::failure::warn(&format!(
-                "topic '{name}' is internal: it holds {holds}"
+                "topic '{name}' is internal: it holds {contents}"
             ));
-            // A typed command is confirmed by the review below, so only a script is asked here.
-            if !super::confirm::is_typed() {
-                args.confirm.ask("Delete it?")?;
+            // An interactive command is confirmed by the review below, so only a script prompts
+            // here.
+            if !super::confirm::is_run_interactively() {
+                args.confirm.prompt("Delete it?")?;
             }
         }
         assessments.push(match known.contains_key(name) {
@@ -371,22 +372,22 @@ fn internal_contents(topic: &str) -> Option<&'static str> {
 /// to keep such records, and returns its outcome and a description of them. A user at a terminal
 /// decides whether to delete them, unless the assessment has already warned of them. Anyone else
 /// gets a warning.
-async fn delete_saved<T>(
+async fn delete_checking_unsaved<T>(
     confirm: &Confirm,
     assessment: &Assessment,
     delete: impl AsyncFn(bool) -> (T, Option<String>),
 ) -> T {
     let is_partial = assessment.undo.as_ref().is_some_and(|undo| undo.is_partial);
-    let asks = confirm.can_ask() && !(is_partial && super::confirm::is_typed());
-    let (mut outcome, mut unsaved) = delete(asks).await;
-    if let Some(lack) = unsaved.take_if(|_| asks)
-        && confirm.ask(&format!("{lack}. Delete them for good?")).is_ok()
+    let prompts = confirm.can_prompt() && !(is_partial && super::confirm::is_run_interactively());
+    let (mut outcome, mut unsaved) = delete(prompts).await;
+    if let Some(description) = unsaved.take_if(|_| prompts)
+        && confirm.prompt(&format!("{description}. Delete them for good?")).is_ok()
     {
         (outcome, unsaved) = delete(false).await;
     }
-    if let Some(lack) = unsaved {
+    if let Some(description) = unsaved {
         purlin_terminal::failure::warn(&format!(
-            "this deletion cannot be fully undone, because {lack}"
+            "this deletion cannot be fully undone, because {description}"
         ));
     }
     outcome
@@ -399,8 +400,8 @@ async fn delete_one(
     assessment: &Assessment,
     args: &DeleteArgs,
 ) -> Result<bool, Failure> {
-    let delete = async |keeps| admin.deletions().delete_saved_topic(name, keeps).await;
-    match delete_saved(&args.confirm, assessment, delete).await {
+    let delete = async |keeps_unsaved| admin.deletions().delete_saved_topic(name, keeps_unsaved).await;
+    match delete_checking_unsaved(&args.confirm, assessment, delete).await {
         Ok(()) => Ok(true),
         Err(error) if error.code() != Some(ErrorCode::UnknownTopicOrPartition) => {
             Err(Failure::of_change(error, "purlin topic list"))

@@ -16,7 +16,7 @@ use purlin_terminal::text::counted;
 use std::collections::BTreeSet;
 
 /// The command that shows the current state, which error messages suggest.
-const LOOK: &str = "purlin user group list";
+const SHOW_COMMAND: &str = "purlin user group list";
 const COLUMNS: [&str; 2] = ["group", "user"];
 
 /// Commands about groups of users.
@@ -107,8 +107,8 @@ impl MemberArgs {
     fn memberships(&self) -> Vec<Membership> {
         let mut users = BTreeSet::new();
         users.extend(&self.users);
-        let of = |user: &String| Membership { user: user.clone(), group: self.name.clone() };
-        users.into_iter().map(of).collect()
+        let to_membership = |user: &String| Membership { user: user.clone(), group: self.name.clone() };
+        users.into_iter().map(to_membership).collect()
     }
 
     fn print(&self, verb: &str, memberships: &[Membership]) -> Result<(), Failure> {
@@ -119,44 +119,44 @@ impl MemberArgs {
 
 async fn add(args: MemberArgs) -> Result<(), Failure> {
     let admin = args.cluster.admin_to_change().await?;
-    let before = stored(&admin).await?;
-    let wanted = args.memberships();
+    let existing = stored(&admin).await?;
+    let additions = args.memberships();
     // A name with `=` may be a certificate's distinguished name, in which commas are normal.
     if let Some(list) = args.users.iter().find(|user| user.contains(',') && !user.contains('=')) {
         warn(&format!("'{}' is taken as one user; separate several by spaces", printable(list)));
     }
-    confirm::state(risks::ADD_MEMBER);
-    admin.users().add_memberships(&wanted).await.map_err(|error| Failure::of_change(error, LOOK))?;
-    warn_unless_enforced(Some(&before));
+    confirm::show_risk(risks::ADD_MEMBER);
+    admin.users().add_memberships(&additions).await.map_err(|error| Failure::of_change(error, SHOW_COMMAND))?;
+    warn_unless_enforced(Some(&existing));
     let verb =
-        match wanted.iter().filter(|one| before.memberships.binary_search(one).is_ok()).count() {
+        match additions.iter().filter(|membership| existing.memberships.binary_search(membership).is_ok()).count() {
             0 => "added".to_owned(),
-            old => format!("{old} existed already; added {} of", wanted.len() - old),
+            duplicates => format!("{duplicates} existed already; added {} of", additions.len() - duplicates),
         };
-    args.print(&verb, &wanted)
+    args.print(&verb, &additions)
 }
 
 async fn remove(args: MemberArgs) -> Result<(), Failure> {
     let admin = args.cluster.admin_to_change().await?;
-    let before = stored(&admin).await?.memberships;
-    let unwanted = args.memberships();
+    let existing = stored(&admin).await?.memberships;
+    let removals = args.memberships();
     // Nothing is removed if a name is unknown, so that a misspelling does not look like a
     // revocation.
     if let Some(Membership { user, group }) =
-        unwanted.iter().find(|one| before.binary_search(one).is_err())
+        removals.iter().find(|membership| existing.binary_search(membership).is_err())
     {
-        let members = before.iter().filter(|one| one.group == *group).map(|one| &*one.user);
+        let members = existing.iter().filter(|membership| membership.group == *group).map(|membership| &*membership.user);
         let hint = did_you_mean(user, members);
         let user = printable(user);
         let group = printable(group);
         let cause = format!(
             "user '{user}' is not a stored member of '{group}', so nothing was removed{hint}"
         );
-        return Err(Failure::new(cause, LOOK));
+        return Err(Failure::new(cause, SHOW_COMMAND));
     }
-    confirm::state(risks::REMOVE_MEMBER);
-    admin.users().remove_memberships(&unwanted).await.map_err(|error| Failure::of_change(error, LOOK))?;
-    args.print("removed", &unwanted)
+    confirm::show_risk(risks::REMOVE_MEMBER);
+    admin.users().remove_memberships(&removals).await.map_err(|error| Failure::of_change(error, SHOW_COMMAND))?;
+    args.print("removed", &removals)
 }
 
 async fn list(args: ListArgs) -> Result<(), Failure> {
@@ -165,8 +165,8 @@ async fn list(args: ListArgs) -> Result<(), Failure> {
         warn_unless_enforced(Some(&list));
     }
     list.memberships.retain(|Membership { user, group }| {
-        args.name.as_ref().is_none_or(|wanted| wanted == group)
-            && args.user.as_ref().is_none_or(|wanted| wanted == user)
+        args.name.as_ref().is_none_or(|filter| filter == group)
+            && args.user.as_ref().is_none_or(|filter| filter == user)
     });
     list.memberships.sort_dyn_by(|a, b| (&a.group, &a.user).cmp(&(&b.group, &b.user)));
     args.cluster.output.rows(&COLUMNS, &list.memberships)

@@ -4,8 +4,8 @@
 //! in a deploy, so partitions are revoked. In the other, one of the application's members is
 //! removed, as after a session timeout, so partitions are lost.
 
-use super::met::Met;
-use super::{CLIENT_ID, report_for_clients};
+use super::met::FaultTracker;
+use super::{CLIENT_ID, report_client_fault};
 use futures::stream::{FuturesUnordered, StreamExt as _};
 use purlin_base::env::rng::{self, Seeded};
 use purlin_base::ordered::CollectTree as _;
@@ -37,26 +37,26 @@ const EPOCH_LEAVE: i32 = -1;
 
 /// Assignors of classic groups that need no more than a member's topics. Others, such as those of Streams and
 /// Connect, would fail on a visitor.
-const PLAIN_ASSIGNORS: [&str; 5] =
+const SUPPORTED_ASSIGNORS: [&str; 5] =
     ["range", "roundrobin", "sticky", "cooperative-sticky", "RoundRobinAssigner"];
 
 /// The outcome of one attempt to rebalance a group.
-enum Turn {
-    Taken,
+enum RebalanceOutcome {
+    Triggered,
     /// The group is rebalancing already.
-    TooEarly,
+    AlreadyRebalancing,
     NoMembers,
 }
 
-pub(super) async fn run(cluster: &Arc<Cluster>, met: &Met, seed: u64) -> Infallible {
+pub(super) async fn run(cluster: &Arc<Cluster>, tracker: &FaultTracker, seed: u64) -> Infallible {
     let mut random = Seeded::new(seed);
     let mut names = BTreeSet::new();
     let mut groups = FuturesUnordered::new();
     loop {
         tokio::select! {
-            name = met.group_other_than(&names), if names.len() < GROUPS_MAX => {
+            name = tracker.wait_for_new_group(&names), if names.len() < GROUPS_MAX => {
                 names.insert(name.clone());
-                groups.push(disturb(cluster, met, name, random.next_u64()));
+                groups.push(rebalance_repeatedly(cluster, tracker, name, random.next_u64()));
             }
             Some(name) = groups.next() => {
                 names.remove(&name);
@@ -66,20 +66,20 @@ pub(super) async fn run(cluster: &Arc<Cluster>, met: &Met, seed: u64) -> Infalli
 }
 
 /// Rebalances a group repeatedly, and returns its name once it has no members.
-async fn disturb(cluster: &Arc<Cluster>, met: &Met, name: String, seed: u64) -> String {
+async fn rebalance_repeatedly(cluster: &Arc<Cluster>, tracker: &FaultTracker, name: String, seed: u64) -> String {
     let mut random = Seeded::new(seed);
     let mut is_deploy = true;
     loop {
         sleep(Duration::from_millis(200 + random.below(500))).await;
-        let choice = random.below(1 << 16) as usize;
-        match rebalance(cluster, met, &name, is_deploy, choice).await {
-            Ok(Turn::NoMembers) => return name,
-            Ok(Turn::TooEarly) => continue,
-            Ok(Turn::Taken) => is_deploy = !is_deploy,
+        let member_index = random.below(1 << 16) as usize;
+        match rebalance(cluster, tracker, &name, is_deploy, member_index).await {
+            Ok(RebalanceOutcome::NoMembers) => return name,
+            Ok(RebalanceOutcome::AlreadyRebalancing) => continue,
+            Ok(RebalanceOutcome::Triggered) => is_deploy = !is_deploy,
             Err(error) => {
                 let name = printable(&name);
                 let error = error.to_string();
-                report_for_clients(&format!("cannot rebalance '{name}': {}", printable(&error)));
+                report_client_fault(&format!("cannot rebalance '{name}': {}", printable(&error)));
             }
         }
         // The pause is long enough for the group to settle and get work done.
@@ -89,13 +89,13 @@ async fn disturb(cluster: &Arc<Cluster>, met: &Met, name: String, seed: u64) -> 
 
 async fn rebalance(
     cluster: &Arc<Cluster>,
-    met: &Met,
+    tracker: &FaultTracker,
     name: &str,
     is_deploy: bool,
-    choice: usize,
-) -> Result<Turn, Error> {
+    member_index: usize,
+) -> Result<RebalanceOutcome, Error> {
     // Read first, so that a member which joins meanwhile is not forgotten.
-    let known = met.members_of(name);
+    let known = tracker.members_of(name);
     let described = Admin::new(Arc::clone(cluster)).describe_group(name).await;
     let mut info = requests::none_if(ErrorCode::GroupIdNotFound, described)?;
     if let Some(info) = &mut info {
@@ -103,41 +103,42 @@ async fn rebalance(
         info.members.retain(|member| member.client_id != CLIENT_ID);
     }
     let Some(info) = info.filter(|group| !group.members.is_empty()) else {
-        met.forget(&known);
-        return Ok(Turn::NoMembers);
+        tracker.forget(&known);
+        return Ok(RebalanceOutcome::NoMembers);
     };
     if is_deploy && info.state != "Stable" {
-        return Ok(Turn::TooEarly);
+        return Ok(RebalanceOutcome::AlreadyRebalancing);
     }
     let group = Group::new(Arc::clone(cluster), &info);
-    let shown = printable(name);
+    let printable_name = printable(name);
     if !is_deploy || !has_capacity_for_visitor(&info) {
-        let member = &info.members[choice % info.members.len()];
+        let member = &info.members[member_index % info.members.len()];
         let client = printable(&member.client_id);
-        report_for_clients(&format!("removing client '{client}' from group '{shown}'"));
-        return group.remove(member.id.as_str().into()).await.map(|()| Turn::Taken);
+        report_client_fault(&format!("removing client '{client}' from group '{printable_name}'"));
+        return group.remove(member.id.as_str().into()).await.map(|()| RebalanceOutcome::Triggered);
     }
     // A classic join blocks its connection, so the visitor has its own.
-    let own = Cluster::connect_with(cluster.options().clone(), cluster.security().clone()).await?;
-    report_for_clients(&format!("another member joins group '{shown}', and leaves again"));
+    let visitor_cluster = Cluster::connect_with(cluster.options().clone(), cluster.security().clone()).await?;
+    report_client_fault(&format!("another member joins group '{printable_name}', and leaves again"));
     let mut id = Str::EMPTY;
-    let visited = timeout(VISIT_TIMEOUT, Group::new(own, &info).visit(&mut id)).await;
+    let visited = timeout(VISIT_TIMEOUT, Group::new(visitor_cluster, &info).visit(&mut id)).await;
     if !id.is_empty() {
         group.remove(id).await?;
     }
-    visited.unwrap_or(Ok(())).map(|()| Turn::Taken)
+    visited.unwrap_or(Ok(())).map(|()| RebalanceOutcome::Triggered)
 }
 
 /// Whether a visitor can join this group and would make the present members rebalance.
 fn has_capacity_for_visitor(info: &GroupInfo) -> bool {
     let partitions: usize = info.members.iter().map(|member| member.partitions.len()).sum();
     match info.kind {
-        "classic" => partitions > 0 && PLAIN_ASSIGNORS.contains(&info.assignor.as_str()),
+        "classic" => partitions > 0 && SUPPORTED_ASSIGNORS.contains(&info.assignor.as_str()),
         "consumer" => partitions > info.members.len(),
         _ => false,
     }
 }
 
+/// One of the application's groups, with a client for its coordinator.
 struct Group<'a> {
     coordinator: Coordinator,
     info: &'a GroupInfo,

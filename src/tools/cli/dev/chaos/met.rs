@@ -1,7 +1,7 @@
 //! Counts the faults that the application has experienced, from the responses and connections that
 //! the nodes report.
 
-use super::{report, report_for_clients};
+use super::{report, report_client_fault};
 use purlin_terminal::failure::warn;
 use purlin_terminal::output::printable;
 use purlin_terminal::text::counted;
@@ -40,43 +40,43 @@ pub(in crate::dev) enum Event {
 }
 
 #[derive(Default)]
-struct Tally {
+struct FaultCounts {
     /// Whether the first node fault has been announced.
-    has_begun: bool,
-    /// Lines that are held back until then, so that the output of a seed always begins the same
-    /// way. The first lost response also brings that fault forward.
-    held_back: Vec<String>,
+    has_first_fault: bool,
+    /// Lines that are printed only after that announcement, so that the output of a seed always
+    /// begins the same way. The first lost response also makes that fault happen sooner.
+    deferred_lines: Vec<String>,
     has_connected: bool,
     has_had_members: bool,
     /// The members that have an assignment, each with the partitions or tasks that it owns.
     members: BTreeMap<Member, BTreeSet<String>>,
-    lost: BTreeMap<String, usize>,
-    broken: usize,
-    redirected: usize,
-    rebalanced: usize,
+    lost_responses: BTreeMap<String, usize>,
+    broken_connections: usize,
+    redirections: usize,
+    rebalances: usize,
 }
 
-impl Tally {
+impl FaultCounts {
     fn record(&mut self, node: usize, event: Event) {
         match event {
             Event::Connected => self.has_connected = true,
-            Event::Disconnected { by_stop } => self.broken += usize::from(by_stop),
+            Event::Disconnected { by_stop } => self.broken_connections += usize::from(by_stop),
             Event::Lost { api, client } => {
                 let client = printable(&client);
                 let line = format!("node {node} loses its {api} response to client '{client}'");
-                if self.has_begun {
-                    report_for_clients(&line);
+                if self.has_first_fault {
+                    report_client_fault(&line);
                 } else {
-                    self.held_back.push(line);
+                    self.deferred_lines.push(line);
                 }
-                *self.lost.entry(api).or_default() += 1;
+                *self.lost_responses.entry(api).or_default() += 1;
             }
             // A redirection before any fault only concerns a topic that is being created.
-            Event::Redirected => self.redirected += usize::from(self.has_begun),
+            Event::Redirected => self.redirections += usize::from(self.has_first_fault),
             Event::Assigned { member, owned } => {
-                let has_lost =
+                let has_lost_partitions =
                     self.members.get(&member).is_some_and(|before| !before.is_subset(&owned));
-                self.rebalanced += usize::from(has_lost);
+                self.rebalances += usize::from(has_lost_partitions);
                 self.has_had_members = true;
                 if self.members.len() >= MEMBERS_MAX {
                     self.members.pop_first();
@@ -84,21 +84,21 @@ impl Tally {
                 self.members.insert(member, owned);
             }
             Event::Displaced(member) => {
-                self.rebalanced += usize::from(self.members.remove(&member).is_some());
+                self.rebalances += usize::from(self.members.remove(&member).is_some());
             }
         }
     }
 
     fn summary(&self) -> String {
-        let lost = counted(self.lost.values().sum(), "lost response");
-        let apis: Vec<_> = self.lost.iter().map(|(api, count)| format!("{count} {api}")).collect();
+        let lost_responses = counted(self.lost_responses.values().sum(), "lost response");
+        let apis: Vec<_> = self.lost_responses.iter().map(|(api, count)| format!("{count} {api}")).collect();
         let apis = if apis.is_empty() { String::new() } else { format!(" ({})", apis.join(", ")) };
         format!(
-            "the application met {lost}{apis}, {} to nodes that went down, {} to a new leader or \
+            "the application met {lost_responses}{apis}, {} to nodes that went down, {} to a new leader or \
              coordinator, and {}",
-            counted(self.broken, "broken connection"),
-            counted(self.redirected, "redirection"),
-            counted(self.rebalanced, "rebalance"),
+            counted(self.broken_connections, "broken connection"),
+            counted(self.redirections, "redirection"),
+            counted(self.rebalances, "rebalance"),
         )
     }
 
@@ -108,12 +108,12 @@ impl Tally {
                 "the application met no fault, because it did not use the cluster; check that it \
                  takes its brokers from KAFKA_BOOTSTRAP_SERVERS",
             )
-        } else if self.lost.is_empty() && self.broken + self.redirected + self.rebalanced == 0 {
+        } else if self.lost_responses.is_empty() && self.broken_connections + self.redirections + self.rebalances == 0 {
             Some(
                 "the application met no fault, so this run shows nothing about failures; let it \
                  produce or consume, or run for longer",
             )
-        } else if self.has_had_members && self.rebalanced == 0 {
+        } else if self.has_had_members && self.rebalances == 0 {
             Some("the application met no rebalance; keep a consumer in its group for ten seconds")
         } else {
             None
@@ -121,56 +121,56 @@ impl Tally {
     }
 }
 
-/// A shared handle to the tally of faults that the application has met.
+/// A shared handle to the counts of the faults that the application has experienced.
 #[derive(Clone)]
-pub(in crate::dev) struct Met(watch::Sender<Tally>);
+pub(in crate::dev) struct FaultTracker(watch::Sender<FaultCounts>);
 
-impl Met {
+impl FaultTracker {
     pub(in crate::dev) fn new() -> Self {
-        Self(watch::Sender::new(Tally::default()))
+        Self(watch::Sender::new(FaultCounts::default()))
     }
 
     /// Records an event on `node`. Nodes are numbered from 1.
     pub(in crate::dev) fn record(&self, node: usize, event: Event) {
-        self.0.send_modify(|tally| tally.record(node, event));
+        self.0.send_modify(|counts| counts.record(node, event));
     }
 
     /// Counts the application's `connections` to a node that was killed as broken.
-    pub(in crate::dev) fn add_broken(&self, connections: usize) {
-        self.0.send_modify(|tally| tally.broken += connections);
+    pub(in crate::dev) fn add_broken_connections(&self, connections: usize) {
+        self.0.send_modify(|counts| counts.broken_connections += connections);
     }
 
-    /// Prints the lines that were held back. Call it after announcing each node fault.
-    pub(super) fn begin(&self) {
-        self.0.send_modify(|tally| {
-            tally.has_begun = true;
-            tally.held_back.drain(..).for_each(|line| report_for_clients(&line));
+    /// Prints the deferred lines. Call it after announcing each node fault.
+    pub(super) fn mark_fault_announced(&self) {
+        self.0.send_modify(|counts| {
+            counts.has_first_fault = true;
+            counts.deferred_lines.drain(..).for_each(|line| report_client_fault(&line));
         });
     }
 
     /// Waits until the application has had a group member or has lost a response.
-    pub(super) async fn first_use(&self) {
-        self.until(|tally| tally.has_had_members || !tally.lost.is_empty()).await;
+    pub(super) async fn wait_for_first_use(&self) {
+        self.wait_until(|counts| counts.has_had_members || !counts.lost_responses.is_empty()).await;
     }
 
     /// The APIs of which a response was lost.
     pub(in crate::dev) fn lost_apis(&self) -> Vec<String> {
-        self.0.borrow().lost.keys().cloned().collect()
+        self.0.borrow().lost_responses.keys().cloned().collect()
     }
 
-    /// Waits for a further group that has, or had, a member with an assignment.
-    pub(super) async fn group_other_than(&self, known: &BTreeSet<String>) -> String {
-        let mut found = None;
-        self.until(|tally| {
-            let mut groups = tally.members.keys().map(|member| &member.group);
-            found = groups.find(|group| !known.contains(*group)).cloned();
-            tally.has_begun && found.is_some()
+    /// Waits for a group outside `known` that has, or had, a member with an assignment.
+    pub(super) async fn wait_for_new_group(&self, known: &BTreeSet<String>) -> String {
+        let mut new_group = None;
+        self.wait_until(|counts| {
+            let mut groups = counts.members.keys().map(|member| &member.group);
+            new_group = groups.find(|group| !known.contains(*group)).cloned();
+            counts.has_first_fault && new_group.is_some()
         })
         .await;
-        found.expect("invariant: the wait ends only with a group")
+        new_group.expect("invariant: the wait ends only with a group")
     }
 
-    async fn until(&self, condition: impl FnMut(&Tally) -> bool) {
+    async fn wait_until(&self, condition: impl FnMut(&FaultCounts) -> bool) {
         // The wait fails only if no sender is left, and `self` is one.
         let _ = self.0.subscribe().wait_for(condition).await;
     }
@@ -181,16 +181,16 @@ impl Met {
     }
 
     pub(super) fn forget(&self, members: &[Member]) {
-        self.0.send_modify(|tally| {
-            members.iter().for_each(|member| _ = tally.members.remove(member))
+        self.0.send_modify(|counts| {
+            members.iter().for_each(|member| _ = counts.members.remove(member))
         });
     }
 
     pub(in crate::dev) fn summarise(&self) {
-        self.begin();
-        let tally = self.0.borrow();
-        report(&tally.summary());
-        tally.warning().into_iter().for_each(warn);
+        self.mark_fault_announced();
+        let counts = self.0.borrow();
+        report(&counts.summary());
+        counts.warning().into_iter().for_each(warn);
     }
 }
 
@@ -209,26 +209,26 @@ mod tests {
         }
     }
 
-    fn tally(events: impl IntoIterator<Item = Event>) -> Tally {
-        let mut tally = Tally::default();
-        tally.record(1, Event::Connected);
-        events.into_iter().for_each(|event| tally.record(1, event));
-        tally
+    fn counts(events: impl IntoIterator<Item = Event>) -> FaultCounts {
+        let mut counts = FaultCounts::default();
+        counts.record(1, Event::Connected);
+        events.into_iter().for_each(|event| counts.record(1, event));
+        counts
     }
 
     #[test]
     fn an_ordinary_start_and_end_are_no_fault() {
         let end = Event::Disconnected { by_stop: false };
-        let tally = tally([Event::Redirected, assigned(&[]), assigned(&["t-0", "t-1"]), end]);
-        assert!(tally.warning().is_some_and(|warning| warning.contains("shows nothing")));
+        let counts = counts([Event::Redirected, assigned(&[]), assigned(&["t-0", "t-1"]), end]);
+        assert!(counts.warning().is_some_and(|warning| warning.contains("shows nothing")));
     }
 
     #[test]
     fn a_rebalance_counts_once_for_each_assignment_that_it_disturbs() {
         let displaced = || Event::Displaced(member());
-        assert_eq!(tally([displaced(), assigned(&[]), displaced(), displaced()]).rebalanced, 1);
+        assert_eq!(counts([displaced(), assigned(&[]), displaced(), displaced()]).rebalances, 1);
         let both = || assigned(&["t-0", "t-1"]);
-        let revoked = tally([both(), assigned(&["t-0"]), assigned(&["t-0"]), both()]);
-        assert_eq!((revoked.rebalanced, revoked.warning()), (1, None));
+        let revoked = counts([both(), assigned(&["t-0"]), assigned(&["t-0"]), both()]);
+        assert_eq!((revoked.rebalances, revoked.warning()), (1, None));
     }
 }

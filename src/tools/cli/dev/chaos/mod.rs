@@ -5,7 +5,7 @@ mod groups;
 mod met;
 mod tap;
 
-pub(super) use met::{Event, Met};
+pub(super) use met::{Event, FaultTracker};
 pub(super) use tap::NodeTap;
 
 use super::nodes::Nodes;
@@ -37,30 +37,30 @@ pub(super) fn report(text: &str) {
 
 /// Reports a fault that depends on what the application does, and whose order a seed therefore does
 /// not repeat.
-fn report_for_clients(text: &str) {
+fn report_client_fault(text: &str) {
     let _ = std::io::stderr().write_all(format!("chaos (clients): {text}\n").as_bytes());
 }
 
-pub(super) async fn run(nodes: &mut Nodes, met: &Met, seed: u64) -> Result<Infallible, Failure> {
+pub(super) async fn run(nodes: &mut Nodes, tracker: &FaultTracker, seed: u64) -> Result<Infallible, Failure> {
     let cluster = nodes.connect().await?;
     let admin = Admin::new(nodes.connect().await?);
     tokio::select! {
-        failed = fail_nodes(nodes, &admin, met, seed) => failed,
-        never = groups::run(&cluster, met, !seed) => match never {},
+        failed = fail_nodes(nodes, &admin, tracker, seed) => failed,
+        never = groups::run(&cluster, tracker, !seed) => match never {},
     }
 }
 
 async fn fail_nodes(
     nodes: &mut Nodes,
     admin: &Admin,
-    met: &Met,
+    tracker: &FaultTracker,
     seed: u64,
 ) -> Result<Infallible, Failure> {
     let mut random = Seeded::new(seed);
     let count = nodes.started().len();
     let announce = |text: &str| {
         report(text);
-        met.begin();
+        tracker.mark_fault_announced();
     };
     let mut round = Vec::new();
     let mut is_in_use = false;
@@ -76,11 +76,11 @@ async fn fail_nodes(
         let fault = round.swap_remove(random.below(round.len() as u64) as usize);
         let index = random.below(count as u64) as usize;
         let [pause, downtime] =
-            [1_000, 500].map(|least_ms| Duration::from_millis(least_ms + random.below(2_000)));
+            [1_000, 500].map(|min_ms| Duration::from_millis(min_ms + random.below(2_000)));
         tokio::select! {
             () = sleep(pause) => {}
             // A short command would be over before the pause is.
-            () = met.first_use(), if !is_in_use => is_in_use = true,
+            () = tracker.wait_for_first_use(), if !is_in_use => is_in_use = true,
             failed = nodes.watch() => return failed,
         }
         match fault {
@@ -103,7 +103,7 @@ async fn fail_nodes(
         }
         loop {
             tokio::select! {
-                () = recovery(admin) => break,
+                () = wait_for_recovery(admin) => break,
                 failed = nodes.watch() => return failed,
                 () = sleep(RECOVERY_TIMEOUT) => report("waiting for replicas to catch up"),
             }
@@ -131,7 +131,7 @@ async fn move_leaders(admin: &Admin) -> Result<(), Error> {
 }
 
 /// Waits until every replica of every partition is in sync.
-async fn recovery(admin: &Admin) {
+async fn wait_for_recovery(admin: &Admin) {
     while !admin.all_topics().await.is_ok_and(|all| {
         all.topics
             .values()

@@ -1,4 +1,5 @@
-//! The part of `--chaos` inside a node: loses responses, and reports what the application is told.
+//! The part of `--chaos` that runs inside a node. It drops some responses, and reports the
+//! redirections and assignments that the application receives.
 
 use super::CLIENT_ID;
 use super::met::{Event, Member};
@@ -32,7 +33,7 @@ use std::time::{Duration, Instant};
 
 /// The APIs whose responses may be dropped: those that move records or offsets. A lost join would
 /// only stall a group for a session timeout, and a lost CreateTopics would fail a test's set-up.
-const LOSABLE: [ApiKey; 7] = [
+const DROPPABLE_APIS: [ApiKey; 7] = [
     ApiKey::Produce,
     ApiKey::Fetch,
     ApiKey::OffsetCommit,
@@ -47,23 +48,24 @@ const LOSABLE: [ApiKey; 7] = [
 const PAUSE_MS_MIN: u64 = 5_000;
 const PAUSE_MS_SPREAD: u64 = 10_000;
 
-const NOT_THE_APPLICATION: [&str; 2] = [CLIENT_ID, "purlin-console"];
-const MOVED: [ErrorCode; 3] =
+const INTERNAL_CLIENT_IDS: [&str; 2] = [CLIENT_ID, "purlin-console"];
+const REDIRECT_ERRORS: [ErrorCode; 3] =
     [ErrorCode::NotLeaderOrFollower, ErrorCode::FencedLeaderEpoch, ErrorCode::NotCoordinator];
-const DISPLACED: [ErrorCode; 3] =
+const REJOIN_ERRORS: [ErrorCode; 3] =
     [ErrorCode::RebalanceInProgress, ErrorCode::UnknownMemberId, ErrorCode::FencedMemberEpoch];
 
+/// Observes a node's client connections, and decides which responses to drop.
 #[derive(Debug)]
-pub(in crate::dev) struct NodeTap(Mutex<Schedule>);
+pub(in crate::dev) struct NodeTap(Mutex<DropSchedule>);
 
 #[derive(Debug)]
-struct Schedule {
+struct DropSchedule {
     random: Seeded,
-    /// When the next response of each API in [`LOSABLE`] is to be lost.
-    due: [Instant; LOSABLE.len()],
+    /// When the next response of each API in [`DROPPABLE_APIS`] is to be lost.
+    due: [Instant; DROPPABLE_APIS.len()],
 }
 
-impl Schedule {
+impl DropSchedule {
     fn postpone(&mut self, slot: usize) {
         let pause_ms = PAUSE_MS_MIN + self.random.below(PAUSE_MS_SPREAD);
         self.due[slot] = Instant::now() + Duration::from_millis(pause_ms);
@@ -79,8 +81,8 @@ impl NodeTap {
     /// API the first response is lost, so that even the shortest command meets a fault.
     pub(in crate::dev) fn new(seed: u64, lost: &[String]) -> Self {
         let mut schedule =
-            Schedule { random: Seeded::new(seed), due: [Instant::now(); LOSABLE.len()] };
-        for (slot, api) in LOSABLE.iter().enumerate() {
+            DropSchedule { random: Seeded::new(seed), due: [Instant::now(); DROPPABLE_APIS.len()] };
+        for (slot, api) in DROPPABLE_APIS.iter().enumerate() {
             if lost.iter().any(|name| name == api.name()) {
                 schedule.postpone(slot);
             }
@@ -88,8 +90,9 @@ impl NodeTap {
         Self(Mutex::new(schedule))
     }
 
-    /// Claims the loss that is due for an API. Returns false if another connection has claimed it.
-    fn take_turn(&self, slot: usize) -> bool {
+    /// Claims the response drop that is due for an API. Returns false if none is due, as when
+    /// another connection has claimed it.
+    fn claim_drop(&self, slot: usize) -> bool {
         let mut schedule = self.0.lock();
         let is_due = schedule.is_due(slot);
         if is_due {
@@ -101,18 +104,18 @@ impl NodeTap {
 
 impl Tap for NodeTap {
     fn connect(self: Arc<Self>, shutdown: Shutdown) -> Box<dyn TappedConnection> {
-        Box::new(Client { tap: self, shutdown, is_counted: AtomicBool::new(false) })
+        Box::new(ClientConnection { tap: self, shutdown, is_counted: AtomicBool::new(false) })
     }
 }
 
 #[derive(Debug)]
-struct Client {
+struct ClientConnection {
     tap: Arc<NodeTap>,
     shutdown: Shutdown,
     is_counted: AtomicBool,
 }
 
-impl TappedConnection for Client {
+impl TappedConnection for ClientConnection {
     fn request(&self, frame: &Bytes) -> Option<Interest> {
         let mut body = Reader::new(frame.clone());
         let header = RequestHeader::decode(&mut body).ok()?;
@@ -121,28 +124,28 @@ impl TappedConnection for Client {
         // These two APIs are ignored, because probes and idle bootstrap connections send nothing
         // else.
         if matches!(api, ApiKey::ApiVersions | ApiKey::Metadata)
-            || NOT_THE_APPLICATION.contains(&client)
+            || INTERNAL_CLIENT_IDS.contains(&client)
         {
             return None;
         }
         if !self.is_counted.swap(true, Relaxed) {
             Report::Seen(Event::Connected).print();
         }
-        let slot = LOSABLE.iter().position(|losable| *losable == api);
+        let slot = DROPPABLE_APIS.iter().position(|droppable| *droppable == api);
         let slot = slot.filter(|slot| self.tap.0.lock().is_due(*slot));
         let tap = Arc::clone(&self.tap);
         let client = client.to_owned();
         let version = header.api_version;
         let inspect = move |response| {
             let mut exchange = Exchange { version, body, response, errors: Vec::new() };
-            let meaning = exchange.meaning(api);
-            let is_lost = matches!(meaning, Some(Meaning::Progress))
+            let classify = exchange.classify(api);
+            let is_lost = matches!(classify, Some(ResponseKind::Progress))
                 && exchange.errors.is_empty()
-                && slot.is_some_and(|slot| tap.take_turn(slot));
-            let event = match meaning {
+                && slot.is_some_and(|slot| tap.claim_drop(slot));
+            let event = match classify {
                 _ if is_lost => Event::Lost { api: api.name().to_owned(), client },
-                Some(Meaning::Membership(event)) => event,
-                _ if exchange.has(&MOVED) => Event::Redirected,
+                Some(ResponseKind::Membership(event)) => event,
+                _ if exchange.has_any_error(&REDIRECT_ERRORS) => Event::Redirected,
                 _ => return false,
             };
             Report::Seen(event).print();
@@ -152,7 +155,7 @@ impl TappedConnection for Client {
     }
 }
 
-impl Drop for Client {
+impl Drop for ClientConnection {
     fn drop(&mut self) {
         if *self.is_counted.get_mut() {
             Report::Seen(Event::Disconnected { by_stop: self.shutdown.has_begun() }).print();
@@ -161,12 +164,13 @@ impl Drop for Client {
 }
 
 /// What a response means to its client.
-enum Meaning {
+enum ResponseKind {
     /// The response transfers records or confirms offsets, unless it has errors.
     Progress,
     Membership(Event),
 }
 
+/// A request and its response, both still encoded.
 struct Exchange {
     version: i16,
     body: Reader,
@@ -186,7 +190,7 @@ impl Exchange {
         Some((request, response))
     }
 
-    fn has(&self, codes: &[ErrorCode]) -> bool {
+    fn has_any_error(&self, codes: &[ErrorCode]) -> bool {
         self.errors.iter().any(|code| codes.contains(code))
     }
 
@@ -197,22 +201,22 @@ impl Exchange {
         group: &str,
         id: &str,
         owned: Option<BTreeSet<String>>,
-    ) -> Option<Meaning> {
+    ) -> Option<ResponseKind> {
         let member = Member { group: group.to_owned(), id: id.to_owned() };
-        Some(Meaning::Membership(if self.has(&DISPLACED) {
+        Some(ResponseKind::Membership(if self.has_any_error(&REJOIN_ERRORS) {
             Event::Displaced(member)
         } else {
             Event::Assigned { member, owned: owned.filter(|_| self.errors.is_empty())? }
         }))
     }
 
-    fn meaning(&mut self, api: ApiKey) -> Option<Meaning> {
-        let progress_if = |has_records: bool| has_records.then_some(Meaning::Progress);
+    fn classify(&mut self, api: ApiKey) -> Option<ResponseKind> {
+        let progress_if = |has_records: bool| has_records.then_some(ResponseKind::Progress);
         match api {
-            ApiKey::Produce => self.decode::<ProduceRequest>().map(|_| Meaning::Progress),
-            ApiKey::EndTxn => self.decode::<EndTxnRequest>().map(|_| Meaning::Progress),
+            ApiKey::Produce => self.decode::<ProduceRequest>().map(|_| ResponseKind::Progress),
+            ApiKey::EndTxn => self.decode::<EndTxnRequest>().map(|_| ResponseKind::Progress),
             ApiKey::TxnOffsetCommit => {
-                self.decode::<TxnOffsetCommitRequest>().map(|_| Meaning::Progress)
+                self.decode::<TxnOffsetCommitRequest>().map(|_| ResponseKind::Progress)
             }
             ApiKey::ShareAcknowledge => {
                 let (request, _) = self.decode::<ShareAcknowledgeRequest>()?;
@@ -235,16 +239,16 @@ impl Exchange {
             ApiKey::OffsetCommit => {
                 let (request, _) = self.decode::<OffsetCommitRequest>()?;
                 self.membership(&request.group_id, &request.member_id, None)
-                    .or(Some(Meaning::Progress))
+                    .or(Some(ResponseKind::Progress))
             }
-            _ => self.meaning_to_member(api),
+            _ => self.classify_group_response(api),
         }
     }
 
     /// Interprets the responses of the group protocols. The assignments of classic and share
     /// members are reported as empty, because a classic member loses partitions only by an error,
     /// and a share member holds none exclusively.
-    fn meaning_to_member(&mut self, api: ApiKey) -> Option<Meaning> {
+    fn classify_group_response(&mut self, api: ApiKey) -> Option<ResponseKind> {
         match api {
             ApiKey::SyncGroup => {
                 let (request, _) = self.decode::<SyncGroupRequest>()?;
@@ -264,7 +268,7 @@ impl Exchange {
                 let owned = response.assignment.map(|assignment| {
                     let topics = assignment.topic_partitions.iter();
                     topics
-                        .flat_map(|topic| named(&topic.topic_id, &topic.partitions))
+                        .flat_map(|topic| partition_names(&topic.topic_id, &topic.partitions))
                         .collect_tree()
                 });
                 let id = response.member_id.unwrap_or(request.member_id);
@@ -275,7 +279,7 @@ impl Exchange {
                 let owned = response.active_tasks.map(|tasks| {
                     tasks
                         .iter()
-                        .flat_map(|task| named(&task.subtopology_id, &task.partitions))
+                        .flat_map(|task| partition_names(&task.subtopology_id, &task.partitions))
                         .collect_tree()
                 });
                 self.membership(&request.group_id, &request.member_id, owned)
@@ -285,6 +289,6 @@ impl Exchange {
     }
 }
 
-fn named(source: &impl std::fmt::Display, partitions: &[impl std::fmt::Display]) -> Vec<String> {
+fn partition_names(source: &impl std::fmt::Display, partitions: &[impl std::fmt::Display]) -> Vec<String> {
     partitions.iter().map(|partition| format!("{source}-{partition}")).collect()
 }

@@ -1,7 +1,7 @@
 //! The stop check of `drain`, `maintenance` and `remove`. It refuses the command if waiting would
-//! lower the cost of the stop, or if the check gets no response.
+//! lower the cost of the stop (the availability that is lost), or if the check gets no response.
 
-use super::{name, poll, steps, words};
+use super::{name, poll, prerequisite_steps, target_arguments};
 use purlin_base::protocol::ErrorCode;
 use purlin_base::types::NodeId;
 use purlin_client_core::{Admin, Error};
@@ -14,12 +14,12 @@ use std::time::{Duration, Instant};
 /// How long the check waits by default, so that a node that has just started can catch up.
 const TIMEOUT: Duration = Duration::from_secs(5);
 /// How long the check waits for an uncertain result to clear, as during an election or when a busy
-/// node misses a roll call.
+/// node misses a liveness check.
 const UNCERTAINTY_MAX: Duration = Duration::from_secs(20);
 
 /// The flag that overrides the check.
 #[derive(Debug, Clone, Copy, clap::Args)]
-pub(crate) struct Force {
+pub(crate) struct ForceFlag {
     /// Skip the check that the cluster can spare the node
     #[arg(long)]
     force: bool,
@@ -27,28 +27,29 @@ pub(crate) struct Force {
 
 /// How a command checks that the cluster can spare nodes.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Guard {
-    is_on: bool,
+pub(crate) struct StopGuard {
+    is_enabled: bool,
     timeout: Duration,
     /// Whether the command itself waits for the moves that are under way.
     awaits_moves: bool,
 }
 
-impl From<Force> for Guard {
-    fn from(flag: Force) -> Self {
-        Self { is_on: !flag.force, ..Self::ON }
+impl From<ForceFlag> for StopGuard {
+    fn from(flag: ForceFlag) -> Self {
+        Self { is_enabled: !flag.force, ..Self::ON }
     }
 }
 
-impl Guard {
-    pub(crate) const ON: Self = Self { is_on: true, timeout: TIMEOUT, awaits_moves: false };
-    pub(crate) const OFF: Self = Self { is_on: false, ..Self::ON };
+impl StopGuard {
+    pub(crate) const ON: Self = Self { is_enabled: true, timeout: TIMEOUT, awaits_moves: false };
+    pub(crate) const OFF: Self = Self { is_enabled: false, ..Self::ON };
 
     pub(crate) fn with_timeout(self, timeout: Duration) -> Self {
         Self { timeout, ..self }
     }
 
-    /// Ignores costs that only await ongoing moves, so that a removal can resume during its own.
+    /// Ignores costs that end with the ongoing reassignments, so that an interrupted removal can
+    /// resume while its own reassignments still run.
     pub(crate) fn awaiting_moves(self) -> Self {
         Self { awaits_moves: true, ..self }
     }
@@ -56,16 +57,16 @@ impl Guard {
     /// Fails if stopping these nodes has a cost that waiting would avoid, or if the cost is
     /// unknown.
     pub(crate) async fn require(self, admin: &Admin, nodes: &[NodeId]) -> Result<(), Failure> {
-        if !self.is_on {
+        if !self.is_enabled {
             return Ok(());
         }
-        let question = StopCheckRequest::new(Target::Nodes(nodes.to_vec()));
-        let begun = Instant::now();
-        let obstacle = |response: &StopCheckResponse| self.obstacle(response, begun.elapsed());
-        let outcome = poll(admin, &question, self.timeout.max(UNCERTAINTY_MAX), &obstacle).await;
-        match self.blocking(&cost_of(&question.target, outcome)?) {
-            blocking if blocking.costs.is_empty() => Ok(()),
-            blocking => Err(refusal(&question.target, &blocking)),
+        let request = StopCheckRequest::new(Target::Nodes(nodes.to_vec()));
+        let started_at = Instant::now();
+        let wait_reason = |response: &StopCheckResponse| self.wait_reason(response, started_at.elapsed());
+        let outcome = poll(admin, &request, self.timeout.max(UNCERTAINTY_MAX), &wait_reason).await;
+        match self.blocking_cost(&cost_of(&request.target, outcome)?) {
+            blocking_cost if blocking_cost.costs.is_empty() => Ok(()),
+            blocking_cost => Err(refusal(&request.target, &blocking_cost)),
         }
     }
 
@@ -77,33 +78,33 @@ impl Guard {
         admin: &Admin,
         node: NodeId,
     ) -> Option<Failure> {
-        if !self.is_on {
+        if !self.is_enabled {
             return None;
         }
-        let question = StopCheckRequest::new(Target::Nodes(vec![node]));
+        let request = StopCheckRequest::new(Target::Nodes(vec![node]));
         let uncertainty = |response: &StopCheckResponse| match response {
             StopCheckResponse::Unknown(cause) => Some(cause.clone()),
             StopCheckResponse::Known { .. } | StopCheckResponse::Invalid(_) => None,
         };
-        let outcome = poll(admin, &question, UNCERTAINTY_MAX, &uncertainty).await;
-        let cost = match cost_of(&question.target, outcome) {
+        let outcome = poll(admin, &request, UNCERTAINTY_MAX, &uncertainty).await;
+        let cost = match cost_of(&request.target, outcome) {
             Ok(cost) => cost,
             Err(failure) => return Some(failure),
         };
         let has_other_in_maintenance =
             cost.waits_for().any(|(_, absence)| absence == Absence::Maintenance);
-        has_other_in_maintenance.then(|| refusal(&question.target, &cost.avoidable()))
+        has_other_in_maintenance.then(|| refusal(&request.target, &cost.avoidable()))
     }
 
-    /// Describes the obstacle that is still worth waiting for, if any. A silent node is awaited
-    /// beyond the timeout, because it soon either responds or is fenced.
-    fn obstacle(self, response: &StopCheckResponse, waited: Duration) -> Option<String> {
+    /// Returns the reason to keep waiting, if there is one. An unresponsive node is awaited beyond
+    /// the timeout, because it soon either responds or is fenced.
+    fn wait_reason(self, response: &StopCheckResponse, waited: Duration) -> Option<String> {
         match response {
             StopCheckResponse::Known { cost, .. } => {
-                let blocking = self.blocking(cost);
+                let blocking_cost = self.blocking_cost(cost);
                 let is_uncertain =
-                    blocking.waits_for().any(|(_, absence)| absence == Absence::Silent);
-                let first = blocking.sentences().into_iter().next();
+                    blocking_cost.waits_for().any(|(_, absence)| absence == Absence::Silent);
+                let first = blocking_cost.sentences().into_iter().next();
                 first.filter(|_| is_uncertain || waited < self.timeout)
             }
             StopCheckResponse::Unknown(cause) => Some(cause.clone()),
@@ -111,13 +112,14 @@ impl Guard {
         }
     }
 
-    fn blocking(self, cost: &StopCost) -> StopCost {
-        let mut blocking = cost.avoidable();
+    /// The part of `cost` for which the command is refused.
+    fn blocking_cost(self, cost: &StopCost) -> StopCost {
+        let mut blocking_cost = cost.avoidable();
         if self.awaits_moves {
             let is_other = |absence: &Absence| *absence != Absence::Receiving;
-            blocking.costs.retain(|one| one.waits_for.values().any(is_other));
+            blocking_cost.costs.retain(|entry| entry.waits_for.values().any(is_other));
         }
-        blocking
+        blocking_cost
     }
 }
 
@@ -165,8 +167,8 @@ fn refusal(target: &Target, cost: &StopCost) -> Failure {
         format!(
             "{}purlin node can-stop {} --wait --allow-unavoidable, and then this command again; \
              or add --force",
-            steps(cost),
-            words(target)
+            prerequisite_steps(cost),
+            target_arguments(target)
         ),
     )
 }
@@ -215,7 +217,7 @@ mod tests {
     #[test]
     fn a_doubt_is_waited_out_for_longer_than_a_refusal() {
         let waits = |response: StopCheckResponse, waited: Duration| {
-            Guard::ON.obstacle(&response, waited).is_some()
+            StopGuard::ON.wait_reason(&response, waited).is_some()
         };
         let known = |absence: Absence| StopCheckResponse::Known {
             nodes: Vec::new(),
@@ -229,12 +231,12 @@ mod tests {
 
     #[test]
     fn only_what_waiting_avoids_blocks_and_a_removal_waits_for_moves_itself() {
-        let blocks = |guard: Guard, waits_for: &[Absence]| {
-            !guard.blocking(&cost(waits_for)).costs.is_empty()
+        let blocks = |guard: StopGuard, waits_for: &[Absence]| {
+            !guard.blocking_cost(&cost(waits_for)).costs.is_empty()
         };
-        assert!(!blocks(Guard::ON, &[]));
-        assert!(blocks(Guard::ON, &[Absence::Receiving]));
-        assert!(!blocks(Guard::ON.awaiting_moves(), &[Absence::Receiving]));
-        assert!(blocks(Guard::ON.awaiting_moves(), &[Absence::Receiving, Absence::Down]));
+        assert!(!blocks(StopGuard::ON, &[]));
+        assert!(blocks(StopGuard::ON, &[Absence::Receiving]));
+        assert!(!blocks(StopGuard::ON.awaiting_moves(), &[Absence::Receiving]));
+        assert!(blocks(StopGuard::ON.awaiting_moves(), &[Absence::Receiving, Absence::Down]));
     }
 }

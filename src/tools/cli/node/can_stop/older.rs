@@ -15,7 +15,7 @@ use purlin_metadata::stop_check::{Description, RollCall};
 
 pub(super) async fn response(
     admin: &Admin,
-    question: &StopCheckRequest,
+    request: &StopCheckRequest,
 ) -> Result<StopCheckResponse, Error> {
     // This comes first, so that Apache Kafka and a user without rights give an error, and not an
     // unknown quorum.
@@ -24,28 +24,28 @@ pub(super) async fn response(
     running.retain(|broker| !broker.fenced);
     let expected: Vec<NodeId> = running.iter().map(|broker| broker.id).collect();
     let describe = move || async move { description(&admin.describe_quorum().await.ok()?) };
-    let Some(call) = RollCall::take(&expected, describe).await else {
+    let Some(poll_result) = RollCall::take(&expected, describe).await else {
         return Ok(StopCheckResponse::without_quorum());
     };
     // Any running node may answer the requests below, so all must have current metadata.
     for (node, report) in admin.nodes().reports(&running).await {
-        if report.is_some_and(|report| report.applied_count < call.quorum.applied_count) {
+        if report.is_some_and(|report| report.applied_count < poll_result.quorum.applied_count) {
             return Ok(StopCheckResponse::Unknown(format!("node {node} is behind the controller")));
         }
     }
 
     let brokers = admin.describe_cluster().await?.brokers;
     let racks = brokers.iter().map(|broker| (broker.id, broker.rack.as_deref()));
-    let nodes = match question.nodes(&racks.collect_tree()) {
+    let nodes = match request.nodes(&racks.collect_tree()) {
         Ok(nodes) => nodes,
         Err(cause) => return Ok(StopCheckResponse::Invalid(cause)),
     };
-    let mut roster = Roster::default();
+    let mut node_states = Roster::default();
     for broker in &brokers {
-        roster.add(broker.id, broker.fenced.then_some(Absence::Down));
+        node_states.add(broker.id, broker.fenced.then_some(Absence::Down));
     }
     for node in admin.rebalancer().status().await?.healing.maintenance {
-        roster.add(node, Some(Absence::Maintenance));
+        node_states.add(node, Some(Absence::Maintenance));
     }
 
     let moves = admin.moving().await?;
@@ -54,16 +54,16 @@ pub(super) async fn response(
         return Ok(StopCheckResponse::Unknown("a move began or ended during the check".to_owned()));
     }
     let names: Vec<&str> = topics.keys().map(String::as_str).collect();
-    let minimums = admin.nodes().configured_min_isr(&names).await?;
-    let mut stop = Stop::new(&nodes, question.roster(roster, &call.responded));
+    let min_isrs = admin.nodes().configured_min_isr(&names).await?;
+    let mut stop = Stop::new(&nodes, request.roster(node_states, &poll_result.responded));
     for (name, topic) in &topics {
         let partitions: Vec<Partition> = (0_i32..)
             .zip(&topic.partitions)
             .map(|(number, info)| partition(info, moves.get(&(name.clone(), number))))
             .collect();
-        stop.add_topic(name, minimums.get(name).copied(), partitions.iter());
+        stop.add_topic(name, min_isrs.get(name).copied(), partitions.iter());
     }
-    let cost = stop.cost(&call.quorum.voters);
+    let cost = stop.cost(&poll_result.quorum.voters);
     Ok(StopCheckResponse::Known { nodes, cost })
 }
 

@@ -17,7 +17,7 @@ use std::time::Duration;
 const UNREADY_MIN: Duration = Duration::from_secs(20);
 /// How long the worker waits for the hold to appear, since Helm applies the worker before the
 /// StatefulSet.
-const APPLY_MAX: Duration = Duration::from_secs(30);
+const APPLY_TIMEOUT: Duration = Duration::from_secs(30);
 
 #[derive(Debug)]
 pub(super) enum Step<'a> {
@@ -37,13 +37,13 @@ pub(super) enum Step<'a> {
 
 /// The state that is kept between polls of the StatefulSet.
 #[derive(Debug, Default)]
-pub(super) struct Hold {
+pub(super) struct HoldState {
     was_held: bool,
     /// When each unready pod was first seen to be unready, by its uid.
     unready_since: BTreeMap<String, Duration>,
 }
 
-impl Hold {
+impl HoldState {
     /// Decides the next step. `pods` are the set's pods that exist, and `now` is the time since the
     /// worker started.
     pub(super) fn next<'a>(
@@ -60,8 +60,8 @@ impl Hold {
         }
 
         if !set.is_on_delete && set.partition == 0 {
-            let is_over = self.was_held || now >= APPLY_MAX;
-            return if is_over { Step::End } else { Step::AwaitKubernetes };
+            let is_finished = self.was_held || now >= APPLY_TIMEOUT;
+            return if is_finished { Step::End } else { Step::AwaitKubernetes };
         }
         self.was_held = true;
         if set.revision.is_none() {
@@ -69,8 +69,8 @@ impl Hold {
         }
         // Both are checked: the set's count can still include a pod that has just failed, and the
         // list lacks a pod that is being created.
-        let is_whole = unready.is_empty() && set.available.min(pods.len() as u64) >= set.replicas;
-        if is_whole || !pods.iter().any(|pod| set.is_to_replace(pod)) {
+        let are_all_ready = unready.is_empty() && set.available.min(pods.len() as u64) >= set.replicas;
+        if are_all_ready || !pods.iter().any(|pod| set.needs_replacement(pod)) {
             return Step::Release;
         }
         if !set.is_on_delete {
@@ -79,12 +79,12 @@ impl Hold {
         let is_down = |pod: &Pod| {
             self.unready_since.get(&pod.uid).is_some_and(|since| *since + UNREADY_MIN <= now)
         };
-        let due: Vec<&Pod> =
-            pods.iter().filter(|pod| set.is_to_replace(pod) && is_down(pod)).collect();
-        if due.is_empty() {
+        let outdated: Vec<&Pod> =
+            pods.iter().filter(|pod| set.needs_replacement(pod) && is_down(pod)).collect();
+        if outdated.is_empty() {
             return Step::AwaitPods(unready.into_iter().map(|pod| pod.name.as_str()).collect());
         }
-        Step::Replace(due)
+        Step::Replace(outdated)
     }
 }
 
@@ -122,10 +122,10 @@ mod tests {
         states.iter().enumerate().map(pod).collect()
     }
 
-    fn step(hold: &mut Hold, set: &StatefulSet, states: &[&str], now: Duration) -> String {
+    fn step(hold: &mut HoldState, set: &StatefulSet, states: &[&str], now: Duration) -> String {
         match hold.next(set, &pods(states), now) {
-            Step::Replace(due) => {
-                let names: Vec<&str> = due.iter().map(|pod| pod.name.as_str()).collect();
+            Step::Replace(outdated) => {
+                let names: Vec<&str> = outdated.iter().map(|pod| pod.name.as_str()).collect();
                 format!("Replace({names:?})")
             }
             other => format!("{other:?}"),
@@ -134,14 +134,14 @@ mod tests {
 
     /// The step after nothing has changed for a long time.
     fn settled(set: &StatefulSet, states: &[&str]) -> String {
-        let mut hold = Hold::default();
+        let mut hold = HoldState::default();
         step(&mut hold, set, states, START);
         step(&mut hold, set, states, LATER)
     }
 
     #[test]
     fn the_pod_that_is_down_is_updated_first_and_the_others_only_once_it_is_back() {
-        let mut hold = Hold::default();
+        let mut hold = HoldState::default();
         let applied = StatefulSet { partition: 3, is_on_delete: false, ..held() };
         let broken = ["old down", "old", "old"];
         assert_eq!(step(&mut hold, &applied, &broken, START), "TakeOver");
@@ -158,7 +158,7 @@ mod tests {
 
     #[test]
     fn a_pod_that_is_unready_only_for_moments_is_not_deleted() {
-        let mut hold = Hold::default();
+        let mut hold = HoldState::default();
         let blip = ["new down", "old down", "old"];
         let waits = r#"AwaitPods(["log-0", "log-1"])"#;
         assert_eq!(step(&mut hold, &held(), &blip, START), waits);
@@ -193,7 +193,7 @@ mod tests {
         let free = StatefulSet { is_on_delete: false, ..held() };
         let broken = ["old down", "old", "old"];
         assert_eq!(settled(&free, &broken), "End");
-        let mut hold = Hold::default();
+        let mut hold = HoldState::default();
         assert_eq!(step(&mut hold, &free, &broken, START), "AwaitKubernetes");
         step(&mut hold, &held(), &broken, START);
         assert_eq!(step(&mut hold, &free, &broken, START), "End");

@@ -23,8 +23,8 @@ use tokio::time::{Instant, sleep, timeout};
 const UNKNOWN_MAX: Duration = Duration::from_secs(30);
 const CHECK_MAX: Duration = Duration::from_secs(20);
 
-/// One pod's wait for its turn to stop.
-pub(super) struct Turn<'a> {
+/// Delays the stop of one pod until the stop check allows it.
+pub(super) struct StopWaiter<'a> {
     args: &'a PreStopArgs,
     api: &'a Api<'a>,
     set: &'a str,
@@ -32,7 +32,7 @@ pub(super) struct Turn<'a> {
     admin: Option<Admin>,
 }
 
-impl<'a> Turn<'a> {
+impl<'a> StopWaiter<'a> {
     pub(super) fn new(args: &'a PreStopArgs, api: &'a Api<'a>, set: &'a str, pod: &'a str) -> Self {
         Self { args, api, set, pod, admin: None }
     }
@@ -44,18 +44,18 @@ impl<'a> Turn<'a> {
         let seconds = std::env::var("POD_WAIT_SECONDS").ok().and_then(|text| text.parse().ok());
         // A hook that used up the grace period would leave no time for a controlled shutdown.
         let limit = seconds.map_or(Duration::MAX, Duration::from_secs);
-        let outcome = timeout(limit, self.until_spared(log)).await;
+        let outcome = timeout(limit, self.wait_until_stoppable(log)).await;
         outcome.unwrap_or_else(|_| {
             log.write("this pod stops, because it has waited for as long as it may", None);
             None
         })
     }
 
-    async fn until_spared(mut self, log: &mut Log<'_>) -> Option<u64> {
+    async fn wait_until_stoppable(mut self, log: &mut Log<'_>) -> Option<u64> {
         let ordinal = ordinal_of(self.pod)?;
-        let (mut set, own) = match tokio::try_join!(self.api.stateful_set(), self.api.pod(self.pod))
+        let (mut set, own_pod) = match tokio::try_join!(self.api.stateful_set(), self.api.pod(self.pod))
         {
-            Ok((set, own)) => (set, own?),
+            Ok((set, own_pod)) => (set, own_pod?),
             // The chart grants these rights only with `rollingUpdate.wait`.
             Err(ApiError::Denied(_)) => return None,
             Err(error) => {
@@ -63,19 +63,19 @@ impl<'a> Turn<'a> {
                 return None;
             }
         };
-        if set.revision.as_ref() == Some(&own.revision) {
+        if set.revision.as_ref() == Some(&own_pod.revision) {
             return None;
         }
-        let mut known_at = Instant::now();
+        let mut last_result_at = Instant::now();
         while ordinal < set.replicas {
-            let (below, above) = self.others(ordinal, set.replicas).await;
-            let outcome = timeout(CHECK_MAX, self.obstacles(&below)).await;
+            let (below, above) = self.other_pods(ordinal, set.replicas).await;
+            let outcome = timeout(CHECK_MAX, self.avoidable_costs(&below)).await;
             match outcome.unwrap_or_else(|_| Err(Failure::plain("the cluster does not respond"))) {
-                Ok(obstacles) if obstacles.is_empty() => return None,
-                Ok(obstacles) => {
-                    known_at = Instant::now();
+                Ok(avoidable_costs) if avoidable_costs.is_empty() => return None,
+                Ok(avoidable_costs) => {
+                    last_result_at = Instant::now();
                     let failure = Failure::new(
-                        obstacles.join("\n"),
+                        avoidable_costs.join("\n"),
                         "repair what it waits for; or go on with helm upgrade --set rollingUpdate.wait=false",
                     );
                     log.write(
@@ -83,7 +83,7 @@ impl<'a> Turn<'a> {
                         Some(&failure),
                     );
                 }
-                Err(failure) if known_at.elapsed() >= UNKNOWN_MAX => {
+                Err(failure) if last_result_at.elapsed() >= UNKNOWN_MAX => {
                     log.write(
                         "this pod stops, since the update may cure the cluster",
                         Some(&failure),
@@ -92,7 +92,7 @@ impl<'a> Turn<'a> {
                 }
                 Err(_) => {}
             }
-            for pod in below.iter().chain(&above).filter(|pod| is_due(&set, pod)) {
+            for pod in below.iter().chain(&above).filter(|pod| needs_early_update(&set, pod)) {
                 let name = &pod.name;
                 let text = match self.api.delete(pod).await {
                     Ok(()) => format!("pod {name} is not ready, so it is updated first"),
@@ -114,12 +114,12 @@ impl<'a> Turn<'a> {
     }
 
     /// The pods with a lower and with a higher ordinal. Those that cannot be read are left out.
-    async fn others(&self, own: u64, replicas: u64) -> (Vec<Pod>, Vec<Pod>) {
+    async fn other_pods(&self, own_ordinal: u64, replicas: u64) -> (Vec<Pod>, Vec<Pod>) {
         let mut below = Vec::new();
         let mut above = Vec::new();
-        for ordinal in (0..replicas).filter(|ordinal| *ordinal != own) {
+        for ordinal in (0..replicas).filter(|ordinal| *ordinal != own_ordinal) {
             let pod = self.api.pod(&format!("{}-{ordinal}", self.set)).await.ok().flatten();
-            let side = if ordinal < own { &mut below } else { &mut above };
+            let side = if ordinal < own_ordinal { &mut below } else { &mut above };
             side.extend(pod);
         }
         (below, above)
@@ -127,7 +127,7 @@ impl<'a> Turn<'a> {
 
     /// The costs of this pod's stop that waiting would avoid. Terminating pods `below` count as
     /// stopped, so that of several waiting pods the lowest goes first, and not all at once.
-    async fn obstacles(&mut self, below: &[Pod]) -> Result<Vec<String>, Failure> {
+    async fn avoidable_costs(&mut self, below: &[Pod]) -> Result<Vec<String>, Failure> {
         // After a failure or a timeout, the next check connects again.
         let admin = match self.admin.take() {
             Some(admin) => admin,
@@ -142,14 +142,14 @@ impl<'a> Turn<'a> {
                 .map(|broker| broker.id)
                 .collect()
         };
-        let own = nodes_of(self.pod);
-        if own.is_empty() {
+        let own_nodes = nodes_of(self.pod);
+        if own_nodes.is_empty() {
             return Ok(Vec::new());
         }
         let leaving = below.iter().filter(|pod| pod.is_terminating);
         let leaving = leaving.flat_map(|pod| nodes_of(&pod.name)).collect();
-        let question = StopCheckRequest { target: Target::Nodes(own), leaving };
-        match can_stop::query(&admin, &question).await? {
+        let request = StopCheckRequest { target: Target::Nodes(own_nodes), leaving };
+        match can_stop::query(&admin, &request).await? {
             StopCheckResponse::Known { cost, .. } => {
                 self.admin = Some(admin);
                 Ok(cost.avoidable().sentences())
@@ -166,9 +166,9 @@ fn ordinal_of(pod: &str) -> Option<u64> {
 }
 
 /// Whether a pod is to be updated out of turn. If its node runs, its own hook checks the stop.
-fn is_due(set: &StatefulSet, pod: &Pod) -> bool {
+fn needs_early_update(set: &StatefulSet, pod: &Pod) -> bool {
     let is_included = ordinal_of(&pod.name) >= Some(set.partition);
-    set.is_to_replace(pod) && is_included && !pod.is_ready
+    set.needs_replacement(pod) && is_included && !pod.is_ready
 }
 
 #[cfg(test)]
@@ -187,12 +187,12 @@ mod tests {
         };
         let unseen = StatefulSet::of(&json!({ "spec": { "replicas": 3 } }));
         let set = StatefulSet { revision: Some("new".to_owned()), ..unseen };
-        assert!(is_due(&set, &pod("old", "False", None)));
-        assert!(!is_due(&set, &pod("old", "True", None)));
-        assert!(!is_due(&set, &pod("new", "False", None)), "it would be deleted again and again");
-        assert!(!is_due(&set, &pod("old", "False", Some("2027-01-01T00:00:00Z"))));
-        assert!(!is_due(&unseen, &pod("old", "False", None)));
+        assert!(needs_early_update(&set, &pod("old", "False", None)));
+        assert!(!needs_early_update(&set, &pod("old", "True", None)));
+        assert!(!needs_early_update(&set, &pod("new", "False", None)), "it would be deleted again and again");
+        assert!(!needs_early_update(&set, &pod("old", "False", Some("2027-01-01T00:00:00Z"))));
+        assert!(!needs_early_update(&unseen, &pod("old", "False", None)));
         let canary = StatefulSet { partition: 2, ..set };
-        assert!(!is_due(&canary, &pod("old", "False", None)), "it would come back as it is");
+        assert!(!needs_early_update(&canary, &pod("old", "False", None)), "it would come back as it is");
     }
 }
