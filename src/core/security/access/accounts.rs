@@ -27,12 +27,12 @@ impl Accounts {
     }
 
     /// Whether the user existed in `earlier`, and has not been deleted since.
-    pub(super) fn has_kept(&self, user: &str, earlier: &Self) -> bool {
-        let both = self.created_after.get(user).zip(earlier.created_after.get(user));
-        both.is_some_and(|(now, then)| now == then)
+    pub(super) fn is_same_account(&self, user: &str, earlier: &Self) -> bool {
+        let creations = self.created_after.get(user).zip(earlier.created_after.get(user));
+        creations.is_some_and(|(now, before)| now == before)
     }
 
-    pub(super) fn has_kept_all(&self, earlier: &Self) -> bool {
+    pub(super) fn has_no_deletions_since(&self, earlier: &Self) -> bool {
         self.deletions == earlier.deletions
     }
 }

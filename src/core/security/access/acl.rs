@@ -26,8 +26,8 @@ macro_rules! wire_enum {
             pub const ALL: &[Self] = &[$(Self::$variant,)*];
 
             pub fn from_wire(code: i8) -> Result<Self, String> {
-                let found = Self::ALL.iter().copied().find(|known| *known as i8 == code);
-                found.ok_or_else(|| format!("{code} is not a specific {}", $what))
+                let variant = Self::ALL.iter().copied().find(|known| *known as i8 == code);
+                variant.ok_or_else(|| format!("{code} is not a specific {}", $what))
             }
 
             pub const fn name(self) -> &'static str {
@@ -194,7 +194,7 @@ impl Acl {
             return Err("a prefix needs no *; for all names, use '*' without --prefix".to_owned());
         }
         self.group().map_or(Ok(()), super::check_group_name)?;
-        let used: &[Operation] = match self.resource_type {
+        let relevant_operations: &[Operation] = match self.resource_type {
             ResourceType::Topic => &[O::Read, O::Write, O::Create, O::Delete, O::Alter],
             ResourceType::Group => &[O::Read, O::Delete],
             ResourceType::Subject => &[O::Read, O::Write, O::Delete],
@@ -204,10 +204,10 @@ impl Acl {
             _ => &[O::Write],
         };
         let has_configs = self.resource_type != ResourceType::TransactionalId;
-        let is_used = used.contains(&self.operation)
+        let is_relevant = relevant_operations.contains(&self.operation)
             || matches!(self.operation, O::All | O::Describe)
             || (has_configs && matches!(self.operation, O::DescribeConfigs | O::AlterConfigs));
-        match is_used {
+        match is_relevant {
             true => Ok(()),
             false => {
                 Err(format!("no request needs {} on a {}", self.operation, self.resource_type))
@@ -262,10 +262,10 @@ pub(super) enum Hosts {
 
 impl Hosts {
     pub(super) fn parse(host: &str) -> Self {
-        let single = || host.parse::<IpAddr>().map(|address| address.to_canonical().into()).ok();
+        let single_address = || host.parse::<IpAddr>().map(|address| address.to_canonical().into()).ok();
         match host {
             WILDCARD => Self::All,
-            _ => host.parse().ok().or_else(single).map_or(Self::None, Self::Range),
+            _ => host.parse().ok().or_else(single_address).map_or(Self::None, Self::Range),
         }
     }
 
@@ -303,21 +303,21 @@ pub struct AclFilter {
 
 impl AclFilter {
     pub fn matches(&self, acl: &Acl) -> bool {
-        fn is<T: PartialEq>(wanted: Option<&T>, value: &T) -> bool {
+        fn equals_if_set<T: PartialEq>(wanted: Option<&T>, value: &T) -> bool {
             wanted.is_none_or(|wanted| wanted == value)
         }
         let name = self.name.as_ref();
         let name_matches = match self.name_match {
-            NameMatch::Any => is(name, &acl.name),
+            NameMatch::Any => equals_if_set(name, &acl.name),
             NameMatch::Selecting => name.is_none_or(|name| acl.selects(name)),
-            NameMatch::Exact(kind) => kind == acl.pattern_type && is(name, &acl.name),
+            NameMatch::Exact(kind) => kind == acl.pattern_type && equals_if_set(name, &acl.name),
         };
         name_matches
-            && is(self.resource_type.as_ref(), &acl.resource_type)
-            && is(self.principal.as_ref(), &acl.principal)
-            && is(self.host.as_ref(), &acl.host)
-            && is(self.operation.as_ref(), &acl.operation)
-            && is(self.permission.as_ref(), &acl.permission)
+            && equals_if_set(self.resource_type.as_ref(), &acl.resource_type)
+            && equals_if_set(self.principal.as_ref(), &acl.principal)
+            && equals_if_set(self.host.as_ref(), &acl.host)
+            && equals_if_set(self.operation.as_ref(), &acl.operation)
+            && equals_if_set(self.permission.as_ref(), &acl.permission)
     }
 }
 

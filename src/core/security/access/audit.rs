@@ -22,23 +22,23 @@ static DENIALS: Mutex<LineLimiter> = Mutex::new(LineLimiter::NEW);
 
 /// Counts the lines of one kind in the current second.
 struct LineLimiter {
-    since: Option<Instant>,
+    window_start: Option<Instant>,
     written: u32,
     suppressed: u64,
 }
 
 impl LineLimiter {
-    const NEW: Self = Self { since: None, written: 0, suppressed: 0 };
+    const NEW: Self = Self { window_start: None, written: 0, suppressed: 0 };
 
     /// Whether a line may be written now.
-    fn take(limiter: &Mutex<Self>, kind: &str) -> bool {
+    fn admit(limiter: &Mutex<Self>, kind: &str) -> bool {
         let now = Instant::now();
         let mut this = limiter.lock();
-        if this.since.is_none_or(|since| now >= since + Duration::from_secs(1)) {
+        if this.window_start.is_none_or(|window_start| now >= window_start + Duration::from_secs(1)) {
             if this.suppressed > 0 {
                 tracing::warn!(target: TARGET, kind, lines = this.suppressed, "audit lines suppressed");
             }
-            *this = Self { since: Some(now), ..Self::NEW };
+            *this = Self { window_start: Some(now), ..Self::NEW };
         }
         let is_allowed = this.written < AUDIT_LINES_PER_SECOND_MAX;
         this.written += u32::from(is_allowed);
@@ -59,7 +59,7 @@ pub fn login_failed(
     user: Option<&str>,
     reason: &str,
 ) {
-    if LineLimiter::take(&LOGINS, "login failed") {
+    if LineLimiter::admit(&LOGINS, "login failed") {
         let mechanism = excerpt(mechanism);
         let user = user.map(excerpt);
         let reason = excerpt(reason);
@@ -77,7 +77,7 @@ pub(super) fn denied(
 ) {
     const OMITTED: &str = "; the token omits some of its groups, so each group's Deny applies";
     metrics::denied(resource.kind.name(), operation.name());
-    if LineLimiter::take(&DENIALS, "access denied") {
+    if LineLimiter::admit(&DENIALS, "access denied") {
         tracing::info!(
             target: TARGET,
             principal = excerpt(session.principal.as_str()),

@@ -90,8 +90,8 @@ pub struct MembershipList {
 impl MembershipList {
     pub fn groups_of<'a>(&'a self, user: &'a str) -> impl Iterator<Item = &'a str> {
         let first = self.memberships.partition_point(|membership| *membership.user < *user);
-        let own = self.memberships[first..].iter().take_while(move |own| own.user == user);
-        own.map(|membership| &*membership.group)
+        let of_user = self.memberships[first..].iter().take_while(move |entry| entry.user == user);
+        of_user.map(|membership| &*membership.group)
     }
 }
 
@@ -114,7 +114,7 @@ impl Memberships {
         self.revision
     }
 
-    /// In the order of [`Membership`].
+    /// Iterates over the memberships in the order of [`Membership`].
     pub fn iter(&self) -> impl Iterator<Item = &Membership> {
         self.by_user.values().flat_map(Map::values).map(|membership| &**membership)
     }

@@ -18,15 +18,15 @@ pub(super) struct Pattern(Map<Arc<str>, Map<Arc<Acl>, Hosts>>);
 
 impl Pattern {
     /// The ACLs that match this operation and this session's principal, groups and address.
-    pub(super) fn deciding<'a>(
+    pub(super) fn matching_acls<'a>(
         &'a self,
         enforced: Enforced<'_>,
         session: &Session,
         operation: Operation,
     ) -> impl Iterator<Item = &'a Acl> {
-        let own = [session.principal.as_str(), EVERYONE].map(|name| self.0.get(name));
-        let groups = enforced.applies_groups.then(|| self.of_groups());
-        let of_groups = groups.into_iter().flatten().flat_map(move |(group, acls)| {
+        let principal_acls = [session.principal.as_str(), EVERYONE].map(|name| self.0.get(name));
+        let groups = enforced.applies_groups.then(|| self.group_acls());
+        let group_acls = groups.into_iter().flatten().flat_map(move |(group, acls)| {
             let is_member = enforced.is_member(session, group);
             // If the token omits groups, the caller may be in this one, so its Deny ACLs apply.
             let may_be_member = is_member || session.groups.is_incomplete();
@@ -34,14 +34,14 @@ impl Pattern {
             acls.filter(move |(acl, _)| is_member || acl.permission == Permission::Deny)
         });
         let address = session.address;
-        own.into_iter().flatten().flatten().chain(of_groups).filter_map(move |(acl, hosts)| {
+        principal_acls.into_iter().flatten().flatten().chain(group_acls).filter_map(move |(acl, hosts)| {
             (acl.covers(operation) && hosts.contains(address)).then_some(&**acl)
         })
     }
 
     /// The ACLs of groups, by name. Decisions iterate over these, because a pattern has few groups
     /// while a token may list hundreds.
-    fn of_groups(&self) -> impl Iterator<Item = (&str, &Map<Arc<Acl>, Hosts>)> {
+    fn group_acls(&self) -> impl Iterator<Item = (&str, &Map<Arc<Acl>, Hosts>)> {
         let from_prefix = self.0.range::<str, _>((Included(GROUP_PREFIX), Unbounded));
         from_prefix.map_while(|(name, acls)| Some((name.strip_prefix(GROUP_PREFIX)?, acls)))
     }
@@ -104,13 +104,13 @@ impl Acls {
 
     pub fn contains(&self, acl: &Acl) -> bool {
         let names = self.patterns.get(&(acl.resource_type, acl.pattern_type));
-        let own = names.and_then(|names| names.get(&*acl.name)?.0.get(&*acl.principal));
-        own.is_some_and(|own| own.contains_key(acl))
+        let principal_acls = names.and_then(|names| names.get(&*acl.name)?.0.get(&*acl.principal));
+        principal_acls.is_some_and(|principal_acls| principal_acls.contains_key(acl))
     }
 
     pub(super) fn insert(&mut self, acl: &Acl) {
         if !self.contains(acl) {
-            self.change(acl, |own| own.insert_mut(Arc::new(acl.clone()), Hosts::parse(&acl.host)));
+            self.change(acl, |principal_acls| principal_acls.insert_mut(Arc::new(acl.clone()), Hosts::parse(&acl.host)));
             self.count += 1;
             self.group_count += usize::from(acl.group().is_some());
             self.revision = self.revision.wrapping_add(hash(acl));
@@ -118,7 +118,7 @@ impl Acls {
     }
 
     pub(super) fn remove(&mut self, acl: &Acl) {
-        if self.change(acl, |own| own.remove_mut(acl)) {
+        if self.change(acl, |principal_acls| principal_acls.remove_mut(acl)) {
             self.count -= 1;
             self.group_count -= usize::from(acl.group().is_some());
             self.revision = self.revision.wrapping_sub(hash(acl));
@@ -135,7 +135,7 @@ impl Acls {
 
     /// Every pattern of a resource type.
     pub(super) fn of_type(&self, kind: ResourceType) -> impl Iterator<Item = &Pattern> {
-        let maps = PatternType::ALL.iter().filter_map(move |by| self.patterns.get(&(kind, *by)));
+        let maps = PatternType::ALL.iter().filter_map(move |pattern_type| self.patterns.get(&(kind, *pattern_type)));
         maps.flat_map(Map::values)
     }
 

@@ -12,10 +12,10 @@ use std::time::{Duration, Instant};
 
 /// The burst that a new client is allowed, in milliseconds' worth of its quota.
 const QUOTA_BURST_MS: u64 = 1000;
-/// Milliseconds of an unused byte or request quota that a client saves beyond that. Together they
-/// are the ten seconds that Kafka lets an idle client use at once.
+/// How many milliseconds of unused byte or request quota a client can accumulate beyond the burst.
+/// Together, the two make the ten seconds that Kafka lets an idle client use at once.
 const QUOTA_SAVINGS_MS: u64 = 9000;
-/// The burst of controller mutations, where Kafka allows eleven seconds' worth.
+/// The burst of controller mutations, in milliseconds' worth of the quota, as in Kafka.
 const MUTATION_BURST_MS: u64 = 11_000;
 /// Longest delay of a throttled client, in milliseconds. Further debt is forgiven.
 const THROTTLE_MS_MAX: u64 = 300_000;
@@ -68,13 +68,13 @@ impl Meters {
             // Beyond the bound, new owners share a bucket rather than go unmetered.
             key = self.hasher.hash_one(limit.kind);
         }
-        let known = buckets.by_owner.get(&key).copied();
-        let mut bucket = known.unwrap_or_else(|| Limiter::new(limit.rate, now).saving(savings_max));
+        let existing = buckets.by_owner.get(&key).copied();
+        let mut bucket = existing.unwrap_or_else(|| Limiter::new(limit.rate, now).saving(savings_max));
         bucket.set_rate(limit.rate, now);
         bucket.spend(amount, now);
         bucket.forgive_beyond(burst + debt_max);
         let delay = bucket.delay(now).saturating_sub(burst);
-        if (amount > 0.0 || known.is_some()) && delay <= delay_max {
+        if (amount > 0.0 || existing.is_some()) && delay <= delay_max {
             buckets.by_owner.insert(key, bucket);
         }
         delay

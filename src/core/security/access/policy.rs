@@ -124,7 +124,7 @@ impl Policy {
         let mut allowed_by = None;
         for pattern in enforced.rules.acls().selecting(resource) {
             is_protected = true;
-            for acl in pattern.deciding(enforced, session, operation) {
+            for acl in pattern.matching_acls(enforced, session, operation) {
                 if acl.permission == Permission::Deny {
                     return Decision::Acl(acl);
                 }
@@ -180,7 +180,7 @@ impl Policy {
             |name: &str| self.allows(enforced, session, operation, Resource { kind, name });
         let patterns = enforced.rules.acls().of_type(kind);
         let mut candidates =
-            patterns.flat_map(|pattern| pattern.deciding(enforced, session, operation));
+            patterns.flat_map(|pattern| pattern.matching_acls(enforced, session, operation));
         allows(UNNAMED)
             || candidates.any(|acl| match acl.pattern_type {
                 PatternType::Literal => acl.name != WILDCARD && allows(&acl.name),

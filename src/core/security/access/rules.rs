@@ -105,27 +105,27 @@ impl Rules {
         }
     }
 
-    /// Calls `each` for every item that differs, with the change that sets it as in `self` and the
-    /// one that sets it as in `after`. `None` means that the item is absent there.
-    pub fn diff(&self, after: &Self, mut each: impl FnMut(Option<Change>, Option<Change>)) {
+    /// Calls `on_difference` for every item that differs, with the change that sets it as in `self`
+    /// and the one that sets it as in `after`. `None` means that the item is absent there.
+    pub fn diff(&self, after: &Self, mut on_difference: impl FnMut(Option<Change>, Option<Change>)) {
         let [old, new] = [self, after].map(|rules| rules.acls.iter().map(|acl| (acl, &())));
-        diff(old, new, &mut each, |acl, ()| Change::AddAcl(Acl::clone(acl)));
+        diff(old, new, &mut on_difference, |acl, ()| Change::AddAcl(Acl::clone(acl)));
         let old = self.credentials.iter();
         let new = after.credentials.iter();
-        diff(old, new, &mut each, |(user, mechanism), credential| Change::SetCredential {
+        diff(old, new, &mut on_difference, |(user, mechanism), credential| Change::SetCredential {
             user: user.clone(),
             mechanism: *mechanism,
             credential: credential.clone(),
         });
-        diff(self.quotas.iter(), after.quotas.iter(), &mut each, |(kind, entity), rate| {
+        diff(self.quotas.iter(), after.quotas.iter(), &mut on_difference, |(kind, entity), rate| {
             Change::SetQuota(Quota { entity: entity.clone(), kind: *kind, rate: *rate })
         });
         if self.decoy_key != after.decoy_key {
             let set = |rules: &Self| rules.decoy_key.map(|key| Change::SetDecoyKey(Some(key)));
-            each(set(self), set(after));
+            on_difference(set(self), set(after));
         }
-        let [old, new] = [self, after].map(|rules| rules.memberships.iter().map(|one| (one, &())));
-        diff(old, new, &mut each, |membership, ()| Change::AddMembership(membership.clone()));
+        let [old, new] = [self, after].map(|rules| rules.memberships.iter().map(|membership| (membership, &())));
+        diff(old, new, &mut on_difference, |membership, ()| Change::AddMembership(membership.clone()));
     }
 
     pub fn acls(&self) -> &Acls {
@@ -150,12 +150,12 @@ impl Rules {
     /// Whether the user has had a credential ever since `earlier`. Its password sessions last that
     /// long.
     pub fn has_kept_user(&self, user: &str, earlier: &Self) -> bool {
-        self.accounts.has_kept(user, &earlier.accounts)
+        self.accounts.is_same_account(user, &earlier.accounts)
     }
 
     /// Makes rules from a snapshot continue those that this process had before. A snapshot does not
     /// tell a new password from a new user of the same name, so only a user who still has one of
-    /// its credentials counts as kept.
+    /// its credentials counts as the same user.
     pub fn continue_from(&mut self, earlier: &Self) {
         let mut accounts = earlier.accounts.clone();
         for (user, _, _) in earlier.credentials() {
@@ -173,7 +173,7 @@ impl Rules {
 
     /// Whether it is certain that no user was deleted since `earlier`.
     pub fn has_kept_all_users(&self, earlier: &Self) -> bool {
-        self.accounts.has_kept_all(&earlier.accounts)
+        self.accounts.has_no_deletions_since(&earlier.accounts)
     }
 
     /// A digest that changes with the user's credentials, and does not reveal them.
@@ -212,7 +212,7 @@ impl Rules {
     pub fn client_limit(&self, kind: QuotaKind, user: &str, client_id: &str) -> Option<Limit> {
         // This returns early, because every produce and fetch calls it and most clusters have no
         // quota.
-        self.quotas.range((kind, Entity::default())..).next().filter(|((of, _), _)| *of == kind)?;
+        self.quotas.range((kind, Entity::default())..).next().filter(|((quota_kind, _), _)| *quota_kind == kind)?;
         let [users, clients] = [user, client_id]
             .map(|name| [Some(EntityName::Named(name.into())), Some(EntityName::Default), None]);
         let mut pairs = users.iter().flat_map(|user| clients.iter().map(move |id| (user, id)));
@@ -243,7 +243,7 @@ impl Rules {
 fn diff<'a, K: Ord + 'a, V: PartialEq + 'a>(
     old: impl Iterator<Item = (&'a K, &'a V)>,
     new: impl Iterator<Item = (&'a K, &'a V)>,
-    each: &mut impl FnMut(Option<Change>, Option<Change>),
+    on_difference: &mut impl FnMut(Option<Change>, Option<Change>),
     change: impl Fn(&K, &V) -> Change,
 ) {
     let mut old = old.peekable();
@@ -260,7 +260,7 @@ fn diff<'a, K: Ord + 'a, V: PartialEq + 'a>(
         let items = [old.next_if(|_| order.is_le()), new.next_if(|_| order.is_ge())];
         if items[0].map(|item| item.1) != items[1].map(|item| item.1) {
             let [old, new] = items.map(|item| item.map(|(key, value)| change(key, value)));
-            each(old, new);
+            on_difference(old, new);
         }
     }
 }

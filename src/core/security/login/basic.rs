@@ -31,14 +31,14 @@ const MECHANISM: &str = "basic";
 pub struct BasicLogins {
     listener: &'static str,
     guesses: Guesses,
-    checks: Arc<Semaphore>,
+    check_permits: Arc<Semaphore>,
     /// The key of the attempts' hashes. It is lazy, because seeding the generator slows the start
     /// of a node that has no logins.
     cache_key: LazyLock<[u8; 32]>,
-    verified: Recent,
+    verified: RecentAttempts,
     /// The attempts that failed recently. Repeating one is no new guess, so a client with an
     /// outdated password does not throttle those at its address that have the current one.
-    refused: Recent,
+    refused: RecentAttempts,
 }
 
 /// A keyed hash of a name, a password and the user's stored keys.
@@ -46,21 +46,21 @@ type Attempt = [u8; 32];
 
 /// Recent attempts with their times, oldest first.
 #[derive(Default)]
-struct Recent(Mutex<VecDeque<(Attempt, Instant)>>);
+struct RecentAttempts(Mutex<VecDeque<(Attempt, Instant)>>);
 
-impl Recent {
+impl RecentAttempts {
     fn contains(&self, attempt: &Attempt) -> bool {
-        let mut all = self.0.lock();
-        all.retain(|(_, at)| at.elapsed() < Duration::from_millis(ADMIN_LOGIN_CACHE_MS));
-        all.iter().any(|(known, _)| known == attempt)
+        let mut attempts = self.0.lock();
+        attempts.retain(|(_, at)| at.elapsed() < Duration::from_millis(ADMIN_LOGIN_CACHE_MS));
+        attempts.iter().any(|(known, _)| known == attempt)
     }
 
     fn insert(&self, attempt: Attempt) {
-        let mut all = self.0.lock();
-        if all.len() >= ADMIN_LOGINS_CACHED_MAX {
-            all.pop_front();
+        let mut attempts = self.0.lock();
+        if attempts.len() >= ADMIN_LOGINS_CACHED_MAX {
+            attempts.pop_front();
         }
-        all.push_back((attempt, Instant::now()));
+        attempts.push_back((attempt, Instant::now()));
     }
 }
 
@@ -73,6 +73,7 @@ impl std::fmt::Debug for BasicLogins {
 /// Why a login was refused.
 #[derive(Debug, Clone, Copy)]
 pub enum BasicRefusal {
+    /// The header is malformed, or the user name or password is wrong.
     Wrong,
     /// Too many logins from this address have failed.
     Throttled,
@@ -85,10 +86,10 @@ impl BasicLogins {
         Self {
             listener,
             guesses: Guesses::new(0),
-            checks: Arc::new(Semaphore::new(ADMIN_LOGINS_MAX)),
+            check_permits: Arc::new(Semaphore::new(ADMIN_LOGINS_MAX)),
             cache_key: LazyLock::new(random),
-            verified: Recent::default(),
-            refused: Recent::default(),
+            verified: RecentAttempts::default(),
+            refused: RecentAttempts::default(),
         }
     }
 
@@ -152,18 +153,18 @@ impl BasicLogins {
         attempt: Attempt,
     ) -> Result<(), BasicRefusal> {
         let wait = Duration::from_millis(ADMIN_LOGIN_WAIT_MS_MAX);
-        let permit = timeout(wait, Arc::clone(&self.checks).acquire_owned()).await;
+        let permit = timeout(wait, Arc::clone(&self.check_permits).acquire_owned()).await;
         let permit = permit.ok().and_then(Result::ok).ok_or(BasicRefusal::Busy)?;
         // The throttle is checked again, because other logins from this address may have failed
         // during the wait.
         self.admit(ip, &login.user)?;
         let rules = rules.clone();
         let AdminLogin { user, password } = login.clone();
-        let checking = spawn::blocking("HTTP login", move || {
+        let verification = spawn::blocking("HTTP login", move || {
             let _permit = permit;
             verify_password(&rules, &user, Secret::expose(&password))
         });
-        if checking.await != Some(true) {
+        if verification.await != Some(true) {
             self.refused.insert(attempt);
             return Err(self.fail(ip, Some(&login.user), "bad_credentials"));
         }

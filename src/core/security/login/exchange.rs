@@ -32,6 +32,7 @@ impl Rejection {
         Self::new("impersonation", "the authorization id differs from the user name").of(user)
     }
 
+    /// Adds the user name that the client claimed.
     pub fn of(self, user: &str) -> Self {
         Self { user: Some(user.to_owned()), ..self }
     }

@@ -25,27 +25,27 @@ const LOGIN_NAMES_MAX: usize = 65_536;
 
 const FAILURE_MEMORY: Duration = Duration::from_millis(LOGIN_FAILURE_MEMORY_MS);
 
-/// The failed logins of one port.
+/// Counts the failed logins of one port, and decides who may try again.
 #[derive(Debug)]
 pub struct Guesses {
     addresses: Throttle,
     /// The most refusals of one address that are delayed at a time.
     delayed_max: u32,
     hasher: RandomState,
-    names: Mutex<Names>,
+    names: Mutex<LastLogins>,
 }
 
 /// The last login of each address and name, by their hash.
 #[derive(Debug, Default)]
-struct Names {
+struct LastLogins {
     last: HashMap<u64, LastLogin>,
-    swept: Option<Instant>,
+    swept_at: Option<Instant>,
 }
 
 #[derive(Debug, Clone, Copy)]
 struct LastLogin {
     succeeded: bool,
-    forgotten: Instant,
+    expires_at: Instant,
 }
 
 impl Guesses {
@@ -58,7 +58,7 @@ impl Guesses {
     pub fn admit(&self, address: IpAddr, user: &str) -> bool {
         let last = self.names.lock().last.get(&self.key(address, user)).copied();
         let allowed = LOGIN_FAILURES_BURST + self.delayed_max;
-        let allowed = match last.filter(|last| last.forgotten > Instant::now()) {
+        let allowed = match last.filter(|last| last.expires_at > Instant::now()) {
             // A guesser gains one attempt for each login of the real user.
             Some(LastLogin { succeeded: true, .. }) => return true,
             Some(_) => allowed,
@@ -68,26 +68,26 @@ impl Guesses {
     }
 
     pub fn succeeded(&self, address: IpAddr, user: &str) {
-        let forgotten = Instant::now() + Duration::from_millis(LOGIN_SUCCESS_MEMORY_MS);
-        self.note(address, user, LastLogin { succeeded: true, forgotten });
+        let expires_at = Instant::now() + Duration::from_millis(LOGIN_SUCCESS_MEMORY_MS);
+        self.record_login(address, user, LastLogin { succeeded: true, expires_at });
     }
 
     /// Counts a failure, and returns how long to delay its refusal.
     pub fn failed(&self, address: IpAddr, user: &str) -> Duration {
-        let forgotten = Instant::now() + FAILURE_MEMORY;
-        self.note(address, user, LastLogin { succeeded: false, forgotten });
+        let expires_at = Instant::now() + FAILURE_MEMORY;
+        self.record_login(address, user, LastLogin { succeeded: false, expires_at });
         self.addresses.failed(address);
         let delay = self.addresses.backlog(address).saturating_sub(INTERVAL * LOGIN_FAILURES_BURST);
         delay.min(INTERVAL * self.delayed_max)
     }
 
-    fn note(&self, address: IpAddr, user: &str, login: LastLogin) {
+    fn record_login(&self, address: IpAddr, user: &str, login: LastLogin) {
         let key = self.key(address, user);
         let now = Instant::now();
         let mut names = self.names.lock();
-        if names.swept.is_none_or(|at| now > at + FAILURE_MEMORY) {
-            names.last.retain(|_, last| last.forgotten > now);
-            names.swept = Some(now);
+        if names.swept_at.is_none_or(|at| now > at + FAILURE_MEMORY) {
+            names.last.retain(|_, last| last.expires_at > now);
+            names.swept_at = Some(now);
         }
         if names.last.len() < LOGIN_NAMES_MAX || names.last.contains_key(&key) {
             names.last.insert(key, login);

@@ -1,6 +1,6 @@
 //! Verifies JSON Web Tokens with an identity provider's published keys (KIP-768).
 
-use super::signing_key::{Key, decode_base64, is_supported};
+use super::signing_key::{SigningKey, decode_base64, is_supported};
 use super::{Location, Login, Rejection, groups_claim};
 use crate::limits::login::{CREDENTIAL_BYTES_MAX, JWKS_REFRESH_MS_MIN};
 use crate::tls::Secret;
@@ -36,9 +36,9 @@ pub struct TokenSettings {
 /// use.
 pub struct TokenValidator {
     settings: TokenSettings,
-    keys: RwLock<Arc<[Key]>>,
+    keys: RwLock<Arc<[SigningKey]>>,
     /// When the last fetch ended. It is locked during a fetch, so that logins share one.
-    fetched: Arc<tokio::sync::Mutex<Option<Instant>>>,
+    fetched_at: Arc<tokio::sync::Mutex<Option<Instant>>>,
 }
 
 impl std::fmt::Debug for TokenValidator {
@@ -49,7 +49,7 @@ impl std::fmt::Debug for TokenValidator {
 
 impl TokenValidator {
     pub fn new(settings: TokenSettings) -> Arc<Self> {
-        Arc::new(Self { settings, keys: RwLock::new(Arc::new([])), fetched: Arc::default() })
+        Arc::new(Self { settings, keys: RwLock::new(Arc::new([])), fetched_at: Arc::default() })
     }
 
     /// Fetches the keys if they are due, or missing.
@@ -60,8 +60,8 @@ impl TokenValidator {
 
     /// Fetches the keys if the token names an unknown one, which the provider may just have added.
     pub async fn learn_key_of(self: &Arc<Self>, token: &Secret) {
-        let Some(token) = Token::parse(token.expose()) else { return };
-        if !self.keys().iter().any(|key| token.names(key)) {
+        let Some(token) = UnverifiedToken::parse(token.expose()) else { return };
+        if !self.keys().iter().any(|key| token.matches_key_id(key)) {
             self.fetch_if_older(0).await;
         }
     }
@@ -71,14 +71,14 @@ impl TokenValidator {
         validate(&self.settings, &self.keys(), token.expose(), now_ms)
     }
 
-    fn keys(&self) -> Arc<[Key]> {
+    fn keys(&self) -> Arc<[SigningKey]> {
         Arc::clone(&self.keys.read())
     }
 
     async fn fetch_if_older(self: &Arc<Self>, age_ms: u64) {
         let age = Duration::from_millis(age_ms.max(JWKS_REFRESH_MS_MIN));
-        let mut fetched = Arc::clone(&self.fetched).lock_owned().await;
-        if fetched.is_some_and(|at| at.elapsed() < age) {
+        let mut fetched_at = Arc::clone(&self.fetched_at).lock_owned().await;
+        if fetched_at.is_some_and(|at| at.elapsed() < age) {
             return;
         }
         let this = Arc::clone(self);
@@ -100,22 +100,22 @@ impl TokenValidator {
                      sasl.oauthbearer.jwks.endpoint.url"
                 ),
             }
-            *fetched = Some(Instant::now());
+            *fetched_at = Some(Instant::now());
         };
         spawn::blocking("jwks", fetch).await;
     }
 }
 
 /// The signing keys of a JWKS document. A provider revokes its keys by publishing none.
-pub(super) fn parse_keys(document: &[u8]) -> Result<Vec<Key>, String> {
+pub(super) fn parse_keys(document: &[u8]) -> Result<Vec<SigningKey>, String> {
     let document = without_bom(document);
     let document: Value = serde_json::from_slice(document).map_err(|_| "it is not JSON")?;
     let entries = document["keys"].as_array().ok_or("it has no list `keys`")?;
-    Ok(entries.iter().filter_map(Key::parse).collect())
+    Ok(entries.iter().filter_map(SigningKey::parse).collect())
 }
 
 /// A JWS in compact form, not yet verified.
-struct Token<'a> {
+struct UnverifiedToken<'a> {
     header: Value,
     /// The encoded header and claims.
     signed: &'a str,
@@ -133,7 +133,7 @@ fn decode_object(text: &str) -> Option<Value> {
     Some(Value::Object(fields.into_iter().map(|(name, raw)| (name, read(raw))).collect()))
 }
 
-impl<'a> Token<'a> {
+impl<'a> UnverifiedToken<'a> {
     fn parse(text: &'a str) -> Option<Self> {
         let (signed, signature) = text.rsplit_once('.')?;
         let (header, claims) = signed.split_once('.')?;
@@ -142,15 +142,15 @@ impl<'a> Token<'a> {
     }
 
     /// Whether the token names this key, or names no key at all.
-    fn names(&self, key: &Key) -> bool {
+    fn matches_key_id(&self, key: &SigningKey) -> bool {
         let id = &self.header["kid"];
-        id.is_null() || key.id.as_deref().is_some_and(|own| id == own)
+        id.is_null() || key.id.as_deref().is_some_and(|key_id| id == key_id)
     }
 }
 
 pub(super) fn validate(
     settings: &TokenSettings,
-    keys: &[Key],
+    keys: &[SigningKey],
     token: &str,
     now_ms: i64,
 ) -> Result<Login, Rejection> {
@@ -161,7 +161,7 @@ pub(super) fn validate(
     let Some(user) = user.filter(|user| (1..=CREDENTIAL_BYTES_MAX).contains(&user.len())) else {
         return Err(invalid(format!("the token has no claim '{name}' with a user name")));
     };
-    let left_ms = check_parties(settings, &claims)
+    let left_ms = check_issuer_and_audience(settings, &claims)
         .and_then(|()| time_left_ms(settings, &claims, now_ms))
         .map_err(|rejection| rejection.of(user))?;
     let groups = groups_claim::read(&claims, &settings.groups_claim);
@@ -176,9 +176,9 @@ fn malformed(claim: &str) -> Rejection {
     invalid(format!("the token's claim '{claim}' is missing or malformed"))
 }
 
-fn verified_claims(keys: &[Key], token: &str) -> Result<Value, Rejection> {
+fn verified_claims(keys: &[SigningKey], token: &str) -> Result<Value, Rejection> {
     let not_a_token = || invalid("the token is not a signed JWT");
-    let token = Token::parse(token).ok_or_else(not_a_token)?;
+    let token = UnverifiedToken::parse(token).ok_or_else(not_a_token)?;
     if keys.is_empty() {
         let message = "the broker has no keys of the identity provider; see its log";
         return Err(Rejection::new("no_keys", message));
@@ -187,11 +187,11 @@ fn verified_claims(keys: &[Key], token: &str) -> Result<Value, Rejection> {
         return Err(invalid("the token has a critical header, and none is supported"));
     }
     let algorithm = token.header["alg"].as_str().ok_or_else(not_a_token)?;
-    let mut named = keys.iter().filter(|key| token.names(key));
-    if !named.any(|key| key.verifies(algorithm, token.signed.as_bytes(), &token.signature)) {
+    let mut matching_keys = keys.iter().filter(|key| token.matches_key_id(key));
+    if !matching_keys.any(|key| key.verifies(algorithm, token.signed.as_bytes(), &token.signature)) {
         let hint = if !is_supported(algorithm) {
             "; its algorithm must be one of RS*, PS*, ES256, ES384, ES512 and EdDSA with Ed25519"
-        } else if !keys.iter().any(|key| token.names(key)) {
+        } else if !keys.iter().any(|key| token.matches_key_id(key)) {
             "; its key id names no RSA, EC or Ed25519 signing key in the JWKS"
         } else {
             ""
@@ -203,7 +203,7 @@ fn verified_claims(keys: &[Key], token: &str) -> Result<Value, Rejection> {
 }
 
 /// Checks issuer and audience.
-fn check_parties(settings: &TokenSettings, claims: &Value) -> Result<(), Rejection> {
+fn check_issuer_and_audience(settings: &TokenSettings, claims: &Value) -> Result<(), Rejection> {
     if let Some(expected) = &settings.issuer
         && claims["iss"].as_str().ok_or_else(|| malformed("iss"))? != expected
     {
@@ -212,7 +212,7 @@ fn check_parties(settings: &TokenSettings, claims: &Value) -> Result<(), Rejecti
     let audiences: Vec<&str> = match &claims["aud"] {
         Value::Null if settings.audiences.is_empty() => return Ok(()),
         Value::Array(list) => list.iter().map(Value::as_str).collect(),
-        other => other.as_str().map(|one| vec![one]),
+        other => other.as_str().map(|audience| vec![audience]),
     }
     .ok_or_else(|| malformed("aud"))?;
     if !settings.audiences.iter().any(|expected| audiences.contains(&expected.as_str())) {

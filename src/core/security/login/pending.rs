@@ -27,7 +27,7 @@ struct State {
 /// Counts one connection until it is dropped.
 #[derive(Debug)]
 pub struct PendingLogin {
-    all: Arc<PendingLogins>,
+    logins: Arc<PendingLogins>,
     key: (IpAddr, u64),
     evicted: watch::Receiver<bool>,
 }
@@ -43,7 +43,7 @@ impl State {
         Some(removed)
     }
 
-    fn victim(&self) -> Option<(IpAddr, u64)> {
+    fn to_evict(&self) -> Option<(IpAddr, u64)> {
         let oldest = self.by_origin.iter().filter_map(|(origin, connections)| {
             Some((connections.len(), std::cmp::Reverse(*connections.keys().next()?), *origin))
         });
@@ -59,16 +59,16 @@ impl PendingLogins {
     pub fn add(self: &Arc<Self>, address: IpAddr) -> PendingLogin {
         let mut state = self.state.lock();
         if state.count >= self.count_max
-            && let Some(victim) = state.victim().and_then(|key| state.remove(key))
+            && let Some(to_evict) = state.to_evict().and_then(|key| state.remove(key))
         {
-            victim.send_replace(true);
+            to_evict.send_replace(true);
         }
         let (sender, evicted) = watch::channel(false);
         state.serial += 1;
         state.count += 1;
         let key = (origin(address), state.serial);
         state.by_origin.entry(key.0).or_default().insert(key.1, sender);
-        PendingLogin { all: Arc::clone(self), key, evicted }
+        PendingLogin { logins: Arc::clone(self), key, evicted }
     }
 }
 
@@ -82,6 +82,6 @@ impl PendingLogin {
 
 impl Drop for PendingLogin {
     fn drop(&mut self) {
-        self.all.state.lock().remove(self.key);
+        self.logins.state.lock().remove(self.key);
     }
 }

@@ -40,9 +40,9 @@ pub(super) fn nonce() -> String {
 pub(super) fn decoy(mechanism: ScramMechanism, key: &[u8], user: &str) -> ScramCredential {
     let mut salt = sign(mechanism, key, user).to_vec();
     salt.truncate(ScramCredential::random_salt().len());
-    let nothing = vec![0; algorithm(mechanism).tag_len()];
+    let zero_key = vec![0; algorithm(mechanism).tag_len()];
     let iterations = *SCRAM_CLIENT_ITERATIONS.start();
-    ScramCredential { salt, stored_key: nothing.clone(), server_key: nothing, iterations }
+    ScramCredential { salt, stored_key: zero_key.clone(), server_key: zero_key, iterations }
 }
 
 /// Decodes a `saslname`.
@@ -163,9 +163,9 @@ impl Challenge {
         let (signed, binding, nonce, proof) =
             parse().ok_or_else(|| malformed("the final SCRAM message is malformed"))?;
         // librdkafka before 2.6.1 repeats its own nonce before the combined one.
-        let is_ours =
+        let is_our_nonce =
             nonce == self.nonce || nonce.strip_prefix(&self.client_nonce) == Some(&self.nonce);
-        if !is_ours || binding != self.binding {
+        if !is_our_nonce || binding != self.binding {
             return Err(malformed("the final SCRAM message does not belong to this exchange"));
         }
         let transcript = format!("{},{signed}", self.transcript);
@@ -175,8 +175,8 @@ impl Challenge {
         if matches.is_err() || proof.len() != signature.len() {
             return Err(Rejection::bad_credentials(&self.user));
         }
-        let ours = sign(self.mechanism, &self.credential.server_key, &transcript);
-        Ok(format!("v={}", STANDARD.encode(&*ours)).into_bytes())
+        let server_signature = sign(self.mechanism, &self.credential.server_key, &transcript);
+        Ok(format!("v={}", STANDARD.encode(&*server_signature)).into_bytes())
     }
 }
 
@@ -226,8 +226,8 @@ impl Client {
         let transcript = format!("{},{text},{signed}", self.bare);
         let signature = sign(mechanism, hash(mechanism, &client_key).as_ref(), &transcript);
         let proof = STANDARD.encode(&*xor(&client_key, &signature));
-        let theirs = sign(mechanism, &sign(mechanism, &salted, "Server Key"), &transcript);
-        let expected = Secret::new(format!("v={}", STANDARD.encode(&*theirs)));
+        let server_signature = sign(mechanism, &sign(mechanism, &salted, "Server Key"), &transcript);
+        let expected = Secret::new(format!("v={}", STANDARD.encode(&*server_signature)));
         Ok((format!("{signed},p={proof}").into_bytes(), expected))
     }
 }

@@ -10,7 +10,7 @@ use serde_json::Value;
 
 /// A key that may sign tokens.
 #[derive(Debug)]
-pub(super) struct Key {
+pub(super) struct SigningKey {
     pub(super) id: Option<String>,
     material: Material,
 }
@@ -110,7 +110,7 @@ fn number(entry: &Value, field: &str) -> Option<Vec<u8>> {
     Some(bytes.into_iter().skip_while(|byte| *byte == 0).collect())
 }
 
-impl Key {
+impl SigningKey {
     /// Reads one entry of a JWKS document. Returns `None` for a key that is malformed or not for
     /// signatures, and for a symmetric one, with which anyone could sign.
     pub(super) fn parse(entry: &Value) -> Option<Self> {

@@ -19,7 +19,7 @@ pub struct Throttle(Mutex<Buckets>);
 #[derive(Debug, Default)]
 struct Buckets {
     by_origin: HashMap<Option<IpAddr>, Limiter>,
-    swept: Option<Instant>,
+    swept_at: Option<Instant>,
 }
 
 /// The address under which failures count. For IPv6 it is the /64, which one host usually has.
@@ -32,9 +32,9 @@ pub(super) fn origin(address: IpAddr) -> IpAddr {
 
 impl Buckets {
     fn key(&mut self, address: IpAddr, now: Instant) -> Option<IpAddr> {
-        if self.swept.is_none_or(|at| now > at + INTERVAL) {
+        if self.swept_at.is_none_or(|at| now > at + INTERVAL) {
             self.by_origin.retain(|_, limiter| !limiter.delay(now).is_zero());
-            self.swept = Some(now);
+            self.swept_at = Some(now);
         }
         let key = Some(origin(address));
         key.filter(|_| {

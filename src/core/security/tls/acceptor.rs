@@ -43,11 +43,11 @@ pub struct ServerFiles {
 pub struct Acceptor {
     name: String,
     files: ServerFiles,
-    loaded: Mutex<Loaded>,
+    loaded: Mutex<LoadedConfig>,
 }
 
 #[derive(Debug)]
-struct Loaded {
+struct LoadedConfig {
     config: Arc<ServerConfig>,
     leaf: CertificateDer<'static>,
     /// A digest of the files' content, by which a reload notices a change.
@@ -56,7 +56,7 @@ struct Loaded {
     failure: Option<(Error, u32)>,
 }
 
-struct Content {
+struct PemContents {
     chain: Zeroizing<Vec<u8>>,
     key: Zeroizing<Vec<u8>>,
     ca: Option<Zeroizing<Vec<u8>>>,
@@ -66,7 +66,7 @@ impl Acceptor {
     /// Reads the files. `name` identifies the port in logs and metrics.
     pub fn load(name: &str, files: ServerFiles) -> Result<Self, Error> {
         let loaded = files.build(&files.read()?)?;
-        announce(name, &loaded.leaf);
+        report_expiry(name, &loaded.leaf);
         Ok(Self { name: name.to_owned(), files, loaded: Mutex::new(loaded) })
     }
 
@@ -94,27 +94,27 @@ impl Acceptor {
             Ok(None) => loaded.failure = None,
             Ok(Some(new)) => {
                 purlin_base::info!(listener = self.name, "TLS certificates reloaded");
-                announce(&self.name, &new.leaf);
+                report_expiry(&self.name, &new.leaf);
                 *loaded = new;
             }
             Err(error) => {
                 let earlier = loaded.failure.take().filter(|(earlier, _)| *earlier == error);
-                let times = earlier.map_or(1, |(_, times)| times.saturating_add(1));
+                let repeat_count = earlier.map_or(1, |(_, repeat_count)| repeat_count.saturating_add(1));
                 // A first failure is not logged, because the key may be replaced just after the
                 // certificate.
-                if times == 2 {
+                if repeat_count == 2 {
                     purlin_base::error!(
                         listener = self.name,
                         "{error}; keeping the loaded certificates"
                     );
                 }
-                loaded.failure = Some((error, times));
+                loaded.failure = Some((error, repeat_count));
             }
         }
     }
 }
 
-fn announce(name: &str, leaf: &CertificateDer<'_>) {
+fn report_expiry(name: &str, leaf: &CertificateDer<'_>) {
     let Some(expiry) = pem::not_after(leaf) else { return };
     metrics::certificate_expiry(name, expiry);
     if expiry < SystemClock.now().0 / 1000 {
@@ -126,7 +126,7 @@ fn announce(name: &str, leaf: &CertificateDer<'_>) {
     }
 }
 
-impl Content {
+impl PemContents {
     fn digest(&self) -> Vec<u8> {
         let mut context = digest::Context::new(&digest::SHA256);
         for part in [&self.chain, &self.key].into_iter().chain(&self.ca) {
@@ -137,15 +137,15 @@ impl Content {
 }
 
 impl ServerFiles {
-    fn read(&self) -> Result<Content, Error> {
+    fn read(&self) -> Result<PemContents, Error> {
         let chain = pem::read_file(&self.certificate)?;
         let key =
             if self.key == self.certificate { chain.clone() } else { pem::read_file(&self.key)? };
         let ca = self.ca.as_deref().filter(|_| self.client_auth != ClientAuth::None);
-        Ok(Content { chain, key, ca: ca.map(pem::read_file).transpose()? })
+        Ok(PemContents { chain, key, ca: ca.map(pem::read_file).transpose()? })
     }
 
-    fn build(&self, content: &Content) -> Result<Loaded, Error> {
+    fn build(&self, content: &PemContents) -> Result<LoadedConfig, Error> {
         let mut source = self.certificate.display().to_string();
         if self.key != self.certificate {
             source = format!("{source} with {}", self.key.display());
@@ -170,6 +170,6 @@ impl ServerFiles {
         // certificate.
         config.session_storage = Arc::new(NoServerSessionStorage {});
         config.send_tls13_tickets = 0;
-        Ok(Loaded { config: Arc::new(config), leaf, digest: content.digest(), failure: None })
+        Ok(LoadedConfig { config: Arc::new(config), leaf, digest: content.digest(), failure: None })
     }
 }

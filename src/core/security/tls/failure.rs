@@ -1,7 +1,7 @@
 //! Why a TLS handshake failed, for people and for metrics.
 
 use super::signature::Unsupported;
-use rustls::{AlertDescription as Alert, CertificateError as Bad};
+use rustls::{AlertDescription as Alert, CertificateError as CertError};
 use std::io;
 
 /// A failed handshake, as one side sees it.
@@ -26,8 +26,8 @@ impl Failure {
     /// its certificate was rejected.
     pub fn of(error: &io::Error) -> Option<Self> {
         Some(match error.get_ref()?.downcast_ref::<rustls::Error>()? {
-            rustls::Error::InvalidCertificate(error) => of_certificate(error),
-            rustls::Error::AlertReceived(alert) => of_alert(*alert),
+            rustls::Error::InvalidCertificate(error) => from_certificate_error(error),
+            rustls::Error::AlertReceived(alert) => from_alert(*alert),
             rustls::Error::NoCertificatesPresented => {
                 Self::new("no_certificate", "the peer sent no certificate, but one is required")
             }
@@ -42,7 +42,7 @@ impl Failure {
         })
     }
 
-    pub(super) fn of_handshake(error: &io::Error) -> Self {
+    pub(super) fn from_handshake_error(error: &io::Error) -> Self {
         Self::of(error).unwrap_or_else(|| {
             Self::new(Self::CLOSED, "the peer closed the connection during the TLS handshake")
         })
@@ -54,9 +54,9 @@ pub(super) fn date(unix_seconds: impl TryInto<i64>) -> String {
     time.map_or_else(|| "an invalid time".to_owned(), |time| time.to_string())
 }
 
-fn of_certificate(error: &Bad) -> Failure {
+fn from_certificate_error(error: &CertError) -> Failure {
     // rustls passes these on from webpki, whose error type it does not export.
-    let is = |name: &str| matches!(error, Bad::Other(other) if format!("{other:?}").contains(name));
+    let is_webpki_error = |name: &str| matches!(error, CertError::Other(other) if format!("{other:?}").contains(name));
     let unsupported = || {
         let problem = "or an intermediate one has an unsupported signature; reissue it with SHA-256, \
                        SHA-384 or SHA-512. RSA-PSS needs an ordinary RSA key, and a salt as long as \
@@ -64,23 +64,23 @@ fn of_certificate(error: &Bad) -> Failure {
         ("bad_certificate", problem.to_owned())
     };
     let (reason, problem) = match error {
-        Bad::UnsupportedSignatureAlgorithmContext { .. }
-        | Bad::UnsupportedSignatureAlgorithmForPublicKeyContext { .. } => unsupported(),
-        Bad::Other(other) if other.0.is::<Unsupported>() => unsupported(),
-        Bad::ExpiredContext { not_after, .. } => {
+        CertError::UnsupportedSignatureAlgorithmContext { .. }
+        | CertError::UnsupportedSignatureAlgorithmForPublicKeyContext { .. } => unsupported(),
+        CertError::Other(other) if other.0.is::<Unsupported>() => unsupported(),
+        CertError::ExpiredContext { not_after, .. } => {
             ("expired", format!("expired at {}; renew it", date(not_after.as_secs())))
         }
-        Bad::Expired => ("expired", "has expired; renew it".to_owned()),
-        Bad::NotValidYet | Bad::NotValidYetContext { .. } => {
+        CertError::Expired => ("expired", "has expired; renew it".to_owned()),
+        CertError::NotValidYet | CertError::NotValidYetContext { .. } => {
             ("not_yet_valid", "is not valid yet; check the clocks".to_owned())
         }
-        Bad::UnknownIssuer | Bad::BadSignature => (
+        CertError::UnknownIssuer | CertError::BadSignature => (
             "unknown_ca",
             "is not signed by a trusted CA; check the CA file, and that the peer sends its \
              intermediate certificates"
                 .to_owned(),
         ),
-        Bad::NotValidForNameContext { expected, presented } => (
+        CertError::NotValidForNameContext { expected, presented } => (
             "wrong_name",
             format!(
                 "is not valid for {}: its subjectAltName has [{}]; connect by one of those names, \
@@ -89,18 +89,18 @@ fn of_certificate(error: &Bad) -> Failure {
                 presented.join(", ").replace('"', "").escape_debug()
             ),
         ),
-        Bad::InvalidPurpose | Bad::InvalidPurposeContext { .. } => (
+        CertError::InvalidPurpose | CertError::InvalidPurposeContext { .. } => (
             "bad_certificate",
             "has the wrong extendedKeyUsage; clients need clientAuth, and servers serverAuth"
                 .to_owned(),
         ),
-        _ if is("UnsupportedCertVersion") => (
+        _ if is_webpki_error("UnsupportedCertVersion") => (
             "x509_v1",
             "is not X.509 version 3; reissue it with an extension: with `openssl x509 -req`, pass \
              -extfile with a subjectAltName line"
                 .to_owned(),
         ),
-        _ if is("CaUsedAsEndEntity") => (
+        _ if is_webpki_error("CaUsedAsEndEntity") => (
             "bad_certificate",
             "is a CA certificate; issue one with basicConstraints=CA:FALSE".to_owned(),
         ),
@@ -109,7 +109,7 @@ fn of_certificate(error: &Bad) -> Failure {
     Failure::new(reason, format!("the peer's certificate {problem}"))
 }
 
-fn of_alert(alert: Alert) -> Failure {
+fn from_alert(alert: Alert) -> Failure {
     let (reason, message) = match alert {
         Alert::CertificateExpired => {
             ("expired", "the peer rejected our certificate as expired; renew it".to_owned())

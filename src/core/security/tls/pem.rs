@@ -46,7 +46,7 @@ fn contains(bytes: &[u8], text: &str) -> bool {
 }
 
 /// Explains why `bytes` holds no PEM block of a kind.
-fn missing(bytes: &[u8], block: &str) -> String {
+fn explain_missing_block(bytes: &[u8], block: &str) -> String {
     match bytes {
         [] => "it is empty".to_owned(),
         [0xfe, 0xed, 0xfe, 0xed, ..] => "it is a Java keystore, but PEM is needed; convert it \
@@ -61,13 +61,13 @@ fn missing(bytes: &[u8], block: &str) -> String {
 
 /// The certificates in `pem`, at least one.
 pub fn certificates(pem: &[u8], source: &str) -> Result<Vec<CertificateDer<'static>>, Error> {
-    let found: Vec<_> = CertificateDer::pem_slice_iter(without_bom(pem))
+    let decoded: Vec<_> = CertificateDer::pem_slice_iter(without_bom(pem))
         .collect::<Result<_, _>>()
         .map_err(|_| Error::new(source, "a PEM block is truncated or malformed"))?;
-    if found.is_empty() {
-        return Err(Error::new(source, missing(pem, "CERTIFICATE")));
+    if decoded.is_empty() {
+        return Err(Error::new(source, explain_missing_block(pem, "CERTIFICATE")));
     }
-    Ok(found)
+    Ok(decoded)
 }
 
 /// A certificate chain, leaf first, with the leaf's private key.
@@ -87,7 +87,7 @@ pub fn key_pair(
         ));
     }
     let key = PrivateKeyDer::from_pem_slice(without_bom(key_pem)).map_err(|_| {
-        let reason = missing(key_pem, "PRIVATE KEY");
+        let reason = explain_missing_block(key_pem, "PRIVATE KEY");
         invalid(&format!("{reason}; a key in a separate file goes in ssl.key.location"))
     })?;
     let key = super::provider().key_provider.load_private_key(key).map_err(|error| {

@@ -82,11 +82,11 @@ impl Pipe {
     pub const CHUNK_BYTES_MAX: usize = 64 * 1024;
 
     pub fn pair() -> (Self, Self) {
-        let one = Arc::default();
-        let other = Arc::default();
+        let inbound = Arc::default();
+        let outbound = Arc::default();
         let first =
-            Self { reader: PipeReader(Arc::clone(&one)), writer: PipeWriter(Arc::clone(&other)) };
-        (first, Self { reader: PipeReader(other), writer: PipeWriter(one) })
+            Self { reader: PipeReader(Arc::clone(&inbound)), writer: PipeWriter(Arc::clone(&outbound)) };
+        (first, Self { reader: PipeReader(outbound), writer: PipeWriter(inbound) })
     }
 }
 

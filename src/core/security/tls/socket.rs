@@ -20,7 +20,7 @@ const TLS_READ_AHEAD_BYTES: usize = 96 * 1024;
 pub struct Socket {
     read: OwnedReadHalf,
     pub(super) write: Arc<OwnedWriteHalf>,
-    ahead: BytesMut,
+    read_ahead: BytesMut,
     /// Whether the last read from the socket suggests that more is coming.
     is_busy: bool,
 }
@@ -28,7 +28,7 @@ pub struct Socket {
 impl Socket {
     pub(super) fn new(tcp: TcpStream) -> Self {
         let (read, write) = tcp.into_split();
-        Self { read, write: Arc::new(write), ahead: BytesMut::new(), is_busy: false }
+        Self { read, write: Arc::new(write), read_ahead: BytesMut::new(), is_busy: false }
     }
 }
 
@@ -39,24 +39,24 @@ impl AsyncRead for Socket {
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let this = self.get_mut();
-        if this.ahead.is_empty() {
+        if this.read_ahead.is_empty() {
             if !this.is_busy {
                 ready!(Pin::new(&mut this.read).poll_read(context, buffer))?;
                 this.is_busy = buffer.remaining() == 0;
                 return Poll::Ready(Ok(()));
             }
-            this.ahead.reserve(TLS_READ_AHEAD_BYTES);
-            let polled = pin!(this.read.read_buf(&mut this.ahead)).poll(context);
+            this.read_ahead.reserve(TLS_READ_AHEAD_BYTES);
+            let polled = pin!(this.read.read_buf(&mut this.read_ahead)).poll(context);
             if polled.is_pending() {
-                this.ahead = BytesMut::new();
+                this.read_ahead = BytesMut::new();
             }
             this.is_busy = ready!(polled)? > buffer.remaining();
         }
-        let count = buffer.remaining().min(this.ahead.len());
-        buffer.put_slice(&this.ahead[..count]);
-        this.ahead.advance(count);
-        if !this.is_busy && this.ahead.is_empty() {
-            this.ahead = BytesMut::new();
+        let count = buffer.remaining().min(this.read_ahead.len());
+        buffer.put_slice(&this.read_ahead[..count]);
+        this.read_ahead.advance(count);
+        if !this.is_busy && this.read_ahead.is_empty() {
+            this.read_ahead = BytesMut::new();
         }
         Poll::Ready(Ok(()))
     }

@@ -76,7 +76,7 @@ impl Stream {
             Ok(session) => Ok(Self::Tls(Box::new(session.into()))),
             Err((error, socket)) => {
                 linger(socket).await;
-                Err(Failure::of_handshake(&error))
+                Err(Failure::from_handshake_error(&error))
             }
         }
     }
@@ -94,7 +94,7 @@ impl Stream {
             TlsConnector::from(config).connect_with(name, Socket::new(tcp), |session| {
                 session.set_buffer_limit(Some(TLS_WRITE_BUFFER_BYTES));
             });
-        let session = connecting.await.map_err(|error| Failure::of_handshake(&error))?;
+        let session = connecting.await.map_err(|error| Failure::from_handshake_error(&error))?;
         Ok(Self::Tls(Box::new(session.into())))
     }
 

@@ -80,11 +80,11 @@ pub struct MappingRules(Vec<Rule>);
 #[derive(Debug, Clone)]
 enum Rule {
     Default,
-    Replace { whole: Regex, pattern: Regex, replacement: Vec<Piece>, case: Option<char> },
+    Replace { anchored_pattern: Regex, pattern: Regex, replacement: Vec<ReplacementPart>, case: Option<char> },
 }
 
 #[derive(Debug, Clone)]
-enum Piece {
+enum ReplacementPart {
     Character(char),
     Group(usize),
 }
@@ -105,13 +105,13 @@ impl MappingRules {
                 let case = after.chars().next().filter(|case| matches!(case, 'L' | 'U'));
                 rest = &after[usize::from(case.is_some())..];
                 // The pattern is compiled alone first, because `a)|(b` would escape the anchors.
-                let (pattern, whole) = Regex::new(pattern)
-                    .and_then(|alone| Ok((alone, Regex::new(&format!("^(?:{pattern})$"))?)))
+                let (pattern, anchored_pattern) = Regex::new(pattern)
+                    .and_then(|unanchored| Ok((unanchored, Regex::new(&format!("^(?:{pattern})$"))?)))
                     .map_err(|error| {
                         format!("rule {} has a bad pattern: {error}", rules.len() + 1)
                     })?;
                 let replacement = pieces(replacement, &pattern);
-                rules.push(Rule::Replace { whole, pattern, replacement, case });
+                rules.push(Rule::Replace { anchored_pattern, pattern, replacement, case });
             }
             rest = rest.trim_start();
             if !rest.is_empty() {
@@ -124,11 +124,11 @@ impl MappingRules {
     /// The user name for a subject, unless no rule gives one.
     pub fn apply(&self, subject: &str) -> Option<String> {
         let name = self.0.iter().find_map(|rule| {
-            let Rule::Replace { whole, pattern, replacement, case } = rule else {
+            let Rule::Replace { anchored_pattern, pattern, replacement, case } = rule else {
                 return Some(subject.to_owned());
             };
             let name =
-                whole.is_match(subject).then(|| replace_all(pattern, replacement, subject))?;
+                anchored_pattern.is_match(subject).then(|| replace_all(pattern, replacement, subject))?;
             Some(match case {
                 Some('L') => name.to_lowercase(),
                 Some(_) => name.to_uppercase(),
@@ -141,24 +141,24 @@ impl MappingRules {
 
 /// Java's `String.replaceAll`, which Kafka calls once the whole subject has matched. It searches
 /// again without anchors, and also finds an empty match right after another.
-fn replace_all(pattern: &Regex, replacement: &[Piece], subject: &str) -> String {
+fn replace_all(pattern: &Regex, replacement: &[ReplacementPart], subject: &str) -> String {
     let mut name = String::new();
     let mut copied = 0;
     let mut from = 0;
     while from <= subject.len()
         && let Some(groups) = pattern.captures_at(subject, from)
-        && let Some(found) = groups.get(0)
+        && let Some(matched) = groups.get(0)
     {
-        name.push_str(&subject[copied..found.start()]);
+        name.push_str(&subject[copied..matched.start()]);
         for piece in replacement {
             match piece {
-                Piece::Character(character) => name.push(*character),
-                Piece::Group(index) => name.extend(groups.get(*index).map(|one| one.as_str())),
+                ReplacementPart::Character(character) => name.push(*character),
+                ReplacementPart::Group(index) => name.extend(groups.get(*index).map(|group| group.as_str())),
             }
         }
-        copied = found.end();
+        copied = matched.end();
         let next = subject[copied..].chars().next().map_or(1, char::len_utf8);
-        from = if found.is_empty() { copied + next } else { copied };
+        from = if matched.is_empty() { copied + next } else { copied };
     }
     name + &subject[copied..]
 }
@@ -176,15 +176,15 @@ fn field(text: &str) -> Option<(&str, &str)> {
 
 /// Parses a rule's replacement. As in Kafka, a reference to a group that does not exist is literal
 /// text.
-fn pieces(replacement: &str, pattern: &Regex) -> Vec<Piece> {
+fn pieces(replacement: &str, pattern: &Regex) -> Vec<ReplacementPart> {
     let mut pieces = Vec::new();
     let mut characters = replacement.chars().peekable();
     while let Some(character) = characters.next() {
         if character == '$' && characters.peek() == Some(&'{') {
             let name: String = characters.clone().skip(1).take_while(|next| *next != '}').collect();
-            if let Some(group) = pattern.capture_names().position(|one| one == Some(&name)) {
+            if let Some(group) = pattern.capture_names().position(|group_name| group_name == Some(&name)) {
                 characters.nth(name.chars().count() + 1);
-                pieces.push(Piece::Group(group));
+                pieces.push(ReplacementPart::Group(group));
                 continue;
             }
         }
@@ -198,9 +198,9 @@ fn pieces(replacement: &str, pattern: &Regex) -> Vec<Piece> {
             characters.next();
         }
         pieces.push(match group {
-            Some(group) => Piece::Group(group),
-            None if character == '\\' => Piece::Character(characters.next().unwrap_or('\\')),
-            None => Piece::Character(character),
+            Some(group) => ReplacementPart::Group(group),
+            None if character == '\\' => ReplacementPart::Character(characters.next().unwrap_or('\\')),
+            None => ReplacementPart::Character(character),
         });
     }
     pieces

@@ -59,7 +59,7 @@ impl TrustStore {
     /// whose own certificate is in the store could issue one for any user.
     pub(super) fn authorities(&self) -> RootCertStore {
         let issuers =
-            self.certificates.iter().filter(|one| parse(one).is_ok_and(|one| is_root(&one)));
+            self.certificates.iter().filter(|candidate| parse(candidate).is_ok_and(|candidate| is_root(&candidate)));
         let mut roots = RootCertStore::empty();
         roots.add_parsable_certificates(issuers.cloned());
         roots
@@ -68,11 +68,11 @@ impl TrustStore {
     /// Whether this module must verify the certificate in place of webpki: it is in the store
     /// itself, is of X.509 version 1, or is a CA.
     pub(super) fn is_outside_web_pki(&self, leaf: &CertificateDer<'_>) -> bool {
-        self.lists(leaf)
+        self.contains_certificate(leaf)
             || parse(leaf).is_ok_and(|leaf| leaf.version() == X509Version::V1 || leaf.is_ca())
     }
 
-    fn lists(&self, leaf: &CertificateDer<'_>) -> bool {
+    fn contains_certificate(&self, leaf: &CertificateDer<'_>) -> bool {
         self.certificates.iter().any(|listed| listed.as_ref() == leaf.as_ref())
     }
 
@@ -85,8 +85,8 @@ impl TrustStore {
         now: UnixTime,
     ) -> Result<(), CertificateError> {
         let mut child = parse(leaf)?;
-        check_use(&child, role, now)?;
-        if self.lists(leaf) {
+        check_validity_and_purpose(&child, role, now)?;
+        if self.contains_certificate(leaf) {
             return Ok(());
         }
         let roots: Vec<_> = self.certificates.iter().flat_map(parse).filter(is_root).collect();
@@ -95,9 +95,9 @@ impl TrustStore {
         let mut depth = 0;
         while !roots.iter().any(|root| has_issued(root, &child, depth)) {
             let issuer =
-                unused.iter().position(|one| one.is_ca() && has_issued(one, &child, depth));
+                unused.iter().position(|candidate| candidate.is_ca() && has_issued(candidate, &child, depth));
             child = unused.swap_remove(issuer.ok_or(CertificateError::UnknownIssuer)?);
-            check_use(&child, role, now)?;
+            check_validity_and_purpose(&child, role, now)?;
             depth += 1;
         }
         Ok(())
@@ -152,7 +152,7 @@ pub(super) fn has_common_name(leaf: &CertificateDer<'_>, name: &ServerName<'_>) 
         return false;
     }
     let host = name.to_str();
-    let common = leaf.subject().iter_common_name().last().and_then(|one| one.as_str().ok());
+    let common = leaf.subject().iter_common_name().last().and_then(|candidate| candidate.as_str().ok());
     common.is_some_and(|common| match (common.strip_prefix("*."), host.split_once('.')) {
         (Some(domain), Some((_, rest))) => {
             is_dns && domain.contains('.') && domain.eq_ignore_ascii_case(rest)
@@ -179,7 +179,7 @@ fn is_root(certificate: &X509Certificate<'_>) -> bool {
 fn has_issued(issuer: &X509Certificate<'_>, child: &X509Certificate<'_>, depth: u32) -> bool {
     let permits = |extension: &ParsedExtension<'_>| match extension {
         ParsedExtension::BasicConstraints(constraints) => {
-            constraints.path_len_constraint.is_none_or(|most| depth <= most)
+            constraints.path_len_constraint.is_none_or(|path_len_max| depth <= path_len_max)
         }
         ParsedExtension::KeyUsage(usage) => usage.key_cert_sign(),
         ParsedExtension::NameConstraints(_) | ParsedExtension::ParseError { .. } => false,
@@ -191,7 +191,7 @@ fn has_issued(issuer: &X509Certificate<'_>, child: &X509Certificate<'_>, depth: 
 }
 
 /// Checks the dates, the purpose, and that there is no unknown critical extension.
-fn check_use(
+fn check_validity_and_purpose(
     certificate: &X509Certificate<'_>,
     role: Role,
     now: UnixTime,

@@ -64,9 +64,9 @@ impl Verifier {
                 return Ok(ServerCertVerified::assertion());
             }
             Anchor::Pinned(pin) => {
-                let found =
+                let pinned_ca =
                     chain.iter().find(|candidate| digest(&SHA256, candidate).as_ref() == pin);
-                pinned.add(found.ok_or(CertificateError::UnknownIssuer)?.clone())?;
+                pinned.add(pinned_ca.ok_or(CertificateError::UnknownIssuer)?.clone())?;
                 &pinned
             }
         };

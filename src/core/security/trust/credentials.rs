@@ -45,9 +45,9 @@ impl Credentials {
         let verifier = WebPkiClientVerifier::builder_with_provider(roots.clone(), tls::provider());
         let verifier = verifier.build().map_err(|error| Error(format!("{source}: {error}")))?;
         let server = server(&key, verifier.clone(), &[PEER_PROTOCOL, KEYRING_PROTOCOL])?;
-        let open =
+        let without_client_auth =
             |key| self::server(&key, WebPkiClientVerifier::no_client_auth(), &[JOIN_PROTOCOL]);
-        let join_server = join_key.map(open).transpose()?;
+        let join_server = join_key.map(without_client_auth).transpose()?;
         let mut client = client(Anchor::Roots(roots))?
             .with_client_cert_resolver(Arc::new(SingleCertAndKey::from(key.clone())));
         client.resumption = Resumption::disabled();
@@ -62,10 +62,10 @@ impl Credentials {
     }
 
     /// Whether a peer with the same CAs would accept this node's certificate now.
-    pub(super) fn verify_own(&self) -> Result<(), rustls::Error> {
-        let (own, chain) =
+    pub(super) fn verify_own_certificate(&self) -> Result<(), rustls::Error> {
+        let (leaf, chain) =
             self.key.cert.split_first().ok_or(rustls::Error::NoCertificatesPresented)?;
-        self.verifier.verify_client_cert(own, chain, UnixTime::now()).map(drop)
+        self.verifier.verify_client_cert(leaf, chain, UnixTime::now()).map(drop)
     }
 
     /// The identity of a peer whose chain the handshake verified.
@@ -102,9 +102,9 @@ pub fn joining_config(pin: Option<[u8; 32]>) -> Result<Arc<ClientConfig>, Error>
 
 /// A self-signed certificate, so that probes are answered before the node has its own.
 pub fn placeholder() -> Result<Arc<CertifiedKey>, Error> {
-    let made = rcgen::generate_simple_self_signed(["localhost".to_owned()])?;
-    let chain = made.cert.pem();
-    let key = made.signing_key.serialize_pem();
+    let generated = rcgen::generate_simple_self_signed(["localhost".to_owned()])?;
+    let chain = generated.cert.pem();
+    let key = generated.signing_key.serialize_pem();
     Ok(tls::key_pair(chain.as_bytes(), key.as_bytes(), "the temporary certificate")?)
 }
 

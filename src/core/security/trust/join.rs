@@ -80,8 +80,8 @@ pub struct Denial {
     pub message: String,
 }
 
-fn is_equal(one: &[u8], other: &[u8]) -> bool {
-    constant_time::verify_slices_are_equal(one, other).is_ok()
+fn is_equal(left: &[u8], right: &[u8]) -> bool {
+    constant_time::verify_slices_are_equal(left, right).is_ok()
 }
 
 impl Pass {
@@ -133,7 +133,7 @@ impl Request {
         now_s: i64,
     ) -> Result<Grant, Denial> {
         let deny = |reason, message: &str| Err(Denial { reason, message: message.to_owned() });
-        let (key, if_wrong) = match (&self.claim, secret) {
+        let (key, mismatch_message) = match (&self.claim, secret) {
             (Some(claim), _) => (
                 claim.secret(keyring),
                 "the token was not issued by this cluster; get one with `purlin node token`",
@@ -148,7 +148,7 @@ impl Request {
             }
         };
         if !is_equal(&self.proof, &mac(&*key, &[JOINER, binding])) {
-            return deny("bad_credentials", if_wrong);
+            return deny("bad_credentials", mismatch_message);
         }
         if let Some(claim) = self.claim.filter(|claim| claim.expires_at_s <= now_s) {
             let at = time_text(claim.expires_at_s);

@@ -65,7 +65,7 @@ pub struct Keyring {
 }
 
 #[derive(Serialize, Deserialize)]
-struct Stored {
+struct StoredKeyring {
     format: u32,
     cluster: String,
     serial: u64,
@@ -76,7 +76,7 @@ struct Stored {
     checksum: u32,
 }
 
-impl Stored {
+impl StoredKeyring {
     fn encode(&self) -> Zeroizing<Vec<u8>> {
         serde_json::to_vec(self).expect("invariant: strings and numbers encode").into()
     }
@@ -89,7 +89,7 @@ struct StoredAuthority {
 }
 
 /// A certificate chain and its key, as PEM.
-pub struct Issued {
+pub struct IssuedCertificate {
     pub chain: String,
     pub(super) key: Zeroizing<String>,
 }
@@ -154,7 +154,7 @@ impl Authority {
         names: &[String],
         now_s: i64,
         lifetime_s: i64,
-    ) -> Result<Issued, Error> {
+    ) -> Result<IssuedCertificate, Error> {
         let name =
             subject.node.map_or("purlin-joining".to_owned(), |id| format!("purlin-node-{id}"));
         let mut parameters = parameters(&name, now_s, lifetime_s);
@@ -168,7 +168,7 @@ impl Authority {
         let issuer = Issuer::from_ca_cert_der(&self.der, KeyPair::from_pem(&self.key_pem)?)?;
         let key = KeyPair::generate()?;
         let chain = parameters.signed_by(&key, &issuer)?.pem() + &self.pem;
-        Ok(Issued { chain, key: key.serialize_pem().into() })
+        Ok(IssuedCertificate { chain, key: key.serialize_pem().into() })
     }
 }
 
@@ -182,7 +182,7 @@ impl Keyring {
 
     pub fn parse(bytes: &[u8]) -> Result<Self, Error> {
         // Only the line is reported, because serde's messages quote the input, which holds keys.
-        let mut stored: Stored = serde_json::from_slice(bytes)
+        let mut stored: StoredKeyring = serde_json::from_slice(bytes)
             .map_err(|error| Error(format!("it is malformed in line {}", error.line())))?;
         if stored.format != FORMAT {
             return Err(Error(format!("its format {} is of a newer release", stored.format)));
@@ -190,7 +190,7 @@ impl Keyring {
         if std::mem::take(&mut stored.checksum) != crc32c::crc32c(&stored.encode()) {
             return Err(Error("its checksum is wrong".to_owned()));
         }
-        let Stored { cluster, serial, stage, newest, previous, .. } = stored;
+        let StoredKeyring { cluster, serial, stage, newest, previous, .. } = stored;
         if !is_cluster_name(&cluster) || (stage == Stage::Stable) != previous.is_none() {
             return Err(Error("its fields contradict each other".to_owned()));
         }
@@ -199,7 +199,7 @@ impl Keyring {
     }
 
     pub fn to_bytes(&self) -> Zeroizing<Vec<u8>> {
-        let mut stored = Stored {
+        let mut stored = StoredKeyring {
             format: FORMAT,
             cluster: self.cluster.clone(),
             serial: self.serial,

@@ -41,15 +41,16 @@ pub struct Trust {
     allows_plaintext: bool,
     /// The certificate and CAs in use. The lock is held only to copy or replace the pointer, so
     /// that handshakes never wait for a disk.
-    current: Mutex<Arc<Current>>,
+    current: Mutex<Arc<CredentialState>>,
     /// The lock that serialises changes. It holds what was last written to `DIR/tls`.
-    writer: Mutex<Option<Arc<Current>>>,
+    writer: Mutex<Option<Arc<CredentialState>>>,
 }
 
-struct Current {
+/// The credentials in use, and what a refresh needs to decide whether to replace them.
+struct CredentialState {
     source: Source,
     credentials: Arc<Credentials>,
-    made_at_s: i64,
+    created_at_s: i64,
     /// The built-in chain and key.
     pem: Option<Zeroizing<String>>,
     /// A digest of the operator's files, by which a refresh notices a change.
@@ -77,7 +78,7 @@ impl PeerFiles {
         let credentials = Credentials::new(pair, None, authorities, &ca_name)
             .map_err(|error| Error(format!("{name}: {error}")))?;
         let expiry_s = credentials.expires_at_s();
-        match credentials.verify_own() {
+        match credentials.verify_own_certificate() {
             Ok(()) if credentials.subject.node.is_some() => Ok((credentials, digest)),
             Ok(()) => Err(Error(format!("{name} names no node id"))),
             Err(_) if expiry_s < now_s() => {
@@ -103,7 +104,7 @@ fn pem(der: &[u8]) -> String {
     format!("-----BEGIN CERTIFICATE-----\n{lines}-----END CERTIFICATE-----\n")
 }
 
-impl Current {
+impl CredentialState {
     fn new(
         source: Source,
         node: Option<NodeId>,
@@ -114,14 +115,14 @@ impl Current {
             Source::BuiltIn(keyring) => {
                 let subject = Subject { cluster: keyring.cluster().to_owned(), node };
                 let Issuance { names, lifetime_s } = issuance;
-                let own = keyring.signer().issue(&subject, names, now_s, *lifetime_s)?;
-                let join = keyring.newest().issue(&subject, &[], now_s, *lifetime_s)?;
-                let [key, join_key] = [&own, &join].map(|issued| {
+                let node_certificate = keyring.signer().issue(&subject, names, now_s, *lifetime_s)?;
+                let join_certificate = keyring.newest().issue(&subject, &[], now_s, *lifetime_s)?;
+                let [key, join_key] = [&node_certificate, &join_certificate].map(|issued| {
                     tls::key_pair(issued.chain.as_bytes(), issued.key.as_bytes(), "the certificate")
                 });
                 let credentials =
                     Credentials::new(key?, Some(join_key?), keyring.certificates(), "the CA")?;
-                (credentials, Some((own.chain + &own.key).into()), [0; 32])
+                (credentials, Some((node_certificate.chain + &node_certificate.key).into()), [0; 32])
             }
             Source::Files(files) => {
                 let (credentials, digest) = files.load()?;
@@ -133,7 +134,7 @@ impl Current {
                 (credentials, None, digest)
             }
         };
-        Ok(Self { source, credentials: Arc::new(credentials), made_at_s: now_s, pem, digest })
+        Ok(Self { source, credentials: Arc::new(credentials), created_at_s: now_s, pem, digest })
     }
 
     fn is_stale(&self, issuance: &Issuance, now_s: i64) -> Result<bool, Error> {
@@ -142,7 +143,7 @@ impl Current {
             // certificate's start.
             Source::BuiltIn(_) => {
                 let fresh = -BACKDATE_S / 2..issuance.lifetime_s * 2 / 3;
-                Ok(!fresh.contains(&(now_s - self.made_at_s)))
+                Ok(!fresh.contains(&(now_s - self.created_at_s)))
             }
             Source::Files(files) => Ok(files.read()?.1 != self.digest),
         }
@@ -157,7 +158,7 @@ impl Trust {
         node: Option<NodeId>,
         issuance: Issuance,
     ) -> Result<Self, Error> {
-        let current = Current::new(source, node, &issuance, now_s())?;
+        let current = CredentialState::new(source, node, &issuance, now_s())?;
         Ok(Self {
             dir: dir.to_owned(),
             issuance,
@@ -192,7 +193,7 @@ impl Trust {
         self.allows_plaintext
     }
 
-    fn current(&self) -> Arc<Current> {
+    fn current(&self) -> Arc<CredentialState> {
         Arc::clone(&self.current.lock())
     }
 
@@ -213,7 +214,7 @@ impl Trust {
         let _writer = self.writer.lock();
         let current = self.current();
         if current.credentials.subject.node != Some(node) {
-            let next = Current::new(current.source.clone(), Some(node), &self.issuance, now_s())?;
+            let next = CredentialState::new(current.source.clone(), Some(node), &self.issuance, now_s())?;
             *self.current.lock() = Arc::new(next);
         }
         Ok(())
@@ -226,7 +227,7 @@ impl Trust {
         let current = self.current();
         if current.is_stale(&self.issuance, now_s)? {
             let node = current.credentials.subject.node;
-            let next = Current::new(current.source.clone(), node, &self.issuance, now_s)?;
+            let next = CredentialState::new(current.source.clone(), node, &self.issuance, now_s)?;
             let expires = time_text(next.credentials.expires_at_s());
             purlin_base::info!(expires, "node certificate renewed");
             *self.current.lock() = Arc::new(next);
@@ -238,21 +239,21 @@ impl Trust {
     /// disk.
     pub fn adopt(&self, keyring: Keyring) -> Result<Revision, Error> {
         let mut written = self.writer.lock();
-        let Some(own) = self.keyring().filter(|own| own.cluster() == keyring.cluster()) else {
+        let Some(current_keyring) = self.keyring().filter(|current_keyring| current_keyring.cluster() == keyring.cluster()) else {
             return Err(Error("this node does not use that cluster's built-in CA".to_owned()));
         };
         let revision = keyring.revision();
         let stage = keyring.stage();
-        if revision > own.revision() {
+        if revision > current_keyring.revision() {
             let source = Source::BuiltIn(keyring.into());
             let node = self.credentials().subject.node;
-            let next = Current::new(source, node, &self.issuance, now_s())?;
+            let next = CredentialState::new(source, node, &self.issuance, now_s())?;
             store::save(&self.dir, &next.source)?;
             *self.current.lock() = Arc::new(next);
             purlin_base::info!(?stage, "CA rotation advanced");
         }
         self.publish(&mut written)?;
-        Ok(revision.max(own.revision()))
+        Ok(revision.max(current_keyring.revision()))
     }
 
     /// Deletes the keys from the disk, as the last act of a removed node.
@@ -267,7 +268,7 @@ impl Trust {
             && (self.keyring().is_none() || self.dir.join(NODE_FILE).exists())
     }
 
-    fn publish(&self, written: &mut Option<Arc<Current>>) -> Result<(), Error> {
+    fn publish(&self, written: &mut Option<Arc<CredentialState>>) -> Result<(), Error> {
         let current = self.current();
         if written.as_ref().is_some_and(|written| Arc::ptr_eq(written, &current)) {
             return Ok(());
