@@ -16,11 +16,11 @@ pub enum ChangeOutcome {
 }
 
 const KERBEROS: &str = "Kerberos is not supported; use SCRAM, OAUTHBEARER or client certificates";
-const NODE_LOGIN: &str = "nodes identify each other by the certificates of the cluster's own CA; create the cluster with --secure";
-const FIXED_TLS: &str = "the TLS library, its versions and its ciphers are fixed; to choose others, put a proxy in front";
-const PEM_KEY: &str = "put the chain and the unencrypted key into PEM files, and name them in \
+const NODE_LOGIN_ADVICE: &str = "nodes identify each other by the certificates of the cluster's own CA; create the cluster with --secure";
+const FIXED_TLS_ADVICE: &str = "the TLS library, its versions and its ciphers are fixed; to choose others, put a proxy in front";
+const PEM_KEY_ADVICE: &str = "put the chain and the unencrypted key into PEM files, and name them in \
                        ssl.keystore.location and ssl.key.location in the node's settings";
-const PEM_TRUST: &str =
+const PEM_TRUST_ADVICE: &str =
     "put the CAs into a PEM file, and name it in ssl.truststore.location in the node's settings";
 
 /// The broker settings that Kafka can change and Purlin lacks, with what to do instead. Sorted by name.
@@ -41,28 +41,28 @@ pub static ABSENT: &[(&str, &str)] = &[
     ("sasl.kerberos.service.name", KERBEROS),
     ("sasl.kerberos.ticket.renew.jitter", KERBEROS),
     ("sasl.kerberos.ticket.renew.window.factor", KERBEROS),
-    ("sasl.login.refresh.buffer.seconds", NODE_LOGIN),
-    ("sasl.login.refresh.min.period.seconds", NODE_LOGIN),
-    ("sasl.login.refresh.window.factor", NODE_LOGIN),
-    ("sasl.login.refresh.window.jitter", NODE_LOGIN),
-    ("sasl.mechanism.inter.broker.protocol", NODE_LOGIN),
-    ("ssl.cipher.suites", FIXED_TLS),
-    ("ssl.enabled.protocols", FIXED_TLS),
-    ("ssl.endpoint.identification.algorithm", NODE_LOGIN),
-    ("ssl.engine.factory.class", FIXED_TLS),
-    ("ssl.key.password", PEM_KEY),
-    ("ssl.keymanager.algorithm", FIXED_TLS),
-    ("ssl.keystore.certificate.chain", PEM_KEY),
-    ("ssl.keystore.key", PEM_KEY),
-    ("ssl.keystore.password", PEM_KEY),
-    ("ssl.keystore.type", PEM_KEY),
-    ("ssl.protocol", FIXED_TLS),
-    ("ssl.provider", FIXED_TLS),
-    ("ssl.secure.random.implementation", FIXED_TLS),
-    ("ssl.trustmanager.algorithm", FIXED_TLS),
-    ("ssl.truststore.certificates", PEM_TRUST),
-    ("ssl.truststore.password", PEM_TRUST),
-    ("ssl.truststore.type", PEM_TRUST),
+    ("sasl.login.refresh.buffer.seconds", NODE_LOGIN_ADVICE),
+    ("sasl.login.refresh.min.period.seconds", NODE_LOGIN_ADVICE),
+    ("sasl.login.refresh.window.factor", NODE_LOGIN_ADVICE),
+    ("sasl.login.refresh.window.jitter", NODE_LOGIN_ADVICE),
+    ("sasl.mechanism.inter.broker.protocol", NODE_LOGIN_ADVICE),
+    ("ssl.cipher.suites", FIXED_TLS_ADVICE),
+    ("ssl.enabled.protocols", FIXED_TLS_ADVICE),
+    ("ssl.endpoint.identification.algorithm", NODE_LOGIN_ADVICE),
+    ("ssl.engine.factory.class", FIXED_TLS_ADVICE),
+    ("ssl.key.password", PEM_KEY_ADVICE),
+    ("ssl.keymanager.algorithm", FIXED_TLS_ADVICE),
+    ("ssl.keystore.certificate.chain", PEM_KEY_ADVICE),
+    ("ssl.keystore.key", PEM_KEY_ADVICE),
+    ("ssl.keystore.password", PEM_KEY_ADVICE),
+    ("ssl.keystore.type", PEM_KEY_ADVICE),
+    ("ssl.protocol", FIXED_TLS_ADVICE),
+    ("ssl.provider", FIXED_TLS_ADVICE),
+    ("ssl.secure.random.implementation", FIXED_TLS_ADVICE),
+    ("ssl.trustmanager.algorithm", FIXED_TLS_ADVICE),
+    ("ssl.truststore.certificates", PEM_TRUST_ADVICE),
+    ("ssl.truststore.password", PEM_TRUST_ADVICE),
+    ("ssl.truststore.type", PEM_TRUST_ADVICE),
 ];
 
 impl Setting {
@@ -85,16 +85,16 @@ impl Setting {
 /// The outcome of changing a broker setting, whose name may have a listener's prefix. Returns
 /// `None` if the name is unknown.
 pub fn change_outcome(name: &str) -> Option<ChangeOutcome> {
-    let Some(prefixed) = name.strip_prefix("listener.name.") else { return plain(name) };
+    let Some(prefixed) = name.strip_prefix("listener.name.") else { return outcome_without_prefix(name) };
     let (_listener, name) = prefixed.split_once('.')?;
     // The name of a SASL mechanism can follow that of the listener.
-    Some(match plain(name).or_else(|| plain(name.split_once('.')?.1))? {
+    Some(match outcome_without_prefix(name).or_else(|| outcome_without_prefix(name.split_once('.')?.1))? {
         refused @ ChangeOutcome::Refused(_) => refused,
         _ => ChangeOutcome::Refused("set it without the prefix, for all listeners together"),
     })
 }
 
-fn plain(name: &str) -> Option<ChangeOutcome> {
+fn outcome_without_prefix(name: &str) -> Option<ChangeOutcome> {
     let absent = || ABSENT.iter().find(|(absent, _)| *absent == name);
     super::broker(name)
         .map(Setting::change_outcome)

@@ -6,16 +6,16 @@ use super::broker::{self}; // The module alone, without the function of that nam
 use super::row::setting::{FROM_0, FROM_1, Listed, Setting, Str, define, inherit};
 
 /// A config of a feature that Purlin lacks. It is stored, so that tools which manage it work.
-const fn stored(name: Str, kind: ConfigKind, default: Option<Str>, valid: Valid) -> Setting {
+const fn without_effect(name: Str, kind: ConfigKind, default: Option<Str>, valid: Valid) -> Setting {
     define(name, kind, default, valid, "Accepted, without effect.")
 }
 
 const fn internal(name: Str, kind: ConfigKind, default: Option<Str>, valid: Valid) -> Setting {
-    stored(name, kind, default, valid).listed(Listed::Internal)
+    without_effect(name, kind, default, valid).listed(Listed::Internal)
 }
 
 super::table::table! {
-    CONSUMER_ASSIGNMENT_INTERVAL_MS: Group<i32> = stored("consumer.assignment.interval.ms", Int, Some("0"), Between(0, 15_000));
+    CONSUMER_ASSIGNMENT_INTERVAL_MS: Group<i32> = without_effect("consumer.assignment.interval.ms", Int, Some("0"), Between(0, 15_000));
     CONSUMER_ASSIGNOR_OFFLOAD_ENABLE: Group<Option<bool>> = internal("consumer.assignor.offload.enable", Boolean, None, Any);
     CONSUMER_HEARTBEAT_INTERVAL_MS: Group<i32> = inherit("consumer.heartbeat.interval.ms", broker::GROUP_CONSUMER_HEARTBEAT_INTERVAL_MS.row,
         "Milliseconds between the heartbeats of a member of this consumer group.")
@@ -64,7 +64,7 @@ super::table::table! {
     STREAMS_ASSIGNMENT_INTERVAL_MS: Group<i64> = inherit("streams.assignment.interval.ms", broker::GROUP_STREAMS_ASSIGNMENT_INTERVAL_MS.row,
         "The shortest time between two assignments of this streams group, in milliseconds.")
         .bounded(broker::GROUP_STREAMS_MIN_ASSIGNMENT_INTERVAL_MS, broker::GROUP_STREAMS_MAX_ASSIGNMENT_INTERVAL_MS);
-    STREAMS_ASSIGNOR_NAME: Group<String> = stored("streams.assignor.name", Text, Some("sticky"), Any);
+    STREAMS_ASSIGNOR_NAME: Group<String> = without_effect("streams.assignor.name", Text, Some("sticky"), Any);
     STREAMS_ASSIGNOR_OFFLOAD_ENABLE: Group<Option<bool>> = internal("streams.assignor.offload.enable", Boolean, None, Any);
     STREAMS_HEARTBEAT_INTERVAL_MS: Group<i32> = inherit("streams.heartbeat.interval.ms", broker::GROUP_STREAMS_HEARTBEAT_INTERVAL_MS.row,
         "Milliseconds between the heartbeats of a member of this streams group.")
@@ -84,9 +84,9 @@ super::table::table! {
 
 /// A subscription to client metrics (KIP-714). Sorted by name.
 pub static CLIENT_METRICS: &[Setting] = &[
-    stored("interval.ms", Int, Some("300000"), Between(100, 3_600_000)),
-    stored("match", List, Some(""), Any),
-    stored("metrics", List, Some(""), Any),
+    without_effect("interval.ms", Int, Some("300000"), Between(100, 3_600_000)),
+    without_effect("match", List, Some(""), Any),
+    without_effect("metrics", List, Some(""), Any),
 ];
 
 /// The client properties that an entry of `match` may select by.

@@ -90,10 +90,10 @@ impl Setting {
 /// compaction lag to the minimum, because the cleaner obeys a minimum that exceeds the maximum, but
 /// a topic cannot be given such a pair.
 pub fn reconcile(configs: &mut BTreeMap<String, String>) {
-    let own = Only(Some(configs));
+    let source = Only(Some(configs));
     let maximum = topic::MAX_COMPACTION_LAG_MS;
-    if let Some((least, most)) = topic::MIN_COMPACTION_LAG_MS.given(&own).zip(maximum.given(&own)) {
-        configs.insert(maximum.to_string(), most.max(least).to_string());
+    if let Some((min_lag, max_lag)) = topic::MIN_COMPACTION_LAG_MS.given(&source).zip(maximum.given(&source)) {
+        configs.insert(maximum.to_string(), max_lag.max(min_lag).to_string());
     }
 }
 

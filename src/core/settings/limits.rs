@@ -3,10 +3,10 @@
 
 use purlin_base::limits::{CLIENT_CONNECTIONS_MAX_DEFAULT, REQUEST_BYTES_MAX};
 
-/// The least `purlin.page.cache.bytes`.
+/// The minimum of `purlin.page.cache.bytes`.
 pub const PAGE_CACHE_BYTES_MIN: u64 = 128 * 1024 * 1024;
 
-/// Bytes of one fetch response.
+/// The maximum size of one fetch response.
 pub const FETCH_BYTES_MAX: usize = 55 * 1024 * 1024;
 
 /// Milliseconds between two heartbeats of the Raft group's leader.

@@ -138,21 +138,21 @@ fn check_valid(valid: Valid, value: &str) -> Result<(), String> {
     let number = || trimmed.parse::<i64>().unwrap_or(0);
     match valid {
         Valid::Any => Ok(()),
-        Valid::AtLeast(least) => at_least(number(), least),
-        Valid::Between(least, most) => between(number(), least, most),
-        Valid::DefaultOrBetween(default, least, most) => {
+        Valid::AtLeast(min) => at_least(number(), min),
+        Valid::Between(min, max) => between(number(), min, max),
+        Valid::DefaultOrBetween(default, min, max) => {
             if number() == default {
                 Ok(())
             } else {
-                between(number(), least, most)
+                between(number(), min, max)
             }
         }
-        Valid::BetweenFractions(least, most) => {
+        Valid::BetweenFractions(min, max) => {
             let fraction = trimmed.parse::<f64>().unwrap_or(f64::NAN);
-            if fraction < least {
-                Err(format!("it is at least {least}"))
-            } else if fraction > most {
-                Err(format!("it is at most {most}"))
+            if fraction < min {
+                Err(format!("it is at least {min}"))
+            } else if fraction > max {
+                Err(format!("it is at most {max}"))
             } else {
                 Ok(())
             }
@@ -179,10 +179,10 @@ fn check_valid(valid: Valid, value: &str) -> Result<(), String> {
         Valid::ThrottledReplicas => {
             let is_number =
                 |text: &str| !text.is_empty() && text.bytes().all(|b| b.is_ascii_digit());
-            let fits = |entry: &str| {
+            let is_valid_entry = |entry: &str| {
                 entry.split_once(':').is_some_and(|(a, b)| is_number(a) && is_number(b))
             };
-            if trimmed == "*" || entries(value).all(fits) {
+            if trimmed == "*" || entries(value).all(is_valid_entry) {
                 Ok(())
             } else {
                 Err("it is '*', or a list such as 0:1,2:3 of partitions with their brokers"
@@ -192,13 +192,13 @@ fn check_valid(valid: Valid, value: &str) -> Result<(), String> {
     }
 }
 
-fn at_least(value: i64, least: i64) -> Result<(), String> {
-    if value < least { Err(format!("it is at least {least}")) } else { Ok(()) }
+fn at_least(value: i64, min: i64) -> Result<(), String> {
+    if value < min { Err(format!("it is at least {min}")) } else { Ok(()) }
 }
 
-fn between(value: i64, least: i64, most: i64) -> Result<(), String> {
-    at_least(value, least)?;
-    if value > most { Err(format!("it is at most {most}")) } else { Ok(()) }
+fn between(value: i64, min: i64, max: i64) -> Result<(), String> {
+    at_least(value, min)?;
+    if value > max { Err(format!("it is at most {max}")) } else { Ok(()) }
 }
 
 /// A stored value as Kafka reports it: without padding, and with booleans in lower case.

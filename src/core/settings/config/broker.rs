@@ -54,8 +54,8 @@ impl BrokerConfig {
 
     /// `purlin.metadata.heartbeat.interval.ms`, at most a quarter of the election timeout.
     pub fn metadata_heartbeat_ms(&self) -> u64 {
-        let most = broker::METADATA_ELECTION_TIMEOUT_MS.get(self) / 4;
-        broker::METADATA_HEARTBEAT_INTERVAL_MS.get(self).min(most)
+        let interval_max = broker::METADATA_ELECTION_TIMEOUT_MS.get(self) / 4;
+        broker::METADATA_HEARTBEAT_INTERVAL_MS.get(self).min(interval_max)
     }
 
     /// `default.replication.factor`; -1 where nothing is set, and the number of brokers decides.

@@ -74,11 +74,11 @@ pub(super) fn read(
     let variables = || keys.keys().map(String::as_str).chain(security().map(|name| name as &str));
     let mut layer = Layer::new();
     for (name, value) in environment {
-        let Some(short) = name.strip_prefix(PREFIX).filter(|_| !is_foreign(&name)) else {
+        let Some(unprefixed) = name.strip_prefix(PREFIX).filter(|_| !is_foreign(&name)) else {
             continue;
         };
-        let key = keys.get(short).map(|key| (*key).to_owned());
-        if let Some(key) = key.or_else(|| listener_key_of_variable(short)) {
+        let key = keys.get(unprefixed).map(|key| (*key).to_owned());
+        if let Some(key) = key.or_else(|| listener_key_of_variable(unprefixed)) {
             // Templates leave a variable empty to say that there is no file.
             if !(value.is_empty() && key == "config") {
                 let setting = Setting::new(value, &format!("variable {name}"), Origin::Variable);
@@ -87,17 +87,17 @@ pub(super) fn read(
             continue;
         }
         let renamed =
-            kafka_names::own_key(&short.to_lowercase().replace('_', ".")).map(variable_of);
-        if let Some(meant) = renamed.as_deref().or_else(|| misspelled(short, variables())) {
+            kafka_names::purlin_key_of(&unprefixed.to_lowercase().replace('_', ".")).map(variable_of);
+        if let Some(intended) = renamed.as_deref().or_else(|| misspelled(unprefixed, variables())) {
             problems.errors.push(Error::UnknownKey {
                 key: excerpt(&name),
                 source_name: "the environment".to_owned(),
-                suggestion: Some(format!("{PREFIX}{meant}")),
+                suggestion: Some(format!("{PREFIX}{intended}")),
             });
         } else {
-            let near = nearest(short, variables()).map(|near| format!("{PREFIX}{near}"));
+            let similar = nearest(unprefixed, variables()).map(|similar| format!("{PREFIX}{similar}"));
             let name = excerpt(&name);
-            let hint = suggestion_text(near.as_deref());
+            let hint = suggestion_text(similar.as_deref());
             problems
                 .warnings
                 .push(format!("ignoring variable {name}, which is not a setting{hint}"));

@@ -42,9 +42,9 @@ pub(super) fn expand(layer: &mut Layer, home: &Path, problems: &mut Problems) {
             true => is_unexpanded_path(value) || value.contains('$'),
             // Secrets and patterns may hold any character.
             false => {
-                let is_free =
+                let is_free_text =
                     ["password", "secret", "jaas", "rules"].iter().any(|word| key.contains(word));
-                !is_free && has_placeholder(value)
+                !is_free_text && has_placeholder(value)
             }
         };
         if is_unexpanded {

@@ -28,20 +28,20 @@ pub(super) enum Dialect {
 /// the content does.
 pub(super) fn read(path: &Path) -> Result<(Entries, Dialect), Error> {
     let bytes = read_bytes(path)?;
-    let named = |wanted| path.extension().is_some_and(|found| found.eq_ignore_ascii_case(wanted));
-    let (text, fault) = match encoding::decode(&bytes) {
+    let has_extension = |wanted| path.extension().is_some_and(|extension| extension.eq_ignore_ascii_case(wanted));
+    let (text, decode_error) = match encoding::decode(&bytes) {
         Ok(text) => (text, None),
         // Java's tools save properties in ISO 8859-1, which does no harm in a comment.
-        Err(fault) if named("properties") && !bytes.contains(&0) => {
-            (String::from_utf8_lossy(encoding::without_bom(&bytes)), Some(fault))
+        Err(decode_error) if has_extension("properties") && !bytes.contains(&0) => {
+            (String::from_utf8_lossy(encoding::without_bom(&bytes)), Some(decode_error))
         }
-        Err(fault) => return Err(syntax(path, fault.to_string())),
+        Err(decode_error) => return Err(syntax(path, decode_error.to_string())),
     };
     let text = text.replace("\r\n", "\n").replace('\r', "\n");
     let (entries, dialect) = match parse_toml(&text) {
-        Ok(entries) if named("properties") => (entries, Dialect::Properties),
+        Ok(entries) if has_extension("properties") => (entries, Dialect::Properties),
         Ok(entries) => (entries, Dialect::Toml),
-        Err(_) if named("properties") || (!named("toml") && properties::resembles(&text)) => {
+        Err(_) if has_extension("properties") || (!has_extension("toml") && properties::resembles(&text)) => {
             (properties::parse(&text).map_err(|reason| syntax(path, reason))?, Dialect::Properties)
         }
         Err(reason) if properties::resembles(&text) => {
@@ -51,10 +51,10 @@ pub(super) fn read(path: &Path) -> Result<(Entries, Dialect), Error> {
         Err(reason) => return Err(syntax(path, reason)),
     };
     let is_garbled = |text: &str| text.contains(char::REPLACEMENT_CHARACTER);
-    if let Some(fault) = fault
+    if let Some(decode_error) = decode_error
         && entries.iter().any(|(key, value)| is_garbled(key) || is_garbled(value))
     {
-        return Err(syntax(path, fault.to_string()));
+        return Err(syntax(path, decode_error.to_string()));
     }
     if entries.len() > ENTRIES_MAX {
         return Err(syntax(path, format!("it has more than {ENTRIES_MAX} keys")));
@@ -65,7 +65,7 @@ pub(super) fn read(path: &Path) -> Result<(Entries, Dialect), Error> {
 /// The text of a file that must be Unicode.
 pub(super) fn read_text(path: &Path) -> Result<String, Error> {
     let bytes = read_bytes(path)?;
-    encoding::decode(&bytes).map(Cow::into_owned).map_err(|fault| syntax(path, fault.to_string()))
+    encoding::decode(&bytes).map(Cow::into_owned).map_err(|decode_error| syntax(path, decode_error.to_string()))
 }
 
 pub(super) fn syntax(path: &Path, reason: String) -> Error {

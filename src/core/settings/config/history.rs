@@ -36,7 +36,7 @@ impl BrokerConfig {
         reloaded.map_or_else(|| self.get(name).map(Cow::from), |value| value.map(Cow::from))
     }
 
-    /// What the settings ask of the cluster.
+    /// What the settings set up in the cluster, such as default configs and topics.
     pub fn provisions(&self) -> &Provisions {
         &self.history.provisions
     }

@@ -8,7 +8,7 @@ use crate::broker::names::{
 use crate::entries as items;
 use purlin_base::ordered::SortDyn as _;
 
-/// Kafka's keys with ours. Of two keys for the same setting, the first wins.
+/// Kafka's keys, each with Purlin's equivalent. Of two keys for the same setting, the first wins.
 const RENAMED: [(&str, &str); 4] = [
     ("node.id", "node-id"),
     ("broker.id", "node-id"),
@@ -42,9 +42,9 @@ const NOT_APPLICABLE: &[&str] = &[
     "zookeeper.",
 ];
 
-/// Our key for one of Kafka's.
-pub(super) fn own_key(key: &str) -> Option<&'static str> {
-    RENAMED.iter().find(|(kafka, _)| *kafka == key).map(|(_, own)| *own)
+/// Purlin's name for a key of Kafka's, if it differs.
+pub(super) fn purlin_key_of(key: &str) -> Option<&'static str> {
+    RENAMED.iter().find(|(kafka, _)| *kafka == key).map(|(_, purlin_key)| *purlin_key)
 }
 
 /// Leaves only keys of `names` in `layer`. A value that cannot be translated is an error, unless
@@ -56,9 +56,9 @@ pub(super) fn translate(
     problems: &mut Problems,
 ) {
     keep_client_listeners(layer);
-    for (key, own) in RENAMED {
+    for (key, purlin_key) in RENAMED {
         let Some(setting) = layer.remove(key) else { continue };
-        let value = match own {
+        let value = match purlin_key {
             // In Kafka, -1 asks for a generated id.
             "node-id" if setting.value == "-1" => Ok(None),
             "data-dir" if items(&setting.value).count() > 1 => {
@@ -69,9 +69,9 @@ pub(super) fn translate(
         };
         match value {
             Ok(Some(value)) => {
-                layer.entry(own.to_owned()).or_insert(Setting { value, ..setting });
+                layer.entry(purlin_key.to_owned()).or_insert(Setting { value, ..setting });
             }
-            Err(reason) if !overrides.contains_key(own) => {
+            Err(reason) if !overrides.contains_key(purlin_key) => {
                 problems.errors.push(setting.invalid(key, reason));
             }
             _ => {}
@@ -105,9 +105,9 @@ fn drop_unknown(layer: &mut Layer, names: &[&str], problems: &mut Problems) {
             return true;
         }
         // Ignoring `ssl.client.auht` would let anyone in.
-        let of_listener = key.strip_prefix("listener.name.").and_then(|rest| rest.split_once('.'));
+        let listener_key = key.strip_prefix("listener.name.").and_then(|rest| rest.split_once('.'));
         let is_misspelled = misspelled(key, names()).is_some()
-            || of_listener.is_some_and(|(_, plain)| misspelled(plain, per_listener()).is_some());
+            || listener_key.is_some_and(|(_, base_key)| misspelled(base_key, per_listener()).is_some());
         if NOT_APPLICABLE.iter().any(|prefix| key.starts_with(prefix)) && !is_misspelled {
             not_applicable.push(excerpt(key));
             file.clone_from(&setting.source_name);
@@ -139,15 +139,15 @@ fn keep_client_listeners(layer: &mut Layer) {
     let value = |key: &str| layer.get(key).map_or(String::new(), |setting| setting.value.clone());
     let controllers = value("controller.listener.names");
     let brokers = value("inter.broker.listener.name");
-    let is_among = |item: &str, names: &str| {
+    let is_named_in = |item: &str, names: &str| {
         let name = item.split("://").next().unwrap_or_default();
         items(names).any(|other| other.eq_ignore_ascii_case(name))
     };
     for key in [LISTENERS, ADVERTISED] {
         let Some(setting) = layer.get_mut(key) else { continue };
-        let mut kept: Vec<&str> =
-            items(&setting.value).filter(|item| !is_among(item, &controllers)).collect();
-        kept.sort_dyn_by_key(|item| is_among(item, &brokers));
-        setting.value = kept.join(",");
+        let mut client_listeners: Vec<&str> =
+            items(&setting.value).filter(|item| !is_named_in(item, &controllers)).collect();
+        client_listeners.sort_dyn_by_key(|item| is_named_in(item, &brokers));
+        setting.value = client_listeners.join(",");
     }
 }

@@ -44,7 +44,7 @@ impl Setting {
 
 /// Whether `key` is one of `names`, or a listener's own form of one.
 pub(super) fn is_known(key: &str, names: &[&str]) -> bool {
-    names.contains(&super::split_listener_key(key).map_or(key, |(_, plain)| plain))
+    names.contains(&super::split_listener_key(key).map_or(key, |(_, base_key)| base_key))
 }
 
 /// Settings by key.
@@ -111,12 +111,12 @@ pub(super) fn nearest<'a>(key: &str, names: impl Iterator<Item = &'a str>) -> Op
 /// The known name that `key` is a misspelling of. Stricter than [`nearest`]: this decides between
 /// an error and a warning.
 pub(super) fn misspelled<'a>(key: &str, names: impl Iterator<Item = &'a str>) -> Option<&'a str> {
-    let plain = |name: &str| name.to_lowercase().replace(['_', '-'], ".");
-    let key = plain(&excerpt(key));
+    let normalise = |name: &str| name.to_lowercase().replace(['_', '-'], ".");
+    let key = normalise(&excerpt(key));
     let edits_max = if key.len() > 12 { 2 } else { 1 };
     names
         .filter(|name| name.len().abs_diff(key.len()) <= edits_max)
-        .map(|name| (strsim::osa_distance(&key, &plain(name)), name))
+        .map(|name| (strsim::osa_distance(&key, &normalise(name)), name))
         .filter(|(edits, _)| *edits <= edits_max)
         .min()
         .map(|(_, name)| name)
@@ -128,7 +128,7 @@ pub(super) fn unknown<'a>(
     source_name: &str,
     names: impl Iterator<Item = &'a str> + Clone,
 ) -> Error {
-    let suggestion = super::kafka_names::own_key(key)
+    let suggestion = super::kafka_names::purlin_key_of(key)
         .or_else(|| misspelled(key, names.clone()))
         .or_else(|| nearest(key, names))
         .map(str::to_owned);

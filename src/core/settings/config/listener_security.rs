@@ -1,6 +1,6 @@
 //! The TLS and SASL settings of one listener. `listener.name.<name>.<key>` overrides `<key>`.
 
-use super::listeners::Invalid;
+use super::listeners::InvalidSetting;
 use super::{BrokerConfig, NodeConfig};
 use crate::broker::{
     self, SASL_ENABLED_MECHANISMS as MECHANISMS, SASL_OAUTHBEARER_JWKS_ENDPOINT_URL as JWKS_URL,
@@ -72,28 +72,28 @@ impl<'a> Scope<'a> {
         Self { settings, name }
     }
 
-    /// The listener's own key for a setting, if it has one.
-    fn own(&self, key: &str) -> Option<&str> {
+    /// The `listener.name.<name>.<key>` form of a key, if that is set for this listener.
+    fn prefixed_key(&self, key: &str) -> Option<&str> {
         self.settings.given().keys().map(String::as_str).find(|full| {
             split_listener_key(full)
-                .is_some_and(|(name, plain)| plain == key && name.eq_ignore_ascii_case(self.name))
+                .is_some_and(|(name, base_key)| base_key == key && name.eq_ignore_ascii_case(self.name))
         })
     }
 
-    fn invalid(&self, key: &str, reason: impl Into<String>) -> Invalid {
-        Invalid::new(self.own(key).unwrap_or(key), reason)
+    fn invalid(&self, key: &str, reason: impl Into<String>) -> InvalidSetting {
+        InvalidSetting::new(self.prefixed_key(key).unwrap_or(key), reason)
     }
 }
 
 impl Source<ReadOnly> for Scope<'_> {
     fn lookup(&self, row: &Setting) -> Option<Cow<'_, str>> {
-        let key = self.own(row.name()).unwrap_or(row.name());
+        let key = self.prefixed_key(row.name()).unwrap_or(row.name());
         self.settings.get(key).filter(|value| !value.is_empty()).map(Cow::from)
     }
 }
 
 impl ListenerSecurity {
-    pub(super) fn of(config: &NodeConfig, name: &str, protocol: Protocol) -> Result<Self, Invalid> {
+    pub(super) fn of(config: &NodeConfig, name: &str, protocol: Protocol) -> Result<Self, InvalidSetting> {
         let scope = Scope::new(&config.broker, name);
         Ok(Self {
             tls: protocol.has_tls().then(|| tls(config, &scope, protocol)).transpose()?,
@@ -102,9 +102,9 @@ impl ListenerSecurity {
     }
 }
 
-fn tls(config: &NodeConfig, scope: &Scope<'_>, protocol: Protocol) -> Result<TlsSettings, Invalid> {
+fn tls(config: &NodeConfig, scope: &Scope<'_>, protocol: Protocol) -> Result<TlsSettings, InvalidSetting> {
     // As in Kafka (KIP-684), a SASL listener asks for certificates only by its own key.
-    let applies = !protocol.has_sasl() || scope.own(CLIENT_AUTH.name).is_some();
+    let applies = !protocol.has_sasl() || scope.prefixed_key(CLIENT_AUTH.name).is_some();
     let client_auth = match CLIENT_AUTH.given(scope).as_deref().filter(|_| applies) {
         None | Some("none") => ClientAuth::None,
         Some("requested") => ClientAuth::Requested,
@@ -116,9 +116,9 @@ fn tls(config: &NodeConfig, scope: &Scope<'_>, protocol: Protocol) -> Result<Tls
     let given = broker::SSL_KEYSTORE_LOCATION.get(scope);
     let is_built_in = given.is_none();
     // A listener with a certificate of its own does not inherit the key of another.
-    let has_own_chain = scope.own(broker::SSL_KEYSTORE_LOCATION.name).is_some();
+    let has_own_chain = scope.prefixed_key(broker::SSL_KEYSTORE_LOCATION.name).is_some();
     let key = broker::SSL_KEY_LOCATION.get(scope);
-    let key = key.filter(|_| !has_own_chain || scope.own(broker::SSL_KEY_LOCATION.name).is_some());
+    let key = key.filter(|_| !has_own_chain || scope.prefixed_key(broker::SSL_KEY_LOCATION.name).is_some());
     if is_built_in && key.is_some() {
         return Err(scope.invalid(broker::SSL_KEY_LOCATION.name, "also set ssl.keystore.location"));
     }
@@ -139,11 +139,11 @@ fn tls(config: &NodeConfig, scope: &Scope<'_>, protocol: Protocol) -> Result<Tls
     })
 }
 
-fn sasl(scope: &Scope<'_>, protocol: Protocol) -> Result<SaslSettings, Invalid> {
+fn sasl(scope: &Scope<'_>, protocol: Protocol) -> Result<SaslSettings, InvalidSetting> {
     let allows_plain = protocol.has_tls() || PLAIN_WITHOUT_TLS.get(scope);
     let jwks = JWKS_URL.get(scope).as_deref().map(Location::parse).transpose();
     let jwks = jwks.map_err(|reason| scope.invalid(JWKS_URL.name, reason))?;
-    let obstacle = |mechanism: &Mechanism| match mechanism {
+    let unusable_reason = |mechanism: &Mechanism| match mechanism {
         Mechanism::Plain if !allows_plain => Some(format!(
             "PLAIN would send passwords to listener {} unencrypted; use SASL_SSL, or set \
              {PLAIN_WITHOUT_TLS}=true",
@@ -159,9 +159,9 @@ fn sasl(scope: &Scope<'_>, protocol: Protocol) -> Result<SaslSettings, Invalid> 
             .collect::<Option<Vec<_>>>()
             .filter(|all| !all.is_empty())
             .ok_or_else(|| scope.invalid(MECHANISMS.name, Mechanism::EXPECTED))?,
-        None => Mechanism::ALL.into_iter().filter(|one| obstacle(one).is_none()).collect(),
+        None => Mechanism::ALL.into_iter().filter(|mechanism| unusable_reason(mechanism).is_none()).collect(),
     };
-    if let Some(reason) = mechanisms.iter().find_map(obstacle) {
+    if let Some(reason) = mechanisms.iter().find_map(unusable_reason) {
         return Err(scope.invalid(MECHANISMS.name, reason));
     }
     let tokens =

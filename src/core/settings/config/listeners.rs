@@ -29,14 +29,14 @@ pub struct ListenerConfig {
     pub security: ListenerSecurity,
 }
 
-/// A setting that does not fit, and why.
+/// The key of an invalid setting, with the reason.
 #[derive(Debug)]
-pub(super) struct Invalid {
+pub(super) struct InvalidSetting {
     pub(super) key: String,
     pub(super) reason: String,
 }
 
-impl Invalid {
+impl InvalidSetting {
     pub(super) fn new(key: &str, reason: impl Into<String>) -> Self {
         Self { key: key.to_owned(), reason: reason.into() }
     }
@@ -50,7 +50,7 @@ fn is_name(name: &str) -> bool {
         && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte))
 }
 
-fn entries(key: &str, list: Option<&str>) -> Result<Vec<Entry>, Invalid> {
+fn entries(key: &str, list: Option<&str>) -> Result<Vec<Entry>, InvalidSetting> {
     let mut entries: Vec<Entry> = Vec::new();
     for item in items(list.unwrap_or_default()) {
         let entry =
@@ -61,13 +61,13 @@ fn entries(key: &str, list: Option<&str>) -> Result<Vec<Entry>, Invalid> {
             });
         let Some(entry) = entry else {
             let reason = format!("write '{}' as NAME://HOST:PORT", excerpt(item));
-            return Err(Invalid::new(key, reason));
+            return Err(InvalidSetting::new(key, reason));
         };
         if entries.iter().any(|(name, _)| *name == entry.0) {
-            return Err(Invalid::new(key, format!("{} occurs twice; names must differ", entry.0)));
+            return Err(InvalidSetting::new(key, format!("{} occurs twice; names must differ", entry.0)));
         }
         if entries.len() == LISTENERS_MAX {
-            return Err(Invalid::new(key, format!("a node has at most {LISTENERS_MAX} listeners")));
+            return Err(InvalidSetting::new(key, format!("a node has at most {LISTENERS_MAX} listeners")));
         }
         entries.push(entry);
     }
@@ -98,14 +98,14 @@ impl HostPort {
     }
 }
 
-fn protocol_map(list: &str) -> Result<Vec<(&str, Protocol)>, Invalid> {
+fn protocol_map(list: &str) -> Result<Vec<(&str, Protocol)>, InvalidSetting> {
     let pair = |item| {
         let parsed = str::split_once(item, ':')
             .and_then(|(name, protocol)| Some((name.trim(), Protocol::from_name(protocol)?)));
         parsed.ok_or_else(|| {
             let reason =
                 format!("write '{}' as NAME:PROTOCOL; {}", excerpt(item), Protocol::EXPECTED);
-            Invalid::new(PROTOCOL_MAP, reason)
+            InvalidSetting::new(PROTOCOL_MAP, reason)
         })
     };
     items(list).map(pair).collect()
@@ -117,17 +117,17 @@ impl NodeConfig {
     /// # Errors
     /// The first setting that does not fit the others.
     pub fn listeners(&self) -> Result<Vec<ListenerConfig>, Error> {
-        self.resolve_listeners(Protocol::Plaintext).map_err(|Invalid { key, reason }| {
+        self.resolve_listeners(Protocol::Plaintext).map_err(|InvalidSetting { key, reason }| {
             let value = self.broker.get(&key).unwrap_or_default();
             Setting::new(value, "the node's settings", Origin::Unknown).invalid(&key, reason)
         })
     }
 
-    /// Finds the mistakes that show before the node knows whether it is secure.
+    /// Runs the checks that are possible before the node knows whether it is secure.
     pub(super) fn check_listeners(&self, settings: &Layer) -> Result<(), Error> {
         let advertised = entries(ADVERTISED, self.broker.get(ADVERTISED)).unwrap_or_default();
-        let likely = advertised.first().and_then(|(name, _)| Protocol::from_name(name));
-        let Err(Invalid { key, reason }) = self.resolve_listeners(likely.unwrap_or_default())
+        let likely_protocol = advertised.first().and_then(|(name, _)| Protocol::from_name(name));
+        let Err(InvalidSetting { key, reason }) = self.resolve_listeners(likely_protocol.unwrap_or_default())
         else {
             return Ok(());
         };
@@ -135,12 +135,12 @@ impl NodeConfig {
         Err(settings.get(&key).unwrap_or(&unset).invalid(&key, reason))
     }
 
-    fn resolve_listeners(&self, fallback: Protocol) -> Result<Vec<ListenerConfig>, Invalid> {
+    fn resolve_listeners(&self, fallback: Protocol) -> Result<Vec<ListenerConfig>, InvalidSetting> {
         let settings = &self.broker;
         let mut bound = entries(LISTENERS, settings.get(LISTENERS))?;
         if bound.is_empty() {
             let protocol = settings.get(PROTOCOL).map_or(Some(fallback), Protocol::from_name);
-            let protocol = protocol.ok_or_else(|| Invalid::new(PROTOCOL, Protocol::EXPECTED))?;
+            let protocol = protocol.ok_or_else(|| InvalidSetting::new(PROTOCOL, Protocol::EXPECTED))?;
             bound.push((protocol.name().to_owned(), self.kafka.clone()));
         }
         let advertised = entries(ADVERTISED, settings.get(ADVERTISED))?;
@@ -151,7 +151,7 @@ impl NodeConfig {
                 && settings.get(LISTENERS).is_some()
                 && !bound.iter().any(|(known, _)| known.eq_ignore_ascii_case(name))
             {
-                return Err(Invalid::new(key, "`listeners` has no listener of this name"));
+                return Err(InvalidSetting::new(key, "`listeners` has no listener of this name"));
             }
         }
         let map = protocol_map(settings.get(PROTOCOL_MAP).unwrap_or_default())?;
@@ -163,15 +163,15 @@ impl NodeConfig {
                     "{name} has no security protocol; add {name}:PLAINTEXT, {name}:SSL or \
                      {name}:SASL_SSL to {PROTOCOL_MAP}"
                 );
-                Invalid::new(LISTENERS, reason)
+                InvalidSetting::new(LISTENERS, reason)
             })?;
-            let named =
+            let advertised_address =
                 advertised.iter().find(|(other, _)| other == name).map(|(_, at)| at.clone());
             Ok(ListenerConfig {
                 name: name.clone(),
                 protocol,
                 bind: bind_address(address),
-                advertise: named.or_else(|| self.advertise.clone().filter(|_| index == 0)),
+                advertise: advertised_address.or_else(|| self.advertise.clone().filter(|_| index == 0)),
                 security: ListenerSecurity::of(self, name, protocol)?,
             })
         };
@@ -192,7 +192,7 @@ impl NodeConfig {
         };
         // `node.toml` saves both keys. If both come from there, the list wins, because that is the
         // one that a person would edit.
-        let wins = |own: &str, list: &str| rank(own) >= rank(list) && rank(own) > Some(0);
+        let outranks = |flag_key: &str, list: &str| rank(flag_key) >= rank(list) && rank(flag_key) > Some(0);
         let (Ok(mut bound), Ok(mut advertised)) = (
             entries(LISTENERS, self.broker.get(LISTENERS)),
             entries(ADVERTISED, self.broker.get(ADVERTISED)),
@@ -201,7 +201,7 @@ impl NodeConfig {
         };
         let mut derived = Vec::new();
         match bound.first_mut() {
-            Some((_, address)) if wins("kafka", LISTENERS) => {
+            Some((_, address)) if outranks("kafka", LISTENERS) => {
                 *address = self.kafka.clone();
                 self.broker.set(LISTENERS, &render(&bound));
             }
@@ -220,8 +220,8 @@ impl NodeConfig {
         }
         let is_first = |name: &str| bound.first().is_none_or(|(first, _)| first == name);
         match (advertised.iter_mut().find(|(name, _)| is_first(name)), &self.advertise) {
-            (Some((_, address)), Some(own)) if wins("advertise", ADVERTISED) => {
-                *address = own.clone();
+            (Some((_, address)), Some(flag_address)) if outranks("advertise", ADVERTISED) => {
+                *address = flag_address.clone();
                 self.broker.set(ADVERTISED, &render(&advertised));
             }
             (Some((_, address)), _) if !address.host.is_empty() => {
@@ -230,30 +230,30 @@ impl NodeConfig {
             }
             _ => {}
         }
-        for (own, list) in derived {
-            let origin = settings.get(list).map(|setting| (own.to_owned(), setting.origin));
+        for (flag_key, list) in derived {
+            let origin = settings.get(list).map(|setting| (flag_key.to_owned(), setting.origin));
             self.broker.history.origins.extend(origin);
         }
     }
 }
 
 /// Rejects addresses that cannot be bound, or that clients could not use.
-fn check_addresses(bound: &[Entry], advertised: &[Entry]) -> Result<(), Invalid> {
+fn check_addresses(bound: &[Entry], advertised: &[Entry]) -> Result<(), InvalidSetting> {
     for (index, (name, address)) in bound.iter().enumerate() {
         let clashes = |(_, other): &&Entry| {
-            let one = bind_address(address);
+            let this = bind_address(address);
             let other = bind_address(other);
-            one.port == other.port
-                && one.port != 0
-                && (one.host == other.host || one.is_wildcard() || other.is_wildcard())
+            this.port == other.port
+                && this.port != 0
+                && (this.host == other.host || this.is_wildcard() || other.is_wildcard())
         };
         if let Some((other, _)) = bound[..index].iter().find(clashes) {
             let reason = format!("{other} and {name} have the same port; give each its own");
-            return Err(Invalid::new(LISTENERS, reason));
+            return Err(InvalidSetting::new(LISTENERS, reason));
         }
     }
     for (index, (name, address)) in advertised.iter().enumerate() {
-        let shares = |(_, other): &&Entry| other == address && address.port != 0;
+        let has_same_address = |(_, other): &&Entry| other == address && address.port != 0;
         let reason = if !bound.iter().any(|(known, _)| known == name) {
             let known: Vec<&str> = bound.iter().map(|(known, _)| known.as_str()).collect();
             format!(
@@ -265,12 +265,12 @@ fn check_addresses(bound: &[Entry], advertised: &[Entry]) -> Result<(), Invalid>
                 "clients cannot connect to {}; give {name} a host that they reach",
                 address.host
             )
-        } else if let Some((other, _)) = advertised[..index].iter().find(shares) {
+        } else if let Some((other, _)) = advertised[..index].iter().find(has_same_address) {
             format!("{other} and {name} have the same address, which can lead to only one of them")
         } else {
             continue;
         };
-        return Err(Invalid::new(ADVERTISED, reason));
+        return Err(InvalidSetting::new(ADVERTISED, reason));
     }
     Ok(())
 }

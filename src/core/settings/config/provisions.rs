@@ -1,4 +1,4 @@
-//! What a node's settings ask of its cluster, besides the node's own configuration.
+//! What a node's settings set up in its cluster, such as default configs and topics.
 
 use super::layer::{Layer, Problems};
 use super::units;

@@ -16,7 +16,7 @@ const ADDED: &[&str] = &[
 
 /// Whether the previous release knows a key of this one.
 pub(super) fn accepts(key: &str) -> bool {
-    !ADDED.contains(&split_listener_key(key).map_or(key, |(_, plain)| plain))
+    !ADDED.contains(&split_listener_key(key).map_or(key, |(_, base_key)| base_key))
 }
 
 #[cfg(test)]

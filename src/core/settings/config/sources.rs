@@ -78,16 +78,18 @@ pub struct KnownBrokerKeys<'a> {
     pub check: &'a dyn Fn(&str, &str) -> Result<(), String>,
 }
 
-/// Settings of our own, as they are named in files; flags and variables derive from these.
+/// Purlin's own keys, which Kafka lacks, as they are named in files; flags and variables derive
+/// from these.
 pub const OWN_KEYS: [&str; 9] =
     ["data-dir", "node-id", "kafka", "rpc", "admin", "advertise", "advertise-rpc", "rack", "seed"];
 
-/// Own keys that `node.toml` does not save: they identify the node, or matter only to one start.
+/// Purlin's keys that `node.toml` does not save: they identify the node, or matter only to one
+/// start.
 const UNSAVED_KEYS: [&str; 3] = ["data-dir", "node-id", "seed"];
 
 impl KnownBrokerKeys<'_> {
     /// Every key that a file may have.
-    fn with_own(&self) -> Vec<&str> {
+    fn with_purlin_keys(&self) -> Vec<&str> {
         OWN_KEYS.iter().chain(self.names).copied().collect()
     }
 }
@@ -125,13 +127,13 @@ impl Sources {
         known: KnownBrokerKeys<'_>,
     ) -> Self {
         let mut problems = Problems::default();
-        let names = known.with_own();
+        let names = known.with_purlin_keys();
         let mut overrides = layer_of_flags(flags, known, &mut problems);
         let mut kafka = KafkaVariables::default();
         let mut is_pod = false;
         let mut home = PathBuf::new();
         let variables = variables.into_iter().inspect(|(name, value)| {
-            kafka.offer(name, value);
+            kafka.add_if_kafka_variable(name, value);
             is_pod |= name == environment::POD_VARIABLE;
             if name == "HOME" {
                 home = PathBuf::from(value);
@@ -139,7 +141,7 @@ impl Sources {
         });
         let variables = environment::read(variables, &names, &mut problems);
         warn_of_overridden(&overrides, &variables, &mut problems);
-        add_below(&mut overrides, variables);
+        add_missing(&mut overrides, variables);
         expansion::expand(&mut overrides, &home, &mut problems);
         let variable = overrides.remove("config").map(|setting| PathBuf::from(setting.value));
         let mut voters = None;
@@ -148,8 +150,8 @@ impl Sources {
             expansion::expand(&mut layer, &home, &mut problems);
             // The file's values are saved, and older releases know no units or other spellings.
             for (key, setting) in &mut layer {
-                let name = split_listener_key(key).map_or(key.as_str(), |(_, plain)| plain);
-                if let Ok(plain) = usual_value(name, &setting.value) {
+                let name = split_listener_key(key).map_or(key.as_str(), |(_, base_key)| base_key);
+                if let Ok(plain) = normalised_value(name, &setting.value) {
                     setting.value = plain;
                 }
             }
@@ -210,7 +212,7 @@ impl Sources {
         } = self;
         let saved_path = data_dir.as_ref().map(|dir| dir.join(KEPT_SETTINGS_FILE));
         let saved_path = saved_path.filter(|_| mode != StartMode::Init);
-        let names = known.with_own();
+        let names = known.with_purlin_keys();
         let existing = saved_path.as_deref().filter(|path| path.exists());
         let mut saved = match existing.map(|path| saved::read(path, &names, &mut problems.warnings))
         {
@@ -233,18 +235,18 @@ impl Sources {
             .or_else(|| kafka_files.choose(is_new && is_enabled, config_file, &mut problems));
         let mut provisions = Provisions::default();
         // Outside its container, a node has none of the variables, and keeps what it saved of them.
-        let mut of_kafka = if is_enabled && (image.is_some() || !kafka.is_empty()) {
+        let mut kafka_layer = if is_enabled && (image.is_some() || !kafka.is_empty()) {
             Some(kafka.translate(properties.as_ref(), known.names, &mut provisions, &mut problems))
         } else {
-            kafka.warn_of_settings(&overrides, known.names, &mut problems);
+            kafka.warn_of_ignored_settings(&overrides, known.names, &mut problems);
             None
         };
-        if let Some(layer) = &of_kafka {
+        if let Some(layer) = &kafka_layer {
             warn_of_overridden(&overrides, layer, &mut problems);
         }
-        if is_pod || of_kafka.is_some() {
+        if is_pod || kafka_layer.is_some() {
             let layers =
-                [Some(&mut overrides), of_kafka.as_mut(), file.as_mut().map(|(_, layer)| layer)];
+                [Some(&mut overrides), kafka_layer.as_mut(), file.as_mut().map(|(_, layer)| layer)];
             layers
                 .into_iter()
                 .flatten()
@@ -254,22 +256,22 @@ impl Sources {
         }
         let before = render(&saved);
         let mut settings = overrides.clone();
-        if let Some(layer) = of_kafka {
+        if let Some(layer) = kafka_layer {
             replace_saved_variables(&mut saved, &layer, &mut problems);
-            add_below(&mut settings, layer);
+            add_missing(&mut settings, layer);
         }
         if let Some((path, layer)) = file {
             let replaces = saved_path.as_ref().is_some_and(|saved| !is_same_file(saved, &path));
             if replaces && problems.errors.is_empty() {
                 replace_saved(&mut saved, (&path, &layer), &settings, known, &mut problems);
             }
-            add_below(&mut settings, layer);
+            add_missing(&mut settings, layer);
         }
         let to_save = Some(render(&saved)).filter(|after| saved_path.is_some() && *after != before);
         if mode != StartMode::Start {
             expansion::refuse_placeholders(&settings, &mut problems);
         }
-        add_below(&mut settings, saved);
+        add_missing(&mut settings, saved);
         // A new node saves the file's name, and so refuses to start without it later.
         settings.extend(properties.map(|named| (KAFKA_PROPERTIES_FILE.name.to_owned(), named)));
         image.into_iter().for_each(|image| image.complete(&mut settings));
@@ -317,14 +319,14 @@ impl NodeConfig {
             None if is_default_address(key, value) => Origin::Default,
             None => Origin::Unknown,
         };
-        let kept = values.iter().filter(|(key, _)| !UNSAVED_KEYS.contains(&key.as_str()));
-        saved::render(kept.map(|(key, value)| (key.as_str(), value.as_str(), origin(key, value))))
+        let saved_values = values.iter().filter(|(key, _)| !UNSAVED_KEYS.contains(&key.as_str()));
+        saved::render(saved_values.map(|(key, value)| (key.as_str(), value.as_str(), origin(key, value))))
     }
 
     /// The addresses, the identity and every broker setting that is given, by key.
     pub fn values(&self) -> BTreeMap<String, String> {
         let seeds: Vec<String> = self.seeds.iter().map(HostPort::to_string).collect();
-        let own = [
+        let node_values = [
             ("data-dir", Some(self.data_dir.display().to_string()).filter(|dir| !dir.is_empty())),
             ("node-id", self.node_id.map(|id| id.to_string())),
             ("kafka", Some(self.kafka.to_string())),
@@ -336,7 +338,7 @@ impl NodeConfig {
             ("seed", (!seeds.is_empty()).then(|| seeds.join(","))),
         ];
         let mut values = self.broker.given().clone();
-        values.extend(own.into_iter().filter_map(|(key, value)| Some((key.to_owned(), value?))));
+        values.extend(node_values.into_iter().filter_map(|(key, value)| Some((key.to_owned(), value?))));
         values
     }
 }
@@ -350,12 +352,12 @@ fn is_default_address(key: &str, value: &str) -> bool {
     )
 }
 
-fn is_same_file(one: &Path, other: &Path) -> bool {
-    one.canonicalize().is_ok_and(|one| other.canonicalize().is_ok_and(|other| one == other))
+fn is_same_file(left: &Path, right: &Path) -> bool {
+    left.canonicalize().is_ok_and(|left| right.canonicalize().is_ok_and(|right| left == right))
 }
 
 fn render(layer: &Layer) -> String {
-    saved::render(layer.iter().map(|(key, one)| (key.as_str(), one.value.as_str(), one.origin)))
+    saved::render(layer.iter().map(|(key, setting)| (key.as_str(), setting.value.as_str(), setting.origin)))
 }
 
 /// Kafka's key that gives one of our own keys its value.
@@ -426,12 +428,12 @@ fn replace_saved_variables(saved: &mut Layer, variables: &Layer, problems: &mut 
     let mut variables = variables.clone();
     variables.retain(|key, _| !UNSAVED_KEYS.contains(&key.as_str()));
     for (key, setting) in &mut variables {
-        let name = split_listener_key(key).map_or(key.as_str(), |(_, plain)| plain);
+        let name = split_listener_key(key).map_or(key.as_str(), |(_, base_key)| base_key);
         if let Some(row) = crate::broker(name) {
-            setting.value = row.usual_spelling(&setting.value);
+            setting.value = row.normalise_spelling(&setting.value);
         }
     }
-    add_below(saved, variables);
+    add_missing(saved, variables);
 }
 
 /// Warns of each variable that loses to a setting of `upper`.
@@ -453,7 +455,7 @@ pub(super) fn warn_of_overridden(upper: &Layer, variables: &Layer, problems: &mu
 }
 
 /// Adds what `upper` does not have yet.
-pub(super) fn add_below(upper: &mut Layer, lower: Layer) {
+pub(super) fn add_missing(upper: &mut Layer, lower: Layer) {
     for (key, setting) in lower {
         upper.entry(key).or_insert(setting);
     }
@@ -572,9 +574,9 @@ fn build(
 }
 
 /// A value without units, and in its usual spelling.
-fn usual_value(key: &str, value: &str) -> Result<String, String> {
+fn normalised_value(key: &str, value: &str) -> Result<String, String> {
     let plain = units::plain_value(key, value)?;
-    Ok(crate::broker(key).map(|row| row.usual_spelling(&plain)).unwrap_or(plain))
+    Ok(crate::broker(key).map(|row| row.normalise_spelling(&plain)).unwrap_or(plain))
 }
 
 /// Checks one setting, and puts it into `config`.
@@ -609,8 +611,8 @@ fn apply(
             config.node_id = Some(NodeId(id));
         }
         _ => {
-            let name = split_listener_key(key).map_or(key, |(_, plain)| plain);
-            let plain = usual_value(name, value);
+            let name = split_listener_key(key).map_or(key, |(_, base_key)| base_key);
+            let plain = normalised_value(name, value);
             let checked = plain.and_then(|plain| (known.check)(name, &plain).map(|()| plain));
             let value = &checked.map_err(|reason| {
                 // The check repeats the value, which may be long.
@@ -631,7 +633,7 @@ fn apply(
 
 /// Parses a list of addresses, separated by commas. Returns `None` if any entry is not an address.
 fn seeds(text: &str) -> Option<Vec<HostPort>> {
-    text.split(',').map(str::trim).filter(|one| !one.is_empty()).map(HostPort::parse).collect()
+    text.split(',').map(str::trim).filter(|item| !item.is_empty()).map(HostPort::parse).collect()
 }
 
 impl BrokerConfig {

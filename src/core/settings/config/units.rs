@@ -10,8 +10,8 @@ pub fn duration_ms(text: &str) -> Option<u64> {
     let span: Span = text.trim().parse().ok()?;
     let duration = span.to_duration(SpanRelativeTo::days_are_24_hours()).ok()?;
     // `10:30` could be hours or minutes.
-    let is_clear = !text.contains(':') && duration.subsec_nanos() % 1_000_000 == 0;
-    u64::try_from(duration.as_millis()).ok().filter(|_| is_clear)
+    let is_unambiguous = !text.contains(':') && duration.subsec_nanos() % 1_000_000 == 0;
+    u64::try_from(duration.as_millis()).ok().filter(|_| is_unambiguous)
 }
 
 /// Reads a duration as a whole number of `unit_ms`, which is also the unit of a bare number.

@@ -18,7 +18,7 @@ pub(crate) const FROM_1: Valid = Valid::AtLeast(1);
 pub struct Setting {
     pub(crate) name: Str,
     pub kind: ConfigKind,
-    /// Its value where nobody set one; `None` for Kafka's null.
+    /// The value that applies if none is set; `None` for Kafka's null.
     pub default: Option<Str>,
     pub valid: Valid,
     /// For a topic config, the broker settings that give its default, most important first.
@@ -36,7 +36,8 @@ pub struct Setting {
     pub safer: Option<Safer>,
     /// Whether it is accepted only for the sake of Kafka's tools and templates.
     pub is_unused: bool,
-    /// What to do instead of changing a read-only broker setting, where a restart is not the answer.
+    /// What to do instead of changing a read-only broker setting, if a restart would not apply the
+    /// change.
     pub(crate) instead: Option<Str>,
     /// Whether it is a topic config for replication, durability or tiering, which each cluster decides.
     pub is_local: bool,
@@ -54,6 +55,8 @@ pub struct Setting {
     /// Whether its values may be written in any case. They are converted to lower case.
     takes_any_case: bool,
     pub(crate) is_reloadable: bool,
+    /// Whether a mirror always sets this topic config on its copy, even if the source uses the
+    /// default.
     pub(crate) is_pinned: bool,
     /// The row as its own synonym, so that `inherit` can borrow a static slice of it.
     as_synonyms: [Synonym; 1],
@@ -75,7 +78,7 @@ pub enum Unset {
     ZeroAlone,
 }
 
-/// Where DescribeConfigs and the manual show it.
+/// When DescribeConfigs and the manual show a setting.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Listed {
     Always,
@@ -239,7 +242,7 @@ impl Setting {
     }
 
     /// A value of a node's settings in the spelling that [`Self::check`] and the setting's readers know.
-    pub fn usual_spelling(&self, value: &str) -> String {
+    pub fn normalise_spelling(&self, value: &str) -> String {
         if self.takes_any_case {
             return value.to_ascii_lowercase();
         }

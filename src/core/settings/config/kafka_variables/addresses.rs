@@ -20,14 +20,14 @@ impl Listener {
         self.0.split("://").next().unwrap_or_default()
     }
 
-    fn is_among(&self, names: &str) -> bool {
+    fn is_named_in(&self, names: &str) -> bool {
         items(names).any(|name| name.eq_ignore_ascii_case(self.name()))
     }
 
     fn address(&self) -> Option<HostPort> {
         let (_, address) = self.0.split_once("://")?;
-        let everywhere = if address.starts_with(':') { "0.0.0.0" } else { "" };
-        HostPort::parse(&format!("{everywhere}{address}"))
+        let wildcard_host = if address.starts_with(':') { "0.0.0.0" } else { "" };
+        HostPort::parse(&format!("{wildcard_host}{address}"))
     }
 
     fn on_all_interfaces(&self) -> Self {
@@ -61,7 +61,7 @@ pub(super) fn translate(
         layer.remove(key).map_or(default.to_owned(), |given| given.value)
     };
     let controllers = take("controller.listener.names", "CONTROLLER");
-    let between_brokers = take("inter.broker.listener.name", "PLAINTEXT");
+    let inter_broker_listener = take("inter.broker.listener.name", "PLAINTEXT");
     let port = take("advertised.port", "9092");
     if let Some(host) = layer.remove("advertised.host.name") {
         let list = format!("PLAINTEXT://{}:{port}", host.value);
@@ -79,11 +79,11 @@ pub(super) fn translate(
         layer.insert(LISTENERS.to_owned(), source);
     }
     let controller =
-        bound.iter().find(|listener| listener.is_among(&controllers)).and_then(Listener::address);
+        bound.iter().find(|listener| listener.is_named_in(&controllers)).and_then(Listener::address);
     for (key, mut list) in [(LISTENERS, bound), (ADVERTISED, advertised)] {
-        list.retain(|listener| !listener.is_among(&controllers));
+        list.retain(|listener| !listener.is_named_in(&controllers));
         // The first listener gives its host to the other ports, so it must be one that the nodes reach.
-        list.sort_dyn_by_key(|listener| !listener.is_among(&between_brokers));
+        list.sort_dyn_by_key(|listener| !listener.is_named_in(&inter_broker_listener));
         let list: Vec<String> = list.into_iter().map(|listener| listener.0).collect();
         if let Some(source) = layer.remove(key).filter(|_| !list.is_empty()) {
             layer.insert(key.to_owned(), with_value(&source, list.join(",")));
@@ -164,20 +164,20 @@ impl Quorum {
         hosts: &[String],
         provisions: &mut Provisions,
     ) -> Layer {
-        let is_own = |(id, address): &(Option<i32>, HostPort)| match id.zip(provisions.preferred_id)
+        let is_this_node = |(id, address): &(Option<i32>, HostPort)| match id.zip(provisions.preferred_id)
         {
-            Some((id, own)) => id == own.0,
+            Some((id, node_id)) => id == node_id.0,
             None => {
-                controller.as_ref().is_none_or(|own| own.port == address.port)
+                controller.as_ref().is_none_or(|bound| bound.port == address.port)
                     && (address.is_loopback()
                         || hosts.iter().any(|host| host.eq_ignore_ascii_case(&address.host)))
             }
         };
         let is_sole_controller = self.voters.len() == 1 && controller.is_some();
-        let position = self.voters.iter().position(is_own).or(is_sole_controller.then_some(0));
-        let mut own = Layer::new();
+        let position = self.voters.iter().position(is_this_node).or(is_sole_controller.then_some(0));
+        let mut rpc_settings = Layer::new();
         let mut set =
-            |key: &str, value: String| own.insert(key.to_owned(), with_value(&self.source, value));
+            |key: &str, value: String| rpc_settings.insert(key.to_owned(), with_value(&self.source, value));
         if let Some((_, address)) = position.map(|position| self.voters.remove(position)) {
             set(
                 "rpc",
@@ -191,6 +191,6 @@ impl Quorum {
                 self.voters.iter().map(|(_, address)| address.to_string()).collect();
             set("seed", seeds.join(","));
         }
-        own
+        rpc_settings
     }
 }

@@ -31,11 +31,11 @@ impl KafkaFiles {
     /// Finds the mounted files. One that cannot be inspected counts as present, so that reading it
     /// reports why.
     pub fn find() -> Self {
-        let is_there = |path: &PathBuf| match path.metadata() {
+        let is_present = |path: &PathBuf| match path.metadata() {
             Ok(_) => true,
             Err(error) => error.kind() == std::io::ErrorKind::PermissionDenied,
         };
-        Self(PATHS.into_iter().map(PathBuf::from).filter(is_there).collect())
+        Self(PATHS.into_iter().map(PathBuf::from).filter(is_present).collect())
     }
 
     /// The data directories that the files name. An unreadable file is skipped, because the start
@@ -43,7 +43,7 @@ impl KafkaFiles {
     pub fn log_dirs(&self) -> Vec<PathBuf> {
         let mut dirs = Vec::new();
         for (key, setting) in self.0.iter().flat_map(|path| read(path).unwrap_or_default()) {
-            if kafka_names::own_key(&key) == Some("data-dir") {
+            if kafka_names::purlin_key_of(&key) == Some("data-dir") {
                 dirs.extend(items(&setting.value).map(PathBuf::from));
             }
         }
@@ -60,20 +60,20 @@ impl KafkaFiles {
         problems: &mut Problems,
     ) -> Option<Setting> {
         let key = KAFKA_PROPERTIES_FILE.name;
-        let found = self.0.iter().filter(|path| Some(path.as_path()) != config);
-        let found: Vec<String> = found.map(|path| path.display().to_string()).collect();
-        let setting = Setting::new(found.first()?, "the image's defaults", Origin::Default);
-        let found = found.join(" and ");
+        let mounted = self.0.iter().filter(|path| Some(path.as_path()) != config);
+        let mounted: Vec<String> = mounted.map(|path| path.display().to_string()).collect();
+        let setting = Setting::new(mounted.first()?, "the image's defaults", Origin::Default);
+        let mounted = mounted.join(" and ");
         if !is_new {
             problems.warnings.push(format!(
-                "this node was created without {found}, and keeps its settings; to apply such a \
+                "this node was created without {mounted}, and keeps its settings; to apply such a \
                  file, name it in {VARIABLE}"
             ));
             return None;
         }
-        if found != setting.value {
+        if mounted != setting.value {
             let reason =
-                format!("Kafka's settings are in {found}; name the one to read in {VARIABLE}");
+                format!("Kafka's settings are in {mounted}; name the one to read in {VARIABLE}");
             problems.errors.push(setting.invalid(key, reason));
         }
         Some(setting)
@@ -83,14 +83,14 @@ impl KafkaFiles {
 /// The variable of the setting that names the file.
 pub(in crate::config) const VARIABLE: &str = "PURLIN_PURLIN_KAFKA_PROPERTIES_FILE";
 
-/// The settings in the file that `named` names. An empty name stands for none.
-pub(super) fn load(named: &Setting, problems: &mut Problems) -> Layer {
-    if named.value.is_empty() {
+/// The settings in the file that `file_setting` names. An empty name stands for none.
+pub(super) fn load(file_setting: &Setting, problems: &mut Problems) -> Layer {
+    if file_setting.value.is_empty() {
         return Layer::new();
     }
-    read(Path::new(&named.value)).unwrap_or_else(|error| {
+    read(Path::new(&file_setting.value)).unwrap_or_else(|error| {
         problems.errors.push(match error {
-            Error::Unreadable { error, .. } => named.invalid(
+            Error::Unreadable { error, .. } => file_setting.invalid(
                 KAFKA_PROPERTIES_FILE.name,
                 format!(
                     "it cannot be read: {error}; mount it for this user, or set {VARIABLE} to \
@@ -104,8 +104,8 @@ pub(super) fn load(named: &Setting, problems: &mut Problems) -> Layer {
 }
 
 /// Bitnami's image reads no variables if this file is mounted. In the other images, variables win.
-pub(super) fn outranks_variables(named: &Setting) -> bool {
-    named.value.starts_with("/bitnami/")
+pub(super) fn outranks_variables(file_setting: &Setting) -> bool {
+    file_setting.value.starts_with("/bitnami/")
 }
 
 fn read(path: &Path) -> Result<Layer, Error> {

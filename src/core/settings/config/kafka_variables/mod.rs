@@ -13,7 +13,7 @@ pub(super) use file::VARIABLE as PROPERTIES_VARIABLE;
 use super::environment::variable_of;
 use super::layer::{Layer, Origin, Problems, Setting, excerpt, is_known, misspelled, unknown};
 use super::listener_security::listener_key_of_variable;
-use super::sources::{add_below, warn_of_overridden};
+use super::sources::{add_missing, warn_of_overridden};
 use super::{Provisions, WantedTopic, kafka_names};
 use crate::entries as items;
 use purlin_base::types::{NodeId, TopicName};
@@ -33,9 +33,9 @@ fn without_prefix(name: &str) -> Option<&str> {
 }
 
 /// The broker setting that a variable names, if there is one.
-fn known_key(short: &str, names: &[&str]) -> Option<String> {
-    let key = names.iter().find(|key| variable_of(key) == short);
-    key.map(|key| (*key).to_owned()).or_else(|| listener_key_of_variable(short))
+fn known_key(unprefixed: &str, names: &[&str]) -> Option<String> {
+    let key = names.iter().find(|key| variable_of(key) == unprefixed);
+    key.map(|key| (*key).to_owned()).or_else(|| listener_key_of_variable(unprefixed))
 }
 
 /// Whether Kubernetes sets this variable for a Service whose name begins with `kafka`.
@@ -49,7 +49,7 @@ fn is_service_link(name: &str, value: &str) -> bool {
 
 impl KafkaVariables {
     /// Keeps the variable if it is one of Kafka's. Templates leave one empty to say that it is not set.
-    pub(super) fn offer(&mut self, name: &str, value: &str) {
+    pub(super) fn add_if_kafka_variable(&mut self, name: &str, value: &str) {
         if (without_prefix(name).is_some() || name == CLUSTER_ID)
             && !value.trim().is_empty()
             && !is_service_link(name, value)
@@ -64,22 +64,22 @@ impl KafkaVariables {
 
     /// Warns of variables that name settings, on a node that does not read them. That is no error,
     /// because they may be meant for a Kafka broker in the same environment.
-    pub(super) fn warn_of_settings(
+    pub(super) fn warn_of_ignored_settings(
         &self,
         overrides: &Layer,
         names: &[&str],
         problems: &mut Problems,
     ) {
         for (name, _) in &self.0 {
-            let Some(short) = without_prefix(name) else { continue };
-            let renamed = || kafka_names::own_key(&short.to_lowercase().replace('_', "."));
-            let key = known_key(short, names).or_else(|| renamed().map(str::to_owned));
+            let Some(unprefixed) = without_prefix(name) else { continue };
+            let renamed = || kafka_names::purlin_key_of(&unprefixed.to_lowercase().replace('_', "."));
+            let key = known_key(unprefixed, names).or_else(|| renamed().map(str::to_owned));
             if let Some(key) = key.filter(|key| !overrides.contains_key(key)) {
-                let own = excerpt(&variable_of(&key));
+                let variable = excerpt(&variable_of(&key));
                 let name = excerpt(name);
                 problems
                     .warnings
-                    .push(format!("ignoring variable {name}; to apply it, name it PURLIN_{own}"));
+                    .push(format!("ignoring variable {name}; to apply it, name it PURLIN_{variable}"));
             }
         }
     }
@@ -95,10 +95,10 @@ impl KafkaVariables {
     ) -> Layer {
         let mut layer = Layer::new();
         for (name, value) in &self.0 {
-            let short = without_prefix(name).unwrap_or(name);
+            let unprefixed = without_prefix(name).unwrap_or(name);
             let dotted =
-                || short.to_lowercase().replace("___", "-").replace('_', ".").replace("..", "_");
-            let key = known_key(short, names).unwrap_or_else(dotted);
+                || unprefixed.to_lowercase().replace("___", "-").replace('_', ".").replace("..", "_");
+            let key = known_key(unprefixed, names).unwrap_or_else(dotted);
             if name.starts_with(PREFIXES[0]) || !layer.contains_key(&key) {
                 layer.insert(
                     key,
@@ -106,22 +106,22 @@ impl KafkaVariables {
                 );
             }
         }
-        if let Some(named) = properties {
-            let mut lower = file::load(named, problems);
-            if file::outranks_variables(named) {
+        if let Some(file_setting) = properties {
+            let mut lower = file::load(file_setting, problems);
+            if file::outranks_variables(file_setting) {
                 std::mem::swap(&mut layer, &mut lower);
             }
             warn_of_overridden(&layer, &lower, problems);
-            add_below(&mut layer, lower);
+            add_missing(&mut layer, lower);
         }
         // The image chooses the data directory.
-        layer.retain(|key, _| kafka_names::own_key(key) != Some("data-dir"));
+        layer.retain(|key, _| kafka_names::purlin_key_of(key) != Some("data-dir"));
         provisions.preferred_id = take_id(&mut layer, problems);
         provisions.topics = take_topics(&mut layer, problems);
-        provisions.secured_by = security::between_nodes(&layer);
-        let own = addresses::translate(&mut layer, provisions, problems);
+        provisions.secured_by = security::inter_node_security_source(&layer);
+        let rpc_settings = addresses::translate(&mut layer, provisions, problems);
         drop_unknown(&mut layer, names, problems);
-        layer.extend(own);
+        layer.extend(rpc_settings);
         layer
     }
 }
@@ -167,7 +167,7 @@ fn topic(entry: &str) -> Option<WantedTopic> {
     let is_valid = cleanup_policy
         .iter()
         .flat_map(|list| items(list))
-        .all(|one| ["compact", "delete"].contains(&one));
+        .all(|policy| ["compact", "delete"].contains(&policy));
     is_valid.then_some(WantedTopic { name, partitions, replicas, cleanup_policy })
 }
 

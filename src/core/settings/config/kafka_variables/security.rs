@@ -7,7 +7,7 @@ use crate::config::layer::{Layer, Setting};
 use crate::entries as items;
 
 /// The prefixes of Kafka's keys for security. The last ones are Bitnami's own.
-const ABOUT_SECURITY: &[&str] = &[
+const SECURITY_PREFIXES: &[&str] = &[
     "alter.config.policy.",
     "authorizer.",
     "create.topic.policy.",
@@ -23,8 +23,8 @@ const ABOUT_SECURITY: &[&str] = &[
     "tls.",
 ];
 
-/// These matter only between nodes, whose protocol [`between_nodes`] checks.
-const BETWEEN_NODES: &[&str] = &[
+/// Keys that matter only between nodes, whose protocol [`inter_node_security_source`] checks.
+const INTER_NODE_KEYS: &[&str] = &[
     "sasl.mechanism.controller.protocol",
     "sasl.mechanism.inter.broker.protocol",
     "security.inter.broker.protocol",
@@ -32,7 +32,7 @@ const BETWEEN_NODES: &[&str] = &[
 ];
 
 /// Beginnings of keys that only time a broker's own logins and downloads, or permit a reload.
-const TUNING: &[&str] = &[
+const TUNING_PREFIXES: &[&str] = &[
     "sasl.login.connect.timeout.ms",
     "sasl.login.read.timeout.ms",
     "sasl.login.refresh.",
@@ -43,19 +43,19 @@ const TUNING: &[&str] = &[
 ];
 
 /// Keys that are not about security, although a listener can have its own.
-const OF_CAPACITY: &[&str] =
+const CAPACITY_KEYS: &[&str] =
     &["max.connection.creation.rate", "max.connections", "num.network.threads"];
 
 /// The error for a key that is no setting of Purlin's, if it is about security.
 pub(super) fn refusal(key: &str, setting: &Setting) -> Option<Error> {
-    let of_listener = key.strip_prefix("listener.name.").and_then(|rest| rest.split_once('.'));
-    let plain = of_listener.map_or(key, |(_, plain)| plain);
-    let is_harmless = BETWEEN_NODES.contains(&plain)
-        || OF_CAPACITY.contains(&plain)
-        || TUNING.iter().any(|start| plain.starts_with(start))
+    let listener_key = key.strip_prefix("listener.name.").and_then(|rest| rest.split_once('.'));
+    let base_key = listener_key.map_or(key, |(_, base_key)| base_key);
+    let is_harmless = INTER_NODE_KEYS.contains(&base_key)
+        || CAPACITY_KEYS.contains(&base_key)
+        || TUNING_PREFIXES.iter().any(|start| base_key.starts_with(start))
         || setting.value.eq_ignore_ascii_case("PLAINTEXT")
         || (key.ends_with(".type") && setting.value.eq_ignore_ascii_case("PEM"));
-    let is_about_security = ABOUT_SECURITY.iter().any(|start| key.starts_with(start))
+    let is_about_security = SECURITY_PREFIXES.iter().any(|start| key.starts_with(start))
         || (key == "opts" && setting.value.contains("java.security.auth.login.config"));
     // The value may be a password.
     let hidden = Setting { value: "(hidden)".to_owned(), ..setting.clone() };
@@ -65,10 +65,10 @@ pub(super) fn refusal(key: &str, setting: &Setting) -> Option<Error> {
 }
 
 /// The variable that asks for TLS or logins between brokers or controllers, if one does.
-pub(super) fn between_nodes(layer: &Layer) -> Option<String> {
-    let is_plain = |protocol: &str| protocol.trim().eq_ignore_ascii_case("PLAINTEXT");
+pub(super) fn inter_node_security_source(layer: &Layer) -> Option<String> {
+    let is_plaintext = |protocol: &str| protocol.trim().eq_ignore_ascii_case("PLAINTEXT");
     if let Some(protocol) =
-        layer.get("security.inter.broker.protocol").filter(|given| !is_plain(&given.value))
+        layer.get("security.inter.broker.protocol").filter(|given| !is_plaintext(&given.value))
     {
         return Some(protocol.source_name.clone());
     }
