@@ -16,17 +16,18 @@ pub(super) struct Client {
     store: Arc<dyn ObjectStore>,
     /// The credentials to remove from errors, because stores quote the request that they reject.
     secrets: Vec<String>,
-    source: Option<Source>,
+    source: Option<ClientSource>,
     /// How many bulk deletes in a row have failed where single ones worked.
     bulk_failures: u32,
 }
 
-struct Source {
+/// What is needed to build a cloud store's client again.
+struct ClientSource {
     store: Arc<dyn CloudStore>,
     url: BucketUrl,
     options: ConnectOptions,
     settings: Settings,
-    checked: Instant,
+    keys_checked_at: Instant,
 }
 
 impl Client {
@@ -41,12 +42,12 @@ impl Client {
     ) -> Result<Self, String> {
         let secrets = settings.secrets();
         let store = settings.build(url, options).map_err(|cause| redacted(cause, &secrets))?;
-        let source = Source {
+        let source = ClientSource {
             store: Arc::clone(&store),
             url: url.clone(),
             options,
             settings,
-            checked: Instant::now(),
+            keys_checked_at: Instant::now(),
         };
         Ok(Self { store, secrets, source: Some(source), bulk_failures: 0 })
     }
@@ -57,7 +58,7 @@ impl Client {
 
     fn reread_keys(&mut self) {
         let interval = Duration::from_millis(KEY_FILES_CHECK_MS);
-        if self.source.as_ref().is_some_and(|source| source.checked.elapsed() >= interval) {
+        if self.source.as_ref().is_some_and(|source| source.keys_checked_at.elapsed() >= interval) {
             self.change(Settings::reread_files);
         }
     }
@@ -74,7 +75,7 @@ impl Client {
     }
 
     pub(super) fn deletes_in_bulk(&self) -> bool {
-        self.other_settings(Settings::delete_singly).is_some()
+        self.settings_if_changed(Settings::delete_singly).is_some()
     }
 
     pub(super) fn note_bulk_success(&mut self) {
@@ -90,7 +91,7 @@ impl Client {
         }
     }
 
-    fn other_settings(&self, change: impl FnOnce(&mut Settings)) -> Option<Settings> {
+    fn settings_if_changed(&self, change: impl FnOnce(&mut Settings)) -> Option<Settings> {
         let current = &self.source.as_ref()?.settings;
         let mut settings = current.clone();
         change(&mut settings);
@@ -100,7 +101,7 @@ impl Client {
     /// Builds a client with the changed settings. `None` if they are the same or unusable.
     pub(super) fn changed(&self, change: impl FnOnce(&mut Settings)) -> Option<Self> {
         let source = self.source.as_ref()?;
-        let mut next = Self::new(&source.url, source.options, self.other_settings(change)?).ok()?;
+        let mut next = Self::new(&source.url, source.options, self.settings_if_changed(change)?).ok()?;
         // Requests in flight still use the old secrets, so their errors must be redacted too.
         next.secrets.extend(source.settings.secrets());
         next.bulk_failures = self.bulk_failures;
@@ -110,7 +111,7 @@ impl Client {
     /// Keeps the client as it is if the new settings are unusable.
     pub(super) fn change(&mut self, change: impl FnOnce(&mut Settings)) {
         let Some(source) = &mut self.source else { return };
-        source.checked = Instant::now();
+        source.keys_checked_at = Instant::now();
         if let Some(next) = self.changed(change) {
             *self = next;
         }

@@ -105,10 +105,10 @@ impl Settings {
         if vended.check(false).is_ok() {
             let words =
                 ["KEY", "SECRET", "TOKEN", "CREDENTIAL", "ROLE", "CLIENT", "SERVICE_ACCOUNT"];
-            let stays =
+            let is_retained =
                 |name: &str| name.contains("SSE") || !words.iter().any(|word| name.contains(word));
-            self.values.retain(|name, _| stays(name));
-            self.files.retain(|name, _| stays(name));
+            self.values.retain(|name, _| is_retained(name));
+            self.files.retain(|name, _| is_retained(name));
         }
         if self.values.keys().any(|name| name.contains("ENDPOINT")) {
             vended.values.retain(|name, _| !name.contains("ENDPOINT"));
@@ -122,7 +122,7 @@ impl Settings {
         provider: Provider,
         variables: impl Iterator<Item = (String, String)>,
     ) -> Result<Self, String> {
-        let known = |name: &str| {
+        let canonical_key = |name: &str| {
             let name =
                 ALIASES.iter().find(|(alias, _)| *alias == name).map_or(name, |alias| alias.1);
             let (prefix, is_key) = match provider {
@@ -135,9 +135,9 @@ impl Settings {
         let mut values = BTreeMap::new();
         let mut files = BTreeMap::new();
         for (name, value) in variables.filter(|(_, value)| !value.trim().is_empty()) {
-            let (key, value) = if let Some(key) = known(&name) {
+            let (key, value) = if let Some(key) = canonical_key(&name) {
                 (key, value.trim().to_owned())
-            } else if let Some(key) = name.strip_suffix("_FILE").and_then(known) {
+            } else if let Some(key) = name.strip_suffix("_FILE").and_then(canonical_key) {
                 if std::path::Path::new(&value).is_file() {
                     files.insert(key.clone(), value.clone());
                 }
@@ -178,12 +178,12 @@ impl Settings {
         }
     }
 
-    fn typed<K: FromStr>(&self) -> impl Iterator<Item = (K, &String)> {
+    fn parsed_values<K: FromStr>(&self) -> impl Iterator<Item = (K, &String)> {
         self.values.iter().filter_map(|(name, value)| Some((key_of(name)?, value)))
     }
 
-    fn has_one_of<K: FromStr + PartialEq>(&self, sets: &[&[K]]) -> bool {
-        let has = |wanted: &K| self.typed::<K>().any(|(key, _)| key == *wanted);
+    fn has_any_key_set<K: FromStr + PartialEq>(&self, sets: &[&[K]]) -> bool {
+        let has = |wanted: &K| self.parsed_values::<K>().any(|(key, _)| key == *wanted);
         sets.iter().any(|set| set.iter().all(has))
     }
 
@@ -199,14 +199,14 @@ impl Settings {
 
     /// Fails if the store would have to ask a metadata service, and may not.
     pub(super) fn check(&self, instance_credentials: bool) -> Result<(), String> {
-        let (has_credentials, usual) = match self.provider {
+        let (has_credentials, expected_variables) = match self.provider {
             Provider::S3 => {
                 use AmazonS3ConfigKey::{
                     AccessKeyId, RoleArn, SecretAccessKey, WebIdentityTokenFile,
                 };
                 let sets: [&[_]; 2] =
                     [&[AccessKeyId, SecretAccessKey], &[RoleArn, WebIdentityTokenFile]];
-                (self.has_one_of(&sets), "AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY")
+                (self.has_any_key_set(&sets), "AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY")
             }
             Provider::Google => {
                 use GoogleConfigKey::{
@@ -218,7 +218,7 @@ impl Settings {
                     &[ServiceAccount],
                     &[ServiceAccountKey],
                 ];
-                (self.has_one_of(&sets), "GOOGLE_APPLICATION_CREDENTIALS")
+                (self.has_any_key_set(&sets), "GOOGLE_APPLICATION_CREDENTIALS")
             }
             Provider::Azure => {
                 use AzureConfigKey::{
@@ -235,14 +235,14 @@ impl Settings {
                 let is_managed = |(key, value): (AzureConfigKey, &String)| {
                     key == CredentialType && value == "managed_identity"
                 };
-                let has = self.has_one_of(&sets) && !self.typed().any(is_managed);
+                let has = self.has_any_key_set(&sets) && !self.parsed_values().any(is_managed);
                 (has, "AZURE_STORAGE_ACCOUNT and AZURE_STORAGE_KEY")
             }
         };
         if has_credentials || instance_credentials {
             return Ok(());
         }
-        Err(format!("there are no credentials: set {usual}, or allow instance credentials"))
+        Err(format!("there are no credentials: set {expected_variables}, or allow instance credentials"))
     }
 
     /// Whether an endpoint is plain HTTP. The library panics on one that is no URL.
@@ -276,7 +276,7 @@ impl Settings {
         let builder = AmazonS3Builder::new()
             .with_client_options(client)
             .with_unsigned_payload(!self.has_plain_endpoint()?);
-        Ok(self.typed().fold(builder, |builder, (key, to)| builder.with_config(key, to)))
+        Ok(self.parsed_values().fold(builder, |builder, (key, value)| builder.with_config(key, value)))
     }
 
     pub(super) fn build(
@@ -308,14 +308,14 @@ impl Settings {
                     .with_retry(retry)
                     .with_disable_bulk_delete(true);
                 let builder =
-                    self.typed().fold(builder, |builder, (key, to)| builder.with_config(key, to));
+                    self.parsed_values().fold(builder, |builder, (key, value)| builder.with_config(key, value));
                 builder.with_bucket_name(&url.bucket).build().map(|store| Arc::new(store) as _)
             }
             Provider::Azure => {
                 let builder =
                     MicrosoftAzureBuilder::new().with_client_options(client).with_retry(retry);
                 let builder =
-                    self.typed().fold(builder, |builder, (key, to)| builder.with_config(key, to));
+                    self.parsed_values().fold(builder, |builder, (key, value)| builder.with_config(key, value));
                 builder.with_container_name(&url.bucket).build().map(|store| Arc::new(store) as _)
             }
         };

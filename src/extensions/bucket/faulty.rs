@@ -107,14 +107,14 @@ impl fmt::Display for Client {
 
 #[async_trait::async_trait]
 impl ObjectStore for Client {
-    async fn put_opts(&self, key: &Key, body: PutPayload, how: PutOptions) -> Result<PutResult> {
+    async fn put_opts(&self, key: &Key, body: PutPayload, options: PutOptions) -> Result<PutResult> {
         self.admit().await?;
         if let Some((is_stored, succeeds)) =
             self.script.as_ref().map(|script| script.put(key.as_ref()))
         {
             let objects = if is_stored { &*self.objects } else { &InMemory::new() };
             return objects
-                .put_opts(key, body, how)
+                .put_opts(key, body, options)
                 .await
                 .ok()
                 .filter(|_| succeeds)
@@ -124,25 +124,25 @@ impl ObjectStore for Client {
             Fault::IgnoreConditions => {
                 self.objects.put_opts(key, body, PutOptions::default()).await
             }
-            Fault::LoseResponses if how.mode != PutMode::Overwrite => {
-                self.objects.put_opts(key, body, how).await.and_then(|_| Err(injected()))
+            Fault::LoseResponses if options.mode != PutMode::Overwrite => {
+                self.objects.put_opts(key, body, options).await.and_then(|_| Err(injected()))
             }
-            _ => self.objects.put_opts(key, body, how).await,
+            _ => self.objects.put_opts(key, body, options).await,
         }
     }
 
     async fn put_multipart_opts(
         &self,
         key: &Key,
-        how: PutMultipartOptions,
+        options: PutMultipartOptions,
     ) -> Result<Box<dyn MultipartUpload>> {
         self.admit().await?;
-        self.objects.put_multipart_opts(key, how).await
+        self.objects.put_multipart_opts(key, options).await
     }
 
-    async fn get_opts(&self, key: &Key, how: GetOptions) -> Result<GetResult> {
+    async fn get_opts(&self, key: &Key, options: GetOptions) -> Result<GetResult> {
         self.admit().await?;
-        self.objects.get_opts(key, how).await
+        self.objects.get_opts(key, options).await
     }
 
     fn delete_stream(
@@ -168,8 +168,8 @@ impl ObjectStore for Client {
         self.objects.list_with_delimiter(prefix).await
     }
 
-    async fn copy_opts(&self, from: &Key, to: &Key, how: CopyOptions) -> Result<()> {
+    async fn copy_opts(&self, from: &Key, to: &Key, options: CopyOptions) -> Result<()> {
         self.admit().await?;
-        self.objects.copy_opts(from, to, how).await
+        self.objects.copy_opts(from, to, options).await
     }
 }

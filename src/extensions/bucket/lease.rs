@@ -21,7 +21,7 @@ const LEASE_BYTES_MAX: u64 = 1024;
 
 const FREE: &[u8] = b"free\n";
 
-/// Time between two looks at another holder's lease.
+/// The time between two reads of another holder's lease.
 const POLL: Duration = Duration::from_millis(500);
 
 /// A held lease, which is renewed in the background until it is released or dropped.
@@ -40,33 +40,33 @@ struct Holder {
 
 impl Holder {
     /// Writes the lease conditionally. Each `step` gives different content, and so a new version.
-    async fn write(&self, step: u64, over: Option<Version>) -> io::Result<Option<Version>> {
-        self.bucket.put_if(self.name, format!("{} {step}\n", self.id).into(), over).await
+    async fn write(&self, step: u64, expected: Option<Version>) -> io::Result<Option<Version>> {
+        self.bucket.put_if(self.name, format!("{} {step}\n", self.id).into(), expected).await
     }
 
     /// The lease's version, if it is ours.
     async fn current(&self) -> io::Result<Option<Version>> {
-        let found = self.bucket.get(self.name, LEASE_BYTES_MAX).await?;
-        Ok(found
+        let object = self.bucket.get(self.name, LEASE_BYTES_MAX).await?;
+        Ok(object
             .filter(|(text, _)| text.starts_with(self.id.as_bytes()))
             .map(|(_, version)| version))
     }
 
     /// Returns whether the lease was free or abandoned, and is now ours.
     async fn take(&self) -> io::Result<bool> {
-        let mut seen = self.bucket.get(self.name, LEASE_BYTES_MAX).await?;
+        let mut last_read = self.bucket.get(self.name, LEASE_BYTES_MAX).await?;
         let is_free =
-            |seen: &Option<(Bytes, Version)>| seen.as_ref().is_none_or(|lease| lease.0 == FREE);
+            |last_read: &Option<(Bytes, Version)>| last_read.as_ref().is_none_or(|lease| lease.0 == FREE);
         let deadline = Instant::now() + Duration::from_millis(LEASE_MS);
-        while !is_free(&seen) && Instant::now() < deadline {
+        while !is_free(&last_read) && Instant::now() < deadline {
             sleep(POLL).await;
             let now = self.bucket.get(self.name, LEASE_BYTES_MAX).await?;
-            if now != seen && !is_free(&now) {
+            if now != last_read && !is_free(&now) {
                 return Ok(false);
             }
-            seen = now;
+            last_read = now;
         }
-        let Some(first) = self.write(0, seen.map(|(_, version)| version)).await? else {
+        let Some(first) = self.write(0, last_read.map(|(_, version)| version)).await? else {
             return Ok(false);
         };
         if self.write(1, Some(first.clone())).await?.is_none() {

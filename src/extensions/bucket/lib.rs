@@ -45,7 +45,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// A PUT without a response is sent once more after this time, besides the time for its bytes.
+/// A PUT without a response is sent once more after this time, plus the time to send its body.
 const HEDGE_MS: u64 = 12_000;
 /// The lowest upload rate at which a PUT is not sent a second time.
 const HEDGE_BYTES_PER_MS: u64 = 200;
@@ -182,7 +182,7 @@ impl Bucket {
         io::Error::new(kind, redacted(summary(&text).unwrap_or(text), self.client().secrets()))
     }
 
-    /// `None` if there is no such object.
+    /// The object's name, size and version, or `None` if there is no such object.
     pub async fn head(&self, name: &str) -> io::Result<Option<Object>> {
         Ok(self.meta(name).await?.map(|meta| self.object(meta)))
     }
@@ -193,30 +193,30 @@ impl Bucket {
     }
 
     async fn meta(&self, name: &str) -> io::Result<Option<ObjectMeta>> {
-        match waits::noted(self.store().head(&self.key(name)?)).await {
+        match waits::tracked(self.store().head(&self.key(name)?)).await {
             Err(object_store::Error::NotFound { .. }) => Ok(None),
-            found => found.map(Some).map_err(|error| self.explain(error)),
+            response => response.map(Some).map_err(|error| self.explain(error)),
         }
     }
 
     /// The whole object, or `None` if there is none. Fails if it is larger than `limit`.
     pub async fn get(&self, name: &str, limit: u64) -> io::Result<Option<(Bytes, Version)>> {
-        let found = match waits::noted(self.store().get(&self.key(name)?)).await {
+        let response = match waits::tracked(self.store().get(&self.key(name)?)).await {
             Err(object_store::Error::NotFound { .. }) => return Ok(None),
-            found => found.map_err(|error| self.explain(error))?,
+            response => response.map_err(|error| self.explain(error))?,
         };
-        let object = self.object(found.meta.clone());
+        let object = self.object(response.meta.clone());
         if object.bytes > limit {
             return Err(ErrorKind::FileTooLarge.into());
         }
         Ok(Some((
-            waits::noted(found.bytes()).await.map_err(|error| self.explain(error))?,
+            waits::tracked(response.bytes()).await.map_err(|error| self.explain(error))?,
             object.version,
         )))
     }
 
     pub async fn get_range(&self, name: &str, range: Range<u64>) -> io::Result<Bytes> {
-        waits::noted(self.store().get_range(&self.key(name)?, range))
+        waits::tracked(self.store().get_range(&self.key(name)?, range))
             .await
             .map_err(|error| self.explain(error))
     }
@@ -260,7 +260,7 @@ impl Bucket {
         mode: PutMode,
     ) -> object_store::Result<PutResult> {
         let attempt = || async {
-            waits::noted(self.store().put_opts(key, body.clone(), mode.clone().into())).await
+            waits::tracked(self.store().put_opts(key, body.clone(), mode.clone().into())).await
         };
         let hedge_delay =
             Duration::from_millis(HEDGE_MS + body.content_length() as u64 / HEDGE_BYTES_PER_MS);
@@ -329,7 +329,7 @@ impl Bucket {
         listed: BoxStream<'static, object_store::Result<ObjectMeta>>,
     ) -> BoxStream<'_, io::Result<Object>> {
         let next = |mut rest: BoxStream<'static, _>| async {
-            Some((waits::noted(rest.next()).await?, rest))
+            Some((waits::tracked(rest.next()).await?, rest))
         };
         stream::unfold(listed, next)
             .map_ok(|meta| self.object(meta))
@@ -340,17 +340,17 @@ impl Bucket {
     /// The names of the directories in `directory`.
     pub async fn directories(&self, directory: &str) -> io::Result<Vec<String>> {
         let listed =
-            waits::noted(self.store().list_with_delimiter(Some(&self.key(directory)?))).await;
-        let found = listed.map_err(|error| self.explain(error))?.common_prefixes;
-        Ok(found.iter().filter_map(Key::filename).map(str::to_owned).collect())
+            waits::tracked(self.store().list_with_delimiter(Some(&self.key(directory)?))).await;
+        let response = listed.map_err(|error| self.explain(error))?.common_prefixes;
+        Ok(response.iter().filter_map(Key::filename).map(str::to_owned).collect())
     }
 
     /// The names of the objects in `directory`, without those in its subdirectories.
     pub async fn files(&self, directory: &str) -> io::Result<Vec<String>> {
         let listed =
-            waits::noted(self.store().list_with_delimiter(Some(&self.key(directory)?))).await;
-        let found = listed.map_err(|error| self.explain(error))?.objects;
-        Ok(found
+            waits::tracked(self.store().list_with_delimiter(Some(&self.key(directory)?))).await;
+        let response = listed.map_err(|error| self.explain(error))?.objects;
+        Ok(response
             .iter()
             .filter_map(|object| object.location.filename())
             .map(str::to_owned)
@@ -362,7 +362,7 @@ impl Bucket {
         self.prepare(to).await;
         let from = self.key(from)?;
         let to = self.key(to)?;
-        waits::noted(self.store().copy(&from, &to)).await.map_err(|error| self.explain(error))
+        waits::tracked(self.store().copy(&from, &to)).await.map_err(|error| self.explain(error))
     }
 
     /// Deletes objects. One that is already gone is no error. Some S3-compatible stores refuse bulk
@@ -382,8 +382,8 @@ impl Bucket {
             return Err(self.explain(error));
         }
         // Another call may have changed the client to single deletes meanwhile.
-        let singly = self.client().changed(credentials::Settings::delete_singly);
-        let store = singly.map_or_else(|| self.store(), |mut singly| singly.store());
+        let single_delete_client = self.client().changed(credentials::Settings::delete_singly);
+        let store = single_delete_client.map_or_else(|| self.store(), |mut single_delete_client| single_delete_client.store());
         delete(store, keys, false).await.map_err(|error| self.explain(error))?;
         self.client().note_bulk_failure();
         Ok(())
@@ -397,7 +397,7 @@ async fn delete(
     is_bulk: bool,
 ) -> object_store::Result<()> {
     let mut results = store.delete_stream(stream::iter(keys).map(Ok).boxed());
-    while let Some(result) = waits::noted(results.next()).await {
+    while let Some(result) = waits::tracked(results.next()).await {
         match result {
             Ok(_) => {}
             Err(object_store::Error::NotFound { .. }) if !is_bulk => {}

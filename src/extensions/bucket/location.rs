@@ -8,7 +8,7 @@ use std::fmt;
 use std::os::unix::ffi::OsStringExt as _;
 use std::path::PathBuf;
 
-const KNOWN: &str = "use s3://BUCKET/PREFIX, gs://BUCKET/PREFIX, az://CONTAINER/PREFIX or a local \
+const SUPPORTED_FORMS: &str = "use s3://BUCKET/PREFIX, gs://BUCKET/PREFIX, az://CONTAINER/PREFIX or a local \
                      directory; begin a local path of this form with ./";
 
 /// Prefixes of restic's repositories, such as `s3:host/bucket`.
@@ -73,11 +73,11 @@ impl Location {
                     || (head.contains('@') && rest.is_empty() && text.contains('/'))
             });
             if is_remote && !path.exists() {
-                return Err(format!("this is a URL of another tool; {KNOWN}"));
+                return Err(format!("this is a URL of another tool; {SUPPORTED_FORMS}"));
             }
             return Ok(Self::Directory(path));
         };
-        let unknown = || format!("this is a URL of an unknown kind; {KNOWN}");
+        let unknown = || format!("this is a URL of an unknown kind; {SUPPORTED_FORMS}");
         let rest = text[scheme.len()..].strip_prefix("://").ok_or_else(unknown)?;
         let (host, prefix) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
         let provider = match scheme.to_ascii_lowercase().as_str() {

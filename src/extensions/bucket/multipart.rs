@@ -31,7 +31,7 @@ impl Multipart {
         bucket.prepare(name).await;
         let cloud = bucket.client().cloud();
         let parts = match cloud {
-            Some(cloud) => waits::noted(cloud.create_multipart(&key))
+            Some(cloud) => waits::tracked(cloud.create_multipart(&key))
                 .await
                 .map(|id| Parts::Cloud(id, Vec::new())),
             None => bucket.store().put_multipart(&key).await.map(Parts::Local),
@@ -45,7 +45,7 @@ impl Multipart {
         let result = match &mut self.parts {
             Parts::Cloud(id, parts) => {
                 let cloud = bucket.client().cloud().expect(SAME_STORE);
-                let sent = waits::noted(cloud.put_part(&self.key, id, parts.len(), body)).await;
+                let sent = waits::tracked(cloud.put_part(&self.key, id, parts.len(), body)).await;
                 sent.map(|part| parts.push(part))
             }
             Parts::Local(upload) => upload.put_part(body).await,
@@ -57,7 +57,7 @@ impl Multipart {
         let result = match &mut self.parts {
             Parts::Cloud(id, parts) => {
                 let cloud = bucket.client().cloud().expect(SAME_STORE);
-                waits::noted(cloud.complete_multipart(&self.key, id, parts.clone())).await
+                waits::tracked(cloud.complete_multipart(&self.key, id, parts.clone())).await
             }
             Parts::Local(upload) => upload.complete().await,
         };
@@ -88,8 +88,8 @@ impl Bucket {
         let Some(root) = self.directory.as_ref().map(|root| root.join(directory)) else {
             return Ok(());
         };
-        let found = spawn::blocking("unfinished files", move || unfinished(root)).await;
-        for (path, name) in found.ok_or(ErrorKind::Interrupted)?? {
+        let partial_files = spawn::blocking("unfinished files", move || find_partial_files(root)).await;
+        for (path, name) in partial_files.ok_or(ErrorKind::Interrupted)?? {
             if is_dead(&name)
                 && let Err(error) = std::fs::remove_file(path)
                 && error.kind() != ErrorKind::NotFound
@@ -102,9 +102,9 @@ impl Bucket {
 }
 
 /// Finds partial files, with their final names. `object_store` writes to `NAME#1` and renames it.
-fn unfinished(root: PathBuf) -> io::Result<Vec<(PathBuf, String)>> {
+fn find_partial_files(root: PathBuf) -> io::Result<Vec<(PathBuf, String)>> {
     let mut directories = vec![root];
-    let mut found = Vec::new();
+    let mut partial_files = Vec::new();
     while let Some(directory) = directories.pop() {
         let entries = match std::fs::read_dir(directory) {
             Err(error) if error.kind() == ErrorKind::NotFound => continue,
@@ -118,9 +118,9 @@ fn unfinished(root: PathBuf) -> io::Result<Vec<(PathBuf, String)>> {
                 entry.file_name().to_string_lossy().rsplit_once('#')
                 && number.parse::<u32>().is_ok()
             {
-                found.push((entry.path(), name.to_owned()));
+                partial_files.push((entry.path(), name.to_owned()));
             }
         }
     }
-    Ok(found)
+    Ok(partial_files)
 }
