@@ -118,10 +118,10 @@ impl BlockBuilder {
         if entry.newest <= TimestampMs::NONE {
             entry.newest = now;
         }
-        let later = aborted.iter().filter(|one| one.last_offset >= entry.end);
-        let later: BTreeSet<ProducerId> = later.map(|one| one.producer_id).collect_tree();
+        let aborted_later = aborted.iter().filter(|transaction| transaction.last_offset >= entry.end);
+        let aborted_later: BTreeSet<ProducerId> = aborted_later.map(|transaction| transaction.producer_id).collect_tree();
         let transactions = transactions.into_iter().map(|(producer_id, open)| {
-            let is_aborted = later.contains(&producer_id);
+            let is_aborted = aborted_later.contains(&producer_id);
             let unfinished =
                 |producer_epoch| Unfinished { producer_id, producer_epoch, is_aborted };
             (producer_id, open.map(unfinished))
@@ -144,21 +144,21 @@ impl Block {
         let split = usize::try_from(entry.bytes).ok()?;
         let aborted = format::unseal(bytes.get(split..)?)?;
         let batches = bytes.slice(..split);
-        let is_whole = BatchIter::new(&batches).all(|batch| batch.is_ok());
-        is_whole.then_some(Self { batches, aborted })
+        let is_complete = BatchIter::new(&batches).all(|batch| batch.is_ok());
+        is_complete.then_some(Self { batches, aborted })
     }
 
     /// The block as a restored cluster serves it. That cluster counts leader epochs and producer
     /// ids from zero again, and clients would take the old ones for its own. Idempotency keys stay.
     pub(super) fn restored(mut self) -> Self {
-        let moved = |id: ProducerId| ProducerId(id.0 | RESTORED_PRODUCER_MIN.0);
+        let restored_id = |id: ProducerId| ProducerId(id.0 | RESTORED_PRODUCER_MIN.0);
         let mut out = Vec::with_capacity(self.batches.len());
         for (mut header, batch) in BatchIter::new(&self.batches).map_while(Result::ok) {
             let records = &batch[BatchHeader::SIZE..];
             header.leader_epoch = LeaderEpoch(0);
             if header.has_producer() && !header.has_idempotency_key() {
                 if header.is_transactional() {
-                    header.producer_id = moved(header.producer_id);
+                    header.producer_id = restored_id(header.producer_id);
                 } else {
                     header.disown();
                 }
@@ -168,7 +168,7 @@ impl Block {
             out.extend_from_slice(&header.encode());
             out.extend_from_slice(records);
         }
-        self.aborted.iter_mut().for_each(|one| one.producer_id = moved(one.producer_id));
+        self.aborted.iter_mut().for_each(|transaction| transaction.producer_id = restored_id(transaction.producer_id));
         Self { batches: out.into(), ..self }
     }
 }

@@ -17,9 +17,9 @@ use std::time::Duration;
 use tokio::sync::{Notify, Semaphore, watch};
 use tokio::time::{Instant, timeout};
 
-/// Downloads in flight, for each of the two caches.
+/// The most downloads in flight, for each of the two caches.
 const DOWNLOADS_MAX: usize = 64;
-/// Downloads in flight or waiting, for each of the two caches.
+/// The most downloads in flight or waiting, for each of the two caches.
 const LOADS_MAX: usize = 16 * 1024;
 /// The smallest size that is charged for a cached item.
 const CACHED_BYTES_MIN: u64 = 1024;
@@ -37,18 +37,18 @@ pub(super) type Key = (TopicId, ObjectId, u32, Option<u32>);
 
 /// The order of eviction: finished items first, then by last use.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-struct Rank {
+struct EvictionRank {
     is_unread: bool,
-    used: Instant,
+    last_used: Instant,
     serial: u64,
 }
 
 #[derive(Debug)]
-struct Slot<T> {
+struct CacheEntry<T> {
     value: Arc<T>,
     bytes: u64,
-    loaded: Instant,
-    rank: Rank,
+    loaded_at: Instant,
+    rank: EvictionRank,
 }
 
 #[derive(Debug)]
@@ -57,51 +57,51 @@ struct State<T> {
     /// The bytes of the cached items and of the downloads that have reserved memory.
     used: u64,
     /// The bytes of unread items and of all downloads, excluding slices. This bounds read-ahead.
-    wanted: u64,
+    read_ahead_bytes: u64,
     serial: u64,
-    slots: HashMap<Key, Slot<T>>,
-    order: BTreeMap<Rank, Key>,
+    slots: HashMap<Key, CacheEntry<T>>,
+    order: BTreeMap<EvictionRank, Key>,
     loading: HashMap<Key, watch::Sender<()>>,
     failed: HashMap<Key, (Error, Instant)>,
 }
 
 /// The bytes that count as read-ahead. A slice has none, because a reader has asked for all of it.
-fn speculative(key: &Key, bytes: u64) -> u64 {
+fn read_ahead_share(key: &Key, bytes: u64) -> u64 {
     if key.3.is_none() { bytes } else { 0 }
 }
 
 impl<T> State<T> {
-    fn take(&mut self, key: &Key) -> Option<Slot<T>> {
+    fn take(&mut self, key: &Key) -> Option<CacheEntry<T>> {
         let slot = self.slots.remove(key)?;
         self.order.remove(&slot.rank);
         self.used -= slot.bytes;
-        self.wanted -= u64::from(slot.rank.is_unread) * speculative(key, slot.bytes);
+        self.read_ahead_bytes -= u64::from(slot.rank.is_unread) * read_ahead_share(key, slot.bytes);
         Some(slot)
     }
 
-    fn put(&mut self, key: Key, value: Arc<T>, bytes: u64, loaded: Instant, is_unread: bool) {
+    fn put(&mut self, key: Key, value: Arc<T>, bytes: u64, loaded_at: Instant, is_unread: bool) {
         self.take(&key);
         self.serial += 1;
-        let rank = Rank { is_unread, used: Instant::now(), serial: self.serial };
+        let rank = EvictionRank { is_unread, last_used: Instant::now(), serial: self.serial };
         self.used += bytes;
-        self.wanted += u64::from(is_unread) * speculative(&key, bytes);
+        self.read_ahead_bytes += u64::from(is_unread) * read_ahead_share(&key, bytes);
         self.order.insert(rank, key);
-        self.slots.insert(key, Slot { value, bytes, loaded, rank });
+        self.slots.insert(key, CacheEntry { value, bytes, loaded_at, rank });
     }
 
     fn touch(&mut self, key: Key, is_unread: bool) -> Option<Arc<T>> {
         let slot = self.take(&key)?;
-        self.put(key, Arc::clone(&slot.value), slot.bytes, slot.loaded, is_unread);
+        self.put(key, Arc::clone(&slot.value), slot.bytes, slot.loaded_at, is_unread);
         Some(slot.value)
     }
 
     fn evict_for(&mut self, bytes: u64) -> bool {
         let hold = Duration::from_millis(CACHE_HOLD_MS);
         while self.used > 0 && self.used + bytes > self.capacity {
-            let may_go = |(rank, key): &(&Rank, &Key)| {
-                !rank.is_unread || self.slots[*key].loaded.elapsed() >= hold
+            let is_evictable = |(rank, key): &(&EvictionRank, &Key)| {
+                !rank.is_unread || self.slots[*key].loaded_at.elapsed() >= hold
             };
-            let Some((_, &key)) = self.order.iter().find(may_go) else { return false };
+            let Some((_, &key)) = self.order.iter().find(is_evictable) else { return false };
             self.take(&key);
         }
         true
@@ -117,7 +117,7 @@ impl<T> State<T> {
 pub(super) struct Cache<T> {
     state: Mutex<State<T>>,
     /// Held by the download that is waiting for memory, so that downloads get it in order.
-    turn: tokio::sync::Mutex<()>,
+    memory_queue: tokio::sync::Mutex<()>,
     downloads: Semaphore,
     freed: Notify,
 }
@@ -126,10 +126,10 @@ impl<T> Default for Cache<T> {
     fn default() -> Self {
         let (slots, order, loading, failed) = Default::default();
         let state =
-            State { capacity: 0, used: 0, wanted: 0, serial: 0, slots, order, loading, failed };
+            State { capacity: 0, used: 0, read_ahead_bytes: 0, serial: 0, slots, order, loading, failed };
         Self {
             state: Mutex::new(state),
-            turn: tokio::sync::Mutex::default(),
+            memory_queue: tokio::sync::Mutex::default(),
             downloads: Semaphore::new(DOWNLOADS_MAX),
             freed: Notify::new(),
         }
@@ -151,9 +151,9 @@ impl<T> Cache<T> {
 
     pub(super) fn drop_idle(&self) {
         let mut state = self.state.lock();
-        let is_idle = |(rank, key): &(&Rank, &Key)| {
+        let is_idle = |(rank, key): &(&EvictionRank, &Key)| {
             let ms = if rank.is_unread && key.3.is_some() { SLICE_IDLE_MS } else { CACHE_IDLE_MS };
-            rank.used.elapsed() > Duration::from_millis(ms)
+            rank.last_used.elapsed() > Duration::from_millis(ms)
         };
         let idle: Vec<Key> = state.order.iter().filter(is_idle).map(|entry| *entry.1).collect();
         idle.iter().for_each(|key| drop(state.take(key)));
@@ -165,7 +165,7 @@ impl<T> Cache<T> {
         self: &Arc<Self>,
         key: Key,
         bytes: u64,
-        start: impl FnOnce(Load<T>),
+        start: impl FnOnce(PendingDownload<T>),
     ) -> Result<Arc<T>, Miss> {
         let mut state = self.state.lock();
         if let Some(value) = state.touch(key, true) {
@@ -183,10 +183,10 @@ impl<T> Cache<T> {
         let bytes = bytes.max(CACHED_BYTES_MIN);
         let (sender, done) = watch::channel(());
         state.loading.insert(key, sender);
-        state.wanted += speculative(&key, bytes);
+        state.read_ahead_bytes += read_ahead_share(&key, bytes);
         drop(state);
         let outcome = Some(Err(Error::too_slow()));
-        start(Load { cache: Arc::clone(self), key, bytes, is_reserved: false, outcome });
+        start(PendingDownload { cache: Arc::clone(self), key, bytes, is_reserved: false, outcome });
         Err(Miss::Loading(done))
     }
 
@@ -195,7 +195,7 @@ impl<T> Cache<T> {
     }
 
     /// Whether [`Self::get`] would start no download.
-    pub(super) fn knows(&self, key: &Key) -> bool {
+    pub(super) fn is_cached_or_requested(&self, key: &Key) -> bool {
         let state = self.state.lock();
         state.slots.contains_key(key)
             || state.loading.contains_key(key)
@@ -204,9 +204,9 @@ impl<T> Cache<T> {
 
     /// Whether reading `bytes` ahead keeps the unread bytes within `limit`. Half of the cache and
     /// of the download slots is kept for reads that were requested.
-    pub(super) fn may_speculate(&self, bytes: u64, limit: u64) -> bool {
+    pub(super) fn may_read_ahead(&self, bytes: u64, limit: u64) -> bool {
         let state = self.state.lock();
-        state.wanted + bytes <= limit.min(state.capacity / 2)
+        state.read_ahead_bytes + bytes <= limit.min(state.capacity / 2)
             && state.loading.len() < DOWNLOADS_MAX / 2
     }
 
@@ -231,20 +231,20 @@ impl<T> Cache<T> {
 }
 
 /// A download. Dropping it publishes its outcome, so no reader waits for a cancelled one.
-pub(super) struct Load<T> {
+pub(super) struct PendingDownload<T> {
     cache: Arc<Cache<T>>,
     key: Key,
     bytes: u64,
     is_reserved: bool,
-    /// It is `None` if the load found no memory. A reader that still waits asks again.
+    /// The result, or `None` if no memory could be reserved. A reader that still waits asks again.
     outcome: Option<Result<Arc<T>, Error>>,
 }
 
-impl<T> Load<T> {
+impl<T> PendingDownload<T> {
     pub(super) async fn run(mut self, download: impl Future<Output = Result<T, Error>>) {
         let cache = Arc::clone(&self.cache);
         let admission = async {
-            let _turn = cache.turn.lock().await;
+            let _turn = cache.memory_queue.lock().await;
             while !self.reserve() {
                 // No notification is sent when an unread item becomes evictable, so this polls.
                 let step = Duration::from_millis(CACHE_HOLD_MS / 20);
@@ -268,11 +268,11 @@ impl<T> Load<T> {
     }
 }
 
-impl<T> Drop for Load<T> {
+impl<T> Drop for PendingDownload<T> {
     fn drop(&mut self) {
         let mut state = self.cache.state.lock();
         state.used -= u64::from(self.is_reserved) * self.bytes;
-        state.wanted -= speculative(&self.key, self.bytes);
+        state.read_ahead_bytes -= read_ahead_share(&self.key, self.bytes);
         match self.outcome.take() {
             None => {}
             Some(Ok(value)) => state.put(self.key, value, self.bytes, Instant::now(), true),

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use purlin_base::binary::{self, VARINT};
 use purlin_base::types::tier::{ObjectId, Pointer};
 use purlin_base::types::{
-    ClusterId, LeaderEpoch, Offset, PartitionIndex, ProducerEpoch, ProducerId, TimestampMs, TopicId,
+    ClusterId, LeaderEpoch, Offset, PartitionId, PartitionIndex, ProducerEpoch, ProducerId, TimestampMs, TopicId,
 };
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -41,7 +41,7 @@ pub(super) fn unseal_first<T: DeserializeOwned + Serialize>(bytes: &[u8]) -> Opt
     bytes.starts_with(&sealed).then_some((value, sealed.len()))
 }
 
-/// Where a topic's objects are.
+/// Where a topic's objects are: the bucket, and the cluster and topic ids in their names.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Home {
     /// The bucket's URL. `None` means that of the page that names this home, so that a bucket can
@@ -99,11 +99,11 @@ pub fn object_id(name: &str) -> Option<ObjectId> {
 }
 
 /// The inverse of [`Home::head`].
-pub fn head_id(name: &str) -> Option<(TopicId, PartitionIndex, u64)> {
+pub fn head_id(name: &str) -> Option<(PartitionId, u64)> {
     let mut parts = name.rsplit('/');
     let generation = parts.next()?.parse().ok()?;
     let index = parts.next()?.parse().ok()?;
-    Some((TopicId::parse(parts.next()?)?, PartitionIndex(index), generation))
+    Some((PartitionId::new(TopicId::parse(parts.next()?)?, PartitionIndex(index)), generation))
 }
 
 /// A block, or an index page with all that it lists.
@@ -157,7 +157,7 @@ impl Entry {
     pub(crate) fn inherit(&mut self, outer: &Arc<Home>) {
         match &mut self.home {
             None => self.home = Some(Arc::clone(outer)),
-            Some(own) if own.url.is_none() => Arc::make_mut(own).url.clone_from(&outer.url),
+            Some(entry_home) if entry_home.url.is_none() => Arc::make_mut(entry_home).url.clone_from(&outer.url),
             Some(_) => {}
         }
     }

@@ -8,10 +8,10 @@ use super::{Error, Home, Store};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use purlin_base::ordered::CollectTree as _;
 use purlin_base::types::tier::Head;
-use purlin_base::types::{ClusterId, PartitionIndex, TimestampMs, TopicId};
+use purlin_base::types::{ClusterId, PartitionId, PartitionIndex, TimestampMs};
 use std::collections::BTreeMap;
 
-/// Heads that a restore reads at once.
+/// The most heads that a restore reads at once.
 const HEAD_READS_MAX: usize = 32;
 
 /// How often a partition's heads are listed again if a live cluster keeps replacing the newest.
@@ -21,11 +21,11 @@ const ATTEMPTS: usize = 8;
 pub async fn generations(
     store: &Store,
     directory: &str,
-) -> Result<BTreeMap<(TopicId, PartitionIndex), u64>, Error> {
+) -> Result<BTreeMap<PartitionId, u64>, Error> {
     // The listing is sorted by name, so the highest generation comes last.
     let names = store.list(directory).await?;
     let ids = names.keys().filter_map(|name| head_id(name));
-    Ok(ids.map(|(topic, index, generation)| ((topic, index), generation)).collect_tree())
+    Ok(ids.collect_tree())
 }
 
 async fn read(store: &Store, name: String) -> Result<Option<Head>, Error> {
@@ -42,7 +42,7 @@ pub async fn newest(
     let store = store.of(home)?;
     for _ in 0..ATTEMPTS {
         let listed = generations(&store, &home.heads(index)).await?;
-        let Some(generation) = listed.get(&(home.topic, index)) else { return Ok(None) };
+        let Some(generation) = listed.get(&PartitionId::new(home.topic, index)) else { return Ok(None) };
         if let Some(head) = read(&store, home.head(index, *generation)).await? {
             return Ok(Some(head));
         }
@@ -54,15 +54,16 @@ pub async fn newest(
 pub async fn all(
     store: &Store,
     cluster: ClusterId,
-) -> Result<BTreeMap<(TopicId, PartitionIndex), Head>, Error> {
+) -> Result<BTreeMap<PartitionId, Head>, Error> {
     let listed = generations(store, &format!("{cluster}/heads")).await?;
-    let reads = stream::iter(listed).map(|((topic, index), generation)| async move {
-        let home = Home::new(cluster, topic);
+    let reads = stream::iter(listed).map(|(id, generation)| async move {
+        let index = id.partition;
+        let home = Home::new(cluster, id.topic_id);
         let head = match read(store, home.head(index, generation)).await? {
             None => newest(store, &home, index).await?,
             head => head,
         };
-        Ok::<_, Error>(head.map(|head| ((topic, index), head)))
+        Ok::<_, Error>(head.map(|head| (id, head)))
     });
     let heads: Vec<_> = reads.buffer_unordered(HEAD_READS_MAX).try_collect().await?;
     Ok(heads.into_iter().flatten().collect_tree())
@@ -72,7 +73,7 @@ pub async fn all(
 #[derive(Debug)]
 pub struct Retired {
     pub name: String,
-    pub partition_id: (TopicId, PartitionIndex),
+    pub partition_id: PartitionId,
     pub since: TimestampMs,
 }
 
@@ -81,9 +82,9 @@ impl Retired {
     pub async fn list(store: &Store, directory: &str) -> Result<Vec<Self>, Error> {
         let parse = |name: String| {
             let (head, time) = name.rsplit_once('-')?;
-            let (topic, index, _) = head_id(head)?;
+            let (partition_id, _) = head_id(head)?;
             let since = TimestampMs(time.parse().ok()?);
-            Some(Self { name, partition_id: (topic, index), since })
+            Some(Self { name, partition_id, since })
         };
         Ok(store.list(directory).await?.into_keys().filter_map(parse).collect())
     }

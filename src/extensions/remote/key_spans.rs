@@ -40,18 +40,18 @@ impl KeySpans {
         }
         // Merges the two neighbouring spans that cover the least time relative to their age.
         let coarseness = |run: &[KeySpan]| {
-            let between = |one: KeySpan, other: KeySpan| one.newest.0.abs_diff(other.newest.0);
+            let between = |left: KeySpan, right: KeySpan| left.newest.0.abs_diff(right.newest.0);
             (between(run[0], run[2]) as f64 + 1.0) / (between(run[2], span) as f64 + 1.0)
         };
         let runs = self.0.windows(3).map(coarseness).zip(1..);
-        if let Some((_, index)) = runs.min_by(|one, other| one.0.total_cmp(&other.0)) {
+        if let Some((_, index)) = runs.min_by(|left, right| left.0.total_cmp(&right.0)) {
             let later = self.0.remove(index + 1);
             self.0[index] = self.0[index].join(later);
         }
     }
 
     /// Forgets what is outside `offsets`.
-    pub(super) fn keep(&mut self, offsets: Range<Offset>) {
+    pub(super) fn clamp_to(&mut self, offsets: Range<Offset>) {
         self.0.retain_mut(|span| {
             (span.start, span.end) = (span.start.max(offsets.start), span.end.min(offsets.end));
             span.start < span.end
@@ -79,11 +79,11 @@ mod tests {
         assert_eq!(spans.0.len(), SPANS_MAX);
         for age in [1, 60, 600, 3600, end] {
             let found: Vec<_> = spans.since(TimestampMs((end - age) * 1000)).collect();
-            assert!(found.is_sorted_by(|one, next| one.end == next.start));
+            assert!(found.is_sorted_by(|left, next| left.end == next.start));
             let blocks = end - found[0].start.0;
             assert!((age..=2 * age).contains(&blocks), "{blocks} blocks for {age} s");
         }
-        spans.keep(Offset(end - 2)..Offset(end - 1));
+        spans.clamp_to(Offset(end - 2)..Offset(end - 1));
         assert!(spans.since(TimestampMs(0)).eq(std::iter::once(Offset(end - 2)..Offset(end - 1))));
     }
 }

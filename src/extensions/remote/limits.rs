@@ -11,13 +11,13 @@ pub(crate) const INDEX_CACHE_BYTES_MIN: u64 = 2 * MIB;
 /// How long an unread slice stays cached, and a partition's readers are remembered.
 pub(crate) const SLICE_IDLE_MS: u64 = 600_000;
 
-/// Bytes that are downloaded ahead for all slow readers together.
-pub(crate) const SLOW_AHEAD_BYTES_MAX: u64 = 24 * MIB;
+/// The most bytes that are downloaded ahead for all slow readers together.
+pub(crate) const SHARED_READ_AHEAD_BYTES_MAX: u64 = 24 * MIB;
 
-/// Positions of readers that are remembered for one partition.
-pub(crate) const MARKS_MAX: usize = 16;
+/// The most reader positions that are remembered for one partition.
+pub(crate) const READ_POSITIONS_MAX: usize = 16;
 
-/// How long a request may take, besides the time for its bytes.
+/// How long a request may take, plus the time to transfer its body.
 pub(crate) const REQUEST_MS: u64 = 10_000;
 
 /// Largest object that a rebuild reads: a full one, and then a batch of the largest size.

@@ -16,9 +16,9 @@ use serde::{Deserialize, Serialize};
 use std::ops::Range;
 use std::sync::Arc;
 
-/// Entries of an index page.
+/// The number of entries in an index page.
 pub(crate) const PAGE_ENTRIES: usize = 128;
-/// Leader epochs that a manifest remembers.
+/// The most leader epochs that a manifest lists.
 const EPOCHS_MAX: usize = 256;
 
 /// A manifest, or an index page, which has only entries. The order of fields is the format.
@@ -43,13 +43,13 @@ impl Manifest {
     /// Reads the page that `entry` names. Its entries are valid wherever `entry` is.
     pub(super) fn decode(entry: &Entry, bytes: &[u8]) -> Option<Self> {
         let mut page = Self::unseal(bytes)?;
-        let descends =
+        let has_lower_levels =
             page.entries.iter().all(|child| child.level < entry.level && child.start < child.end);
-        let ascends = page.entries.is_sorted_by(|one, next| one.end <= next.start);
+        let is_ascending = page.entries.is_sorted_by(|entry, next| entry.end <= next.start);
         if let Some(home) = &entry.home {
             page.move_from(home);
         }
-        (descends && ascends).then_some(page)
+        (has_lower_levels && is_ascending).then_some(page)
     }
 
     pub(super) fn unseal(bytes: &[u8]) -> Option<Self> {
@@ -64,7 +64,8 @@ impl Manifest {
         Some(page)
     }
 
-    /// Makes the manifest record where transactional batches end. Those of early releases do not.
+    /// Makes the manifest record where transactional batches end. Manifests of early releases do
+    /// not record it.
     pub fn track_transactions(&mut self) {
         self.plain_from = Some(self.plain_from());
     }
@@ -128,9 +129,9 @@ impl Manifest {
             self.end = self.start;
             self.unfinished.clear();
         }
-        self.keys.keep(self.start..self.end);
-        let begun = self.epochs.partition_point(|epoch| epoch.1 <= self.start);
-        self.epochs.drain(..begun.saturating_sub(1));
+        self.keys.clamp_to(self.start..self.end);
+        let started_count = self.epochs.partition_point(|epoch| epoch.1 <= self.start);
+        self.epochs.drain(..started_count.saturating_sub(1));
     }
 
     /// Adds the block that follows the last.
@@ -145,7 +146,7 @@ impl Manifest {
         self.epochs.extend(block.epochs);
         self.epochs.dedup_by_key(|epoch| epoch.0);
         self.epochs.drain(..self.epochs.len().saturating_sub(EPOCHS_MAX));
-        self.unfinished.retain(|one| !block.transactions.contains_key(&one.producer_id));
+        self.unfinished.retain(|transaction| !block.transactions.contains_key(&transaction.producer_id));
         self.unfinished.extend(block.transactions.into_values().flatten());
     }
 
@@ -183,7 +184,7 @@ impl Manifest {
         if end < self.end {
             (self.start, self.end) = (self.start.min(end), end);
             self.epochs.retain(|epoch| epoch.1 < end);
-            self.keys.keep(self.start..end);
+            self.keys.clamp_to(self.start..end);
             self.unfinished.clear();
         }
         self.entries.retain(|entry| entry.start < end);
@@ -205,7 +206,7 @@ impl Manifest {
         self.epochs = vec![(LeaderEpoch(0), self.start)];
         // These transactions stay unfinished until the markers that the restore appends are
         // uploaded.
-        self.unfinished.iter_mut().for_each(|one| one.producer_id.0 |= RESTORED_PRODUCER_MIN.0);
+        self.unfinished.iter_mut().for_each(|transaction| transaction.producer_id.0 |= RESTORED_PRODUCER_MIN.0);
     }
 
     /// Encodes the manifest, and returns the pointer for the metadata with the object's bytes.

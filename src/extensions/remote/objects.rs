@@ -22,7 +22,7 @@ pub struct Objects<'a> {
 #[derive(Debug, Default)]
 pub struct Inventory {
     pub pages: Vec<Entry>,
-    /// In the order of their offsets.
+    /// The blocks, in the order of their offsets.
     pub blocks: Vec<Entry>,
 }
 
@@ -69,20 +69,20 @@ impl Objects<'_> {
         entries: &[Entry],
         offsets: Range<Offset>,
     ) -> Result<Inventory, Error> {
-        let mut found = Inventory::default();
+        let mut inventory = Inventory::default();
         let mut pending = Vec::from_iter(entries.iter().rev().cloned());
         while let Some(entry) = pending.pop() {
             if entry.end <= offsets.start || entry.start >= offsets.end {
                 continue;
             }
             if entry.is_block() {
-                found.blocks.push(entry);
+                inventory.blocks.push(entry);
             } else {
                 pending.extend(self.page(&entry).await?.entries().iter().rev().cloned());
-                found.pages.push(entry);
+                inventory.pages.push(entry);
             }
         }
-        Ok(found)
+        Ok(inventory)
     }
 
     /// The blocks whose objects are missing or too short. Those that are `listed` cost no request.
@@ -92,7 +92,7 @@ impl Objects<'_> {
         listed: &BTreeMap<String, u64>,
     ) -> Result<Vec<Entry>, Error> {
         let mut lost = Vec::new();
-        for run in Vec::from_iter(blocks.chunk_by(|one, next| one.home == next.home)) {
+        for run in Vec::from_iter(blocks.chunk_by(|entry, next| entry.home == next.home)) {
             let home = run[0].home.as_deref().unwrap_or(self.home);
             let unlisted = run
                 .iter()
@@ -113,7 +113,7 @@ impl Objects<'_> {
 
     /// Deletes the objects of these entries, wherever they are.
     pub async fn remove(&self, entries: &[Entry]) -> Result<(), Error> {
-        for run in Vec::from_iter(entries.chunk_by(|one, next| one.home == next.home)) {
+        for run in Vec::from_iter(entries.chunk_by(|entry, next| entry.home == next.home)) {
             let mut names = Vec::from_iter(run.iter().map(|entry| self.name(entry)));
             names.dedup();
             self.store.of(run[0].home.as_deref().unwrap_or(self.home))?.remove(&names).await?;

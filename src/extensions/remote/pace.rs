@@ -5,15 +5,15 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Transfers take turns, and each delays the next by its own time at the rate.
+/// Admits transfers one at a time. Each delays the next by its size divided by the rate.
 #[derive(Debug)]
-pub(super) struct Pace {
+pub(super) struct RateLimit {
     rate: AtomicU64,
     /// A transfer holds this lock while it waits, so transfers are admitted in order.
     limiter: tokio::sync::Mutex<Limiter>,
 }
 
-impl Default for Pace {
+impl Default for RateLimit {
     fn default() -> Self {
         Self {
             rate: AtomicU64::new(u64::MAX),
@@ -22,7 +22,7 @@ impl Default for Pace {
     }
 }
 
-impl Pace {
+impl RateLimit {
     pub(super) fn set(&self, rate: u64) {
         self.rate.store(rate.max(1), Relaxed);
     }

@@ -4,11 +4,11 @@
 //! small budget that all partitions share. Beyond that, readers get *slices*: parts of a block.
 
 use super::block::Block;
-use super::cache::{Cache, Key, Load};
-use super::readers::{Mark, Readers};
+use super::cache::{Cache, Key, PendingDownload};
+use super::readers::{BatchPosition, Readers};
 use super::store::Usage;
 use super::{Counts, Entry, Error, Home, Manifest, Miss, Objects, Store, slice};
-use crate::limits::{INDEX_CACHE_BYTES_MIN, SLOW_AHEAD_BYTES_MAX};
+use crate::limits::{INDEX_CACHE_BYTES_MIN, SHARED_READ_AHEAD_BYTES_MAX};
 use bytes::Bytes;
 use purlin_base::env::spawn;
 use purlin_base::env::sync::Mutex;
@@ -21,22 +21,22 @@ use std::ops::Range;
 use std::sync::{Arc, Weak};
 use tokio::runtime::Handle;
 
-/// Blocks that are downloaded ahead of a sequential reader.
+/// The most blocks that are downloaded ahead of a sequential reader.
 const READ_AHEAD_BLOCKS_MAX: usize = 16;
 /// Smallest part of a block that is downloaded on its own.
 const SLICE_BYTES_MIN: u64 = 256 * 1024;
 
 /// A decoded page is about this many times as large as its object.
-const PAGE_GROWTH: u64 = 3;
+const DECODED_PAGE_FACTOR: u64 = 3;
 
 #[derive(Debug)]
 pub(super) struct CachedBlock {
     pub(super) block: Block,
     /// How many blocks are read ahead after this one. The number grows during a sequential read.
-    ahead: usize,
+    read_ahead_blocks: usize,
     /// Where the next slice begins. `None` for a whole block, and for a slice that could not be
     /// verified and is therefore empty.
-    next: Option<Mark>,
+    next: Option<BatchPosition>,
 }
 
 /// A node's access to the remote tier.
@@ -101,7 +101,7 @@ impl Source {
         (self.topic, entry.object, entry.position, None)
     }
 
-    fn slice_key(&self, entry: &Entry, from: Mark) -> Key {
+    fn slice_key(&self, entry: &Entry, from: BatchPosition) -> Key {
         (self.topic, entry.object, entry.position, Some(from.position))
     }
 
@@ -113,11 +113,11 @@ impl Source {
         download: impl FnOnce(Store, Home, PartitionIndex) -> F,
     ) -> Result<Arc<T>, Miss> {
         let (store, runtime) = self.remote.link()?;
-        cache.get(key, bytes, |load: Load<T>| {
+        cache.get(key, bytes, |load: PendingDownload<T>| {
             let home = Home::new(self.pointer.cluster, self.topic);
             let download = download(store, home, self.index);
             let reader = self.reader.clone();
-            let _inside = runtime.enter();
+            let _runtime_guard = runtime.enter();
             spawn::spawn("download", async move {
                 load.run(download).await;
                 if let Some(reader) = reader.upgrade() {
@@ -129,7 +129,7 @@ impl Source {
 
     pub(super) fn page(&self, entry: &Entry) -> Result<Arc<Manifest>, Miss> {
         let cache = &self.remote.pages;
-        let bytes = u64::from(entry.length) * PAGE_GROWTH;
+        let bytes = u64::from(entry.length) * DECODED_PAGE_FACTOR;
         let page = self.cached(cache, self.key(entry), bytes, |store, home, index| {
             let entry = entry.clone();
             async move { store.page(&home, index, &entry).await }
@@ -144,7 +144,7 @@ impl Source {
 
     /// Caches the manifest, which this node has just written.
     pub fn remember(&self, manifest: Manifest) {
-        let bytes = u64::from(self.pointer.length) * PAGE_GROWTH;
+        let bytes = u64::from(self.pointer.length) * DECODED_PAGE_FACTOR;
         self.remote.pages.insert(self.key(&Entry::root(&self.pointer)), manifest, bytes);
     }
 
@@ -153,7 +153,7 @@ impl Source {
         self.remote.pages.remove(&self.key(&Entry::root(&self.pointer)));
     }
 
-    pub(super) fn block(&self, entry: &Entry, ahead: usize) -> Result<Arc<CachedBlock>, Miss> {
+    pub(super) fn block(&self, entry: &Entry, read_ahead_blocks: usize) -> Result<Arc<CachedBlock>, Miss> {
         self.cached(
             &self.remote.blocks,
             self.key(entry),
@@ -162,13 +162,13 @@ impl Source {
                 let entry = entry.clone();
                 async move {
                     let block = Objects { store: &store, home: &home, index }.block(&entry).await?;
-                    Ok(CachedBlock { block, ahead, next: None })
+                    Ok(CachedBlock { block, read_ahead_blocks, next: None })
                 }
             },
         )
     }
 
-    fn slice(&self, entry: &Entry, from: Mark, bytes: u64) -> Result<Arc<CachedBlock>, Miss> {
+    fn slice(&self, entry: &Entry, from: BatchPosition, bytes: u64) -> Result<Arc<CachedBlock>, Miss> {
         let manifest = self.manifest()?;
         let key = self.slice_key(entry, from);
         let bytes = bytes.min(entry.bytes - u64::from(from.position));
@@ -184,20 +184,20 @@ impl Source {
                 let (block, next) =
                     slice::download(objects, &entry, (from, bytes), fits).await?.unzip();
                 let block = block.map(|block| if is_restored { block.restored() } else { block });
-                Ok(CachedBlock { block: block.unwrap_or_default(), ahead: 1, next })
+                Ok(CachedBlock { block: block.unwrap_or_default(), read_ahead_blocks: 1, next })
             }
         })
     }
 
-    fn mark_before(&self, entry: &Entry, offset: Offset) -> Mark {
+    fn position_before(&self, entry: &Entry, offset: Offset) -> BatchPosition {
         let known =
             self.remote.readers.lock().of(self.topic, self.index).before(self.key(entry), offset);
-        known.unwrap_or(Mark { offset: entry.start, position: 0 })
+        known.unwrap_or(BatchPosition { offset: entry.start, position: 0 })
     }
 
-    fn note_mark(&self, entry: &Entry, mark: Mark) {
-        if u64::from(mark.position) < entry.bytes {
-            self.remote.readers.lock().of(self.topic, self.index).note(self.key(entry), mark);
+    fn record_position(&self, entry: &Entry, batch_position: BatchPosition) {
+        if u64::from(batch_position.position) < entry.bytes {
+            self.remote.readers.lock().of(self.topic, self.index).record(self.key(entry), batch_position);
         }
     }
 
@@ -206,28 +206,28 @@ impl Source {
     }
 
     /// The block or the slice that holds `offset`.
-    fn part(
+    fn block_or_slice(
         &self,
         entry: &Entry,
         offset: Offset,
         bytes_max: usize,
     ) -> Result<(Key, Arc<CachedBlock>), Miss> {
         let cache = &self.remote.blocks;
-        let mut from = self.mark_before(entry, offset);
+        let mut from = self.position_before(entry, offset);
         let bytes = (bytes_max as u64).max(SLICE_BYTES_MIN).max(self.recent_bytes());
-        let is_new = from.position == 0 && !cache.knows(&self.slice_key(entry, from));
-        let is_whole = cache.knows(&self.key(entry))
+        let is_new = from.position == 0 && !cache.is_cached_or_requested(&self.slice_key(entry, from));
+        let reads_whole_block = cache.is_cached_or_requested(&self.key(entry))
             || (is_new
                 && (bytes >= entry.bytes
-                    || cache.may_speculate(entry.length.into(), SLOW_AHEAD_BYTES_MAX)));
-        while !is_whole && u64::from(from.position) < entry.bytes {
+                    || cache.may_read_ahead(entry.length.into(), SHARED_READ_AHEAD_BYTES_MAX)));
+        while !reads_whole_block && u64::from(from.position) < entry.bytes {
             let key = self.slice_key(entry, from);
             let slice = self.slice(entry, from, bytes)?;
             let Some(next) = slice.next else {
                 cache.remove(&key);
                 break;
             };
-            self.note_mark(entry, next);
+            self.record_position(entry, next);
             if offset < next.offset {
                 return Ok((key, slice));
             }
@@ -240,7 +240,7 @@ impl Source {
     /// The size of the block that holds `offset`, if reading there needs a download.
     pub fn missing_bytes(&self, offset: Offset) -> Option<u64> {
         let entry = self.locate(offset).ok()?;
-        let keys = [self.key(&entry), self.slice_key(&entry, self.mark_before(&entry, offset))];
+        let keys = [self.key(&entry), self.slice_key(&entry, self.position_before(&entry, offset))];
         (!keys.iter().any(|key| self.remote.blocks.has(key))).then_some(entry.bytes)
     }
 
@@ -253,10 +253,10 @@ impl Source {
         let mut entry = Entry::root(&self.pointer);
         while !entry.is_block() {
             let page = self.page(&entry)?;
-            let found =
+            let child =
                 page.entries().get(page.entries().partition_point(|entry| entry.end <= offset));
-            let lacks = || Error::Missing(format!("for offset {offset}"));
-            entry = found.filter(|entry| entry.start <= offset).ok_or_else(lacks)?.clone();
+            let missing_error = || Error::Missing(format!("for offset {offset}"));
+            entry = child.filter(|entry| entry.start <= offset).ok_or_else(missing_error)?.clone();
         }
         Ok(entry)
     }
@@ -270,20 +270,20 @@ impl Source {
         at_least_one: bool,
     ) -> Result<Batches, Miss> {
         let entry = self.locate(offsets.start)?;
-        let (key, cached) = self.part(&entry, offsets.start, bytes_max)?;
-        let end = cached.next.map_or(entry.end, |mark| mark.offset.min(entry.end));
+        let (key, cached) = self.block_or_slice(&entry, offsets.start, bytes_max)?;
+        let end = cached.next.map_or(entry.end, |batch_position| batch_position.offset.min(entry.end));
         let block = &cached.block;
         let upto = offsets.end.min(end);
-        let mut taken = 0..0;
+        let mut selected = 0..0;
         let mut next = offsets.start;
         let mut is_finished = true;
         for (header, batch) in BatchIter::new(&block.batches).map_while(Result::ok) {
-            let fits = taken.len() + batch.len() <= bytes_max || (at_least_one && taken.is_empty());
-            let end = taken.end + batch.len();
+            let fits = selected.len() + batch.len() <= bytes_max || (at_least_one && selected.is_empty());
+            let end = selected.end + batch.len();
             if header.last_offset() < offsets.start {
-                taken = end..end;
+                selected = end..end;
             } else if header.base_offset < upto && fits {
-                (taken.end, next) = (end, header.next_offset());
+                (selected.end, next) = (end, header.next_offset());
             } else {
                 is_finished = header.base_offset >= upto;
                 break;
@@ -292,16 +292,16 @@ impl Source {
         if is_finished {
             next = next.max(upto);
             self.remote.blocks.release(key);
-        } else if cached.next.is_none() && !taken.is_empty() {
+        } else if cached.next.is_none() && !selected.is_empty() {
             // If the block is evicted, its reader needs only the rest.
-            self.note_mark(&entry, Mark { offset: next, position: taken.end as u32 });
+            self.record_position(&entry, BatchPosition { offset: next, position: selected.end as u32 });
         }
-        self.remote.readers.lock().of(self.topic, self.index).served(taken.len() as u64);
+        self.remote.readers.lock().of(self.topic, self.index).add_served(selected.len() as u64);
         // A reader of a single record should not cause more downloads.
-        if cached.ahead > 1 || u64::from(key.3.unwrap_or(0)) + taken.end as u64 > entry.bytes / 2 {
-            self.read_ahead(entry.end..offsets.end, cached.ahead);
+        if cached.read_ahead_blocks > 1 || u64::from(key.3.unwrap_or(0)) + selected.end as u64 > entry.bytes / 2 {
+            self.read_ahead(entry.end..offsets.end, cached.read_ahead_blocks);
         }
-        self.remote.usage.count(|counts| counts.served_bytes += taken.len() as u64);
+        self.remote.usage.count(|counts| counts.served_bytes += selected.len() as u64);
         let aborted = block.aborted.iter();
         let aborted = aborted.filter(|transaction| {
             transaction.last_offset >= offsets.start && transaction.first_offset < next
@@ -309,7 +309,7 @@ impl Source {
         Ok(Batches {
             // The bytes are copied: a reference would keep the whole block in memory, beyond the
             // cache's limit.
-            bytes: Bytes::copy_from_slice(&block.batches[taken]),
+            bytes: Bytes::copy_from_slice(&block.batches[selected]),
             aborted: aborted
                 .map(|transaction| (transaction.producer_id, transaction.first_offset))
                 .collect(),
@@ -319,13 +319,13 @@ impl Source {
 
     fn read_ahead(&self, mut offsets: Range<Offset>, blocks: usize) {
         let cache = &self.remote.blocks;
-        let mut earned = Some(self.recent_bytes());
+        let mut read_ahead_budget = Some(self.recent_bytes());
         for _ in 0..blocks {
             let next = (!offsets.is_empty()).then(|| self.locate(offsets.start));
             let Some(Ok(entry)) = next else { return };
-            earned = earned.and_then(|bytes| bytes.checked_sub(entry.bytes));
-            let limit = earned.map_or(SLOW_AHEAD_BYTES_MAX, |_| u64::MAX);
-            if !cache.has(&self.key(&entry)) && cache.may_speculate(entry.length.into(), limit) {
+            read_ahead_budget = read_ahead_budget.and_then(|bytes| bytes.checked_sub(entry.bytes));
+            let limit = read_ahead_budget.map_or(SHARED_READ_AHEAD_BYTES_MAX, |_| u64::MAX);
+            if !cache.has(&self.key(&entry)) && cache.may_read_ahead(entry.length.into(), limit) {
                 // An error is ignored here, because the reader gets it when it reaches this block.
                 let _ = self.block(&entry, (blocks * 4).min(READ_AHEAD_BLOCKS_MAX));
             }

@@ -1,8 +1,8 @@
 //! Tracks how fast each partition's remote readers are, and where in a block they will continue.
 
 use super::cache::Key;
-use crate::limits::{MARKS_MAX, SLICE_IDLE_MS};
-use purlin_base::types::{Offset, PartitionIndex, TopicId};
+use crate::limits::{READ_POSITIONS_MAX, SLICE_IDLE_MS};
+use purlin_base::types::{Offset, PartitionId, PartitionIndex, TopicId};
 use std::collections::{HashMap, VecDeque};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -12,38 +12,38 @@ const SPEED_WINDOW_MS: u64 = 1_000;
 
 /// The start of a batch within a block.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Mark {
+pub(super) struct BatchPosition {
     pub(super) offset: Offset,
     pub(super) position: u32,
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Readers(HashMap<(TopicId, PartitionIndex), PartitionReaders>);
+pub(super) struct Readers(HashMap<PartitionId, PartitionReaders>);
 
 /// The readers of one partition.
 #[derive(Debug)]
 pub(super) struct PartitionReaders {
-    window: Instant,
+    window_start: Instant,
     /// The bytes served in the previous window, and in this one.
     served: [u64; 2],
-    marks: VecDeque<(Key, Mark)>,
+    positions: VecDeque<(Key, BatchPosition)>,
 }
 
 impl Readers {
     pub(super) fn of(&mut self, topic: TopicId, index: PartitionIndex) -> &mut PartitionReaders {
         let new =
-            || PartitionReaders { window: Instant::now(), served: [0; 2], marks: VecDeque::new() };
-        let trail = self.0.entry((topic, index)).or_insert_with(new);
-        let windows = trail.window.elapsed().as_millis() / u128::from(SPEED_WINDOW_MS);
+            || PartitionReaders { window_start: Instant::now(), served: [0; 2], positions: VecDeque::new() };
+        let readers = self.0.entry(PartitionId::new(topic, index)).or_insert_with(new);
+        let windows = readers.window_start.elapsed().as_millis() / u128::from(SPEED_WINDOW_MS);
         if windows > 0 {
-            let previous = if windows == 1 { trail.served[1] } else { 0 };
-            (trail.window, trail.served) = (Instant::now(), [previous, 0]);
+            let previous = if windows == 1 { readers.served[1] } else { 0 };
+            (readers.window_start, readers.served) = (Instant::now(), [previous, 0]);
         }
-        trail
+        readers
     }
 
     pub(super) fn drop_idle(&mut self) {
-        self.0.retain(|_, reader| reader.window.elapsed() < Duration::from_millis(SLICE_IDLE_MS));
+        self.0.retain(|_, reader| reader.window_start.elapsed() < Duration::from_millis(SLICE_IDLE_MS));
     }
 }
 
@@ -52,19 +52,19 @@ impl PartitionReaders {
         self.served.iter().sum()
     }
 
-    pub(super) fn served(&mut self, bytes: u64) {
+    pub(super) fn add_served(&mut self, bytes: u64) {
         self.served[1] += bytes;
     }
 
-    pub(super) fn note(&mut self, block: Key, mark: Mark) {
-        self.marks.retain(|entry| *entry != (block, mark));
-        self.marks.push_front((block, mark));
-        self.marks.truncate(MARKS_MAX);
+    pub(super) fn record(&mut self, block: Key, batch_position: BatchPosition) {
+        self.positions.retain(|entry| *entry != (block, batch_position));
+        self.positions.push_front((block, batch_position));
+        self.positions.truncate(READ_POSITIONS_MAX);
     }
 
-    /// The last known mark of a block that is not after `offset`.
-    pub(super) fn before(&self, block: Key, offset: Offset) -> Option<Mark> {
-        self.marks
+    /// The last known batch position in a block that is not after `offset`.
+    pub(super) fn before(&self, block: Key, offset: Offset) -> Option<BatchPosition> {
+        self.positions
             .iter()
             .filter(|entry| entry.0 == block && entry.1.offset <= offset)
             .map(|entry| entry.1)

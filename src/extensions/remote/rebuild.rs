@@ -14,10 +14,10 @@ use purlin_base::types::{LeaderEpoch, Offset, TimestampMs};
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-/// Earlier manifests and pages that a rebuild tries as its base.
+/// The most earlier manifests and pages that a rebuild tries as its base.
 const REBUILD_BASES_MAX: usize = 8;
 
-struct Listed {
+struct ListedObject {
     id: ObjectId,
     name: String,
     bytes: u64,
@@ -48,28 +48,28 @@ pub async fn rebuild(
     }
     manifest.track_transactions();
     manifest.raise_start(start);
-    let mut rounds: BTreeMap<u64, Vec<Summary>> = BTreeMap::new();
+    let mut blocks_by_generation: BTreeMap<u64, Vec<Summary>> = BTreeMap::new();
     for object in &data[data.partition_point(|object| object.id.generation <= generation)..] {
-        rounds.entry(object.id.generation).or_default().extend(read(objects, object, now).await?);
+        blocks_by_generation.entry(object.id.generation).or_default().extend(read(objects, object, now).await?);
     }
     // A gap is from compaction, and not from a lost object, if no byte is missing.
-    let mut bridged = manifest.clone();
-    rounds.values().for_each(|blocks| add(&mut bridged, blocks.clone(), true));
-    if (bridged.end(), bridged.bytes()) == (pointer.end, pointer.bytes) && !has_overlaps(&rounds) {
-        return Ok(bridged);
+    let mut across_gaps = manifest.clone();
+    blocks_by_generation.values().for_each(|blocks| add(&mut across_gaps, blocks.clone(), true));
+    if (across_gaps.end(), across_gaps.bytes()) == (pointer.end, pointer.bytes) && !has_overlaps(&blocks_by_generation) {
+        return Ok(across_gaps);
     }
     // The base may be an orphan, whose leader has then committed more in the same generation.
-    let mut further = Vec::new();
+    let mut later_blocks = Vec::new();
     for object in data.iter().filter(|object| object.id.generation == generation) {
         if manifest.entries().iter().all(|entry| entry.object != object.id) {
             match read(objects, object, now).await {
                 Err(error) if error.is_loss() => {}
-                blocks => further.extend(blocks?),
+                blocks => later_blocks.extend(blocks?),
             }
         }
     }
-    extend(&mut manifest, further, false);
-    rounds.into_values().for_each(|blocks| add(&mut manifest, blocks, false));
+    extend(&mut manifest, later_blocks, false);
+    blocks_by_generation.into_values().for_each(|blocks| add(&mut manifest, blocks, false));
     if manifest.end() < needed.end {
         return Err(Error::Missing(format!("for offset {}", manifest.end())));
     }
@@ -81,8 +81,8 @@ pub async fn rebuild(
 /// but its records were.
 pub async fn newest_pointer(objects: Objects<'_>) -> Result<Option<Pointer>, Error> {
     let sizes = objects.store.list(&objects.home.objects(objects.index)).await?;
-    let beyond = ObjectId { generation: u64::MAX, leader_epoch: LeaderEpoch(i32::MAX), nonce: 0 };
-    for index in candidates(&sizes, beyond).1.iter().rev().take(REBUILD_BASES_MAX) {
+    let highest_id = ObjectId { generation: u64::MAX, leader_epoch: LeaderEpoch(i32::MAX), nonce: 0 };
+    for index in candidates(&sizes, highest_id).1.iter().rev().take(REBUILD_BASES_MAX) {
         let bytes = objects.store.download(&index.name, index.bytes).await?;
         if let Some(manifest) = Manifest::unseal(&bytes).filter(Manifest::has_epochs) {
             return Ok(Some(manifest.seal(objects.home.cluster, index.id).0));
@@ -92,9 +92,9 @@ pub async fn newest_pointer(objects: Objects<'_>) -> Result<Option<Pointer>, Err
 }
 
 /// The data objects up to the generation of `lost`, and the indexes before it, in order.
-fn candidates(sizes: &BTreeMap<String, u64>, lost: ObjectId) -> (Vec<Listed>, Vec<Listed>) {
+fn candidates(sizes: &BTreeMap<String, u64>, lost: ObjectId) -> (Vec<ListedObject>, Vec<ListedObject>) {
     let listed = |(name, bytes): (&String, &u64)| {
-        Some(Listed { id: object_id(name)?, name: name.clone(), bytes: *bytes })
+        Some(ListedObject { id: object_id(name)?, name: name.clone(), bytes: *bytes })
     };
     let mut all: Vec<_> = sizes.iter().filter_map(listed).collect();
     all.retain(|object| {
@@ -114,7 +114,7 @@ fn candidates(sizes: &BTreeMap<String, u64>, lost: ObjectId) -> (Vec<Listed>, Ve
 /// The manifest in `index`, unfolded from `start` on, if all that it lists there exists.
 async fn base(
     objects: Objects<'_>,
-    index: &Listed,
+    index: &ListedObject,
     start: Offset,
     sizes: &BTreeMap<String, u64>,
 ) -> Result<Option<Manifest>, Error> {
@@ -124,14 +124,14 @@ async fn base(
     };
     let blocks: Vec<Entry> =
         objects.within(manifest.entries(), start..manifest.end()).await?.blocks;
-    let is_whole = manifest.start() <= start && objects.lost(&blocks, sizes).await?.is_empty();
-    Ok(is_whole.then(|| manifest.with_entries(blocks)))
+    let is_complete = manifest.start() <= start && objects.lost(&blocks, sizes).await?.is_empty();
+    Ok(is_complete.then(|| manifest.with_entries(blocks)))
 }
 
 /// The blocks of a data object.
 async fn read(
     objects: Objects<'_>,
-    object: &Listed,
+    object: &ListedObject,
     now: TimestampMs,
 ) -> Result<Vec<Summary>, Error> {
     let bytes = objects.store.download(&object.name, object.bytes).await?;
@@ -145,30 +145,30 @@ async fn read(
 }
 
 /// Whether any blocks overlap. Their bytes would count twice, and could hide the loss of others.
-fn has_overlaps(rounds: &BTreeMap<u64, Vec<Summary>>) -> bool {
+fn has_overlaps(blocks_by_generation: &BTreeMap<u64, Vec<Summary>>) -> bool {
     let mut ranges =
-        Vec::from_iter(rounds.values().flatten().map(|block| (block.entry.start, block.entry.end)));
+        Vec::from_iter(blocks_by_generation.values().flatten().map(|block| (block.entry.start, block.entry.end)));
     ranges.sort_dyn();
-    !ranges.is_sorted_by(|one, next| one.1 <= next.0)
+    !ranges.is_sorted_by(|range, next| range.1 <= next.0)
 }
 
 /// Adds one generation's blocks, in place of the offsets that they overlap.
-fn add(manifest: &mut Manifest, blocks: Vec<Summary>, bridges: bool) {
+fn add(manifest: &mut Manifest, blocks: Vec<Summary>, spans_gaps: bool) {
     if let Some(first) = blocks.iter().map(|block| block.entry.start).min() {
         manifest.truncate(first.max(manifest.start()));
     }
-    extend(manifest, blocks, bridges);
+    extend(manifest, blocks, spans_gaps);
 }
 
-/// Appends the blocks, and stops at a gap unless `bridges` is set. Repeated uploads may overlap.
-fn extend(manifest: &mut Manifest, mut blocks: Vec<Summary>, bridges: bool) {
+/// Appends the blocks, and stops at a gap unless `spans_gaps` is set. Repeated uploads may overlap.
+fn extend(manifest: &mut Manifest, mut blocks: Vec<Summary>, spans_gaps: bool) {
     blocks.sort_dyn_by_key(|block| block.entry.start);
     for mut block in blocks {
         let end = manifest.end();
-        if end < block.entry.end && (bridges || block.entry.start <= end) {
+        if end < block.entry.end && (spans_gaps || block.entry.start <= end) {
             block.entry.start = end;
-            let begun = block.epochs.partition_point(|epoch| epoch.1 <= end);
-            block.epochs.drain(..begun.saturating_sub(1));
+            let started_count = block.epochs.partition_point(|epoch| epoch.1 <= end);
+            block.epochs.drain(..started_count.saturating_sub(1));
             manifest.push(block);
         }
     }

@@ -41,15 +41,15 @@ impl Source {
                 && span.start.max(offsets.start) < span.end.min(offsets.end)
                 && best.is_none_or(|best| rank(timestamp, span.start) > rank(best.0, best.1))
         };
-        let mut open = vec![Entry::root(&self.pointer)];
+        let mut candidates = vec![Entry::root(&self.pointer)];
         let mut best = None;
-        while let Some(entry) = open.pop() {
+        while let Some(entry) = candidates.pop() {
             if !may_beat(best, entry.max_timestamp, entry.start..entry.end) {
                 continue;
             }
             if !entry.is_block() {
-                open.extend_from_slice(settled(|| self.page(&entry)).await?.entries());
-                open.sort_dyn_by_key(|entry| rank(entry.max_timestamp, entry.start));
+                candidates.extend_from_slice(settled(|| self.page(&entry)).await?.entries());
+                candidates.sort_dyn_by_key(|entry| rank(entry.max_timestamp, entry.start));
                 continue;
             }
             let cached = settled(|| self.block(&entry, 1)).await?;

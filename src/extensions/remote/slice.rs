@@ -1,11 +1,12 @@
 //! Downloads some batches of a block, for a reader that would not use all of it soon.
 //!
-//! The block's checksum cannot vouch for a part. Each batch has its own, which omits only the offset
+//! The block's checksum cannot verify a part of it. Each batch has its own, which omits only the
+//! offset
 //! and the leader epoch. Those are compared with the manifest.
 
 use super::block::Block;
 use super::format;
-use super::readers::Mark;
+use super::readers::BatchPosition;
 use super::{Entry, Error, Objects};
 use bytes::Bytes;
 use purlin_base::protocol::records::{BatchHeader, BatchIter};
@@ -20,9 +21,9 @@ const WASTE_DIVISOR: usize = 8;
 pub(super) async fn download(
     objects: Objects<'_>,
     entry: &Entry,
-    (from, bytes): (Mark, u64),
+    (from, bytes): (BatchPosition, u64),
     has_right_epoch: impl Fn(&BatchHeader) -> bool,
-) -> Result<Option<(Block, Mark)>, Error> {
+) -> Result<Option<(Block, BatchPosition)>, Error> {
     let read = |range| objects.store.range(objects.home, objects.index, entry, range);
     let start = u64::from(from.position);
     let end = entry.bytes.min(start + bytes);
@@ -32,11 +33,11 @@ pub(super) async fn download(
         if is_empty { Ok(empty) } else { read(entry.bytes..entry.length.into()).await }
     };
     let (mut batches, trailer) = futures::try_join!(read(start..end), trailer)?;
-    let whole: usize =
+    let complete_bytes: usize =
         BatchIter::new(&batches).map_while(Result::ok).map(|batch| batch.1.len()).sum();
-    if batches.len() - whole > batches.len() / WASTE_DIVISOR
-        && let Ok(partial) = BatchHeader::parse(&batches[whole..])
-        && let rest = (end..entry.bytes.min(start + (whole + partial.total_bytes()) as u64))
+    if batches.len() - complete_bytes > batches.len() / WASTE_DIVISOR
+        && let Ok(partial) = BatchHeader::parse(&batches[complete_bytes..])
+        && let rest = (end..entry.bytes.min(start + (complete_bytes + partial.total_bytes()) as u64))
         && !rest.is_empty()
     {
         batches = [batches, read(rest).await?].concat().into();
@@ -49,9 +50,9 @@ pub(super) async fn download(
 /// The intact batches at the start of `bytes`, if there are any.
 fn verified(
     bytes: &Bytes,
-    from: Mark,
+    from: BatchPosition,
     has_right_epoch: impl Fn(&BatchHeader) -> bool,
-) -> Option<(Bytes, Mark)> {
+) -> Option<(Bytes, BatchPosition)> {
     let mut offset = from.offset;
     let mut length = 0;
     for (header, batch) in BatchIter::new(bytes).map_while(Result::ok) {
@@ -62,5 +63,5 @@ fn verified(
         (offset, length) = (header.next_offset(), length + batch.len());
     }
     let position = from.position + u32::try_from(length).ok()?;
-    (offset > from.offset).then(|| (bytes.slice(..length), Mark { offset, position }))
+    (offset > from.offset).then(|| (bytes.slice(..length), BatchPosition { offset, position }))
 }

@@ -1,6 +1,6 @@
 //! Requests to the bucket: counted, limited in time and rate, and verified.
 
-use super::pace::Pace;
+use super::pace::RateLimit;
 use super::{Entry, Error, Home, Manifest};
 use crate::limits::{HEAD_BYTES_MAX, OBJECT_BYTES_MAX, REQUEST_MS};
 use bytes::Bytes;
@@ -14,9 +14,9 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Objects that one request deletes.
+/// The most objects that one request deletes.
 const DELETE_BATCH: usize = 1_000;
-/// Other clusters' URLs to which connections are kept.
+/// The most buckets of other clusters to which connections are kept.
 const ATTACHED_URLS_MAX: usize = 16;
 /// The slowest transfer that does not time out.
 const REQUEST_BYTES_PER_MS_MIN: u64 = 100;
@@ -41,8 +41,8 @@ pub struct Counts {
 #[derive(Debug, Default)]
 pub(super) struct Usage {
     counts: Mutex<Counts>,
-    pub(super) uploads: Pace,
-    pub(super) downloads: Pace,
+    pub(super) uploads: RateLimit,
+    pub(super) downloads: RateLimit,
 }
 
 impl Usage {
@@ -58,12 +58,12 @@ pub struct Store {
     options: ConnectOptions,
     usage: Arc<Usage>,
     /// The buckets of restored topics.
-    others: Arc<Mutex<BTreeMap<String, Bucket>>>,
+    attached_buckets: Arc<Mutex<BTreeMap<String, Bucket>>>,
 }
 
 impl Store {
     pub(super) fn new(bucket: Bucket, options: ConnectOptions, usage: Arc<Usage>) -> Self {
-        Self { bucket, options, usage, others: Arc::default() }
+        Self { bucket, options, usage, attached_buckets: Arc::default() }
     }
 
     /// A store for commands that run outside a node. `options` apply to the buckets of restored
@@ -84,18 +84,18 @@ impl Store {
     /// The store that has the objects of `home`.
     pub fn of(&self, home: &Home) -> Result<Self, Error> {
         let Some(url) = &home.url else { return Ok(self.clone()) };
-        let mut others = self.others.lock();
-        if !others.contains_key(url) {
+        let mut attached_buckets = self.attached_buckets.lock();
+        if !attached_buckets.contains_key(url) {
             let bucket = Bucket::open(url, self.options).map_err(Error::Unavailable)?;
-            if others.len() == ATTACHED_URLS_MAX {
-                others.pop_first();
+            if attached_buckets.len() == ATTACHED_URLS_MAX {
+                attached_buckets.pop_first();
             }
-            others.insert(url.clone(), bucket);
+            attached_buckets.insert(url.clone(), bucket);
         }
-        Ok(Self { bucket: others[url].clone(), ..self.clone() })
+        Ok(Self { bucket: attached_buckets[url].clone(), ..self.clone() })
     }
 
-    async fn timed<T>(
+    async fn with_timeout<T>(
         &self,
         bytes: u64,
         request: impl Future<Output = io::Result<T>>,
@@ -142,7 +142,7 @@ impl Store {
         }
         self.usage.count(|counts| counts.gets += 1);
         let request = store.bucket.get_range(&name, position..position + length);
-        let bytes = self.timed(length, request).await.map_err(|error| match error.kind() {
+        let bytes = self.with_timeout(length, request).await.map_err(|error| match error.kind() {
             ErrorKind::NotFound => Error::Missing(name.clone()),
             _ => Error::Unavailable(format!("cannot read {name}: {error}")),
         })?;
@@ -163,7 +163,7 @@ impl Store {
     /// A small object, if it exists.
     pub async fn get(&self, name: &str) -> Result<Option<Bytes>, Error> {
         self.usage.count(|counts| counts.gets += 1);
-        Ok(self.timed(0, self.bucket.get(name, HEAD_BYTES_MAX)).await?.map(|(bytes, _)| bytes))
+        Ok(self.with_timeout(0, self.bucket.get(name, HEAD_BYTES_MAX)).await?.map(|(bytes, _)| bytes))
     }
 
     /// A whole object of a listed size, unverified.
@@ -173,9 +173,9 @@ impl Store {
         }
         self.usage.downloads.admit(bytes).await;
         self.usage.count(|counts| counts.gets += 1);
-        let found = self.timed(bytes, self.bucket.get(name, bytes)).await?;
+        let response = self.with_timeout(bytes, self.bucket.get(name, bytes)).await?;
         self.usage.count(|counts| counts.downloaded_bytes += bytes);
-        found.map(|object| object.0).ok_or_else(|| Error::Missing(name.to_owned()))
+        response.map(|object| object.0).ok_or_else(|| Error::Missing(name.to_owned()))
     }
 
     /// Every object below `directory`, with its size.
@@ -183,7 +183,7 @@ impl Store {
         self.usage.count(|counts| counts.lists += 1);
         let mut listing = self.bucket.list(directory)?;
         let mut sizes = BTreeMap::new();
-        while let Some(object) = self.timed(0, listing.try_next()).await? {
+        while let Some(object) = self.with_timeout(0, listing.try_next()).await? {
             sizes.insert(object.name, object.bytes);
         }
         Ok(sizes)
@@ -201,7 +201,7 @@ impl Store {
             let mut listing = self.bucket.list_after(directory, first.trim_end_matches(".data"))?;
             // If the listing fails, the remaining names are looked up one by one below.
             while !names.is_empty()
-                && let Ok(next) = self.timed(0, listing.try_next()).await
+                && let Ok(next) = self.with_timeout(0, listing.try_next()).await
             {
                 let Some(object) = next else { return Ok(sizes) };
                 sizes.extend(names.take(&object.name).map(|name| (name, object.bytes)));
@@ -209,8 +209,8 @@ impl Store {
         }
         for name in names {
             self.usage.count(|counts| counts.gets += 1);
-            let found = self.timed(0, self.bucket.head(&name)).await?;
-            sizes.extend(found.map(|object| (name, object.bytes)));
+            let response = self.with_timeout(0, self.bucket.head(&name)).await?;
+            sizes.extend(response.map(|object| (name, object.bytes)));
         }
         Ok(sizes)
     }
@@ -223,7 +223,7 @@ impl Store {
     pub async fn put(&self, name: &str, chunks: Vec<Bytes>) -> Result<(), Error> {
         let bytes = chunks.iter().map(|chunk| chunk.len() as u64).sum();
         self.usage.count(|counts| counts.puts += 1);
-        self.timed(bytes, self.bucket.put_chunks(name, chunks)).await?;
+        self.with_timeout(bytes, self.bucket.put_chunks(name, chunks)).await?;
         self.usage.count(|counts| counts.uploaded_bytes += bytes);
         Ok(())
     }
@@ -233,7 +233,7 @@ impl Store {
             self.usage.count(|counts| counts.deletes += 1);
             // Some stores take a request for each object: allow 100 ms for one.
             let budget_bytes = batch.len() as u64 * 100 * REQUEST_BYTES_PER_MS_MIN;
-            self.timed(budget_bytes, self.bucket.remove(batch)).await?;
+            self.with_timeout(budget_bytes, self.bucket.remove(batch)).await?;
         }
         Ok(())
     }
@@ -244,7 +244,7 @@ impl Store {
         let mut listing = self.bucket.list(directory)?;
         let mut garbage = Vec::new();
         let mut count = 0;
-        while let Some(object) = self.timed(0, listing.try_next()).await? {
+        while let Some(object) = self.with_timeout(0, listing.try_next()).await? {
             garbage.push(object.name);
             count += 1;
             if garbage.len() == DELETE_BATCH {
