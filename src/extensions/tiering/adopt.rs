@@ -1,10 +1,10 @@
 //! Continues a tier that the metadata does not describe: after a restore, or after the metadata
 //! has gone back in a forced recovery. The objects stay where they are.
 
-use super::change::Target;
+use super::change::PartitionTier;
 use super::{Error, Tiering};
 use purlin_base::types::tier::{Attachment, Pointer};
-use purlin_base::types::{LeaderEpoch, Offset, PartitionIndex, TopicId};
+use purlin_base::types::{LeaderEpoch, Offset, PartitionId};
 use purlin_metadata::Image;
 use purlin_remote::{Entry, Home, Manifest, Objects, Store, heads, rebuild};
 use purlin_replication::partition::{LocalLog, Partition};
@@ -35,24 +35,24 @@ impl Tiering {
         if offsets.high_watermark < attachment.end {
             return Err(Error::Superseded);
         }
-        let target = Target::new(self, partition, offsets.leader_epoch, bounds)?;
-        let own = self.access.lock().url.clone().unwrap_or_default();
-        let is_own = own.trim_end_matches('/') == attachment.url.trim_end_matches('/');
-        let url = (!is_own).then(|| attachment.url.clone());
+        let tier = PartitionTier::new(self, partition, offsets.leader_epoch, bounds)?;
+        let configured_url = self.access.lock().url.clone().unwrap_or_default();
+        let is_same_url = configured_url.trim_end_matches('/') == attachment.url.trim_end_matches('/');
+        let url = (!is_same_url).then(|| attachment.url.clone());
         let home = Home { url, cluster: attachment.cluster, topic: attachment.topic };
-        let newest = heads::newest(&target.store, &home, target.index).await?;
+        let newest = heads::newest(&tier.store, &home, tier.index).await?;
         let head = attachment.retired.or(newest.map(|head| (head.pointer, head.start)));
         let Some((pointer, start)) = head.filter(|head| head.0.end >= attachment.end) else {
-            let heads = home.heads(target.index);
+            let heads = home.heads(tier.index);
             return Err(Error::Refused(format!("the broker does not find {heads} in the bucket")));
         };
-        let manifest = match target.manifest_of(&home, &pointer).await {
+        let manifest = match tier.manifest_of(&home, &pointer).await {
             Err(error) if error.is_loss() => {
-                target.rebuilt(&home, &pointer, start..attachment.end).await?
+                tier.rebuild_manifest(&home, &pointer, start..attachment.end).await?
             }
             manifest => manifest?,
         };
-        let mut change = target.change(manifest);
+        let mut change = tier.change(manifest);
         change.manifest.raise_start(start);
         change.truncate(attachment.end).await?;
         change.manifest.restore();
@@ -66,21 +66,21 @@ pub(super) async fn check_replacement(
     tiering: &Tiering,
     store: &Store,
     image: &Image,
-    (id, index): (TopicId, PartitionIndex),
+    PartitionId { topic_id: id, partition: index }: PartitionId,
     pointer: Pointer,
 ) -> Result<(), Error> {
     let Some(topic) = image.topic_by_id(id) else { return Ok(()) };
-    let own = topic.bounds(index);
+    let bounds = topic.bounds(index);
     // Later local records are not checked: the operator consents to losing them.
-    let local = own.log_start.max(pointer.first.0)
-        ..own.pointer().map_or(Offset::ZERO, |uploaded| uploaded.end.min(pointer.end));
-    if local.is_empty() || pointer.manifest.generation <= own.generation() {
+    let local = bounds.log_start.max(pointer.first.0)
+        ..bounds.pointer().map_or(Offset::ZERO, |uploaded| uploaded.end.min(pointer.end));
+    if local.is_empty() || pointer.manifest.generation <= bounds.generation() {
         return Ok(());
     }
     let objects = Objects { store, home: &Home::new(pointer.cluster, id), index };
     let checked = match objects.within(&[Entry::root(&pointer)], local.clone()).await {
-        Ok(found) => objects
-            .lost(&found.blocks, &Default::default())
+        Ok(inventory) => objects
+            .lost(&inventory.blocks, &Default::default())
             .await?
             .first()
             .map_or(Ok(()), |block| Err(purlin_remote::Error::Missing(objects.name(block)))),
@@ -99,16 +99,16 @@ pub(super) async fn check_replacement(
     })
 }
 
-impl Target<'_> {
-    fn foreign(&self, home: &Home) -> Option<Arc<Home>> {
+impl PartitionTier<'_> {
+    fn home_if_foreign(&self, home: &Home) -> Option<Arc<Home>> {
         (*home != self.home).then(|| Arc::new(home.clone()))
     }
 
     async fn manifest_of(&self, home: &Home, pointer: &Pointer) -> Result<Manifest, Error> {
-        self.page(&Entry { home: self.foreign(home), ..Entry::root(pointer) }).await
+        self.page(&Entry { home: self.home_if_foreign(home), ..Entry::root(pointer) }).await
     }
 
-    async fn rebuilt(
+    async fn rebuild_manifest(
         &self,
         home: &Home,
         pointer: &Pointer,
@@ -116,14 +116,14 @@ impl Target<'_> {
     ) -> Result<Manifest, Error> {
         let objects = Objects { store: &self.store.of(home)?, home, index: self.index };
         let mut manifest = rebuild(objects, pointer, needed, self.tiering.host.clock.now()).await?;
-        self.foreign(home).inspect(|home| manifest.move_from(home));
+        self.home_if_foreign(home).inspect(|home| manifest.move_from(home));
         purlin_base::warn!(partition = %self.partition.topic_partition(), "rebuilt a lost manifest");
         Ok(manifest)
     }
 
     /// Reads the manifest, and fails unless all its pages can be read. The cache alone proves
     /// nothing, because it may hold a manifest that the bucket has lost.
-    async fn whole_manifest(&self, home: &Home, pointer: &Pointer) -> Result<Manifest, Error> {
+    async fn verified_manifest(&self, home: &Home, pointer: &Pointer) -> Result<Manifest, Error> {
         let manifest = match *home == self.home && self.bounds.pointer() == Some(*pointer) {
             true => Manifest::clone(&*self.manifest().await?),
             false => self.manifest_of(home, pointer).await?,
@@ -136,17 +136,17 @@ impl Target<'_> {
     /// is truncated where the local log takes over, because the two may differ beyond.
     pub(super) async fn rebase(
         &self,
-        known: Pointer,
+        committed: Pointer,
         local: &LocalLog,
         may_rebuild: bool,
     ) -> Result<(), Error> {
         let local_start = local.start;
-        let home = Home::new(known.cluster, self.home.topic);
+        let home = Home::new(committed.cluster, self.home.topic);
         let head = heads::newest(&self.store, &home, self.index).await?;
         let newer = head.map(|head| head.pointer);
-        let newer = newer.filter(|pointer| pointer.manifest.generation > known.manifest.generation);
-        let pointer = newer.unwrap_or(known);
-        let manifest = match self.whole_manifest(&home, &pointer).await {
+        let newer = newer.filter(|pointer| pointer.manifest.generation > committed.manifest.generation);
+        let pointer = newer.unwrap_or(committed);
+        let manifest = match self.verified_manifest(&home, &pointer).await {
             // The local log has all that is not deleted, so the tier can begin again.
             Err(Error::Remote(error)) if error.is_loss() && self.bounds.start() >= local_start => {
                 Manifest::default()
@@ -154,7 +154,7 @@ impl Target<'_> {
             Err(error) if error.is_loss() && may_rebuild => {
                 let start = self.bounds.start().max(pointer.first.0);
                 // If the rebuild fails too, the first error names the object to bring back.
-                self.rebuilt(&home, &pointer, start..local_start.min(pointer.end))
+                self.rebuild_manifest(&home, &pointer, start..local_start.min(pointer.end))
                     .await
                     .map_err(|failure| if failure.is_loss() { error } else { failure })?
             }
@@ -165,7 +165,7 @@ impl Target<'_> {
         // The cluster that this one has left may delete any object, so local records are uploaded again.
         let is_leaving =
             home != self.home && self.tiering.metadata.image().state().bucket().has_left();
-        change.truncate(if is_leaving { local_start } else { local_start.max(known.end) }).await?;
+        change.truncate(if is_leaving { local_start } else { local_start.max(committed.end) }).await?;
         change.manifest.raise_start(self.bounds.start());
         change.refill(local).await?;
         change.commit(false).await.map(drop)

@@ -1,7 +1,7 @@
 //! Builds the next manifest of a partition's tier, stores it and commits it.
 
-use super::policy::Expiry;
-use super::proof::Intent;
+use super::policy::ExpiryPolicy;
+use super::proof::AccessIntent;
 use super::{Error, Tiering};
 
 use bytes::Bytes;
@@ -17,7 +17,7 @@ use std::sync::Arc;
 const ROUND_PAGES_MAX: usize = 16;
 
 /// A partition's tier, as its leader sees it at one moment.
-pub(super) struct Target<'a> {
+pub(super) struct PartitionTier<'a> {
     pub(super) tiering: &'a Tiering,
     pub(super) partition: &'a Arc<Partition>,
     pub(super) epoch: LeaderEpoch,
@@ -28,7 +28,7 @@ pub(super) struct Target<'a> {
     prefix: ClusterId,
 }
 
-impl<'a> Target<'a> {
+impl<'a> PartitionTier<'a> {
     pub(super) fn new(
         tiering: &'a Tiering,
         partition: &'a Arc<Partition>,
@@ -66,9 +66,9 @@ impl<'a> Target<'a> {
     }
 
     /// Checks that this cluster still holds the bucket. Call it before every write and deletion.
-    pub(super) async fn permit(&self) -> Result<(), Error> {
-        let intent = Intent::Write(Some(self.home.topic));
-        self.tiering.permit(self.prefix, intent).await
+    pub(super) async fn check_claim(&self) -> Result<(), Error> {
+        let intent = AccessIntent::Write(Some(self.home.topic));
+        self.tiering.check_claim(self.prefix, intent).await
     }
 
     /// Whether no other copy of the cluster objects. Check it before deleting records or manifests.
@@ -77,7 +77,7 @@ impl<'a> Target<'a> {
     }
 
     pub(super) async fn put(&self, entry: &Entry, chunks: Vec<Bytes>) -> Result<(), Error> {
-        self.permit().await?;
+        self.check_claim().await?;
         Ok(self.store.put(&self.home.object(self.index, entry), chunks).await?)
     }
 
@@ -96,16 +96,16 @@ impl<'a> Target<'a> {
         Ok(settled(|| source.manifest()).await?)
     }
 
-    pub(super) fn change(&self, mut manifest: Manifest) -> Change<'_> {
+    pub(super) fn change(&self, mut manifest: Manifest) -> ManifestDraft<'_> {
         manifest.track_transactions();
         let generation = self.bounds.generation() + 1;
-        Change { target: self, generation, manifest, has_gaps: false, garbage: Vec::new() }
+        ManifestDraft { tier: self, generation, manifest, has_gaps: false, garbage: Vec::new() }
     }
 }
 
 /// The draft of a partition's next manifest.
-pub(super) struct Change<'a> {
-    pub(super) target: &'a Target<'a>,
+pub(super) struct ManifestDraft<'a> {
+    pub(super) tier: &'a PartitionTier<'a>,
     pub(super) generation: u64,
     pub(super) manifest: Manifest,
     /// Whether compaction has left gaps in the offsets that this change uploaded.
@@ -114,21 +114,21 @@ pub(super) struct Change<'a> {
     garbage: Vec<Entry>,
 }
 
-impl Change<'_> {
+impl ManifestDraft<'_> {
     /// Replaces the index page at `index` by the entries that it lists.
     async fn unfold(&mut self, index: usize) -> Result<(), Error> {
         let entry = self.manifest.entries()[index].clone();
-        self.manifest.unfold(index, &self.target.page(&entry).await?);
+        self.manifest.unfold(index, &self.tier.page(&entry).await?);
         self.garbage.push(entry);
         Ok(())
     }
 
     /// Drops expired blocks. If the first entry is still an index page afterwards, a later change
     /// has to continue.
-    pub(super) async fn expire(&mut self, expiry: &Expiry) -> Result<(), Error> {
+    pub(super) async fn expire(&mut self, expiry: &ExpiryPolicy) -> Result<(), Error> {
         let mut pages = 0;
         while let Some(first) = self.manifest.entries().first() {
-            if first.is_block() && expiry.takes(first, self.manifest.bytes()) {
+            if first.is_block() && expiry.has_expired_block(first, self.manifest.bytes()) {
                 let block = self.manifest.pop_front();
                 self.garbage.extend(block.ends_object.then_some(block));
             } else if first.is_block() || pages == ROUND_PAGES_MAX {
@@ -157,32 +157,32 @@ impl Change<'_> {
 
     /// Writes the manifest and its new pages.
     pub(super) async fn store(&mut self) -> Result<Pointer, Error> {
-        let target = self.target;
-        while let Some((page, bytes)) = self.manifest.fold(target.new_id(self.generation)) {
-            target.put(&page, vec![bytes]).await?;
+        let tier = self.tier;
+        while let Some((page, bytes)) = self.manifest.fold(tier.new_id(self.generation)) {
+            tier.put(&page, vec![bytes]).await?;
         }
-        let id = target.new_id(self.generation);
-        let (pointer, bytes) = self.manifest.seal(target.home.cluster, id);
-        target.put(&Entry::root(&pointer), vec![bytes]).await?;
+        let id = tier.new_id(self.generation);
+        let (pointer, bytes) = self.manifest.seal(tier.home.cluster, id);
+        tier.put(&Entry::root(&pointer), vec![bytes]).await?;
         Ok(pointer)
     }
 
     /// Stores and commits the manifest. With `evict`, its end also becomes the local log start.
     /// Returns the objects that may be deleted once its head is written.
     pub(super) async fn commit(mut self, evict: bool) -> Result<Vec<Entry>, Error> {
-        let target = self.target;
+        let tier = self.tier;
         let pointer = self.store().await?;
-        let source = target.source(pointer);
+        let source = tier.source(pointer);
         source.remember(self.manifest);
 
-        let mut bounds = vec![Bound::Pointer(target.bounds.generation(), Some(pointer))];
+        let mut bounds = vec![Bound::Pointer(tier.bounds.generation(), Some(pointer))];
         bounds.extend(evict.then_some(Bound::LocalStart(pointer.end, pointer.max_timestamp)));
-        let decided = target.tiering.commit(target.partition, target.epoch, &bounds).await?;
-        if decided.pointer() != Some(pointer) {
+        let committed = tier.tiering.commit(tier.partition, tier.epoch, &bounds).await?;
+        if committed.pointer() != Some(pointer) {
             return Err(Error::Superseded);
         }
-        if let Some(before) = target.bounds.pointer() {
-            target.source(before).forget();
+        if let Some(before) = tier.bounds.pointer() {
+            tier.source(before).forget();
             self.garbage.push(Entry::root(&before));
         }
         Ok(self.garbage)

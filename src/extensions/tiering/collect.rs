@@ -1,9 +1,9 @@
 //! Deletes the objects of deleted topics.
 
-use super::policy::Grace;
+use super::policy::GracePeriod;
 use super::sweep::inventory_of;
 use super::{Error, Tiering};
-use crate::limits::{BACKOFF_MS_MAX, LOOK_MS, SWEEP_SOON_MS};
+use crate::limits::{BACKOFF_MS_MAX, LOOK_MS, EARLY_SWEEP_MS};
 use purlin_base::ordered::Tree as _;
 use purlin_base::types::{PartitionIndex, TopicId};
 use purlin_metadata::Image;
@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep};
 
 /// The directories of a topic, in the order of deletion. Heads come first, so that a restore never
 /// finds one without its objects.
-const KINDS: [&str; 3] = ["heads", "retired", "topics"];
+const TOPIC_DIRECTORIES: [&str; 3] = ["heads", "retired", "topics"];
 
 /// Tracks this node's progress in clearing deleted topics. A topic is cleared when it is due, and
 /// again after uploads that were in flight have ended.
@@ -43,11 +43,11 @@ impl Collector {
         let clock = &*tiering.host.clock;
         let bucket = image.state().bucket();
         let interval = Duration::from_millis(settings.sweep_interval_ms);
-        let soon = Duration::from_millis(SWEEP_SOON_MS);
+        let second_pass_delay = Duration::from_millis(EARLY_SWEEP_MS);
         let mut due = BTreeSet::<TopicId>::new();
         let mut new = Vec::new();
         let mut done = Vec::new();
-        let grace = Grace::new(settings.grace_ms, clock);
+        let grace = GracePeriod::new(settings.grace_ms, clock);
         let is_keeper = image.bucket_keeper() == Some(tiering.host.node);
         for (id, topic) in bucket.deleted().iter().filter(|_| is_keeper) {
             match topic.since {
@@ -56,7 +56,7 @@ impl Collector {
             }
         }
         if !new.is_empty() {
-            tiering.decide(Change::BeginGrace(new, clock.now())).await?;
+            tiering.commit_bucket_change(Change::BeginGrace(new, clock.now())).await?;
         }
         // While a topic has objects, a restore needs its receipt and those of its successors.
         let receipts = image.state().receipts().iter().filter(|_| is_keeper);
@@ -64,12 +64,12 @@ impl Collector {
         let needed_from = needed.map(|(_, receipt)| receipt.at).min();
         let times = receipts.map(|(_, receipt)| receipt.at).filter(|at| grace.is_over(*at));
         if let Some(time) = times.filter(|at| needed_from.is_none_or(|from| *at < from)).max() {
-            tiering.decide(Change::ForgetReceipts(time)).await?;
+            tiering.commit_bucket_change(Change::ForgetReceipts(time)).await?;
         }
         self.cleared.retain(|id, _| due.contains(id));
         for id in due {
             let times = self.cleared.get(&id).copied();
-            if times.is_some_and(|(_, last)| last.elapsed() < interval.min(soon)) {
+            if times.is_some_and(|(_, last)| last.elapsed() < interval.min(second_pass_delay)) {
                 continue;
             }
             if !tiering.may_delete(image.bucket_prefix()).await? {
@@ -78,11 +78,11 @@ impl Collector {
             clear(store, image, id).await?;
             let first = times.map_or_else(Instant::now, |(first, _)| first);
             self.cleared.insert(id, (first, Instant::now()));
-            if first.elapsed() >= soon {
+            if first.elapsed() >= second_pass_delay {
                 done.push(id);
             }
         }
-        if done.is_empty() { Ok(()) } else { tiering.decide(Change::Collected(done)).await }
+        if done.is_empty() { Ok(()) } else { tiering.commit_bucket_change(Change::Collected(done)).await }
     }
 }
 
@@ -94,7 +94,7 @@ async fn clear(store: &Store, image: &Image, id: TopicId) -> Result<(), Error> {
         remove_attached(store, &Home::new(prefix, id)).await?;
     }
     let mut objects = 0;
-    for kind in KINDS {
+    for kind in TOPIC_DIRECTORIES {
         objects += store.clear(&format!("{prefix}/{kind}/{id}")).await?;
     }
     if objects > 0 {
@@ -111,14 +111,14 @@ async fn remove_attached(store: &Store, home: &Home) -> Result<(), Error> {
     // Once tiering is turned off, a partition has only retired heads.
     let retired = Retired::list(store, &directory("retired")).await?;
     // A restore stores each partition's manifest, but its head follows only in the background.
-    let own = store.list(&directory("topics")).await?;
-    let of_manifests = own.keys().filter_map(|name| name.rsplit('/').nth(1)?.parse().ok());
-    let of_retired = retired.iter().map(|head| head.partition_id.1);
-    for index in BTreeSet::of(of_manifests.map(PartitionIndex).chain(of_retired)) {
+    let object_sizes = store.list(&directory("topics")).await?;
+    let manifest_partitions = object_sizes.keys().filter_map(|name| name.rsplit('/').nth(1)?.parse().ok());
+    let retired_partitions = retired.iter().map(|head| head.partition_id.partition);
+    for index in BTreeSet::of(manifest_partitions.map(PartitionIndex).chain(retired_partitions)) {
         let objects = Objects { store, home, index };
-        let mut all = Vec::new();
-        if let Some(oldest) = retired.iter().find(|head| head.partition_id.1 == index) {
-            all.extend(inventory_of(objects, oldest).await?.map(|inventory| inventory.1));
+        let mut inventories = Vec::new();
+        if let Some(oldest) = retired.iter().find(|head| head.partition_id.partition == index) {
+            inventories.extend(inventory_of(objects, oldest).await?.map(|inventory| inventory.1));
         }
         let pointer = match heads::newest(store, home, index).await? {
             Some(head) => Some(head.pointer),
@@ -128,11 +128,11 @@ async fn remove_attached(store: &Store, home: &Home) -> Result<(), Error> {
             match objects.inventory(&pointer).await {
                 // Pages are deleted after blocks, so an earlier attempt has removed the blocks.
                 Err(purlin_remote::Error::Missing(_)) => {}
-                inventory => all.push(inventory?),
+                inventory => inventories.push(inventory?),
             }
         }
         let attached = Vec::from_iter(
-            all.iter().flat_map(Inventory::entries).filter(|entry| entry.home.is_some()).cloned(),
+            inventories.iter().flat_map(Inventory::entries).filter(|entry| entry.home.is_some()).cloned(),
         );
         objects.remove(&attached).await?;
     }

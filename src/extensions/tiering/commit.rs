@@ -11,19 +11,19 @@ use tokio::sync::{Mutex, mpsc, oneshot};
 type Job = (Vec<Advance>, oneshot::Sender<Result<(), String>>);
 
 #[derive(Debug)]
-pub(super) struct Commits {
+pub(super) struct CommitBatcher {
     sender: mpsc::Sender<Job>,
     jobs: Mutex<mpsc::Receiver<Job>>,
 }
 
-impl Default for Commits {
+impl Default for CommitBatcher {
     fn default() -> Self {
         let (sender, jobs) = mpsc::channel(ROUNDS_MAX);
         Self { sender, jobs: Mutex::new(jobs) }
     }
 }
 
-impl Commits {
+impl CommitBatcher {
     /// Keeps one Raft entry in flight. What arrives meanwhile forms the next.
     pub(super) async fn run(&self, metadata: &dyn Quorum) {
         let mut jobs = self.jobs.lock().await;

@@ -5,7 +5,8 @@ use purlin_base::types::ClusterId;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The length of the notice, unless half of the grace period is shorter.
+/// The longest notice: the time for which a starting node delays deletions, so that another copy of
+/// the cluster can object. Half of the grace period applies if that is shorter.
 pub(crate) const NOTICE_MS_MAX: u64 = 240_000;
 
 /// What this node knows of other copies that need the bucket.
@@ -14,27 +15,27 @@ pub(super) struct CompetingClusters(pub(crate) Mutex<DisputeState>);
 
 #[derive(Debug, Default)]
 pub(crate) struct DisputeState {
-    pub(crate) notice_ends: Option<Instant>,
+    pub(crate) notice_ends_at: Option<Instant>,
     pub(crate) is_disputed: bool,
-    /// When the dispute was last looked for.
-    pub(crate) read: Option<Instant>,
+    /// When this node last read the bucket's dispute object.
+    pub(crate) read_at: Option<Instant>,
     /// The notice in the bucket, as this node last saw it.
-    pub(crate) stated_ms: u64,
-    /// The number in this history's dispute, as this node last wrote or saw it.
-    pub(crate) own: Option<u64>,
+    pub(crate) stored_notice_ms: u64,
+    /// The number in this cluster's dispute, as this node last wrote or saw it.
+    pub(crate) dispute_number: Option<u64>,
 }
 
 impl CompetingClusters {
     /// Holds back deletions for at least `ms` from now, up to `NOTICE_MS_MAX`.
-    pub(super) fn give_notice(&self, ms: u64) {
-        let mut known = self.0.lock();
+    pub(super) fn delay_deletions(&self, ms: u64) {
+        let mut dispute_state = self.0.lock();
         let ends = Instant::now() + Duration::from_millis(ms.min(NOTICE_MS_MAX));
-        known.notice_ends = known.notice_ends.max(Some(ends));
+        dispute_state.notice_ends_at = dispute_state.notice_ends_at.max(Some(ends));
     }
 
     pub(crate) fn notice_left_ms(&self) -> u64 {
         let left = |ends: Instant| ends.saturating_duration_since(Instant::now()).as_millis();
-        self.0.lock().notice_ends.map_or(0, left) as u64
+        self.0.lock().notice_ends_at.map_or(0, left) as u64
     }
 
     pub(super) fn is_disputed(&self) -> bool {
@@ -42,7 +43,7 @@ impl CompetingClusters {
     }
 
     /// Whether deletions have to wait, as far as is known without a request.
-    pub(super) fn hold_deletions(&self) -> bool {
+    pub(super) fn blocks_deletions(&self) -> bool {
         self.is_disputed() || self.notice_left_ms() > 0
     }
 

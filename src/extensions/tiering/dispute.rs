@@ -9,7 +9,7 @@
 //! has passed, or while the bucket has another copy's dispute.
 
 use super::competitors::{NOTICE_MS_MAX, dispute_name};
-use super::proof::Intent;
+use super::proof::AccessIntent;
 use super::{Error, Tiering};
 use crate::limits::{BACKOFF_MS_MAX, CLAIM_CHECK_MS, LOOK_MS};
 use purlin_base::types::ClusterId;
@@ -30,40 +30,40 @@ struct Dispute {
     /// Whether the dispute stays when its author moves to another prefix. It does if the author
     /// lost the bucket while it ran, and so is likely the original, or overwrote an earlier
     /// dispute.
-    is_lasting: bool,
+    survives_leaving: bool,
 }
 
 /// Whose dispute the bucket has.
-enum Found {
+enum DisputeAuthor {
     None,
-    Own(Dispute),
+    ThisCluster(Dispute),
     /// The dispute is another copy's, or cannot be decoded.
-    Foreign,
+    OtherCopy,
 }
 
 impl Tiering {
-    /// The notice that this cluster asks of a copy.
+    /// How long this cluster asks a copy to wait before that copy deletes anything.
     fn notice_ms(&self) -> u64 {
         self.settings(&self.metadata.image()).grace_ms.div_ceil(2).min(NOTICE_MS_MAX)
     }
 
     /// Returns the notice that the bucket states, and raises it to this cluster's.
-    pub(super) async fn exchange_notice(
+    pub(super) async fn read_and_raise_notice(
         &self,
         store: &Store,
         prefix: ClusterId,
     ) -> Result<u64, Error> {
-        let found = store.get(&format!("{prefix}/notice")).await?;
-        let found_ms = found.map_or(0, |bytes| format::unseal(&bytes).unwrap_or(NOTICE_MS_MAX));
-        self.competitors.0.lock().stated_ms = found_ms;
-        self.state_notice(store, prefix, found_ms.max(self.notice_ms())).await?;
-        Ok(found_ms)
+        let stored = store.get(&format!("{prefix}/notice")).await?;
+        let previous_ms = stored.map_or(0, |bytes| format::unseal(&bytes).unwrap_or(NOTICE_MS_MAX));
+        self.competitors.0.lock().stored_notice_ms = previous_ms;
+        self.store_notice(store, prefix, previous_ms.max(self.notice_ms())).await?;
+        Ok(previous_ms)
     }
 
-    async fn state_notice(&self, store: &Store, prefix: ClusterId, ms: u64) -> Result<(), Error> {
-        if self.competitors.0.lock().stated_ms != ms {
+    async fn store_notice(&self, store: &Store, prefix: ClusterId, ms: u64) -> Result<(), Error> {
+        if self.competitors.0.lock().stored_notice_ms != ms {
             store.put(&format!("{prefix}/notice"), vec![format::seal(&ms)]).await?;
-            self.competitors.0.lock().stated_ms = ms;
+            self.competitors.0.lock().stored_notice_ms = ms;
         }
         Ok(())
     }
@@ -77,108 +77,109 @@ impl Tiering {
     /// Whether records under `prefix` may be deleted, which is false while another copy may need
     /// them. Call it before every such deletion.
     pub async fn may_delete(&self, prefix: ClusterId) -> Result<bool, Error> {
-        if self.competitors.hold_deletions() {
+        if self.competitors.blocks_deletions() {
             return Ok(false);
         }
-        self.permit(prefix, Intent::Write(None)).await?;
-        let read = self.competitors.0.lock().read;
-        if read.is_none_or(|at| at.elapsed() >= Duration::from_millis(CLAIM_CHECK_MS)) {
+        self.check_claim(prefix, AccessIntent::Write(None)).await?;
+        let read_at = self.competitors.0.lock().read_at;
+        if read_at.is_none_or(|at| at.elapsed() >= Duration::from_millis(CLAIM_CHECK_MS)) {
             self.read_dispute(&self.store()?, prefix).await?;
         }
-        Ok(!self.competitors.hold_deletions())
+        Ok(!self.competitors.blocks_deletions())
     }
 
-    async fn find_dispute(&self, store: &Store, prefix: ClusterId) -> Result<Found, Error> {
-        let Some(bytes) = store.get(&dispute_name(prefix)).await? else { return Ok(Found::None) };
-        let Some(dispute) = format::unseal::<Dispute>(&bytes) else { return Ok(Found::Foreign) };
-        let is_own = || self.metadata.image().state().bucket().made(dispute.number);
-        if !is_own() && !self.competitors.is_disputed() {
+    async fn find_dispute(&self, store: &Store, prefix: ClusterId) -> Result<DisputeAuthor, Error> {
+        let Some(bytes) = store.get(&dispute_name(prefix)).await? else { return Ok(DisputeAuthor::None) };
+        let Some(dispute) = format::unseal::<Dispute>(&bytes) else { return Ok(DisputeAuthor::OtherCopy) };
+        let is_ours = || self.metadata.image().state().bucket().made(dispute.number);
+        if !is_ours() && !self.competitors.is_disputed() {
             // Another node of this cluster may have just committed the number.
             self.commits.submit(Vec::new()).await?;
         }
-        Ok(if is_own() { Found::Own(dispute) } else { Found::Foreign })
+        Ok(if is_ours() { DisputeAuthor::ThisCluster(dispute) } else { DisputeAuthor::OtherCopy })
     }
 
-    /// Whether another history disputes the bucket.
+    /// Whether another copy of the cluster disputes the bucket.
     pub(super) async fn read_dispute(
         &self,
         store: &Store,
         prefix: ClusterId,
     ) -> Result<bool, Error> {
-        let begun = Instant::now();
-        let is_disputed = matches!(self.find_dispute(store, prefix).await?, Found::Foreign);
-        let stated_ms = self.competitors.0.lock().stated_ms;
+        let started_at = Instant::now();
+        let is_disputed = matches!(self.find_dispute(store, prefix).await?, DisputeAuthor::OtherCopy);
+        let stored_notice_ms = self.competitors.0.lock().stored_notice_ms;
         match (self.competitors.is_disputed(), is_disputed) {
             (false, true) => purlin_base::error!(
                 "another copy of this cluster needs the bucket; see `purlin cluster health`"
             ),
             // If that copy still runs, it objects again.
-            (true, false) => self.competitors.give_notice(stated_ms.max(self.notice_ms())),
+            (true, false) => self.competitors.delay_deletions(stored_notice_ms.max(self.notice_ms())),
             _ => {}
         }
-        let mut known = self.competitors.0.lock();
-        (known.is_disputed, known.read) = (is_disputed, Some(begun));
+        let mut dispute_state = self.competitors.0.lock();
+        (dispute_state.is_disputed, dispute_state.read_at) = (is_disputed, Some(started_at));
         Ok(is_disputed)
     }
 
-    /// Writes a dispute against the copy that has fenced this node. `is_ousted` says that this node
-    /// lost the bucket while it was running.
+    /// Writes a dispute against the copy that has fenced this node. `lost_bucket_while_running`
+    /// says that this node lost the bucket while it was running.
     pub(super) async fn dispute(
         &self,
         store: &Store,
         prefix: ClusterId,
-        is_ousted: bool,
+        lost_bucket_while_running: bool,
     ) -> Result<(), Error> {
-        let is_lasting = match self.find_dispute(store, prefix).await? {
-            Found::Own(dispute) if dispute.is_lasting || !is_ousted => {
-                self.competitors.0.lock().own = Some(dispute.number);
+        let survives_leaving = match self.find_dispute(store, prefix).await? {
+            DisputeAuthor::ThisCluster(dispute) if dispute.survives_leaving || !lost_bucket_while_running => {
+                self.competitors.0.lock().dispute_number = Some(dispute.number);
                 return Ok(());
             }
-            Found::Own(_) | Found::Foreign => true,
-            Found::None => is_ousted,
+            DisputeAuthor::ThisCluster(_) | DisputeAuthor::OtherCopy => true,
+            DisputeAuthor::None => lost_bucket_while_running,
         };
         let image = self.metadata.image();
         if image.bucket_prefix() != prefix {
             return Ok(());
         }
-        let own =
-            self.competitors.0.lock().own.filter(|number| image.state().bucket().made(*number));
-        let number = own.unwrap_or_else(|| self.random());
-        if own.is_none() {
-            self.decide(Change::Claim { found: None, new: number }).await?;
-            self.competitors.0.lock().own = Some(number);
+        let our_number =
+            self.competitors.0.lock().dispute_number.filter(|number| image.state().bucket().made(*number));
+        let number = our_number.unwrap_or_else(|| self.random());
+        if our_number.is_none() {
+            self.commit_bucket_change(Change::Claim { found: None, new: number }).await?;
+            self.competitors.0.lock().dispute_number = Some(number);
         }
         Ok(store
-            .put(&dispute_name(prefix), vec![format::seal(&Dispute { number, is_lasting })])
+            .put(&dispute_name(prefix), vec![format::seal(&Dispute { number, survives_leaving })])
             .await?)
     }
 
-    /// Removes this history's dispute, once it has the bucket again. A later copy would take that
+    /// Removes this cluster's dispute, once it has the bucket again. A later copy would take that
     /// dispute for its own, and ignore it.
     pub(super) async fn withdraw_dispute(
         &self,
         store: &Store,
         prefix: ClusterId,
     ) -> Result<(), Error> {
-        if let Found::Own(_) = self.find_dispute(store, prefix).await? {
+        if let DisputeAuthor::ThisCluster(_) = self.find_dispute(store, prefix).await? {
             store.remove(&[dispute_name(prefix)]).await?;
         }
-        self.competitors.0.lock().own = None;
+        self.competitors.0.lock().dispute_number = None;
         Ok(())
     }
 
-    /// Tells the operator what [`Self::concede`] will do about the holder's deletions.
-    pub(super) async fn describe_concession(
+    /// Tells the operator what [`Self::withdraw_dispute_after_leaving`] will do about the holder's
+    /// deletions.
+    pub(super) async fn describe_dispute_after_leaving(
         &self,
         store: &Store,
         prefix: ClusterId,
     ) -> Result<&'static str, Error> {
         Ok(match self.find_dispute(store, prefix).await? {
-            Found::None => "the bucket has no objection to such deletions so far",
-            Found::Own(Dispute { is_lasting: false, .. }) => {
+            DisputeAuthor::None => "the bucket has no objection to such deletions so far",
+            DisputeAuthor::ThisCluster(Dispute { survives_leaving: false, .. }) => {
                 "it no longer objects to such deletions"
             }
-            Found::Own(_) | Found::Foreign => {
+            DisputeAuthor::ThisCluster(_) | DisputeAuthor::OtherCopy => {
                 "the objection to such deletions stays, until the owner runs \
                  `purlin cluster bucket adopt --yes`"
             }
@@ -187,13 +188,12 @@ impl Tiering {
 
     /// Lets the holder of a prefix that this cluster has left delete again. After a failure, the
     /// holder's health says how to go on.
-    pub(super) async fn concede(&self, store: &Store, left: ClusterId) {
-        let Some(own) = self.competitors.0.lock().own else { return };
+    pub(super) async fn withdraw_dispute_after_leaving(&self, store: &Store, former_prefix: ClusterId) {
+        let Some(our_number) = self.competitors.0.lock().dispute_number else { return };
         let removal = async {
-            let found =
-                store.get(&dispute_name(left)).await?.and_then(|bytes| format::unseal(&bytes));
-            if found.is_some_and(|dispute: Dispute| dispute.number == own && !dispute.is_lasting) {
-                store.remove(&[dispute_name(left)]).await?;
+            let stored = store.get(&dispute_name(former_prefix)).await?.and_then(|bytes| format::unseal(&bytes));
+            if stored.is_some_and(|dispute: Dispute| dispute.number == our_number && !dispute.survives_leaving) {
+                store.remove(&[dispute_name(former_prefix)]).await?;
             }
             Ok::<_, Error>(())
         };
@@ -219,18 +219,18 @@ impl Tiering {
             }
             last = Instant::now();
             let read = async {
-                self.permit(prefix, Intent::Watch).await?;
+                self.check_claim(prefix, AccessIntent::Watch).await?;
                 self.read_dispute(store, prefix).await?;
-                // A shorter notice is not stated yet, since nodes that start now must wait too.
-                if self.competitors.hold_deletions() {
+                // A shorter notice is not stored yet, since nodes that start now must wait too.
+                if self.competitors.blocks_deletions() {
                     return Ok(());
                 }
-                self.state_notice(store, prefix, self.notice_ms()).await
+                self.store_notice(store, prefix, self.notice_ms()).await
             };
             let failure =
                 read.await.err().filter(Error::is_unavailable).map(|error| error.to_string());
             let is_repeated = std::mem::replace(&mut has_failed, failure.is_some());
-            self.access.lock().unwatched = failure.filter(|_| is_repeated);
+            self.access.lock().claim_read_error = failure.filter(|_| is_repeated);
         }
     }
 }

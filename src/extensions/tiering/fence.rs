@@ -6,11 +6,11 @@
 
 use super::adopt::check_replacement;
 use super::competitors::dispute_name;
-use super::proof::{Intent, Proof};
+use super::proof::{AccessIntent, ClaimProof};
 use super::{Error, Tiering};
 use crate::limits::{CLAIM_CHECK_MS, CLAIM_RENEW_MS, LOOK_MS};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
-use purlin_base::types::ClusterId;
+use purlin_base::types::{ClusterId, PartitionId};
 use purlin_base::types::mutant::Mutant;
 use purlin_base::types::tier::{Effects, Resolution};
 use purlin_broker::kafka::tiered_storage::LOOKUPS_MAX;
@@ -28,15 +28,15 @@ fn is_older(time: Instant, ms: u64) -> bool {
 
 impl Tiering {
     /// Compares all heads with the metadata, and claims the bucket.
-    pub(super) async fn prove_claim(&self, store: &Store) -> Result<(), Error> {
+    pub(super) async fn verify_and_claim(&self, store: &Store) -> Result<(), Error> {
         let mut proof = self.proof.lock().await;
         *proof = None;
         let prefix = self.metadata.image().bucket_prefix();
         let listed = heads::generations(store, &format!("{prefix}/heads")).await?;
         self.commits.submit(Vec::new()).await?;
         let image = self.metadata.image();
-        for ((id, index), generation) in listed {
-            if let Some(topic) = image.topic_by_id(id)
+        for (PartitionId { topic_id, partition: index }, generation) in listed {
+            if let Some(topic) = image.topic_by_id(topic_id)
                 && generation > topic.bounds(index).generation()
                 && !Mutant::BucketAheadIgnored.is_active()
             {
@@ -46,19 +46,19 @@ impl Tiering {
                 )));
             }
         }
-        let found = own_claim(self, store, prefix).await?;
-        let notice_ms = self.exchange_notice(store, prefix).await?;
-        *proof = Some(claim(self, store, prefix, found).await?);
+        let stored_claim = read_our_claim(self, store, prefix).await?;
+        let notice_ms = self.read_and_raise_notice(store, prefix).await?;
+        *proof = Some(claim(self, store, prefix, stored_claim).await?);
         let has_records = !image.state().bucket().deleted().is_empty()
             || image.topics().any(|topic| topic.has_tier() || image.has_snapshots(topic));
         if has_records {
-            self.competitors.give_notice(notice_ms);
+            self.competitors.delay_deletions(notice_ms);
         }
         Ok(())
     }
 
-    /// Fails unless the bucket was this history's a moment ago.
-    pub(super) async fn permit(&self, prefix: ClusterId, intent: Intent) -> Result<(), Error> {
+    /// Fails unless a recent read of the claim shows that this cluster holds the bucket.
+    pub(super) async fn check_claim(&self, prefix: ClusterId, intent: AccessIntent) -> Result<(), Error> {
         let requested_at = Instant::now();
         let mut proof = self.proof.lock().await;
         let store = self.store()?;
@@ -71,26 +71,26 @@ impl Tiering {
         {
             return Err(error.clone().into());
         }
-        let renews = match intent {
-            Intent::Read | Intent::Evict | Intent::Watch => false,
-            Intent::Probe => true,
+        let needs_renewal = match intent {
+            AccessIntent::Read | AccessIntent::Evict | AccessIntent::Watch => false,
+            AccessIntent::Probe => true,
             // A copy that lacks the topic must lack a claim too: it cannot validate the topic's
             // heads.
-            Intent::Write(Some(topic)) if proof.image.topic_by_id(topic).is_none() => true,
-            Intent::Write(_) | Intent::Wait => is_older(proof.claimed, CLAIM_RENEW_MS),
+            AccessIntent::Write(Some(topic)) if proof.image.topic_by_id(topic).is_none() => true,
+            AccessIntent::Write(_) | AccessIntent::Wait => is_older(proof.claimed_at, CLAIM_RENEW_MS),
         };
         let is_current = match intent {
-            Intent::Wait => true,
-            Intent::Evict | Intent::Watch | Intent::Probe => proof.checked > requested_at,
-            Intent::Read | Intent::Write(_) => !is_older(proof.checked, CLAIM_CHECK_MS),
+            AccessIntent::Wait => true,
+            AccessIntent::Evict | AccessIntent::Watch | AccessIntent::Probe => proof.checked_at > requested_at,
+            AccessIntent::Read | AccessIntent::Write(_) => !is_older(proof.checked_at, CLAIM_CHECK_MS),
         };
-        if !renews && is_current {
+        if !needs_renewal && is_current {
             return Ok(());
         }
-        let begun = Instant::now();
-        let result = match own_claim(self, &store, prefix).await {
-            Ok(found) if renews => claim(self, &store, prefix, found).await.map(|new| *proof = new),
-            found => found.map(|_| proof.checked = begun),
+        let started_at = Instant::now();
+        let result = match read_our_claim(self, &store, prefix).await {
+            Ok(stored_claim) if needs_renewal => claim(self, &store, prefix, stored_claim).await.map(|new| *proof = new),
+            stored_claim => stored_claim.map(|_| proof.checked_at = started_at),
         };
         match &result {
             Err(Error::Fenced(cause)) => self.set_fenced(cause),
@@ -112,23 +112,23 @@ async fn read_claim(store: &Store, prefix: ClusterId) -> Result<Option<u64>, pur
 }
 
 /// Reads the bucket's claim, and fails with `Fenced` if another copy of the cluster made it.
-async fn own_claim(
+async fn read_our_claim(
     tiering: &Tiering,
     store: &Store,
     prefix: ClusterId,
 ) -> Result<Option<u64>, Error> {
-    let found = read_claim(store, prefix).await?;
-    if found.is_none() && store.get(&format!("{prefix}/owner")).await?.is_none() {
+    let stored_claim = read_claim(store, prefix).await?;
+    if stored_claim.is_none() && store.get(&format!("{prefix}/owner")).await?.is_none() {
         let cause = format!("the bucket has lost this cluster's marker {prefix}/owner");
         return Err(purlin_remote::Error::Unavailable(cause).into());
     }
-    let is_own =
-        || found.is_none_or(|number| tiering.metadata.image().state().bucket().made(number));
-    if !is_own() {
+    let is_ours =
+        || stored_claim.is_none_or(|number| tiering.metadata.image().state().bucket().made(number));
+    if !is_ours() {
         tiering.commits.submit(Vec::new()).await?;
     }
-    (is_own() || Mutant::BucketAheadIgnored.is_active())
-        .then_some(found)
+    (is_ours() || Mutant::BucketAheadIgnored.is_active())
+        .then_some(stored_claim)
         .ok_or_else(|| Error::Fenced("another copy of this cluster has claimed it".to_owned()))
 }
 
@@ -136,17 +136,17 @@ async fn claim(
     tiering: &Tiering,
     store: &Store,
     prefix: ClusterId,
-    found: Option<u64>,
-) -> Result<Proof, Error> {
+    stored_claim: Option<u64>,
+) -> Result<ClaimProof, Error> {
     let image = tiering.metadata.image();
     let now = Instant::now();
     if image.bucket_prefix() != prefix {
         return Err(Error::Superseded);
     }
     let new = tiering.random();
-    tiering.decide(Change::Claim { found, new }).await?;
+    tiering.commit_bucket_change(Change::Claim { found: stored_claim, new }).await?;
     store.put(&format!("{prefix}/claim"), vec![format::seal(&new)]).await?;
-    Ok(Proof { claimed: now, image, checked: now, failure: None })
+    Ok(ClaimProof { claimed_at: now, image, checked_at: now, failure: None })
 }
 
 /// Carries out an operator's choice, and returns its effects.
@@ -164,7 +164,7 @@ pub async fn resolve(
         ));
     };
     let heads = heads::all(&store, prefix).await?;
-    let found = read_claim(&store, prefix).await?;
+    let stored_claim = read_claim(&store, prefix).await?;
     tiering.commits.submit(Vec::new()).await?;
     let image = tiering.metadata.image();
     let pointers =
@@ -172,27 +172,27 @@ pub async fn resolve(
     let Comparison { adoptions, mut effects, unknown, unfit } =
         Comparison::of(image.state(), heads);
     let is_disputed = tiering.read_dispute(&store, prefix).await?;
-    let is_own = adoptions.is_empty()
+    let is_ours = adoptions.is_empty()
         && unfit.is_empty()
-        && found.is_none_or(|number| image.state().bucket().made(number));
-    if is_own && !is_disputed {
+        && stored_claim.is_none_or(|number| image.state().bucket().made(number));
+    if is_ours && !is_disputed {
         return Err(Error::Refused("the bucket is not ahead of this cluster".to_owned()));
     }
     if choice == Resolution::Leave {
-        let objection = tiering.describe_concession(&store, prefix).await?;
-        let mut partition_id = "a new prefix".to_owned();
+        let objection = tiering.describe_dispute_after_leaving(&store, prefix).await?;
+        let mut new_location = "a new prefix".to_owned();
         if !is_dry_run {
             let new = ClusterId(tiering.metadata.random_id());
-            tiering.decide(Change::Leave(new)).await?;
-            partition_id = format!("{url}/{new}");
+            tiering.commit_bucket_change(Change::Leave(new)).await?;
+            new_location = format!("{url}/{new}");
         }
         let mut sentences = vec![
-            format!("this cluster writes under {partition_id}"),
+            format!("this cluster writes under {new_location}"),
             format!(
                 "it reads its older records from {url}/{prefix}, until their owner deletes them"
             ),
         ];
-        if is_own {
+        if is_ours {
             let warning = "this cluster holds the bucket, and should leave only if it is the clone";
             sentences.insert(0, warning.to_owned());
         } else {
@@ -202,8 +202,8 @@ pub async fn resolve(
         }
         return Ok(Effects { sentences, ..Effects::default() });
     }
-    if is_own {
-        return overrule(tiering, &store, prefix, is_dry_run).await;
+    if is_ours {
+        return dismiss_dispute(tiering, &store, prefix, is_dry_run).await;
     }
     if let Some(name) = unfit.values().next() {
         return Err(Error::Refused(format!(
@@ -231,16 +231,16 @@ pub async fn resolve(
     effects.sentences.push(sentence.to_owned());
     if !is_dry_run {
         for batch in adoptions.chunks(ADOPTIONS_MAX) {
-            tiering.decide(Change::Adopt(batch.to_vec())).await?;
+            tiering.commit_bucket_change(Change::Adopt(batch.to_vec())).await?;
         }
-        claim(tiering, &store, prefix, found).await?;
-        overrule(tiering, &store, prefix, false).await?;
+        claim(tiering, &store, prefix, stored_claim).await?;
+        dismiss_dispute(tiering, &store, prefix, false).await?;
     }
     Ok(effects)
 }
 
 /// Ends the dispute about a bucket that this cluster holds.
-async fn overrule(
+async fn dismiss_dispute(
     tiering: &Tiering,
     store: &Store,
     prefix: ClusterId,

@@ -10,7 +10,7 @@ use tokio::task::AbortHandle;
 
 /// The task's leader epoch and settings, taken from the metadata.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Orders {
+pub(super) struct TaskSettings {
     pub(super) epoch: LeaderEpoch,
     /// The topic's tiering configs, or `None` once tiering is turned off.
     pub(super) config: Option<TierConfig>,
@@ -20,7 +20,7 @@ pub(super) struct Orders {
 }
 
 #[derive(Debug, Clone, Default)]
-pub(super) struct Report {
+pub(super) struct TaskReport {
     pub(super) pending_bytes: u64,
     pub(super) due_since_ms: Option<i64>,
     pub(super) problem: Option<String>,
@@ -37,12 +37,13 @@ pub(super) enum Flush {
 }
 
 #[derive(Debug)]
-pub(super) struct Shared {
-    pub(super) orders: Mutex<Orders>,
-    pub(super) report: Mutex<Report>,
+pub(super) struct TaskState {
+    pub(super) task_settings: Mutex<TaskSettings>,
+    pub(super) report: Mutex<TaskReport>,
     pub(super) flush: Mutex<Option<Flush>>,
-    /// A deletion waits for the records below this, so no copy lag applies to them.
-    pub(super) doomed_upto: Mutex<Offset>,
+    /// A deletion waits for the upload of the records below this offset, so no copy lag applies to
+    /// them.
+    pub(super) pending_deletion_upto: Mutex<Offset>,
     /// The lost blocks that a verification has found. The next sweep takes them.
     pub(super) lost: Mutex<Option<Vec<Entry>>>,
     pub(super) wake: Arc<Notify>,
@@ -51,17 +52,17 @@ pub(super) struct Shared {
 /// Ends the task when it is dropped.
 #[derive(Debug)]
 pub(super) struct Handle {
-    shared: Arc<Shared>,
+    shared: Arc<TaskState>,
     task: AbortHandle,
 }
 
 impl Handle {
-    pub(super) fn new(shared: Arc<Shared>, task: AbortHandle) -> Self {
+    pub(super) fn new(shared: Arc<TaskState>, task: AbortHandle) -> Self {
         Self { shared, task }
     }
 
     pub(super) fn flush(&self) {
-        if self.shared.orders.lock().config.is_some_and(|config| !config.copy_disabled) {
+        if self.shared.task_settings.lock().config.is_some_and(|config| !config.copy_disabled) {
             *self.shared.flush.lock() = Some(Flush::Requested);
             self.shared.wake.notify_one();
         }
@@ -69,7 +70,7 @@ impl Handle {
 
     /// Returns whether everything below `end` is uploaded, and asks for that otherwise.
     pub(super) fn flush_upto(&self, end: Offset) -> Result<bool, String> {
-        let Report { uploaded, problem, .. } = self.report();
+        let TaskReport { uploaded, problem, .. } = self.report();
         if uploaded >= end {
             return Ok(true);
         }
@@ -79,10 +80,10 @@ impl Handle {
     }
 
     /// Like [`Self::flush_upto`], but overrides a configured copy lag.
-    pub(super) fn save_upto(&self, end: Offset) -> bool {
+    pub(super) fn flush_for_deletion(&self, end: Offset) -> bool {
         {
-            let mut doomed = self.shared.doomed_upto.lock();
-            *doomed = end.max(*doomed);
+            let mut deletion_end = self.shared.pending_deletion_upto.lock();
+            *deletion_end = end.max(*deletion_end);
         }
         self.flush_upto(end) == Ok(true)
     }
@@ -97,17 +98,17 @@ impl Handle {
         self.report().problem.is_none() && self.shared.flush.lock().is_some()
     }
 
-    /// Passes new orders to the task. Returns false if it has ended or is for another epoch.
-    pub(super) fn update(&self, orders: Orders) -> bool {
-        let mut known = self.shared.orders.lock();
-        let fits = known.epoch == orders.epoch && !self.task.is_finished();
-        if fits && std::mem::replace(&mut *known, orders) != orders {
+    /// Passes new settings to the task. Returns false if it has ended or is for another epoch.
+    pub(super) fn update(&self, task_settings: TaskSettings) -> bool {
+        let mut current = self.shared.task_settings.lock();
+        let is_applicable = current.epoch == task_settings.epoch && !self.task.is_finished();
+        if is_applicable && std::mem::replace(&mut *current, task_settings) != task_settings {
             self.shared.wake.notify_one();
         }
-        fits
+        is_applicable
     }
 
-    pub(super) fn report(&self) -> Report {
+    pub(super) fn report(&self) -> TaskReport {
         self.shared.report.lock().clone()
     }
 }

@@ -1,7 +1,8 @@
 //! The uploads that restore points have ordered from this node, as one job for each topic.
 //!
-//! A job ends with its point, unless the keeper (the node that takes the points) has set it aside
-//! as too slow. It then continues for as long as the keeper polls it, and later points leave its
+//! A job ends with its point, unless the keeper (the node that takes the points) has detached it
+//! for being too slow. It then continues for as long as the keeper polls it, and later points leave
+//! its
 //! topic out.
 
 use crate::limits::POINT_ABANDONED_MS;
@@ -34,7 +35,7 @@ impl From<Saved> for Copied {
 /// What a job has uploaded, in the order of its partitions.
 pub type Outcome = Result<Vec<Copied>, String>;
 
-const GIVEN_UP: &str = "a leader has given it up";
+const JOB_ABANDONED: &str = "a leader has given it up";
 
 #[derive(Debug, Default)]
 pub(super) struct Jobs(Mutex<BTreeMap<TopicId, Job>>);
@@ -42,9 +43,9 @@ pub(super) struct Jobs(Mutex<BTreeMap<TopicId, Job>>);
 #[derive(Debug)]
 struct Job {
     point: u64,
-    /// When the keeper last asked about it, once it is set aside.
-    followed: Option<Instant>,
-    begun: UploadStarted,
+    /// When the keeper last polled the job. It is set only for a job that outlasts its point.
+    last_polled_at: Option<Instant>,
+    upload_started: UploadStarted,
     /// The job stops when the last receiver is dropped.
     outcome: watch::Receiver<Option<Outcome>>,
 }
@@ -65,7 +66,7 @@ impl Jobs {
         &self,
         point: u64,
         topic: TopicId,
-        begun: UploadStarted,
+        upload_started: UploadStarted,
         work: impl Future<Output = Outcome> + Send + 'static,
     ) {
         let (sender, outcome) = watch::channel(None);
@@ -75,14 +76,14 @@ impl Jobs {
                 outcome = work => drop(sender.send(Some(outcome))),
             }
         });
-        self.0.lock().insert(topic, Job { point, followed: None, begun, outcome });
+        self.0.lock().insert(topic, Job { point, last_polled_at: None, upload_started, outcome });
     }
 
     /// Waits for the end of a job.
     pub(super) async fn outcome(&self, point: u64, topic: TopicId) -> Outcome {
         let mut outcome = {
             let jobs = self.0.lock();
-            jobs.get(&topic).filter(|job| job.point == point).ok_or(GIVEN_UP)?.outcome.clone()
+            jobs.get(&topic).filter(|job| job.point == point).ok_or(JOB_ABANDONED)?.outcome.clone()
         };
         let ended = outcome.wait_for(Option::is_some).await.ok();
         ended.and_then(|ended| ended.clone()).ok_or("a leader is stopping")?
@@ -92,7 +93,7 @@ impl Jobs {
     pub(super) fn running(&self, point: u64) -> Vec<TopicId> {
         let is_running = |job: &Job| {
             job.point == point
-                && job.begun.0.load(Ordering::Relaxed)
+                && job.upload_started.0.load(Ordering::Relaxed)
                 && job.outcome.borrow().is_none()
         };
         self.0.lock().iter().filter(|(_, job)| is_running(job)).map(|(topic, _)| *topic).collect()
@@ -102,17 +103,17 @@ impl Jobs {
     pub(super) fn follow(&self, point: u64, topic: TopicId) -> Option<Outcome> {
         let mut jobs = self.0.lock();
         let Some(job) = jobs.get_mut(&topic).filter(|job| job.point == point) else {
-            return Some(Err(GIVEN_UP.to_owned()));
+            return Some(Err(JOB_ABANDONED.to_owned()));
         };
-        job.followed = Some(Instant::now());
+        job.last_polled_at = Some(Instant::now());
         job.outcome.borrow().clone()
     }
 
-    /// Stops the jobs that are neither of the `current` point, nor followed.
+    /// Stops the jobs that are neither of the `current` point, nor polled recently.
     pub(super) fn retain(&self, current: Option<u64>) {
         let limit = Duration::from_millis(POINT_ABANDONED_MS);
         self.0.lock().retain(|_, job| {
-            Some(job.point) == current || job.followed.is_some_and(|at| at.elapsed() <= limit)
+            Some(job.point) == current || job.last_polled_at.is_some_and(|at| at.elapsed() <= limit)
         });
     }
 }

@@ -1,12 +1,12 @@
 //! The task that uploads, evicts and expires one partition's records during one leader epoch.
 
-use super::change::Target;
-use super::handle::{Flush, Handle, Orders, Shared};
-use super::policy::{Expiry, Grace, Schedule, Upload, interval_behind_points};
-use super::proof::Intent;
+use super::change::PartitionTier;
+use super::handle::{Flush, Handle, TaskSettings, TaskState};
+use super::policy::{ExpiryPolicy, GracePeriod, Schedule, Upload, interval_with_restore_points};
+use super::proof::AccessIntent;
 use super::sweep::{remove_old_heads, sweep};
 use super::{Error, Tiering};
-use crate::limits::{BACKOFF_MS_MAX, CLAIM_RENEW_MS, LOOK_MS, SWEEP_SOON_MS};
+use crate::limits::{BACKOFF_MS_MAX, CLAIM_RENEW_MS, LOOK_MS, EARLY_SWEEP_MS};
 use purlin_base::env::backoff::Backoff;
 use purlin_base::env::spawn;
 use purlin_base::env::sync::Mutex;
@@ -15,7 +15,7 @@ use purlin_base::types::bounds::LogBounds;
 use purlin_base::types::mutant::Mutant;
 use purlin_base::types::pauses::PartitionPauses;
 use purlin_base::types::tier::{Head, Pointer, Retention, TierConfig, TopicFacts};
-use purlin_base::types::{Offset, PartitionIndex, TopicId};
+use purlin_base::types::{Offset, PartitionId};
 use purlin_broker::delivery::DeadLetterTopics;
 use purlin_metadata::state::bounds::Bound;
 use purlin_metadata::state::configs::ConfigResource;
@@ -39,93 +39,93 @@ const REBUILD_RETRY_MS: u64 = 600_000;
 
 pub(super) fn start(
     tiering: Arc<Tiering>,
-    key: (TopicId, PartitionIndex),
-    orders: Orders,
+    key: PartitionId,
+    task_settings: TaskSettings,
 ) -> Handle {
-    let shared = Shared {
-        orders: Mutex::new(orders),
+    let shared = TaskState {
+        task_settings: Mutex::new(task_settings),
         report: Mutex::default(),
         flush: Mutex::default(),
-        doomed_upto: Mutex::default(),
+        pending_deletion_upto: Mutex::default(),
         lost: Mutex::default(),
         wake: Arc::default(),
     };
     let shared = Arc::new(shared);
-    let leader = Leader {
+    let leader = LeaderTask {
         shared: Arc::clone(&shared),
-        orders,
+        task_settings,
         schedule: Schedule::default(),
         position: None,
         published: None,
         garbage: Vec::new(),
-        swept: Instant::now(),
-        sweep_within_ms: SWEEP_SOON_MS,
-        owes_commit: false,
-        rebuild_failed: None,
+        swept_at: Instant::now(),
+        sweep_within_ms: EARLY_SWEEP_MS,
+        needs_commit: false,
+        rebuild_failed_at: None,
         has_retired: false,
-        is_sweep_held: false,
+        is_sweep_deferred: false,
         deletes_attached: false,
     };
-    let span = tracing::info_span!(target: purlin_base::log_target!(), "tiering", topic_id = %key.0, index = %key.1);
+    let span = tracing::info_span!(target: purlin_base::log_target!(), "tiering", topic_id = %key.topic_id, index = %key.partition);
     let task = async move { leader.run(&tiering, key).await }.instrument(span);
     Handle::new(shared, spawn::spawn("tiering", task).abort_handle())
 }
 
 /// The manifest whose head this task has written.
-struct Published {
+struct PublishedManifest {
     pointer: Pointer,
     /// The manifest's first entry, cached so that retention needs no request while nothing expires.
     first: Option<Entry>,
 }
 
-struct Leader {
-    shared: Arc<Shared>,
-    orders: Orders,
+struct LeaderTask {
+    shared: Arc<TaskState>,
+    task_settings: TaskSettings,
     schedule: Schedule,
     position: Option<Position>,
-    published: Option<Published>,
+    published: Option<PublishedManifest>,
     /// The objects that the last commit has dropped. They are deleted once its head is written.
     garbage: Vec<Entry>,
-    swept: Instant,
+    swept_at: Instant,
     /// An upper bound on the time between sweeps, which is lowered while orphans are likely.
     sweep_within_ms: u64,
     /// Whether a commit is needed because orphans of the next generation cannot be swept before it.
-    owes_commit: bool,
-    rebuild_failed: Option<Instant>,
+    needs_commit: bool,
+    rebuild_failed_at: Option<Instant>,
     /// Whether deleted records are waiting for the end of their grace period.
     has_retired: bool,
     /// Whether deletions were put off because another copy of the cluster may need the objects.
-    is_sweep_held: bool,
+    is_sweep_deferred: bool,
     /// Whether objects attached from another cluster are deleted too. Unlike the other configs,
     /// this still applies once tiering is turned off.
     deletes_attached: bool,
 }
 
-impl Leader {
-    async fn run(mut self, tiering: &Tiering, (topic, index): (TopicId, PartitionIndex)) {
+impl LeaderTask {
+    async fn run(mut self, tiering: &Tiering, id: PartitionId) {
         let mut backoff = Backoff::between(LOOK_MS, BACKOFF_MS_MAX);
         loop {
-            let Some(partition) = tiering.host.table.by_id(topic, index) else {
+            let Some(partition) = tiering.host.table.by_id(id.topic_id, id.partition) else {
                 sleep(Duration::from_millis(LOOK_MS)).await;
                 continue;
             };
             let watch = partition.watch(Arc::clone(&self.shared.wake));
-            self.orders = *self.shared.orders.lock();
+            self.task_settings = *self.shared.task_settings.lock();
             // Boxed, so that an idle partition's task is small.
-            let stepped = Box::pin(self.step(tiering, &partition)).await;
-            self.report_problem(&partition, stepped.as_ref().err());
-            match stepped {
+            let step_result = Box::pin(self.step(tiering, &partition)).await;
+            self.report_problem(&partition, step_result.as_ref().err());
+            match step_result {
                 Ok(true) => backoff.reset(),
                 Ok(false) => {
                     sleep(Duration::from_millis(LOOK_MS)).await;
-                    let polls = watch.is_none()
-                        || self.is_sweep_held
+                    let needs_polling = watch.is_none()
+                        || self.is_sweep_deferred
                         || partition.tiers.unreadable().is_some();
                     let _ =
-                        timeout(self.idle_time(tiering, polls), self.shared.wake.notified()).await;
+                        timeout(self.idle_time(tiering, needs_polling), self.shared.wake.notified()).await;
                 }
                 Err(error) => {
-                    self.sweep_within_ms = self.sweep_within_ms.min(SWEEP_SOON_MS);
+                    self.sweep_within_ms = self.sweep_within_ms.min(EARLY_SWEEP_MS);
                     // Reads are probed only after a repeated failure.
                     if error.is_unavailable() && backoff.attempts() > 0 {
                         Box::pin(partition.tiered().probe_reads()).await;
@@ -149,17 +149,17 @@ impl Leader {
     }
 
     fn until_sweep(&self) -> Duration {
-        let mut interval_ms = self.sweep_within_ms.min(self.orders.sweep_interval_ms);
+        let mut interval_ms = self.sweep_within_ms.min(self.task_settings.sweep_interval_ms);
         if self.has_retired {
-            interval_ms = interval_ms.min((self.orders.grace_ms / SWEEPS_PER_GRACE).max(LOOK_MS));
+            interval_ms = interval_ms.min((self.task_settings.grace_ms / SWEEPS_PER_GRACE).max(LOOK_MS));
         }
-        Duration::from_millis(interval_ms).saturating_sub(self.swept.elapsed())
+        Duration::from_millis(interval_ms).saturating_sub(self.swept_at.elapsed())
     }
 
-    fn idle_time(&self, tiering: &Tiering, polls: bool) -> Duration {
+    fn idle_time(&self, tiering: &Tiering, needs_polling: bool) -> Duration {
         let upload_ms =
             self.schedule.wait_ms().map(|ms| ms.saturating_sub(LOOK_MS).min(CLAIM_RENEW_MS));
-        let limits = upload_ms.into_iter().chain(polls.then_some(BACKOFF_MS_MAX));
+        let limits = upload_ms.into_iter().chain(needs_polling.then_some(BACKOFF_MS_MAX));
         let longest = self
             .until_sweep()
             .min(Duration::from_millis(tiering.host.config.retention_check_interval_ms()));
@@ -168,33 +168,33 @@ impl Leader {
 
     /// Does what is due. Returns whether the tier changed, which calls for another step.
     async fn step(&mut self, tiering: &Tiering, partition: &Arc<Partition>) -> Result<bool, Error> {
-        let epoch = self.orders.epoch;
+        let epoch = self.task_settings.epoch;
         let index = partition.topic_partition().partition;
-        let (bounds, pauses, is_copy) = {
+        let (bounds, pauses, is_mirrored) = {
             let image = tiering.metadata.image();
             let topic = image.topic_by_id(partition.topic_id()).ok_or(Error::Superseded)?;
             // The configs are read anew, because a deletion by outdated ones cannot be undone.
-            self.orders.config =
+            self.task_settings.config =
                 image.tier_config(topic, tiering.host.node, &tiering.host.statics());
-            let own = Only(image.state().configs(&ConfigResource::Topic(topic.name.clone())));
+            let topic_configs = Only(image.state().configs(&ConfigResource::Topic(topic.name.clone())));
             self.deletes_attached =
-                REMOTE_DELETE_ATTACHED.get(&own) && !image.state().bucket().has_left();
+                REMOTE_DELETE_ATTACHED.get(&topic_configs) && !image.state().bucket().has_left();
             // A nonzero grace period leaves deletions to the sweeps, which can put them off.
-            let grace_ms_min = u64::from(tiering.competitors.hold_deletions());
-            self.orders.grace_ms = tiering.settings(&image).grace_ms.max(grace_ms_min);
-            let is_copy = image.state().mirrors().is_mirrored(topic.id);
-            (topic.bounds(index), image.retention_pauses(topic, index), is_copy)
+            let grace_ms_min = u64::from(tiering.competitors.blocks_deletions());
+            self.task_settings.grace_ms = tiering.settings(&image).grace_ms.max(grace_ms_min);
+            let is_mirrored = image.state().mirrors().is_mirrored(topic.id);
+            (topic.bounds(index), image.retention_pauses(topic, index), is_mirrored)
         };
-        let Some(config) = self.orders.config else {
+        let Some(config) = self.task_settings.config else {
             return self.turn_off(tiering, partition, bounds).await;
         };
         let (local, upload) = self.scan(tiering, partition, config, pauses.clone(), bounds).await?;
         let _round = tiering.begin_round(partition.topic_id()).await;
-        let target = Target::new(tiering, partition, epoch, bounds)?;
+        let tier = PartitionTier::new(tiering, partition, epoch, bounds)?;
         if let Some(pointer) = bounds.pointer()
-            && !self.publish(&target, pointer).await?
+            && !self.publish(&tier, pointer).await?
         {
-            return self.rebase(&target, pointer, &local).await.map(|()| true);
+            return self.rebase(&tier, pointer, &local).await.map(|()| true);
         }
         let uploaded = bounds.pointer().map_or(local.start, |pointer| pointer.end.max(local.start));
         self.shared.report.lock().uploaded = uploaded;
@@ -203,13 +203,13 @@ impl Leader {
             .lock()
             .take_if(|flush| matches!(*flush, Flush::Upto(end) if end <= uploaded));
         // A bucket that refuses to list or delete must not stop uploads.
-        let swept = match self.evict_and_sweep(&target, &local).await {
+        let swept = match self.evict_and_sweep(&tier, &local).await {
             Ok(true) => return Ok(true),
-            tended => tended.map(drop),
+            result => result.map(drop),
         };
         let clock = &tiering.host.clock;
-        let source_start = if is_copy { partition.source_start.offset() } else { Offset(i64::MAX) };
-        let expiry = Expiry {
+        let source_start = if is_mirrored { partition.source_start.offset() } else { Offset(i64::MAX) };
+        let expiry = ExpiryPolicy {
             log_start: if bounds.pointer().is_some() { bounds.start() } else { local.start },
             limit: config.total,
             pauses,
@@ -221,10 +221,10 @@ impl Leader {
         // Without a head, an older copy that adopts the bucket would use the deleted offsets again.
         // A mirror takes its offsets from its source, and a pointer would keep it from copying afresh.
         let is_emptied = local.start > Offset::ZERO && local.pending_bytes == 0;
-        let owes_head =
-            is_emptied && bounds.pointer().is_none() && !config.copy_disabled && !is_copy;
-        if (upload.is_some() || owes_head || self.owes_commit || self.has_expired(&expiry))
-            && self.change(&target, &expiry, upload).await?
+        let needs_head =
+            is_emptied && bounds.pointer().is_none() && !config.copy_disabled && !is_mirrored;
+        if (upload.is_some() || needs_head || self.needs_commit || self.has_expired(&expiry))
+            && self.change(&tier, &expiry, upload).await?
         {
             return swept.map(|()| true);
         }
@@ -251,11 +251,11 @@ impl Leader {
         let uploaded =
             bounds.pointer().map_or(Offset::ZERO, |pointer| pointer.end.max(bounds.start()));
         let partition = Arc::clone(partition);
-        let epoch = self.orders.epoch;
+        let epoch = self.task_settings.epoch;
         let mut position = self.position;
-        let follows_points =
+        let has_restore_points =
             config.copy_lag.is_none() && tiering.metadata.image().state().bucket().point() != 0;
-        config.copy_lag.take_if(|_| *self.shared.doomed_upto.lock() > uploaded);
+        config.copy_lag.take_if(|_| *self.shared.pending_deletion_upto.lock() > uploaded);
         let is_requested = *self.shared.flush.lock() == Some(Flush::Requested);
         let scan = move || {
             partition.tiered().retry_unreadable();
@@ -274,8 +274,8 @@ impl Leader {
         let interval_ms = match *self.shared.flush.lock() {
             // A flush that only waits for its head must not upload the records since.
             Some(Flush::Upto(end)) if end > uploaded => 0,
-            _ if follows_points => interval_behind_points(self.orders.upload_interval_ms),
-            _ => self.orders.upload_interval_ms,
+            _ if has_restore_points => interval_with_restore_points(self.task_settings.upload_interval_ms),
+            _ => self.task_settings.upload_interval_ms,
         };
         let upload = self.schedule.due(&local, uploaded, interval_ms, now_ms);
         let upload = upload.filter(|_| !config.copy_disabled);
@@ -292,11 +292,11 @@ impl Leader {
         bounds: LogBounds,
     ) -> Result<bool, Error> {
         if let Some(pointer) = bounds.pointer()
-            && let Ok(target) = Target::new(tiering, partition, self.orders.epoch, bounds)
+            && let Ok(tier) = PartitionTier::new(tiering, partition, self.task_settings.epoch, bounds)
         {
             // The head is written first, since it will be the only record of the tier. A failure is
             // ignored, because turning tiering off must work without the bucket.
-            let _ = timeout(Duration::from_millis(BACKOFF_MS_MAX), self.publish(&target, pointer))
+            let _ = timeout(Duration::from_millis(BACKOFF_MS_MAX), self.publish(&tier, pointer))
                 .await;
         }
         self.schedule = Schedule::default();
@@ -307,7 +307,7 @@ impl Leader {
             (report.pending_bytes, report.due_since_ms) = (0, None);
         }
         let _round = tiering.begin_round(partition.topic_id()).await;
-        if bounds.pointer().is_some() || std::mem::take(&mut self.owes_commit) {
+        if bounds.pointer().is_some() || std::mem::take(&mut self.needs_commit) {
             if held_from(tiering, partition).max(bounds.start()) < bounds.log_start {
                 // Dead letters are still held. `Superseded` is retried soon, and is not reported.
                 return Err(Error::Superseded);
@@ -318,32 +318,32 @@ impl Leader {
             }
             self.published = None;
             let off = Bound::Pointer(bounds.generation(), None);
-            let decided = tiering.commit(partition, self.orders.epoch, &[off]).await?;
-            if let Some(pointer) = bounds.pointer().filter(|_| decided.pointer().is_none()) {
-                self.note_drop(partition, pointer.first.0..pointer.end, "tiering was turned off");
+            let committed = tiering.commit(partition, self.task_settings.epoch, &[off]).await?;
+            if let Some(pointer) = bounds.pointer().filter(|_| committed.pointer().is_none()) {
+                self.log_dropped_records(partition, pointer.first.0..pointer.end, "tiering was turned off");
             }
             self.sweep_within_ms = 0;
-            return decided.pointer().is_none().then_some(true).ok_or(Error::Superseded);
+            return committed.pointer().is_none().then_some(true).ok_or(Error::Superseded);
         }
-        self.sweep(&Target::new(tiering, partition, self.orders.epoch, bounds)?).await?;
-        Ok(self.owes_commit)
+        self.sweep(&PartitionTier::new(tiering, partition, self.task_settings.epoch, bounds)?).await?;
+        Ok(self.needs_commit)
     }
 
     /// Writes the head of a new pointer, and then deletes what it replaces. Returns false if the
     /// manifest is lost or another cluster's.
-    async fn publish(&mut self, target: &Target<'_>, pointer: Pointer) -> Result<bool, Error> {
+    async fn publish(&mut self, tier: &PartitionTier<'_>, pointer: Pointer) -> Result<bool, Error> {
         if self.published.as_ref().is_some_and(|published| published.pointer == pointer) {
             return Ok(true);
         }
-        let Target { store, home, index, .. } = target;
-        let first = match target.manifest().await {
+        let PartitionTier { store, home, index, .. } = tier;
+        let first = match tier.manifest().await {
             _ if pointer.cluster != home.cluster => return Ok(false),
             Err(Error::Remote(error)) if error.is_loss() => return Ok(false),
             manifest => manifest?.entries().first().cloned(),
         };
         let head =
-            format::seal(&head(target, pointer, self.orders.config).ok_or(Error::Superseded)?);
-        target.permit().await?;
+            format::seal(&head(tier, pointer, self.task_settings.config).ok_or(Error::Superseded)?);
+        tier.check_claim().await?;
         store.put(&home.head(*index, pointer.manifest.generation), vec![head]).await?;
         if pointer.manifest.generation == 1
             && first.as_ref().is_some_and(|entry| entry.home.is_some())
@@ -351,35 +351,35 @@ impl Leader {
             // A sweep runs at once, so that health shows whether the restored objects exist.
             self.sweep_within_ms = 0;
         }
-        let before = self.published.replace(Published { pointer, first });
+        let before = self.published.replace(PublishedManifest { pointer, first });
 
-        if !self.garbage.is_empty() && !target.may_delete().await? {
+        if !self.garbage.is_empty() && !tier.may_delete().await? {
             self.garbage.clear();
-            self.is_sweep_held = true;
+            self.is_sweep_deferred = true;
         }
-        let (own, attached): (Vec<_>, Vec<_>) =
+        let (not_attached, attached): (Vec<_>, Vec<_>) =
             self.garbage.drain(..).partition(|entry| entry.home.is_none());
         let old_head =
             before.map(|published| home.head(*index, published.pointer.manifest.generation));
-        let names = old_head.into_iter().chain(own.iter().map(|entry| home.object(*index, entry)));
+        let names = old_head.into_iter().chain(not_attached.iter().map(|entry| home.object(*index, entry)));
         store.remove(&names.collect::<Vec<_>>()).await?;
         if self.deletes_attached {
-            target.objects().remove(&attached).await?;
+            tier.objects().remove(&attached).await?;
         }
         Ok(true)
     }
 
     async fn rebase(
         &mut self,
-        target: &Target<'_>,
+        tier: &PartitionTier<'_>,
         pointer: Pointer,
         local: &LocalLog,
     ) -> Result<(), Error> {
         let pause = Duration::from_millis(REBUILD_RETRY_MS);
-        let may_rebuild = self.rebuild_failed.is_none_or(|at| at.elapsed() >= pause);
-        let result = target.rebase(pointer, local, may_rebuild).await;
+        let may_rebuild = self.rebuild_failed_at.is_none_or(|at| at.elapsed() >= pause);
+        let result = tier.rebase(pointer, local, may_rebuild).await;
         if may_rebuild && result.as_ref().is_err_and(Error::is_loss) {
-            self.rebuild_failed = Some(Instant::now());
+            self.rebuild_failed_at = Some(Instant::now());
         }
         // What the new manifest lacks is uploaded at once.
         self.schedule = Schedule::default();
@@ -389,27 +389,27 @@ impl Leader {
     /// Evicts and sweeps, and repairs what either finds lost. Returns whether the tier changed.
     async fn evict_and_sweep(
         &mut self,
-        target: &Target<'_>,
+        tier: &PartitionTier<'_>,
         local: &LocalLog,
     ) -> Result<bool, Error> {
         if self.schedule.wait_ms().is_some() {
-            target.tiering.permit(target.home.cluster, Intent::Wait).await?;
+            tier.tiering.check_claim(tier.home.cluster, AccessIntent::Wait).await?;
         }
-        let Some(pointer) = target.bounds.pointer() else {
-            return self.sweep(target).await.map(|_| false);
+        let Some(pointer) = tier.bounds.pointer() else {
+            return self.sweep(tier).await.map(|_| false);
         };
-        let checked = match evict(target, pointer, local).await {
-            Ok(lost) if lost.is_empty() => self.sweep(target).await,
+        let checked = match evict(tier, pointer, local).await {
+            Ok(lost) if lost.is_empty() => self.sweep(tier).await,
             checked => checked,
         };
         match checked {
             Err(error) if error.is_loss() => {
-                self.rebase(target, pointer, local).await?;
+                self.rebase(tier, pointer, local).await?;
                 // The next sweep is delayed, so that corrupt downloads cannot cause a commit loop.
-                (self.swept, self.sweep_within_ms) = (Instant::now(), SWEEP_SOON_MS);
+                (self.swept_at, self.sweep_within_ms) = (Instant::now(), EARLY_SWEEP_MS);
                 Ok(true)
             }
-            lost => self.upload_again(target, &lost?, local).await,
+            lost => self.upload_again(tier, &lost?, local).await,
         }
     }
 
@@ -417,61 +417,61 @@ impl Leader {
     /// faults. Returns whether the tier changed.
     async fn upload_again(
         &mut self,
-        target: &Target<'_>,
+        tier: &PartitionTier<'_>,
         lost: &[Entry],
         local: &LocalLog,
     ) -> Result<bool, Error> {
         // An eviction may have moved the local log start during this step.
-        let image = target.tiering.metadata.image();
-        let decided =
-            image.topic_by_id(target.home.topic).ok_or(Error::Superseded)?.bounds(target.index);
-        let local_start = decided.log_start.max(local.start);
+        let image = tier.tiering.metadata.image();
+        let committed =
+            image.topic_by_id(tier.home.topic).ok_or(Error::Superseded)?.bounds(tier.index);
+        let local_start = committed.log_start.max(local.start);
         let last_evicted = |block: &Entry| block.end.min(local_start).plus(-1);
         if let Some(block) =
-            lost.iter().find(|block| last_evicted(block) >= block.start.max(decided.start()))
+            lost.iter().find(|block| last_evicted(block) >= block.start.max(committed.start()))
         {
             let error =
-                target.objects().batches(block).await.err().filter(purlin_remote::Error::is_loss);
+                tier.objects().batches(block).await.err().filter(purlin_remote::Error::is_loss);
             let error = error
-                .unwrap_or_else(|| purlin_remote::Error::Missing(target.objects().name(block)));
-            target.partition.tiered().note_fault(last_evicted(block), error);
+                .unwrap_or_else(|| purlin_remote::Error::Missing(tier.objects().name(block)));
+            tier.partition.tiered().note_fault(last_evicted(block), error);
         }
         let Some(block) = lost.iter().find(|block| block.end > local_start) else {
             return Ok(false);
         };
-        let mut change = target.change(Manifest::clone(&*target.manifest().await?));
+        let mut change = tier.change(Manifest::clone(&*tier.manifest().await?));
         change.truncate(block.start.max(local_start)).await?;
         change.refill(local).await?;
-        self.retire(target).await?;
+        self.retire(tier).await?;
         change.commit(false).await?;
-        let partition = target.partition.topic_partition();
-        let object = target.objects().name(block);
+        let partition = tier.partition.topic_partition();
+        let object = tier.objects().name(block);
         purlin_base::error!(%partition, object, "an object was lost; uploaded again from there");
         Ok(true)
     }
 
     /// Keeps the current head for the grace period. Must precede a commit that drops records.
-    async fn retire(&mut self, target: &Target<'_>) -> Result<(), Error> {
-        let Some(pointer) = target.bounds.pointer().filter(|_| self.orders.grace_ms > 0) else {
+    async fn retire(&mut self, tier: &PartitionTier<'_>) -> Result<(), Error> {
+        let Some(pointer) = tier.bounds.pointer().filter(|_| self.task_settings.grace_ms > 0) else {
             return Ok(());
         };
-        let head = head(target, pointer, self.orders.config).ok_or(Error::Superseded)?;
+        let head = head(tier, pointer, self.task_settings.config).ok_or(Error::Superseded)?;
         self.has_retired = true;
-        target.permit().await?;
-        Ok(Retired::write(&target.store, &target.home, target.index, &head).await?)
+        tier.check_claim().await?;
+        Ok(Retired::write(&tier.store, &tier.home, tier.index, &head).await?)
     }
 
-    fn note_drop(&self, partition: &Partition, offsets: Range<Offset>, reason: &str) {
+    fn log_dropped_records(&self, partition: &Partition, offsets: Range<Offset>, reason: &str) {
         let partition = partition.topic_partition();
-        let grace_ms = self.orders.grace_ms;
+        let grace_ms = self.task_settings.grace_ms;
         let from = offsets.start.0;
         let upto = offsets.end.0;
         purlin_base::info!(%partition, from, upto, reason, grace_ms, "dropped records from the tier");
     }
 
-    fn has_expired(&self, expiry: &Expiry) -> bool {
-        self.published.as_ref().is_some_and(|Published { pointer, first }| {
-            let is_due = |first: &Entry| !first.is_block() || expiry.takes(first, pointer.bytes);
+    fn has_expired(&self, expiry: &ExpiryPolicy) -> bool {
+        self.published.as_ref().is_some_and(|PublishedManifest { pointer, first }| {
+            let is_due = |first: &Entry| !first.is_block() || expiry.has_expired_block(first, pointer.bytes);
             expiry.log_start > pointer.first.0 || first.as_ref().is_some_and(is_due)
         })
     }
@@ -480,69 +480,69 @@ impl Leader {
     /// failure, it still commits the part that succeeded.
     async fn change(
         &mut self,
-        target: &Target<'_>,
-        expiry: &Expiry,
+        tier: &PartitionTier<'_>,
+        expiry: &ExpiryPolicy,
         upload: Option<Upload>,
     ) -> Result<bool, Error> {
-        if target.bounds.pointer().is_none() && target.bounds.generation() > 0 {
+        if tier.bounds.pointer().is_none() && tier.bounds.generation() > 0 {
             // Tiering was turned off and on. A new head would hide that the last one is not retired yet.
-            let heads = target.store.list(&target.home.heads(target.index)).await?;
-            remove_old_heads(target, heads.into_keys().collect()).await?;
+            let heads = tier.store.list(&tier.home.heads(tier.index)).await?;
+            remove_old_heads(tier, heads.into_keys().collect()).await?;
         }
-        let before = target.manifest().await.inspect_err(|_| self.published = None)?;
-        let mut change = target.change(Manifest::clone(&before));
+        let before = tier.manifest().await.inspect_err(|_| self.published = None)?;
+        let mut change = tier.change(Manifest::clone(&before));
         let unchanged = change.manifest.clone();
         change.manifest.raise_start(expiry.log_start);
         let mut outcome = change.expire(expiry).await;
-        let mut is_whole = false;
-        let mut is_done = false;
+        let mut is_fully_uploaded = false;
+        let mut has_uploaded = false;
         if let Some(plan) = upload {
             let end = plan.offsets.end;
-            let bytes = change.manifest.bytes() + plan.bytes - plan.rest_bytes;
+            let bytes = change.manifest.bytes() + plan.bytes - plan.remainder_bytes_min;
             outcome = change.upload(plan).await.and(outcome);
-            is_whole = change.manifest.end() >= end;
-            is_done = is_whole || change.manifest.bytes() > bytes;
+            is_fully_uploaded = change.manifest.end() >= end;
+            has_uploaded = is_fully_uploaded || change.manifest.bytes() > bytes;
         }
-        if change.manifest == unchanged && !self.owes_commit {
+        if change.manifest == unchanged && !self.needs_commit {
             return outcome.map(|()| false);
         }
         let dropped = before.start()..change.manifest.start().min(before.end());
         if !dropped.is_empty() {
-            self.retire(target).await?;
+            self.retire(tier).await?;
         }
         self.garbage = change.commit(false).await?;
-        if self.orders.grace_ms > 0 {
+        if self.task_settings.grace_ms > 0 {
             // A retired head may still need these objects, so the sweeps delete them later.
             self.garbage.clear();
         }
         if !dropped.is_empty() {
             let reason =
                 if dropped.end <= expiry.log_start { "DeleteRecords" } else { "retention" };
-            self.note_drop(target.partition, dropped, reason);
+            self.log_dropped_records(tier.partition, dropped, reason);
         }
-        self.owes_commit = false;
-        if is_whole {
+        self.needs_commit = false;
+        if is_fully_uploaded {
             self.schedule.caught_up();
         }
-        if is_done {
+        if has_uploaded {
             self.shared.report.lock().due_since_ms = None;
         }
         outcome.map(|()| true)
     }
 
     /// Sweeps if that is due, and returns the lost blocks.
-    async fn sweep(&mut self, target: &Target<'_>) -> Result<Vec<Entry>, Error> {
+    async fn sweep(&mut self, tier: &PartitionTier<'_>) -> Result<Vec<Entry>, Error> {
         let corrupt = self.shared.lost.lock().take();
-        let is_released = self.is_sweep_held && !target.tiering.competitors.hold_deletions();
-        if !self.until_sweep().is_zero() && corrupt.is_none() && !is_released {
+        let may_resume_deletions = self.is_sweep_deferred && !tier.tiering.competitors.blocks_deletions();
+        if !self.until_sweep().is_zero() && corrupt.is_none() && !may_resume_deletions {
             return Ok(Vec::new());
         }
-        let grace = Grace::new(self.orders.grace_ms, &*target.tiering.host.clock);
-        let swept = sweep(target, grace, self.deletes_attached).await?;
-        self.is_sweep_held = swept.is_held;
-        (self.owes_commit, self.has_retired, self.swept) =
-            (swept.owes_commit, swept.has_retired, Instant::now());
-        self.sweep_within_ms = if self.owes_commit { SWEEP_SOON_MS } else { u64::MAX };
+        let grace = GracePeriod::new(self.task_settings.grace_ms, &*tier.tiering.host.clock);
+        let swept = sweep(tier, grace, self.deletes_attached).await?;
+        self.is_sweep_deferred = swept.is_deferred;
+        (self.needs_commit, self.has_retired, self.swept_at) =
+            (swept.needs_commit, swept.has_retired, Instant::now());
+        self.sweep_within_ms = if self.needs_commit { EARLY_SWEEP_MS } else { u64::MAX };
         if !swept.has_head && self.published.take().is_some() {
             self.shared.wake.notify_one();
         }
@@ -562,36 +562,36 @@ fn held_from(tiering: &Tiering, partition: &Partition) -> Offset {
 
 /// Applies local retention to what the published `pointer` covers, unless it finds lost blocks.
 async fn evict(
-    target: &Target<'_>,
+    tier: &PartitionTier<'_>,
     pointer: Pointer,
     local: &LocalLog,
 ) -> Result<Vec<Entry>, Error> {
     let limit = if Mutant::EvictedBeforeUpload.is_active() { local.copy_upto } else { pointer.end };
     let upto = local.evict_upto.min(limit);
-    if upto > target.bounds.log_start {
-        let objects = target.objects();
-        let offsets = local.start.max(target.bounds.log_start)..upto;
-        let blocks = objects.within(target.manifest().await?.entries(), offsets).await?.blocks;
+    if upto > tier.bounds.log_start {
+        let objects = tier.objects();
+        let offsets = local.start.max(tier.bounds.log_start)..upto;
+        let blocks = objects.within(tier.manifest().await?.entries(), offsets).await?.blocks;
         let lost = objects.lost(&blocks, &BTreeMap::new()).await?;
-        target.tiering.permit(target.home.cluster, Intent::Evict).await?;
+        tier.tiering.check_claim(tier.home.cluster, AccessIntent::Evict).await?;
         if !lost.is_empty() && !Mutant::EvictedUnchecked.is_active() {
             return Ok(lost);
         }
-        let newest = spawn::in_place(|| target.partition.tiered().max_timestamp_below(upto));
+        let newest = spawn::in_place(|| tier.partition.tiered().max_timestamp_below(upto));
         let newest =
             newest.map_or(pointer.max_timestamp, |timestamp| timestamp.min(pointer.max_timestamp));
         let bound = Bound::LocalStart(upto, newest);
-        target.tiering.commit(target.partition, target.epoch, &[bound]).await?;
+        tier.tiering.commit(tier.partition, tier.epoch, &[bound]).await?;
     }
     Ok(Vec::new())
 }
 
-fn head(target: &Target<'_>, pointer: Pointer, config: Option<TierConfig>) -> Option<Head> {
-    let host = &target.tiering.host;
-    let image = target.tiering.metadata.image();
-    let topic = image.topic_by_id(target.home.topic)?;
-    let own = image.state().configs(&ConfigResource::Topic(topic.name.clone()));
-    let own = own.into_iter().flatten().map(|(name, value)| (name.clone(), value.clone()));
+fn head(tier: &PartitionTier<'_>, pointer: Pointer, config: Option<TierConfig>) -> Option<Head> {
+    let host = &tier.tiering.host;
+    let image = tier.tiering.metadata.image();
+    let topic = image.topic_by_id(tier.home.topic)?;
+    let topic_configs = image.state().configs(&ConfigResource::Topic(topic.name.clone()));
+    let topic_configs = topic_configs.into_iter().flatten().map(|(name, value)| (name.clone(), value.clone()));
     // The retention in force is stored, or another cluster's defaults could delete restored
     // records.
     let total = config.map_or(Retention { ms: -1, bytes: -1 }, |config| config.total);
@@ -602,7 +602,7 @@ fn head(target: &Target<'_>, pointer: Pointer, config: Option<TierConfig>) -> Op
         created: topic.created_at,
         partitions: i32::try_from(topic.partition_count()).ok()?,
         replication_factor: topic.replication_factor_intended(),
-        configs: retention.chain(own).collect_tree(),
+        configs: retention.chain(topic_configs).collect_tree(),
     };
-    Some(Head { pointer, start: target.bounds.start(), written: host.clock.now(), topic })
+    Some(Head { pointer, start: tier.bounds.start(), written: host.clock.now(), topic })
 }

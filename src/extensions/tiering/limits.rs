@@ -5,7 +5,7 @@ const MIB: u64 = 1024 * 1024;
 /// Record bytes at which an object is complete.
 pub(crate) const OBJECT_BYTES: u64 = 16 * MIB;
 
-/// No quota makes an object smaller than this.
+/// The smallest target size of an object, however low the upload quota is.
 pub(crate) const OBJECT_BYTES_MIN: u64 = MIB / 4;
 
 /// Record bytes at which a block is complete: the unit of downloads, checksums and expiry.
@@ -26,8 +26,8 @@ pub const LOOK_MS: u64 = 500;
 /// Longest pause after a failure.
 pub(crate) const BACKOFF_MS_MAX: u64 = 5_000;
 
-/// Time from an election, a failure or a topic's deletion to the search for what it left behind.
-pub(crate) const SWEEP_SOON_MS: u64 = 60_000;
+/// The delay from an election, a failure or a topic's deletion to the sweep for orphaned objects.
+pub(crate) const EARLY_SWEEP_MS: u64 = 60_000;
 
 /// How long a reading of the claim permits writes to the bucket.
 pub(crate) const CLAIM_CHECK_MS: u64 = 2_000;
@@ -44,7 +44,7 @@ pub(crate) const POINT_ABANDONED_MS: u64 = 120_000;
 /// A snapshot is replaced once it exceeds twice the size of its log by this much.
 pub(crate) const SNAPSHOT_SLACK_BYTES: u64 = MIB;
 
-/// Threads that upload and download.
+/// The most threads that upload and download.
 pub(crate) const THREADS_MAX: usize = 4;
 
 const _: () = assert!(READ_BYTES <= BLOCK_BYTES && BLOCK_BYTES <= OBJECT_BYTES);

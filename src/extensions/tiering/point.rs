@@ -2,14 +2,14 @@
 //! them (decision 082). The messages travel between nodes, so the order of their fields must not
 //! change.
 
-use super::change::Target;
+use super::change::PartitionTier;
 use super::jobs::{Copied, Outcome, UploadStarted};
 use super::point_state::{CheckedSnapshot, CurrentPoint, Led, Points};
-use super::turns::Turns;
+use super::turns::FairQueue;
 use super::{Error, Tiering, snapshot};
 use crate::limits::LOOK_MS;
 use futures::future::try_join_all;
-use purlin_base::types::Offset;
+use purlin_base::types::{Offset, PartitionId};
 use purlin_base::types::point::{OffsetSnapshot, Saved, Snapshot};
 use purlin_replication::partition::{CompactionPause, Partition};
 use serde::{Deserialize, Serialize};
@@ -26,8 +26,10 @@ const OPEN_TRANSACTION_WAIT_MS: u64 = 500;
 /// The most snapshots that a node extends at once.
 const SNAPSHOTS_MAX: usize = 16;
 
+/// A leader's offsets for one partition, from which the keeper plans a restore point.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub struct PolledOffsets {
+    /// The partition's offsets at the time of the poll.
     pub cut: OffsetSnapshot,
     /// Whether the bucket already has all that a point at these offsets needs.
     pub is_saved: bool,
@@ -38,6 +40,7 @@ pub struct PolledOffsets {
 /// The keeper's request to upload a partition's records up to `cut`, extending `previous`.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub struct Order {
+    /// The partition, in the epoch in which the receiver leads it.
     pub led: Led,
     pub cut: OffsetSnapshot,
     pub previous: Option<Snapshot>,
@@ -52,10 +55,10 @@ enum SaveMode {
     Delayed,
 }
 
-fn find(tiering: &Tiering, led: Led) -> Result<(Arc<Partition>, SaveMode), Error> {
-    let partition = tiering.host.table.by_id(led.topic, led.index).ok_or(Error::Superseded)?;
+fn find(tiering: &Tiering, led_partition: Led) -> Result<(Arc<Partition>, SaveMode), Error> {
+    let partition = tiering.host.table.by_id(led_partition.topic, led_partition.index).ok_or(Error::Superseded)?;
     let image = tiering.metadata.image();
-    let topic = image.topic_by_id(led.topic).ok_or(Error::Superseded)?;
+    let topic = image.topic_by_id(led_partition.topic).ok_or(Error::Superseded)?;
     let mode = match image.tier_config(topic, tiering.host.node, &tiering.host.statics()) {
         None if image.has_snapshots(topic) => SaveMode::Snapshot,
         None => return Err(Error::Superseded),
@@ -65,10 +68,10 @@ fn find(tiering: &Tiering, led: Led) -> Result<(Arc<Partition>, SaveMode), Error
     Ok((partition, mode))
 }
 
-fn explain(tiering: &Tiering, led: Led, error: &Error) -> String {
+fn explain(tiering: &Tiering, led_partition: Led, error: &Error) -> String {
     let image = tiering.metadata.image();
-    let name = image.topic_by_id(led.topic).map_or("a deleted topic", |topic| topic.name.as_str());
-    format!("{name}-{}: {error}", led.index)
+    let name = image.topic_by_id(led_partition.topic).map_or("a deleted topic", |topic| topic.name.as_str());
+    format!("{name}-{}: {error}", led_partition.index)
 }
 
 impl Points {
@@ -78,25 +81,25 @@ impl Points {
         &self,
         tiering: &Tiering,
         point: Option<u64>,
-        all: &[Led],
+        partitions: &[Led],
     ) -> Result<Vec<PolledOffsets>, String> {
         let image = tiering.metadata.image();
         let interval_ms = tiering.settings(&image).sweep_interval_ms;
         let mut holds = BTreeMap::new();
-        let mut one = |led: Led| {
-            let (partition, mode) = find(tiering, led)?;
+        let mut poll_partition = |led_partition: Led| {
+            let (partition, mode) = find(tiering, led_partition)?;
             let (cut, hold) = partition
-                .uploads(led.epoch)
+                .uploads(led_partition.epoch)
                 .snapshot_offsets(point.is_some() && mode == SaveMode::Snapshot)?;
-            holds.extend(hold.map(|hold| (led, hold)));
-            let known = self.checked(led, interval_ms);
+            holds.extend(hold.map(|hold| (led_partition, hold)));
+            let checked_snapshot = self.checked(led_partition, interval_ms);
             let is_empty = cut.start == cut.end;
             let pointer =
-                image.topic_by_id(led.topic).and_then(|topic| topic.bounds(led.index).pointer());
+                image.topic_by_id(led_partition.topic).and_then(|topic| topic.bounds(led_partition.index).pointer());
             let is_saved = is_empty
                 || match mode {
                     SaveMode::Snapshot => {
-                        known.is_some_and(|snapshot| snapshot.saved.cut.end == cut.end)
+                        checked_snapshot.is_some_and(|snapshot| snapshot.saved.cut.end == cut.end)
                     }
                     SaveMode::Tier => pointer.is_some_and(|pointer| pointer.end >= cut.end),
                     SaveMode::Delayed => true,
@@ -104,19 +107,19 @@ impl Points {
             Ok(PolledOffsets {
                 cut,
                 is_saved,
-                wants_check: mode == SaveMode::Snapshot && known.is_none(),
+                wants_check: mode == SaveMode::Snapshot && checked_snapshot.is_none(),
             })
         };
-        let found = all
+        let offsets = partitions
             .iter()
-            .map(|led| one(*led).map_err(|error| explain(tiering, *led, &error)))
+            .map(|led_partition| poll_partition(*led_partition).map_err(|error| explain(tiering, *led_partition, &error)))
             .collect::<Result<_, _>>()?;
         if let Some(id) = point {
             let mut current = self.current.lock();
             *current = Some(CurrentPoint { id, requested_at: Instant::now(), holds: Some(holds) });
             self.jobs.retain(Some(id));
         }
-        Ok(found)
+        Ok(offsets)
     }
 
     /// Starts the uploads unless they are running, and waits briefly. Returns `None` until they
@@ -127,7 +130,7 @@ impl Points {
         point: u64,
         orders: Vec<Order>,
     ) -> Result<Option<Vec<Copied>>, String> {
-        let by_topic = || orders.chunk_by(|one, other| one.led.topic == other.led.topic);
+        let by_topic = || orders.chunk_by(|order, next| order.led.topic == next.led.topic);
         let topics = Vec::from_iter(by_topic().map(|orders| orders[0].led.topic));
         {
             let runtime = tiering.runtime().map_err(|error| error.to_string())?;
@@ -138,13 +141,13 @@ impl Points {
                 .ok_or("a leader has given it up")?;
             current.requested_at = Instant::now();
             if let Some(mut holds) = current.holds.take() {
-                let _inside = runtime.enter();
+                let _runtime_guard = runtime.enter();
                 let saver = Arc::new(PointSaver::new(Arc::clone(tiering)));
                 for (topic, orders) in topics.iter().zip(by_topic()) {
                     let held = orders.iter().map(|order| (*order, holds.remove(&order.led)));
-                    let begun = UploadStarted::default();
-                    let work = Arc::clone(&saver).save_topic(held.collect(), begun.clone());
-                    self.jobs.start(point, *topic, begun, work);
+                    let upload_started = UploadStarted::default();
+                    let work = Arc::clone(&saver).save_topic(held.collect(), upload_started.clone());
+                    self.jobs.start(point, *topic, upload_started, work);
                 }
             }
         }
@@ -160,51 +163,51 @@ impl Points {
 struct PointSaver {
     tiering: Arc<Tiering>,
     snapshots: Semaphore,
-    turns: Turns,
+    turns: FairQueue,
     /// The deadline for open transactions to end, after which their records are copied.
-    settled: Instant,
+    transaction_deadline: Instant,
     sweep_ms: u64,
 }
 
 impl PointSaver {
     fn new(tiering: Arc<Tiering>) -> Self {
         let sweep_ms = tiering.settings(&tiering.metadata.image()).sweep_interval_ms;
-        let settled = Instant::now() + Duration::from_millis(OPEN_TRANSACTION_WAIT_MS);
+        let transaction_deadline = Instant::now() + Duration::from_millis(OPEN_TRANSACTION_WAIT_MS);
         let snapshots = Semaphore::new(SNAPSHOTS_MAX);
-        Self { tiering, snapshots, turns: Turns::default(), settled, sweep_ms }
+        Self { tiering, snapshots, turns: FairQueue::default(), transaction_deadline, sweep_ms }
     }
 
     async fn save_topic(
         self: Arc<Self>,
         orders: Vec<(Order, Option<CompactionPause>)>,
-        begun: UploadStarted,
+        upload_started: UploadStarted,
     ) -> Outcome {
         let tiering = &*self.tiering;
         let mut copies = Vec::new();
         for (order, hold) in orders {
             let this = &self;
-            let begun = &begun;
+            let upload_started = &upload_started;
             copies.push(async move {
                 let _permit = this.turns.wait(order.led.topic, this.snapshots.acquire()).await;
-                begun.set();
+                upload_started.set();
                 // Boxed, so that a partition that waits takes little memory.
-                match Box::pin(copy(tiering, order, hold, this.settled, this.sweep_ms)).await {
+                match Box::pin(copy(tiering, order, hold, this.transaction_deadline, this.sweep_ms)).await {
                     Ok(copied) => Ok((order.led, copied)),
                     Err(error) => Err(explain(tiering, order.led, &error)),
                 }
             });
         }
-        let mut all = Vec::new();
-        for (led, (Copied { mut saved, has_gaps }, upto)) in try_join_all(copies).await? {
+        let mut results = Vec::new();
+        for (led_partition, (Copied { mut saved, has_gaps }, upto)) in try_join_all(copies).await? {
             if let Some(end) = upto {
-                let start = uploaded(tiering, led, end)
+                let start = uploaded(tiering, led_partition, end)
                     .await
-                    .map_err(|error| explain(tiering, led, &error))?;
+                    .map_err(|error| explain(tiering, led_partition, &error))?;
                 saved.cut.start = saved.cut.start.max(start);
             }
-            all.push(Copied { saved, has_gaps });
+            results.push(Copied { saved, has_gaps });
         }
-        Ok(all)
+        Ok(results)
     }
 }
 
@@ -213,89 +216,89 @@ async fn copy(
     tiering: &Tiering,
     order: Order,
     hold: Option<CompactionPause>,
-    settled: Instant,
+    transaction_deadline: Instant,
     sweep_ms: u64,
 ) -> Result<(Copied, Option<Offset>), Error> {
-    let Order { led, mut cut, previous } = order;
-    let (partition, mode) = find(tiering, led)?;
-    let target = || Target::new(tiering, &partition, led.epoch, Default::default());
+    let Order { led: led_partition, mut cut, previous } = order;
+    let (partition, mode) = find(tiering, led_partition)?;
+    let tier = || PartitionTier::new(tiering, &partition, led_partition.epoch, Default::default());
     match mode {
         _ if hold.is_some() != (mode == SaveMode::Snapshot) => Err(Error::Superseded),
         SaveMode::Delayed => Ok((Saved { cut, ..Saved::default() }.into(), None)),
         SaveMode::Snapshot => {
             let points = &tiering.points;
-            let target = target()?;
+            let tier = tier()?;
             let follows_loss = previous.map_or(Ok(false), |previous| {
-                snapshot::has_lost(&target, &previous, cut.start..cut.end)
+                snapshot::has_lost(&tier, &previous, cut.start..cut.end)
             })?;
             if follows_loss {
                 purlin_base::error!(partition = %partition.topic_partition(), "the log lacks records of its snapshot");
             }
             // The previous snapshot is set first, because a corrupt range may fail the copy.
             partition.restore_point.set_snapshot(
-                led.epoch,
-                target.home.cluster,
+                led_partition.epoch,
+                tier.home.cluster,
                 previous.filter(|_| !follows_loss),
             );
             let is_corrupt =
-                points.snapshots.lock().get(&led).is_some_and(|snapshot| snapshot.is_corrupt);
-            let known =
-                points.checked(led, sweep_ms).filter(|known| known.saved.snapshot == previous);
+                points.snapshots.lock().get(&led_partition).is_some_and(|snapshot| snapshot.is_corrupt);
+            let checked_snapshot =
+                points.checked(led_partition, sweep_ms).filter(|cached| cached.saved.snapshot == previous);
             let taken = snapshot::take(
-                &target,
+                &tier,
                 cut.start..cut.end,
                 previous.filter(|_| !is_corrupt),
-                known.is_none(),
+                checked_snapshot.is_none(),
             )
             .await?;
             let snapshot = taken.map(|taken| taken.snapshot);
-            partition.restore_point.set_snapshot(led.epoch, target.home.cluster, snapshot);
+            partition.restore_point.set_snapshot(led_partition.epoch, tier.home.cluster, snapshot);
             cut.start =
                 snapshot.map_or(cut.end, |snapshot| snapshot.pointer.first.0.max(cut.start));
             let saved = Saved { cut, snapshot, follows_loss };
-            let checked = known.map_or_else(Instant::now, |known| known.checked);
+            let checked = checked_snapshot.map_or_else(Instant::now, |cached| cached.checked);
             points
                 .snapshots
                 .lock()
-                .insert(led, CheckedSnapshot { saved, checked, is_corrupt: false });
+                .insert(led_partition, CheckedSnapshot { saved, checked, is_corrupt: false });
             Ok((Copied { saved, has_gaps: taken.is_some_and(|taken| taken.has_gaps) }, None))
         }
         SaveMode::Tier => {
             let is_open = || {
-                partition.in_epoch(led.epoch).offsets().map(|offsets| offsets.last_stable < cut.end)
+                partition.in_epoch(led_partition.epoch).offsets().map(|offsets| offsets.last_stable < cut.end)
             };
-            while is_open()? && Instant::now() < settled {
+            while is_open()? && Instant::now() < transaction_deadline {
                 sleep(Duration::from_millis(LOOK_MS / 10)).await;
             }
             let snapshot = match is_open()? {
-                true => snapshot::take(&target()?, cut.stable..cut.end, previous, true)
+                true => snapshot::take(&tier()?, cut.stable..cut.end, previous, true)
                     .await?
                     .map(|taken| taken.snapshot),
                 false => None,
             };
             let upto =
                 snapshot.map_or(cut.end, |snapshot| snapshot.pointer.first.0.max(cut.stable));
-            flush(tiering, led, upto)?;
+            flush(tiering, led_partition, upto)?;
             Ok((Saved { cut, snapshot, follows_loss: false }.into(), Some(upto)))
         }
     }
 }
 
-fn flush(tiering: &Tiering, led: Led, end: Offset) -> Result<bool, Error> {
+fn flush(tiering: &Tiering, led_partition: Led, end: Offset) -> Result<bool, Error> {
     let flushed =
-        tiering.leaders.lock().get(&(led.topic, led.index)).map(|leader| leader.flush_upto(end));
+        tiering.leaders.lock().get(&PartitionId::new(led_partition.topic, led_partition.index)).map(|leader| leader.flush_upto(end));
     Ok(flushed.unwrap_or(Ok(false)).map_err(purlin_remote::Error::Unavailable)?)
 }
 
 /// Waits until the tier reaches `end`. Returns the log start then: what was deleted meanwhile may
 /// never have been uploaded.
-async fn uploaded(tiering: &Tiering, led: Led, end: Offset) -> Result<Offset, Error> {
+async fn uploaded(tiering: &Tiering, led_partition: Led, end: Offset) -> Result<Offset, Error> {
     loop {
-        let is_done = flush(tiering, led, end)?;
-        let (partition, SaveMode::Tier) = find(tiering, led)? else {
+        let is_done = flush(tiering, led_partition, end)?;
+        let (partition, SaveMode::Tier) = find(tiering, led_partition)? else {
             return Err(Error::Superseded);
         };
-        let start = partition.in_epoch(led.epoch).offsets()?.log_start;
+        let start = partition.in_epoch(led_partition.epoch).offsets()?.log_start;
         if is_done {
             return Ok(start);
         }

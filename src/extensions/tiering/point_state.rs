@@ -37,7 +37,8 @@ pub struct Points {
 pub(crate) struct CurrentPoint {
     pub(crate) id: u64,
     pub(crate) requested_at: Instant,
-    /// The holds that keep the cleaner from the polled offsets. `None` once the uploads have begun.
+    /// The pauses that keep the cleaner from compacting the polled offsets. `None` once the uploads
+    /// have begun.
     pub(crate) holds: Option<BTreeMap<Led, CompactionPause>>,
 }
 
@@ -58,24 +59,24 @@ impl Points {
     }
 
     /// Has the cluster take a restore point. Returns whether that succeeded in time.
-    pub async fn take_now(&self) -> bool {
+    pub async fn request_and_wait(&self) -> bool {
         self.requested.send_modify(|count| *count += 1);
-        let ticket = *self.requested.borrow();
+        let request_count = *self.requested.borrow();
         let mut served = self.served.subscribe();
-        let ended = served.wait_for(|(count, _)| *count >= ticket);
+        let ended = served.wait_for(|(count, _)| *count >= request_count);
         matches!(
             timeout(Duration::from_millis(FLUSH_MS_MAX), ended).await,
             Ok(Ok(outcome)) if outcome.1
         )
     }
 
-    /// Waits for a call of [`Self::take_now`], and serves all calls so far with `take`.
+    /// Waits for a call of [`Self::request_and_wait`], and serves all calls so far with `take`.
     pub async fn serve_requests(&self, take: impl Future<Output = bool>) {
         let (served, _) = *self.served.borrow();
         drop(self.requested.subscribe().wait_for(|count| *count > served).await);
-        let ticket = *self.requested.borrow();
+        let request_count = *self.requested.borrow();
         let is_taken = take.await;
-        self.served.send_replace((ticket, is_taken));
+        self.served.send_replace((request_count, is_taken));
     }
 
     /// Forgets an abandoned point, and former leaderships.
@@ -83,26 +84,26 @@ impl Points {
         self.end_if(|current| {
             current.requested_at.elapsed() > Duration::from_millis(POINT_ABANDONED_MS)
         });
-        self.snapshots.lock().retain(|led, _| {
-            let topic = image.topic_by_id(led.topic).filter(|topic| image.has_snapshots(topic));
+        self.snapshots.lock().retain(|led_partition, _| {
+            let topic = image.topic_by_id(led_partition.topic).filter(|topic| image.has_snapshots(topic));
             topic
-                .and_then(|topic| topic.partition(led.index))
-                .is_some_and(|state| (state.leader, state.leader_epoch) == (Some(node), led.epoch))
+                .and_then(|topic| topic.partition(led_partition.index))
+                .is_some_and(|state| (state.leader, state.leader_epoch) == (Some(node), led_partition.epoch))
         });
     }
 
-    pub(super) fn snapshot(&self, led: Led) -> Option<Snapshot> {
-        self.snapshots.lock().get(&led)?.saved.snapshot
+    pub(super) fn snapshot(&self, led_partition: Led) -> Option<Snapshot> {
+        self.snapshots.lock().get(&led_partition)?.saved.snapshot
     }
 
     /// Makes the next point take a new snapshot.
-    pub(super) fn note_corruption(&self, led: Led) {
-        self.snapshots.lock().entry(led).and_modify(|snapshot| snapshot.is_corrupt = true);
+    pub(super) fn note_corruption(&self, led_partition: Led) {
+        self.snapshots.lock().entry(led_partition).and_modify(|snapshot| snapshot.is_corrupt = true);
     }
 
     /// What is known of a snapshot, unless it is due for a check.
-    pub(crate) fn checked(&self, led: Led, interval_ms: u64) -> Option<CheckedSnapshot> {
-        let known = self.snapshots.lock().get(&led).copied();
+    pub(crate) fn checked(&self, led_partition: Led, interval_ms: u64) -> Option<CheckedSnapshot> {
+        let known = self.snapshots.lock().get(&led_partition).copied();
         known.filter(|snapshot| {
             !snapshot.is_corrupt && snapshot.checked.elapsed() < Duration::from_millis(interval_ms)
         })

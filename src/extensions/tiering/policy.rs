@@ -16,7 +16,7 @@ pub(super) struct Upload {
     /// An upper bound on the size of the records at those offsets.
     pub(super) bytes: u64,
     /// A remainder below this size is not uploaded, and waits for more records.
-    pub(super) rest_bytes: u64,
+    pub(super) remainder_bytes_min: u64,
     pub(super) block_bytes: u64,
 }
 
@@ -24,14 +24,14 @@ impl Upload {
     pub(super) fn whole(offsets: Range<Offset>, bytes: u64, local: &LocalLog) -> Self {
         // Retention deletes whole blocks, and should be no coarser than with segments.
         let block_bytes = BLOCK_BYTES.min(local.segment_bytes).max(1);
-        Self { offsets, bytes, rest_bytes: 0, block_bytes }
+        Self { offsets, bytes, remainder_bytes_min: 0, block_bytes }
     }
 }
 
 /// The leader's own upload interval in a cluster whose restore points already upload once per
 /// interval. The leader steps in only if a point is overdue, since an upload just before the
 /// point's would be redundant.
-pub(super) fn interval_behind_points(interval_ms: u64) -> u64 {
+pub(super) fn interval_with_restore_points(interval_ms: u64) -> u64 {
     /// The keeper checks every 5 s whether a point is due, or more often with a shorter interval.
     const POINT_DELAY_MS_MAX: u64 = 10_000;
     let delay_ms = interval_ms.saturating_mul(2).min(POINT_DELAY_MS_MAX);
@@ -72,11 +72,11 @@ impl Schedule {
         let waited_ms = now_ms.abs_diff(*self.waiting_since_ms.get_or_insert(now_ms));
         self.wait_ms = interval_ms.checked_sub(waited_ms);
         let is_urgent = waited_ms >= interval_ms || local.evict_upto > offsets.start;
-        let rest_bytes = if is_urgent { 0 } else { OBJECT_BYTES.min(local.segment_bytes) };
+        let remainder_bytes_min = if is_urgent { 0 } else { OBJECT_BYTES.min(local.segment_bytes) };
 
         let bytes = local.pending_bytes;
-        (bytes >= rest_bytes)
-            .then_some(Upload { rest_bytes, ..Upload::whole(offsets, bytes, local) })
+        (bytes >= remainder_bytes_min)
+            .then_some(Upload { remainder_bytes_min, ..Upload::whole(offsets, bytes, local) })
     }
 
     /// Notes that all records of the last [`Upload`] are in the bucket.
@@ -92,7 +92,7 @@ impl Schedule {
 
 /// Retention over both tiers.
 #[derive(Debug, Clone)]
-pub(super) struct Expiry {
+pub(super) struct ExpiryPolicy {
     pub(super) log_start: Offset,
     pub(super) limit: Retention,
     pub(super) pauses: PartitionPauses,
@@ -104,9 +104,9 @@ pub(super) struct Expiry {
     pub(super) pending_bytes: u64,
 }
 
-impl Expiry {
+impl ExpiryPolicy {
     /// Whether the first block of a tier of `remote_bytes` has expired.
-    pub(super) fn takes(&self, first: &Entry, remote_bytes: u64) -> bool {
+    pub(super) fn has_expired_block(&self, first: &Entry, remote_bytes: u64) -> bool {
         let aged_from = self.pauses.aged_from(first.start.max(self.log_start), first.newest);
         let age_ms = self.now.map(|now| now.since(aged_from).0);
         let is_old = self.limit.ms >= 0 && age_ms.is_some_and(|age| age > self.limit.ms);
@@ -118,13 +118,13 @@ impl Expiry {
 
 /// How long deleted records stay in the bucket.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Grace {
+pub(super) struct GracePeriod {
     pub(super) ms: u64,
     /// The time, or `None` while this node's clock disagrees with the others.
     now: Option<TimestampMs>,
 }
 
-impl Grace {
+impl GracePeriod {
     pub(super) fn new(ms: u64, clock: &dyn Clock) -> Self {
         Self { ms, now: clock.expiry_time(clock.now()) }
     }

@@ -6,18 +6,18 @@ use std::sync::Arc;
 use tokio::time::Instant;
 
 #[derive(Debug)]
-pub(crate) struct Proof {
-    pub(crate) claimed: Instant,
+pub(crate) struct ClaimProof {
+    pub(crate) claimed_at: Instant,
     /// The metadata before that claim.
     pub(crate) image: Arc<Image>,
-    pub(crate) checked: Instant,
+    pub(crate) checked_at: Instant,
     /// The last failed request. Callers that waited for it get the same error.
     pub(crate) failure: Option<(Instant, purlin_remote::Error)>,
 }
 
 /// What is about to happen under a prefix.
 #[derive(Debug, Clone, Copy)]
-pub(super) enum Intent {
+pub(super) enum AccessIntent {
     Read,
     /// Records are waiting for their upload. An old claim is renewed, so that a copy of the cluster
     /// made meanwhile cannot upload first.

@@ -2,7 +2,7 @@
 //! between nodes, so the order of their fields and variants must not change.
 
 use super::{Error, Tiering};
-use purlin_base::types::Offset;
+use purlin_base::types::{Offset, PartitionId};
 use purlin_broker::kafka::tiered_storage::Removal;
 use purlin_metadata::Image;
 use purlin_metadata::state::receipts::Obstacle;
@@ -53,9 +53,9 @@ impl Tiering {
             upto.or_else(|| partition.handover().close_for_deletion(epoch, closed_ms).ok())?;
         let offsets = partition.in_epoch(epoch).offsets().ok()?;
         let is_committed = topic.bounds(index).pointer().is_some_and(|pointer| pointer.end >= end);
-        let is_gone = end <= offsets.log_start;
+        let is_deleted = end <= offsets.log_start;
         // A partition that only loses records can write its head later.
-        if end == Offset::ZERO || (upto.is_some() && (is_gone || is_committed)) {
+        if end == Offset::ZERO || (upto.is_some() && (is_deleted || is_committed)) {
             return Some(Saving::Done);
         }
         if is_fenced {
@@ -66,14 +66,14 @@ impl Tiering {
         }
         // An emptied log may have lost records that were never saved. A restore can tell that only
         // if a point has the log's end.
-        let Some(config) = config.filter(|_| !is_gone) else {
+        let Some(config) = config.filter(|_| !is_deleted) else {
             return Some(Saving::NeedsPoint(end));
         };
         if config.copy_disabled && !is_committed {
             return Some(Saving::Blocked(Obstacle::CopyDisabled));
         }
         let stable = end.min(offsets.last_stable);
-        Some(if !self.leaders.lock().get(&(id, index))?.save_upto(stable) {
+        Some(if !self.leaders.lock().get(&PartitionId::new(id, index))?.flush_for_deletion(stable) {
             Saving::Blocked(Obstacle::Upload)
         } else if stable == end {
             Saving::Done

@@ -31,7 +31,7 @@ impl TieredStorage for Tiering {
     }
 
     fn take_restore_point(&self) -> BoxFuture<'_, bool> {
-        Box::pin(self.points.take_now())
+        Box::pin(self.points.request_and_wait())
     }
 
     fn resolve(

@@ -2,14 +2,14 @@
 
 use crate::competitors::CompetingClusters;
 use crate::limits::{LOOK_MS, OBJECT_BYTES, ROUNDS_MAX};
-use crate::proof::{Intent, Proof};
+use crate::proof::{AccessIntent, ClaimProof};
 use crate::{Error, PartitionStatus, Points, Proposal, Quorum, Status, commit, handle, turns};
 use purlin_base::env::spawn;
 use purlin_base::env::sync::Mutex;
 use purlin_base::types::LeaderEpoch;
 use purlin_base::types::bounds::LogBounds;
 use purlin_base::types::memory::Pool;
-use purlin_base::types::{ClusterId, PartitionIndex, TopicId};
+use purlin_base::types::{ClusterId, PartitionId, TopicId};
 use purlin_broker::handles::Core;
 use purlin_bucket::Bucket;
 use purlin_metadata::state::bounds::{Advance, Bound};
@@ -20,14 +20,16 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
+/// This node's connection to the bucket, and the problems that its status reports.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Access {
+pub(crate) struct BucketAccess {
     pub(crate) url: Option<String>,
     pub(crate) link: Option<Store>,
     /// Whether this cluster is known to hold the bucket, and no other copy of it.
-    pub(crate) is_proven: bool,
-    pub(crate) unwatched: Option<String>,
+    pub(crate) is_claim_verified: bool,
+    pub(crate) claim_read_error: Option<String>,
     pub(crate) fenced: Option<String>,
+    /// Why the objects of deleted topics cannot be removed.
     pub(crate) uncollected: Option<String>,
     pub(crate) problem: Option<String>,
 }
@@ -38,17 +40,18 @@ pub struct Tiering {
     pub(crate) host: Arc<Core>,
     pub(crate) metadata: Arc<dyn Quorum>,
     pub(crate) remote: Arc<Remote>,
-    pub(crate) access: Mutex<Access>,
-    pub(crate) leaders: Mutex<BTreeMap<(TopicId, PartitionIndex), handle::Handle>>,
-    pub(crate) commits: commit::Commits,
+    pub(crate) access: Mutex<BucketAccess>,
+    pub(crate) leaders: Mutex<BTreeMap<PartitionId, handle::Handle>>,
+    pub(crate) commits: commit::CommitBatcher,
     /// This node's evidence that the bucket is not ahead.
-    pub(crate) proof: tokio::sync::Mutex<Option<Proof>>,
+    pub(crate) proof: tokio::sync::Mutex<Option<ClaimProof>>,
     pub(crate) competitors: CompetingClusters,
     pub(crate) points: Points,
+    /// Limits how many partitions change their tier at once. One such change is a round.
     pub(crate) rounds: Semaphore,
-    pub(crate) round_turns: turns::Turns,
+    pub(crate) round_queue: turns::FairQueue,
     /// Makes topics take turns for the upload quota and the upload memory.
-    pub(crate) object_turns: turns::Turns,
+    pub(crate) object_queue: turns::FairQueue,
     /// The memory for objects that are being uploaded, with one permit for each byte.
     pub(crate) upload_memory: Semaphore,
     pub(crate) upload_bytes_max: usize,
@@ -68,13 +71,13 @@ impl Tiering {
             remote,
             access: Mutex::default(),
             leaders: Mutex::default(),
-            commits: commit::Commits::default(),
+            commits: commit::CommitBatcher::default(),
             proof: Default::default(),
             competitors: CompetingClusters::default(),
             points: Points::default(),
             rounds: Semaphore::new(ROUNDS_MAX),
-            round_turns: turns::Turns::default(),
-            object_turns: turns::Turns::default(),
+            round_queue: turns::FairQueue::default(),
+            object_queue: turns::FairQueue::default(),
             upload_memory: Semaphore::new(upload_bytes_max),
             upload_bytes_max,
         })
@@ -109,7 +112,7 @@ impl Tiering {
 
     pub(crate) fn store(&self) -> Result<Store, Error> {
         let access = self.access.lock();
-        let store = access.link.clone().filter(|_| access.is_proven);
+        let store = access.link.clone().filter(|_| access.is_claim_verified);
         store.ok_or_else(|| match (&access.fenced, &access.problem) {
             (Some(cause), _) => Error::Fenced(cause.clone()),
             (None, Some(problem)) => purlin_remote::Error::Unavailable(problem.clone()).into(),
@@ -120,12 +123,12 @@ impl Tiering {
     /// Checks that this cluster still holds the bucket. Call it before a write under `prefix` that
     /// belongs to no topic.
     pub async fn permit_write(&self, prefix: ClusterId) -> Result<(), String> {
-        self.permit(prefix, Intent::Write(None)).await.map_err(|error| error.to_string())
+        self.check_claim(prefix, AccessIntent::Write(None)).await.map_err(|error| error.to_string())
     }
 
     /// Reads and writes the bucket once.
     pub async fn probe(&self) -> Result<(), Error> {
-        self.permit(self.metadata.image().bucket_prefix(), Intent::Probe).await
+        self.check_claim(self.metadata.image().bucket_prefix(), AccessIntent::Probe).await
     }
 
     pub fn points(&self) -> &Points {
@@ -134,7 +137,7 @@ impl Tiering {
 
     /// Waits until one more partition may change its tier.
     pub(crate) async fn begin_round(&self, topic: TopicId) -> Option<SemaphorePermit<'_>> {
-        self.round_turns.wait(topic, self.rounds.acquire()).await.ok()
+        self.round_queue.wait(topic, self.rounds.acquire()).await.ok()
     }
 
     pub(crate) fn random(&self) -> u64 {
@@ -142,7 +145,7 @@ impl Tiering {
     }
 
     /// Commits a change of the bucket's state to the metadata.
-    pub(crate) async fn decide(&self, change: bucket::Change) -> Result<(), Error> {
+    pub(crate) async fn commit_bucket_change(&self, change: bucket::Change) -> Result<(), Error> {
         self.metadata.commit(Proposal::Bucket(change)).await.map_err(Error::Metadata)
     }
 
@@ -161,9 +164,9 @@ impl Tiering {
         let image = self.metadata.image();
         let now_ms = self.host.clock.monotonic_ms();
         let leaders = self.leaders.lock();
-        let partitions = leaders.iter().filter_map(|(&(topic, index), leader)| {
-            let pointer = image.topic_by_id(topic)?.bounds(index).pointer();
-            let partition = self.host.table.by_id(topic, index)?;
+        let partitions = leaders.iter().filter_map(|(id, leader)| {
+            let pointer = image.topic_by_id(id.topic_id)?.bounds(id.partition).pointer();
+            let partition = self.host.table.by_id(id.topic_id, id.partition)?;
             let report = leader.report();
             Some(PartitionStatus {
                 name: partition.topic_partition().clone(),
@@ -176,10 +179,10 @@ impl Tiering {
         });
         let partitions = partitions.collect();
         let counts = self.remote.counts();
-        let Access { url, problem, fenced, unwatched, uncollected, .. } =
+        let BucketAccess { url, problem, fenced, claim_read_error, uncollected, .. } =
             self.access.lock().clone();
         let is_disputed = self.competitors.is_disputed();
-        Status { url, problem, fenced, is_disputed, unwatched, uncollected, partitions, counts }
+        Status { url, problem, fenced, is_disputed, claim_read_error, uncollected, partitions, counts }
     }
 
     /// Proposes bounds in one entry, and applies the outcome to the partition. The controller skips
@@ -198,13 +201,13 @@ impl Tiering {
         });
         self.commits.submit(advances.collect()).await?;
         let image = self.metadata.image();
-        let decided = image.topic_by_id(topic).ok_or(Error::Superseded)?.bounds(index);
+        let committed = image.topic_by_id(topic).ok_or(Error::Superseded)?.bounds(index);
         let partition = Arc::clone(partition);
         let adopt = move || {
-            partition.history().set_bounds(decided);
+            partition.history().set_bounds(committed);
             partition.history().adopt_log_start();
         };
         spawn::blocking("local retention", adopt).await;
-        Ok(decided)
+        Ok(committed)
     }
 }

@@ -3,7 +3,7 @@
 //! Invariant: a snapshot that has a record also has the tombstone or marker that follows it.
 
 use super::Error;
-use super::change::Target;
+use super::change::PartitionTier;
 use super::policy::Upload;
 use crate::limits::{BLOCK_BYTES, SNAPSHOT_SLACK_BYTES};
 use purlin_base::env::spawn;
@@ -27,27 +27,27 @@ pub(super) struct NewSnapshot {
 }
 
 /// Takes a snapshot of the offsets that are still local, or returns `None` if there are none. With
-/// `checks`, it first verifies that the objects of `previous` exist.
+/// `verifies_objects`, it first verifies that the objects of `previous` exist.
 pub(super) async fn take(
-    target: &Target<'_>,
+    tier: &PartitionTier<'_>,
     offsets: Range<Offset>,
     previous: Option<Snapshot>,
-    checks: bool,
+    verifies_objects: bool,
 ) -> Result<Option<NewSnapshot>, Error> {
-    let Target { tiering, partition, epoch, .. } = *target;
+    let PartitionTier { tiering, partition, epoch, .. } = *tier;
     let (start, bytes) = spawn::in_place(|| partition.uploads(epoch).local_tail(offsets.start))?;
     if start >= offsets.end {
         return Ok(None);
     }
     if let Some(previous) = previous
-        && continues(target, &previous, start..offsets.end)?
-        && !is_wasteful(target, &previous, bytes)
+        && can_extend(tier, &previous, start..offsets.end)?
+        && !should_replace(tier, &previous, bytes)
     {
-        match extend(&target.in_snapshot(previous.pointer.cluster)?, previous, offsets.end, checks)
+        match extend(&tier.in_snapshot(previous.pointer.cluster)?, previous, offsets.end, verifies_objects)
             .await
         {
             // The cleaner may have got further meanwhile.
-            Ok(extended) if continues(target, &previous, start..offsets.end)? => {
+            Ok(extended) if can_extend(tier, &previous, start..offsets.end)? => {
                 return Ok(Some(extended));
             }
             Ok(_) => {}
@@ -61,35 +61,35 @@ pub(super) async fn take(
     let before = expiries();
     let mut manifest = Manifest::default();
     manifest.raise_start(start);
-    let fresh = target.in_snapshot(ClusterId(tiering.metadata.random_id()))?;
+    let fresh = tier.in_snapshot(ClusterId(tiering.metadata.random_id()))?;
     let snapshot = add(&fresh, manifest, 1, offsets.end).await?;
     if expiries() == before { Ok(Some(snapshot)) } else { Err(Error::Superseded) }
 }
 
 /// Whether a log with these offsets ends before the snapshot does, or has other records there.
 pub(super) fn has_lost(
-    target: &Target<'_>,
+    tier: &PartitionTier<'_>,
     Snapshot { pointer, .. }: &Snapshot,
     offsets: Range<Offset>,
 ) -> Result<bool, Error> {
     let (epoch, end) =
-        target.partition.lookups().epoch_end_offset(target.epoch, pointer.last_epoch)?;
+        tier.partition.lookups().epoch_end_offset(tier.epoch, pointer.last_epoch)?;
     Ok(offsets.start < pointer.end
         && (epoch != pointer.last_epoch || end.min(offsets.end) < pointer.end))
 }
 
 /// Whether `previous` can be extended: the log has the same history, and still has every tombstone
 /// and marker that follows the snapshot.
-fn continues(
-    target: &Target<'_>,
+fn can_extend(
+    tier: &PartitionTier<'_>,
     previous: &Snapshot,
     offsets: Range<Offset>,
 ) -> Result<bool, Error> {
     let pointer = &previous.pointer;
 
     Ok((pointer.first.0..pointer.end).contains(&offsets.start)
-        && !has_lost(target, previous, offsets)?
-        && target
+        && !has_lost(tier, previous, offsets)?
+        && tier
             .partition
             .history()
             .horizon()
@@ -97,11 +97,11 @@ fn continues(
 }
 
 /// Whether `previous` should be replaced because it is too fragmented, too large or too old.
-fn is_wasteful(target: &Target<'_>, previous: &Snapshot, log_bytes: u64) -> bool {
+fn should_replace(tier: &PartitionTier<'_>, previous: &Snapshot, log_bytes: u64) -> bool {
     let pointer = &previous.pointer;
-    let age_ms = target.tiering.host.clock.now().since(previous.begun).0;
+    let age_ms = tier.tiering.host.clock.now().since(previous.begun).0;
     // What the log still has of the snapshot's offsets. Later records must not hide a deletion.
-    let later = spawn::in_place(|| target.partition.uploads(target.epoch).local_tail(pointer.end));
+    let later = spawn::in_place(|| tier.partition.uploads(tier.epoch).local_tail(pointer.end));
     let kept_bytes = log_bytes.saturating_sub(later.map_or(0, |rest| rest.1));
     pointer.manifest.generation >= SNAPSHOT_GENERATIONS_MAX
         || pointer.bytes > 2 * log_bytes + SNAPSHOT_SLACK_BYTES
@@ -109,14 +109,14 @@ fn is_wasteful(target: &Target<'_>, previous: &Snapshot, log_bytes: u64) -> bool
 }
 
 async fn extend(
-    target: &Target<'_>,
+    tier: &PartitionTier<'_>,
     previous: Snapshot,
     end: Offset,
-    checks: bool,
+    verifies_objects: bool,
 ) -> Result<NewSnapshot, Error> {
-    let objects = target.objects();
+    let objects = tier.objects();
     let pointer = &previous.pointer;
-    if checks {
+    if verifies_objects {
         let blocks = objects.inventory(pointer).await?.blocks;
         if let Some(lost) = objects.lost(&blocks, &BTreeMap::new()).await?.first() {
             return Err(purlin_remote::Error::Missing(objects.name(lost)).into());
@@ -125,27 +125,27 @@ async fn extend(
     if pointer.end == end {
         return Ok(NewSnapshot { snapshot: previous, has_gaps: false });
     }
-    let manifest = target.page(&Entry::root(pointer)).await?;
-    let mut taken = add(target, manifest, pointer.manifest.generation + 1, end).await?;
-    taken.snapshot.begun = previous.begun;
-    Ok(taken)
+    let manifest = tier.page(&Entry::root(pointer)).await?;
+    let mut new_snapshot = add(tier, manifest, pointer.manifest.generation + 1, end).await?;
+    new_snapshot.snapshot.begun = previous.begun;
+    Ok(new_snapshot)
 }
 
 async fn add(
-    target: &Target<'_>,
+    tier: &PartitionTier<'_>,
     manifest: Manifest,
     generation: u64,
     end: Offset,
 ) -> Result<NewSnapshot, Error> {
-    let begun = target.tiering.host.clock.now();
-    let mut change = target.change(manifest);
+    let begun = tier.tiering.host.clock.now();
+    let mut change = tier.change(manifest);
     change.generation = generation;
     while change.manifest.end() < end {
         let from = change.manifest.end();
         let (_, bytes) =
-            spawn::in_place(|| target.partition.uploads(target.epoch).local_tail(from))?;
+            spawn::in_place(|| tier.partition.uploads(tier.epoch).local_tail(from))?;
         change
-            .upload(Upload { offsets: from..end, bytes, rest_bytes: 0, block_bytes: BLOCK_BYTES })
+            .upload(Upload { offsets: from..end, bytes, remainder_bytes_min: 0, block_bytes: BLOCK_BYTES })
             .await?;
         if change.manifest.end() == from {
             // Compaction has left nothing of the rest.

@@ -23,7 +23,7 @@ pub struct Status {
     /// Another copy of the cluster needs the bucket that this one holds.
     pub is_disputed: bool,
     /// Why the keeper cannot read the claim.
-    pub unwatched: Option<String>,
+    pub claim_read_error: Option<String>,
     /// Why the controller cannot remove the objects of deleted topics.
     pub uncollected: Option<String>,
     /// The tiered partitions that this node leads.
@@ -49,9 +49,9 @@ impl Status {
     /// The findings about the bucket, and about the uploads of the partitions that this node leads.
     pub fn findings(&self) -> Vec<Finding> {
         // An idle cluster has no upload that would report an unusable bucket.
-        let is_quiet = self.partitions.iter().all(|partition| partition.problem.is_none());
-        let unwatched = self.unwatched.as_deref().filter(|_| is_quiet);
-        let unusable = self.problem.as_deref().or(unwatched).map(|cause| {
+        let has_no_partition_problem = self.partitions.iter().all(|partition| partition.problem.is_none());
+        let claim_read_error = self.claim_read_error.as_deref().filter(|_| has_no_partition_problem);
+        let unusable = self.problem.as_deref().or(claim_read_error).map(|cause| {
             let message = format!(
                 "it cannot use {}, so it uploads nothing: {}; check {REMOTE_URL}, and this node's \
              credentials and endpoint",
@@ -81,7 +81,7 @@ impl Status {
         });
         let unusable = fenced.or(unusable);
         // Causes are long and mostly the same, so only the first is shown.
-        let caused = |code, what, cause: fn(&PartitionStatus) -> Option<&String>, next| {
+        let finding_with_cause = |code, what, cause: fn(&PartitionStatus) -> Option<&String>, next| {
             let all = || {
                 self.partitions
                     .iter()
@@ -91,13 +91,13 @@ impl Status {
             let names = all().map(|(name, _)| name.to_string()).collect();
             listing(code, what, names, &format!("{name} reports: {first}; {next}"))
         };
-        let failing = caused(
+        let failing = finding_with_cause(
             codes::REMOTE_UPLOAD_FAILING,
             "uploads or remote expiry fail, so records stay on the local disks",
             |partition| partition.problem.as_ref(),
             "check the object store and this node's permissions, and watch the free disk space",
         );
-        let unreadable = caused(
+        let unreadable = finding_with_cause(
             codes::REMOTE_UNREADABLE,
             "remote records cannot be read",
             |partition| partition.unreadable.as_ref(),
@@ -222,7 +222,7 @@ mod tests {
                 problem,
                 fenced: None,
                 is_disputed: false,
-                unwatched: None,
+                claim_read_error: None,
                 uncollected: None,
                 partitions,
                 counts: Default::default(),

@@ -1,7 +1,7 @@
 //! Connects to the bucket, and keeps one task for each tiered partition that this node leads.
 
-use super::handle::Orders;
-use super::service::Access;
+use super::handle::TaskSettings;
+use super::service::BucketAccess;
 use super::{Error, Tiering, leader};
 use crate::limits::{BACKOFF_MS_MAX, LOOK_MS, RETRY_MS, ROUNDS_MAX, THREADS_MAX};
 use futures::future::BoxFuture;
@@ -10,7 +10,7 @@ use purlin_base::env::spawn;
 use purlin_base::metrics;
 use purlin_base::types::memory::Pool;
 use purlin_base::types::tier::{ATTACH_MARKER, TierSettings};
-use purlin_base::types::{ClusterId, PartitionIndex, TopicId};
+use purlin_base::types::{ClusterId, PartitionId};
 use purlin_broker::handles::Handles;
 use purlin_bucket::{Bucket, ConnectOptions};
 use purlin_metadata::Image;
@@ -31,9 +31,9 @@ const FENCED_RETRY_MS: u64 = 60_000;
 /// The runtime for requests to the bucket, since signing and checking an object takes too long for
 /// the threads that serve clients. It starts only in a cluster that uses tiering.
 #[derive(Default)]
-struct Threads(Option<Runtime>);
+struct TieringRuntime(Option<Runtime>);
 
-impl Threads {
+impl TieringRuntime {
     fn handle(&mut self) -> io::Result<Handle> {
         if let Some(runtime) = &self.0 {
             return Ok(runtime.handle().clone());
@@ -54,7 +54,7 @@ impl Threads {
     }
 }
 
-impl Drop for Threads {
+impl Drop for TieringRuntime {
     fn drop(&mut self) {
         if let Some(runtime) = self.0.take() {
             runtime.shutdown_background();
@@ -121,70 +121,70 @@ impl Tiering {
                 "the bucket is ahead of this cluster; see `purlin cluster health`"
             );
         }
-        (access.is_proven, access.problem) = (false, None);
+        (access.is_claim_verified, access.problem) = (false, None);
     }
 
     async fn supervise(self: &Arc<Self>) {
-        let mut threads = Threads::default();
+        let mut threads = TieringRuntime::default();
         let mut connection = None;
         loop {
             let image = self.metadata.image();
-            let begun = Instant::now();
-            if let Err(error) = self.follow(&image, &mut threads, &mut connection) {
+            let started_at = Instant::now();
+            if let Err(error) = self.reconcile(&image, &mut threads, &mut connection) {
                 self.set_problem(Some(format!("cannot start threads: {error}")));
             }
             let applied = image.applied_count();
             drop(image);
             // The pause grows with the work, so that passes over all topics take little CPU.
-            sleep(Duration::from_millis(LOOK_MS / 5).max(begun.elapsed() * 20)).await;
+            sleep(Duration::from_millis(LOOK_MS / 5).max(started_at.elapsed() * 20)).await;
             self.metadata.changed(applied, Duration::from_millis(BACKOFF_MS_MAX)).await;
         }
     }
 
     /// Brings the connection and the partitions' tasks in line with `image`.
-    fn follow(
+    fn reconcile(
         self: &Arc<Self>,
         image: &Image,
-        threads: &mut Threads,
+        threads: &mut TieringRuntime,
         connection: &mut Option<AbortHandle>,
     ) -> io::Result<()> {
         let settings = self.settings(image);
-        let wanted = self.orders(image, &settings);
-        if settings.url.is_none() && wanted.is_empty() && threads.0.is_none() {
+        let wanted_tasks = self.task_settings(image, &settings);
+        if settings.url.is_none() && wanted_tasks.is_empty() && threads.0.is_none() {
             return Ok(());
         }
         let is_simulated = self.metadata.simulated_bucket().is_some();
         let runtime = if is_simulated { Handle::current() } else { threads.handle()? };
         self.points.maintain(image, self.host.node);
-        let _inside = runtime.enter();
+        let _runtime_guard = runtime.enter();
         self.remote.maintain(&settings);
         if settings.url != self.access.lock().url {
             connection.take().inspect(AbortHandle::abort);
-            *self.access.lock() = Access { url: settings.url.clone(), ..Access::default() };
+            *self.access.lock() = BucketAccess { url: settings.url.clone(), ..BucketAccess::default() };
             *connection = settings.url.clone().map(|url| {
                 let connecting = Arc::clone(self).connect(url, settings.instance_credentials);
                 spawn::spawn("bucket", connecting).abort_handle()
             });
         }
         if settings.url.is_none() {
-            let is_needed = wanted.values().any(|orders| orders.config.is_some());
+            let is_needed = wanted_tasks.values().any(|task_settings| task_settings.config.is_some());
             self.set_problem(is_needed.then(|| "no node sets purlin.remote.url".to_owned()));
         }
         let mut leaders = self.leaders.lock();
-        leaders.retain(|key, leader| wanted.get(key).is_some_and(|orders| leader.update(*orders)));
-        for (key, orders) in wanted {
-            leaders.entry(key).or_insert_with(|| leader::start(Arc::clone(self), key, orders));
+        leaders.retain(|key, leader| wanted_tasks.get(key).is_some_and(|task_settings| leader.update(*task_settings)));
+        for (key, task_settings) in wanted_tasks {
+            leaders.entry(key).or_insert_with(|| leader::start(Arc::clone(self), key, task_settings));
         }
         Ok(())
     }
 
-    fn orders(
+    fn task_settings(
         &self,
         image: &Image,
         settings: &TierSettings,
-    ) -> BTreeMap<(TopicId, PartitionIndex), Orders> {
+    ) -> BTreeMap<PartitionId, TaskSettings> {
         let TierSettings { upload_interval_ms, sweep_interval_ms, grace_ms, .. } = *settings;
-        let mut wanted = BTreeMap::new();
+        let mut wanted_tasks = BTreeMap::new();
         let statics = self.host.statics();
         for topic in image.topics() {
             let config = image.tier_config(topic, self.host.node, &statics);
@@ -192,16 +192,16 @@ impl Tiering {
             if (config.is_none() && !topic.has_tier()) || marker().starts_with(ATTACH_MARKER) {
                 continue;
             }
-            for (index, decided) in topic.partitions() {
-                if decided.leader == Some(self.host.node) {
-                    let epoch = decided.leader_epoch;
-                    let orders =
-                        Orders { epoch, config, upload_interval_ms, sweep_interval_ms, grace_ms };
-                    wanted.insert((topic.id, index), orders);
+            for (index, committed) in topic.partitions() {
+                if committed.leader == Some(self.host.node) {
+                    let epoch = committed.leader_epoch;
+                    let task_settings =
+                        TaskSettings { epoch, config, upload_interval_ms, sweep_interval_ms, grace_ms };
+                    wanted_tasks.insert(PartitionId::new(topic.id, index), task_settings);
                 }
             }
         }
-        wanted
+        wanted_tasks
     }
 
     async fn connect(self: Arc<Self>, url: String, instance_credentials: bool) {
@@ -217,51 +217,51 @@ impl Tiering {
         // Reads verify what they get, so they need not wait for the marker.
         let store = self.remote.connect(bucket, options, Handle::current());
         self.access.lock().link = Some(store.clone());
-        let mut held = None;
+        let mut held_prefix = None;
         loop {
-            let prefix = self.prove(&store, held).await;
-            held = Some(prefix);
-            *self.access.lock() = Access {
+            let prefix = self.wait_for_claim(&store, held_prefix).await;
+            held_prefix = Some(prefix);
+            *self.access.lock() = BucketAccess {
                 url: Some(url.clone()),
                 link: Some(store.clone()),
-                is_proven: true,
-                ..Access::default()
+                is_claim_verified: true,
+                ..BucketAccess::default()
             };
-            let is_void =
+            let is_claim_invalid =
                 || self.store().is_err() || self.metadata.image().bucket_prefix() != prefix;
             tokio::select! {
                 biased;
                 () = self.collect_topics(&store) => {}
                 () = self.watch(&store, prefix) => {}
-                () = until(is_void) => self.access.lock().is_proven = false,
+                () = until(is_claim_invalid) => self.access.lock().is_claim_verified = false,
             }
         }
     }
 
     /// Waits until this node may write to the bucket, and returns the prefix for which that holds.
-    /// `held` is the prefix that it last wrote under.
-    async fn prove(&self, store: &Store, held: Option<ClusterId>) -> ClusterId {
+    /// `held_prefix` is the prefix that it last wrote under.
+    async fn wait_for_claim(&self, store: &Store, held_prefix: Option<ClusterId>) -> ClusterId {
         let mut pause_ms = LOOK_MS / 5;
-        let mut tried = held;
+        let mut tried_prefix = held_prefix;
         loop {
             let before = self.metadata.image();
             let prefix = before.bucket_prefix();
-            if tried != Some(prefix) {
-                if let Some(left) = tried.replace(prefix) {
-                    self.concede(store, left).await;
+            if tried_prefix != Some(prefix) {
+                if let Some(former_prefix) = tried_prefix.replace(prefix) {
+                    self.withdraw_dispute_after_leaving(store, former_prefix).await;
                 }
                 self.competitors.forget();
             }
-            let proven = async {
+            let verification = async {
                 self.find_marker(store).await?;
-                self.prove_claim(store).await?;
+                self.verify_and_claim(store).await?;
                 self.withdraw_dispute(store, prefix).await
             };
-            match proven.await {
+            match verification.await {
                 Ok(()) => return prefix,
                 Err(Error::Fenced(cause)) => {
                     self.set_fenced(&cause);
-                    self.stay_fenced(store, &before, held == Some(prefix)).await;
+                    self.stay_fenced(store, &before, held_prefix == Some(prefix)).await;
                     pause_ms = LOOK_MS / 5;
                 }
                 // Health reports a missing quorum separately.
@@ -277,7 +277,7 @@ impl Tiering {
 
     /// Keeps a dispute in the bucket, until it is time to compare the bucket with the metadata
     /// again.
-    async fn stay_fenced(&self, store: &Store, before: &Image, is_ousted: bool) {
+    async fn stay_fenced(&self, store: &Store, before: &Image, lost_bucket_while_running: bool) {
         let ends = Instant::now() + Duration::from_millis(FENCED_RETRY_MS);
         let is_over = || {
             Instant::now() >= ends
@@ -286,7 +286,7 @@ impl Tiering {
         let mut has_failed = false;
         loop {
             let since = Instant::now();
-            let failure = self.dispute(store, before.bucket_prefix(), is_ousted).await.err();
+            let failure = self.dispute(store, before.bucket_prefix(), lost_bucket_while_running).await.err();
             if let Some(error) = failure.as_ref().filter(|_| !has_failed) {
                 purlin_base::warn!(%error, "cannot object in the bucket, so the other copy of this cluster may delete records there");
             }

@@ -5,9 +5,9 @@
 //! generation or an earlier one is garbage unless the horizon or the current manifest lists it.
 
 use super::Error;
-use super::change::Target;
-use super::policy::Grace;
-use super::proof::Intent;
+use super::change::PartitionTier;
+use super::policy::GracePeriod;
+use super::proof::AccessIntent;
 use purlin_base::ordered::CollectTree as _;
 use purlin_base::types::mutant::Mutant;
 use purlin_base::types::tier::{Head, ObjectId};
@@ -16,13 +16,13 @@ use purlin_remote::heads::{self, Retired};
 use purlin_remote::{Entry, Inventory, Objects};
 use std::collections::BTreeSet;
 
-pub(super) struct Swept {
+pub(super) struct SweepOutcome {
     /// Whether there are objects of the next generation, which can be swept only after a commit.
-    pub(super) owes_commit: bool,
+    pub(super) needs_commit: bool,
     /// Whether deleted records are waiting for the end of their grace period.
     pub(super) has_retired: bool,
     /// Whether garbage was kept because another copy of the cluster may need it.
-    pub(super) is_held: bool,
+    pub(super) is_deferred: bool,
     pub(super) has_head: bool,
     pub(super) lost: Vec<Entry>,
 }
@@ -30,21 +30,21 @@ pub(super) struct Swept {
 /// Sweeps one partition, whose current head must already be written. A loss error means that the
 /// current index is lost.
 pub(super) async fn sweep(
-    target: &Target<'_>,
-    grace: Grace,
+    tier: &PartitionTier<'_>,
+    grace: GracePeriod,
     deletes_attached: bool,
-) -> Result<Swept, Error> {
-    let Target { tiering, store, home, index, bounds, .. } = target;
-    let objects = target.objects();
+) -> Result<SweepOutcome, Error> {
+    let PartitionTier { tiering, store, home, index, bounds, .. } = tier;
+    let objects = tier.objects();
     let generation = bounds.generation();
-    tiering.permit(home.cluster, Intent::Read).await?;
+    tiering.check_claim(home.cluster, AccessIntent::Read).await?;
     let current = match bounds.pointer() {
         Some(pointer) => objects.inventory(&pointer).await?,
         None => Inventory::default(),
     };
     let heads = store.list(&home.heads(*index)).await?;
     let has_head = heads.contains_key(&home.head(*index, generation));
-    remove_old_heads(target, heads.into_keys().collect()).await?;
+    remove_old_heads(tier, heads.into_keys().collect()).await?;
     let retired = Retired::list(store, &home.retired(*index)).await?;
     let (expired, kept) =
         retired.split_at(retired.iter().take_while(|head| grace.is_over(head.since)).count());
@@ -55,7 +55,7 @@ pub(super) async fn sweep(
             .map(|(generation, inventory)| (generation, ids(&inventory))),
         None => Some((generation, ids(&current))),
     };
-    let mut is_held = false;
+    let mut is_deferred = false;
     // If the horizon's index is lost, nothing is deleted until that head expires too.
     if let Some((horizon, mut live)) = horizon {
         live.extend(ids(&current));
@@ -64,17 +64,17 @@ pub(super) async fn sweep(
             object_id(name).is_some_and(|id| id.generation <= horizon && !live.contains(&id))
         });
         let is_due = !garbage.is_empty() || !expired.is_empty();
-        is_held = is_due && !target.may_delete().await?;
-        if is_due && !is_held {
+        is_deferred = is_due && !tier.may_delete().await?;
+        if is_due && !is_deferred {
             if let Some(oldest) = expired.first().filter(|_| deletes_attached)
                 && let Some((_, all)) = inventory_of(objects, oldest).await?
             {
                 let mut dropped = Vec::from_iter(all.entries().cloned());
                 dropped.retain(|entry| entry.home.is_some() && !live.contains(&entry.object));
-                target.permit().await?;
+                tier.check_claim().await?;
                 objects.remove(&dropped).await?;
             }
-            target.permit().await?;
+            tier.check_claim().await?;
             let expired = Vec::from_iter(expired.iter().map(|head| head.name.clone()));
             store.remove(&expired).await?;
             store.remove(&garbage).await?;
@@ -83,17 +83,17 @@ pub(super) async fn sweep(
             } else {
                 "the grace period is over"
             };
-            let partition = target.partition.topic_partition();
+            let partition = tier.partition.topic_partition();
             let objects = garbage.len();
             purlin_base::info!(%partition, objects, reason, "deleted objects from the bucket");
         }
     }
-    let owes_commit =
+    let needs_commit =
         listed.keys().any(|name| object_id(name).is_some_and(|id| id.generation == generation + 1));
-    Ok(Swept {
-        owes_commit,
+    Ok(SweepOutcome {
+        needs_commit,
         has_head,
-        is_held,
+        is_deferred,
         has_retired: !kept.is_empty(),
         lost: objects.lost(&current.blocks, &listed).await?,
     })
@@ -125,16 +125,16 @@ pub(super) async fn inventory_of(
 }
 
 pub(super) async fn remove_old_heads(
-    target: &Target<'_>,
+    tier: &PartitionTier<'_>,
     mut old: Vec<String>,
 ) -> Result<(), Error> {
-    let Target { tiering, store, home, index, bounds, .. } = target;
+    let PartitionTier { tiering, store, home, index, bounds, .. } = tier;
 
-    old.retain(|name| head_id(name).is_some_and(|head| head.2 < bounds.generation()));
+    old.retain(|name| head_id(name).is_some_and(|(_, generation)| generation < bounds.generation()));
     if old.is_empty() {
         return Ok(());
     }
-    target.permit().await?;
+    tier.check_claim().await?;
     // Turning tiering off needs no bucket, so its last head is retired only now. That happens even
     // without a grace period, because nothing else lists the attached objects.
     if bounds.pointer().is_none()

@@ -1,9 +1,9 @@
 //! Prepares the truncation of a tier, for a mirror's failback. Any node can do that.
 
-use super::proof::Intent;
+use super::proof::AccessIntent;
 use super::{Error, Tiering};
 use purlin_base::types::tier::{Head, ObjectId, Pointer};
-use purlin_base::types::{Offset, PartitionIndex, TopicId};
+use purlin_base::types::{Offset, PartitionId};
 use purlin_remote::heads::{self, Retired};
 use purlin_remote::{Entry, Home};
 
@@ -12,7 +12,7 @@ impl Tiering {
     /// before the leader commits another, it is an orphan, which a sweep removes.
     pub async fn write_truncated(
         &self,
-        (id, index): (TopicId, PartitionIndex),
+        PartitionId { topic_id: id, partition: index }: PartitionId,
         end: Offset,
     ) -> Result<Pointer, Error> {
         let image = self.metadata.image();
@@ -20,17 +20,17 @@ impl Tiering {
         let home = Home::new(image.bucket_prefix(), id);
         let topic = image.topic_by_id(id).ok_or(Error::Superseded)?;
         let bounds = topic.bounds(index);
-        let decided = topic.partition(index);
+        let committed = topic.partition(index);
         // The leader first takes over a manifest that an earlier cluster wrote.
         let current = bounds.pointer().filter(|pointer| pointer.cluster == home.cluster);
-        let (current, decided) = current.zip(decided).ok_or(Error::Superseded)?;
+        let (current, committed) = current.zip(committed).ok_or(Error::Superseded)?;
 
         let mut manifest = store.page(&home, index, &Entry::root(&current)).await?;
         while let Some(page_index) = manifest.truncate(end) {
             let page = store.page(&home, index, &manifest.entries()[page_index]).await?;
             manifest.unfold(page_index, &page);
         }
-        self.permit(home.cluster, Intent::Write(Some(id))).await?;
+        self.check_claim(home.cluster, AccessIntent::Write(Some(id))).await?;
         if self.settings(&image).grace_ms > 0
             && let Some(head) = heads::newest(&store, &home, index).await?
         {
@@ -40,7 +40,7 @@ impl Tiering {
         let object = ObjectId {
             generation: bounds.generation() + 1,
             // With a later epoch, a rebuild ignores the leader's own uploads of this generation.
-            leader_epoch: decided.leader_epoch.next(),
+            leader_epoch: committed.leader_epoch.next(),
             nonce: self.random(),
         };
         let (pointer, bytes) = manifest.seal(home.cluster, object);

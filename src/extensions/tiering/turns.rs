@@ -10,16 +10,16 @@ type Gate = Arc<tokio::sync::Mutex<()>>;
 
 /// Admits one waiter of each topic to a first-come, first-served queue.
 #[derive(Debug, Default)]
-pub(super) struct Turns {
+pub(super) struct FairQueue {
     /// A gate for each topic that has a waiter.
     gates: Mutex<BTreeMap<TopicId, Gate>>,
 }
 
-impl Turns {
+impl FairQueue {
     /// Awaits `queue` once the topic's earlier waiters have left it.
     pub(super) async fn wait<T>(&self, topic: TopicId, queue: impl Future<Output = T>) -> T {
         let gate = Arc::clone(self.gates.lock().entry(topic).or_default());
-        let waiter = Waiter { turns: self, topic, gate: Some(gate) };
+        let waiter = Waiter { fair_queue: self, topic, gate: Some(gate) };
         let _turn = waiter.gate.as_ref().expect("invariant: only a drop takes it").lock().await;
         queue.await
     }
@@ -27,14 +27,14 @@ impl Turns {
 
 /// Removes its topic's gate if it is the last to leave, also when it is cancelled.
 struct Waiter<'a> {
-    turns: &'a Turns,
+    fair_queue: &'a FairQueue,
     topic: TopicId,
     gate: Option<Gate>,
 }
 
 impl Drop for Waiter<'_> {
     fn drop(&mut self) {
-        let mut gates = self.turns.gates.lock();
+        let mut gates = self.fair_queue.gates.lock();
         drop(self.gate.take());
         if gates.get(&self.topic).is_some_and(|gate| Arc::strong_count(gate) == 1) {
             gates.remove(&self.topic);
@@ -50,15 +50,15 @@ mod tests {
 
     #[test]
     fn a_topic_waits_for_one_upload_of_a_backlog() {
-        let turns = Turns::default();
+        let fair_queue = FairQueue::default();
         let link = Semaphore::new(0);
-        let wait = |topic| Box::pin(turns.wait(TopicId([topic; 16]), link.acquire()));
+        let wait = |topic| Box::pin(fair_queue.wait(TopicId([topic; 16]), link.acquire()));
         let mut waiters = vec![wait(1), wait(1), wait(1), wait(2)];
         assert!(waiters.iter_mut().all(|waiter| waiter.now_or_never().is_none()));
         link.add_permits(2);
         let permits = Vec::from_iter(waiters.iter_mut().map(|waiter| waiter.now_or_never()));
         assert_eq!(Vec::from_iter(permits.iter().map(Option::is_some)), [true, false, false, true]);
         drop(waiters);
-        assert!(turns.gates.lock().is_empty());
+        assert!(fair_queue.gates.lock().is_empty());
     }
 }

@@ -1,7 +1,7 @@
 //! Copies a range of a leader's log into objects.
 
 use super::Error;
-use super::change::{Change, Target};
+use super::change::{ManifestDraft, PartitionTier};
 use super::policy::Upload;
 use crate::limits::{OBJECT_BYTES, OBJECT_BYTES_MIN, READ_BYTES};
 use bytes::Bytes;
@@ -38,7 +38,7 @@ struct Object {
 }
 
 /// Reads one object from the log. May wait for the disk.
-struct Packer {
+struct ObjectBuilder {
     partition: Arc<Partition>,
     epoch: LeaderEpoch,
     id: ObjectId,
@@ -50,7 +50,7 @@ struct Packer {
     lacks_memory: bool,
 }
 
-impl Packer {
+impl ObjectBuilder {
     fn object(&mut self) -> Result<Object, Error> {
         let mut object = Object::default();
         while u64::from(object.length) < self.object_bytes
@@ -99,14 +99,14 @@ impl Packer {
     }
 }
 
-impl<'a> Target<'a> {
+impl<'a> PartitionTier<'a> {
     /// Reads the next object. Returns it with its memory permit, and the rest of the plan.
     async fn pack(
         &self,
         id: ObjectId,
         mut plan: Upload,
     ) -> Result<Option<((Object, SemaphorePermit<'a>), Upload)>, Error> {
-        if plan.offsets.is_empty() || plan.bytes < plan.rest_bytes {
+        if plan.offsets.is_empty() || plan.bytes < plan.remainder_bytes_min {
             return Ok(None);
         }
         let quota = self.tiering.settings(&self.tiering.metadata.image()).copy_rate_max;
@@ -120,11 +120,11 @@ impl<'a> Target<'a> {
             self.store.admit_upload(bytes).await;
             self.tiering.upload_memory.acquire_many(bytes as u32).await
         };
-        let memory = self.tiering.object_turns.wait(self.home.topic, admitted).await;
+        let memory = self.tiering.object_queue.wait(self.home.topic, admitted).await;
         let memory = memory.map_err(|_| Error::Superseded)?;
         let partition = Arc::clone(self.partition);
         let now = self.tiering.host.clock.now();
-        let mut packer = Packer {
+        let mut builder = ObjectBuilder {
             partition,
             epoch: self.epoch,
             id,
@@ -134,13 +134,13 @@ impl<'a> Target<'a> {
             lacks_memory: false,
         };
         for _ in 0..MEMORY_ATTEMPTS_MAX {
-            let pack = move || packer.object().map(|object| (object, packer));
+            let pack = move || builder.object().map(|object| (object, builder));
             let object;
-            (object, packer) = spawn::blocking("upload", pack).await.ok_or(Error::Superseded)??;
+            (object, builder) = spawn::blocking("upload", pack).await.ok_or(Error::Superseded)??;
             if !object.blocks.is_empty() {
-                return Ok(Some(((object, memory), packer.plan)));
+                return Ok(Some(((object, memory), builder.plan)));
             }
-            if !packer.lacks_memory {
+            if !builder.lacks_memory {
                 return Ok(None);
             }
         }
@@ -148,7 +148,7 @@ impl<'a> Target<'a> {
     }
 }
 
-impl Change<'_> {
+impl ManifestDraft<'_> {
     /// Adds the records of `plan`. After an error, the objects before it are still added.
     pub(super) async fn upload(&mut self, plan: Upload) -> Result<(), Error> {
         if plan.offsets.start != self.manifest.end() {
@@ -158,19 +158,19 @@ impl Change<'_> {
                 plan.offsets.start
             )));
         }
-        let target = self.target;
+        let tier = self.tier;
         let generation = self.generation;
         let start = plan.offsets.start;
         let packed = stream::try_unfold(plan, move |plan| async move {
             // A round ends early if other partitions may be waiting for its permit.
-            if plan.offsets.start > start && target.tiering.rounds.available_permits() == 0 {
+            if plan.offsets.start > start && tier.tiering.rounds.available_permits() == 0 {
                 return Ok(None);
             }
-            target.pack(target.new_id(generation), plan).await
+            tier.pack(tier.new_id(generation), plan).await
         });
         let puts = packed.take(ROUND_OBJECTS_MAX).map(|packed| async move {
             let (object, _memory) = packed?;
-            target.put(&object.blocks[0].entry, object.chunks).await?;
+            tier.put(&object.blocks[0].entry, object.chunks).await?;
             Ok::<_, Error>(object.blocks)
         });
         let mut uploaded = puts.buffered(PARTITION_UPLOADS_MAX).boxed();
@@ -186,7 +186,7 @@ impl Change<'_> {
     /// Uploads the local records that a repair has truncated from the committed manifest.
     /// Committing without them would take the tier back behind its restore point.
     pub(super) async fn refill(&mut self, local: &LocalLog) -> Result<(), Error> {
-        let Target { partition, epoch, bounds, home, .. } = self.target;
+        let PartitionTier { partition, epoch, bounds, home, .. } = self.tier;
         let Some(Pointer { end, .. }) =
             bounds.pointer().filter(|pointer| pointer.cluster == home.cluster)
         else {

@@ -1,11 +1,11 @@
 //! Checks a partition's objects for `purlin cluster verify`, and has the lost ones uploaded again.
 
-use super::change::Target;
+use super::change::PartitionTier;
 use super::{Error, Led, Tiering};
 use purlin_admin_api::audit::{TierCheck, TierStatus};
 use purlin_base::ordered::SortDyn as _;
 use purlin_base::types::tier::Pointer;
-use purlin_base::types::{PartitionIndex, TopicId};
+use purlin_base::types::PartitionId;
 use purlin_remote::{Entry, Home, Objects};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -20,26 +20,27 @@ type Pacer<'a> = &'a (dyn Fn(u64) -> Option<Duration> + Sync);
 /// the partition has no objects.
 pub async fn verify(
     tiering: &Tiering,
-    (topic, index): (TopicId, PartitionIndex),
+    id: PartitionId,
     check: TierCheck,
     pacer: Pacer<'_>,
 ) -> Option<(TierStatus, Option<String>)> {
+    let PartitionId { topic_id: topic, partition: index } = id;
     let partition = tiering.host.table.by_id(topic, index)?;
-    let led = Led { topic, index, epoch: partition.leader_epoch() };
+    let led_partition = Led { topic, index, epoch: partition.leader_epoch() };
     let bounds = || Some(tiering.metadata.image().topic_by_id(topic)?.bounds(index));
-    let current = || bounds()?.pointer().or_else(|| Some(tiering.points.snapshot(led)?.pointer));
+    let current = || bounds()?.pointer().or_else(|| Some(tiering.points.snapshot(led_partition)?.pointer));
     let is_tiered = bounds()?.pointer().is_some();
     let first = current()?;
     let mut lost = Vec::new();
     let checked = async {
-        let target = Target::new(tiering, &partition, led.epoch, Default::default())?;
-        let target = if is_tiered { target } else { target.in_snapshot(first.cluster)? };
-        let objects = Objects { home: &Home::new(first.cluster, topic), ..target.objects() };
+        let tier = PartitionTier::new(tiering, &partition, led_partition.epoch, Default::default())?;
+        let tier = if is_tiered { tier } else { tier.in_snapshot(first.cluster)? };
+        let objects = Objects { home: &Home::new(first.cluster, topic), ..tier.objects() };
         let directory = objects.home.heads(index);
         let is_published = tiering
             .leaders
             .lock()
-            .get(&(topic, index))
+            .get(&id)
             .is_some_and(|leader| leader.report().uploaded >= first.end);
         if is_tiered
             && is_published
@@ -74,11 +75,11 @@ pub async fn verify(
         Err(error) if error.is_loss() => error.to_string(),
         Err(error) => return Some((TierStatus::Incomplete, Some(error.to_string()))),
     };
-    tiering.points.note_corruption(led);
+    tiering.points.note_corruption(led_partition);
     tiering
         .leaders
         .lock()
-        .get(&(topic, index))
+        .get(&id)
         .filter(|_| is_tiered)
         .inspect(|leader| leader.repair(lost));
     Some((TierStatus::Damaged, Some(cause)))
@@ -115,13 +116,13 @@ async fn find_corruption(
     let present = Vec::from_iter(
         blocks.iter().filter(exists).filter(|_| check == TierCheck::Checksums).cloned(),
     );
-    for some in present.chunks(VERIFIED_BLOCKS_MAX) {
+    for batch in present.chunks(VERIFIED_BLOCKS_MAX) {
         let read =
-            futures::future::join_all(some.iter().map(|block| is_intact(objects, block))).await;
-        for (block, is_intact) in some.iter().zip(read) {
+            futures::future::join_all(batch.iter().map(|block| is_intact(objects, block))).await;
+        for (block, is_intact) in batch.iter().zip(read) {
             lost.extend((!is_intact?).then(|| block.clone()));
         }
-        let pause = pacer(some.iter().map(|block| block.bytes).sum()).ok_or(Error::Superseded)?;
+        let pause = pacer(batch.iter().map(|block| block.bytes).sum()).ok_or(Error::Superseded)?;
         tokio::time::sleep(pause).await;
     }
     lost.sort_dyn_by_key(|block| block.start);
