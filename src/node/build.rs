@@ -9,7 +9,8 @@ fn main() {
     // A development build does not follow git, or each commit would compile the crate again.
     let is_optimised = env::var("PROFILE").is_ok_and(|profile| profile == "release");
     let full_commit = env::var("PURLIN_COMMIT").ok().filter(|commit| !commit.is_empty());
-    let full_commit = full_commit.or_else(|| is_optimised.then(|| packaged().or_else(checked_out)).flatten());
+    let full_commit =
+        full_commit.or_else(|| is_optimised.then(|| packaged().or_else(checked_out)).flatten());
     let commit: String = full_commit.unwrap_or_default().chars().take(7).collect();
     assert!(
         commit.chars().all(|character| character.is_ascii_hexdigit()),

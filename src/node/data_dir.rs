@@ -30,7 +30,7 @@ use purlin_base::env::{privacy, rng};
 use purlin_base::types::version::VersionGate;
 use purlin_base::types::{ClusterId, DirectoryId, NodeId};
 use purlin_settings::config::{
-    HostPort, KEPT_SETTINGS_FILE, NODE_ID_DEFAULT, NodeConfig, StartMode,
+    HostPort, NODE_ID_DEFAULT, NodeConfig, SAVED_SETTINGS_FILE, StartMode,
 };
 use purlin_storage::checkpoint::MetaProperties;
 use purlin_storage::{read_small, replace_small};
@@ -182,8 +182,12 @@ impl DataDir {
         // The `initialising` file comes first, so that an interrupted init can be repeated.
         write_small(disk, &root.join(INITIALISING), b"").map_err(unusable)?;
         disk.sync_dir(root).map_err(unusable)?;
-        write_small(disk, &root.join(KEPT_SETTINGS_FILE), config.kept_settings().as_bytes())
-            .map_err(unusable)?;
+        write_small(
+            disk,
+            &root.join(SAVED_SETTINGS_FILE),
+            config.render_saved_settings().as_bytes(),
+        )
+        .map_err(unusable)?;
         disk.sync_dir(root).map_err(unusable)?;
         identity.write(disk, root).map_err(|error| bad_identity(root, &error))?;
         Ok(identity)
@@ -223,8 +227,12 @@ impl DataDir {
         };
         replace_small(&**disk, &root.join(JOINING), joining.to_text().as_bytes())
             .map_err(unusable)?;
-        write_small(disk, &root.join(KEPT_SETTINGS_FILE), config.kept_settings().as_bytes())
-            .map_err(unusable)?;
+        write_small(
+            disk,
+            &root.join(SAVED_SETTINGS_FILE),
+            config.render_saved_settings().as_bytes(),
+        )
+        .map_err(unusable)?;
         disk.sync_dir(root).map_err(unusable)?;
         Ok((Self::verify_identity_if_present(config, disk)?, Some(joining)))
     }

@@ -4,7 +4,7 @@ mod volumes;
 
 use super::{Error, data_dir, settings};
 use purlin_settings::config::{
-    self, HostPort, IMAGE_VARIABLE, Image, KafkaFiles, NodeFlags, Resolved,
+    self, HostPort, IMAGE_VARIABLE, Image, KafkaFiles, NodeFlags, ResolvedSettings,
 };
 use std::path::PathBuf;
 use volumes::{Choice, Volumes};
@@ -42,7 +42,7 @@ impl Plan {
         Ok(Self::with_settings(flags)?.0)
     }
 
-    fn with_settings(flags: &NodeFlags) -> Result<(Self, Resolved), config::Error> {
+    fn with_settings(flags: &NodeFlags) -> Result<(Self, ResolvedSettings), config::Error> {
         // A config that is a pipe is skipped, because it can be read only once and the start needs
         // it.
         let config = flags.config.clone().filter(|path| path.is_file());
@@ -77,7 +77,7 @@ pub fn own_address() -> Option<HostPort> {
     let (plan, resolved) = is_inside().then(|| Plan::with_settings(&NodeFlags::default()))?.ok()?;
     let listeners =
         resolved.config.listeners().ok().filter(|_| data_dir::has_begun(&plan.data_dir))?;
-    if !Image::has_kafkas_listeners(&resolved.settings)
+    if !Image::has_listeners_from_kafka(&resolved.settings)
         && listeners.iter().any(|listener| listener.bind.port == 9092)
     {
         return None;

@@ -47,7 +47,7 @@ mod vitals;
 pub use error::Error;
 pub use lifecycle::start::start;
 pub use lifecycle::{RunningNode, Signals};
-pub use membership::join::Seeding;
+pub use membership::join::SeedPolicy;
 pub use network::listeners::check_certificates;
 
 use purlin_settings::config::{self, NodeConfig, NodeFlags, StartMode};

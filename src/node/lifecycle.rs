@@ -22,7 +22,7 @@ use purlin_base::types::mutant::Mutant;
 use purlin_base::types::{ClusterId, NodeId};
 use purlin_broker::kafka::ClientSockets;
 use purlin_storage::checkpoint;
-use purlin_tiering::limits::{FLUSH_MS_MAX, LOOK_MS};
+use purlin_tiering::limits::{CHECK_INTERVAL_MS, FLUSH_MS_MAX};
 use std::collections::BTreeMap;
 use std::fmt;
 use std::net::SocketAddr;
@@ -299,8 +299,11 @@ async fn leave(parts: &Parts, may_lead: bool, should_upload: bool) -> Option<Ins
     let image = parts.metadata.image();
     let uses_bucket = parts.extensions.tiering.bucket().is_some()
         || image.topics().any(|topic| image.uses_bucket(topic));
-    let upload =
-        watch::Sender::new(if should_upload && uses_bucket { Upload::Held } else { Upload::Finished });
+    let upload = watch::Sender::new(if should_upload && uses_bucket {
+        Upload::Held
+    } else {
+        Upload::Finished
+    });
     let hand_over = async {
         if Mutant::UploadBeforeHandover.is_active() {
             handover::release(&upload);
@@ -354,7 +357,7 @@ async fn await_bucket(parts: &Parts, deadline: Instant) -> bool {
             purlin_base::warn!("stopping without a last upload: the bucket cannot be used");
             break;
         }
-        tokio::time::sleep(Duration::from_millis(LOOK_MS / 10)).await;
+        tokio::time::sleep(Duration::from_millis(CHECK_INTERVAL_MS / 10)).await;
     }
     parts.extensions.tiering.bucket().is_some()
 }

@@ -17,10 +17,10 @@ use purlin_bucket::ConnectOptions;
 use purlin_metadata::limits::recovery::FORCED_CALL_MS_MAX;
 use purlin_metadata::state::bucket::{self, Adoption, Comparison};
 use purlin_metadata::state::configs::{remote_url, tier};
-use purlin_metadata::state::forced::{self, Fate};
+use purlin_metadata::state::forced::{self, SurvivingData};
 use purlin_metadata::state::{Node, Topic};
-use purlin_metadata::{Admission, Compared, Survivor};
-use purlin_rpc::{Own, Pool};
+use purlin_metadata::{Admission, LogComparison, Survivor};
+use purlin_rpc::{LocalIdentity, Pool};
 use purlin_security::trust::Trust;
 use purlin_settings::config::HostPort;
 use purlin_storage::OfflineLogs;
@@ -74,7 +74,7 @@ pub struct TopicPlan {
 }
 
 /// A stopped node's data directory.
-pub struct Stopped {
+pub struct StoppedNode {
     disk: Arc<dyn Disk>,
     root: PathBuf,
     identity: MetaProperties,
@@ -82,14 +82,14 @@ pub struct Stopped {
     trust: Option<Arc<Trust>>,
 }
 
-impl Stopped {
+impl StoppedNode {
     /// Reads the identity, after completing a recovery that was interrupted.
     pub fn open(root: &Path) -> Result<Self, Refused> {
         let disk: Arc<dyn Disk> = Arc::new(RealDisk);
         generation::finish(&*disk, root).map_err(|error| unwritable(root, &error))?;
         match MetaProperties::read_versioned(&disk, root) {
             Ok(Some((identity, version))) => {
-                let trust = Trust::of_stopped(root, identity.node_id)
+                let trust = Trust::load_for_stopped_node(root, identity.node_id)
                     .map_err(|error| Refused(error.0, "recover on another survivor".to_owned()))?;
                 Ok(Self { disk, root: root.to_owned(), identity, version, trust })
             }
@@ -132,7 +132,8 @@ impl Stopped {
         let running = self.poll_members(survivor).await?;
         let mut survivors: BTreeSet<NodeId> = running.keys().chain(keep).copied().collect_tree();
         survivors.insert(own);
-        let votes = |id| survivors.contains(&id) && running.get(&id) != Some(&Compared::Abstains);
+        let votes =
+            |id| survivors.contains(&id) && running.get(&id) != Some(&LogComparison::Abstains);
         // A sole voter may recover although it is a quorum. It has no other way to give up a lost
         // node that held a partition's only replica.
         let sole_voter_drops = survivor.voters() == Tree::of([own]) && survivors != members;
@@ -147,7 +148,7 @@ impl Stopped {
                 "start them with `purlin node start`, then use `purlin node remove` for lost nodes",
             );
         }
-        if let Some((newer, _)) = running.iter().find(|(_, log)| **log == Compared::Newer) {
+        if let Some((newer, _)) = running.iter().find(|(_, log)| **log == LogComparison::Newer) {
             return refused(
                 format!("node {newer} is running, and has newer metadata than node {own}"),
                 format!("stop node {newer}, and recover there with --keep {own}"),
@@ -160,8 +161,12 @@ impl Stopped {
     /// The members that this node knows, which must include those to `keep`.
     fn members(&self, survivor: &Survivor, keep: &[NodeId]) -> Result<BTreeSet<NodeId>, Refused> {
         let own = self.identity.node_id;
-        let members: BTreeSet<NodeId> =
-            survivor.state().nodes().filter(|node| !node.removed).map(|node| node.id).collect_tree();
+        let members: BTreeSet<NodeId> = survivor
+            .state()
+            .nodes()
+            .filter(|node| !node.removed)
+            .map(|node| node.id)
+            .collect_tree();
         match keep.iter().find(|id| !members.contains(id)) {
             Some(unknown) => refused(
                 format!("node {own} knows no node {unknown}; the members are {}", list(&members)),
@@ -201,7 +206,12 @@ impl Stopped {
     }
 
     /// Adds the uploads that this node has missed to the plan.
-    pub async fn read_bucket(&self, survivor: &Survivor, plan: &mut Plan, instance_credentials: bool) {
+    pub async fn read_bucket(
+        &self,
+        survivor: &Survivor,
+        plan: &mut Plan,
+        instance_credentials: bool,
+    ) {
         let state = survivor.state();
         let Some(url) = remote_url::in_force(state) else { return };
         let prefix = state.bucket().prefix(self.identity.cluster_id);
@@ -230,10 +240,13 @@ impl Stopped {
     }
 
     /// Asks every other member at its last known address. Silent ones are left out.
-    async fn poll_members(&self, survivor: &Survivor) -> Result<BTreeMap<NodeId, Compared>, Refused> {
+    async fn poll_members(
+        &self,
+        survivor: &Survivor,
+    ) -> Result<BTreeMap<NodeId, LogComparison>, Refused> {
         let MetaProperties { node_id, cluster_id, .. } = self.identity;
         let incarnation = IncarnationId(rng::id_bytes());
-        let own = Own { cluster_id, node_id, incarnation, rpc: self.address(survivor) };
+        let own = LocalIdentity { cluster_id, node_id, incarnation, rpc: self.address(survivor) };
         let pool = Pool::with_trust(own, self.trust.clone());
         let is_other = |node: &&Arc<Node>| !node.removed && node.id != node_id;
         let others: Vec<_> = survivor.state().nodes().filter(is_other).collect();
@@ -276,7 +289,11 @@ impl Stopped {
     }
 
     fn address(&self, survivor: &Survivor) -> String {
-        survivor.state().node(self.identity.node_id).map(|node| node.rpc.clone()).unwrap_or_default()
+        survivor
+            .state()
+            .node(self.identity.node_id)
+            .map(|node| node.rpc.clone())
+            .unwrap_or_default()
     }
 
     fn corrupt_logs(
@@ -312,13 +329,15 @@ impl Stopped {
             let holds = |id| survivors.contains(&id) && (stored || id != self.identity.node_id);
             let intact =
                 |id| holds(id) && !(id == self.identity.node_id && corrupt.contains(&name));
-            match forced::fate(partition, holds) {
-                Fate::Kept if forced::fate(partition, intact) != Fate::Kept => {
+            match forced::surviving_data(partition, holds) {
+                SurvivingData::Complete
+                    if forced::surviving_data(partition, intact) != SurvivingData::Complete =>
+                {
                     plan.stale.push(index.0);
                 }
-                Fate::Kept => plan.kept.push(index.0),
-                Fate::Stale => plan.stale.push(index.0),
-                Fate::Lost => plan.lost.push(index.0),
+                SurvivingData::Complete => plan.kept.push(index.0),
+                SurvivingData::Stale => plan.stale.push(index.0),
+                SurvivingData::Lost => plan.lost.push(index.0),
             }
         }
         plan

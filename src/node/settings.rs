@@ -4,7 +4,7 @@ mod exposure;
 mod ineffective;
 mod remote;
 
-use super::membership::join::Seeding;
+use super::membership::join::SeedPolicy;
 use super::membership::pod::Pod;
 use super::replicas::reconcile::Reconciler;
 use super::{Error, data_dir, secure};
@@ -14,8 +14,8 @@ use purlin_base::ordered::{CollectTree as _, Tree as _};
 use purlin_security::trust::store;
 use purlin_settings::broker::GROUP_COORDINATOR_REBALANCE_PROTOCOLS;
 use purlin_settings::config::{
-    self, Image, KEPT_SETTINGS_FILE, KafkaFiles, KnownBrokerKeys, NodeFlags, Resolved, Sources,
-    StartMode,
+    self, Image, KafkaFiles, KnownBrokerKeys, NodeFlags, ResolvedSettings, SAVED_SETTINGS_FILE,
+    Sources, StartMode,
 };
 use purlin_settings::{Owner, Setting};
 use purlin_storage::replace_small;
@@ -75,16 +75,20 @@ fn with_image_defaults(sources: Sources, is_image: bool) -> Sources {
         sources.data_dir().is_none_or(|dir| data_dir::holds_node(&dir).is_ok_and(|holds| !holds))
     };
     let image = is_image.then(|| Image { is_new: is_new() });
-    sources.within(image).beside(if is_image { KafkaFiles::find() } else { KafkaFiles::default() })
+    sources.with_image(image).with_kafka_files(if is_image {
+        KafkaFiles::find()
+    } else {
+        KafkaFiles::default()
+    })
 }
 
 /// The settings that `node start` would use. Changes nothing, and needs no data directory.
-pub fn inspect(flags: &NodeFlags, is_secure: bool) -> Resolved {
+pub fn inspect(flags: &NodeFlags, is_secure: bool) -> ResolvedSettings {
     inspect_in(flags, is_secure, false)
 }
 
 /// As [`inspect`], and with `is_image` for the image's own command.
-pub(super) fn inspect_in(flags: &NodeFlags, is_secure: bool, is_image: bool) -> Resolved {
+pub(super) fn inspect_in(flags: &NodeFlags, is_secure: bool, is_image: bool) -> ResolvedSettings {
     let sources = with_image_defaults(read(flags), is_image);
     let merged = with_known_keys(|known| sources.merge(StartMode::Start, known));
     let mut resolved = with_cross_checks(merged, is_secure);
@@ -123,7 +127,7 @@ fn shared_port(config: &config::NodeConfig) -> Option<config::Error> {
 }
 
 /// Adds the problems that no single definition shows.
-fn with_cross_checks(mut resolved: Resolved, is_secure: bool) -> Resolved {
+fn with_cross_checks(mut resolved: ResolvedSettings, is_secure: bool) -> ResolvedSettings {
     let dir = &resolved.config.data_dir;
     let is_secure = is_secure || (!dir.as_os_str().is_empty() && store::is_secure(dir));
     let warnings = ineffective::warnings(&resolved, is_secure);
@@ -156,7 +160,7 @@ pub struct Launch {
     pub is_image: bool,
     /// The settings are checked, and nothing starts.
     pub only_checks: bool,
-    pub seeding: Seeding,
+    pub seed_policy: SeedPolicy,
 }
 
 /// Runs a node until SIGTERM or SIGINT, and reloads its settings on SIGHUP.
@@ -164,7 +168,7 @@ pub fn serve(
     mode: StartMode,
     flags: NodeFlags,
     security: secure::Options,
-    Launch { or_start, is_image, only_checks, seeding }: Launch,
+    Launch { or_start, is_image, only_checks, seed_policy }: Launch,
 ) -> Result<(), Error> {
     let hangups = listen_for_hangups()?;
     let sources = with_image_defaults(read(&flags), is_image);
@@ -179,7 +183,7 @@ pub fn serve(
         security.requests_security(),
     );
     resolved.problems.errors.extend(remote::unusable(&resolved));
-    let Resolved { config, to_save, problems, .. } = resolved;
+    let ResolvedSettings { config, to_save, problems, .. } = resolved;
     problems.log()?;
     if only_checks {
         return Ok(super::check_certificates(&config)?);
@@ -188,7 +192,7 @@ pub fn serve(
     let running = config.values();
     let root = data_dir.clone();
     let seeds = config.seeds.clone();
-    super::lifecycle::start::run(config, security, seeding, move |parts| {
+    super::lifecycle::start::run(config, security, seed_policy, move |parts| {
         if is_join && mode == StartMode::Start {
             parts.broker.seeds.expect_to_join(seeds);
         }
@@ -217,7 +221,7 @@ fn listen_for_hangups() -> Result<Signal, Error> {
 
 /// Saves the settings. A failure is only logged, because a full disk must not stop a node.
 fn save(data_dir: &Path, text: Option<String>) {
-    let path = data_dir.join(KEPT_SETTINGS_FILE);
+    let path = data_dir.join(SAVED_SETTINGS_FILE);
     if let Some(text) = text
         && let Err(error) = replace_small(&RealDisk, &path, text.as_bytes())
     {
@@ -255,11 +259,11 @@ impl Reloader {
 
     fn reload(&mut self) -> Result<(), String> {
         // A pipe is empty the second time, which would reset every setting to its default.
-        let path = self.file.clone().unwrap_or_else(|| self.data_dir.join(KEPT_SETTINGS_FILE));
+        let path = self.file.clone().unwrap_or_else(|| self.data_dir.join(SAVED_SETTINGS_FILE));
         if !path.is_file() {
             return Err(format!("{} is missing, or is not a regular file", path.display()));
         }
-        let Resolved { config, to_save, problems, .. } =
+        let ResolvedSettings { config, to_save, problems, .. } =
             inspect_in(&self.flags, false, self.is_image);
         problems.log().map_err(|error: config::Error| error.to_string())?;
         if config.data_dir != self.data_dir {

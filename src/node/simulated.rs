@@ -7,8 +7,8 @@ mod upkeep;
 
 pub use super::replicas::handover::{Backlogs, readiness, stop_sequence};
 pub use purlin_coordinator::simulated::PeerCall;
-pub use services::{Refusal, Services, Transactor};
-pub use upkeep::{Symptom, Upkeep};
+pub use services::{Refusal, Services, TransactionalProducer};
+pub use upkeep::{HealthFinding, Upkeep};
 
 use super::membership::clock::CheckedClock;
 use super::replicas::controller_requests::{ControllerRequests, ProposalOutcome, Request};
@@ -17,9 +17,9 @@ use purlin_base::env::clock::Clock;
 use purlin_base::env::disk::Disk;
 use purlin_base::env::sync::{Mutex, MutexGuard};
 use purlin_base::types::version::VersionGate;
-use purlin_base::types::{PartitionId, 
-    BrokerEpoch, ClusterId, IncarnationId, LeaderEpoch, NodeId, PartitionIndex, TopicId,
-    TopicPartition,
+use purlin_base::types::{
+    BrokerEpoch, ClusterId, IncarnationId, LeaderEpoch, NodeId, PartitionId, PartitionIndex,
+    TopicId, TopicPartition,
 };
 use purlin_broker::handles::Core;
 use purlin_metadata::state::State;
@@ -30,7 +30,7 @@ use purlin_replication::partition::{Notices, Partition, Table};
 use purlin_replication::replica::{FlushReport, IsrProposal};
 use purlin_settings::config::BrokerConfig;
 use purlin_storage::flush::Flusher;
-use purlin_storage::{Shared, WalBounds, checkpoint};
+use purlin_storage::{SharedResources, WalBounds, checkpoint};
 use purlin_tiering::Tiering;
 use std::collections::{BTreeMap, VecDeque};
 use std::path::Path;
@@ -81,7 +81,7 @@ impl Host {
             Reconciler {
                 incarnation,
                 logs_dir: dir.to_owned(),
-                shared: Shared::new(Arc::clone(&disk), dir).gated(gate).with_wal(
+                shared: SharedResources::new(Arc::clone(&disk), dir).gated(gate).with_wal(
                     (Arc::clone(&disk), Arc::clone(&clock)),
                     (dir, dir),
                     WalBounds::SIMULATED,

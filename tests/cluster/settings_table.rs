@@ -4,16 +4,16 @@ use crate::audit::{create, expiry, leader, record, send};
 use crate::common::cluster::Cluster;
 use crate::common::{now_ms, scratch};
 use purlin_base::protocol::records::{BatchHeader, TimestampKind};
-use purlin_settings::{ChangeOutcome, Dynamic, Listed, Safer, Setting};
+use purlin_settings::{ChangeOutcome, SafeValueRule, Setting, UpdateMode, Visibility};
 use serde_json::Value;
 use std::collections::BTreeMap;
 
 /// A value that is safer than the default wherever one is.
 fn unusual(setting: &Setting) -> Option<&'static str> {
     Some(match setting.safer? {
-        Safer::Largest { .. } => "2000000000",
-        Safer::Shared => "compact",
-        Safer::Majority { tie } => tie,
+        SafeValueRule::Largest { .. } => "2000000000",
+        SafeValueRule::Shared => "compact",
+        SafeValueRule::Majority { tie } => tie,
     })
 }
 
@@ -74,7 +74,7 @@ fn soak_a_node_that_lacks_the_others_settings_applies_the_same_configs() {
 fn every_topic_config_for_users_is_described_and_can_be_unset() {
     let cluster = Cluster::start(1);
     cluster.create_topic("t", 1, 1, &[]);
-    let of_users = purlin_settings::TOPIC.iter().filter(|it| it.listed != Listed::Internal);
+    let of_users = purlin_settings::TOPIC.iter().filter(|it| it.listed != Visibility::Internal);
     let names = Vec::from_iter(of_users.map(Setting::name));
     assert_eq!(Vec::from_iter(configs(&cluster, "t").keys()), names);
     cluster.output(&format!("topic alter t -d {}", names.join(" -d ")));
@@ -92,11 +92,11 @@ fn every_broker_setting_is_stored_or_refused_with_advice_as_its_verdict_says() {
         let refusal = set(name, "1", &["--node", "1"]).expect_err(name);
         assert!(refusal.contains(instead), "{refusal}");
     }
-    for row in purlin_settings::BROKER.iter().filter(|row| row.listed == Listed::Always) {
+    for row in purlin_settings::BROKER.iter().filter(|row| row.listed == Visibility::Always) {
         let Some(value) = row.default.filter(|value| !value.is_empty()) else {
             continue;
         };
-        let is_own = row.dynamic == Dynamic::PerBroker;
+        let is_own = row.dynamic == UpdateMode::PerBroker;
         let outcome = set(row.name(), value, if is_own { &["--node", "1"] } else { &[] });
         match (row.change_outcome(), outcome) {
             (ChangeOutcome::Refused(instead), Err(refusal)) if refusal.contains(instead) => {}

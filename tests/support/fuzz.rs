@@ -33,8 +33,8 @@ use purlin_base::protocol::{
 };
 use purlin_base::types::{LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicId};
 use purlin_coordinator::group::record::{
-    ClassicGroupValue, ConsumerGroupValue, CurrentMemberValue, Encoded, MemberValue, OffsetKey,
-    OffsetValue, PatternValue, Record as GroupRecord, TargetMemberValue, TargetValue,
+    ClassicGroupValue, ConsumerGroupValue, CurrentMemberValue, EncodedRecord, MemberValue,
+    OffsetKey, OffsetValue, PatternValue, Record as GroupRecord, TargetMemberValue, TargetValue,
 };
 use purlin_coordinator::group::{
     Call, Caller, Groups, Now, Request as GroupRequest, Ticket, Topic, Topics,
@@ -358,7 +358,7 @@ pub fn group_record(data: &[u8]) {
     let (key, value) = rest.split_at(usize::from(*cut).min(rest.len()));
     for value in [None, Some(Bytes::copy_from_slice(value))] {
         if let Ok(Some(record)) = GroupRecord::decode(Bytes::copy_from_slice(key), value) {
-            let Encoded { key, value } = record.encode();
+            let EncodedRecord { key, value } = record.encode();
             assert_eq!(GroupRecord::decode(key, value), Ok(Some(record)));
         }
     }
@@ -370,7 +370,7 @@ pub fn txn_record(data: &[u8]) {
     let (key, value) = rest.split_at(usize::from(*cut).min(rest.len()));
     for value in [None, Some(Bytes::copy_from_slice(value))] {
         if let Ok(Some(record)) = TxnRecord::decode(Bytes::copy_from_slice(key), value) {
-            let Encoded { key, value } = record.encode();
+            let EncodedRecord { key, value } = record.encode();
             assert_eq!(
                 TxnRecord::decode(key, value).expect("what was written can be read"),
                 Some(record)
@@ -397,7 +397,7 @@ pub fn group_log(data: &[u8]) {
     }
     let mut groups = Groups::new(Arc::default());
     for piece in data.chunks(48) {
-        let Some(Encoded { key, value }) = made_up(piece) else { continue };
+        let Some(EncodedRecord { key, value }) = made_up(piece) else { continue };
         if let Ok(Some(record)) = GroupRecord::decode(key, value) {
             groups.replay(record);
         }
@@ -425,7 +425,7 @@ pub fn group_log(data: &[u8]) {
 }
 
 /// A record of one of two groups, made up and damaged as the input says.
-fn made_up(data: &[u8]) -> Option<Encoded> {
+fn made_up(data: &[u8]) -> Option<EncodedRecord> {
     fn value<M: Message>(version: i16, tape: &[u8]) -> Bytes {
         let body = encode(&M::sample(&mut Tape::new(tape), version), version);
         [&version.to_be_bytes()[..], &body].concat().into()
@@ -468,7 +468,7 @@ fn made_up(data: &[u8]) -> Option<Encoded> {
     };
     let is_taken_back = who & 0xf0 == 0xf0;
     let damage = if who & 0x0c == 0 { [*d0, *d1, *d2] } else { [2, 0, 0] };
-    Some(Encoded {
+    Some(EncodedRecord {
         key: record.encode().key,
         value: (!is_taken_back).then(|| mutate(&value, &damage)),
     })
@@ -542,7 +542,7 @@ pub fn damaged_fetch(data: &[u8]) {
                 log_start: Offset(number(at + 4)),
                 record_bytes: bytes as u32,
                 diverging: (bytes > 200).then(|| (LeaderEpoch(1), Offset(number(at + 5)))),
-                spared_above: (bytes > 100).then(|| Offset(number(at + 5))),
+                unneeded_above: (bytes > 100).then(|| Offset(number(at + 5))),
             }),
         },
     };

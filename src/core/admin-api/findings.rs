@@ -14,7 +14,7 @@ pub struct Code {
     /// must not cause such a finding.
     pub is_alarm: bool,
     /// Whether its message is about the whole cluster, whichever node reports it.
-    pub is_of_cluster: bool,
+    pub is_cluster_wide: bool,
     /// Whether `cluster health` counts the affected partitions itself, instead of repeating the
     /// finding for each node.
     pub is_counted: bool,
@@ -22,7 +22,7 @@ pub struct Code {
 
 impl Code {
     const fn new(name: &'static str, impact: Impact) -> Self {
-        Self { name, impact, is_alarm: false, is_of_cluster: false, is_counted: false }
+        Self { name, impact, is_alarm: false, is_cluster_wide: false, is_counted: false }
     }
 
     const fn alarm(self) -> Self {
@@ -30,7 +30,7 @@ impl Code {
     }
 
     const fn of_cluster(self) -> Self {
-        Self { is_of_cluster: true, ..self }
+        Self { is_cluster_wide: true, ..self }
     }
 
     const fn counted(self) -> Self {

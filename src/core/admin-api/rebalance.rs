@@ -198,7 +198,7 @@ pub struct Progress {
 /// The replicas that cannot move for one reason.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Blocked {
-    pub reason: Obstacle,
+    pub reason: BlockReason,
     pub replicas: usize,
     /// The first few partitions.
     pub examples: Vec<String>,
@@ -207,7 +207,7 @@ pub struct Blocked {
 /// Why a replica cannot move.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Obstacle {
+pub enum BlockReason {
     NoLeader,
     Pinned,
     NoSpareNode,
@@ -244,15 +244,17 @@ impl std::fmt::Display for Blocked {
             write!(f, " and {} more", self.replicas - self.examples.len())?;
         }
         f.write_str(match self.reason {
-            Obstacle::NoLeader => ": no leader to copy from; start a node that holds a replica",
-            Obstacle::Pinned => ": pinned; run `purlin topic alter TOPIC --unpin`",
-            Obstacle::NoSpareNode => ": no suitable node lacks a replica; add a node",
-            Obstacle::NoSpace => ": no other node has enough free space; add a node or free space",
-            Obstacle::TooFewInSync => ": too few other replicas are in sync; start their nodes",
-            Obstacle::NoUsableNode => {
+            BlockReason::NoLeader => ": no leader to copy from; start a node that holds a replica",
+            BlockReason::Pinned => ": pinned; run `purlin topic alter TOPIC --unpin`",
+            BlockReason::NoSpareNode => ": no suitable node lacks a replica; add a node",
+            BlockReason::NoSpace => {
+                ": no other node has enough free space; add a node or free space"
+            }
+            BlockReason::TooFewInSync => ": too few other replicas are in sync; start their nodes",
+            BlockReason::NoUsableNode => {
                 ": the nodes that a move needs are down, drained or cordoned; bring them back"
             }
-            Obstacle::NotAutomatic => {
+            BlockReason::NotAutomatic => {
                 ": automatic repair is off or was cancelled; run `purlin cluster rebalance`"
             }
         })

@@ -85,8 +85,9 @@ impl Intent {
             letters,
             omitted,
         } = self;
-        let list =
-            |offsets: &[Offset]| String::from_iter(offsets.iter().map(|offset| format!(" {offset}")));
+        let list = |offsets: &[Offset]| {
+            String::from_iter(offsets.iter().map(|offset| format!(" {offset}")))
+        };
         let comma = if omitted.is_empty() { "" } else { "," };
         format!(
             "{topic} {partition} {} {} {min_offset}{}{comma}{}",
@@ -178,7 +179,10 @@ impl Attempt {
     pub fn searched(&mut self, batch_records: Option<usize>, done: &mut Done) {
         self.step = match batch_records {
             Some(count) if count >= self.intent.letters.len() => {
-                self.intent.all_letters().take(count).for_each(|letter| done.add(letter..letter.next()));
+                self.intent
+                    .all_letters()
+                    .take(count)
+                    .for_each(|letter| done.add(letter..letter.next()));
                 Step::Save
             }
             None if !self.has_sent => Step::Validate,

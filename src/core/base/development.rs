@@ -6,10 +6,10 @@
 //! the program. The other crates therefore ask this module, and not `cfg(debug_assertions)`.
 
 /// Whether this is a development build, as `cargo run` and `cargo test` make.
-pub const IS_ON: bool = cfg!(debug_assertions);
+pub const IS_DEVELOPMENT_BUILD: bool = cfg!(debug_assertions);
 
 /// Whether this build has the planted bugs.
-pub const HAS_BUGS: bool = IS_ON || cfg!(feature = "mutants");
+pub const HAS_PLANTED_BUGS: bool = IS_DEVELOPMENT_BUILD || cfg!(feature = "mutants");
 
 /// The variable that names the planted bug of a process.
 pub const BUG_VARIABLE: &str = "PURLIN_MUTANT";
@@ -30,7 +30,7 @@ pub const ALTERNATE_FLUSHES_VARIABLE: &str = "PURLIN_ALTERNATE_FLUSHES";
 #[macro_export]
 macro_rules! dev_assert {
     ($($argument:tt)+) => {
-        if $crate::development::IS_ON {
+        if $crate::development::IS_DEVELOPMENT_BUILD {
             assert!($($argument)+);
         }
     };
@@ -38,7 +38,7 @@ macro_rules! dev_assert {
 
 /// In a development build, logs how to get the optimised one.
 pub fn warn_of_speed() {
-    if IS_ON {
+    if IS_DEVELOPMENT_BUILD {
         crate::warn!(
             "this is a slower development build; for real use and for measurements, run \
              `cargo install --locked --path .` in the clone"

@@ -49,7 +49,7 @@ pub trait RemoteReader: std::fmt::Debug + Send + Sync {
         tier: TierRef,
         target: TimestampMs,
         offsets: Range<Offset>,
-    ) -> BoxFuture<'static, Result<Option<Found>, Error>>;
+    ) -> BoxFuture<'static, Result<Option<TimestampedOffset>, Error>>;
 
     /// The first record among `offsets` with their largest timestamp, if that is at least
     /// `min_timestamp`.
@@ -58,7 +58,7 @@ pub trait RemoteReader: std::fmt::Debug + Send + Sync {
         tier: TierRef,
         min_timestamp: TimestampMs,
         offsets: Range<Offset>,
-    ) -> BoxFuture<'static, Result<Option<Found>, Error>>;
+    ) -> BoxFuture<'static, Result<Option<TimestampedOffset>, Error>>;
 
     /// The first batches of a range, from a snapshot in the restore points of the cluster `prefix`.
     fn read_snapshot(
@@ -99,7 +99,7 @@ pub struct Batches {
 }
 
 /// A record's timestamp, offset and leader epoch.
-pub type Found = (TimestampMs, Offset, LeaderEpoch);
+pub type TimestampedOffset = (TimestampMs, Offset, LeaderEpoch);
 
 /// An aborted transaction that overlaps a block.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

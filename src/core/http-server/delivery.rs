@@ -148,8 +148,9 @@ impl FlushedDeliveries {
             if self.waiting.is_empty() {
                 return Poll::Ready(());
             }
-            let (timer, pause) =
-                self.timer.get_or_insert_with(|| (Box::pin(sleep(CHECK_INTERVAL_FIRST)), CHECK_INTERVAL_FIRST));
+            let (timer, pause) = self.timer.get_or_insert_with(|| {
+                (Box::pin(sleep(CHECK_INTERVAL_FIRST)), CHECK_INTERVAL_FIRST)
+            });
             ready!(timer.as_mut().poll(context));
             *pause = CHECK_INTERVAL_MAX.min(*pause * 2);
             timer.set(sleep(*pause));

@@ -81,7 +81,9 @@ fn is_service_of(name: &str, node_name: &str) -> bool {
     let stateful_set = pod.rsplit_once('-').map_or(pod, |(stateful_set, _)| stateful_set);
     let short = name.strip_suffix(namespace).and_then(|rest| rest.strip_suffix('.'));
     name.ends_with(&format!(".svc.{domain}"))
-        || short.is_some_and(|short| [stateful_set, service, &format!("{pod}.{service}")].contains(&short))
+        || short.is_some_and(|short| {
+            [stateful_set, service, &format!("{pod}.{service}")].contains(&short)
+        })
 }
 
 #[cfg(test)]

@@ -123,7 +123,9 @@ pub fn serve_until(
             };
             let ip = address.ip().to_canonical();
             let (total_max, per_address_max) = port.handler.connection_caps(ip);
-            let is_surplus = !connections.admit(ip, (total_max.min((limits.connections)()), per_address_max)).await;
+            let is_surplus = !connections
+                .admit(ip, (total_max.min((limits.connections)()), per_address_max))
+                .await;
             let activity = Arc::new(Activity::new());
             let port = Arc::clone(&port);
             let task_activity = Arc::clone(&activity);
@@ -188,7 +190,8 @@ impl Port {
     ) {
         let input = &stray::InputTracker::default();
         let buffered = &delivery::BufferedDeliveries::default();
-        let stream = tap::ObservedStream::new(stream, socket, &*self.handler, activity, input, buffered);
+        let stream =
+            tap::ObservedStream::new(stream, socket, &*self.handler, activity, input, buffered);
         let service = service_fn(|request: Request<hyper::body::Incoming>| {
             let busy = self.handler.protects_requests().then(|| activity.begin_request());
             let (mut request, unread) = UnreadBody::watch(request, activity);
@@ -228,7 +231,10 @@ impl Port {
                     audit::login_failed(ip, options.name, "TLS", None, &failure.message);
                 }
             };
-            return Stream::accept(socket, (options.config)()).await.inspect_err(report_failure).ok();
+            return Stream::accept(socket, (options.config)())
+                .await
+                .inspect_err(report_failure)
+                .ok();
         }
         let Some(refusal) = options.refusal else { return Some(Stream::Plain(socket)) };
         metrics::tls_failed(options.name, "plaintext");

@@ -87,7 +87,7 @@ impl Login {
             Validity::Unlimited => true,
             Validity::Until(end_ms) => SystemClock.now().0 <= *end_ms,
             Validity::Password(rules_at_login) => {
-                rules().ok_or(LoginError::Starting)?.has_kept_user(user, rules_at_login)
+                rules().ok_or(LoginError::Starting)?.user_exists_since(user, rules_at_login)
             }
         };
         if is_valid { Ok(()) } else { Err(login_ended()) }
@@ -164,7 +164,7 @@ impl Guard {
 
     /// Continues the voucher's login for a client at `address`. It ends when the original would.
     /// This begins a session, so the password must still be the same.
-    pub fn honour(
+    pub fn redeem_voucher(
         &self,
         rules: CurrentRules<'_>,
         address: IpAddr,
@@ -246,7 +246,7 @@ impl Guard {
             )));
         }
         let token = Secret::new(std::str::from_utf8(token).unwrap_or_default().trim());
-        tokens.learn_key_of(&token).await;
+        tokens.fetch_key_if_unknown(&token).await;
         let now_ms = SystemClock.now().0;
         let verified = tokens.validate(&token, now_ms)?;
         let end_ms = now_ms.saturating_add_unsigned(verified.valid_ms.unwrap_or(u64::MAX));

@@ -40,7 +40,11 @@ pub(super) struct OpenConnections {
 impl OpenConnections {
     /// Whether a connection from `address` can be served. If necessary, the connection that has
     /// been idle longest is closed for it.
-    pub(super) async fn admit(&mut self, address: IpAddr, (total_max, per_address_max): (usize, usize)) -> bool {
+    pub(super) async fn admit(
+        &mut self,
+        address: IpAddr,
+        (total_max, per_address_max): (usize, usize),
+    ) -> bool {
         let served = &mut self.served;
         // A port with thousands of streams must not search them for each new connection.
         if served.len() < total_max.min(per_address_max).min(served.capacity()) {
@@ -49,7 +53,8 @@ impl OpenConnections {
         served.retain(|connection| !connection.task.is_finished());
         served.reserve(served.len() / 4);
         let is_address_full =
-            served.iter().filter(|connection| connection.address == address).count() >= per_address_max;
+            served.iter().filter(|connection| connection.address == address).count()
+                >= per_address_max;
         if served.len() < total_max && !is_address_full {
             return true;
         }
@@ -57,7 +62,8 @@ impl OpenConnections {
             !connection.activity.is_busy() && (!is_address_full || connection.address == address)
         };
         let candidates = (0..served.len()).filter(|at| is_evictable(&served[*at]));
-        let Some(longest_idle) = candidates.min_by_key(|at| served[*at].activity.last_active()) else {
+        let Some(longest_idle) = candidates.min_by_key(|at| served[*at].activity.last_active())
+        else {
             return false;
         };
         served.swap_remove(longest_idle).close().await;

@@ -19,7 +19,7 @@ use axum::response::{IntoResponse as _, Response};
 use futures::future::BoxFuture;
 use purlin_base::env::budget::{Budget, Lease};
 use purlin_base::env::spawn;
-use purlin_base::env::turns::Turns;
+use purlin_base::env::turns::FairSemaphore;
 use purlin_base::types::memory::{MemoryBudget, Pool};
 use std::net::IpAddr;
 use std::time::Duration;
@@ -65,7 +65,7 @@ pub struct Responses {
     pool: Budget,
     /// Lets one request at a time wait for the pool, chosen fairly among owners, so that one
     /// owner's backlog delays the others little.
-    queue_head: Turns,
+    queue_head: FairSemaphore,
     /// Bounds the responses that are kept while they wait for memory.
     waiting_responses: Semaphore,
 }
@@ -85,7 +85,11 @@ impl Responses {
     pub fn new(budget: MemoryBudget) -> Self {
         // A budget counts KiB, and two halves must fit.
         let bytes = (budget.share(Pool::LISTINGS) / PORTS).next_multiple_of(2048);
-        Self { pool: Budget::new(bytes), queue_head: Turns::new(1, 1), waiting_responses: Semaphore::new(WAITING_RESPONSES_MAX) }
+        Self {
+            pool: Budget::new(bytes),
+            queue_head: FairSemaphore::new(1, 1),
+            waiting_responses: Semaphore::new(WAITING_RESPONSES_MAX),
+        }
     }
 
     /// The bytes that are charged now.
@@ -98,7 +102,7 @@ impl Responses {
     pub async fn build<E: From<ResponsePoolBusy> + Send + 'static>(
         &self,
         owner: &str,
-        semaphore: Option<&Turns>,
+        semaphore: Option<&FairSemaphore>,
         mut build: impl FnMut() -> BoxFuture<'static, Result<Response, E>> + Send,
     ) -> Result<Response, E> {
         let deadline = Instant::now() + WAIT_MAX;
@@ -180,7 +184,7 @@ fn internal_error() -> Response {
 /// Runs `work` with a permit, which a separate task holds. Otherwise a client that leaves would
 /// free it while the work goes on in another thread.
 async fn run_with_permit<E: From<ResponsePoolBusy> + Send + 'static>(
-    semaphore: &Turns,
+    semaphore: &FairSemaphore,
     owner: &str,
     deadline: Instant,
     mut work: BoxFuture<'static, Result<Response, E>>,
@@ -235,7 +239,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_response_without_room_is_built_again_and_holds_up_no_small_one() {
         let responses = smallest();
-        let semaphore = Turns::new(1, 1);
+        let semaphore = FairSemaphore::new(1, 1);
         let [first, second] = fill(&responses).await;
         let builds = AtomicUsize::new(0);
         let mut third = pin!(responses.build("a", Some(&semaphore), || {
@@ -287,7 +291,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_turn_outlasts_its_client_but_not_a_wait_for_a_failed_node() {
         let responses = smallest();
-        let semaphore = Turns::new(1, 1);
+        let semaphore = FairSemaphore::new(1, 1);
         let left = responses.build("a", Some(&semaphore), || after(PERMIT_TIME_MAX / 2, 1));
         assert!(timeout(PERMIT_TIME_MAX / 4, left).await.is_err());
         assert_eq!(semaphore.held(), 1);

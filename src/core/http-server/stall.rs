@@ -24,7 +24,12 @@ pub(super) struct StallDetector {
 impl StallDetector {
     pub(super) fn new(socket: RawFd) -> Self {
         let unsent_bytes = socket::unsent_bytes(socket);
-        Self { socket, check: Box::pin(sleep(CHECK_INTERVAL)), last_progress: Instant::now(), unsent_bytes }
+        Self {
+            socket,
+            check: Box::pin(sleep(CHECK_INTERVAL)),
+            last_progress: Instant::now(),
+            unsent_bytes,
+        }
     }
 
     /// Becomes ready at each check, with the time since the last progress, or `None` if bytes were

@@ -30,8 +30,12 @@ impl InputTracker {
         for byte in received {
             *position = match (*position, byte) {
                 (HeadPosition::Beyond, _) => return,
-                (HeadPosition::InLine, b'\n') | (HeadPosition::AfterLine, b'\r') => HeadPosition::AfterLine,
-                (HeadPosition::AfterLine, b'\n') | (HeadPosition::AfterHead, b'\r' | b'\n') => HeadPosition::AfterHead,
+                (HeadPosition::InLine, b'\n') | (HeadPosition::AfterLine, b'\r') => {
+                    HeadPosition::AfterLine
+                }
+                (HeadPosition::AfterLine, b'\n') | (HeadPosition::AfterHead, b'\r' | b'\n') => {
+                    HeadPosition::AfterHead
+                }
                 (HeadPosition::AfterHead, _) => HeadPosition::Beyond,
                 _ => HeadPosition::InLine,
             };

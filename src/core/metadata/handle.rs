@@ -81,7 +81,7 @@ pub struct Status {
     pub voters: Vec<NodeId>,
     /// Whether a joint consensus is in progress. It also needs a majority of the old voters, which
     /// may be a single node.
-    pub voters_change: bool,
+    pub is_changing_voters: bool,
     /// The nodes that replicate without voting.
     pub learners: Vec<NodeId>,
     /// Index of the last entry in the log here.
@@ -174,8 +174,8 @@ impl Handle {
     }
 
     /// Records that this node's replicas reflect the image with `applied_count` entries.
-    pub fn set_taken_up(&self, applied_count: u64) {
-        self.0.proposer.publisher.set_taken_up(applied_count);
+    pub fn set_reconciled(&self, applied_count: u64) {
+        self.0.proposer.publisher.set_reconciled(applied_count);
     }
 
     /// If this node's partitions are behind its image, returns when the current reconciliation step
@@ -186,12 +186,17 @@ impl Handle {
 
     /// Waits until this node's replicas reflect its current image. There is no timeout.
     pub async fn partitions_caught_up(&self) {
-        self.0.proposer.publisher.wait_taken_up(0).await;
+        self.0.proposer.publisher.wait_reconciled(0).await;
     }
 
     /// Waits until another node's replicas reflect `applied_count` entries. Returns false if that
     /// node does not confirm it in time.
-    pub async fn wait_taken_up(&self, node: NodeId, applied_count: u64, within: Duration) -> bool {
+    pub async fn wait_reconciled(
+        &self,
+        node: NodeId,
+        applied_count: u64,
+        within: Duration,
+    ) -> bool {
         self.0.channel.query_reconciled(node, applied_count, within).await
     }
 
@@ -205,7 +210,7 @@ impl Handle {
             controller: self.0.proposer.controller(),
             term: metrics.current_term,
             voters: membership.voter_ids().map(raft::node_id).collect(),
-            voters_change: membership.get_joint_config().len() > 1,
+            is_changing_voters: membership.get_joint_config().len() > 1,
             learners: membership.non_write_voter_ids().map(raft::node_id).collect(),
             last_log_index: metrics.last_log_index,
             last_applied_index: metrics.last_applied.map(|log_id| log_id.index),
@@ -275,8 +280,9 @@ impl Handle {
         let response = self.0.channel.send_request(ControlCall::Digest, within).await.ok()?;
         let ControlResponse::Digest { applied_count, digest } = response else { return None };
         self.0.channel.wait_applied(applied_count, Instant::now() + within).await.ok()?;
-        let image =
-            [before, self.image()].into_iter().find(|candidate| candidate.applied_count() == applied_count)?;
+        let image = [before, self.image()]
+            .into_iter()
+            .find(|candidate| candidate.applied_count() == applied_count)?;
         Some(image.digest().await.ok()? == digest)
     }
 
@@ -305,7 +311,8 @@ impl Handle {
                         && !leaving
                         && self.image().state().is_active(proposer.node_id);
                 // It may have become the controller during the call.
-                let is_controller = is_local_call || proposer.controller() == Some(proposer.node_id);
+                let is_controller =
+                    is_local_call || proposer.controller() == Some(proposer.node_id);
                 let start_ms = match is_controller && self.0.voter.has_other_voters() {
                     true => self.0.lease.own_session_start(sent_ms),
                     false => sent_ms,
@@ -326,7 +333,7 @@ impl Handle {
 
     /// Waits until more than `applied_count` entries are applied. Returns false if that takes
     /// longer than `within`.
-    pub async fn wait_beyond(&self, applied_count: u64, within: Duration) -> bool {
+    pub async fn wait_applied_beyond(&self, applied_count: u64, within: Duration) -> bool {
         let applied = self.0.proposer.publisher.wait_applied(applied_count + 1);
         tokio::time::timeout(within, applied).await.is_ok()
     }

@@ -13,9 +13,9 @@ use purlin_base::types::pauses::{PartitionPauses, Pauses};
 use purlin_base::types::restore::RESTORE_CONFIG;
 use purlin_base::types::tier::{TierConfig, TierSettings};
 use purlin_base::types::{ClusterId, NodeId, PartitionIndex, TopicId, TopicName, TopicPartition};
-use purlin_security::access::Enforced;
+use purlin_security::access::EnforcedRules;
 use purlin_settings::broker::ACL_GROUPS_ENABLE;
-use purlin_settings::{Only, ReadOnly, Source, Value};
+use purlin_settings::{ReadOnly, SingleLayer, Source, Value};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
@@ -146,7 +146,7 @@ impl Image {
 
     /// Whether a broker is registered, and this node saw it become fenced a moment ago.
     #[must_use]
-    pub fn has_just_left(&self, id: NodeId) -> bool {
+    pub fn was_recently_fenced(&self, id: NodeId) -> bool {
         let span = Duration::from_millis(METADATA_DEPARTED_LISTED_MS);
         self.broker(id).is_some() && self.departed.get(&id).is_some_and(|at| at.elapsed() < span)
     }
@@ -304,7 +304,8 @@ impl Image {
     pub fn applies_groups(&self, node: NodeId, settings: &dyn Source<ReadOnly>) -> bool {
         // This runs for client requests, so it avoids the copy of the settings that `config_layers`
         // needs.
-        let stored = |resource| ACL_GROUPS_ENABLE.given(&Only(self.state.configs(&resource)));
+        let stored =
+            |resource| ACL_GROUPS_ENABLE.given(&SingleLayer(self.state.configs(&resource)));
         let own = || <bool as Value>::read(settings.lookup(ACL_GROUPS_ENABLE.row)?.trim());
         stored(ConfigResource::Broker(node))
             .or_else(|| stored(ConfigResource::BrokerDefault))
@@ -313,9 +314,9 @@ impl Image {
     }
 
     /// The access rules that `node` enforces.
-    pub fn enforced(&self, node: NodeId, settings: &dyn Source<ReadOnly>) -> Enforced<'_> {
+    pub fn enforced(&self, node: NodeId, settings: &dyn Source<ReadOnly>) -> EnforcedRules<'_> {
         let rules = &**self.state.access();
         let applies_groups = rules.acls().has_groups() && self.applies_groups(node, settings);
-        Enforced { rules, applies_groups }
+        EnforcedRules { rules, applies_groups }
     }
 }

@@ -58,6 +58,6 @@ pub use peers::{NoPeers, Peers, RaftCall, ResponseFuture};
 pub use publisher::Subscription;
 pub use raft::dump::{describe_entry, describe_file, without_login};
 pub use raft::repair::repair_log;
-pub use raft::survivor::{Compared, Survivor};
+pub use raft::survivor::{LogComparison, Survivor};
 pub use state::links::Links;
 pub use state::{Command, Delta, Response};

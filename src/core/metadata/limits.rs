@@ -91,7 +91,7 @@ pub const REGISTRATION_MS_MAX: u64 = 60_000;
 pub const CLOCK_DIFFERENCE_MS_MAX: i64 = 10_000;
 
 /// Partitions of the offsets topic in a cluster that begins with one node.
-pub const GROUP_SHARDS_ALONE: i32 = 10;
+pub const GROUP_SHARDS_SINGLE_NODE: i32 = 10;
 
 /// Bytes of a group's name. Kafka has no such bound; names are kept for as long as their groups.
 pub const GROUP_NAME_BYTES_MAX: usize = 1024;

@@ -6,7 +6,7 @@
 
 use futures::future::BoxFuture;
 use purlin_base::types::NodeId;
-use purlin_rpc::{Alive, Disconnected, Payload};
+use purlin_rpc::{Disconnected, Payload, ProbeResponse};
 use std::fmt;
 use std::time::Duration;
 use tokio::sync::broadcast;
@@ -51,7 +51,7 @@ pub trait Peers: Send + Sync + fmt::Debug + 'static {
     ) -> ResponseFuture;
 
     /// Asks which process listens at an address, with a short timeout.
-    fn probe(&self, address: &str) -> BoxFuture<'static, Alive>;
+    fn probe(&self, address: &str) -> BoxFuture<'static, ProbeResponse>;
 
     /// Subscribes to the connections that other nodes close. Returns `None` if there is no
     /// transport.
@@ -97,7 +97,7 @@ impl Peers for purlin_rpc::Pool {
         Box::pin(async move { peer.control(call, within).await })
     }
 
-    fn probe(&self, address: &str) -> BoxFuture<'static, Alive> {
+    fn probe(&self, address: &str) -> BoxFuture<'static, ProbeResponse> {
         let pool = self.clone();
         let address = address.to_owned();
         Box::pin(async move { Self::probe(&pool, &address).await })
@@ -130,8 +130,8 @@ impl Peers for NoPeers {
         fail_unreachable(address)
     }
 
-    fn probe(&self, _: &str) -> BoxFuture<'static, Alive> {
-        Box::pin(async { Alive::Unknown })
+    fn probe(&self, _: &str) -> BoxFuture<'static, ProbeResponse> {
+        Box::pin(async { ProbeResponse::Unknown })
     }
 
     fn disconnections(&self) -> Option<broadcast::Receiver<Disconnected>> {

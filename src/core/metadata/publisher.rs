@@ -91,7 +91,7 @@ impl Publisher {
     }
 
     /// Records that this node's replicas reflect the image with `applied_count` entries.
-    pub(super) fn set_taken_up(&self, applied_count: u64) {
+    pub(super) fn set_reconciled(&self, applied_count: u64) {
         *self.step_began.lock() = Instant::now();
         self.reconciled.send_if_modified(|reconciled| {
             let grows = *reconciled < applied_count;
@@ -108,7 +108,7 @@ impl Publisher {
     }
 
     /// Waits until this node's replicas reflect `applied_count` entries. There is no timeout.
-    pub(super) async fn wait_taken_up(&self, applied_count: u64) {
+    pub(super) async fn wait_reconciled(&self, applied_count: u64) {
         self.wait_applied(applied_count).await;
         // The node does not reconcile entries that change nothing, so wait only for the last
         // change.

@@ -5,7 +5,9 @@
 //! only if it responds to the controller after the check began.
 
 use super::state::State;
-use super::state::stop_cost::{Roster, Stop, StopCheckRequest, StopCheckResponse};
+use super::state::stop_cost::{
+    NodeAvailability, StopCheckRequest, StopCheckResponse, StopCostBuilder,
+};
 use super::{Handle, Quorum};
 use futures::future::BoxFuture;
 use purlin_base::env::spawn;
@@ -67,14 +69,14 @@ impl Description {
 
 /// The members that responded to the controller after the check began.
 #[derive(Debug)]
-pub struct RollCall {
+pub struct LivenessCheck {
     /// The last description.
     pub quorum: Description,
     /// The members that the controller has heard from, itself included.
     pub responded: Vec<NodeId>,
 }
 
-impl RollCall {
+impl LivenessCheck {
     /// Calls `describe` repeatedly until a majority and all `expected` nodes have responded, or the
     /// time is up. Returns `None` without a majority.
     pub async fn take<F: Future<Output = Option<Description>>>(
@@ -113,10 +115,13 @@ impl Handle {
                 let handle = self.clone();
                 async move { Some(Description::of(&handle.quorum().await.ok()?)) }
             };
-            let Some(call) = RollCall::take(&expected, describe).await else {
+            let Some(call) = LivenessCheck::take(&expected, describe).await else {
                 return StopCheckResponse::without_quorum();
             };
-            if !self.wait_beyond(call.quorum.applied_count.saturating_sub(1), CATCH_UP_MAX).await {
+            if !self
+                .wait_applied_beyond(call.quorum.applied_count.saturating_sub(1), CATCH_UP_MAX)
+                .await
+            {
                 return StopCheckResponse::Unknown(
                     "the node that was asked is behind the controller".to_owned(),
                 );
@@ -129,8 +134,8 @@ impl Handle {
                     Ok(nodes) => nodes,
                     Err(cause) => return StopCheckResponse::Invalid(cause),
                 };
-                let roster = request.roster(Roster::of(state), &call.responded);
-                let cost = Stop::new(&nodes, roster).cost_in(state, &call.quorum.voters);
+                let roster = request.availability(NodeAvailability::of(state), &call.responded);
+                let cost = StopCostBuilder::new(&nodes, roster).cost_in(state, &call.quorum.voters);
                 StopCheckResponse::Known { nodes, cost }
             };
             let response = spawn::blocking("stop check", evaluate).await;

@@ -3,7 +3,7 @@
 //! A feature declares its calls as an enum. Each variant has a [`Reply`] field, which takes no
 //! bytes on the wire, and ties the caller and the handler to one type of response.
 
-use super::{Carries, Declined, Delegate, Error, Payload, Pool, Service};
+use super::{Declined, Delegate, DelegatedProtocol, Error, Payload, Pool, Service};
 use futures::future::BoxFuture;
 use purlin_base::env::spawn;
 use purlin_base::types::NodeId;
@@ -157,7 +157,7 @@ impl Peers {
     pub fn open_as<'a>(
         &'a self,
         node: NodeId,
-        protocol: Carries,
+        protocol: DelegatedProtocol,
         caller: &'a Session,
     ) -> BoxFuture<'a, io::Result<Pipe>> {
         Box::pin(async move {

@@ -11,7 +11,7 @@ use purlin_base::metrics;
 use purlin_base::types::NodeId;
 use purlin_security::access::audit;
 use purlin_security::login::Throttle;
-use purlin_security::trust::join::{BINDING_LABEL, Grant, Pass, Request};
+use purlin_security::trust::join::{BINDING_LABEL, Grant, JoinCredential, Request};
 use purlin_security::trust::{
     JOIN_PROTOCOL, KEYRING_PROTOCOL, Keyring, Revision, Trust, joining_config, now_s,
 };
@@ -69,7 +69,7 @@ fn binding<Side>(session: &ConnectionCommon<Side>) -> io::Result<[u8; 32]> {
 ///
 /// # Errors
 /// [`Error::Refused`] and [`Error::NotANode`] are final; after others, try again.
-pub async fn enrol(seed: &str, pass: &Pass) -> Result<Keyring, Error> {
+pub async fn enrol(seed: &str, pass: &JoinCredential) -> Result<Keyring, Error> {
     let until = Instant::now() + Duration::from_millis(EXCHANGE_MS_MAX);
     let address = || seed.to_owned();
     let unreachable =
@@ -171,7 +171,8 @@ pub async fn offer(
     address: &str,
 ) -> Result<Revision, String> {
     let until = Instant::now() + Duration::from_millis(EXCHANGE_MS_MAX);
-    let broken = |error: io::Error| tls::explain(&error).unwrap_or_else(|| dial::describe_io_error(&error));
+    let broken =
+        |error: io::Error| tls::explain(&error).unwrap_or_else(|| dial::describe_io_error(&error));
     let exchange = async {
         let credentials = trust.credentials();
         let socket = dial::connect(address, until).await.map_err(broken)?;

@@ -4,14 +4,14 @@
 use super::Payload;
 use bytes::Bytes;
 use purlin_security::tls;
-use purlin_security::trust::join::{Grant, Pass, Request};
+use purlin_security::trust::join::{Grant, JoinCredential, Request};
 use purlin_security::trust::{AdminLogin, Keyring, Subject, Token, control};
 use std::sync::LazyLock;
 
-static CLUSTER: LazyLock<(Keyring, Pass)> = LazyLock::new(|| {
+static CLUSTER: LazyLock<(Keyring, JoinCredential)> = LazyLock::new(|| {
     let keyring = Keyring::generate("fuzz", 0).expect("invariant: a CA can be generated");
     let token = Token::issue(&keyring, i64::MAX);
-    (keyring, Pass::Token(token))
+    (keyring, JoinCredential::Token(token))
 });
 
 /// A valid input of each parser.

@@ -64,14 +64,19 @@ impl TlsGate {
             if trust.allows_plaintext() {
                 return Ok(Some((Box::new(socket), None)));
             }
-            let reason = tls::count_failure("plaintext", "it sent plaintext, but this port requires TLS");
+            let reason =
+                tls::count_failure("plaintext", "it sent plaintext, but this port requires TLS");
             if read_hello(&mut socket).await.is_ok() {
-                let _ = write_response(&mut socket, &Err(Refusal::tls_required(local.clone()))).await;
+                let _ =
+                    write_response(&mut socket, &Err(Refusal::tls_required(local.clone()))).await;
             }
             return Err(reason);
         }
         if !self.admit_handshake(from.ip().to_canonical()) {
-            return Err(tls::count_failure("throttled", "too many TLS handshakes from this address"));
+            return Err(tls::count_failure(
+                "throttled",
+                "too many TLS handshakes from this address",
+            ));
         }
         let broken = |error: io::Error| tls::explain(&error).unwrap_or_else(|| error.to_string());
         let credentials = trust.credentials();

@@ -55,7 +55,7 @@ mod tunnel;
 
 pub use calls::{Addresses, Message, Peers, Reply, Request};
 pub use connect::dial::who_responds;
-pub use connect::dial::{Alive, Own, identify, sight};
+pub use connect::dial::{LocalIdentity, ProbeResponse, identify, probe_stage};
 pub use connect::peer::is_duplicate;
 pub use connect::peer::{BulkPeer, ControlPeer, RaftPeer};
 pub use connect::relay::Hop;
@@ -69,14 +69,14 @@ pub use exchange::offer;
 pub use handlers::{Caller, ControlHandler, Declined, Handlers, RaftHandler, ReplicaHandler};
 pub use handshake::{Class, Identity};
 pub use live::Disconnected;
-pub use newcomer::{Affiliation, Newcomer};
+pub use newcomer::{ClusterMembership, Newcomer};
 pub use pool::{Pool, admit};
-pub use protocol::{Protocol, Sighting, Stage};
+pub use protocol::{ProbedNode, Protocol, Stage};
 pub use server::Server;
 pub use service::Service;
 pub use starting::respond_while_starting;
 pub use tls::FROM_PREFIX;
-pub use tunnel::{Carries, Delegate};
+pub use tunnel::{Delegate, DelegatedProtocol};
 
 use crate::limits::{RPC_BULK_FRAME_BYTES_MAX, RPC_FRAME_BYTES_MAX};
 

@@ -4,7 +4,9 @@
 //! Such a node refuses each hello as busy, with a cluster id of zero. Callers other than new nodes
 //! therefore just try again later.
 
-use super::connect::dial::{self, exchange_hello_in_time, anonymous_hello, detect_kafka_port, refused};
+use super::connect::dial::{
+    self, anonymous_hello, detect_kafka_port, exchange_hello_in_time, refused,
+};
 use super::handshake::{Class, Identity, Reason, Refusal, read_hello, write_response};
 use super::{Error, starting};
 use futures::FutureExt as _;
@@ -21,12 +23,12 @@ const WOULD_JOIN: NodeId = NodeId(-1);
 pub struct Newcomer {
     pub incarnation: IncarnationId,
     /// Whether it waits to create a cluster. Otherwise it waits to join one.
-    pub would_found: bool,
+    pub would_create_cluster: bool,
 }
 
 /// Whether a seed belongs to a cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Affiliation {
+pub enum ClusterMembership {
     Member(ClusterId),
     None(Newcomer),
 }
@@ -47,7 +49,7 @@ impl Newcomer {
         }
         let identity = Identity {
             cluster_id: ClusterId::ZERO,
-            node_id: if self.would_found { WOULD_FOUND } else { WOULD_JOIN },
+            node_id: if self.would_create_cluster { WOULD_FOUND } else { WOULD_JOIN },
             incarnation: self.incarnation,
             version: dial::release(),
         };
@@ -59,22 +61,26 @@ impl Newcomer {
     ///
     /// # Errors
     /// See [`Error`]. No error says whether there is a cluster.
-    pub fn query(self, address: &str) -> BoxFuture<'_, Result<Affiliation, Error>> {
+    pub fn query(self, address: &str) -> BoxFuture<'_, Result<ClusterMembership, Error>> {
         Box::pin(async move {
             let hello = anonymous_hello(self.incarnation, "");
-            let identity = match exchange_hello_in_time(address, Class::Probe, &hello, None, None).await {
-                Ok((_, Ok(welcome))) => welcome.identity,
-                Ok((_, Err(refusal))) if refusal.reason() == Some(Reason::Version) => {
-                    return Err(refused(address, &hello, refusal));
-                }
-                Ok((_, Err(refusal))) => refusal.identity,
-                Err(error) => return Err(detect_kafka_port(address, error).await),
-            };
+            let identity =
+                match exchange_hello_in_time(address, Class::Probe, &hello, None, None).await {
+                    Ok((_, Ok(welcome))) => welcome.identity,
+                    Ok((_, Err(refusal))) if refusal.reason() == Some(Reason::Version) => {
+                        return Err(refused(address, &hello, refusal));
+                    }
+                    Ok((_, Err(refusal))) => refusal.identity,
+                    Err(error) => return Err(detect_kafka_port(address, error).await),
+                };
             if identity.cluster_id != ClusterId::ZERO {
-                return Ok(Affiliation::Member(identity.cluster_id));
+                return Ok(ClusterMembership::Member(identity.cluster_id));
             }
-            let would_found = identity.node_id == WOULD_FOUND;
-            Ok(Affiliation::None(Self { incarnation: identity.incarnation, would_found }))
+            let would_create_cluster = identity.node_id == WOULD_FOUND;
+            Ok(ClusterMembership::None(Self {
+                incarnation: identity.incarnation,
+                would_create_cluster,
+            }))
         })
     }
 }

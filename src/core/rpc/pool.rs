@@ -3,13 +3,15 @@
 //! Invariant: the pool has at most one connection of each class to a node, apart from the direct
 //! ones that relaying needs.
 
-use super::connect::dial::{self, Alive, Own, dial, anonymous_hello, detect_kafka_port};
+use super::connect::dial::{
+    self, LocalIdentity, ProbeResponse, anonymous_hello, detect_kafka_port, dial,
+};
 use super::connect::peer::{
-    BulkPeer, ControlPeer, DialContext, RaftPeer, PeerSlots, call_over, check_size, start_client,
+    BulkPeer, ControlPeer, DialContext, PeerSlots, RaftPeer, call_over, check_size, start_client,
 };
 use super::connect::relay::{Hop, Relay};
 use super::handshake::{Class, Identity};
-use super::live::{Disconnected, ConnectionTable};
+use super::live::{ConnectionTable, Disconnected};
 use super::protocol::Protocol;
 use super::service::{
     ClusterRequest, ClusterResponse, RaftRequest, RaftResponse, ReplicaRequest, ReplicaResponse,
@@ -29,7 +31,7 @@ use tokio::time::Instant;
 /// Connections to other nodes. Cheap to clone.
 #[derive(Debug, Clone)]
 pub struct Pool {
-    local: Arc<Own>,
+    local: Arc<LocalIdentity>,
     pub(super) connection_table: Arc<ConnectionTable>,
     pub(super) relay: Arc<Relay>,
     pub(super) tunnels: Arc<Tunnels>,
@@ -54,12 +56,12 @@ impl Pool {
 
     /// A pool without connections.
     #[must_use]
-    pub fn new(local: Own) -> Self {
+    pub fn new(local: LocalIdentity) -> Self {
         Self::with_trust(local, None)
     }
 
     /// With `trust`, the pool and its [`Server`](super::Server) use mutual TLS.
-    pub fn with_trust(local: Own, trust: Option<Arc<Trust>>) -> Self {
+    pub fn with_trust(local: LocalIdentity, trust: Option<Arc<Trust>>) -> Self {
         let local = Arc::new(local);
         let connection_table = ConnectionTable::new(trust);
         let relay = Relay::new(Arc::clone(&local), Arc::clone(&connection_table));
@@ -107,7 +109,7 @@ impl Pool {
 
     /// The identity and rpc address of this process.
     #[must_use]
-    pub fn own(&self) -> &Own {
+    pub fn own(&self) -> &LocalIdentity {
         &self.local
     }
 
@@ -149,7 +151,7 @@ impl Pool {
     }
 
     /// Checks which node is at `address`, within `RPC_PROBE_MS`, or twice that with TLS.
-    pub async fn probe(&self, address: &str) -> Alive {
+    pub async fn probe(&self, address: &str) -> ProbeResponse {
         dial::probe(address, self.connection_table.trust.as_deref()).await
     }
 

@@ -64,12 +64,12 @@ pub enum Stage {
 
 /// A node that has responded to a probe.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Sighting {
+pub struct ProbedNode {
     pub identity: Identity,
     pub stage: Stage,
 }
 
-impl Sighting {
+impl ProbedNode {
     /// Reads the response to a probe that offered every version.
     pub(super) fn of(response: Result<Welcome, Refusal>) -> Self {
         let (identity, newest) = match response {

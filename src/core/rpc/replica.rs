@@ -12,7 +12,9 @@
 use super::{Error, Payload};
 use crate::limits::SMALL_GROUP_BYTES_MAX;
 use bytes::{Bytes, BytesMut};
-use purlin_base::types::{BrokerEpoch, LeaderEpoch, NodeId, Offset, PartitionId, PartitionIndex, TopicId};
+use purlin_base::types::{
+    BrokerEpoch, LeaderEpoch, NodeId, Offset, PartitionId, PartitionIndex, TopicId,
+};
 use serde::{Deserialize, Serialize};
 
 /// Up to this many record bytes of one partition are copied out of a much larger frame, so that
@@ -110,7 +112,7 @@ pub struct Fetched {
     /// The follower's end offset as the leader counts it, if the follower is in neither the maximal
     /// ISR nor the ELR. Nobody depends on its records above that offset, so it may truncate them if
     /// they are corrupt.
-    pub spared_above: Option<Offset>,
+    pub unneeded_above: Option<Offset>,
 }
 
 /// A follower's report that it has flushed more of its logs. It is sent at once, without waiting
@@ -217,7 +219,7 @@ pub enum ReplicaError {
     /// The follower must send its position in the partition again, for instance because the
     /// replicas changed, or because its records did not fit the response.
     #[error("the partition's replicas changed: name it again")]
-    NameAgain,
+    ResendPosition,
     /// The leader is overloaded, starting or stopping: retry later.
     #[error("the leader is busy")]
     Busy,
@@ -284,7 +286,9 @@ impl FetchResponse {
     }
 
     fn declared_record_bytes(&self) -> u64 {
-        let named = |partition: &FetchedPartition| partition.outcome.as_ref().map_or(0, |fetched| fetched.record_bytes);
+        let named = |partition: &FetchedPartition| {
+            partition.outcome.as_ref().map_or(0, |fetched| fetched.record_bytes)
+        };
         self.partitions.iter().map(|partition| u64::from(named(partition))).sum()
     }
 
@@ -303,15 +307,20 @@ impl FetchResponse {
         let mut pieces = Pieces { rest: self.records.into_iter(), current: Bytes::new() };
         let mut partitions = Vec::with_capacity(self.partitions.len());
         for partition in self.partitions {
-            let wanted = partition.outcome.as_ref().map_or(0, |fetched| fetched.record_bytes) as usize;
+            let wanted =
+                partition.outcome.as_ref().map_or(0, |fetched| fetched.record_bytes) as usize;
             let bytes = pieces.take(wanted).ok_or_else(|| {
                 Error::Malformed("fewer record bytes than the partitions name".to_owned())
             })?;
-            let should_copy = bytes.len() <= RPC_COPIED_RECORD_BYTES_MAX && bytes.len() * 8 < frame_bytes;
+            let should_copy =
+                bytes.len() <= RPC_COPIED_RECORD_BYTES_MAX && bytes.len() * 8 < frame_bytes;
             // A small frame is not copied from, because its batches leave the tail cache together.
             let should_copy = should_copy && frame_bytes > SMALL_GROUP_BYTES_MAX;
             let should_copy = should_copy || (has_large && bytes.len() * 2 <= frame_bytes);
-            partitions.push((partition, if should_copy { Bytes::copy_from_slice(&bytes) } else { bytes }));
+            partitions.push((
+                partition,
+                if should_copy { Bytes::copy_from_slice(&bytes) } else { bytes },
+            ));
         }
         Ok(partitions)
     }

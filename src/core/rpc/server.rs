@@ -9,12 +9,12 @@
 use super::connect::peer::claim;
 use super::connect::{dial, relay};
 use super::dispatch::Calls;
-use super::gate::{TlsGate, AcceptedSocket};
+use super::gate::{AcceptedSocket, TlsGate};
 use super::handshake::{
     Class, Hello, HelloError, Reason, Refusal, VERSIONS, Welcome, read_hello, response_bytes,
     write_response,
 };
-use super::live::{ConnectionSlot, CLOSED_LOCALLY};
+use super::live::{CLOSED_LOCALLY, ConnectionSlot};
 use super::service::{
     Cluster as _, ClusterRequest, ClusterResponse, Raft as _, RaftRequest, RaftResponse,
     Replica as _, ReplicaRequest,
@@ -90,7 +90,14 @@ impl<R: RaftHandler, C: ControlHandler, P: ReplicaHandler> Server<R, C, P> {
     pub fn new(pool: Pool, handlers: Handlers<R, C, P>) -> Self {
         let identity = Arc::new(pool.identity());
         let counts = Mutex::default();
-        Self(Arc::new(Inner { pool, identity, handlers, bulk: None, counts, gate: TlsGate::default() }))
+        Self(Arc::new(Inner {
+            pool,
+            identity,
+            handlers,
+            bulk: None,
+            counts,
+            gate: TlsGate::default(),
+        }))
     }
 
     /// Serves bulk connections on another runtime than the one that [`Server::serve`] runs on.
@@ -100,7 +107,10 @@ impl<R: RaftHandler, C: ControlHandler, P: ReplicaHandler> Server<R, C, P> {
         let pool = pool.clone();
         let identity = Arc::clone(identity);
         let handlers = handlers.clone();
-        let counts = Mutex::new(ConnectionCounts { share: self.0.counts.lock().share, ..ConnectionCounts::default() });
+        let counts = Mutex::new(ConnectionCounts {
+            share: self.0.counts.lock().share,
+            ..ConnectionCounts::default()
+        });
         Self(Arc::new(Inner {
             pool,
             identity,
@@ -294,13 +304,18 @@ impl<R: RaftHandler, C: ControlHandler, P: ReplicaHandler> Inner<R, C, P> {
         };
         let (mut onward, relay_request) = match accepted {
             Ok(Ok(Some(relayed))) => relayed,
-            Ok(Ok(None)) => return self.handshake_and_serve(socket, from, until, permit, shutdown).await,
+            Ok(Ok(None)) => {
+                return self.handshake_and_serve(socket, from, until, permit, shutdown).await;
+            }
             Ok(Err(error)) => return self.warn(from, &dial::describe_io_error(&error)),
             Err(_) => return purlin_base::debug!(%from, "a connection timed out in the handshake"),
         };
         permit.mark_identified();
-        let _runtime_guard = self.bulk.as_ref().filter(|_| relay_request.is_bulk).map(runtime::Handle::enter);
-        if let Err(error) = socket.move_to_current_runtime().and_then(|()| onward.move_to_current_runtime()) {
+        let _runtime_guard =
+            self.bulk.as_ref().filter(|_| relay_request.is_bulk).map(runtime::Handle::enter);
+        if let Err(error) =
+            socket.move_to_current_runtime().and_then(|()| onward.move_to_current_runtime())
+        {
             return purlin_base::warn!(%from, %error, "a relayed connection was lost");
         }
         spawn::spawn("rpc relay", async move {
@@ -331,7 +346,8 @@ impl<R: RaftHandler, C: ControlHandler, P: ReplicaHandler> Inner<R, C, P> {
                 None => Some((Box::new(socket), None)),
             };
             let Some((mut socket, peer)) = passed else { return Ok(None) };
-            let verified = self.run_handshake(&mut socket, from, peer.as_ref(), &close_signal).await?;
+            let verified =
+                self.run_handshake(&mut socket, from, peer.as_ref(), &close_signal).await?;
             Ok::<_, String>(verified.map(|verified| (socket, verified)))
         });
         let verified = tokio::select! {
@@ -357,7 +373,8 @@ impl<R: RaftHandler, C: ControlHandler, P: ReplicaHandler> Inner<R, C, P> {
         // frame.
         match socket.move_to_current_runtime() {
             Ok(()) => {
-                let connection = self.serve(socket, class, caller, slot, close_signal, permit, shutdown);
+                let connection =
+                    self.serve(socket, class, caller, slot, close_signal, permit, shutdown);
                 spawn::spawn("rpc bulk connection", connection);
             }
             Err(error) => purlin_base::warn!(%from, %error, "a connection for records was lost"),
@@ -374,7 +391,9 @@ impl<R: RaftHandler, C: ControlHandler, P: ReplicaHandler> Inner<R, C, P> {
         close_signal: &CloseSignal,
     ) -> Result<Option<(Class, Caller, Option<ConnectionSlot>)>, String> {
         let (class, hello) = match read_hello(socket).await {
-            Ok((class, hello)) => (class, Hello { rpc: reachable_address(hello.rpc, from), ..hello }),
+            Ok((class, hello)) => {
+                (class, Hello { rpc: reachable_address(hello.rpc, from), ..hello })
+            }
             Err(hello_error) => {
                 let refusal = match &hello_error {
                     HelloError::TooNew => Some(Reason::Version),
@@ -391,7 +410,10 @@ impl<R: RaftHandler, C: ControlHandler, P: ReplicaHandler> Inner<R, C, P> {
         // A tunnel passes the checks of any other connection between members.
         let checked = if tunnel::is_requested(class, &hello) { Class::Bulk } else { class };
         let admitted = match self.check_hello(checked, &hello, peer) {
-            Ok(version) => self.register_incarnation(checked, &hello, close_signal).await.map(|slot| (version, slot)),
+            Ok(version) => self
+                .register_incarnation(checked, &hello, close_signal)
+                .await
+                .map(|slot| (version, slot)),
             Err(refusal) => Err(refusal),
         };
         let (response, slot) = match admitted {
@@ -422,7 +444,12 @@ impl<R: RaftHandler, C: ControlHandler, P: ReplicaHandler> Inner<R, C, P> {
 
     /// Checks whether the hello and the certificate allow this caller in, and returns the protocol
     /// version to use.
-    fn check_hello(&self, class: Class, hello: &Hello, peer: Option<&Subject>) -> Result<u16, Refusal> {
+    fn check_hello(
+        &self,
+        class: Class,
+        hello: &Hello,
+        peer: Option<&Subject>,
+    ) -> Result<u16, Refusal> {
         let local = self.pool.own();
         let (oldest, newest) = self.pool.connection_table.versions();
         // A probe is accepted in any version, so that every release can identify this node.
@@ -514,7 +541,14 @@ impl<R: RaftHandler, C: ControlHandler, P: ReplicaHandler> Inner<R, C, P> {
                 }
                 Class::Control => {
                     let calls = Calls { handler: control, caller, local, relay };
-                    run!(socket, class, &close_signal, calls.serve(), ClusterRequest, ClusterResponse);
+                    run!(
+                        socket,
+                        class,
+                        &close_signal,
+                        calls.serve(),
+                        ClusterRequest,
+                        ClusterResponse
+                    );
                 }
                 Class::Bulk => {
                     let calls = Calls { handler: replica, caller, local, relay };

@@ -91,5 +91,7 @@ pub(super) async fn accept(
 
 /// The identity in the certificate of the other end.
 pub(super) fn peer(credentials: &Credentials, session: &CommonState) -> Result<Subject, String> {
-    credentials.peer(session.peer_certificates()).map_err(|error| count_failure("wrong_name", error))
+    credentials
+        .peer(session.peer_certificates())
+        .map_err(|error| count_failure("wrong_name", error))
 }

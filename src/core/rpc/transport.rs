@@ -269,7 +269,11 @@ where
             // A task that waits here may not read meanwhile, so pings must be sent from here too.
             this.poll_ping_timer(cx, false);
         }
-        if full && this.close_signal.reason().is_none() { Poll::Pending } else { Poll::Ready(Ok(())) }
+        if full && this.close_signal.reason().is_none() {
+            Poll::Pending
+        } else {
+            Poll::Ready(Ok(()))
+        }
     }
 
     fn start_send(self: Pin<&mut Self>, message: Out) -> Result<(), Infallible> {

@@ -5,8 +5,12 @@
 //! so.
 
 use super::ConfigKind::{Boolean, Double, Int, List, Long, Short, String as Text};
-use super::Valid::{Any, AtLeast, Between, BetweenFractions, DefaultOrBetween, ListOf, OneOf};
-use super::row::setting::{FROM_0, FROM_1, Listed, NEVER, Owner, Safer, Unset, define};
+use super::ValidValues::{
+    Any, AtLeast, Between, BetweenFractions, DefaultOrBetween, ListOf, OneOf,
+};
+use super::row::setting::{
+    FROM_0, FROM_1, NEVER, Owner, SafeValueRule, UnsetValue, Visibility, define,
+};
 use crate::limits::{self, PAGE_CACHE_BYTES_MIN};
 use purlin_base::types::direct_writes::DirectWrites;
 use purlin_base::types::version::Feature;
@@ -25,7 +29,7 @@ const SECURITY_PROTOCOLS: &[&str] = &["PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SAS
 const VOTER_COUNTS: &[&str] = &["1", "3", "5"];
 const REPLACE_FILE: &str =
     "replace the file, which the node then loads by itself; another path needs a restart";
-const LARGEST: Safer = Safer::Largest { unlimited: -1 };
+const LARGEST: SafeValueRule = SafeValueRule::Largest { unlimited: -1 };
 
 /// A batch header and one empty record.
 const BATCH_BYTES_MIN: i64 = 68;
@@ -86,7 +90,7 @@ super::table::table! {
         "With *, this broker gets no new replicas, and keeps those that it has.");
     DEFAULT_REPLICATION_FACTOR: ReadOnly<i16> = define("default.replication.factor", Int, Some("1"), FROM_1,
         "Default replication factor of new topics. If unset, one replica per broker, up to 3, also for brokers that join later.")
-        .reloadable().unset(Unset::Replicas);
+        .reloadable().unset(UnsetValue::Replicas);
     DELETE_TOPIC_ENABLE: ReadOnly<bool> = define("delete.topic.enable", Boolean, Some("true"), Any,
         "Whether topics can be deleted.")
         .reloadable();
@@ -140,7 +144,7 @@ super::table::table! {
         "The protocols by which members may join a group. It must have classic. Share groups are always served.");
     GROUP_INITIAL_REBALANCE_DELAY_MS: ReadOnly<i32> = define("group.initial.rebalance.delay.ms", Int, Some("3000"), Any,
         "Milliseconds that a new group waits for more members; if unset, a single node waits only when a subscribed topic does not exist yet.")
-        .unset(Unset::ZeroAlone);
+        .unset(UnsetValue::ZeroOnSingleNode);
     GROUP_MAX_SESSION_TIMEOUT_MS: ReadOnly<i32> = define("group.max.session.timeout.ms", Int, Some("1800000"), Any,
         "Longest session timeout that a group member may ask for, in milliseconds.");
     GROUP_MAX_SIZE: ReadOnly<usize> = define("group.max.size", Int, Some("2147483647"), FROM_1,
@@ -276,7 +280,7 @@ super::table::table! {
         .unused();
     LOG_CLEANUP_POLICY: ClusterWide<Vec<String>> = define("log.cleanup.policy", List, Some("delete"), ListOf(CLEANUP_POLICIES),
         "Default of the topic config cleanup.policy.")
-        .deletes(Safer::Shared);
+        .deletes(SafeValueRule::Shared);
     LOG_DIR: ReadOnly<Option<String>> = define("log.dir", Text, None, Any,
         "The data directory.")
         .owner(Owner::Derived);
@@ -300,10 +304,10 @@ super::table::table! {
         "Default of the topic config segment.index.bytes.");
     LOG_LOCAL_RETENTION_BYTES: ClusterWide<i64> = define("log.local.retention.bytes", Long, Some("-2"), AtLeast(-2),
         "Default of the topic config local.retention.bytes.")
-        .deletes(Safer::Largest { unlimited: -2 });
+        .deletes(SafeValueRule::Largest { unlimited: -2 });
     LOG_LOCAL_RETENTION_MS: ClusterWide<i64> = define("log.local.retention.ms", Long, Some("-2"), AtLeast(-2),
         "Default of the topic config local.retention.ms.")
-        .deletes(Safer::Largest { unlimited: -2 });
+        .deletes(SafeValueRule::Largest { unlimited: -2 });
     LOG_MESSAGE_TIMESTAMP_AFTER_MAX_MS: ClusterWide<i64> = define("log.message.timestamp.after.max.ms", Long, Some("3600000"), FROM_0,
         "Default of the topic config message.timestamp.after.max.ms.");
     LOG_MESSAGE_TIMESTAMP_BEFORE_MAX_MS: ClusterWide<i64> = define("log.message.timestamp.before.max.ms", Long, Some(NEVER), FROM_0,
@@ -311,7 +315,7 @@ super::table::table! {
     LOG_MESSAGE_TIMESTAMP_TYPE: ClusterWide<String> = define("log.message.timestamp.type", Text, Some("CreateTime"),
         OneOf(&["CreateTime", "LogAppendTime"]),
         "Default of the topic config message.timestamp.type.")
-        .deletes(Safer::Majority { tie: "LogAppendTime" });
+        .deletes(SafeValueRule::Majority { tie: "LogAppendTime" });
     LOG_PREALLOCATE: ClusterWide<bool> = define("log.preallocate", Boolean, Some("false"), Any,
         "Default of the topic config preallocate.")
         .unused();
@@ -352,11 +356,11 @@ super::table::table! {
         .reloadable().warn_below(1, "1 is used");
     MAX_CONNECTIONS: ClusterWide<usize> = define("max.connections", Int, Some("2147483647"), FROM_0,
         "Client connections that this node accepts; the open file limit may lower it.")
-        .reloadable().unset(Unset::Lower(purlin_base::limits::CLIENT_CONNECTIONS_MAX_DEFAULT))
+        .reloadable().unset(UnsetValue::Lower(purlin_base::limits::CLIENT_CONNECTIONS_MAX_DEFAULT))
         .warn_below(1, "1 is used");
     MAX_CONNECTIONS_PER_IP: ClusterWide<usize> = define("max.connections.per.ip", Int, Some("2147483647"), FROM_0,
         "Client connections that this node takes from one address.")
-        .reloadable().unset(Unset::Lower(limits::CLIENT_CONNECTIONS_PER_ADDRESS_MAX_DEFAULT))
+        .reloadable().unset(UnsetValue::Lower(limits::CLIENT_CONNECTIONS_PER_ADDRESS_MAX_DEFAULT))
         .warn_above(&[MAX_CONNECTIONS.row], "no address can reach it")
         .warn_below(1, "1 is used");
     MAX_CONNECTIONS_PER_IP_OVERRIDES: ClusterWide<String> = define("max.connections.per.ip.overrides", Text, Some(""), Any,
@@ -373,7 +377,7 @@ super::table::table! {
         .warn_below(BATCH_BYTES_MIN, "every batch is refused");
     MIN_INSYNC_REPLICAS: ClusterWide<i32> = define("min.insync.replicas", Int, Some("1"), FROM_1,
         "Default of the topic config of this name; the same for all brokers.")
-        .owner(Owner::TopicOrCluster).unset(Unset::InsyncMin);
+        .owner(Owner::TopicOrCluster).unset(UnsetValue::InsyncMin);
     NODE_ID: ReadOnly<Option<i32>> = define("node.id", Int, None, Any,
         "This node's id.")
         .owner(Owner::Derived);
@@ -401,10 +405,10 @@ super::table::table! {
         .deletes(LARGEST);
     OFFSETS_TOPIC_NUM_PARTITIONS: ReadOnly<i32> = define("offsets.topic.num.partitions", Int, Some("50"), FROM_1,
         "Partitions of the topic that holds groups and offsets, if it has to be made; where it is not set, 10 in a cluster of one node.")
-        .unset(Unset::Shards);
+        .unset(UnsetValue::InternalTopicPartitions);
     OFFSETS_TOPIC_REPLICATION_FACTOR: ReadOnly<i16> = define("offsets.topic.replication.factor", Short, Some("3"), FROM_1,
         "Replicas of the topic that holds groups and offsets; where it is not set, one per node, up to 3, also of nodes that come later.")
-        .unset(Unset::Replicas);
+        .unset(UnsetValue::Replicas);
     OFFSETS_TOPIC_SEGMENT_BYTES: ReadOnly<i32> = define("offsets.topic.segment.bytes", Int, Some("104857600"), FROM_1,
         "Bytes of a segment of that topic, if it has to be made.")
         .warn_below(BATCH_BYTES_MIN, "groups cannot store their state");
@@ -466,7 +470,7 @@ super::table::table! {
         "Whether the node reads the KAFKA_* variables of Kafka's images. The image sets it for the nodes that it creates.");
     KEPT_SETTINGS: ClusterWide<Vec<String>> = define("purlin.kept.settings", List, Some(""), Any,
         "The configs of the cluster that an upgrade has stored and no user has set since. A node's own setting overrides them.")
-        .owner(Owner::Cluster).listed(Listed::Never).since(Feature::UniformDefaults);
+        .owner(Owner::Cluster).listed(Visibility::Never).since(Feature::UniformDefaults);
     MAINTENANCE: PerBroker<bool> = define("purlin.maintenance", Boolean, Some("false"), Any,
         "Whether this broker is in maintenance: it is drained, and is not replaced while it is down.")
         .owner(Owner::Command("purlin node maintenance"));
@@ -484,7 +488,7 @@ super::table::table! {
         .instead("run `purlin quorum set-voters N`");
     METADATA_VOTERS_TARGET: ClusterWide<Option<usize>> = define("purlin.metadata.voters.target", Int, None, OneOf(VOTER_COUNTS),
         "The number of voters that the cluster has stored.")
-        .owner(Owner::Cluster).listed(Listed::Never).since(Feature::StoredVoters);
+        .owner(Owner::Cluster).listed(Visibility::Never).since(Feature::StoredVoters);
     METRICS_DETAIL_ENABLE: ReadOnly<bool> = define("purlin.metrics.detail.enable", Boolean, Some("true"), Any,
         "Whether metrics include request and fsync durations, errors by API and traffic by topic.");
     OAUTHBEARER_GROUPS_CLAIM_NAME: ReadOnly<String> = define("purlin.oauthbearer.groups.claim.name", Text, Some("groups"), Any,
@@ -494,16 +498,16 @@ super::table::table! {
         "Recently written and read bytes of log files that stay in the page cache; older ones are released. If not set, the kernel decides.");
     PUBLISHED_CONDITION: PerBroker<Option<String>> = define("purlin.published.condition", Text, None, Any,
         "The faults that this broker reports about itself.")
-        .listed(Listed::Never);
+        .listed(Visibility::Never);
     PUBLISHED_DEFAULTS: PerBroker<Option<String>> = define("purlin.published.defaults", Text, None, Any,
         "The settings for retention, cleanup and expiry that this broker runs with.")
-        .listed(Listed::Never);
+        .listed(Visibility::Never);
     PUBLISHED_REMOTE_URL: PerBroker<Option<String>> = define("purlin.published.remote.url", Text, None, Any,
         "The object store that this broker is set to.")
-        .listed(Listed::Never);
+        .listed(Visibility::Never);
     PUBLISHED_REMOTE_URL_INHERITED: PerBroker<Option<String>> = define("purlin.published.remote.url.inherited", Text, None, Any,
         "The object store that this broker has taken from the others.")
-        .listed(Listed::Never);
+        .listed(Visibility::Never);
     READS_WITHOUT_QUORUM_ENABLE: ReadOnly<bool> = define("purlin.reads.without.quorum.enable", Boolean, Some("true"), Any,
         "Whether a node that reaches no controller serves the records that it knows to be committed.");
     REBALANCE_AUTO_ENABLE: ClusterWide<bool> = define("purlin.rebalance.auto.enable", Boolean, Some("true"), Any,
@@ -629,13 +633,13 @@ super::table::table! {
         .unused();
     SHARE_COORDINATOR_STATE_TOPIC_MIN_ISR: ReadOnly<i32> = define("share.coordinator.state.topic.min.isr", Short, Some("2"), FROM_1,
         "min.insync.replicas of __share_group_state when it is created; if unset, it follows the replica count.")
-        .unset(Unset::InsyncMin);
+        .unset(UnsetValue::InsyncMin);
     SHARE_COORDINATOR_STATE_TOPIC_NUM_PARTITIONS: ReadOnly<i32> = define("share.coordinator.state.topic.num.partitions", Int, Some("50"), FROM_1,
         "Partitions of __share_group_state when it is created; if unset, 10 on a single node.")
-        .unset(Unset::Shards);
+        .unset(UnsetValue::InternalTopicPartitions);
     SHARE_COORDINATOR_STATE_TOPIC_REPLICATION_FACTOR: ReadOnly<usize> = define("share.coordinator.state.topic.replication.factor", Short, Some("3"), FROM_1,
         "Replicas of __share_group_state: one per node, up to this number.")
-        .unset(Unset::Replicas);
+        .unset(UnsetValue::Replicas);
     // Only closed segments are compacted, so this size bounds how much a new leader replays.
     SHARE_COORDINATOR_STATE_TOPIC_SEGMENT_BYTES: ReadOnly<i32> = define("share.coordinator.state.topic.segment.bytes", Int, Some("16777216"), FROM_1,
         "Segment size of __share_group_state when it is created.");
@@ -678,14 +682,14 @@ super::table::table! {
         .unused();
     TRANSACTION_STATE_LOG_MIN_ISR: ReadOnly<i32> = define("transaction.state.log.min.isr", Int, Some("2"), FROM_1,
         "min.insync.replicas of __transaction_state when it is created; if unset, it follows the replica count.")
-        .unset(Unset::InsyncMin)
+        .unset(UnsetValue::InsyncMin)
         .warn_above(&[TRANSACTION_STATE_LOG_REPLICATION_FACTOR.row], "that many replicas are never in sync");
     TRANSACTION_STATE_LOG_NUM_PARTITIONS: ReadOnly<i32> = define("transaction.state.log.num.partitions", Int, Some("50"), FROM_1,
         "Partitions of __transaction_state when it is created; if unset, 10 on a single node.")
-        .unset(Unset::Shards);
+        .unset(UnsetValue::InternalTopicPartitions);
     TRANSACTION_STATE_LOG_REPLICATION_FACTOR: ReadOnly<usize> = define("transaction.state.log.replication.factor", Short, Some("3"), FROM_1,
         "Replicas of __transaction_state: one per node, up to this number.")
-        .unset(Unset::Replicas);
+        .unset(UnsetValue::Replicas);
     TRANSACTION_STATE_LOG_SEGMENT_BYTES: ReadOnly<i32> = define("transaction.state.log.segment.bytes", Int, Some("104857600"), FROM_1,
         "Segment size of __transaction_state when it is created.")
         .warn_below(BATCH_BYTES_MIN, "transactions cannot store their state");

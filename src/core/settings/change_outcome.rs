@@ -3,7 +3,7 @@
 //! The outcome follows from the setting's row. Kafka's changeable settings that have no row here
 //! are in [`ABSENT`]. The differential test of Kafka's tools fails if one is in neither table.
 
-use super::{Dynamic, Owner, Setting};
+use super::{Owner, Setting, UpdateMode};
 
 /// The outcome of a change to a running node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -69,13 +69,15 @@ impl Setting {
     /// What a change of this broker setting does to a running node.
     pub fn change_outcome(&self) -> ChangeOutcome {
         match self.dynamic {
-            Dynamic::ReadOnly => ChangeOutcome::Refused(self.instead.unwrap_or(match self.owner {
-                Owner::Derived => "the node sets it from its flags and its data directory",
-                _ if self.is_reloadable() => {
-                    "change it in the node's config file, and reload the node"
-                }
-                _ => "change it in the node's config file or with --set, and restart the node",
-            })),
+            UpdateMode::ReadOnly => {
+                ChangeOutcome::Refused(self.instead.unwrap_or(match self.owner {
+                    Owner::Derived => "the node sets it from its flags and its data directory",
+                    _ if self.is_reloadable() => {
+                        "change it in the node's config file, and reload the node"
+                    }
+                    _ => "change it in the node's config file or with --set, and restart the node",
+                }))
+            }
             _ if self.is_unused => ChangeOutcome::Ignored,
             _ => ChangeOutcome::Works,
         }
@@ -85,13 +87,19 @@ impl Setting {
 /// The outcome of changing a broker setting, whose name may have a listener's prefix. Returns
 /// `None` if the name is unknown.
 pub fn change_outcome(name: &str) -> Option<ChangeOutcome> {
-    let Some(prefixed) = name.strip_prefix("listener.name.") else { return outcome_without_prefix(name) };
+    let Some(prefixed) = name.strip_prefix("listener.name.") else {
+        return outcome_without_prefix(name);
+    };
     let (_listener, name) = prefixed.split_once('.')?;
     // The name of a SASL mechanism can follow that of the listener.
-    Some(match outcome_without_prefix(name).or_else(|| outcome_without_prefix(name.split_once('.')?.1))? {
-        refused @ ChangeOutcome::Refused(_) => refused,
-        _ => ChangeOutcome::Refused("set it without the prefix, for all listeners together"),
-    })
+    Some(
+        match outcome_without_prefix(name)
+            .or_else(|| outcome_without_prefix(name.split_once('.')?.1))?
+        {
+            refused @ ChangeOutcome::Refused(_) => refused,
+            _ => ChangeOutcome::Refused("set it without the prefix, for all listeners together"),
+        },
+    )
 }
 
 fn outcome_without_prefix(name: &str) -> Option<ChangeOutcome> {

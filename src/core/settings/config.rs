@@ -44,9 +44,9 @@ pub use listener_security::SaslSettings;
 pub use listener_security::Scope as ListenerScope;
 pub use listener_security::split_listener_key;
 pub use listeners::ListenerConfig;
-pub use provisions::{Provisions, WantedTopic};
+pub use provisions::{ClusterProvisioning, TopicToCreate};
 pub use sources::OWN_KEYS;
-pub use sources::Resolved;
+pub use sources::ResolvedSettings;
 pub use sources::Sources;
 pub use sources::derived_from;
 pub use sources::{KnownBrokerKeys, NodeFlags, optional_listener};
@@ -64,7 +64,7 @@ pub const ADMIN_ADDRESS_DEFAULT: &str = "127.0.0.1:9644";
 /// The node id of a cluster's first node unless told otherwise.
 pub const NODE_ID_DEFAULT: NodeId = NodeId(1);
 /// Name of the settings that `node init` keeps in the data directory.
-pub const KEPT_SETTINGS_FILE: &str = "node.toml";
+pub const SAVED_SETTINGS_FILE: &str = "node.toml";
 
 /// Why settings were not understood. Every text names the source and the next step.
 #[derive(Debug, thiserror::Error)]

@@ -1,17 +1,27 @@
 //! The group and client metrics configs of Kafka 4.4.
 
 use super::ConfigKind::{self, Boolean, Int, List, Long, String as Text};
-use super::Valid::{self, Any, AtLeast, Between, OneOf};
+use super::ValidValues::{self, Any, AtLeast, Between, OneOf};
 use super::broker::{self}; // The module alone, without the function of that name.
-use super::row::setting::{FROM_0, FROM_1, Listed, Setting, Str, define, inherit};
+use super::row::setting::{FROM_0, FROM_1, Setting, Str, Visibility, define, inherit};
 
 /// A config of a feature that Purlin lacks. It is stored, so that tools which manage it work.
-const fn without_effect(name: Str, kind: ConfigKind, default: Option<Str>, valid: Valid) -> Setting {
+const fn without_effect(
+    name: Str,
+    kind: ConfigKind,
+    default: Option<Str>,
+    valid: ValidValues,
+) -> Setting {
     define(name, kind, default, valid, "Accepted, without effect.")
 }
 
-const fn internal(name: Str, kind: ConfigKind, default: Option<Str>, valid: Valid) -> Setting {
-    without_effect(name, kind, default, valid).listed(Listed::Internal)
+const fn internal(
+    name: Str,
+    kind: ConfigKind,
+    default: Option<Str>,
+    valid: ValidValues,
+) -> Setting {
+    without_effect(name, kind, default, valid).listed(Visibility::Internal)
 }
 
 super::table::table! {

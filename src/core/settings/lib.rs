@@ -19,11 +19,11 @@ pub mod topic;
 mod value;
 
 pub use change_outcome::{ABSENT, ChangeOutcome, change_outcome};
-pub use row::definition::{ConfigKind, Dynamic, Synonym, Valid, entries};
+pub use row::definition::{ConfigKind, Synonym, UpdateMode, ValidValues, entries};
 pub use row::key::{
-    ClusterWide, Group, Key, Only, PerBroker, ReadOnly, Scope, Source, Topic, Value,
+    ClusterWide, Group, Key, PerBroker, ReadOnly, Scope, SingleLayer, Source, Topic, Value,
 };
-pub use row::setting::{Listed, Owner, Safer, Setting, Unset};
+pub use row::setting::{Owner, SafeValueRule, Setting, UnsetValue, Visibility};
 pub use value::{canonical, partition_rate};
 
 use std::collections::BTreeMap;
@@ -39,7 +39,7 @@ pub static TOPIC: &[Setting] = topic::ROWS;
 
 /// The rows that DescribeConfigs always shows.
 pub fn listed(rows: &'static [Setting]) -> impl Iterator<Item = &'static Setting> + Clone {
-    rows.iter().filter(|row| row.listed == Listed::Always)
+    rows.iter().filter(|row| row.listed == Visibility::Always)
 }
 
 pub fn find(rows: &'static [Setting], name: &str) -> Option<&'static Setting> {
@@ -90,9 +90,11 @@ impl Setting {
 /// compaction lag to the minimum, because the cleaner obeys a minimum that exceeds the maximum, but
 /// a topic cannot be given such a pair.
 pub fn reconcile(configs: &mut BTreeMap<String, String>) {
-    let source = Only(Some(configs));
+    let source = SingleLayer(Some(configs));
     let maximum = topic::MAX_COMPACTION_LAG_MS;
-    if let Some((min_lag, max_lag)) = topic::MIN_COMPACTION_LAG_MS.given(&source).zip(maximum.given(&source)) {
+    if let Some((min_lag, max_lag)) =
+        topic::MIN_COMPACTION_LAG_MS.given(&source).zip(maximum.given(&source))
+    {
         configs.insert(maximum.to_string(), max_lag.max(min_lag).to_string());
     }
 }

@@ -4,9 +4,9 @@
 
 use super::ConfigKind::{Boolean, Int, List, Long, String as Text};
 use super::Synonym;
-use super::Valid::{Any, AtLeast, OneOf, PartitionRates, ThrottledReplicas};
+use super::ValidValues::{Any, AtLeast, OneOf, PartitionRates, ThrottledReplicas};
 use super::broker::{self}; // The module alone, without the function of that name.
-use super::row::setting::{FROM_0, FROM_1, Listed, NEVER, define, inherit};
+use super::row::setting::{FROM_0, FROM_1, NEVER, Visibility, define, inherit};
 use purlin_base::types::former_ends::ENDS_CONFIG;
 use purlin_base::types::idempotency::GROWTH_CONFIG;
 use purlin_base::types::pauses::PAUSES_CONFIG;
@@ -54,16 +54,16 @@ super::table::table! {
         "The level used when the leader recompresses a batch with zstd.");
     CONFLUENT_KEY_SCHEMA_VALIDATION: Topic<bool> = define("confluent.key.schema.validation", Boolean, Some("false"), Any,
         "Reject records whose key does not name a schema that is registered under its subject.")
-        .listed(Listed::WhereSet);
+        .listed(Visibility::WhereSet);
     CONFLUENT_KEY_SUBJECT_NAME_STRATEGY: Topic<String> = define("confluent.key.subject.name.strategy", Text, Some("TopicNameStrategy"), OneOf(SUBJECT_STRATEGIES),
         "How the subject of a key's schema is named.")
-        .listed(Listed::WhereSet);
+        .listed(Visibility::WhereSet);
     CONFLUENT_VALUE_SCHEMA_VALIDATION: Topic<bool> = define("confluent.value.schema.validation", Boolean, Some("false"), Any,
         "Reject records whose value does not name a schema that is registered under its subject.")
-        .listed(Listed::WhereSet);
+        .listed(Visibility::WhereSet);
     CONFLUENT_VALUE_SUBJECT_NAME_STRATEGY: Topic<String> = define("confluent.value.subject.name.strategy", Text, Some("TopicNameStrategy"), OneOf(SUBJECT_STRATEGIES),
         "How the subject of a value's schema is named.")
-        .listed(Listed::WhereSet);
+        .listed(Visibility::WhereSet);
     DELETE_RETENTION_MS: Topic<i64> = inherit("delete.retention.ms", broker::LOG_CLEANER_DELETE_RETENTION_MS.row,
         "How long a compacted topic keeps tombstones, in milliseconds, so that readers get to see \
          them.");
@@ -86,7 +86,7 @@ super::table::table! {
         "Bytes of records between two entries of a segment's offset index.");
     INTERNAL_SEGMENT_BYTES: Topic<Option<i32>> = define("internal.segment.bytes", Int, None, AtLeast(14),
         "Overrides segment.bytes.")
-        .listed(Listed::Internal);
+        .listed(Visibility::Internal);
     LEADER_REPLICATION_THROTTLED_REPLICAS: Topic<Vec<String>> = define("leader.replication.throttled.replicas", List, Some(""), ThrottledReplicas,
         "Replicas, as PARTITION:BROKER or *, that follower.replication.throttled.rate slows. While any topic lists some, it slows no others.")
         .local();
@@ -127,34 +127,34 @@ super::table::table! {
         "Accepted, but has no effect.");
     DELETION_PROTECTION: Topic<bool> = define("purlin.deletion.protection", Boolean, Some("false"), Any,
         "Refuses to delete the topic or its records, and any change of configs by which it would keep fewer records.")
-        .listed(Listed::WhereSet).local();
+        .listed(Visibility::WhereSet).local();
     FORMER_ENDS: Topic<String> = define(ENDS_CONFIG, Text, Some(""), Any,
         "Where the topic's partitions ended before partitions were added.")
-        .listed(Listed::Internal).local();
+        .listed(Visibility::Internal).local();
     FORMER_PARTITIONS: Topic<String> = define(GROWTH_CONFIG, Text, Some(""), Any,
         "The topic's earlier partition counts, under which an HTTP write may have been stored.")
-        .listed(Listed::Internal).local();
+        .listed(Visibility::Internal).local();
     MOVE_THROTTLES: Topic<Vec<String>> = define("purlin.move.throttles", List, Some(""), PartitionRates,
         "Bytes a second for the new replicas of moving partitions, as PARTITION:RATE. An entry is deleted when its move ends.")
-        .listed(Listed::WhereSet).local().since(Feature::MoveThrottles);
+        .listed(Visibility::WhereSet).local().since(Feature::MoveThrottles);
     REMOTE_DELETE_ATTACHED: Topic<bool> = define("purlin.remote.delete.attached", Boolean, Some("false"), Any,
         "Whether retention also deletes the objects that a restore attached from another cluster.")
-        .listed(Listed::WhereSet).local();
+        .listed(Visibility::WhereSet).local();
     REMOTE_SNAPSHOT_ENABLE: Topic<bool> = define("purlin.remote.snapshot.enable", Boolean, Some("false"), Any,
         "Whether restore points include the topic although it is not tiered, as a compacted one cannot be.")
-        .listed(Listed::WhereSet).local();
+        .listed(Visibility::WhereSet).local();
     RESTORE: Topic<String> = define(RESTORE_CONFIG, Text, Some(""), Any,
         "Marks a topic that a restore is filling.")
-        .listed(Listed::Internal).local();
+        .listed(Visibility::Internal).local();
     RESTORED_FROM: Topic<String> = define(LINEAGE_CONFIG, Text, Some(""), Any,
         "The topics that this one was restored from.")
-        .listed(Listed::Internal).local();
+        .listed(Visibility::Internal).local();
     RETENTION_PAUSES: Topic<String> = define(PAUSES_CONFIG, Text, Some(""), Any,
         "The times that do not count towards the retention of the topic's records, such as those in a backup.")
-        .listed(Listed::Internal).local().since(Feature::RestoredRetention);
+        .listed(Visibility::Internal).local().since(Feature::RestoredRetention);
     SCHEMA_VALIDATION_MODE: Topic<String> = define("purlin.schema.validation.mode", Text, Some("id"), OneOf(&["id", "full"]),
         "What schema validation checks: the schema id, or also the payload.")
-        .listed(Listed::WhereSet);
+        .listed(Visibility::WhereSet);
     REMOTE_COPY_LAG_BYTES: Topic<i64> = inherit("remote.copy.lag.bytes", broker::LOG_REMOTE_COPY_LAG_BYTES.row,
         "Newer bytes after which a segment is uploaded, unless remote.copy.lag.ms is reached \
          first; 0 for no delay, -1 follows local.retention.bytes.")

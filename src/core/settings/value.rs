@@ -2,7 +2,7 @@
 //!
 //! A few settings have checks of their own here, so this module depends on the tables.
 
-use super::{ConfigKind, Owner, Setting, Valid, entries};
+use super::{ConfigKind, Owner, Setting, ValidValues, entries};
 use purlin_base::types::PartitionIndex;
 
 impl Setting {
@@ -132,22 +132,22 @@ pub fn partition_rate(entry: &str) -> Option<(PartitionIndex, u64)> {
     Some((PartitionIndex(index), rate.parse::<u64>().ok().filter(|rate| *rate > 0)?))
 }
 
-fn check_valid(valid: Valid, value: &str) -> Result<(), String> {
+fn check_valid(valid: ValidValues, value: &str) -> Result<(), String> {
     let trimmed = value.trim();
     // The type was checked before.
     let number = || trimmed.parse::<i64>().unwrap_or(0);
     match valid {
-        Valid::Any => Ok(()),
-        Valid::AtLeast(min) => at_least(number(), min),
-        Valid::Between(min, max) => between(number(), min, max),
-        Valid::DefaultOrBetween(default, min, max) => {
+        ValidValues::Any => Ok(()),
+        ValidValues::AtLeast(min) => at_least(number(), min),
+        ValidValues::Between(min, max) => between(number(), min, max),
+        ValidValues::DefaultOrBetween(default, min, max) => {
             if number() == default {
                 Ok(())
             } else {
                 between(number(), min, max)
             }
         }
-        Valid::BetweenFractions(min, max) => {
+        ValidValues::BetweenFractions(min, max) => {
             let fraction = trimmed.parse::<f64>().unwrap_or(f64::NAN);
             if fraction < min {
                 Err(format!("it is at least {min}"))
@@ -157,18 +157,18 @@ fn check_valid(valid: Valid, value: &str) -> Result<(), String> {
                 Ok(())
             }
         }
-        Valid::OneOf(texts) => {
+        ValidValues::OneOf(texts) => {
             if texts.contains(&trimmed) {
                 Ok(())
             } else {
                 Err(format!("it is one of {}", texts.join(", ")))
             }
         }
-        Valid::ListOf(texts) => match entries(value).find(|entry| !texts.contains(entry)) {
+        ValidValues::ListOf(texts) => match entries(value).find(|entry| !texts.contains(entry)) {
             None => Ok(()),
             Some(_) => Err(format!("it is one of {}", texts.join(", "))),
         },
-        Valid::PartitionRates => {
+        ValidValues::PartitionRates => {
             if entries(value).all(|entry| partition_rate(entry).is_some()) {
                 Ok(())
             } else {
@@ -176,7 +176,7 @@ fn check_valid(valid: Valid, value: &str) -> Result<(), String> {
                     .to_owned())
             }
         }
-        Valid::ThrottledReplicas => {
+        ValidValues::ThrottledReplicas => {
             let is_number =
                 |text: &str| !text.is_empty() && text.bytes().all(|b| b.is_ascii_digit());
             let is_valid_entry = |entry: &str| {

@@ -100,7 +100,7 @@ pub enum Origin {
 
 /// What an append did.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Appended {
+pub struct LogAppendInfo {
     /// Offset of the first record; of the original batch, for a duplicate.
     pub base_offset: Offset,
     /// Offset of the last record; of the original batch, for a duplicate.

@@ -23,7 +23,7 @@ pub enum Error {
     Moved,
     /// The caller has cancelled the work.
     #[error("the work was called off")]
-    CalledOff,
+    Cancelled,
     /// Stored bytes are not what was written. They must not be served: repair from another replica,
     /// or take the partition offline.
     #[error("stored batch at offset {offset} in {path} is corrupt: {what}")]
@@ -73,7 +73,8 @@ pub(super) struct StagedWriteError(pub(super) io::Error);
 
 /// Whether a failed sync may be repeated.
 pub(super) fn is_postponed(error: &io::Error) -> bool {
-    is_descriptor_shortage(error) || error.get_ref().is_some_and(|inner| inner.is::<StagedWriteError>())
+    is_descriptor_shortage(error)
+        || error.get_ref().is_some_and(|inner| inner.is::<StagedWriteError>())
 }
 
 /// Whether a file could not be opened for lack of descriptors. The operation has done nothing.

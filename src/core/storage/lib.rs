@@ -83,14 +83,16 @@ mod switch_tests;
 
 pub use self::local::log::Log;
 pub use batch::placeholder::is_filler;
-pub use batch::validate::Incoming;
+pub use batch::validate::IncomingBatch;
 pub use config::{
-    AbortedTransaction, ActiveProducer, Appended, LogConfig, Origin, TimestampedOffset,
+    AbortedTransaction, ActiveProducer, LogAppendInfo, LogConfig, Origin, TimestampedOffset,
 };
 pub use directory::job_memory::{JobMemory, MemoryExhausted, Queueing};
-pub use directory::quarantine::{Quarantined, Reason, list_quarantine, list_segments, list_strays};
+pub use directory::quarantine::{
+    QuarantinedFile, Reason, list_quarantine, list_segments, list_strays,
+};
 pub use directory::removed::remove_dir;
-pub use directory::shared::{Integrity, Shared, SharedBounds};
+pub use directory::shared::{IntegrityStats, SharedBounds, SharedResources};
 pub use directory::wal::DIR as WAL_DIR;
 pub use directory::wal::WalBounds;
 pub use directory::wal::WalStats;
@@ -102,18 +104,18 @@ pub use flush::{FlushJob, LoggedFlush};
 pub use integrity::offline::OfflineLogs;
 pub use integrity::repair::RepairJob;
 pub use integrity::repairer::Repairer;
-pub use local::ahead::{ReadAheadPlan, Piece};
+pub use local::ahead::{ReadAheadPiece, ReadAheadPlan};
 pub use local::checkpointer::{CheckpointJob, Checkpointer};
 pub use local::durability::Durability;
 pub use local::flushing::Flushing;
 pub use local::read::BatchLimit;
-pub use local::read::{Cursors, Outgoing, Part, ReadPlan, RecordStream, yield_for};
+pub use local::read::{Cursors, OutgoingRecords, Part, ReadPlan, RecordStream, yield_for};
 pub use local::restore::RestoredBatches;
 pub use recovery::hints::{OpenHints, RecoveryReport, Redundancy};
 pub use recovery::old_logs::{is_old_log, prepare_old_logs};
 pub use segments::ledger::{CorruptRange, CorruptionKind};
-pub use segments::list::Removed;
-pub use segments::tier::Position;
+pub use segments::list::RemovedSegment;
+pub use segments::tier::SegmentPosition;
 pub use state::producers::{KeyError, Keys};
 
 #[cfg(test)]

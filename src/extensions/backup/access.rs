@@ -69,13 +69,16 @@ pub(super) struct Additions<'a> {
 
 impl Access {
     pub(super) fn from_rules(rules: &Rules) -> Self {
-        let credentials =
-            rules.credentials().map(|(user, mechanism, stored)| Credential::new(user, mechanism, stored));
+        let credentials = rules
+            .credentials()
+            .map(|(user, mechanism, stored)| Credential::new(user, mechanism, stored));
         Self {
             credentials: credentials.collect(),
             acls: rules.acls().iter().map(|acl| Acl::clone(acl)).collect(),
             memberships: rules.memberships().iter().cloned().collect(),
-            quotas: Quotas::group(rules.quotas().map(|(entity, kind, rate)| (entity, kind, rate.get()))),
+            quotas: Quotas::group(
+                rules.quotas().map(|(entity, kind, rate)| (entity, kind, rate.get())),
+            ),
         }
     }
 
@@ -174,7 +177,8 @@ impl Session<'_> {
         let read = async || {
             let users = or_empty(self.admin.users().export().await)?;
             let acls = or_empty(self.admin.acls().list(&AclFilter::default()).await)?;
-            let memberships = self.admin.users().memberships().await?.unwrap_or_default().memberships;
+            let memberships =
+                self.admin.users().memberships().await?.unwrap_or_default().memberships;
             Ok((users, acls, memberships, or_empty(self.admin.quotas().list().await)?))
         };
         let (users, acls, memberships, quotas) =
@@ -235,7 +239,8 @@ impl Session<'_> {
         for (entity, values) in &mut additions.quotas {
             values.retain(|(kind, saved)| {
                 let existing = rates.get(&(&*entity, *kind));
-                kept += usize::from(existing.is_some_and(|existing| Some(existing.get()) != *saved));
+                kept +=
+                    usize::from(existing.is_some_and(|existing| Some(existing.get()) != *saved));
                 existing.is_none()
             });
         }
@@ -269,7 +274,8 @@ impl Session<'_> {
             // A target without an authorizer has no ACLs.
             let target_acls = self.admin.acls().list(&Default::default()).await.unwrap_or_default();
             let gains_members = |group: &str| {
-                !was_enforced || saved.memberships.iter().any(|membership| membership.group == group)
+                !was_enforced
+                    || saved.memberships.iter().any(|membership| membership.group == group)
             };
             let affected = target_acls
                 .iter()

@@ -2,7 +2,7 @@
 
 use super::chunk::ChunkWriter;
 use super::format::{Partition, Topic};
-use super::gaps::{Gaps, BatchOrigin};
+use super::gaps::{BatchOrigin, Gaps};
 use super::source::{Batches, FetchOutcome, Source, Tail};
 use super::transactions::TRANSACTIONS_TOPIC;
 use super::{Error, Session, Store};
@@ -124,7 +124,9 @@ impl<'a> Copier<'a> {
         let mut horizon = None;
         for round in 0..CATCH_UP_ROUNDS {
             self.copy_to_end(publish).await?;
-            let Some(gap_watermark) = self.high_watermark_at_gap.take().filter(|_| !self.copied.deleted) else {
+            let Some(gap_watermark) =
+                self.high_watermark_at_gap.take().filter(|_| !self.copied.deleted)
+            else {
                 return Ok(horizon);
             };
             let requested_ms = SystemClock.now();
@@ -271,7 +273,8 @@ impl<'a> Copier<'a> {
                 self.gaps = Some(self.gaps.map_or(gap, |earlier| earlier.and(gap)));
             }
         }
-        gap.origin != BatchOrigin::EarlierCopy || gap.are_harmless(self.topic.delete_retention_ms, None)
+        gap.origin != BatchOrigin::EarlierCopy
+            || gap.are_harmless(self.topic.delete_retention_ms, None)
     }
 
     fn request_bytes(&self) -> usize {

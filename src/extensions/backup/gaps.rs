@@ -36,7 +36,8 @@ pub(super) enum BatchOrigin {
 impl Gaps {
     /// Adds the gaps of a later fetch.
     pub(super) fn and(self, later: Self) -> Self {
-        let origin = if self.origin == BatchOrigin::OtherLeader { self.origin } else { later.origin };
+        let origin =
+            if self.origin == BatchOrigin::OtherLeader { self.origin } else { later.origin };
         Self { first: self.first, origin, ..later }
     }
 

@@ -7,20 +7,20 @@ use super::format::{Partition, Snapshot, Topic};
 use super::source::{FetchOutcome, Source};
 use super::{Error, Session, Store};
 use purlin_base::protocol::records::{BatchHeader, BatchIter};
-use purlin_base::types::restore::stand_in_id;
+use purlin_base::types::restore::placeholder_topic_id;
 use purlin_base::types::{Offset, TopicId};
 use purlin_client_core::cluster::TopicInfo;
 use purlin_records::copying::overlapping;
 
 /// The id under which a backup keeps the topic.
 pub(super) fn saved_id(topic: &TopicInfo) -> TopicId {
-    if topic.id.is_zero() { stand_in_id(&topic.name) } else { topic.id }
+    if topic.id.is_zero() { placeholder_topic_id(&topic.name) } else { topic.id }
 }
 
 impl Topic {
     /// The id that the topic had in its cluster, which may be zero.
     pub(super) fn source_id(&self) -> TopicId {
-        if self.id == stand_in_id(&self.name) { TopicId::ZERO } else { self.id }
+        if self.id == placeholder_topic_id(&self.name) { TopicId::ZERO } else { self.id }
     }
 }
 
@@ -35,10 +35,11 @@ pub(super) async fn drop_chunks_of_recreated_topics(
     for saved in base.topics.iter_mut().filter(|topic| topic.source_id().is_zero()) {
         let Some(topic) = plan.topics.iter().find(|topic| topic.id == saved.id) else { continue };
         for ((index, old), current) in (0..).zip(&mut saved.partitions).zip(&topic.partitions) {
-            let saved_batch = match last_chunk_first_batch(store, topic.id, index, old, current.start).await {
-                Err(Error::Corrupt { .. }) => None,
-                saved_batch => saved_batch?,
-            };
+            let saved_batch =
+                match last_chunk_first_batch(store, topic.id, index, old, current.start).await {
+                    Err(Error::Corrupt { .. }) => None,
+                    saved_batch => saved_batch?,
+                };
             let offset = saved_batch
                 .as_ref()
                 .map(|batch| batch.base_offset)
@@ -48,7 +49,10 @@ pub(super) async fn drop_chunks_of_recreated_topics(
                 // If the failure lasts, the copy reports it later.
                 _ => None,
             };
-            if saved_batch.zip(live_batch).is_none_or(|(saved_batch, live_batch)| saved_batch.crc != live_batch.crc) {
+            if saved_batch
+                .zip(live_batch)
+                .is_none_or(|(saved_batch, live_batch)| saved_batch.crc != live_batch.crc)
+            {
                 *old = Partition::new(current.start, current.end, current.read_ms);
             }
         }

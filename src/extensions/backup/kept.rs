@@ -7,12 +7,12 @@
 use super::format::Snapshot;
 use super::{Error, Session, key_bytes};
 use purlin_client_core::bulk::{Change, Described, Resource};
-use purlin_settings::Only;
+use purlin_settings::SingleLayer;
 use purlin_settings::broker::KEPT_SETTINGS;
 
 /// The keys that a broker lists as stored by an upgrade.
 pub(super) fn listed(configs: &Described) -> Vec<String> {
-    KEPT_SETTINGS.get(&Only(Some(&configs.own)))
+    KEPT_SETTINGS.get(&SingleLayer(Some(&configs.own)))
 }
 
 /// Extends the change of the cluster's configs, so that the target lists as kept those that no user

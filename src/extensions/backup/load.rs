@@ -125,7 +125,8 @@ impl Loader<'_> {
     ) -> Result<(), purlin_client_core::Error> {
         let id = self.target_id;
         let index = self.index;
-        let mut request = writer::single_partition_request("", id, index, batches, BROKER_TIMEOUT_MS);
+        let mut request =
+            writer::single_partition_request("", id, index, batches, BROKER_TIMEOUT_MS);
         request.unknown_tagged_fields.push(RESTORE_TAG, Bytes::from(self.marker.to_owned()));
         if let Some(attachment) = attachment {
             request.unknown_tagged_fields.push(ATTACH_TAG, requests::json(attachment));
@@ -133,8 +134,9 @@ impl Loader<'_> {
         let produce = async || {
             let (node, _) = self.session.leader(&self.topic.name, self.index)?;
             let response = self.session.call(node, &request).await?;
-            let result = writer::results(&response).next().ok_or_else(|| omitted(self.operation_name()))?;
-check(result.code(), result.batch_message(), || self.operation_name())
+            let result =
+                writer::results(&response).next().ok_or_else(|| omitted(self.operation_name()))?;
+            check(result.code(), result.batch_message(), || self.operation_name())
         };
         self.session.retrying(Some(&[&self.topic.name]), produce).await
     }
@@ -145,6 +147,8 @@ check(result.code(), result.batch_message(), || self.operation_name())
         let (node, _) = self.session.leader(&self.topic.name, self.index)?;
         let response = self.session.call(node, &request).await?;
         let row = response.topics.first().and_then(|topic| topic.partitions.first());
-        check(row.ok_or_else(|| omitted(self.operation_name()))?.error_code, None, || self.operation_name())
+        check(row.ok_or_else(|| omitted(self.operation_name()))?.error_code, None, || {
+            self.operation_name()
+        })
     }
 }

@@ -16,7 +16,7 @@ use purlin_client_core::bulk::{
 };
 use purlin_settings::group::DEAD_LETTER_TOPIC;
 use purlin_settings::topic::{self, REMOTE_STORAGE_ENABLE};
-use purlin_settings::{Key, Only};
+use purlin_settings::{Key, SingleLayer};
 use std::collections::BTreeMap;
 
 /// The configs that are in force while a topic is loaded. Nothing expires or is compacted, the log
@@ -89,14 +89,15 @@ pub(super) fn is_true(value: &str) -> bool {
 }
 
 pub(super) fn has_flag(configs: &Configs, flag: Key<bool, purlin_settings::Topic>) -> bool {
-    flag.get(&Only(Some(configs)))
+    flag.get(&SingleLayer(Some(configs)))
 }
 
 /// A topic's *marker*: the value of `purlin.restore`, which says which restore is loading it. An
 /// attached topic's marker has its id, because in a live tier a name may mean another topic by the
 /// next run.
 pub(super) fn topic_marker(marker: &str, topic: &Topic) -> String {
-    let content_hash = topic.content_hash.map(|content_hash| format!(":{content_hash:08x}")).unwrap_or_default();
+    let content_hash =
+        topic.content_hash.map(|content_hash| format!(":{content_hash:08x}")).unwrap_or_default();
     match marker.starts_with(ATTACH_MARKER) {
         true => format!("{marker}:{}{content_hash}", topic.id),
         false => format!("{marker}{content_hash}"),
@@ -104,10 +105,13 @@ pub(super) fn topic_marker(marker: &str, topic: &Topic) -> String {
 }
 
 fn loading_configs(topic_configs: &Configs) -> Configs {
-    let has_uploads_disabled =
-        has_flag(topic_configs, REMOTE_STORAGE_ENABLE) && has_flag(topic_configs, topic::REMOTE_LOG_COPY_DISABLE);
-    let overrides = LOADING_CONFIGS.iter().chain(LOADING_WITHOUT_UPLOADS.iter().filter(|_| has_uploads_disabled));
-    let overrides = overrides.chain(has_flag(topic_configs, topic::REMOTE_DELETE_ATTACHED).then_some(&LOADING_ATTACHED));
+    let has_uploads_disabled = has_flag(topic_configs, REMOTE_STORAGE_ENABLE)
+        && has_flag(topic_configs, topic::REMOTE_LOG_COPY_DISABLE);
+    let overrides = LOADING_CONFIGS
+        .iter()
+        .chain(LOADING_WITHOUT_UPLOADS.iter().filter(|_| has_uploads_disabled));
+    let overrides = overrides
+        .chain(has_flag(topic_configs, topic::REMOTE_DELETE_ATTACHED).then_some(&LOADING_ATTACHED));
     overrides.map(|&(key, value)| (key.to_owned(), value.to_owned())).collect_tree()
 }
 
@@ -123,9 +127,10 @@ impl Session<'_> {
             configs: configs.into_iter().collect(),
         };
         match self.retrying(Some(&[]), async || self.admin.create_topic(&probe, true).await).await {
-            Err(error) if error.code() == Some(ErrorCode::InvalidConfig) => {
-                Err(Error::refused(format!("{needed_by} needs a target with purlin.remote.url"), next))
-            }
+            Err(error) if error.code() == Some(ErrorCode::InvalidConfig) => Err(Error::refused(
+                format!("{needed_by} needs a target with purlin.remote.url"),
+                next,
+            )),
             // Validating the real topics reports any other problem.
             _ => Ok(()),
         }
@@ -139,7 +144,8 @@ impl<'a> RestoreJob<'a> {
         session.meter.begin("checking the target", 0);
         let describe = async || session.admin.describe_cluster().await;
         let target = session.retrying(Some(&[]), describe).await?;
-        let version = session.retrying(Some(&[]), async || session.admin.features().metadata_version().await);
+        let version =
+            session.retrying(Some(&[]), async || session.admin.features().metadata_version().await);
         let version = version.await?;
         if version.needs_migration() {
             return Err(Error::refused(
@@ -173,7 +179,9 @@ impl<'a> RestoreJob<'a> {
         if target_topics.missing.len() > 1 {
             let without_configs = |topic: &&Topic| self.new_topic(topic, brokers, Configs::new());
             let new_topics: Vec<_> = target_topics.missing.iter().map(without_configs).collect();
-            session.retrying(Some(&[]), async || session.admin.check_capacity(&new_topics).await).await?;
+            session
+                .retrying(Some(&[]), async || session.admin.check_capacity(&new_topics).await)
+                .await?;
         }
         let releases: Vec<_> = target_topics
             .loading

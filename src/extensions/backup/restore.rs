@@ -11,7 +11,7 @@ use super::inventory::{INVENTORY, Kind};
 use super::load::{LoadStats, Loader};
 use super::options::RestoreOptions;
 use super::origin::Origin;
-use super::plan::{RestoreJob, Plan, topic_marker};
+use super::plan::{Plan, RestoreJob, topic_marker};
 use super::report::{RestoreReport, RestoredOffsets};
 use super::retention::source_defaults;
 use super::transactions::warn_unless_atomic;

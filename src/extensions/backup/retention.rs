@@ -39,12 +39,15 @@ fn needed_defaults(topic_configs: &Configs, source: &Configs, target: &Configs) 
     let in_source = |config: &str| topic_configs.get(config).or(source.get(config)).cloned();
     let is_needed = |config: &String| {
         let in_target = |other: &str| match target.get(config) {
-            Some(default) if other == config && !topic_configs.contains_key(config) => Some(default.clone()),
+            Some(default) if other == config && !topic_configs.contains_key(config) => {
+                Some(default.clone())
+            }
             _ => in_source(other),
         };
         let losses = losses::between(Values(&in_source), Values(&in_target));
         // A tiered topic cannot be given a policy that compacts.
-        let is_allowed = config != CLEANUP_POLICY.name || !has_flag(topic_configs, REMOTE_STORAGE_ENABLE);
+        let is_allowed =
+            config != CLEANUP_POLICY.name || !has_flag(topic_configs, REMOTE_STORAGE_ENABLE);
         is_allowed && losses.into_iter().any(|loss| loss.destroys_records())
     };
     let needed = source.iter().filter(|(config, _)| is_needed(config));

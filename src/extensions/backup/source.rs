@@ -170,7 +170,10 @@ impl<'a> Source<'a> {
         let row = reader::fetch_row(self.index, epoch, offset, max_bytes);
         let rows = [(&*self.topic.name, self.topic.source_id(), row)];
         let request = reader::copier_fetch_request(rows, COLD_FETCH_WAIT_MS, max_bytes);
-        let fetch = self.session.quota.fetch(&self.session.cluster, node, request, || self.operation_name());
+        let fetch = self
+            .session
+            .quota
+            .fetch(&self.session.cluster, node, request, || self.operation_name());
         let Some(row) = fetch.await? else { return Ok(None) };
         if PartitionStatus::of(&row) == PartitionStatus::OutOfRange {
             let name = self.topic.name.as_str();
@@ -185,6 +188,8 @@ impl<'a> Source<'a> {
         let batches = row.records.filter(|bytes| !bytes.is_empty());
         batches
             .map(|bytes| Some(FetchOutcome::Batches(Batches { bytes, epoch, high_watermark })))
-            .ok_or_else(|| Error::refused(self.operation_name(), ErrorCode::OffsetNotAvailable, None))
+            .ok_or_else(|| {
+                Error::refused(self.operation_name(), ErrorCode::OffsetNotAvailable, None)
+            })
     }
 }

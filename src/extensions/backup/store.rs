@@ -68,7 +68,9 @@ impl Store {
             ));
         }
         match &mut self.files {
-            Files::Directory(directory) => directory.lock().map(|()| directory.restrict_permissions()),
+            Files::Directory(directory) => {
+                directory.lock().map(|()| directory.restrict_permissions())
+            }
             Files::Remote(remote) => remote.lock().await,
         }
     }

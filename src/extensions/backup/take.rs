@@ -1,6 +1,6 @@
 //! A backup run: capture a snapshot, reuse what the directory has, copy the rest, commit.
 
-use super::copy::{CopyStats, Copier, diverged};
+use super::copy::{Copier, CopyStats, diverged};
 use super::format::{Chunk, Index, Partition, Snapshot, Summary, Topic};
 use super::transactions::warn_unless_atomic;
 use super::{Error, Meter, Session, Store, TopicFilter, capture, identity};
@@ -277,7 +277,8 @@ async fn copy_all(
         .partitions()
         .map(|(_, _, partition)| partition.end.since(partition.copied).unsigned_abs());
     session.meter.begin("copying", missing.sum());
-    let pending = PendingSnapshot { store, snapshot: plan.clone().into(), checkpoint_due: None.into() };
+    let pending =
+        PendingSnapshot { store, snapshot: plan.clone().into(), checkpoint_due: None.into() };
     pending.checkpoint().await?;
     let shared = &pending;
     let jobs = plan.topics.iter().enumerate().flat_map(|(topic_index, topic)| {

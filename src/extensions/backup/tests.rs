@@ -3,7 +3,7 @@
 
 use super::chunk::{ChunkReader, ChunkWriter};
 use super::format::{self, Index, Partition, Snapshot, Topic};
-use super::gaps::{Gaps, BatchOrigin};
+use super::gaps::{BatchOrigin, Gaps};
 use super::take::inherit;
 use super::{Error, Meter, Store, verify};
 use bytes::Bytes;

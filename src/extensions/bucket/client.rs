@@ -101,7 +101,8 @@ impl Client {
     /// Builds a client with the changed settings. `None` if they are the same or unusable.
     pub(super) fn changed(&self, change: impl FnOnce(&mut Settings)) -> Option<Self> {
         let source = self.source.as_ref()?;
-        let mut next = Self::new(&source.url, source.options, self.settings_if_changed(change)?).ok()?;
+        let mut next =
+            Self::new(&source.url, source.options, self.settings_if_changed(change)?).ok()?;
         // Requests in flight still use the old secrets, so their errors must be redacted too.
         next.secrets.extend(source.settings.secrets());
         next.bulk_failures = self.bulk_failures;

@@ -242,7 +242,9 @@ impl Settings {
         if has_credentials || instance_credentials {
             return Ok(());
         }
-        Err(format!("there are no credentials: set {expected_variables}, or allow instance credentials"))
+        Err(format!(
+            "there are no credentials: set {expected_variables}, or allow instance credentials"
+        ))
     }
 
     /// Whether an endpoint is plain HTTP. The library panics on one that is no URL.
@@ -276,7 +278,9 @@ impl Settings {
         let builder = AmazonS3Builder::new()
             .with_client_options(client)
             .with_unsigned_payload(!self.has_plain_endpoint()?);
-        Ok(self.parsed_values().fold(builder, |builder, (key, value)| builder.with_config(key, value)))
+        Ok(self
+            .parsed_values()
+            .fold(builder, |builder, (key, value)| builder.with_config(key, value)))
     }
 
     pub(super) fn build(
@@ -307,15 +311,17 @@ impl Settings {
                     .with_client_options(client)
                     .with_retry(retry)
                     .with_disable_bulk_delete(true);
-                let builder =
-                    self.parsed_values().fold(builder, |builder, (key, value)| builder.with_config(key, value));
+                let builder = self
+                    .parsed_values()
+                    .fold(builder, |builder, (key, value)| builder.with_config(key, value));
                 builder.with_bucket_name(&url.bucket).build().map(|store| Arc::new(store) as _)
             }
             Provider::Azure => {
                 let builder =
                     MicrosoftAzureBuilder::new().with_client_options(client).with_retry(retry);
-                let builder =
-                    self.parsed_values().fold(builder, |builder, (key, value)| builder.with_config(key, value));
+                let builder = self
+                    .parsed_values()
+                    .fold(builder, |builder, (key, value)| builder.with_config(key, value));
                 builder.with_container_name(&url.bucket).build().map(|store| Arc::new(store) as _)
             }
         };

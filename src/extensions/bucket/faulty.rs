@@ -107,7 +107,12 @@ impl fmt::Display for Client {
 
 #[async_trait::async_trait]
 impl ObjectStore for Client {
-    async fn put_opts(&self, key: &Key, body: PutPayload, options: PutOptions) -> Result<PutResult> {
+    async fn put_opts(
+        &self,
+        key: &Key,
+        body: PutPayload,
+        options: PutOptions,
+    ) -> Result<PutResult> {
         self.admit().await?;
         if let Some((is_stored, succeeds)) =
             self.script.as_ref().map(|script| script.put(key.as_ref()))

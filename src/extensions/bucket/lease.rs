@@ -55,8 +55,9 @@ impl Holder {
     /// Returns whether the lease was free or abandoned, and is now ours.
     async fn take(&self) -> io::Result<bool> {
         let mut last_read = self.bucket.get(self.name, LEASE_BYTES_MAX).await?;
-        let is_free =
-            |last_read: &Option<(Bytes, Version)>| last_read.as_ref().is_none_or(|lease| lease.0 == FREE);
+        let is_free = |last_read: &Option<(Bytes, Version)>| {
+            last_read.as_ref().is_none_or(|lease| lease.0 == FREE)
+        };
         let deadline = Instant::now() + Duration::from_millis(LEASE_MS);
         while !is_free(&last_read) && Instant::now() < deadline {
             sleep(POLL).await;

@@ -383,7 +383,8 @@ impl Bucket {
         }
         // Another call may have changed the client to single deletes meanwhile.
         let single_delete_client = self.client().changed(credentials::Settings::delete_singly);
-        let store = single_delete_client.map_or_else(|| self.store(), |mut single_delete_client| single_delete_client.store());
+        let store = single_delete_client
+            .map_or_else(|| self.store(), |mut single_delete_client| single_delete_client.store());
         delete(store, keys, false).await.map_err(|error| self.explain(error))?;
         self.client().note_bulk_failure();
         Ok(())

@@ -88,7 +88,8 @@ impl Bucket {
         let Some(root) = self.directory.as_ref().map(|root| root.join(directory)) else {
             return Ok(());
         };
-        let partial_files = spawn::blocking("unfinished files", move || find_partial_files(root)).await;
+        let partial_files =
+            spawn::blocking("unfinished files", move || find_partial_files(root)).await;
         for (path, name) in partial_files.ok_or(ErrorKind::Interrupted)?? {
             if is_dead(&name)
                 && let Err(error) = std::fs::remove_file(path)

@@ -16,7 +16,7 @@ use purlin_coordinator::OFFSETS_TOPIC;
 use purlin_coordinator::txn::TRANSACTIONS_TOPIC;
 use purlin_metadata::Image;
 use purlin_metadata::state::Topic;
-use purlin_tiering::{Led, PolledOffsets};
+use purlin_tiering::{LedPartition, PolledOffsets};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
@@ -26,10 +26,10 @@ use std::sync::Arc;
 const TIE_PAGES_MAX: usize = 1_024;
 
 /// The partitions that each node leads.
-type PartitionsByLeader = BTreeMap<NodeId, Vec<Led>>;
+type PartitionsByLeader = BTreeMap<NodeId, Vec<LedPartition>>;
 
 /// The leader of each partition, and the offsets that it reported.
-pub(super) type OffsetPoll = BTreeMap<Led, (NodeId, PolledOffsets)>;
+pub(super) type OffsetPoll = BTreeMap<LedPartition, (NodeId, PolledOffsets)>;
 
 /// The end offset of each shard (partition) of `__transaction_state`.
 type ShardEndOffsets = BTreeMap<i32, Offset>;
@@ -63,13 +63,16 @@ pub(super) fn saved_topics(image: &Image) -> impl Iterator<Item = &Topic> {
         .filter(|topic| image.uses_bucket(topic) && image.running_restore(&topic.name).is_none())
 }
 
-fn by_leader<'a>(topics: impl IntoIterator<Item = &'a Topic>) -> Result<PartitionsByLeader, String> {
+fn by_leader<'a>(
+    topics: impl IntoIterator<Item = &'a Topic>,
+) -> Result<PartitionsByLeader, String> {
     let mut partitions = PartitionsByLeader::new();
     for topic in topics {
         for (index, partition_state) in topic.partitions() {
-            let leader =
-                partition_state.leader.ok_or_else(|| format!("{}-{index} has no leader", topic.name))?;
-            partitions.entry(leader).or_default().push(Led {
+            let leader = partition_state
+                .leader
+                .ok_or_else(|| format!("{}-{index} has no leader", topic.name))?;
+            partitions.entry(leader).or_default().push(LedPartition {
                 topic: topic.id,
                 index,
                 epoch: partition_state.leader_epoch,
@@ -104,7 +107,8 @@ impl Leaders {
     ) -> Result<OffsetPoll, String> {
         let requests = self.partitions.iter().map(async |(node, partitions)| {
             let rows =
-                call(service, *node, |reply| Call::PollOffsets(point, partitions.clone(), reply)).await?;
+                call(service, *node, |reply| Call::PollOffsets(point, partitions.clone(), reply))
+                    .await?;
             Ok::<_, String>(Vec::from_iter(
                 partitions.iter().zip(rows).map(|(partitions, row)| (*partitions, (*node, row))),
             ))
@@ -114,7 +118,11 @@ impl Leaders {
 
     /// Pauses transaction commits, and returns the end offset of each shard. It waits for all
     /// responses, so that no later call overtakes one.
-    async fn pause(&self, service: &Arc<CatalogService>, point: u64) -> Result<ShardEndOffsets, Failure> {
+    async fn pause(
+        &self,
+        service: &Arc<CatalogService>,
+        point: u64,
+    ) -> Result<ShardEndOffsets, Failure> {
         let calls = self.transactions.iter().map(|(node, partitions)| {
             call(service, *node, move |reply| {
                 Call::PauseBeside(point, partitions.clone(), self.lag.topic_names(), reply)
@@ -166,7 +174,11 @@ impl Leaders {
                 .export_offsets()
                 .await
                 .ok_or_else(|| "a group coordinator is unavailable".to_owned())?;
-            Ok(CutOffsets { groups, poll: self.poll(service, Some(point)).await?, transaction_ends })
+            Ok(CutOffsets {
+                groups,
+                poll: self.poll(service, Some(point)).await?,
+                transaction_ends,
+            })
         };
         let read: Result<_, Failure> = read.await;
         let resumed =
@@ -201,7 +213,7 @@ async fn notify(
 async fn read_ties(
     service: &Arc<CatalogService>,
     node: NodeId,
-    shard: Led,
+    shard: LedPartition,
     mut offsets: Range<Offset>,
     ties: &mut BTreeSet<Tie>,
 ) -> Result<(), String> {

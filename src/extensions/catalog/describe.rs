@@ -7,12 +7,12 @@ use purlin_base::types::tier::TopicFacts;
 use purlin_base::types::{NodeId, TimestampMs};
 use purlin_client_core::bulk::Resource;
 use purlin_metadata::Image;
-use purlin_metadata::state::configs::named::Named;
+use purlin_metadata::state::configs::named::NamedResource;
 use purlin_metadata::state::configs::share::DEAD_LETTER_AUTHOR;
 use purlin_metadata::state::configs::{ConfigLayers, ConfigResource, StaticConfigs};
 use purlin_metadata::state::receipts::Coverage;
 use purlin_metadata::state::{ConfigMap, INTERNAL_TOPICS, Topic};
-use purlin_settings::Only;
+use purlin_settings::SingleLayer;
 use purlin_settings::broker::KEPT_SETTINGS;
 use purlin_settings::topic::CLEANUP_POLICY;
 use std::collections::BTreeMap;
@@ -41,14 +41,15 @@ pub(super) fn describe(
         }
     }
     // Only deleted topics need a receipt. In the others, the offsets show what is missing.
-    let deleted = image.state().receipts().iter().filter(|(id, _)| image.topic_by_id(**id).is_none());
+    let deleted =
+        image.state().receipts().iter().filter(|(id, _)| image.topic_by_id(**id).is_none());
     for (id, receipt) in deleted {
         let row = CatalogReceipt {
             name: receipt.name.to_string(),
             created_ms: receipt.created,
             deleted_ms: receipt.at,
             is_saved: receipt.coverage == Coverage::Saved,
-            failure: receipt.lack(),
+            failure: receipt.unsaved_warning(),
         };
         catalog.receipts.insert(id.to_string(), row);
     }
@@ -68,7 +69,8 @@ fn topics(
     };
     let node_layers = image.config_layers(None, node, statics);
     let no_statics = StaticConfigs::default();
-    let restored_defaults = retention(&ConfigLayers { broker: None, statics: &no_statics, ..node_layers });
+    let restored_defaults =
+        retention(&ConfigLayers { broker: None, statics: &no_statics, ..node_layers });
     // As in a backup, values that only the nodes' settings supply are saved with each topic. A
     // topic whose records are in the bucket always has its retention settings saved.
     let mut in_force = image.in_force(None, node, statics, retention);
@@ -104,17 +106,19 @@ fn topics(
 fn add_settings(catalog: &mut Catalog, image: &Image, node: NodeId, statics: &StaticConfigs) {
     let state = image.state();
     let mut values = state.configs(&ConfigResource::BrokerDefault).cloned().unwrap_or_default();
-    catalog.kept = KEPT_SETTINGS.get(&Only(Some(&values)));
+    catalog.kept = KEPT_SETTINGS.get(&SingleLayer(Some(&values)));
     if !values.is_empty() {
         let descriptions = image.config_layers(None, node, statics).describe_broker();
-        values.retain(|key, _| descriptions.iter().any(|config| config.name == key && !config.sensitive));
+        values.retain(|key, _| {
+            descriptions.iter().any(|config| config.name == key && !config.sensitive)
+        });
     }
     catalog.add_configs(Resource::Cluster, "", values);
     catalog.set_confluent_bytes(state.has_confluent_bytes());
     for named in state.named_resources() {
         let resource = match named {
-            Named::Group(_) => Resource::Group,
-            Named::ClientMetrics(_) => Resource::ClientMetrics,
+            NamedResource::Group(_) => Resource::Group,
+            NamedResource::ClientMetrics(_) => Resource::ClientMetrics,
         };
         let mut values = state.named_configs(named).cloned().unwrap_or_default();
         values.remove(DEAD_LETTER_AUTHOR);

@@ -18,8 +18,8 @@ impl CatalogService {
             // A node that is cut off from the bucket may lead no partition that would report it.
             status.problem = status.problem.or(self.shared.reach.get().map(|problem| problem.1));
         }
-        status.uncollected =
-            status.uncollected.or(self.shared.removals.get().map(|problem| problem.1));
+        status.cleanup_error =
+            status.cleanup_error.or(self.shared.removals.get().map(|problem| problem.1));
         let mut findings = status.findings();
         findings.extend(self.shared.last_copies.get().map(|(_, advice)| {
             codes::SNAPSHOT_LAST_COPY.finding(format!("until its grace period ends, {advice}"))

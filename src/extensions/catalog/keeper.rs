@@ -5,13 +5,13 @@ use super::peers::{self, Call};
 use super::reach;
 use super::service::{CatalogService, Shared, keeper_term_ended, settings_if_keeper};
 use super::writer::Writer;
-use crate::limits::{CATALOG_UPDATE_INTERVAL_MS, CATALOG_PAUSE_MS_MAX};
+use crate::limits::{CATALOG_PAUSE_MS_MAX, CATALOG_UPDATE_INTERVAL_MS};
 use purlin_base::env::shutdown::Shutdown;
 use purlin_base::env::{pulse, spawn};
 use purlin_broker::handles::Handles;
 use purlin_registry::Registry;
 use purlin_tiering::Tiering;
-use purlin_tiering::limits::LOOK_MS;
+use purlin_tiering::limits::CHECK_INTERVAL_MS;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -61,7 +61,7 @@ async fn request_point(service: &Arc<CatalogService>) -> bool {
         {
             return true;
         }
-        sleep(Duration::from_millis(LOOK_MS / 5)).await;
+        sleep(Duration::from_millis(CHECK_INTERVAL_MS / 5)).await;
     }
     false
 }
@@ -102,7 +102,7 @@ async fn update_while_keeper(service: Arc<CatalogService>, mut stop: Shutdown) {
     loop {
         tokio::select! {
             () = stop.wait() => return,
-            () = pulse::sleep(Duration::from_millis(LOOK_MS)) => {}
+            () = pulse::sleep(Duration::from_millis(CHECK_INTERVAL_MS)) => {}
         }
         let Some(settings) = settings_if_keeper(&service) else {
             if service.shared.needs_verification.swap(false, Ordering::Relaxed) {
@@ -165,7 +165,8 @@ async fn run_updates(service: &Arc<CatalogService>) {
             let has_point = writer.as_ref().is_some_and(|writer| !writer.has_point_failed());
             done.send_replace((request_number, has_point && updates.get().is_none()));
         }
-        let interval = Duration::from_millis(CATALOG_UPDATE_INTERVAL_MS.min(settings.upload_interval_ms));
+        let interval =
+            Duration::from_millis(CATALOG_UPDATE_INTERVAL_MS.min(settings.upload_interval_ms));
         let longest = Duration::from_millis(CATALOG_PAUSE_MS_MAX);
         let pause = (busy_time * CATALOG_PAUSE_FACTOR).clamp(interval, longest);
         let served = done.borrow().0;

@@ -8,7 +8,7 @@ use purlin_backup::tier::lag::Lag;
 use purlin_backup::tier::point::Point;
 use purlin_metadata::Image;
 use purlin_metadata::state::INTERNAL_TOPICS;
-use purlin_tiering::Points;
+use purlin_tiering::RestorePoints;
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -34,7 +34,7 @@ impl LaggingTopics {
         self.has_stuck_commit |= matches!(failure, Failure::StuckCommit);
         if self.failing_since.get_or_insert_with(Instant::now).elapsed() >= FAILURE_GRACE
             && let Failure::Other(cause) = failure
-            && let Some(topic) = Points::topic_at_fault(cause)
+            && let Some(topic) = RestorePoints::topic_at_fault(cause)
         {
             self.failed.insert(topic.to_owned(), cause.clone());
         }

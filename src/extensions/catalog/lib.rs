@@ -26,4 +26,4 @@ mod ties;
 mod writer;
 
 pub use keeper::{flush, start};
-pub use service::{OngoingProblem, CatalogService, Shared};
+pub use service::{CatalogService, OngoingProblem, Shared};

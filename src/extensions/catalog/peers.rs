@@ -9,7 +9,9 @@ use purlin_base::types::{LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId};
 use purlin_broker::kafka::tiered_storage::Removal;
 use purlin_rpc::{Declined, Message, Payload, Request, Service};
 use purlin_tiering::limits::FLUSH_MS_MAX;
-use purlin_tiering::{Copied, Led, Order, Outcome, PolledOffsets, Saving};
+use purlin_tiering::{
+    LedPartition, Outcome, PolledOffsets, SaveProgress, UploadOrder, UploadResult,
+};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -29,9 +31,9 @@ pub(super) enum Call {
     /// No node sends this. It keeps the indexes of the later calls.
     PauseCommits(u64, Vec<(PartitionIndex, LeaderEpoch)>, Reply),
     ResumeCommits(u64, Reply),
-    PollOffsets(Option<u64>, Vec<Led>, Reply<Vec<PolledOffsets>>),
+    PollOffsets(Option<u64>, Vec<LedPartition>, Reply<Vec<PolledOffsets>>),
     /// No node sends this. It keeps the indexes of the later calls.
-    Save(u64, Vec<Order>, Reply<Option<Vec<Saved>>>),
+    Save(u64, Vec<UploadOrder>, Reply<Option<Vec<Saved>>>),
     Abandon(u64, Reply),
     /// Asks the keeper for a restore point now.
     Flush(Reply),
@@ -41,15 +43,15 @@ pub(super) enum Call {
     Verify(Reply),
     /// Asks a leader to upload records before their deletion. The number says for how many
     /// milliseconds the partitions of a topic that is being deleted refuse writes.
-    PrepareRemovals(Vec<Removal>, u32, Reply<Vec<Saving>>),
+    PrepareRemovals(Vec<Removal>, u32, Reply<Vec<SaveProgress>>),
     SavedEnds(RequiredOffsets, Reply<Vec<Offset>>),
     /// Pauses transaction commits, except that it does not wait for commits to the given lagging
     /// topics. Returns each shard's end offset, or `None` if a commit is stuck.
-    PauseBeside(u64, Vec<Led>, BTreeSet<String>, Reply<Option<Vec<Offset>>>),
+    PauseBeside(u64, Vec<LedPartition>, BTreeSet<String>, Reply<Option<Vec<Offset>>>),
     /// Reads which topics and group shards were committed together at these offsets of a shard.
-    Ties(Led, Range<Offset>, Reply<ties::Page>),
+    Ties(LedPartition, Range<Offset>, Reply<ties::Page>),
     /// Asks a leader to upload its part of a point. Returns `None` while that goes on.
-    Copy(u64, Vec<Order>, Reply<Option<Vec<Copied>>>),
+    Copy(u64, Vec<UploadOrder>, Reply<Option<Vec<UploadResult>>>),
     /// Asks a leader which topics are still uploading for a point.
     Uploading(u64, Reply<Vec<TopicId>>),
     /// Lets the uploads of these topics outlast their points, and returns the outcome of those that ended.
@@ -85,9 +87,11 @@ pub(crate) async fn prepare_removals(
     leader: NodeId,
     removals: Vec<Removal>,
     write_block: Duration,
-) -> Result<Vec<Saving>, String> {
-    call(service, leader, |reply| Call::PrepareRemovals(removals, write_block.as_millis() as u32, reply))
-        .await
+) -> Result<Vec<SaveProgress>, String> {
+    call(service, leader, |reply| {
+        Call::PrepareRemovals(removals, write_block.as_millis() as u32, reply)
+    })
+    .await
 }
 
 /// Returns each partition's end offset in the stored point. If one is below its required offset,
@@ -111,7 +115,8 @@ impl CatalogService {
 async fn respond(service: Arc<CatalogService>, call: Call) -> Option<Payload> {
     let transactions = service.coordinators.transactions();
     let tiering = Arc::clone(&service.tiering);
-    let require = |is_done: bool, cause: &str| is_done.then_some(()).ok_or_else(|| cause.to_owned());
+    let require =
+        |is_done: bool, cause: &str| is_done.then_some(()).ok_or_else(|| cause.to_owned());
     Some(match call {
         Call::PauseCommits(.., reply) => reply.with(&Err(RETIRED_CALL.to_owned())),
         Call::Save(.., reply) => reply.with(&Err(RETIRED_CALL.to_owned())),
@@ -121,13 +126,16 @@ async fn respond(service: Arc<CatalogService>, call: Call) -> Option<Payload> {
                 return Some(reply.with(&Ok(None)));
             }
             let shared_service = Arc::clone(&service);
-            let ends =
-                move || led.iter().map(|shard| ties::end(&shared_service, *shard)).collect::<Result<_, _>>();
+            let ends = move || {
+                led.iter().map(|shard| ties::end(&shared_service, *shard)).collect::<Result<_, _>>()
+            };
             reply.with(&spawn::blocking("restore point", ends).await?.map(Some))
         }
         Call::Ties(shard, offsets, reply) => {
             let shared_service = Arc::clone(&service);
-            let read = move || ties::page(&shared_service, shard, offsets).map_err(|error| error.to_string());
+            let read = move || {
+                ties::page(&shared_service, shard, offsets).map_err(|error| error.to_string())
+            };
             reply.with(&spawn::blocking("restore point", read).await?)
         }
         Call::ResumeCommits(point, reply) => reply.with(&require(

@@ -17,7 +17,7 @@ use purlin_base::ordered::{CollectTree as _, Tree as _};
 use purlin_base::types::{ClusterId, NodeId};
 use purlin_metadata::Image;
 use purlin_metadata::state::bucket::Change;
-use purlin_tiering::{Led, Order};
+use purlin_tiering::{LedPartition, UploadOrder};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -163,7 +163,7 @@ impl PointInputs<'_> {
             let previous = uploaded.or_else(|| last.as_ref()?.saved(led.topic, led.index));
             let previous = previous.and_then(|saved| saved.snapshot);
             if point.lag.as_ref().is_none_or(|lag| !lag.has_topic(led.topic)) {
-                orders.push(Order { led: *led, cut: row.cut, previous });
+                orders.push(UploadOrder { led: *led, cut: row.cut, previous });
             }
         }
         Ok((point, orders))
@@ -209,7 +209,8 @@ impl PointScheduler {
     ) {
         self.follow_slow_topics(service).await;
         if self.pending.is_none()
-            && (inputs.is_requested || self.next_attempt_at.is_none_or(|until| until <= Instant::now()))
+            && (inputs.is_requested
+                || self.next_attempt_at.is_none_or(|until| until <= Instant::now()))
         {
             let begun = Instant::now();
             self.failure = self.begin(service, inputs, catalog).await.err();
@@ -282,8 +283,9 @@ impl PointScheduler {
     /// Keeps the uploads of slow topics running, and collects those that have ended.
     async fn follow_slow_topics(&mut self, service: &Arc<CatalogService>) {
         let image = service.metadata.image();
-        let is_led = |led: Led| {
-            let partition_state = image.topic_by_id(led.topic).and_then(|topic| topic.partition(led.index));
+        let is_led = |led: LedPartition| {
+            let partition_state =
+                image.topic_by_id(led.topic).and_then(|topic| topic.partition(led.index));
             partition_state.is_some_and(|partition_state| partition_state.leader_epoch == led.epoch)
         };
         let is_saved = |id| image.topic_by_id(id).is_some_and(|topic| image.uses_bucket(topic));
@@ -311,10 +313,12 @@ impl PointScheduler {
     fn delay_after_commit_pause(&mut self, pause: Duration) {
         let now = Instant::now();
         let longest = Duration::from_millis(CATALOG_PAUSE_MS_MAX);
-        let earlier =
-            self.pauses_compensated_at.map_or(Duration::ZERO, |at| at.saturating_duration_since(now));
+        let earlier = self
+            .pauses_compensated_at
+            .map_or(Duration::ZERO, |at| at.saturating_duration_since(now));
         let excess = pause.saturating_sub(Duration::from_millis(COMMIT_PAUSE_FREE_MS));
-        let total_delay = (earlier + excess * COMMIT_PAUSE_FACTOR).min(longest * COMMIT_PAUSE_INSTALMENTS);
+        let total_delay =
+            (earlier + excess * COMMIT_PAUSE_FACTOR).min(longest * COMMIT_PAUSE_INSTALMENTS);
         self.pauses_compensated_at = Some(now + total_delay);
         self.delay_next_attempt(total_delay / COMMIT_PAUSE_INSTALMENTS);
     }
@@ -343,8 +347,9 @@ impl PointScheduler {
                 0 => "is".to_owned(),
                 count => format!("and {count} more are"),
             };
-            let cause =
-                self.slow_topics_message.insert(format!("{} {others} still uploading a backlog", first.name));
+            let cause = self
+                .slow_topics_message
+                .insert(format!("{} {others} still uploading a backlog", first.name));
             for topic in slow {
                 if last.as_ref().is_some_and(|last| last.can_hold_back(topic.id)) {
                     lag.get_or_insert_default().add(topic.id, topic.name.as_str(), cause);
@@ -358,8 +363,10 @@ impl PointScheduler {
         let point_inputs = PointInputs { service, image, leaders, last, lag, slow: &self.slow };
         let leaders = &point_inputs.leaders;
         let poll = point_inputs.leaders.poll(service, None).await?;
-        if let Some(last) =
-            point_inputs.last.as_ref().filter(|point| !self.has_unfinished_point && point.id == committed)
+        if let Some(last) = point_inputs
+            .last
+            .as_ref()
+            .filter(|point| !self.has_unfinished_point && point.id == committed)
         {
             let draft = point_inputs.draft(0, catalog, &poll, &BTreeSet::new());
             self.lag.clone_from(&draft.lag);
@@ -377,12 +384,14 @@ impl PointScheduler {
                 || (needs_no_upload && !draft.has_same_topics(last));
             // Without this limit, a group that reads old records would cause a point at every
             // update.
-            let is_early = needs_no_upload && self.last_early_point_at.is_none_or(|at| at.elapsed() >= interval);
+            let is_early = needs_no_upload
+                && self.last_early_point_at.is_none_or(|at| at.elapsed() >= interval);
             if !wants_check && (draft.repeats(last) || !(is_due || is_early)) {
                 self.lagging_topics.record_success(&draft);
                 return Ok(());
             }
-            self.last_early_point_at = if is_due || wants_check { self.last_early_point_at } else { Some(Instant::now()) };
+            self.last_early_point_at =
+                if is_due || wants_check { self.last_early_point_at } else { Some(Instant::now()) };
         }
         if !leaders.is_empty() && !has_all_groups {
             return Err("a group coordinator is unavailable".to_owned().into());
@@ -400,7 +409,8 @@ impl PointScheduler {
         let continues_last_point = point_inputs.last.is_some();
         self.delay_after_commit_pause(pause);
         let (point, orders) = drafted?;
-        self.pending = Some(PendingPoint { point, leaders, orders, begun, continues_last_point, allows_lag });
+        self.pending =
+            Some(PendingPoint { point, leaders, orders, begun, continues_last_point, allows_lag });
         Ok(())
     }
 

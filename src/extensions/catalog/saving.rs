@@ -4,11 +4,11 @@ use super::peers::{prepare_removals, saved_ends};
 use super::service::CatalogService;
 use futures::future::{BoxFuture, join_all};
 use purlin_base::ordered::{CollectTree as _, Tree as _};
-use purlin_base::types::{PartitionId, NodeId, Offset, PartitionIndex, TopicId};
+use purlin_base::types::{NodeId, Offset, PartitionId, PartitionIndex, TopicId};
 use purlin_broker::kafka::tiered_storage::{Removal, Saver};
 use purlin_metadata::Image;
-use purlin_metadata::state::receipts::{Coverage, Obstacle, Receipt, Receipts};
-use purlin_tiering::Saving;
+use purlin_metadata::state::receipts::{Coverage, Receipt, Receipts, UnsavedCause};
+use purlin_tiering::SaveProgress;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -40,8 +40,9 @@ impl Saver for CatalogService {
         };
         removals.retain(|removal| is_enabled && removal.is_undoable(&image));
         Box::pin(async move {
-            let states =
-                removals.into_iter().map(|removal| (removal, Saving::Blocked(Obstacle::NoLeader)));
+            let states = removals
+                .into_iter()
+                .map(|removal| (removal, SaveProgress::Blocked(UnsavedCause::NoLeader)));
             let mut job = SaveJob {
                 service: self,
                 deadline,
@@ -76,7 +77,7 @@ fn topics_known_to_bucket(image: &Image, removals: &[Removal]) -> BTreeSet<Topic
 struct SaveJob {
     service: Arc<CatalogService>,
     deadline: Instant,
-    states: BTreeMap<Removal, Saving>,
+    states: BTreeMap<Removal, SaveProgress>,
     ends: SavedEnds,
 }
 
@@ -109,7 +110,8 @@ impl SaveJob {
         let write_block = self.deadline.saturating_duration_since(Instant::now()) + COMMIT_TIME;
         let calls = by_leader.into_iter().map(|(leader, removals)| async move {
             let states = prepare_removals(service, leader, removals.clone(), write_block).await;
-            let no_response = || vec![Saving::Blocked(Obstacle::NoLeader); removals.len()];
+            let no_response =
+                || vec![SaveProgress::Blocked(UnsavedCause::NoLeader); removals.len()];
             let states = states.unwrap_or_else(|_| no_response());
             removals.into_iter().zip(states)
         });
@@ -120,7 +122,7 @@ impl SaveJob {
     async fn query_keeper(&mut self) {
         let required =
             Vec::from_iter(self.states.iter().filter_map(|(removal, state)| match *state {
-                Saving::NeedsPoint(end) if !self.is_in_point(removal, end) => {
+                SaveProgress::NeedsPoint(end) if !self.is_in_point(removal, end) => {
                     Some((removal.topic, removal.index, end))
                 }
                 _ => None,
@@ -130,15 +132,17 @@ impl SaveJob {
     }
 
     fn is_in_point(&self, removal: &Removal, end: Offset) -> bool {
-        self.ends.get(&PartitionId::new(removal.topic, removal.index)).is_some_and(|saved| *saved >= end)
+        self.ends
+            .get(&PartitionId::new(removal.topic, removal.index))
+            .is_some_and(|saved| *saved >= end)
     }
 
-    fn unsaved_removals(&self) -> impl Iterator<Item = (Removal, Obstacle)> {
+    fn unsaved_removals(&self) -> impl Iterator<Item = (Removal, UnsavedCause)> {
         self.states.iter().filter_map(|(removal, state)| match *state {
-            Saving::Done => None,
-            Saving::NeedsPoint(end) if self.is_in_point(removal, end) => None,
-            Saving::NeedsPoint(_) => Some((*removal, Obstacle::RestorePoint)),
-            Saving::Blocked(cause) => Some((*removal, cause)),
+            SaveProgress::Done => None,
+            SaveProgress::NeedsPoint(end) if self.is_in_point(removal, end) => None,
+            SaveProgress::NeedsPoint(_) => Some((*removal, UnsavedCause::RestorePoint)),
+            SaveProgress::Blocked(cause) => Some((*removal, cause)),
         })
     }
 

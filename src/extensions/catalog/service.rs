@@ -8,7 +8,7 @@ use purlin_metadata::Image;
 use purlin_metadata::limits::METADATA_PROPOSAL_TIMEOUT_MS;
 use purlin_registry::Registry;
 use purlin_tiering::Tiering;
-use purlin_tiering::limits::LOOK_MS;
+use purlin_tiering::limits::CHECK_INTERVAL_MS;
 use std::ops::Deref;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -133,6 +133,6 @@ pub(super) async fn keeper_term_ended(service: &CatalogService, settings: &TierS
     while settings_if_keeper(service).is_some_and(|now| now.url == settings.url)
         && prefix() == before
     {
-        sleep(Duration::from_millis(LOOK_MS)).await;
+        sleep(Duration::from_millis(CHECK_INTERVAL_MS)).await;
     }
 }

@@ -5,7 +5,7 @@
 //! point that has the topic continues from them.
 
 use purlin_base::types::{NodeId, PartitionId, TopicId};
-use purlin_tiering::{Copied, Led, Order, Outcome};
+use purlin_tiering::{LedPartition, Outcome, UploadOrder, UploadResult};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::time::Duration;
@@ -19,13 +19,13 @@ const EXTRA_WAIT: Duration = Duration::from_secs(20);
 /// lengthen the wait.
 const WAIT_FACTOR_MAX: u32 = 4;
 
-pub(super) type Orders = BTreeMap<NodeId, Vec<Order>>;
+pub(super) type Orders = BTreeMap<NodeId, Vec<UploadOrder>>;
 
 /// One leader's uploads of a topic, for a point that has been given up.
 struct DeferredUpload {
     point: u64,
     begun: Instant,
-    partitions: Vec<Led>,
+    partitions: Vec<LedPartition>,
 }
 
 #[derive(Default)]
@@ -33,7 +33,7 @@ pub(super) struct SlowTopics {
     /// The uploads that were deferred and are still running.
     jobs: BTreeMap<(NodeId, TopicId), DeferredUpload>,
     /// The uploads that have finished, but are in no point yet.
-    uploaded: BTreeMap<PartitionId, Copied>,
+    uploaded: BTreeMap<PartitionId, UploadResult>,
     /// How long each topic's last job took, until a point has the topic.
     durations: BTreeMap<TopicId, Duration>,
 }
@@ -56,10 +56,11 @@ impl SlowTopics {
     ) -> bool {
         let min_wait = Self::min_wait(interval);
         let is_overdue = |topic| {
-            let last = self.durations.get(topic).filter(|last| **last / WAIT_FACTOR_MAX <= min_wait);
+            let last =
+                self.durations.get(topic).filter(|last| **last / WAIT_FACTOR_MAX <= min_wait);
             waited.end - waited.start >= last.map_or(min_wait, |last| min_wait.max(*last * 2))
         };
-        let is_slow = |order: &Order| running.contains(&order.led.topic);
+        let is_slow = |order: &UploadOrder| running.contains(&order.led.topic);
         if running.is_empty()
             || !running.iter().all(is_overdue)
             || orders.values().flatten().all(is_slow)
@@ -67,7 +68,7 @@ impl SlowTopics {
             return false;
         }
         for (node, orders) in orders {
-            for Order { led, .. } in orders.iter().filter(|order| is_slow(order)) {
+            for UploadOrder { led, .. } in orders.iter().filter(|order| is_slow(order)) {
                 let new = DeferredUpload { point, begun: waited.start, partitions: Vec::new() };
                 self.jobs.entry((*node, led.topic)).or_insert(new).partitions.push(*led);
             }
@@ -109,7 +110,7 @@ impl SlowTopics {
     /// Forgets the jobs whose leadership has ended, and all about topics that are no longer saved.
     pub(super) fn retain(
         &mut self,
-        is_led: impl Fn(Led) -> bool,
+        is_led: impl Fn(LedPartition) -> bool,
         is_saved: impl Fn(TopicId) -> bool,
     ) {
         self.jobs.retain(|(_, topic), job| {
@@ -120,12 +121,12 @@ impl SlowTopics {
     }
 
     /// What has been uploaded of a partition since a point last had it.
-    pub(super) fn uploaded(&self, led: Led) -> Option<&Copied> {
+    pub(super) fn uploaded(&self, led: LedPartition) -> Option<&UploadResult> {
         self.uploaded.get(&PartitionId::new(led.topic, led.index))
     }
 
     /// Copies the gaps and losses that earlier uploads found into the result of the next upload.
-    pub(super) fn carry_over(&self, led: Led, copied: &mut Copied) {
+    pub(super) fn carry_over(&self, led: LedPartition, copied: &mut UploadResult) {
         if let Some(earlier) = self.uploaded(led) {
             copied.has_gaps |= earlier.has_gaps;
             copied.saved.follows_loss |= earlier.saved.follows_loss;
@@ -134,7 +135,7 @@ impl SlowTopics {
 
     /// Forgets the earlier uploads that a completed point with these orders now includes.
     pub(super) fn record_point(&mut self, orders: &Orders) {
-        for Order { led, .. } in orders.values().flatten() {
+        for UploadOrder { led, .. } in orders.values().flatten() {
             self.uploaded.remove(&PartitionId::new(led.topic, led.index));
             self.durations.remove(&led.topic);
         }
@@ -149,20 +150,20 @@ impl SlowTopics {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use purlin_base::types::{LeaderEpoch, PartitionIndex};
     use purlin_base::types::point::{OffsetSnapshot, Saved};
+    use purlin_base::types::{LeaderEpoch, PartitionIndex};
 
     const NODE: NodeId = NodeId(1);
     const LARGE: TopicId = TopicId([1; 16]);
     const SMALL: TopicId = TopicId([2; 16]);
 
-    fn led(topic: TopicId) -> Led {
-        Led { topic, index: PartitionIndex(0), epoch: LeaderEpoch::ZERO }
+    fn led(topic: TopicId) -> LedPartition {
+        LedPartition { topic, index: PartitionIndex(0), epoch: LeaderEpoch::ZERO }
     }
 
     fn orders() -> Orders {
         let order =
-            |topic| Order { led: led(topic), cut: OffsetSnapshot::default(), previous: None };
+            |topic| UploadOrder { led: led(topic), cut: OffsetSnapshot::default(), previous: None };
         Orders::from([(NODE, vec![order(LARGE), order(SMALL)])])
     }
 
@@ -206,8 +207,8 @@ mod tests {
         let mut slow = SlowTopics::default();
         assert!(defer(&mut slow, &[LARGE], 80));
         let saved = Saved { follows_loss: true, ..Saved::default() };
-        slow.record_outcome(NODE, LARGE, Ok(vec![Copied { saved, has_gaps: true }]), at(90));
-        let mut next = Copied::from(Saved::default());
+        slow.record_outcome(NODE, LARGE, Ok(vec![UploadResult { saved, has_gaps: true }]), at(90));
+        let mut next = UploadResult::from(Saved::default());
         slow.carry_over(led(LARGE), &mut next);
         assert!(next.has_gaps && next.saved.follows_loss && slow.has_uploads());
     }

@@ -115,7 +115,8 @@ impl Sweeper {
             read.into_iter().map(|(part, snapshots)| (part, snapshots.unwrap_or_default())),
         );
         self.snapshots_by_point.retain(|part, _| roots.contains(part));
-        let referenced = roots.iter().chain(self.snapshots_by_point.values().flatten()).copied().collect_tree();
+        let referenced =
+            roots.iter().chain(self.snapshots_by_point.values().flatten()).copied().collect_tree();
         let before = std::mem::replace(&mut self.referenced, referenced);
         self.mark_unused(before, if all_readable { SUPERSEDED_SNAPSHOT_MS_MAX } else { u64::MAX });
         self.roots = roots;
@@ -137,11 +138,15 @@ impl Sweeper {
         if self.may_have_orphans && !self.is_orphan_scan_postponed {
             let listed =
                 self.snapshots.bucket().directories("").await.map_err(|error| error.to_string())?;
-            self.mark_unused(listed.iter().filter_map(|directory| ClusterId::parse(directory)), u64::MAX);
+            self.mark_unused(
+                listed.iter().filter_map(|directory| ClusterId::parse(directory)),
+                u64::MAX,
+            );
             self.may_have_orphans = false;
         }
         let due = self.unused.iter().filter(|(id, (since, ms))| {
-            since.elapsed() >= Duration::from_millis(grace_ms.min(*ms)) && !self.referenced.contains(id)
+            since.elapsed() >= Duration::from_millis(grace_ms.min(*ms))
+                && !self.referenced.contains(id)
         });
         let due = Vec::from_iter(due.map(|entry| *entry.0).take(SNAPSHOT_REMOVALS_MAX));
         if due.is_empty() {

@@ -10,7 +10,7 @@ use purlin_coordinator::OFFSETS_TOPIC;
 use purlin_coordinator::txn::record::{Record, State};
 use purlin_replication::partition::Partition;
 use purlin_storage::Queueing;
-use purlin_tiering::Led;
+use purlin_tiering::LedPartition;
 use std::collections::BTreeSet;
 use std::error::Error;
 use std::ops::Range;
@@ -25,12 +25,15 @@ pub(super) const TIES_MAX: usize = 100_000;
 /// Ties, and the offset at which the next page begins.
 pub(super) type Page = (BTreeSet<Tie>, Offset);
 
-fn partition(service: &CatalogService, shard: Led) -> Result<Arc<Partition>, &'static str> {
+fn partition(
+    service: &CatalogService,
+    shard: LedPartition,
+) -> Result<Arc<Partition>, &'static str> {
     service.table.by_id(shard.topic, shard.index).ok_or("a transaction coordinator has moved")
 }
 
 /// The high watermark of a shard that this node leads. May wait for the disk.
-pub(super) fn end(service: &CatalogService, shard: Led) -> Result<Offset, String> {
+pub(super) fn end(service: &CatalogService, shard: LedPartition) -> Result<Offset, String> {
     let cut = partition(service, shard)?.uploads(shard.epoch).snapshot_offsets(false);
     cut.map(|(cut, _)| cut.end).map_err(|error| format!("a transaction coordinator: {error}"))
 }
@@ -38,7 +41,7 @@ pub(super) fn end(service: &CatalogService, shard: Led) -> Result<Offset, String
 /// The first commits among these offsets of a shard that this node leads. May wait for the disk.
 pub(super) fn page(
     service: &CatalogService,
-    shard: Led,
+    shard: LedPartition,
     offsets: Range<Offset>,
 ) -> Result<Page, Box<dyn Error>> {
     const COMPACTED: &str = "their records are compacted";

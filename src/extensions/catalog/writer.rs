@@ -150,7 +150,8 @@ impl Writer {
         next.set_groups(&groups.positions, known, |group| {
             groups.lacks(&service.coordinators, group)
         });
-        let (schemas, schema_read_time) = schemas.unwrap_or_else(|| (known.schemas.clone(), Duration::ZERO));
+        let (schemas, schema_read_time) =
+            schemas.unwrap_or_else(|| (known.schemas.clone(), Duration::ZERO));
         (next.schemas, next.taken_ms) = (schemas, now);
         next.partial_since_ms = unavailable.map(|_| known.partial_since_ms.unwrap_or(now));
         // An adopted catalog can list a topic that only another copy of the cluster has deleted.
@@ -180,8 +181,10 @@ impl Writer {
             || needs_verification
             || self.checked_at.elapsed() >= Duration::from_millis(sweep_interval_ms);
         // The check also precedes a new version, which would name the same lost parts.
-        let is_catalog_lost = if checks && self.is_stored { self.is_catalog_lost().await } else { Ok(false) };
-        let is_due = !self.is_stored || next.difference(&self.known) >= min_difference || is_catalog_lost?;
+        let is_catalog_lost =
+            if checks && self.is_stored { self.is_catalog_lost().await } else { Ok(false) };
+        let is_due =
+            !self.is_stored || next.difference(&self.known) >= min_difference || is_catalog_lost?;
 
         if is_due {
             next.taken_ms = now;

@@ -63,11 +63,12 @@ pub(super) async fn serve(uri: Uri, request: HeaderMap) -> Response {
         _ => "text/plain; charset=utf-8",
     };
     let tag = format!("\"{:08x}\"", crc32c::crc32c(bytes));
-    let mut response = if request.get(header::IF_NONE_MATCH).is_some_and(|client_tag| *client_tag == *tag) {
-        (StatusCode::NOT_MODIFIED, [(header::ETAG, tag)]).into_response()
-    } else {
-        ([(header::CONTENT_TYPE, content_type)], [(header::ETAG, tag)], *bytes).into_response()
-    };
+    let mut response =
+        if request.get(header::IF_NONE_MATCH).is_some_and(|client_tag| *client_tag == *tag) {
+            (StatusCode::NOT_MODIFIED, [(header::ETAG, tag)]).into_response()
+        } else {
+            ([(header::CONTENT_TYPE, content_type)], [(header::ETAG, tag)], *bytes).into_response()
+        };
     // Assets are revalidated at each load, so that an upgrade never mixes two releases.
     add_security_headers(response.headers_mut(), "no-cache");
     response

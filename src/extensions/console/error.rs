@@ -40,8 +40,9 @@ impl Error {
         let forbidden =
             |code, message, advice| HttpError::new(StatusCode::FORBIDDEN, code, message, advice);
         match self {
-            Self::BadRequest(_) => HttpError::bad_request(message)
-                .with_advice("Correct the request; docs/reference/CONSOLE_API.md lists the parameters."),
+            Self::BadRequest(_) => HttpError::bad_request(message).with_advice(
+                "Correct the request; docs/reference/CONSOLE_API.md lists the parameters.",
+            ),
             Self::Forbidden(_) => HttpError::forbidden(message),
             Self::RecordsHidden(_) => forbidden(
                 "records_hidden",

@@ -12,7 +12,7 @@ use purlin_base::protocol::messages::describe_log_dirs::DescribeLogDirsRequest;
 use purlin_base::types::{LeaderEpoch, NodeId, Offset};
 use purlin_client_core::bulk::Bound;
 use purlin_client_core::cluster::Snapshot;
-use purlin_client_core::requests::{Led, list_offsets};
+use purlin_client_core::requests::{PartitionWithEpoch, list_offsets};
 use purlin_client_core::{Cluster, Error};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -131,7 +131,7 @@ pub(super) async fn bounds(
     snapshot: &Snapshot,
     wanted: Vec<(&str, i32)>,
 ) -> ByPartition<Bounds> {
-    let mut by_leader: BTreeMap<NodeId, Vec<Led<'_>>> = BTreeMap::new();
+    let mut by_leader: BTreeMap<NodeId, Vec<PartitionWithEpoch<'_>>> = BTreeMap::new();
     for (topic, number) in BTreeSet::of(wanted) {
         let partition = snapshot.topics.get(topic).and_then(|info| info.partition(number));
         if let Some(leader) = partition.and_then(|partition| partition.leader) {
@@ -149,7 +149,11 @@ pub(super) async fn bounds(
     for (bound, response) in join_all(calls).await {
         for topic in response.iter().flat_map(|response| &response.topics) {
             let partitions = bounds_by_partition.topic_mut(&topic.name);
-            for partition_result in topic.partitions.iter().filter(|partition_result| partition_result.error_code.is_ok()) {
+            for partition_result in topic
+                .partitions
+                .iter()
+                .filter(|partition_result| partition_result.error_code.is_ok())
+            {
                 let bounds = partitions.entry(partition_result.partition_index.0).or_default();
                 let side = if bound == Bound::Start { &mut bounds.start } else { &mut bounds.end };
                 *side = Some(partition_result.offset.0);

@@ -7,7 +7,7 @@ use purlin_client_core::{Address, Cluster, ClusterOptions};
 use purlin_metadata::Image;
 use purlin_metadata::state::Endpoint;
 use purlin_security::access::{
-    Enforced, Operation, Policy, Principal, Resource, ResourceType, Session, audit,
+    EnforcedRules, Operation, Policy, Principal, Resource, ResourceType, Session, audit,
 };
 use purlin_security::login::Protocol;
 use purlin_security::trust::{AdminCaller, AdminLogin};
@@ -39,8 +39,8 @@ impl Permissions {
         }
     }
 
-    pub(super) fn enforced(&self) -> Enforced<'_> {
-        Enforced { rules: self.image.state().access(), applies_groups: self.applies_groups }
+    pub(super) fn enforced(&self) -> EnforcedRules<'_> {
+        EnforcedRules { rules: self.image.state().access(), applies_groups: self.applies_groups }
     }
 
     /// Whether the ACLs allow the operation. A denial is not audited, so this suits listings.
@@ -58,7 +58,10 @@ impl Permissions {
             Alter, AlterConfigs, Create, Delete, Describe, DescribeConfigs, Read, Write,
         };
         let all = [Read, Write, Create, Delete, Alter, Describe, DescribeConfigs, AlterConfigs];
-        all.into_iter().filter(|operation| self.allows(*operation, resource)).map(Operation::name).collect()
+        all.into_iter()
+            .filter(|operation| self.allows(*operation, resource))
+            .map(Operation::name)
+            .collect()
     }
 
     pub(super) fn is_super_user(&self, principal: &Principal) -> bool {
@@ -93,7 +96,7 @@ impl Permissions {
 pub(super) async fn user_deleted(host: &dyn Host, since: &Local, caller: &AdminCaller) -> Error {
     let Some(AdminLogin { user, .. }) = &caller.login else { return std::future::pending().await };
     let earlier = since.image.state().access();
-    let user_exists = |now: Local| now.image.state().access().has_kept_user(user, earlier);
+    let user_exists = |now: Local| now.image.state().access().user_exists_since(user, earlier);
     while host.local().is_ok_and(user_exists) {
         tokio::time::sleep(RECHECK_INTERVAL).await;
     }
@@ -120,10 +123,15 @@ pub(super) fn listener(local: &Local, has_login: bool) -> Option<&Endpoint> {
     };
     // A listener for the host of a container advertises loopback, where the other nodes are not.
     let is_loopback = |endpoint: &&Endpoint| {
-        endpoint.host == "localhost" || endpoint.host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())
+        endpoint.host == "localhost"
+            || endpoint.host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())
     };
     preferred.iter().find_map(|wanted| {
-        local.endpoints.iter().filter(|endpoint| protocol(endpoint) == Some(*wanted)).min_by_key(is_loopback)
+        local
+            .endpoints
+            .iter()
+            .filter(|endpoint| protocol(endpoint) == Some(*wanted))
+            .min_by_key(is_loopback)
     })
 }
 

@@ -9,7 +9,7 @@ use futures::{FutureExt as _, StreamExt as _};
 use purlin_base::env::shutdown::Shutdown;
 use purlin_base::env::spawn;
 use purlin_base::env::sync::Mutex;
-use purlin_base::env::turns::{Turn, Turns};
+use purlin_base::env::turns::{FairPermit, FairSemaphore};
 use std::panic::AssertUnwindSafe;
 use std::time::Duration;
 use tokio::sync::mpsc;
@@ -18,19 +18,23 @@ use tokio::sync::mpsc;
 const SEARCH_NICENESS: i32 = 10;
 
 pub(super) struct Searches {
-    turns: Turns,
+    turns: FairSemaphore,
     jobs: Mutex<Option<mpsc::Sender<spawn::LocalWork>>>,
     shutdown: Shutdown,
 }
 
 impl Searches {
     pub(super) fn new(shutdown: Shutdown) -> Self {
-        Self { turns: Turns::new(SEARCHES_MAX, SEARCHES_MAX / 2), jobs: Mutex::default(), shutdown }
+        Self {
+            turns: FairSemaphore::new(SEARCHES_MAX, SEARCHES_MAX / 2),
+            jobs: Mutex::default(),
+            shutdown,
+        }
     }
 
     /// Waits for the right to run one search. A search that was cancelled, or has to yield, needs a
     /// moment to end.
-    pub(super) async fn turn(&self, user: &str) -> Result<Turn, Error> {
+    pub(super) async fn turn(&self, user: &str) -> Result<FairPermit, Error> {
         tokio::time::timeout(Duration::from_millis(NODE_WAIT_MS), self.turns.take(user))
             .await
             .map_err(|_| Error::Busy)

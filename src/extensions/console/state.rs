@@ -7,7 +7,7 @@ use super::session::Sessions;
 use crate::limits::console::METADATA_AGE_MS;
 use purlin_admin_api::queues::ClusterQueues;
 use purlin_base::env::shutdown::Shutdown;
-use purlin_base::env::turns::Turns;
+use purlin_base::env::turns::FairSemaphore;
 use std::convert::Infallible;
 use std::sync::Arc;
 
@@ -18,7 +18,7 @@ const RECORD_READS_MAX: usize = 4;
 pub(super) struct Console {
     pub(super) host: Arc<dyn Host>,
     pub(super) sessions: Sessions,
-    pub(super) record_reads: Turns,
+    pub(super) record_reads: FairSemaphore,
     pub(super) searches: Searches,
     queues: Cached<ClusterQueues>,
 }
@@ -28,7 +28,7 @@ impl Console {
         Self {
             host,
             sessions: Sessions::new(),
-            record_reads: Turns::new(RECORD_READS_MAX, RECORD_READS_MAX - 1),
+            record_reads: FairSemaphore::new(RECORD_READS_MAX, RECORD_READS_MAX - 1),
             searches: Searches::new(shutdown),
             queues: Cached::default(),
         }

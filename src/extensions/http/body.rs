@@ -160,7 +160,9 @@ impl BodyStream {
             if let Ok(chunk) = timeout_at(check.min(deadline), self.next_decoded()).await {
                 return chunk;
             }
-            if reservation.is_held() && self.last_progress.elapsed() >= STALL && self.memory.has_waiting_bodies()
+            if reservation.is_held()
+                && self.last_progress.elapsed() >= STALL
+                && self.memory.has_waiting_bodies()
             {
                 self.metrics.evicted();
                 return Err(stalled());
@@ -189,7 +191,8 @@ impl BodyStream {
     pub(crate) async fn collect(mut self) -> Result<Bytes, Error> {
         let content_length = self.body.size_hint().exact().filter(|_| self.gzip.is_none());
         let length_max = content_length.map_or(Ok(BODY_BYTES_MAX), usize::try_from).ok();
-        let length_max = length_max.filter(|length_max| *length_max <= BODY_BYTES_MAX).ok_or_else(too_large)?;
+        let length_max =
+            length_max.filter(|length_max| *length_max <= BODY_BYTES_MAX).ok_or_else(too_large)?;
         let deadline = Instant::now() + TRANSFER_TIMEOUT;
         let mut buffer = BodyBuffer::default();
         let mut reservation = BodyReservation::default();
@@ -200,7 +203,9 @@ impl BodyStream {
                 return Err(too_large());
             }
             if length * BODY_COPIES > SMALL_BYTES {
-                self.memory.grow(&mut reservation, length, length_max * BODY_COPIES, deadline).await?;
+                self.memory
+                    .grow(&mut reservation, length, length_max * BODY_COPIES, deadline)
+                    .await?;
             }
             buffer.push(&chunk);
             if self.gzip.is_none() && self.body.is_end_stream() {

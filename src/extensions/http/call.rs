@@ -41,7 +41,13 @@ impl Call {
     /// A copy of the request without its body, for a handler that may run twice.
     pub(crate) fn without_body(&self) -> Self {
         let path_params = self.path_params.clone();
-        Self::new(self.head.clone(), Body::empty(), path_params, self.caller.clone(), self.transport)
+        Self::new(
+            self.head.clone(),
+            Body::empty(),
+            path_params,
+            self.caller.clone(),
+            self.transport,
+        )
     }
 
     /// The decoded path segment at the route's `index`th `*`; empty if the route has fewer.

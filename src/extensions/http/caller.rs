@@ -2,7 +2,7 @@
 
 use crate::{Error, Port, Session, network};
 use purlin_http_server::Login;
-use purlin_security::access::{self, Enforced, Operation, Principal, Resource};
+use purlin_security::access::{self, EnforcedRules, Operation, Principal, Resource};
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -70,7 +70,7 @@ impl Caller {
         let rules = self.port.host().rules();
         let rules = rules.ok_or_else(|| Error::unavailable("this node is starting"))?;
         let enforced =
-            Enforced { rules: &rules, applies_groups: self.port.host().applies_groups() };
+            EnforcedRules { rules: &rules, applies_groups: self.port.host().applies_groups() };
         if policy.authorize(enforced, self.identity(), operation, resource, "HTTP") {
             return Ok(());
         }

@@ -115,6 +115,7 @@ pub(crate) async fn send(
         }
         io::Result::Ok(response)
     };
-    let response = timeout(FORWARD_TIMEOUT, exchange).await.unwrap_or_else(|elapsed| Err(elapsed.into()));
+    let response =
+        timeout(FORWARD_TIMEOUT, exchange).await.unwrap_or_else(|elapsed| Err(elapsed.into()));
     response.map_err(|error| Error::unavailable(format!("node {node} did not respond: {error}")))
 }

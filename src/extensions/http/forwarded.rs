@@ -1,7 +1,9 @@
 //! Serves a request that another node has forwarded. [`crate::forward`] describes the format.
 
 use crate::call::RequestTransport;
-use crate::forward::{FORWARD_TIMEOUT, RESPONSE_BYTES_MAX, read_bytes, read_head, read_length, write};
+use crate::forward::{
+    FORWARD_TIMEOUT, RESPONSE_BYTES_MAX, read_bytes, read_head, read_length, write,
+};
 use crate::memory::{BodyReservation, SMALL_BYTES};
 use crate::{BODY_BYTES_MAX, Caller, Port, routes};
 use axum::body::{Body, to_bytes};

@@ -32,7 +32,9 @@ pub(crate) async fn get(call: Call) -> Result<Response, Error> {
         row["log_end_offset"] = json!(partition_position.range.map(|(_, end)| end.0));
         row
     };
-    let mut body = json!(GroupPosition::total(group_positions.values().map(|partition_position| partition_position.position)));
+    let mut body = json!(GroupPosition::total(
+        group_positions.values().map(|partition_position| partition_position.position)
+    ));
     body["group"] = json!(group);
     Ok(json(render(move || with_partitions(&body, group_positions.iter().map(row))).await?))
 }

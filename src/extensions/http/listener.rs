@@ -56,7 +56,9 @@ impl Handler for Listener {
             let route = routes::find(request.method(), request.uri().path());
             let error_format = ErrorFormat::of(&request);
             let (result, page_origin) = match self.page_origin(request.headers()) {
-                Ok(page_origin) => (self.handle(request, route, &peer, &page_origin).await, page_origin),
+                Ok(page_origin) => {
+                    (self.handle(request, route, &peer, &page_origin).await, page_origin)
+                }
                 Err(error) => (Err(error), PageOrigin::None),
             };
             let status = result.as_ref().map_or_else(Error::status, Response::status);
@@ -123,7 +125,8 @@ impl Listener {
         }
         let Some(route) = route else { return Ok(routes::unknown(&request)) };
         purlin_http_server::check_transfer_coding(request.headers()).map_err(|cause| {
-            Error::bad_request(cause).with_advice("To compress the body, send Content-Encoding: gzip.")
+            Error::bad_request(cause)
+                .with_advice("To compress the body, send Content-Encoding: gzip.")
         })?;
         if peer.is_surplus {
             self.port.metrics().refused();
@@ -134,8 +137,13 @@ impl Listener {
             // A browser never adds a ticket by itself, so any allowed page may use one, as with a
             // token.
             Some(ticket) => {
-                let (caller, scope) =
-                    Box::pin(tickets::authenticate_with_ticket(&self.port, &self.guard, peer, ticket)).await?;
+                let (caller, scope) = Box::pin(tickets::authenticate_with_ticket(
+                    &self.port,
+                    &self.guard,
+                    peer,
+                    ticket,
+                ))
+                .await?;
                 request.extensions_mut().insert(scope);
                 caller
             }
@@ -144,7 +152,9 @@ impl Listener {
                 self.authenticate(header, peer, page_origin).await?
             }
         };
-        route.call(request, caller, RequestTransport { is_tls: peer.is_tls, is_forwarded: false }).await
+        route
+            .call(request, caller, RequestTransport { is_tls: peer.is_tls, is_forwarded: false })
+            .await
     }
 
     async fn authenticate(
@@ -159,7 +169,10 @@ impl Listener {
         let has_token = header
             .and_then(|header| header.get(..7))
             .is_some_and(|scheme| scheme.eq_ignore_ascii_case(b"bearer "));
-        if *page_origin == PageOrigin::Unlisted && !has_token && !login.session.principal.is_anonymous() {
+        if *page_origin == PageOrigin::Unlisted
+            && !has_token
+            && !login.session.principal.is_anonymous()
+        {
             return Err(origin::cross_site("a page that only * allows must log in with a token"));
         }
         Ok(Caller::new(Arc::clone(&self.port), login))

@@ -1,6 +1,6 @@
 //! Which addresses the ACLs treat alike, so that their readers can share one client.
 
-use purlin_security::access::{Enforced, Operation, Policy, Resource, Rules, Session};
+use purlin_security::access::{EnforcedRules, Operation, Policy, Resource, Rules, Session};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::sync::LazyLock;
 
@@ -24,7 +24,7 @@ pub(crate) fn representative(rules: &Rules, caller: &Session, topic: &str) -> Se
     let decisions = |session: &Session| {
         // Nodes may also differ in whether they apply groups.
         [false, rules.acls().has_groups()].map(|applies_groups| {
-            let enforced = Enforced { rules, applies_groups };
+            let enforced = EnforcedRules { rules, applies_groups };
             [Operation::Read, Operation::Describe].map(|operation| {
                 STRICT_POLICY.decide(enforced, session, operation, Resource::topic(topic))
             })
@@ -34,7 +34,9 @@ pub(crate) fn representative(rules: &Rules, caller: &Session, topic: &str) -> Se
     let width = if caller.address.is_ipv4() { 32 } else { 128 };
     let networks = (1..=width).rev().step_by(4).map(|bits| network(caller.address, bits));
     let mut candidates = networks.map(|address| Session { address, ..caller.clone() });
-    candidates.find(|candidate| decisions(candidate) == caller_decisions).unwrap_or_else(|| caller.clone())
+    candidates
+        .find(|candidate| decisions(candidate) == caller_decisions)
+        .unwrap_or_else(|| caller.clone())
 }
 
 #[cfg(test)]

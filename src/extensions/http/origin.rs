@@ -27,7 +27,8 @@ impl From<ForeignHost> for Error {
     fn from(host: ForeignHost) -> Self {
         // The advice is also in the message, because an error in Confluent's format has no other
         // text.
-        cross_site(&format!("{}; add it to {HTTP_ALLOWED_HOSTS}", host.cause())).with_advice(host.next())
+        cross_site(&format!("{}; add it to {HTTP_ALLOWED_HOSTS}", host.cause()))
+            .with_advice(host.next())
     }
 }
 

@@ -59,7 +59,10 @@ impl Params {
 
     /// The values of a parameter that may be repeated.
     pub fn all<'a>(&'a self, name: &str) -> impl Iterator<Item = &'a [u8]> {
-        self.0.iter().filter(move |(param_name, _)| *param_name == name).map(|(_, value)| value.as_slice())
+        self.0
+            .iter()
+            .filter(move |(param_name, _)| *param_name == name)
+            .map(|(_, value)| value.as_slice())
     }
 
     pub fn texts(&self, name: &str) -> Result<Vec<&str>, Error> {

@@ -6,7 +6,7 @@ use crate::states::StateMap;
 use crate::{Host, Memory};
 use purlin_base::env::shutdown::{self, Shutdown, Trigger};
 use purlin_base::env::spawn;
-use purlin_base::env::turns::Turns;
+use purlin_base::env::turns::FairSemaphore;
 use purlin_base::metrics::Page;
 use purlin_http_server::Responses;
 use purlin_security::access::Policy;
@@ -37,7 +37,7 @@ pub struct Port {
     /// The memory for responses without records. It is separate from `memory`, so that listings
     /// never hold up records.
     responses: Responses,
-    listings: Turns,
+    listings: FairSemaphore,
     sessions: Sessions,
     states: StateMap,
     metrics: Arc<Metrics>,
@@ -64,7 +64,7 @@ impl Port {
             host,
             memory: Arc::new(Memory::new(budget)),
             responses: Responses::new(budget),
-            listings: Turns::new(LISTINGS_MAX, LISTINGS_MAX - 2),
+            listings: FairSemaphore::new(LISTINGS_MAX, LISTINGS_MAX - 2),
             sessions: Sessions::with_capacity(sessions_max as usize),
             states: StateMap::default(),
             metrics: Arc::default(),
@@ -94,7 +94,7 @@ impl Port {
         &self.responses
     }
 
-    pub(crate) fn listings(&self) -> &Turns {
+    pub(crate) fn listings(&self) -> &FairSemaphore {
         &self.listings
     }
 

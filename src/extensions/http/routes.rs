@@ -155,18 +155,22 @@ impl Route {
     fn matches(&self, path: &str) -> bool {
         let mut actual = segments(path);
         let fits = |expected| {
-            actual
-                .next()
-                .is_some_and(|segment| segment == expected || (expected == "*" && !segment.is_empty()))
+            actual.next().is_some_and(|segment| {
+                segment == expected || (expected == "*" && !segment.is_empty())
+            })
         };
         segments(self.pattern).all(fits) && actual.next().is_none()
     }
 
     /// The decoded segments of `path` that match the pattern's wildcards.
     fn path_params(&self, path: &str) -> Result<Vec<String>, Error> {
-        let wildcards = segments(self.pattern).zip(segments(path)).filter(|(wanted, _)| *wanted == "*");
-        let path_params = wildcards.map(|(_, name)| percent_decode_str(name).decode_utf8().map(String::from));
-        path_params.collect::<Result<_, _>>().map_err(|_| Error::bad_request("the path is not UTF-8"))
+        let wildcards =
+            segments(self.pattern).zip(segments(path)).filter(|(wanted, _)| *wanted == "*");
+        let path_params =
+            wildcards.map(|(_, name)| percent_decode_str(name).decode_utf8().map(String::from));
+        path_params
+            .collect::<Result<_, _>>()
+            .map_err(|_| Error::bad_request("the path is not UTF-8"))
     }
 }
 
@@ -196,7 +200,8 @@ pub(crate) fn unknown(request: &Request) -> Response {
     }
     let status = StatusCode::METHOD_NOT_ALLOWED;
     let message = format!("this route takes {methods}");
-    let mut response = error_format.render(Error::new(status, "method_not_allowed", message, advice));
+    let mut response =
+        error_format.render(Error::new(status, "method_not_allowed", message, advice));
     response
         .headers_mut()
         .insert(header::ALLOW, methods.parse().expect("invariant: methods are ASCII"));

@@ -70,7 +70,8 @@ impl<K: Eq + Hash, S> SessionCache<K, S> {
             };
             entries.retain(|_, entry| entry.last_used > *newest || self.must_keep(entry));
         }
-        let entry = entries.entry(key).or_insert_with(|| Entry { slot: Arc::default(), last_used: now });
+        let entry =
+            entries.entry(key).or_insert_with(|| Entry { slot: Arc::default(), last_used: now });
         entry.last_used = now;
         Ok(Arc::clone(&entry.slot))
     }

@@ -47,7 +47,8 @@ enum SourceTopicState {
 /// The fence's next state, or `None` once there is nothing left to fence or to report.
 fn next(fence: &Fence, observed: SourceTopicState) -> Option<Fence> {
     Some(match (fence, observed) {
-        (_, SourceTopicState::Recreated) | (Fence::Done | Fence::Withheld, SourceTopicState::Missing) => return None,
+        (_, SourceTopicState::Recreated)
+        | (Fence::Done | Fence::Withheld, SourceTopicState::Missing) => return None,
         (Fence::Withheld, _) => Fence::Withheld,
         (_, SourceTopicState::ReadOnly) => Fence::Done,
         // An operator has lifted the fence at the source, and has the last word.
@@ -142,7 +143,8 @@ pub(super) async fn maintain_fences(task: &Task) {
     let mut failing_since = None;
     loop {
         let image = task.node.image();
-        let is_maintained = |row: &FencedTopic<'_>| row.mirror == task.name && *row.fence != Fence::Imposed;
+        let is_maintained =
+            |row: &FencedTopic<'_>| row.mirror == task.name && *row.fence != Fence::Imposed;
         let rows = Vec::from_iter(rows(&image).filter(is_maintained));
         let Some(mirror) = task.mirror(&image).ok().filter(|_| !rows.is_empty()) else {
             connected = None;
@@ -171,8 +173,8 @@ pub(super) async fn maintain_fences(task: &Task) {
             Ok(None) => vec![SourceTopicState::Unreachable; rows.len()],
             Err(Error(cause)) => vec![SourceTopicState::Unfenceable(cause); rows.len()],
         };
-        let is_urgent =
-            (is_absent || observed.is_empty()) && rows.iter().any(|row| *row.fence == Fence::Ordered);
+        let is_urgent = (is_absent || observed.is_empty())
+            && rows.iter().any(|row| *row.fence == Fence::Ordered);
         let changes: Vec<_> = (rows.iter().zip(observed))
             .map(|(row, observed)| (row.topic.id, row.fence.clone(), next(row.fence, observed)))
             .filter(|(_, from, to)| to.as_ref() != Some(from))
@@ -186,7 +188,11 @@ pub(super) async fn maintain_fences(task: &Task) {
 }
 
 /// Checks each row's topic at the source, and fences those whose fence is ordered or has failed.
-async fn check_and_fence(task: &Task, source: &Source, rows: &[FencedTopic<'_>]) -> Result<Vec<SourceTopicState>> {
+async fn check_and_fence(
+    task: &Task,
+    source: &Source,
+    rows: &[FencedTopic<'_>],
+) -> Result<Vec<SourceTopicState>> {
     // A node without a quorum may not know of a fence.
     source.session().all_topics().await?;
     let listed = source.topics(None).await?;
@@ -201,7 +207,9 @@ async fn check_and_fence(task: &Task, source: &Source, rows: &[FencedTopic<'_>])
             Err(_) if listed.contains_key(topic.name.as_str()) => SourceTopicState::Recreated,
             Err(_) => SourceTopicState::Missing,
             Ok(source_topic)
-                if lineages.get(&source_topic.id).is_some_and(|lineage| lineage.refusal.is_some()) =>
+                if lineages
+                    .get(&source_topic.id)
+                    .is_some_and(|lineage| lineage.refusal.is_some()) =>
             {
                 SourceTopicState::ReadOnly
             }
@@ -220,7 +228,11 @@ async fn check_and_fence(task: &Task, source: &Source, rows: &[FencedTopic<'_>])
     Ok(observed)
 }
 
-async fn fence_topics(task: &Task, source: &Source, topics: Vec<TopicId>) -> Result<SourceTopicState> {
+async fn fence_topics(
+    task: &Task,
+    source: &Source,
+    topics: Vec<TopicId>,
+) -> Result<SourceTopicState> {
     if !source.admin.features().is_purlin().await? {
         let cause = "it is not Purlin, so deny Write there with kafka-acls.sh";
         return Ok(SourceTopicState::Unfenceable(cause.to_owned()));
@@ -237,7 +249,9 @@ async fn fence_topics(task: &Task, source: &Source, topics: Vec<TopicId>) -> Res
         reply => reply?,
     };
     if reply.is_none() {
-        return Ok(SourceTopicState::Unfenceable("the mirror's user needs Alter on that cluster".to_owned()));
+        return Ok(SourceTopicState::Unfenceable(
+            "the mirror's user needs Alter on that cluster".to_owned(),
+        ));
     }
     purlin_base::warn!(mirror = task.name, topics = count, "fenced the source after a failover");
     Ok(SourceTopicState::ReadOnly)
@@ -318,8 +332,11 @@ impl Fences {
                 Fence::Withheld | Fence::Ordered => &mut all.open,
             };
             let stored_mirror = image.state().mirrors().get(mirror);
-            let next =
-                advice(mirror, fence, stored_mirror.is_some_and(|mirror| mirror.intake == Intake::Closed));
+            let next = advice(
+                mirror,
+                fence,
+                stored_mirror.is_some_and(|mirror| mirror.intake == Intake::Closed),
+            );
             list.push(format!("mirror {mirror} ({text}; {next})"));
         }
         all
@@ -339,7 +356,10 @@ mod tests {
                 assert_eq!(next(&pending, observed), Some(Fence::Ordered));
             }
             assert_eq!(next(&pending, denied.clone()), Some(failed.clone()));
-            assert_eq!(next(&pending, SourceTopicState::Missing), Some(Fence::Failed(MISSING.into())));
+            assert_eq!(
+                next(&pending, SourceTopicState::Missing),
+                Some(Fence::Failed(MISSING.into()))
+            );
             assert_eq!(next(&pending, SourceTopicState::Recreated), None);
             assert_eq!(next(&pending, SourceTopicState::ReadOnly), Some(Fence::Done));
         }

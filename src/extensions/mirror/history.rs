@@ -33,9 +33,10 @@ pub async fn share_history(
             .transpose()?
             .unwrap_or_default())
     };
-    let (first_log, second_log) = Box::pin(futures::future::try_join(read(clusters[0]), read(clusters[1])))
-        .await
-        .map_err(|error| error.0)?;
+    let (first_log, second_log) =
+        Box::pin(futures::future::try_join(read(clusters[0]), read(clusters[1])))
+            .await
+            .map_err(|error| error.0)?;
     Ok(first_log.iter().filter(|record| record.offset < end).all(|record| {
         second_log
             .binary_search_by_key(&record.offset, |candidate| candidate.offset)

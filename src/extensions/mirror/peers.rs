@@ -30,8 +30,12 @@ fn respond(task: Task, call: Call) -> futures::future::BoxFuture<'static, Option
                 };
                 reply.with(&Ok(spawn::blocking("mirror", read).await?))
             }
-            Call::Sizes(starts, reply) => reply
-                .with(&spawn::blocking("mirror", move || sizes::measure_led_partitions(&task.node, starts)).await?),
+            Call::Sizes(starts, reply) => reply.with(
+                &spawn::blocking("mirror", move || {
+                    sizes::measure_led_partitions(&task.node, starts)
+                })
+                .await?,
+            ),
             Call::Held(reply) => reply.with(&Ok(pace::was_throttled(&task))),
             Call::Group(copy, reply) => reply.with(&groups::store(&task, copy, None).await),
             Call::TypedGroup(copy, group_type, reply) => {

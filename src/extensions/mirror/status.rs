@@ -12,9 +12,7 @@ use purlin_base::ordered::SortDyn as _;
 use purlin_base::types::{PartitionId, PartitionIndex, TimestampMs};
 use purlin_metadata::Image;
 use purlin_metadata::state::Topic;
-use purlin_metadata::state::mirror::{
-    Checkpoint, Intake, Link, Mirror, Phase, Settings,
-};
+use purlin_metadata::state::mirror::{Checkpoint, Intake, Link, Mirror, Phase, Settings};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -28,7 +26,15 @@ pub(super) fn label(image: &Image, id: PartitionId) -> String {
 
 /// Why the partition's copy is stopped, if it is.
 pub(super) fn stop_cause(task: &Task, id: PartitionId) -> Option<String> {
-    task.node.image().state().mirrors().link(id.topic_id)?.checkpoints.get(&id.partition)?.stopped.clone()
+    task.node
+        .image()
+        .state()
+        .mirrors()
+        .link(id.topic_id)?
+        .checkpoints
+        .get(&id.partition)?
+        .stopped
+        .clone()
 }
 
 /// This node's progress, without what it reported in an earlier leader epoch or as a former
@@ -51,10 +57,11 @@ pub(super) fn local(task: &Task) -> MirrorProgress {
 pub(super) async fn gather(task: &Task) -> MirrorProgress {
     let nodes = Vec::from_iter(task.node.image().brokers_alive().map(|broker| broker.id));
     let mut merged = MirrorProgress::default();
-    for mirror_progress in join_all(nodes.into_iter().map(|node| calls::call(task, node, Call::Status)))
-        .await
-        .into_iter()
-        .flatten()
+    for mirror_progress in
+        join_all(nodes.into_iter().map(|node| calls::call(task, node, Call::Status)))
+            .await
+            .into_iter()
+            .flatten()
     {
         merged.partitions.extend(mirror_progress.partitions);
         merged.problems.extend(mirror_progress.problems);
@@ -79,11 +86,13 @@ impl RowBuilder<'_> {
             .or(link.checkpoints.get(&index))
             .unwrap_or(&no_checkpoint);
         let copied = fork.map_or(checkpoint.copied, |fork| fork.offset);
-        let lag_records = checkpoint.source_end.map_or(0, |end| end.since(copied).max(0).unsigned_abs());
+        let lag_records =
+            checkpoint.source_end.map_or(0, |end| end.since(copied).max(0).unsigned_abs());
         let lag_ms = self.now.since(checkpoint.synced_at.unwrap_or(link.since)).0.max(0);
         // An idle source confirms its end only with each fetch.
-        let is_idle =
-            lag_records == 0 && checkpoint.synced_at.is_some() && lag_ms < 4 * i64::from(FETCH_WAIT_MS);
+        let is_idle = lag_records == 0
+            && checkpoint.synced_at.is_some()
+            && lag_ms < 4 * i64::from(FETCH_WAIT_MS);
         let failure = match progress {
             _ if !link.phase.copies() || self.mirror.is_paused => None,
             Some(progress) => progress.problem.clone(),
@@ -194,7 +203,9 @@ pub(super) async fn describe_within(task: &Task, scope: &Scope) -> Result<Descri
         Intake::Closed => State::Promoted,
         Intake::Closing => State::Promoting,
         Intake::Open if mirror.is_paused => State::Paused,
-        Intake::Open if mirror_progress.problems.contains_key(&DirectorJob::Source) => State::Failing,
+        Intake::Open if mirror_progress.problems.contains_key(&DirectorJob::Source) => {
+            State::Failing
+        }
         Intake::Open => State::Mirroring,
     };
     let Settings { from, patterns, max_rate, without_access, without_schemas, .. } =
@@ -260,11 +271,8 @@ impl Overview {
             let view = RowBuilder { mirror, mirror_progress: &local(&task), now: task.now() };
             all.bytes.push(([name.clone()], view.mirror_progress.bytes));
             for (job, problems) in &view.mirror_progress.problems {
-                let list = if *job == DirectorJob::Watch {
-                    &mut all.written
-                } else {
-                    &mut all.incomplete
-                };
+                let list =
+                    if *job == DirectorJob::Watch { &mut all.written } else { &mut all.incomplete };
                 list.extend(problems.iter().map(|problem| format!("mirror {name} ({problem})")));
             }
             for (topic, link) in

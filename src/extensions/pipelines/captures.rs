@@ -103,21 +103,34 @@ impl Captures {
         generation: &str,
     ) -> Result<CaptureHistory, Error> {
         let mut history = CaptureHistory::SameSource;
-        let of_table = Vec::from_iter(notes.iter().filter(|(other, _)| other.table == target.table));
+        let of_table =
+            Vec::from_iter(notes.iter().filter(|(other, _)| other.table == target.table));
         for &(capture, note) in &of_table {
-            if capture.pipeline == target.pipeline && note.generation == generation && note.is_current
+            if capture.pipeline == target.pipeline
+                && note.generation == generation
+                && note.is_current
             {
-                let is_intact = capture == target && !self.is_topic_deleted(&target.topic, note).await?;
-                return Ok(if is_intact { CaptureHistory::SameSource } else { CaptureHistory::OtherTopic });
+                let is_intact =
+                    capture == target && !self.is_topic_deleted(&target.topic, note).await?;
+                return Ok(if is_intact {
+                    CaptureHistory::SameSource
+                } else {
+                    CaptureHistory::OtherTopic
+                });
             }
         }
-        for (capture, note) in of_table.into_iter().filter(|(other, _)| other.topic == target.topic) {
-            if capture != target && note.is_current && exists(&self.cluster, &capture.pipeline).await?
+        for (capture, note) in of_table.into_iter().filter(|(other, _)| other.topic == target.topic)
+        {
+            if capture != target
+                && note.is_current
+                && exists(&self.cluster, &capture.pipeline).await?
             {
                 return Ok(CaptureHistory::CompetingWriter(capture.pipeline.clone()));
             }
             if history != (CaptureHistory::Predecessor { is_topic_deleted: false }) {
-                history = CaptureHistory::Predecessor { is_topic_deleted: self.is_topic_deleted(&target.topic, note).await? };
+                history = CaptureHistory::Predecessor {
+                    is_topic_deleted: self.is_topic_deleted(&target.topic, note).await?,
+                };
             }
         }
         Ok(history)
@@ -142,7 +155,8 @@ impl Captures {
         }
         let indexes = Vec::from_iter(0..info.partitions.len() as i32);
         let isolation = Isolation::ReadUncommitted;
-        let ends = list_offsets(&self.cluster, topic, &indexes, OffsetQuery::Latest, isolation).await?;
+        let ends =
+            list_offsets(&self.cluster, topic, &indexes, OffsetQuery::Latest, isolation).await?;
         Ok(ends.values().all(|end| *end == Offset::ZERO))
     }
 

@@ -169,7 +169,8 @@ impl SinkConnector for Fanout {
         Box::pin(async move {
             let mut lines = Vec::new();
             for (topic, topic_connector) in &self.0 {
-                let findings = topic_connector.connector.check(&topic_connector.context(topic, context)).await;
+                let findings =
+                    topic_connector.connector.check(&topic_connector.context(topic, context)).await;
                 lines.extend(findings.map_err(|error| with_topic(topic, error))?);
             }
             Ok(lines)
@@ -180,8 +181,9 @@ impl SinkConnector for Fanout {
         Box::pin(async move {
             let mut open_sinks = Vec::new();
             for connectors in Vec::from_iter(&self.0).chunks(FANOUT_REQUESTS_MAX) {
-                let opening =
-                    connectors.iter().map(|(topic, topic_connector)| OpenSink::open(topic, topic_connector, context));
+                let opening = connectors.iter().map(|(topic, topic_connector)| {
+                    OpenSink::open(topic, topic_connector, context)
+                });
                 open_sinks.extend(try_join_all(Vec::from_iter(opening)).await?);
             }
             let report = context.report.clone();
@@ -198,7 +200,10 @@ impl SinkConnector for Fanout {
     fn delete<'a>(&'a self, context: &'a Context) -> Reply<'a, ()> {
         Box::pin(async move {
             for (topic, topic_connector) in &self.0 {
-                let deleted = topic_connector.connector.delete(&topic_connector.context(topic, context)).await;
+                let deleted = topic_connector
+                    .connector
+                    .delete(&topic_connector.context(topic, context))
+                    .await;
                 deleted.map_err(|error| with_topic(topic, error))?;
             }
             Ok(())
@@ -233,7 +238,11 @@ struct OpenSink {
 }
 
 impl OpenSink {
-    async fn open(topic: &str, topic_connector: &TopicConnector, context: &Context) -> Result<Self, Error> {
+    async fn open(
+        topic: &str,
+        topic_connector: &TopicConnector,
+        context: &Context,
+    ) -> Result<Self, Error> {
         let sink = topic_connector.connector.open(&topic_connector.context(topic, context)).await;
         Ok(Self {
             topic: topic.to_owned(),
@@ -298,7 +307,8 @@ struct Upkeep {
 
 impl FanoutSink {
     fn sink_index(&self, topic: &str) -> usize {
-        let sink_index = self.open_sinks.binary_search_by(|open_sink| open_sink.topic.as_str().cmp(topic));
+        let sink_index =
+            self.open_sinks.binary_search_by(|open_sink| open_sink.topic.as_str().cmp(topic));
         sink_index.expect("invariant: each source topic has a sink")
     }
 
@@ -364,8 +374,10 @@ impl Sink for FanoutSink {
             let mut written = Vec::from_iter(&mut self.open_sinks);
             written.retain(|open_sink| !open_sink.advances.is_empty());
             for open_sinks in written.chunks_mut(FANOUT_COMMITS_MAX) {
-                try_join_all(Vec::from_iter(open_sinks.iter_mut().map(|open_sink| open_sink.commit())))
-                    .await?;
+                try_join_all(Vec::from_iter(
+                    open_sinks.iter_mut().map(|open_sink| open_sink.commit()),
+                ))
+                .await?;
             }
             self.bytes = 0;
             self.report();

@@ -6,7 +6,7 @@ use super::names::TABLE_PLACEHOLDER;
 use super::pipeline::{Pipeline, Route, TopicSink, TopicSource};
 use super::record::Record;
 use super::report::Status;
-use super::retention::{TopicRetention, Sources};
+use super::retention::{Sources, TopicRetention};
 use super::run::{self, sample, writer};
 use super::steps::Steps;
 use super::store::{self, Entry, STATE_TOPIC, View};
@@ -161,8 +161,13 @@ async fn dry_run(
     }
     let Some((origin, cause)) = first else { return Ok(Vec::new()) };
     let cause = shorten(&cause.unwrap_or_default());
-    let line = format!("rows that become dead letters: {bad_count}; the first is {origin}: {cause}");
-    if bad_count == total { Err(Error::Fatal(format!("no row is good; {line}"))) } else { Ok(vec![line]) }
+    let line =
+        format!("rows that become dead letters: {bad_count}; the first is {origin}: {cause}");
+    if bad_count == total {
+        Err(Error::Fatal(format!("no row is good; {line}")))
+    } else {
+        Ok(vec![line])
+    }
 }
 
 /// Fails if the next records are so old that the sink's topic would delete them at once.

@@ -295,7 +295,8 @@ fn parse_end<T, C: ?Sized>(
     connectors: &[(&'static str, Parse<C>)],
     built_in: &[(&'static str, ParseBuiltIn<T, C>)],
 ) -> Result<End<T, C>, Error> {
-    let names = built_in.iter().map(|(name, _)| *name).chain(connectors.iter().map(|(name, _)| *name));
+    let names =
+        built_in.iter().map(|(name, _)| *name).chain(connectors.iter().map(|(name, _)| *name));
     let types: Vec<(&str, usize)> = names.zip(0..).collect();
     let end = match settings.choice("type", &types)? {
         Some(index) if index < built_in.len() => built_in[index].1(settings)?,
@@ -369,7 +370,8 @@ fn parse_topic_sink(settings: &mut Settings<'_>) -> Result<TopicSink, Error> {
     let topic = topic.ok_or_else(|| settings.missing("topic", "topic = \"logs\""))?;
     check_topic(settings, "topic", &topic.replace(TABLE_PLACEHOLDER, "t"))?;
     let partitions = settings.integer("partitions", 1..=i32::MAX as u64)?;
-    let accepts_expired = settings.choice("expired_records", &[("stop", false), ("write", true)])?;
+    let accepts_expired =
+        settings.choice("expired_records", &[("stop", false), ("write", true)])?;
     Ok(TopicSink {
         topic,
         partitions: partitions.map(|count| count as i32),

@@ -30,6 +30,7 @@ pub(super) fn summarize_bad(
 ) -> Result<String, Error> {
     let origin = &first.origin;
     let cause = shorten(cause);
-    let line = format!("bad records among the first {total}: {bad}; the first is {origin}: {cause}");
+    let line =
+        format!("bad records among the first {total}: {bad}; the first is {origin}: {cause}");
     if has_no_good_row { Err(Error::Fatal(format!("no row is good; {line}"))) } else { Ok(line) }
 }

@@ -91,7 +91,9 @@ impl Sources {
         topic.configs.extend(bytes.and_then(|limit| limit.config("retention.bytes")));
         // A transform or a second source can give different records the same key.
         if self.is_plain_copy && self.topics.len() == 1 {
-            topic.configs.extend(self.retentions().flat_map(|retention| retention.compaction.clone()));
+            topic
+                .configs
+                .extend(self.retentions().flat_map(|retention| retention.compaction.clone()));
         }
         topic
     }
@@ -131,9 +133,12 @@ impl Sources {
     /// Whether `target` may delete a record earlier than its source does.
     pub(super) fn retain_longer_than(&self, target: &TopicRetention) -> bool {
         let target_ms = target.retention_ms();
-        let retains_longer =
-            |source: &TopicRetention| source.retention_ms() > target_ms || source.pauses.count() > 0;
-        target_ms != UNLIMITED && !target.topic.sets_timestamps && self.topics.iter().any(retains_longer)
+        let retains_longer = |source: &TopicRetention| {
+            source.retention_ms() > target_ms || source.pauses.count() > 0
+        };
+        target_ms != UNLIMITED
+            && !target.topic.sets_timestamps
+            && self.topics.iter().any(retains_longer)
     }
 
     /// The first of `records` that has expired in `target` but not in its source, with the error.

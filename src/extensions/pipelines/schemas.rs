@@ -10,8 +10,8 @@ use super::settings::Settings;
 use bytes::Bytes;
 use purlin_base::protocol::records::Header;
 use purlin_client_core::Cluster;
-use purlin_records::schema_client::{self as schemas, Outside, Registry, Selector};
-use purlin_records::typed::{Decoder, Encoder, NumberFormats, Part, Written, csv};
+use purlin_records::schema_client::{self as schemas, ExternalSettings, Registry, Selector};
+use purlin_records::typed::{Decoder, Encoder, NumberFormats, Part, WireFormat, csv};
 use purlin_schema::{CellFormat, Format, Framed, Input, SchemaId, WorkBudget};
 use std::sync::{Arc, Once};
 
@@ -19,7 +19,7 @@ use std::sync::{Arc, Once};
 #[derive(Default)]
 pub(super) struct Schemas {
     /// An external registry. `None` selects the cluster's own registry.
-    external: Option<Outside>,
+    external: Option<ExternalSettings>,
     decoded: Vec<Part>,
     /// Whether a key or value that names no schema passes unchanged.
     passes_plain: bool,
@@ -241,9 +241,9 @@ fn parse_targets(mut settings: Settings<'_>, formats: NumberFormats) -> Result<V
     }
 }
 
-fn parse_external_registry(settings: &mut Settings<'_>) -> Result<Outside, Error> {
+fn parse_external_registry(settings: &mut Settings<'_>) -> Result<ExternalSettings, Error> {
     let url = settings.secret("url")?;
-    let mut external = Outside {
+    let mut external = ExternalSettings {
         urls: String::new(),
         user_info: settings.secret("user_info")?,
         token: settings.secret("token")?,
@@ -295,7 +295,7 @@ impl Codec<'_> {
                 Ok(Some(decoded)) if decoded.json.len() <= bytes_max => {
                     let slot = part.pick(0, 1);
                     results[slot] = Some((part, decoded.json));
-                    if let Written::Schema(id, format) = decoded.written {
+                    if let WireFormat::Schema(id, format) = decoded.written {
                         let message = message_path(part, format, bytes, &record.headers);
                         let schema = WriterSchema { id, message: message.unwrap_or_default() };
                         let last = &mut self.last_written[slot];

@@ -216,7 +216,11 @@ pub fn read(line: &[u8], typed: TypedParts) -> Result<ParsedRecord, String> {
 }
 
 /// As [`read`], with a lower limit on the text of the headers.
-pub fn read_within(line: &[u8], typed: TypedParts, headers_bytes_max: usize) -> Result<ParsedRecord, String> {
+pub fn read_within(
+    line: &[u8],
+    typed: TypedParts,
+    headers_bytes_max: usize,
+) -> Result<ParsedRecord, String> {
     let fields = fields(line)?;
     let partition = integer(&fields, "partition")?
         .map(|number| i32::try_from(number).map_err(|_| format!("partition {number} is too large")))
@@ -460,7 +464,8 @@ mod tests {
 
     #[test]
     fn what_is_no_record_is_refused_with_a_reason() {
-        let why = |text: &str| read(text.as_bytes(), TypedParts::default()).expect_err("not a record");
+        let why =
+            |text: &str| read(text.as_bytes(), TypedParts::default()).expect_err("not a record");
         assert!(why(r#"{"vlaue":"x"}"#).contains("did you mean 'value'?"));
         assert!(why(r#"{"key":"x"}"#).contains("'value' is missing"));
         assert!(why(r#"{"value":7}"#).contains("neither a text nor null"));

@@ -14,5 +14,7 @@ pub fn nearest<'a>(mistyped: &str, known: impl Iterator<Item = &'a str>) -> Opti
 /// The end of a message that suggests the [`nearest`] name; empty if none is close.
 pub fn did_you_mean<'a>(mistyped: &str, known: impl Iterator<Item = &'a str>) -> String {
     let suggestion = nearest(mistyped, known);
-    suggestion.map(|suggestion| format!("; did you mean '{}'?", printable(suggestion))).unwrap_or_default()
+    suggestion
+        .map(|suggestion| format!("; did you mean '{}'?", printable(suggestion)))
+        .unwrap_or_default()
 }

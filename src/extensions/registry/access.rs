@@ -1,10 +1,10 @@
 //! Authorises registry requests by ACLs, and audits changes.
 
-use super::route::{Listing, CallKind, Op, Route, Verb};
+use super::route::{CallKind, Listing, Op, Route, Verb};
 use crate::state::{Error, Selector, code};
 use purlin_coordinator::SCHEMAS_TOPIC;
 use purlin_security::access::{
-    Enforced, Operation, Policy, Principal, Resource, Rules, Session, TokenGroups, audit,
+    EnforcedRules, Operation, Policy, Principal, Resource, Rules, Session, TokenGroups, audit,
 };
 use serde::{Deserialize, Serialize};
 use std::net::IpAddr;
@@ -39,8 +39,8 @@ struct AclContext {
 }
 
 impl AclContext {
-    fn enforced(&self) -> Enforced<'_> {
-        Enforced { rules: &self.rules, applies_groups: self.applies_groups }
+    fn enforced(&self) -> EnforcedRules<'_> {
+        EnforcedRules { rules: &self.rules, applies_groups: self.applies_groups }
     }
 }
 
@@ -129,7 +129,12 @@ impl Rights {
     /// Checks an operation on a subject without auditing, for filtering listings.
     pub(super) fn allows(&self, operation: Operation, subject: &str) -> bool {
         self.0.as_ref().is_none_or(|context| {
-            context.policy.allows(context.enforced(), &context.session, operation, Resource::subject(subject))
+            context.policy.allows(
+                context.enforced(),
+                &context.session,
+                operation,
+                Resource::subject(subject),
+            )
         })
     }
 

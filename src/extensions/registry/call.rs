@@ -1,7 +1,7 @@
 //! The calls that a node makes to the registry's leader, and their responses.
 
 use crate::access::Caller;
-use crate::lookup::{LookupResponse, Lookup};
+use crate::lookup::{Lookup, LookupResponse};
 use crate::state::{Error, code};
 use purlin_admin_api::registry::Request;
 use purlin_security::access::TokenGroups;

@@ -44,7 +44,8 @@ impl Registry {
             let request = Request { method: "GET".to_owned(), path, body: String::new() };
             let call = Call::Api { caller: Caller::node(), request };
             let deadline = Instant::now() + Duration::from_millis(CATALOG_CALL_MS);
-            let body = self.forwarder.on_leader(call, CallKind::Read, deadline).await?.into_body()?;
+            let body =
+                self.forwarder.on_leader(call, CallKind::Read, deadline).await?.into_body()?;
             let page: Page = from_json(&body)?;
             entries.extend(page.entries);
             next = page.next.filter(|next| *next > after);

@@ -8,7 +8,7 @@ use crate::route::CallKind;
 use crate::state::{Error, Schemas, View, code};
 use crate::work::WorkerPools;
 use purlin_base::env::spawn;
-use purlin_base::env::turns::Turns;
+use purlin_base::env::turns::FairSemaphore;
 use purlin_base::types::{NodeId, PartitionIndex};
 use purlin_broker::handles::Handles;
 use purlin_coordinator::SCHEMAS_TOPIC;
@@ -39,11 +39,11 @@ fn no_leader(cause: impl std::fmt::Display) -> Error {
 
 /// Limits the calls in flight, separately for reads, lookups and writes.
 #[derive(Debug)]
-struct CallLimits([Turns; 3]);
+struct CallLimits([FairSemaphore; 3]);
 
 impl Default for CallLimits {
     fn default() -> Self {
-        Self(std::array::from_fn(|_| Turns::new(CALLS_MAX, CALLS_MAX / 4 * 3)))
+        Self(std::array::from_fn(|_| FairSemaphore::new(CALLS_MAX, CALLS_MAX / 4 * 3)))
     }
 }
 

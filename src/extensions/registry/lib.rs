@@ -182,10 +182,13 @@ impl Registry {
                     Url::Fixed(url) => Some(url.clone()),
                     Url::AnyHost { scheme, port } => {
                         let broker = image.broker(self.host.node)?;
-                        let listener =
-                            &broker.endpoint(&session.listener).or(broker.endpoints.first())?.listener;
-                        let host =
-                            advertised::endpoint(image.state(), broker, listener)?.into_owned().host;
+                        let listener = &broker
+                            .endpoint(&session.listener)
+                            .or(broker.endpoints.first())?
+                            .listener;
+                        let host = advertised::endpoint(image.state(), broker, listener)?
+                            .into_owned()
+                            .host;
                         let address = purlin_settings::config::HostPort { host, port: *port };
                         Some(format!("{scheme}://{address}"))
                     }

@@ -87,6 +87,7 @@ pub(super) fn find(store: &Store, lookup: &Lookup) -> Result<LookupResponse, Err
             names.into_iter().take(SUBJECTS_PER_ID_MAX).cloned().collect_tree()
         }
     };
-    let bundle = lookup.wants_schema.then(|| ResolvedSchema::new(store, "", content)).transpose()?;
+    let bundle =
+        lookup.wants_schema.then(|| ResolvedSchema::new(store, "", content)).transpose()?;
     Ok(LookupResponse { subjects, bundle })
 }

@@ -144,9 +144,11 @@ fn operation(method: &str, path: &[&str], context: &str) -> Result<Option<Op>, E
         ("GET", ["subjects", s, "versions"]) => Op::List(Listing::Versions(name(s)?)),
         ("POST", ["subjects", s, "versions"]) => Op::Register(name(s)?),
         ("GET", ["subjects", s, "versions", v, rest @ ..]) => match rest {
-            [] | ["schema"] => {
-                Op::Version { subject: name(s)?, version: selector(v)?, is_text_only: !rest.is_empty() }
-            }
+            [] | ["schema"] => Op::Version {
+                subject: name(s)?,
+                version: selector(v)?,
+                is_text_only: !rest.is_empty(),
+            },
             ["referencedby"] => Op::List(Listing::ReferencedBy(name(s)?, selector(v)?)),
             _ => return Ok(None),
         },

@@ -3,7 +3,7 @@
 use crate::limits::COMPUTATIONS_MAX;
 use crate::state::{Error, code};
 use purlin_base::env::spawn;
-use purlin_base::env::turns::Turns;
+use purlin_base::env::turns::FairSemaphore;
 use tokio::sync::{Mutex, MutexGuard};
 
 /// Registrations under subjects with the same hash take turns.
@@ -20,11 +20,11 @@ pub(super) struct WorkerPools {
 
 /// A few threads of the blocking pool.
 #[derive(Debug)]
-pub(super) struct WorkerPool(Turns);
+pub(super) struct WorkerPool(FairSemaphore);
 
 impl Default for WorkerPools {
     fn default() -> Self {
-        let pool = || WorkerPool(Turns::new(COMPUTATIONS_MAX + 1, COMPUTATIONS_MAX));
+        let pool = || WorkerPool(FairSemaphore::new(COMPUTATIONS_MAX + 1, COMPUTATIONS_MAX));
         let subjects = std::array::from_fn(|_| Mutex::new(()));
         Self { parsing: pool(), reading: pool(), subjects }
     }

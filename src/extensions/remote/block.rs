@@ -1,7 +1,7 @@
 //! A block: record batches as the log has them, then the aborted transactions that overlap them.
 //! So one request serves any reader.
 
-use super::format::{self, Entry, Unfinished};
+use super::format::{self, Entry, UnfinishedTransaction};
 use super::key_spans::KeySpan;
 use bytes::Bytes;
 use purlin_base::ordered::CollectTree as _;
@@ -32,7 +32,7 @@ pub struct Summary {
     /// Whether some of its offsets have no record.
     pub has_gaps: bool,
     pub(super) epochs: Vec<(LeaderEpoch, Offset)>,
-    pub(super) transactions: BTreeMap<ProducerId, Option<Unfinished>>,
+    pub(super) transactions: BTreeMap<ProducerId, Option<UnfinishedTransaction>>,
     /// The offset after the last transactional batch, or zero if there is none.
     pub(super) transactions_end: Offset,
     /// The span from the block's first batch with an idempotency key to its last.
@@ -118,12 +118,14 @@ impl BlockBuilder {
         if entry.newest <= TimestampMs::NONE {
             entry.newest = now;
         }
-        let aborted_later = aborted.iter().filter(|transaction| transaction.last_offset >= entry.end);
-        let aborted_later: BTreeSet<ProducerId> = aborted_later.map(|transaction| transaction.producer_id).collect_tree();
+        let aborted_later =
+            aborted.iter().filter(|transaction| transaction.last_offset >= entry.end);
+        let aborted_later: BTreeSet<ProducerId> =
+            aborted_later.map(|transaction| transaction.producer_id).collect_tree();
         let transactions = transactions.into_iter().map(|(producer_id, open)| {
             let is_aborted = aborted_later.contains(&producer_id);
             let unfinished =
-                |producer_epoch| Unfinished { producer_id, producer_epoch, is_aborted };
+                |producer_epoch| UnfinishedTransaction { producer_id, producer_epoch, is_aborted };
             (producer_id, open.map(unfinished))
         });
         let has_gaps = records < entry.end.since(entry.start);
@@ -160,7 +162,7 @@ impl Block {
                 if header.is_transactional() {
                     header.producer_id = restored_id(header.producer_id);
                 } else {
-                    header.disown();
+                    header.strip_producer_id();
                 }
                 let crc = crc32c::crc32c(&header.encode()[BatchHeader::CRC_COVERS_FROM..]);
                 header.crc = crc32c::crc32c_append(crc, records);
@@ -168,7 +170,9 @@ impl Block {
             out.extend_from_slice(&header.encode());
             out.extend_from_slice(records);
         }
-        self.aborted.iter_mut().for_each(|transaction| transaction.producer_id = restored_id(transaction.producer_id));
+        self.aborted
+            .iter_mut()
+            .for_each(|transaction| transaction.producer_id = restored_id(transaction.producer_id));
         Self { batches: out.into(), ..self }
     }
 }

@@ -125,8 +125,16 @@ pub(super) struct Cache<T> {
 impl<T> Default for Cache<T> {
     fn default() -> Self {
         let (slots, order, loading, failed) = Default::default();
-        let state =
-            State { capacity: 0, used: 0, read_ahead_bytes: 0, serial: 0, slots, order, loading, failed };
+        let state = State {
+            capacity: 0,
+            used: 0,
+            read_ahead_bytes: 0,
+            serial: 0,
+            slots,
+            order,
+            loading,
+            failed,
+        };
         Self {
             state: Mutex::new(state),
             memory_queue: tokio::sync::Mutex::default(),

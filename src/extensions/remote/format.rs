@@ -5,7 +5,8 @@ use bytes::Bytes;
 use purlin_base::binary::{self, VARINT};
 use purlin_base::types::tier::{ObjectId, Pointer};
 use purlin_base::types::{
-    ClusterId, LeaderEpoch, Offset, PartitionId, PartitionIndex, ProducerEpoch, ProducerId, TimestampMs, TopicId,
+    ClusterId, LeaderEpoch, Offset, PartitionId, PartitionIndex, ProducerEpoch, ProducerId,
+    TimestampMs, TopicId,
 };
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -157,7 +158,9 @@ impl Entry {
     pub(crate) fn inherit(&mut self, outer: &Arc<Home>) {
         match &mut self.home {
             None => self.home = Some(Arc::clone(outer)),
-            Some(entry_home) if entry_home.url.is_none() => Arc::make_mut(entry_home).url.clone_from(&outer.url),
+            Some(entry_home) if entry_home.url.is_none() => {
+                Arc::make_mut(entry_home).url.clone_from(&outer.url)
+            }
             Some(_) => {}
         }
     }
@@ -165,7 +168,7 @@ impl Entry {
 
 /// A decided transaction with uploaded records, whose marker is not uploaded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Unfinished {
+pub struct UnfinishedTransaction {
     pub producer_id: ProducerId,
     pub producer_epoch: ProducerEpoch,
     pub is_aborted: bool,

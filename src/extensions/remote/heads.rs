@@ -42,7 +42,9 @@ pub async fn newest(
     let store = store.of(home)?;
     for _ in 0..ATTEMPTS {
         let listed = generations(&store, &home.heads(index)).await?;
-        let Some(generation) = listed.get(&PartitionId::new(home.topic, index)) else { return Ok(None) };
+        let Some(generation) = listed.get(&PartitionId::new(home.topic, index)) else {
+            return Ok(None);
+        };
         if let Some(head) = read(&store, home.head(index, *generation)).await? {
             return Ok(Some(head));
         }
@@ -51,10 +53,7 @@ pub async fn newest(
 }
 
 /// The newest head of each partition of a cluster.
-pub async fn all(
-    store: &Store,
-    cluster: ClusterId,
-) -> Result<BTreeMap<PartitionId, Head>, Error> {
+pub async fn all(store: &Store, cluster: ClusterId) -> Result<BTreeMap<PartitionId, Head>, Error> {
     let listed = generations(store, &format!("{cluster}/heads")).await?;
     let reads = stream::iter(listed).map(|(id, generation)| async move {
         let index = id.partition;
@@ -71,13 +70,13 @@ pub async fn all(
 
 /// A retired head, as its name describes it.
 #[derive(Debug)]
-pub struct Retired {
+pub struct RetiredHead {
     pub name: String,
     pub partition_id: PartitionId,
     pub since: TimestampMs,
 }
 
-impl Retired {
+impl RetiredHead {
     /// Lists the retired heads below `directory`, ordered by generation within each partition.
     pub async fn list(store: &Store, directory: &str) -> Result<Vec<Self>, Error> {
         let parse = |name: String| {

@@ -32,7 +32,7 @@ pub use block::BlockBuilder;
 pub use block::Summary;
 pub use format::Entry;
 pub use format::Home;
-pub use format::Unfinished;
+pub use format::UnfinishedTransaction;
 pub use manifest::Manifest;
 pub use objects::{Inventory, Objects};
 pub use purlin_base::remote_tier::{Error, Miss, settled};

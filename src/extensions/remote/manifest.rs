@@ -6,7 +6,7 @@
 //! Invariant: from `start` to `end`, the entries cover each offset exactly once.
 
 use super::block::Summary;
-use super::format::{self, Entry, Home, Unfinished};
+use super::format::{self, Entry, Home, UnfinishedTransaction};
 use super::key_spans::KeySpans;
 use bytes::Bytes;
 use purlin_base::types::restore::RESTORED_PRODUCER_MIN;
@@ -29,12 +29,12 @@ pub struct Manifest {
     entries: Vec<Entry>,
     /// The latest leader epochs, each with its first offset.
     epochs: Vec<(LeaderEpoch, Offset)>,
-    unfinished: Vec<Unfinished>,
+    unfinished: Vec<UnfinishedTransaction>,
     /// No transactional batch lies at or after this offset. It is sealed separately, after the
     /// fields above.
     #[serde(skip)]
-    plain_from: Option<Offset>,
-    /// Where the idempotency keys are. It is sealed after `plain_from`, unless it is empty.
+    non_transactional_from: Option<Offset>,
+    /// Where the idempotency keys are. It is sealed after `non_transactional_from`, unless it is empty.
     #[serde(skip)]
     keys: KeySpans,
 }
@@ -55,8 +55,8 @@ impl Manifest {
     pub(super) fn unseal(bytes: &[u8]) -> Option<Self> {
         let (mut page, mut at) = format::unseal_first::<Self>(bytes)?;
         if at < bytes.len() {
-            let (plain_from, length) = format::unseal_first(&bytes[at..])?;
-            (page.plain_from, at) = (Some(plain_from), at + length);
+            let (non_transactional_from, length) = format::unseal_first(&bytes[at..])?;
+            (page.non_transactional_from, at) = (Some(non_transactional_from), at + length);
         }
         if at < bytes.len() {
             page.keys = format::unseal(&bytes[at..])?;
@@ -67,12 +67,12 @@ impl Manifest {
     /// Makes the manifest record where transactional batches end. Manifests of early releases do
     /// not record it.
     pub fn track_transactions(&mut self) {
-        self.plain_from = Some(self.plain_from());
+        self.non_transactional_from = Some(self.non_transactional_from());
     }
 
     /// No transactional batch lies at or after this offset.
-    pub fn plain_from(&self) -> Offset {
-        self.plain_from.map_or(self.end, |offset| offset.min(self.end))
+    pub fn non_transactional_from(&self) -> Offset {
+        self.non_transactional_from.map_or(self.end, |offset| offset.min(self.end))
     }
 
     /// Ascending ranges that include every idempotency key which was written at `time` or later.
@@ -106,7 +106,7 @@ impl Manifest {
     }
 
     /// The transactions whose markers a restore has to add.
-    pub fn unfinished(&self) -> &[Unfinished] {
+    pub fn unfinished(&self) -> &[UnfinishedTransaction] {
         &self.unfinished
     }
 
@@ -138,7 +138,8 @@ impl Manifest {
     pub fn push(&mut self, block: Summary) {
         assert_eq!(block.entry.start, self.end, "uploads are contiguous");
         self.end = block.entry.end;
-        self.plain_from = self.plain_from.map(|offset| offset.max(block.transactions_end));
+        self.non_transactional_from =
+            self.non_transactional_from.map(|offset| offset.max(block.transactions_end));
         if let Some(keys) = block.keys {
             self.keys.push(keys);
         }
@@ -146,7 +147,8 @@ impl Manifest {
         self.epochs.extend(block.epochs);
         self.epochs.dedup_by_key(|epoch| epoch.0);
         self.epochs.drain(..self.epochs.len().saturating_sub(EPOCHS_MAX));
-        self.unfinished.retain(|transaction| !block.transactions.contains_key(&transaction.producer_id));
+        self.unfinished
+            .retain(|transaction| !block.transactions.contains_key(&transaction.producer_id));
         self.unfinished.extend(block.transactions.into_values().flatten());
     }
 
@@ -206,13 +208,17 @@ impl Manifest {
         self.epochs = vec![(LeaderEpoch(0), self.start)];
         // These transactions stay unfinished until the markers that the restore appends are
         // uploaded.
-        self.unfinished.iter_mut().for_each(|transaction| transaction.producer_id.0 |= RESTORED_PRODUCER_MIN.0);
+        self.unfinished
+            .iter_mut()
+            .for_each(|transaction| transaction.producer_id.0 |= RESTORED_PRODUCER_MIN.0);
     }
 
     /// Encodes the manifest, and returns the pointer for the metadata with the object's bytes.
     pub fn seal(&self, cluster: ClusterId, manifest: ObjectId) -> (Pointer, Bytes) {
-        let keys = self.plain_from.and(Some(&self.keys)).filter(|keys| !keys.is_empty());
-        let extensions = self.plain_from.iter().map(format::seal).chain(keys.map(format::seal));
+        let keys =
+            self.non_transactional_from.and(Some(&self.keys)).filter(|keys| !keys.is_empty());
+        let extensions =
+            self.non_transactional_from.iter().map(format::seal).chain(keys.map(format::seal));
         let bytes = Bytes::from(
             Vec::from_iter([format::seal(self)].into_iter().chain(extensions)).concat(),
         );

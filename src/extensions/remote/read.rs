@@ -153,7 +153,11 @@ impl Source {
         self.remote.pages.remove(&self.key(&Entry::root(&self.pointer)));
     }
 
-    pub(super) fn block(&self, entry: &Entry, read_ahead_blocks: usize) -> Result<Arc<CachedBlock>, Miss> {
+    pub(super) fn block(
+        &self,
+        entry: &Entry,
+        read_ahead_blocks: usize,
+    ) -> Result<Arc<CachedBlock>, Miss> {
         self.cached(
             &self.remote.blocks,
             self.key(entry),
@@ -168,7 +172,12 @@ impl Source {
         )
     }
 
-    fn slice(&self, entry: &Entry, from: BatchPosition, bytes: u64) -> Result<Arc<CachedBlock>, Miss> {
+    fn slice(
+        &self,
+        entry: &Entry,
+        from: BatchPosition,
+        bytes: u64,
+    ) -> Result<Arc<CachedBlock>, Miss> {
         let manifest = self.manifest()?;
         let key = self.slice_key(entry, from);
         let bytes = bytes.min(entry.bytes - u64::from(from.position));
@@ -197,7 +206,11 @@ impl Source {
 
     fn record_position(&self, entry: &Entry, batch_position: BatchPosition) {
         if u64::from(batch_position.position) < entry.bytes {
-            self.remote.readers.lock().of(self.topic, self.index).record(self.key(entry), batch_position);
+            self.remote
+                .readers
+                .lock()
+                .of(self.topic, self.index)
+                .record(self.key(entry), batch_position);
         }
     }
 
@@ -215,7 +228,8 @@ impl Source {
         let cache = &self.remote.blocks;
         let mut from = self.position_before(entry, offset);
         let bytes = (bytes_max as u64).max(SLICE_BYTES_MIN).max(self.recent_bytes());
-        let is_new = from.position == 0 && !cache.is_cached_or_requested(&self.slice_key(entry, from));
+        let is_new =
+            from.position == 0 && !cache.is_cached_or_requested(&self.slice_key(entry, from));
         let reads_whole_block = cache.is_cached_or_requested(&self.key(entry))
             || (is_new
                 && (bytes >= entry.bytes
@@ -271,14 +285,16 @@ impl Source {
     ) -> Result<Batches, Miss> {
         let entry = self.locate(offsets.start)?;
         let (key, cached) = self.block_or_slice(&entry, offsets.start, bytes_max)?;
-        let end = cached.next.map_or(entry.end, |batch_position| batch_position.offset.min(entry.end));
+        let end =
+            cached.next.map_or(entry.end, |batch_position| batch_position.offset.min(entry.end));
         let block = &cached.block;
         let upto = offsets.end.min(end);
         let mut selected = 0..0;
         let mut next = offsets.start;
         let mut is_finished = true;
         for (header, batch) in BatchIter::new(&block.batches).map_while(Result::ok) {
-            let fits = selected.len() + batch.len() <= bytes_max || (at_least_one && selected.is_empty());
+            let fits =
+                selected.len() + batch.len() <= bytes_max || (at_least_one && selected.is_empty());
             let end = selected.end + batch.len();
             if header.last_offset() < offsets.start {
                 selected = end..end;
@@ -294,11 +310,16 @@ impl Source {
             self.remote.blocks.release(key);
         } else if cached.next.is_none() && !selected.is_empty() {
             // If the block is evicted, its reader needs only the rest.
-            self.record_position(&entry, BatchPosition { offset: next, position: selected.end as u32 });
+            self.record_position(
+                &entry,
+                BatchPosition { offset: next, position: selected.end as u32 },
+            );
         }
         self.remote.readers.lock().of(self.topic, self.index).add_served(selected.len() as u64);
         // A reader of a single record should not cause more downloads.
-        if cached.read_ahead_blocks > 1 || u64::from(key.3.unwrap_or(0)) + selected.end as u64 > entry.bytes / 2 {
+        if cached.read_ahead_blocks > 1
+            || u64::from(key.3.unwrap_or(0)) + selected.end as u64 > entry.bytes / 2
+        {
             self.read_ahead(entry.end..offsets.end, cached.read_ahead_blocks);
         }
         self.remote.usage.count(|counts| counts.served_bytes += selected.len() as u64);

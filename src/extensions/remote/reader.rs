@@ -4,7 +4,7 @@ use super::{Entry, Home, Objects, Remote, Source};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use purlin_base::protocol::records::BatchIter;
-use purlin_base::remote_tier::{Batches, Error, Found, Miss, RemoteReader, TierRef};
+use purlin_base::remote_tier::{Batches, Error, Miss, RemoteReader, TierRef, TimestampedOffset};
 use purlin_base::types::{ClusterId, LeaderEpoch, Offset, TimestampMs};
 use std::ops::Range;
 use std::sync::Arc;
@@ -41,7 +41,7 @@ impl RemoteReader for Reader {
         tier: TierRef,
         target: TimestampMs,
         offsets: Range<Offset>,
-    ) -> BoxFuture<'static, Result<Option<Found>, Error>> {
+    ) -> BoxFuture<'static, Result<Option<TimestampedOffset>, Error>> {
         let source = self.0.source(tier);
         Box::pin(async move { source.first_since(target, &offsets).await })
     }
@@ -51,7 +51,7 @@ impl RemoteReader for Reader {
         tier: TierRef,
         min_timestamp: TimestampMs,
         offsets: Range<Offset>,
-    ) -> BoxFuture<'static, Result<Option<Found>, Error>> {
+    ) -> BoxFuture<'static, Result<Option<TimestampedOffset>, Error>> {
         let source = self.0.source(tier);
         Box::pin(async move { source.newest(min_timestamp, &offsets).await })
     }

@@ -31,8 +31,11 @@ pub(super) struct PartitionReaders {
 
 impl Readers {
     pub(super) fn of(&mut self, topic: TopicId, index: PartitionIndex) -> &mut PartitionReaders {
-        let new =
-            || PartitionReaders { window_start: Instant::now(), served: [0; 2], positions: VecDeque::new() };
+        let new = || PartitionReaders {
+            window_start: Instant::now(),
+            served: [0; 2],
+            positions: VecDeque::new(),
+        };
         let readers = self.0.entry(PartitionId::new(topic, index)).or_insert_with(new);
         let windows = readers.window_start.elapsed().as_millis() / u128::from(SPEED_WINDOW_MS);
         if windows > 0 {
@@ -43,7 +46,9 @@ impl Readers {
     }
 
     pub(super) fn drop_idle(&mut self) {
-        self.0.retain(|_, reader| reader.window_start.elapsed() < Duration::from_millis(SLICE_IDLE_MS));
+        self.0.retain(|_, reader| {
+            reader.window_start.elapsed() < Duration::from_millis(SLICE_IDLE_MS)
+        });
     }
 }
 

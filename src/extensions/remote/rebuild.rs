@@ -50,12 +50,17 @@ pub async fn rebuild(
     manifest.raise_start(start);
     let mut blocks_by_generation: BTreeMap<u64, Vec<Summary>> = BTreeMap::new();
     for object in &data[data.partition_point(|object| object.id.generation <= generation)..] {
-        blocks_by_generation.entry(object.id.generation).or_default().extend(read(objects, object, now).await?);
+        blocks_by_generation
+            .entry(object.id.generation)
+            .or_default()
+            .extend(read(objects, object, now).await?);
     }
     // A gap is from compaction, and not from a lost object, if no byte is missing.
     let mut across_gaps = manifest.clone();
     blocks_by_generation.values().for_each(|blocks| add(&mut across_gaps, blocks.clone(), true));
-    if (across_gaps.end(), across_gaps.bytes()) == (pointer.end, pointer.bytes) && !has_overlaps(&blocks_by_generation) {
+    if (across_gaps.end(), across_gaps.bytes()) == (pointer.end, pointer.bytes)
+        && !has_overlaps(&blocks_by_generation)
+    {
         return Ok(across_gaps);
     }
     // The base may be an orphan, whose leader has then committed more in the same generation.
@@ -81,7 +86,8 @@ pub async fn rebuild(
 /// but its records were.
 pub async fn newest_pointer(objects: Objects<'_>) -> Result<Option<Pointer>, Error> {
     let sizes = objects.store.list(&objects.home.objects(objects.index)).await?;
-    let highest_id = ObjectId { generation: u64::MAX, leader_epoch: LeaderEpoch(i32::MAX), nonce: 0 };
+    let highest_id =
+        ObjectId { generation: u64::MAX, leader_epoch: LeaderEpoch(i32::MAX), nonce: 0 };
     for index in candidates(&sizes, highest_id).1.iter().rev().take(REBUILD_BASES_MAX) {
         let bytes = objects.store.download(&index.name, index.bytes).await?;
         if let Some(manifest) = Manifest::unseal(&bytes).filter(Manifest::has_epochs) {
@@ -92,7 +98,10 @@ pub async fn newest_pointer(objects: Objects<'_>) -> Result<Option<Pointer>, Err
 }
 
 /// The data objects up to the generation of `lost`, and the indexes before it, in order.
-fn candidates(sizes: &BTreeMap<String, u64>, lost: ObjectId) -> (Vec<ListedObject>, Vec<ListedObject>) {
+fn candidates(
+    sizes: &BTreeMap<String, u64>,
+    lost: ObjectId,
+) -> (Vec<ListedObject>, Vec<ListedObject>) {
     let listed = |(name, bytes): (&String, &u64)| {
         Some(ListedObject { id: object_id(name)?, name: name.clone(), bytes: *bytes })
     };
@@ -146,8 +155,9 @@ async fn read(
 
 /// Whether any blocks overlap. Their bytes would count twice, and could hide the loss of others.
 fn has_overlaps(blocks_by_generation: &BTreeMap<u64, Vec<Summary>>) -> bool {
-    let mut ranges =
-        Vec::from_iter(blocks_by_generation.values().flatten().map(|block| (block.entry.start, block.entry.end)));
+    let mut ranges = Vec::from_iter(
+        blocks_by_generation.values().flatten().map(|block| (block.entry.start, block.entry.end)),
+    );
     ranges.sort_dyn();
     !ranges.is_sorted_by(|range, next| range.1 <= next.0)
 }

@@ -5,7 +5,7 @@ use purlin_base::env::spawn;
 use purlin_base::limits::DECOMPRESSED_BYTES_MAX;
 use purlin_base::ordered::SortDyn as _;
 use purlin_base::protocol::records::{BatchIter, scan_records};
-use purlin_base::remote_tier::Found;
+use purlin_base::remote_tier::TimestampedOffset;
 use purlin_base::types::{Offset, TimestampMs};
 use std::cmp::Reverse;
 use std::ops::Range;
@@ -16,7 +16,7 @@ impl Source {
         &self,
         target: TimestampMs,
         offsets: &Range<Offset>,
-    ) -> Result<Option<Found>, Error> {
+    ) -> Result<Option<TimestampedOffset>, Error> {
         self.best(target, offsets, |_, offset| (TimestampMs::NONE, Reverse(offset))).await
     }
 
@@ -25,7 +25,7 @@ impl Source {
         &self,
         min_timestamp: TimestampMs,
         offsets: &Range<Offset>,
-    ) -> Result<Option<Found>, Error> {
+    ) -> Result<Option<TimestampedOffset>, Error> {
         self.best(min_timestamp, offsets, |timestamp, offset| (timestamp, Reverse(offset))).await
     }
 
@@ -35,8 +35,8 @@ impl Source {
         min_timestamp: TimestampMs,
         offsets: &Range<Offset>,
         rank: fn(TimestampMs, Offset) -> (TimestampMs, Reverse<Offset>),
-    ) -> Result<Option<Found>, Error> {
-        let may_beat = |best: Option<Found>, timestamp, span: Range<Offset>| {
+    ) -> Result<Option<TimestampedOffset>, Error> {
+        let may_beat = |best: Option<TimestampedOffset>, timestamp, span: Range<Offset>| {
             timestamp >= min_timestamp
                 && span.start.max(offsets.start) < span.end.min(offsets.end)
                 && best.is_none_or(|best| rank(timestamp, span.start) > rank(best.0, best.1))

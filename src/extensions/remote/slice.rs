@@ -37,7 +37,8 @@ pub(super) async fn download(
         BatchIter::new(&batches).map_while(Result::ok).map(|batch| batch.1.len()).sum();
     if batches.len() - complete_bytes > batches.len() / WASTE_DIVISOR
         && let Ok(partial) = BatchHeader::parse(&batches[complete_bytes..])
-        && let rest = (end..entry.bytes.min(start + (complete_bytes + partial.total_bytes()) as u64))
+        && let rest =
+            (end..entry.bytes.min(start + (complete_bytes + partial.total_bytes()) as u64))
         && !rest.is_empty()
     {
         batches = [batches, read(rest).await?].concat().into();

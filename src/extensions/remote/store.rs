@@ -142,10 +142,11 @@ impl Store {
         }
         self.usage.count(|counts| counts.gets += 1);
         let request = store.bucket.get_range(&name, position..position + length);
-        let bytes = self.with_timeout(length, request).await.map_err(|error| match error.kind() {
-            ErrorKind::NotFound => Error::Missing(name.clone()),
-            _ => Error::Unavailable(format!("cannot read {name}: {error}")),
-        })?;
+        let bytes =
+            self.with_timeout(length, request).await.map_err(|error| match error.kind() {
+                ErrorKind::NotFound => Error::Missing(name.clone()),
+                _ => Error::Unavailable(format!("cannot read {name}: {error}")),
+            })?;
         self.usage.count(|counts| counts.downloaded_bytes += bytes.len() as u64);
         Ok(bytes)
     }
@@ -163,7 +164,10 @@ impl Store {
     /// A small object, if it exists.
     pub async fn get(&self, name: &str) -> Result<Option<Bytes>, Error> {
         self.usage.count(|counts| counts.gets += 1);
-        Ok(self.with_timeout(0, self.bucket.get(name, HEAD_BYTES_MAX)).await?.map(|(bytes, _)| bytes))
+        Ok(self
+            .with_timeout(0, self.bucket.get(name, HEAD_BYTES_MAX))
+            .await?
+            .map(|(bytes, _)| bytes))
     }
 
     /// A whole object of a listed size, unverified.

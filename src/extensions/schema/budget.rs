@@ -40,7 +40,8 @@ impl<'a> WorkBudget<'a> {
         self.steps.set(self.steps.get() + steps);
         if self.steps.get() >= STEPS_PER_CHECK {
             self.steps.set(0);
-            self.exceeded.set(self.exceeded().or((self.is_past_deadline)().then_some(Exceeded::Time)));
+            self.exceeded
+                .set(self.exceeded().or((self.is_past_deadline)().then_some(Exceeded::Time)));
         }
         self.exceeded().is_none()
     }

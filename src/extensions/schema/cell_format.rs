@@ -56,7 +56,11 @@ impl Syntax {
 
     /// Joins two options that the user must give together.
     pub fn both(self, first_option: &str, second_option: &str) -> String {
-        if self == Self::Flags { format!("{first_option} {second_option}") } else { format!("{first_option} and {second_option}") }
+        if self == Self::Flags {
+            format!("{first_option} {second_option}")
+        } else {
+            format!("{first_option} and {second_option}")
+        }
     }
 
     pub fn list(self, name: &str, values: &[String]) -> String {
@@ -179,8 +183,9 @@ impl CellFormat {
     }
 
     pub(super) fn plain_time(&self, text: &str) -> Option<String> {
-        let local =
-            || TimeParts::iso(text).filter(|moment| moment.time.is_some() && moment.offset.is_none());
+        let local = || {
+            TimeParts::iso(text).filter(|moment| moment.time.is_some() && moment.offset.is_none())
+        };
         let moment = self
             .moment(text.trim())
             .filter(|_| !self.is_ambiguous(text.trim()))
@@ -198,7 +203,8 @@ impl CellFormat {
 
     /// Whether two of the user's formats read text as different times.
     pub(super) fn is_ambiguous(&self, text: &str) -> bool {
-        let mut readings = self.time_formats.iter().filter_map(|format| TimeParts::read(format, text));
+        let mut readings =
+            self.time_formats.iter().filter_map(|format| TimeParts::read(format, text));
         self.time_formats.len() > 1
             && readings.next().is_some_and(|first| readings.any(|reading| reading != first))
     }

@@ -195,7 +195,8 @@ impl<'a> CellConverter<'a> {
 
     fn boolean(&self, text: &str) -> Result<Node, Mismatch> {
         let boolean = parse_boolean(text);
-        Ok(Value::Bool(boolean.ok_or_else(|| self.refusal("a boolean", text, String::new()))?).into())
+        Ok(Value::Bool(boolean.ok_or_else(|| self.refusal("a boolean", text, String::new()))?)
+            .into())
     }
 
     /// Parses a whole number. Forms such as 1.23457E+15 and 1.000 are not guessed at, because

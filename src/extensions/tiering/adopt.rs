@@ -37,7 +37,8 @@ impl Tiering {
         }
         let tier = PartitionTier::new(self, partition, offsets.leader_epoch, bounds)?;
         let configured_url = self.access.lock().url.clone().unwrap_or_default();
-        let is_same_url = configured_url.trim_end_matches('/') == attachment.url.trim_end_matches('/');
+        let is_same_url =
+            configured_url.trim_end_matches('/') == attachment.url.trim_end_matches('/');
         let url = (!is_same_url).then(|| attachment.url.clone());
         let home = Home { url, cluster: attachment.cluster, topic: attachment.topic };
         let newest = heads::newest(&tier.store, &home, tier.index).await?;
@@ -144,7 +145,8 @@ impl PartitionTier<'_> {
         let home = Home::new(committed.cluster, self.home.topic);
         let head = heads::newest(&self.store, &home, self.index).await?;
         let newer = head.map(|head| head.pointer);
-        let newer = newer.filter(|pointer| pointer.manifest.generation > committed.manifest.generation);
+        let newer =
+            newer.filter(|pointer| pointer.manifest.generation > committed.manifest.generation);
         let pointer = newer.unwrap_or(committed);
         let manifest = match self.verified_manifest(&home, &pointer).await {
             // The local log has all that is not deleted, so the tier can begin again.
@@ -165,7 +167,9 @@ impl PartitionTier<'_> {
         // The cluster that this one has left may delete any object, so local records are uploaded again.
         let is_leaving =
             home != self.home && self.tiering.metadata.image().state().bucket().has_left();
-        change.truncate(if is_leaving { local_start } else { local_start.max(committed.end) }).await?;
+        change
+            .truncate(if is_leaving { local_start } else { local_start.max(committed.end) })
+            .await?;
         change.manifest.raise_start(self.bounds.start());
         change.refill(local).await?;
         change.commit(false).await.map(drop)

@@ -3,12 +3,12 @@
 use super::policy::GracePeriod;
 use super::sweep::inventory_of;
 use super::{Error, Tiering};
-use crate::limits::{BACKOFF_MS_MAX, LOOK_MS, EARLY_SWEEP_MS};
+use crate::limits::{BACKOFF_MS_MAX, CHECK_INTERVAL_MS, EARLY_SWEEP_MS};
 use purlin_base::ordered::Tree as _;
 use purlin_base::types::{PartitionIndex, TopicId};
 use purlin_metadata::Image;
 use purlin_metadata::state::bucket::Change;
-use purlin_remote::heads::{self, Retired};
+use purlin_remote::heads::{self, RetiredHead};
 use purlin_remote::{Home, Inventory, Objects, Store, newest_pointer};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -31,8 +31,9 @@ impl Tiering {
         let mut collector = Collector::default();
         loop {
             let problem = collector.step(self, store, &self.metadata.image()).await.err();
-            self.access.lock().uncollected = problem.as_ref().map(Error::to_string);
-            sleep(Duration::from_millis(problem.map_or(LOOK_MS, |_| BACKOFF_MS_MAX))).await;
+            self.access.lock().cleanup_error = problem.as_ref().map(Error::to_string);
+            sleep(Duration::from_millis(problem.map_or(CHECK_INTERVAL_MS, |_| BACKOFF_MS_MAX)))
+                .await;
         }
     }
 }
@@ -82,7 +83,11 @@ impl Collector {
                 done.push(id);
             }
         }
-        if done.is_empty() { Ok(()) } else { tiering.commit_bucket_change(Change::Collected(done)).await }
+        if done.is_empty() {
+            Ok(())
+        } else {
+            tiering.commit_bucket_change(Change::Collected(done)).await
+        }
     }
 }
 
@@ -109,10 +114,11 @@ async fn clear(store: &Store, image: &Image, id: TopicId) -> Result<(), Error> {
 async fn remove_attached(store: &Store, home: &Home) -> Result<(), Error> {
     let directory = |kind: &str| format!("{}/{kind}/{}", home.cluster, home.topic);
     // Once tiering is turned off, a partition has only retired heads.
-    let retired = Retired::list(store, &directory("retired")).await?;
+    let retired = RetiredHead::list(store, &directory("retired")).await?;
     // A restore stores each partition's manifest, but its head follows only in the background.
     let object_sizes = store.list(&directory("topics")).await?;
-    let manifest_partitions = object_sizes.keys().filter_map(|name| name.rsplit('/').nth(1)?.parse().ok());
+    let manifest_partitions =
+        object_sizes.keys().filter_map(|name| name.rsplit('/').nth(1)?.parse().ok());
     let retired_partitions = retired.iter().map(|head| head.partition_id.partition);
     for index in BTreeSet::of(manifest_partitions.map(PartitionIndex).chain(retired_partitions)) {
         let objects = Objects { store, home, index };
@@ -132,7 +138,11 @@ async fn remove_attached(store: &Store, home: &Home) -> Result<(), Error> {
             }
         }
         let attached = Vec::from_iter(
-            inventories.iter().flat_map(Inventory::entries).filter(|entry| entry.home.is_some()).cloned(),
+            inventories
+                .iter()
+                .flat_map(Inventory::entries)
+                .filter(|entry| entry.home.is_some())
+                .cloned(),
         );
         objects.remove(&attached).await?;
     }

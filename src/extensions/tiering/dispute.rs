@@ -11,7 +11,7 @@
 use super::competitors::{NOTICE_MS_MAX, dispute_name};
 use super::proof::AccessIntent;
 use super::{Error, Tiering};
-use crate::limits::{BACKOFF_MS_MAX, CLAIM_CHECK_MS, LOOK_MS};
+use crate::limits::{BACKOFF_MS_MAX, CHECK_INTERVAL_MS, CLAIM_CHECK_MS};
 use purlin_base::types::ClusterId;
 use purlin_metadata::state::bucket::Change;
 use purlin_remote::{Store, format};
@@ -89,9 +89,13 @@ impl Tiering {
     }
 
     async fn find_dispute(&self, store: &Store, prefix: ClusterId) -> Result<DisputeAuthor, Error> {
-        let Some(bytes) = store.get(&dispute_name(prefix)).await? else { return Ok(DisputeAuthor::None) };
-        let Some(dispute) = format::unseal::<Dispute>(&bytes) else { return Ok(DisputeAuthor::OtherCopy) };
-        let is_ours = || self.metadata.image().state().bucket().made(dispute.number);
+        let Some(bytes) = store.get(&dispute_name(prefix)).await? else {
+            return Ok(DisputeAuthor::None);
+        };
+        let Some(dispute) = format::unseal::<Dispute>(&bytes) else {
+            return Ok(DisputeAuthor::OtherCopy);
+        };
+        let is_ours = || self.metadata.image().state().bucket().has_claim(dispute.number);
         if !is_ours() && !self.competitors.is_disputed() {
             // Another node of this cluster may have just committed the number.
             self.commits.submit(Vec::new()).await?;
@@ -106,14 +110,17 @@ impl Tiering {
         prefix: ClusterId,
     ) -> Result<bool, Error> {
         let started_at = Instant::now();
-        let is_disputed = matches!(self.find_dispute(store, prefix).await?, DisputeAuthor::OtherCopy);
+        let is_disputed =
+            matches!(self.find_dispute(store, prefix).await?, DisputeAuthor::OtherCopy);
         let stored_notice_ms = self.competitors.0.lock().stored_notice_ms;
         match (self.competitors.is_disputed(), is_disputed) {
             (false, true) => purlin_base::error!(
                 "another copy of this cluster needs the bucket; see `purlin cluster health`"
             ),
             // If that copy still runs, it objects again.
-            (true, false) => self.competitors.delay_deletions(stored_notice_ms.max(self.notice_ms())),
+            (true, false) => {
+                self.competitors.delay_deletions(stored_notice_ms.max(self.notice_ms()))
+            }
             _ => {}
         }
         let mut dispute_state = self.competitors.0.lock();
@@ -130,7 +137,9 @@ impl Tiering {
         lost_bucket_while_running: bool,
     ) -> Result<(), Error> {
         let survives_leaving = match self.find_dispute(store, prefix).await? {
-            DisputeAuthor::ThisCluster(dispute) if dispute.survives_leaving || !lost_bucket_while_running => {
+            DisputeAuthor::ThisCluster(dispute)
+                if dispute.survives_leaving || !lost_bucket_while_running =>
+            {
                 self.competitors.0.lock().dispute_number = Some(dispute.number);
                 return Ok(());
             }
@@ -141,8 +150,12 @@ impl Tiering {
         if image.bucket_prefix() != prefix {
             return Ok(());
         }
-        let our_number =
-            self.competitors.0.lock().dispute_number.filter(|number| image.state().bucket().made(*number));
+        let our_number = self
+            .competitors
+            .0
+            .lock()
+            .dispute_number
+            .filter(|number| image.state().bucket().has_claim(*number));
         let number = our_number.unwrap_or_else(|| self.random());
         if our_number.is_none() {
             self.commit_bucket_change(Change::Claim { found: None, new: number }).await?;
@@ -188,11 +201,20 @@ impl Tiering {
 
     /// Lets the holder of a prefix that this cluster has left delete again. After a failure, the
     /// holder's health says how to go on.
-    pub(super) async fn withdraw_dispute_after_leaving(&self, store: &Store, former_prefix: ClusterId) {
+    pub(super) async fn withdraw_dispute_after_leaving(
+        &self,
+        store: &Store,
+        former_prefix: ClusterId,
+    ) {
         let Some(our_number) = self.competitors.0.lock().dispute_number else { return };
         let removal = async {
-            let stored = store.get(&dispute_name(former_prefix)).await?.and_then(|bytes| format::unseal(&bytes));
-            if stored.is_some_and(|dispute: Dispute| dispute.number == our_number && !dispute.survives_leaving) {
+            let stored = store
+                .get(&dispute_name(former_prefix))
+                .await?
+                .and_then(|bytes| format::unseal(&bytes));
+            if stored.is_some_and(|dispute: Dispute| {
+                dispute.number == our_number && !dispute.survives_leaving
+            }) {
                 store.remove(&[dispute_name(former_prefix)]).await?;
             }
             Ok::<_, Error>(())
@@ -207,7 +229,12 @@ impl Tiering {
         let mut last = Instant::now();
         let mut has_failed = false;
         loop {
-            sleep(Duration::from_millis(if has_failed { BACKOFF_MS_MAX } else { LOOK_MS })).await;
+            sleep(Duration::from_millis(if has_failed {
+                BACKOFF_MS_MAX
+            } else {
+                CHECK_INTERVAL_MS
+            }))
+            .await;
             let is_keeper = self.metadata.image().bucket_keeper() == Some(self.host.node);
             let is_disputed = self.competitors.is_disputed();
             // The end of a dispute should show in every node's health soon.

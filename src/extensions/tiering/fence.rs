@@ -8,11 +8,11 @@ use super::adopt::check_replacement;
 use super::competitors::dispute_name;
 use super::proof::{AccessIntent, ClaimProof};
 use super::{Error, Tiering};
-use crate::limits::{CLAIM_CHECK_MS, CLAIM_RENEW_MS, LOOK_MS};
+use crate::limits::{CHECK_INTERVAL_MS, CLAIM_CHECK_MS, CLAIM_RENEW_MS};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
-use purlin_base::types::{ClusterId, PartitionId};
 use purlin_base::types::mutant::Mutant;
 use purlin_base::types::tier::{Effects, Resolution};
+use purlin_base::types::{ClusterId, PartitionId};
 use purlin_broker::kafka::tiered_storage::LOOKUPS_MAX;
 use purlin_metadata::state::bucket::{Change, Comparison};
 use purlin_remote::{Store, format, heads};
@@ -58,7 +58,11 @@ impl Tiering {
     }
 
     /// Fails unless a recent read of the claim shows that this cluster holds the bucket.
-    pub(super) async fn check_claim(&self, prefix: ClusterId, intent: AccessIntent) -> Result<(), Error> {
+    pub(super) async fn check_claim(
+        &self,
+        prefix: ClusterId,
+        intent: AccessIntent,
+    ) -> Result<(), Error> {
         let requested_at = Instant::now();
         let mut proof = self.proof.lock().await;
         let store = self.store()?;
@@ -67,7 +71,7 @@ impl Tiering {
             .filter(|proof| proof.image.bucket_prefix() == prefix)
             .ok_or(Error::Superseded)?;
         if let Some((_, error)) =
-            proof.failure.as_ref().filter(|failure| !is_older(failure.0, LOOK_MS))
+            proof.failure.as_ref().filter(|failure| !is_older(failure.0, CHECK_INTERVAL_MS))
         {
             return Err(error.clone().into());
         }
@@ -77,19 +81,27 @@ impl Tiering {
             // A copy that lacks the topic must lack a claim too: it cannot validate the topic's
             // heads.
             AccessIntent::Write(Some(topic)) if proof.image.topic_by_id(topic).is_none() => true,
-            AccessIntent::Write(_) | AccessIntent::Wait => is_older(proof.claimed_at, CLAIM_RENEW_MS),
+            AccessIntent::Write(_) | AccessIntent::Wait => {
+                is_older(proof.claimed_at, CLAIM_RENEW_MS)
+            }
         };
         let is_current = match intent {
             AccessIntent::Wait => true,
-            AccessIntent::Evict | AccessIntent::Watch | AccessIntent::Probe => proof.checked_at > requested_at,
-            AccessIntent::Read | AccessIntent::Write(_) => !is_older(proof.checked_at, CLAIM_CHECK_MS),
+            AccessIntent::Evict | AccessIntent::Watch | AccessIntent::Probe => {
+                proof.checked_at > requested_at
+            }
+            AccessIntent::Read | AccessIntent::Write(_) => {
+                !is_older(proof.checked_at, CLAIM_CHECK_MS)
+            }
         };
         if !needs_renewal && is_current {
             return Ok(());
         }
         let started_at = Instant::now();
         let result = match read_our_claim(self, &store, prefix).await {
-            Ok(stored_claim) if needs_renewal => claim(self, &store, prefix, stored_claim).await.map(|new| *proof = new),
+            Ok(stored_claim) if needs_renewal => {
+                claim(self, &store, prefix, stored_claim).await.map(|new| *proof = new)
+            }
             stored_claim => stored_claim.map(|_| proof.checked_at = started_at),
         };
         match &result {
@@ -122,8 +134,10 @@ async fn read_our_claim(
         let cause = format!("the bucket has lost this cluster's marker {prefix}/owner");
         return Err(purlin_remote::Error::Unavailable(cause).into());
     }
-    let is_ours =
-        || stored_claim.is_none_or(|number| tiering.metadata.image().state().bucket().made(number));
+    let is_ours = || {
+        stored_claim
+            .is_none_or(|number| tiering.metadata.image().state().bucket().has_claim(number))
+    };
     if !is_ours() {
         tiering.commits.submit(Vec::new()).await?;
     }
@@ -174,7 +188,7 @@ pub async fn resolve(
     let is_disputed = tiering.read_dispute(&store, prefix).await?;
     let is_ours = adoptions.is_empty()
         && unfit.is_empty()
-        && stored_claim.is_none_or(|number| image.state().bucket().made(number));
+        && stored_claim.is_none_or(|number| image.state().bucket().has_claim(number));
     if is_ours && !is_disputed {
         return Err(Error::Refused("the bucket is not ahead of this cluster".to_owned()));
     }

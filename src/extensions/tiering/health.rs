@@ -35,7 +35,7 @@ impl Tiering {
         // A receipt stays for restores as long as the objects do, but is reported only during the grace
         // period.
         all.retain(|deletion| now.0 < deletion.at.0.saturating_add_unsigned(grace_ms));
-        let latest = all.iter().max_by_key(|deletion| deletion.at)?.lack()?;
+        let latest = all.iter().max_by_key(|deletion| deletion.at)?.unsaved_warning()?;
         let others = match all.len() - 1 {
             0 => String::new(),
             count => format!(", and likewise for {count} more"),

@@ -18,22 +18,22 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-/// The result of a completed [`Order`](crate::Order). It travels between nodes.
+/// The result of a completed [`UploadOrder`](crate::UploadOrder). It travels between nodes.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
-pub struct Copied {
+pub struct UploadResult {
     pub saved: Saved,
     /// Whether compaction had left gaps in the records that its snapshot gained.
     pub has_gaps: bool,
 }
 
-impl From<Saved> for Copied {
+impl From<Saved> for UploadResult {
     fn from(saved: Saved) -> Self {
         Self { saved, has_gaps: false }
     }
 }
 
 /// What a job has uploaded, in the order of its partitions.
-pub type Outcome = Result<Vec<Copied>, String>;
+pub type Outcome = Result<Vec<UploadResult>, String>;
 
 const JOB_ABANDONED: &str = "a leader has given it up";
 

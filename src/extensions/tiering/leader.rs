@@ -6,7 +6,7 @@ use super::policy::{ExpiryPolicy, GracePeriod, Schedule, Upload, interval_with_r
 use super::proof::AccessIntent;
 use super::sweep::{remove_old_heads, sweep};
 use super::{Error, Tiering};
-use crate::limits::{BACKOFF_MS_MAX, CLAIM_RENEW_MS, LOOK_MS, EARLY_SWEEP_MS};
+use crate::limits::{BACKOFF_MS_MAX, CHECK_INTERVAL_MS, CLAIM_RENEW_MS, EARLY_SWEEP_MS};
 use purlin_base::env::backoff::Backoff;
 use purlin_base::env::spawn;
 use purlin_base::env::sync::Mutex;
@@ -19,12 +19,12 @@ use purlin_base::types::{Offset, PartitionId};
 use purlin_broker::delivery::DeadLetterTopics;
 use purlin_metadata::state::bounds::Bound;
 use purlin_metadata::state::configs::ConfigResource;
-use purlin_remote::heads::Retired;
+use purlin_remote::heads::RetiredHead;
 use purlin_remote::{Entry, Manifest, format};
 use purlin_replication::partition::{LocalLog, Partition};
-use purlin_settings::Only;
+use purlin_settings::SingleLayer;
 use purlin_settings::topic::{REMOTE_DELETE_ATTACHED, RETENTION_BYTES, RETENTION_MS};
-use purlin_storage::Position;
+use purlin_storage::SegmentPosition;
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
@@ -82,7 +82,7 @@ struct LeaderTask {
     shared: Arc<TaskState>,
     task_settings: TaskSettings,
     schedule: Schedule,
-    position: Option<Position>,
+    position: Option<SegmentPosition>,
     published: Option<PublishedManifest>,
     /// The objects that the last commit has dropped. They are deleted once its head is written.
     garbage: Vec<Entry>,
@@ -103,10 +103,10 @@ struct LeaderTask {
 
 impl LeaderTask {
     async fn run(mut self, tiering: &Tiering, id: PartitionId) {
-        let mut backoff = Backoff::between(LOOK_MS, BACKOFF_MS_MAX);
+        let mut backoff = Backoff::between(CHECK_INTERVAL_MS, BACKOFF_MS_MAX);
         loop {
             let Some(partition) = tiering.host.table.by_id(id.topic_id, id.partition) else {
-                sleep(Duration::from_millis(LOOK_MS)).await;
+                sleep(Duration::from_millis(CHECK_INTERVAL_MS)).await;
                 continue;
             };
             let watch = partition.watch(Arc::clone(&self.shared.wake));
@@ -117,12 +117,15 @@ impl LeaderTask {
             match step_result {
                 Ok(true) => backoff.reset(),
                 Ok(false) => {
-                    sleep(Duration::from_millis(LOOK_MS)).await;
+                    sleep(Duration::from_millis(CHECK_INTERVAL_MS)).await;
                     let needs_polling = watch.is_none()
                         || self.is_sweep_deferred
                         || partition.tiers.unreadable().is_some();
-                    let _ =
-                        timeout(self.idle_time(tiering, needs_polling), self.shared.wake.notified()).await;
+                    let _ = timeout(
+                        self.idle_time(tiering, needs_polling),
+                        self.shared.wake.notified(),
+                    )
+                    .await;
                 }
                 Err(error) => {
                     self.sweep_within_ms = self.sweep_within_ms.min(EARLY_SWEEP_MS);
@@ -151,14 +154,17 @@ impl LeaderTask {
     fn until_sweep(&self) -> Duration {
         let mut interval_ms = self.sweep_within_ms.min(self.task_settings.sweep_interval_ms);
         if self.has_retired {
-            interval_ms = interval_ms.min((self.task_settings.grace_ms / SWEEPS_PER_GRACE).max(LOOK_MS));
+            interval_ms = interval_ms
+                .min((self.task_settings.grace_ms / SWEEPS_PER_GRACE).max(CHECK_INTERVAL_MS));
         }
         Duration::from_millis(interval_ms).saturating_sub(self.swept_at.elapsed())
     }
 
     fn idle_time(&self, tiering: &Tiering, needs_polling: bool) -> Duration {
-        let upload_ms =
-            self.schedule.wait_ms().map(|ms| ms.saturating_sub(LOOK_MS).min(CLAIM_RENEW_MS));
+        let upload_ms = self
+            .schedule
+            .wait_ms()
+            .map(|ms| ms.saturating_sub(CHECK_INTERVAL_MS).min(CLAIM_RENEW_MS));
         let limits = upload_ms.into_iter().chain(needs_polling.then_some(BACKOFF_MS_MAX));
         let longest = self
             .until_sweep()
@@ -176,7 +182,8 @@ impl LeaderTask {
             // The configs are read anew, because a deletion by outdated ones cannot be undone.
             self.task_settings.config =
                 image.tier_config(topic, tiering.host.node, &tiering.host.statics());
-            let topic_configs = Only(image.state().configs(&ConfigResource::Topic(topic.name.clone())));
+            let topic_configs =
+                SingleLayer(image.state().configs(&ConfigResource::Topic(topic.name.clone())));
             self.deletes_attached =
                 REMOTE_DELETE_ATTACHED.get(&topic_configs) && !image.state().bucket().has_left();
             // A nonzero grace period leaves deletions to the sweeps, which can put them off.
@@ -208,7 +215,8 @@ impl LeaderTask {
             result => result.map(drop),
         };
         let clock = &tiering.host.clock;
-        let source_start = if is_mirrored { partition.source_start.offset() } else { Offset(i64::MAX) };
+        let source_start =
+            if is_mirrored { partition.upstream_start.offset() } else { Offset(i64::MAX) };
         let expiry = ExpiryPolicy {
             log_start: if bounds.pointer().is_some() { bounds.start() } else { local.start },
             limit: config.total,
@@ -274,7 +282,9 @@ impl LeaderTask {
         let interval_ms = match *self.shared.flush.lock() {
             // A flush that only waits for its head must not upload the records since.
             Some(Flush::Upto(end)) if end > uploaded => 0,
-            _ if has_restore_points => interval_with_restore_points(self.task_settings.upload_interval_ms),
+            _ if has_restore_points => {
+                interval_with_restore_points(self.task_settings.upload_interval_ms)
+            }
             _ => self.task_settings.upload_interval_ms,
         };
         let upload = self.schedule.due(&local, uploaded, interval_ms, now_ms);
@@ -292,12 +302,13 @@ impl LeaderTask {
         bounds: LogBounds,
     ) -> Result<bool, Error> {
         if let Some(pointer) = bounds.pointer()
-            && let Ok(tier) = PartitionTier::new(tiering, partition, self.task_settings.epoch, bounds)
+            && let Ok(tier) =
+                PartitionTier::new(tiering, partition, self.task_settings.epoch, bounds)
         {
             // The head is written first, since it will be the only record of the tier. A failure is
             // ignored, because turning tiering off must work without the bucket.
-            let _ = timeout(Duration::from_millis(BACKOFF_MS_MAX), self.publish(&tier, pointer))
-                .await;
+            let _ =
+                timeout(Duration::from_millis(BACKOFF_MS_MAX), self.publish(&tier, pointer)).await;
         }
         self.schedule = Schedule::default();
         self.garbage.clear();
@@ -320,12 +331,17 @@ impl LeaderTask {
             let off = Bound::Pointer(bounds.generation(), None);
             let committed = tiering.commit(partition, self.task_settings.epoch, &[off]).await?;
             if let Some(pointer) = bounds.pointer().filter(|_| committed.pointer().is_none()) {
-                self.log_dropped_records(partition, pointer.first.0..pointer.end, "tiering was turned off");
+                self.log_dropped_records(
+                    partition,
+                    pointer.first.0..pointer.end,
+                    "tiering was turned off",
+                );
             }
             self.sweep_within_ms = 0;
             return committed.pointer().is_none().then_some(true).ok_or(Error::Superseded);
         }
-        self.sweep(&PartitionTier::new(tiering, partition, self.task_settings.epoch, bounds)?).await?;
+        self.sweep(&PartitionTier::new(tiering, partition, self.task_settings.epoch, bounds)?)
+            .await?;
         Ok(self.needs_commit)
     }
 
@@ -361,7 +377,8 @@ impl LeaderTask {
             self.garbage.drain(..).partition(|entry| entry.home.is_none());
         let old_head =
             before.map(|published| home.head(*index, published.pointer.manifest.generation));
-        let names = old_head.into_iter().chain(not_attached.iter().map(|entry| home.object(*index, entry)));
+        let names =
+            old_head.into_iter().chain(not_attached.iter().map(|entry| home.object(*index, entry)));
         store.remove(&names.collect::<Vec<_>>()).await?;
         if self.deletes_attached {
             tier.objects().remove(&attached).await?;
@@ -432,8 +449,8 @@ impl LeaderTask {
         {
             let error =
                 tier.objects().batches(block).await.err().filter(purlin_remote::Error::is_loss);
-            let error = error
-                .unwrap_or_else(|| purlin_remote::Error::Missing(tier.objects().name(block)));
+            let error =
+                error.unwrap_or_else(|| purlin_remote::Error::Missing(tier.objects().name(block)));
             tier.partition.tiered().note_fault(last_evicted(block), error);
         }
         let Some(block) = lost.iter().find(|block| block.end > local_start) else {
@@ -452,13 +469,14 @@ impl LeaderTask {
 
     /// Keeps the current head for the grace period. Must precede a commit that drops records.
     async fn retire(&mut self, tier: &PartitionTier<'_>) -> Result<(), Error> {
-        let Some(pointer) = tier.bounds.pointer().filter(|_| self.task_settings.grace_ms > 0) else {
+        let Some(pointer) = tier.bounds.pointer().filter(|_| self.task_settings.grace_ms > 0)
+        else {
             return Ok(());
         };
         let head = head(tier, pointer, self.task_settings.config).ok_or(Error::Superseded)?;
         self.has_retired = true;
         tier.check_claim().await?;
-        Ok(Retired::write(&tier.store, &tier.home, tier.index, &head).await?)
+        Ok(RetiredHead::write(&tier.store, &tier.home, tier.index, &head).await?)
     }
 
     fn log_dropped_records(&self, partition: &Partition, offsets: Range<Offset>, reason: &str) {
@@ -471,7 +489,8 @@ impl LeaderTask {
 
     fn has_expired(&self, expiry: &ExpiryPolicy) -> bool {
         self.published.as_ref().is_some_and(|PublishedManifest { pointer, first }| {
-            let is_due = |first: &Entry| !first.is_block() || expiry.has_expired_block(first, pointer.bytes);
+            let is_due =
+                |first: &Entry| !first.is_block() || expiry.has_expired_block(first, pointer.bytes);
             expiry.log_start > pointer.first.0 || first.as_ref().is_some_and(is_due)
         })
     }
@@ -533,7 +552,8 @@ impl LeaderTask {
     /// Sweeps if that is due, and returns the lost blocks.
     async fn sweep(&mut self, tier: &PartitionTier<'_>) -> Result<Vec<Entry>, Error> {
         let corrupt = self.shared.lost.lock().take();
-        let may_resume_deletions = self.is_sweep_deferred && !tier.tiering.competitors.blocks_deletions();
+        let may_resume_deletions =
+            self.is_sweep_deferred && !tier.tiering.competitors.blocks_deletions();
         if !self.until_sweep().is_zero() && corrupt.is_none() && !may_resume_deletions {
             return Ok(Vec::new());
         }
@@ -591,7 +611,8 @@ fn head(tier: &PartitionTier<'_>, pointer: Pointer, config: Option<TierConfig>) 
     let image = tier.tiering.metadata.image();
     let topic = image.topic_by_id(tier.home.topic)?;
     let topic_configs = image.state().configs(&ConfigResource::Topic(topic.name.clone()));
-    let topic_configs = topic_configs.into_iter().flatten().map(|(name, value)| (name.clone(), value.clone()));
+    let topic_configs =
+        topic_configs.into_iter().flatten().map(|(name, value)| (name.clone(), value.clone()));
     // The retention in force is stored, or another cluster's defaults could delete restored
     // records.
     let total = config.map_or(Retention { ms: -1, bytes: -1 }, |config| config.total);

@@ -47,11 +47,11 @@ mod verify;
 
 pub use error::Error;
 pub use fence::resolve;
-pub use jobs::{Copied, Outcome};
-pub use point::{Order, PolledOffsets};
-pub use point_state::{Led, Points};
+pub use jobs::{Outcome, UploadResult};
+pub use point::{PolledOffsets, UploadOrder};
+pub use point_state::{LedPartition, RestorePoints};
 pub use quorum::{Proposal, Quorum};
-pub use removal::Saving;
+pub use removal::SaveProgress;
 pub use service::Tiering;
 pub use status::{PartitionStatus, Status, name_credentials_setting};
 pub use supervise::start;

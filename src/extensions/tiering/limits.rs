@@ -21,7 +21,7 @@ pub(crate) const ROUNDS_MAX: usize = 64;
 pub const RETRY_MS: u64 = 2_000;
 
 /// The shortest time between two checks of a partition that has no backlog.
-pub const LOOK_MS: u64 = 500;
+pub const CHECK_INTERVAL_MS: u64 = 500;
 
 /// Longest pause after a failure.
 pub(crate) const BACKOFF_MS_MAX: u64 = 5_000;

@@ -3,14 +3,14 @@
 //! change.
 
 use super::change::PartitionTier;
-use super::jobs::{Copied, Outcome, UploadStarted};
-use super::point_state::{CheckedSnapshot, CurrentPoint, Led, Points};
+use super::jobs::{Outcome, UploadResult, UploadStarted};
+use super::point_state::{CheckedSnapshot, CurrentPoint, LedPartition, RestorePoints};
 use super::turns::FairQueue;
 use super::{Error, Tiering, snapshot};
-use crate::limits::LOOK_MS;
+use crate::limits::CHECK_INTERVAL_MS;
 use futures::future::try_join_all;
-use purlin_base::types::{Offset, PartitionId};
 use purlin_base::types::point::{OffsetSnapshot, Saved, Snapshot};
+use purlin_base::types::{Offset, PartitionId};
 use purlin_replication::partition::{CompactionPause, Partition};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -39,9 +39,9 @@ pub struct PolledOffsets {
 
 /// The keeper's request to upload a partition's records up to `cut`, extending `previous`.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
-pub struct Order {
+pub struct UploadOrder {
     /// The partition, in the epoch in which the receiver leads it.
-    pub led: Led,
+    pub led: LedPartition,
     pub cut: OffsetSnapshot,
     pub previous: Option<Snapshot>,
 }
@@ -55,8 +55,15 @@ enum SaveMode {
     Delayed,
 }
 
-fn find(tiering: &Tiering, led_partition: Led) -> Result<(Arc<Partition>, SaveMode), Error> {
-    let partition = tiering.host.table.by_id(led_partition.topic, led_partition.index).ok_or(Error::Superseded)?;
+fn find(
+    tiering: &Tiering,
+    led_partition: LedPartition,
+) -> Result<(Arc<Partition>, SaveMode), Error> {
+    let partition = tiering
+        .host
+        .table
+        .by_id(led_partition.topic, led_partition.index)
+        .ok_or(Error::Superseded)?;
     let image = tiering.metadata.image();
     let topic = image.topic_by_id(led_partition.topic).ok_or(Error::Superseded)?;
     let mode = match image.tier_config(topic, tiering.host.node, &tiering.host.statics()) {
@@ -68,25 +75,27 @@ fn find(tiering: &Tiering, led_partition: Led) -> Result<(Arc<Partition>, SaveMo
     Ok((partition, mode))
 }
 
-fn explain(tiering: &Tiering, led_partition: Led, error: &Error) -> String {
+fn explain(tiering: &Tiering, led_partition: LedPartition, error: &Error) -> String {
     let image = tiering.metadata.image();
-    let name = image.topic_by_id(led_partition.topic).map_or("a deleted topic", |topic| topic.name.as_str());
+    let name = image
+        .topic_by_id(led_partition.topic)
+        .map_or("a deleted topic", |topic| topic.name.as_str());
     format!("{name}-{}: {error}", led_partition.index)
 }
 
-impl Points {
+impl RestorePoints {
     /// Returns the current offsets of these partitions. If `point` is given, their records stay
     /// available for [`Self::save`]. May wait for the disk.
     pub fn poll_offsets(
         &self,
         tiering: &Tiering,
         point: Option<u64>,
-        partitions: &[Led],
+        partitions: &[LedPartition],
     ) -> Result<Vec<PolledOffsets>, String> {
         let image = tiering.metadata.image();
         let interval_ms = tiering.settings(&image).sweep_interval_ms;
         let mut holds = BTreeMap::new();
-        let mut poll_partition = |led_partition: Led| {
+        let mut poll_partition = |led_partition: LedPartition| {
             let (partition, mode) = find(tiering, led_partition)?;
             let (cut, hold) = partition
                 .uploads(led_partition.epoch)
@@ -94,8 +103,9 @@ impl Points {
             holds.extend(hold.map(|hold| (led_partition, hold)));
             let checked_snapshot = self.checked(led_partition, interval_ms);
             let is_empty = cut.start == cut.end;
-            let pointer =
-                image.topic_by_id(led_partition.topic).and_then(|topic| topic.bounds(led_partition.index).pointer());
+            let pointer = image
+                .topic_by_id(led_partition.topic)
+                .and_then(|topic| topic.bounds(led_partition.index).pointer());
             let is_saved = is_empty
                 || match mode {
                     SaveMode::Snapshot => {
@@ -112,7 +122,10 @@ impl Points {
         };
         let offsets = partitions
             .iter()
-            .map(|led_partition| poll_partition(*led_partition).map_err(|error| explain(tiering, *led_partition, &error)))
+            .map(|led_partition| {
+                poll_partition(*led_partition)
+                    .map_err(|error| explain(tiering, *led_partition, &error))
+            })
             .collect::<Result<_, _>>()?;
         if let Some(id) = point {
             let mut current = self.current.lock();
@@ -128,8 +141,8 @@ impl Points {
         &self,
         tiering: &Arc<Tiering>,
         point: u64,
-        orders: Vec<Order>,
-    ) -> Result<Option<Vec<Copied>>, String> {
+        orders: Vec<UploadOrder>,
+    ) -> Result<Option<Vec<UploadResult>>, String> {
         let by_topic = || orders.chunk_by(|order, next| order.led.topic == next.led.topic);
         let topics = Vec::from_iter(by_topic().map(|orders| orders[0].led.topic));
         {
@@ -146,7 +159,8 @@ impl Points {
                 for (topic, orders) in topics.iter().zip(by_topic()) {
                     let held = orders.iter().map(|order| (*order, holds.remove(&order.led)));
                     let upload_started = UploadStarted::default();
-                    let work = Arc::clone(&saver).save_topic(held.collect(), upload_started.clone());
+                    let work =
+                        Arc::clone(&saver).save_topic(held.collect(), upload_started.clone());
                     self.jobs.start(point, *topic, upload_started, work);
                 }
             }
@@ -179,7 +193,7 @@ impl PointSaver {
 
     async fn save_topic(
         self: Arc<Self>,
-        orders: Vec<(Order, Option<CompactionPause>)>,
+        orders: Vec<(UploadOrder, Option<CompactionPause>)>,
         upload_started: UploadStarted,
     ) -> Outcome {
         let tiering = &*self.tiering;
@@ -191,21 +205,25 @@ impl PointSaver {
                 let _permit = this.turns.wait(order.led.topic, this.snapshots.acquire()).await;
                 upload_started.set();
                 // Boxed, so that a partition that waits takes little memory.
-                match Box::pin(copy(tiering, order, hold, this.transaction_deadline, this.sweep_ms)).await {
+                match Box::pin(copy(tiering, order, hold, this.transaction_deadline, this.sweep_ms))
+                    .await
+                {
                     Ok(copied) => Ok((order.led, copied)),
                     Err(error) => Err(explain(tiering, order.led, &error)),
                 }
             });
         }
         let mut results = Vec::new();
-        for (led_partition, (Copied { mut saved, has_gaps }, upto)) in try_join_all(copies).await? {
+        for (led_partition, (UploadResult { mut saved, has_gaps }, upto)) in
+            try_join_all(copies).await?
+        {
             if let Some(end) = upto {
                 let start = uploaded(tiering, led_partition, end)
                     .await
                     .map_err(|error| explain(tiering, led_partition, &error))?;
                 saved.cut.start = saved.cut.start.max(start);
             }
-            results.push(Copied { saved, has_gaps });
+            results.push(UploadResult { saved, has_gaps });
         }
         Ok(results)
     }
@@ -214,12 +232,12 @@ impl PointSaver {
 /// Takes the partition's snapshot if it needs one. Also returns the offset that its tier must reach.
 async fn copy(
     tiering: &Tiering,
-    order: Order,
+    order: UploadOrder,
     hold: Option<CompactionPause>,
     transaction_deadline: Instant,
     sweep_ms: u64,
-) -> Result<(Copied, Option<Offset>), Error> {
-    let Order { led: led_partition, mut cut, previous } = order;
+) -> Result<(UploadResult, Option<Offset>), Error> {
+    let UploadOrder { led: led_partition, mut cut, previous } = order;
     let (partition, mode) = find(tiering, led_partition)?;
     let tier = || PartitionTier::new(tiering, &partition, led_partition.epoch, Default::default());
     match mode {
@@ -240,10 +258,14 @@ async fn copy(
                 tier.home.cluster,
                 previous.filter(|_| !follows_loss),
             );
-            let is_corrupt =
-                points.snapshots.lock().get(&led_partition).is_some_and(|snapshot| snapshot.is_corrupt);
-            let checked_snapshot =
-                points.checked(led_partition, sweep_ms).filter(|cached| cached.saved.snapshot == previous);
+            let is_corrupt = points
+                .snapshots
+                .lock()
+                .get(&led_partition)
+                .is_some_and(|snapshot| snapshot.is_corrupt);
+            let checked_snapshot = points
+                .checked(led_partition, sweep_ms)
+                .filter(|cached| cached.saved.snapshot == previous);
             let taken = snapshot::take(
                 &tier,
                 cut.start..cut.end,
@@ -261,14 +283,17 @@ async fn copy(
                 .snapshots
                 .lock()
                 .insert(led_partition, CheckedSnapshot { saved, checked, is_corrupt: false });
-            Ok((Copied { saved, has_gaps: taken.is_some_and(|taken| taken.has_gaps) }, None))
+            Ok((UploadResult { saved, has_gaps: taken.is_some_and(|taken| taken.has_gaps) }, None))
         }
         SaveMode::Tier => {
             let is_open = || {
-                partition.in_epoch(led_partition.epoch).offsets().map(|offsets| offsets.last_stable < cut.end)
+                partition
+                    .in_epoch(led_partition.epoch)
+                    .offsets()
+                    .map(|offsets| offsets.last_stable < cut.end)
             };
             while is_open()? && Instant::now() < transaction_deadline {
-                sleep(Duration::from_millis(LOOK_MS / 10)).await;
+                sleep(Duration::from_millis(CHECK_INTERVAL_MS / 10)).await;
             }
             let snapshot = match is_open()? {
                 true => snapshot::take(&tier()?, cut.stable..cut.end, previous, true)
@@ -284,15 +309,22 @@ async fn copy(
     }
 }
 
-fn flush(tiering: &Tiering, led_partition: Led, end: Offset) -> Result<bool, Error> {
-    let flushed =
-        tiering.leaders.lock().get(&PartitionId::new(led_partition.topic, led_partition.index)).map(|leader| leader.flush_upto(end));
+fn flush(tiering: &Tiering, led_partition: LedPartition, end: Offset) -> Result<bool, Error> {
+    let flushed = tiering
+        .leaders
+        .lock()
+        .get(&PartitionId::new(led_partition.topic, led_partition.index))
+        .map(|leader| leader.flush_upto(end));
     Ok(flushed.unwrap_or(Ok(false)).map_err(purlin_remote::Error::Unavailable)?)
 }
 
 /// Waits until the tier reaches `end`. Returns the log start then: what was deleted meanwhile may
 /// never have been uploaded.
-async fn uploaded(tiering: &Tiering, led_partition: Led, end: Offset) -> Result<Offset, Error> {
+async fn uploaded(
+    tiering: &Tiering,
+    led_partition: LedPartition,
+    end: Offset,
+) -> Result<Offset, Error> {
     loop {
         let is_done = flush(tiering, led_partition, end)?;
         let (partition, SaveMode::Tier) = find(tiering, led_partition)? else {
@@ -302,6 +334,6 @@ async fn uploaded(tiering: &Tiering, led_partition: Led, end: Offset) -> Result<
         if is_done {
             return Ok(start);
         }
-        sleep(Duration::from_millis(LOOK_MS / 20)).await;
+        sleep(Duration::from_millis(CHECK_INTERVAL_MS / 20)).await;
     }
 }

@@ -15,7 +15,7 @@ use tokio::time::{Instant, timeout};
 
 /// Identifies a partition in one leader epoch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Led {
+pub struct LedPartition {
     pub topic: TopicId,
     pub index: PartitionIndex,
     pub epoch: LeaderEpoch,
@@ -23,10 +23,10 @@ pub struct Led {
 
 /// The restore point that is being taken, and this node's latest snapshots.
 #[derive(Debug, Default)]
-pub struct Points {
+pub struct RestorePoints {
     pub(crate) current: Mutex<Option<CurrentPoint>>,
     pub(crate) jobs: Jobs,
-    pub(crate) snapshots: Mutex<BTreeMap<Led, CheckedSnapshot>>,
+    pub(crate) snapshots: Mutex<BTreeMap<LedPartition, CheckedSnapshot>>,
     /// How many points were requested on this node.
     requested: watch::Sender<u64>,
     /// How many of those have ended, and whether the last succeeded.
@@ -39,7 +39,7 @@ pub(crate) struct CurrentPoint {
     pub(crate) requested_at: Instant,
     /// The pauses that keep the cleaner from compacting the polled offsets. `None` once the uploads
     /// have begun.
-    pub(crate) holds: Option<BTreeMap<Led, CompactionPause>>,
+    pub(crate) holds: Option<BTreeMap<LedPartition, CompactionPause>>,
 }
 
 /// A partition's latest snapshot, and the result of its last check.
@@ -50,7 +50,7 @@ pub(crate) struct CheckedSnapshot {
     pub(crate) is_corrupt: bool,
 }
 
-impl Points {
+impl RestorePoints {
     /// The topic that an error of [`Self::poll_offsets`] or [`Self::save`] names. Their released RPCs carry
     /// only the text.
     pub fn topic_at_fault(error: &str) -> Option<&str> {
@@ -85,24 +85,32 @@ impl Points {
             current.requested_at.elapsed() > Duration::from_millis(POINT_ABANDONED_MS)
         });
         self.snapshots.lock().retain(|led_partition, _| {
-            let topic = image.topic_by_id(led_partition.topic).filter(|topic| image.has_snapshots(topic));
-            topic
-                .and_then(|topic| topic.partition(led_partition.index))
-                .is_some_and(|state| (state.leader, state.leader_epoch) == (Some(node), led_partition.epoch))
+            let topic =
+                image.topic_by_id(led_partition.topic).filter(|topic| image.has_snapshots(topic));
+            topic.and_then(|topic| topic.partition(led_partition.index)).is_some_and(|state| {
+                (state.leader, state.leader_epoch) == (Some(node), led_partition.epoch)
+            })
         });
     }
 
-    pub(super) fn snapshot(&self, led_partition: Led) -> Option<Snapshot> {
+    pub(super) fn snapshot(&self, led_partition: LedPartition) -> Option<Snapshot> {
         self.snapshots.lock().get(&led_partition)?.saved.snapshot
     }
 
     /// Makes the next point take a new snapshot.
-    pub(super) fn note_corruption(&self, led_partition: Led) {
-        self.snapshots.lock().entry(led_partition).and_modify(|snapshot| snapshot.is_corrupt = true);
+    pub(super) fn note_corruption(&self, led_partition: LedPartition) {
+        self.snapshots
+            .lock()
+            .entry(led_partition)
+            .and_modify(|snapshot| snapshot.is_corrupt = true);
     }
 
     /// What is known of a snapshot, unless it is due for a check.
-    pub(crate) fn checked(&self, led_partition: Led, interval_ms: u64) -> Option<CheckedSnapshot> {
+    pub(crate) fn checked(
+        &self,
+        led_partition: LedPartition,
+        interval_ms: u64,
+    ) -> Option<CheckedSnapshot> {
         let known = self.snapshots.lock().get(&led_partition).copied();
         known.filter(|snapshot| {
             !snapshot.is_corrupt && snapshot.checked.elapsed() < Duration::from_millis(interval_ms)

@@ -43,7 +43,7 @@ impl Quorum for purlin_metadata::Handle {
     }
 
     fn changed(&self, applied: u64, within: Duration) -> BoxFuture<'_, bool> {
-        Box::pin(self.wait_beyond(applied, within))
+        Box::pin(self.wait_applied_beyond(applied, within))
     }
 
     fn commit(&self, proposal: Proposal) -> BoxFuture<'_, Result<(), String>> {

@@ -5,16 +5,16 @@ use super::{Error, Tiering};
 use purlin_base::types::{Offset, PartitionId};
 use purlin_broker::kafka::tiered_storage::Removal;
 use purlin_metadata::Image;
-use purlin_metadata::state::receipts::Obstacle;
+use purlin_metadata::state::receipts::UnsavedCause;
 use serde::{Deserialize, Serialize};
 
 /// The progress of uploading the records of a [`Removal`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Saving {
+pub enum SaveProgress {
     Done,
     /// Tiering will not upload the remaining records, so a restore point has to reach this offset.
     NeedsPoint(Offset),
-    Blocked(Obstacle),
+    Blocked(UnsavedCause),
 }
 
 impl Tiering {
@@ -31,11 +31,12 @@ impl Tiering {
 
     /// Starts the upload unless it runs. If the topic is to be deleted, the partition refuses
     /// writes for `closed_ms`. May wait for the disk.
-    pub fn prepare_removal(&self, removal: Removal, closed_ms: u32) -> Saving {
-        self.prepare_as_leader(removal, closed_ms).unwrap_or(Saving::Blocked(Obstacle::NoLeader))
+    pub fn prepare_removal(&self, removal: Removal, closed_ms: u32) -> SaveProgress {
+        self.prepare_as_leader(removal, closed_ms)
+            .unwrap_or(SaveProgress::Blocked(UnsavedCause::NoLeader))
     }
 
-    fn prepare_as_leader(&self, removal: Removal, closed_ms: u32) -> Option<Saving> {
+    fn prepare_as_leader(&self, removal: Removal, closed_ms: u32) -> Option<SaveProgress> {
         let Removal { topic: id, index, upto } = removal;
         let image = self.metadata.image();
         let topic = image.topic_by_id(id)?;
@@ -56,32 +57,34 @@ impl Tiering {
         let is_deleted = end <= offsets.log_start;
         // A partition that only loses records can write its head later.
         if end == Offset::ZERO || (upto.is_some() && (is_deleted || is_committed)) {
-            return Some(Saving::Done);
+            return Some(SaveProgress::Done);
         }
         if is_fenced {
-            return Some(Saving::Blocked(Obstacle::BucketAhead));
+            return Some(SaveProgress::Blocked(UnsavedCause::BucketAhead));
         }
         if offsets.high_watermark < end {
-            return Some(Saving::Blocked(Obstacle::Upload));
+            return Some(SaveProgress::Blocked(UnsavedCause::Upload));
         }
         // An emptied log may have lost records that were never saved. A restore can tell that only
         // if a point has the log's end.
         let Some(config) = config.filter(|_| !is_deleted) else {
-            return Some(Saving::NeedsPoint(end));
+            return Some(SaveProgress::NeedsPoint(end));
         };
         if config.copy_disabled && !is_committed {
-            return Some(Saving::Blocked(Obstacle::CopyDisabled));
+            return Some(SaveProgress::Blocked(UnsavedCause::CopyDisabled));
         }
         let stable = end.min(offsets.last_stable);
-        Some(if !self.leaders.lock().get(&PartitionId::new(id, index))?.flush_for_deletion(stable) {
-            Saving::Blocked(Obstacle::Upload)
-        } else if stable == end {
-            Saving::Done
-        } else if config.copy_lag.is_some() {
-            // Restore points copy nothing of a topic with a copy lag.
-            Saving::Blocked(Obstacle::OpenTransaction)
-        } else {
-            Saving::NeedsPoint(end)
-        })
+        Some(
+            if !self.leaders.lock().get(&PartitionId::new(id, index))?.flush_for_deletion(stable) {
+                SaveProgress::Blocked(UnsavedCause::Upload)
+            } else if stable == end {
+                SaveProgress::Done
+            } else if config.copy_lag.is_some() {
+                // Restore points copy nothing of a topic with a copy lag.
+                SaveProgress::Blocked(UnsavedCause::OpenTransaction)
+            } else {
+                SaveProgress::NeedsPoint(end)
+            },
+        )
     }
 }

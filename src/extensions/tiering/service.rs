@@ -1,9 +1,11 @@
 //! The state that the tasks of tiering share on one node.
 
 use crate::competitors::CompetingClusters;
-use crate::limits::{LOOK_MS, OBJECT_BYTES, ROUNDS_MAX};
+use crate::limits::{CHECK_INTERVAL_MS, OBJECT_BYTES, ROUNDS_MAX};
 use crate::proof::{AccessIntent, ClaimProof};
-use crate::{Error, PartitionStatus, Points, Proposal, Quorum, Status, commit, handle, turns};
+use crate::{
+    Error, PartitionStatus, Proposal, Quorum, RestorePoints, Status, commit, handle, turns,
+};
 use purlin_base::env::spawn;
 use purlin_base::env::sync::Mutex;
 use purlin_base::types::LeaderEpoch;
@@ -30,7 +32,7 @@ pub(crate) struct BucketAccess {
     pub(crate) claim_read_error: Option<String>,
     pub(crate) fenced: Option<String>,
     /// Why the objects of deleted topics cannot be removed.
-    pub(crate) uncollected: Option<String>,
+    pub(crate) cleanup_error: Option<String>,
     pub(crate) problem: Option<String>,
 }
 
@@ -46,7 +48,7 @@ pub struct Tiering {
     /// This node's evidence that the bucket is not ahead.
     pub(crate) proof: tokio::sync::Mutex<Option<ClaimProof>>,
     pub(crate) competitors: CompetingClusters,
-    pub(crate) points: Points,
+    pub(crate) points: RestorePoints,
     /// Limits how many partitions change their tier at once. One such change is a round.
     pub(crate) rounds: Semaphore,
     pub(crate) round_queue: turns::FairQueue,
@@ -74,7 +76,7 @@ impl Tiering {
             commits: commit::CommitBatcher::default(),
             proof: Default::default(),
             competitors: CompetingClusters::default(),
-            points: Points::default(),
+            points: RestorePoints::default(),
             rounds: Semaphore::new(ROUNDS_MAX),
             round_queue: turns::FairQueue::default(),
             object_queue: turns::FairQueue::default(),
@@ -131,7 +133,7 @@ impl Tiering {
         self.check_claim(self.metadata.image().bucket_prefix(), AccessIntent::Probe).await
     }
 
-    pub fn points(&self) -> &Points {
+    pub fn points(&self) -> &RestorePoints {
         &self.points
     }
 
@@ -155,7 +157,7 @@ impl Tiering {
         self.leaders.lock().values().for_each(handle::Handle::flush);
         while self.store().is_ok() && self.leaders.lock().values().any(handle::Handle::is_flushing)
         {
-            tokio::time::sleep(std::time::Duration::from_millis(LOOK_MS / 10)).await;
+            tokio::time::sleep(std::time::Duration::from_millis(CHECK_INTERVAL_MS / 10)).await;
         }
     }
 
@@ -179,10 +181,19 @@ impl Tiering {
         });
         let partitions = partitions.collect();
         let counts = self.remote.counts();
-        let BucketAccess { url, problem, fenced, claim_read_error, uncollected, .. } =
+        let BucketAccess { url, problem, fenced, claim_read_error, cleanup_error, .. } =
             self.access.lock().clone();
         let is_disputed = self.competitors.is_disputed();
-        Status { url, problem, fenced, is_disputed, claim_read_error, uncollected, partitions, counts }
+        Status {
+            url,
+            problem,
+            fenced,
+            is_disputed,
+            claim_read_error,
+            cleanup_error,
+            partitions,
+            counts,
+        }
     }
 
     /// Proposes bounds in one entry, and applies the outcome to the partition. The controller skips

@@ -43,8 +43,13 @@ pub(super) async fn take(
         && can_extend(tier, &previous, start..offsets.end)?
         && !should_replace(tier, &previous, bytes)
     {
-        match extend(&tier.in_snapshot(previous.pointer.cluster)?, previous, offsets.end, verifies_objects)
-            .await
+        match extend(
+            &tier.in_snapshot(previous.pointer.cluster)?,
+            previous,
+            offsets.end,
+            verifies_objects,
+        )
+        .await
         {
             // The cleaner may have got further meanwhile.
             Ok(extended) if can_extend(tier, &previous, start..offsets.end)? => {
@@ -72,8 +77,7 @@ pub(super) fn has_lost(
     Snapshot { pointer, .. }: &Snapshot,
     offsets: Range<Offset>,
 ) -> Result<bool, Error> {
-    let (epoch, end) =
-        tier.partition.lookups().epoch_end_offset(tier.epoch, pointer.last_epoch)?;
+    let (epoch, end) = tier.partition.lookups().epoch_end_offset(tier.epoch, pointer.last_epoch)?;
     Ok(offsets.start < pointer.end
         && (epoch != pointer.last_epoch || end.min(offsets.end) < pointer.end))
 }
@@ -89,11 +93,7 @@ fn can_extend(
 
     Ok((pointer.first.0..pointer.end).contains(&offsets.start)
         && !has_lost(tier, previous, offsets)?
-        && tier
-            .partition
-            .history()
-            .horizon()
-            .is_some_and(|horizon| horizon.offset <= pointer.end))
+        && tier.partition.history().horizon().is_some_and(|horizon| horizon.offset <= pointer.end))
 }
 
 /// Whether `previous` should be replaced because it is too fragmented, too large or too old.
@@ -142,10 +142,14 @@ async fn add(
     change.generation = generation;
     while change.manifest.end() < end {
         let from = change.manifest.end();
-        let (_, bytes) =
-            spawn::in_place(|| tier.partition.uploads(tier.epoch).local_tail(from))?;
+        let (_, bytes) = spawn::in_place(|| tier.partition.uploads(tier.epoch).local_tail(from))?;
         change
-            .upload(Upload { offsets: from..end, bytes, remainder_bytes_min: 0, block_bytes: BLOCK_BYTES })
+            .upload(Upload {
+                offsets: from..end,
+                bytes,
+                remainder_bytes_min: 0,
+                block_bytes: BLOCK_BYTES,
+            })
             .await?;
         if change.manifest.end() == from {
             // Compaction has left nothing of the rest.

@@ -25,7 +25,7 @@ pub struct Status {
     /// Why the keeper cannot read the claim.
     pub claim_read_error: Option<String>,
     /// Why the controller cannot remove the objects of deleted topics.
-    pub uncollected: Option<String>,
+    pub cleanup_error: Option<String>,
     /// The tiered partitions that this node leads.
     pub partitions: Vec<PartitionStatus>,
     pub counts: purlin_remote::Counts,
@@ -49,8 +49,10 @@ impl Status {
     /// The findings about the bucket, and about the uploads of the partitions that this node leads.
     pub fn findings(&self) -> Vec<Finding> {
         // An idle cluster has no upload that would report an unusable bucket.
-        let has_no_partition_problem = self.partitions.iter().all(|partition| partition.problem.is_none());
-        let claim_read_error = self.claim_read_error.as_deref().filter(|_| has_no_partition_problem);
+        let has_no_partition_problem =
+            self.partitions.iter().all(|partition| partition.problem.is_none());
+        let claim_read_error =
+            self.claim_read_error.as_deref().filter(|_| has_no_partition_problem);
         let unusable = self.problem.as_deref().or(claim_read_error).map(|cause| {
             let message = format!(
                 "it cannot use {}, so it uploads nothing: {}; check {REMOTE_URL}, and this node's \
@@ -81,16 +83,17 @@ impl Status {
         });
         let unusable = fenced.or(unusable);
         // Causes are long and mostly the same, so only the first is shown.
-        let finding_with_cause = |code, what, cause: fn(&PartitionStatus) -> Option<&String>, next| {
-            let all = || {
-                self.partitions
-                    .iter()
-                    .filter_map(|partition| Some((&partition.name, cause(partition)?)))
+        let finding_with_cause =
+            |code, what, cause: fn(&PartitionStatus) -> Option<&String>, next| {
+                let all = || {
+                    self.partitions
+                        .iter()
+                        .filter_map(|partition| Some((&partition.name, cause(partition)?)))
+                };
+                let (name, first) = all().next()?;
+                let names = all().map(|(name, _)| name.to_string()).collect();
+                listing(code, what, names, &format!("{name} reports: {first}; {next}"))
             };
-            let (name, first) = all().next()?;
-            let names = all().map(|(name, _)| name.to_string()).collect();
-            listing(code, what, names, &format!("{name} reports: {first}; {next}"))
-        };
         let failing = finding_with_cause(
             codes::REMOTE_UPLOAD_FAILING,
             "uploads or remote expiry fail, so records stay on the local disks",
@@ -122,7 +125,7 @@ impl Status {
             .collect(),
             "check remote.log.manager.copy.max.bytes.per.second and the bandwidth to the object store",
         );
-        let uncollected = self.uncollected.as_ref().map(|cause| {
+        let cleanup_error = self.cleanup_error.as_ref().map(|cause| {
         let message = format!(
             "it cannot remove the objects of deleted topics or old snapshots: {cause}; check that \
              it may list and delete in the object store"
@@ -130,7 +133,7 @@ impl Status {
         codes::REMOTE_CLEANUP_FAILING.finding(message)
     });
         let uploads = if unusable.is_some() { [unusable, None] } else { [failing, lagging] };
-        uploads.into_iter().chain([disputed, unreadable, uncollected]).flatten().collect()
+        uploads.into_iter().chain([disputed, unreadable, cleanup_error]).flatten().collect()
     }
 
     /// Exports the metrics of the object store, and of the tiered partitions that this node leads.
@@ -223,7 +226,7 @@ mod tests {
                 fenced: None,
                 is_disputed: false,
                 claim_read_error: None,
-                uncollected: None,
+                cleanup_error: None,
                 partitions,
                 counts: Default::default(),
             };

@@ -3,7 +3,7 @@
 use super::handle::TaskSettings;
 use super::service::BucketAccess;
 use super::{Error, Tiering, leader};
-use crate::limits::{BACKOFF_MS_MAX, LOOK_MS, RETRY_MS, ROUNDS_MAX, THREADS_MAX};
+use crate::limits::{BACKOFF_MS_MAX, CHECK_INTERVAL_MS, RETRY_MS, ROUNDS_MAX, THREADS_MAX};
 use futures::future::BoxFuture;
 use purlin_base::env::shutdown::Shutdown;
 use purlin_base::env::spawn;
@@ -136,7 +136,8 @@ impl Tiering {
             let applied = image.applied_count();
             drop(image);
             // The pause grows with the work, so that passes over all topics take little CPU.
-            sleep(Duration::from_millis(LOOK_MS / 5).max(started_at.elapsed() * 20)).await;
+            sleep(Duration::from_millis(CHECK_INTERVAL_MS / 5).max(started_at.elapsed() * 20))
+                .await;
             self.metadata.changed(applied, Duration::from_millis(BACKOFF_MS_MAX)).await;
         }
     }
@@ -160,20 +161,26 @@ impl Tiering {
         self.remote.maintain(&settings);
         if settings.url != self.access.lock().url {
             connection.take().inspect(AbortHandle::abort);
-            *self.access.lock() = BucketAccess { url: settings.url.clone(), ..BucketAccess::default() };
+            *self.access.lock() =
+                BucketAccess { url: settings.url.clone(), ..BucketAccess::default() };
             *connection = settings.url.clone().map(|url| {
                 let connecting = Arc::clone(self).connect(url, settings.instance_credentials);
                 spawn::spawn("bucket", connecting).abort_handle()
             });
         }
         if settings.url.is_none() {
-            let is_needed = wanted_tasks.values().any(|task_settings| task_settings.config.is_some());
+            let is_needed =
+                wanted_tasks.values().any(|task_settings| task_settings.config.is_some());
             self.set_problem(is_needed.then(|| "no node sets purlin.remote.url".to_owned()));
         }
         let mut leaders = self.leaders.lock();
-        leaders.retain(|key, leader| wanted_tasks.get(key).is_some_and(|task_settings| leader.update(*task_settings)));
+        leaders.retain(|key, leader| {
+            wanted_tasks.get(key).is_some_and(|task_settings| leader.update(*task_settings))
+        });
         for (key, task_settings) in wanted_tasks {
-            leaders.entry(key).or_insert_with(|| leader::start(Arc::clone(self), key, task_settings));
+            leaders
+                .entry(key)
+                .or_insert_with(|| leader::start(Arc::clone(self), key, task_settings));
         }
         Ok(())
     }
@@ -195,8 +202,13 @@ impl Tiering {
             for (index, committed) in topic.partitions() {
                 if committed.leader == Some(self.host.node) {
                     let epoch = committed.leader_epoch;
-                    let task_settings =
-                        TaskSettings { epoch, config, upload_interval_ms, sweep_interval_ms, grace_ms };
+                    let task_settings = TaskSettings {
+                        epoch,
+                        config,
+                        upload_interval_ms,
+                        sweep_interval_ms,
+                        grace_ms,
+                    };
                     wanted_tasks.insert(PartitionId::new(topic.id, index), task_settings);
                 }
             }
@@ -241,7 +253,7 @@ impl Tiering {
     /// Waits until this node may write to the bucket, and returns the prefix for which that holds.
     /// `held_prefix` is the prefix that it last wrote under.
     async fn wait_for_claim(&self, store: &Store, held_prefix: Option<ClusterId>) -> ClusterId {
-        let mut pause_ms = LOOK_MS / 5;
+        let mut pause_ms = CHECK_INTERVAL_MS / 5;
         let mut tried_prefix = held_prefix;
         loop {
             let before = self.metadata.image();
@@ -262,7 +274,7 @@ impl Tiering {
                 Err(Error::Fenced(cause)) => {
                     self.set_fenced(&cause);
                     self.stay_fenced(store, &before, held_prefix == Some(prefix)).await;
-                    pause_ms = LOOK_MS / 5;
+                    pause_ms = CHECK_INTERVAL_MS / 5;
                 }
                 // Health reports a missing quorum separately.
                 Err(Error::Metadata(_) | Error::Superseded) => {}
@@ -286,13 +298,14 @@ impl Tiering {
         let mut has_failed = false;
         loop {
             let since = Instant::now();
-            let failure = self.dispute(store, before.bucket_prefix(), lost_bucket_while_running).await.err();
+            let failure =
+                self.dispute(store, before.bucket_prefix(), lost_bucket_while_running).await.err();
             if let Some(error) = failure.as_ref().filter(|_| !has_failed) {
                 purlin_base::warn!(%error, "cannot object in the bucket, so the other copy of this cluster may delete records there");
             }
             has_failed = failure.is_some();
             let retry_ms = if has_failed { BACKOFF_MS_MAX } else { FENCED_RETRY_MS };
-            sleep(Duration::from_millis(LOOK_MS / 5)).await;
+            sleep(Duration::from_millis(CHECK_INTERVAL_MS / 5)).await;
             let due = until(|| is_over() || self.is_watch_due(since));
             let _ = timeout(Duration::from_millis(retry_ms), due).await;
             if is_over() {
@@ -328,6 +341,6 @@ impl Tiering {
 
 async fn until(is_done: impl Fn() -> bool) {
     while !is_done() {
-        sleep(Duration::from_millis(LOOK_MS)).await;
+        sleep(Duration::from_millis(CHECK_INTERVAL_MS)).await;
     }
 }

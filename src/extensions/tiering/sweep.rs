@@ -12,7 +12,7 @@ use purlin_base::ordered::CollectTree as _;
 use purlin_base::types::mutant::Mutant;
 use purlin_base::types::tier::{Head, ObjectId};
 use purlin_remote::format::{head_id, object_id};
-use purlin_remote::heads::{self, Retired};
+use purlin_remote::heads::{self, RetiredHead};
 use purlin_remote::{Entry, Inventory, Objects};
 use std::collections::BTreeSet;
 
@@ -45,7 +45,7 @@ pub(super) async fn sweep(
     let heads = store.list(&home.heads(*index)).await?;
     let has_head = heads.contains_key(&home.head(*index, generation));
     remove_old_heads(tier, heads.into_keys().collect()).await?;
-    let retired = Retired::list(store, &home.retired(*index)).await?;
+    let retired = RetiredHead::list(store, &home.retired(*index)).await?;
     let (expired, kept) =
         retired.split_at(retired.iter().take_while(|head| grace.is_over(head.since)).count());
     let listed = store.list(&home.objects(*index)).await?;
@@ -109,7 +109,7 @@ fn ids(inventory: &Inventory) -> BTreeSet<ObjectId> {
 /// Returns the generation and the objects of a retired head, or `None` if its index is lost.
 pub(super) async fn inventory_of(
     objects: Objects<'_>,
-    head: &Retired,
+    head: &RetiredHead,
 ) -> Result<Option<(u64, Inventory)>, purlin_remote::Error> {
     let read = async {
         let pointer = head.read(objects.store).await?.pointer;
@@ -130,7 +130,9 @@ pub(super) async fn remove_old_heads(
 ) -> Result<(), Error> {
     let PartitionTier { tiering, store, home, index, bounds, .. } = tier;
 
-    old.retain(|name| head_id(name).is_some_and(|(_, generation)| generation < bounds.generation()));
+    old.retain(|name| {
+        head_id(name).is_some_and(|(_, generation)| generation < bounds.generation())
+    });
     if old.is_empty() {
         return Ok(());
     }
@@ -140,8 +142,13 @@ pub(super) async fn remove_old_heads(
     if bounds.pointer().is_none()
         && let Some(last) = heads::newest(store, home, *index).await?
     {
-        Retired::write(store, home, *index, &Head { written: tiering.host.clock.now(), ..last })
-            .await?;
+        RetiredHead::write(
+            store,
+            home,
+            *index,
+            &Head { written: tiering.host.clock.now(), ..last },
+        )
+        .await?;
     }
     Ok(store.remove(&old).await?)
 }

@@ -4,7 +4,7 @@ use super::proof::AccessIntent;
 use super::{Error, Tiering};
 use purlin_base::types::tier::{Head, ObjectId, Pointer};
 use purlin_base::types::{Offset, PartitionId};
-use purlin_remote::heads::{self, Retired};
+use purlin_remote::heads::{self, RetiredHead};
 use purlin_remote::{Entry, Home};
 
 impl Tiering {
@@ -35,7 +35,7 @@ impl Tiering {
             && let Some(head) = heads::newest(&store, &home, index).await?
         {
             let head = Head { pointer: current, written: self.host.clock.now(), ..head };
-            Retired::write(&store, &home, index, &head).await?;
+            RetiredHead::write(&store, &home, index, &head).await?;
         }
         let object = ObjectId {
             generation: bounds.generation() + 1,

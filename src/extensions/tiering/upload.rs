@@ -136,7 +136,8 @@ impl<'a> PartitionTier<'a> {
         for _ in 0..MEMORY_ATTEMPTS_MAX {
             let pack = move || builder.object().map(|object| (object, builder));
             let object;
-            (object, builder) = spawn::blocking("upload", pack).await.ok_or(Error::Superseded)??;
+            (object, builder) =
+                spawn::blocking("upload", pack).await.ok_or(Error::Superseded)??;
             if !object.blocks.is_empty() {
                 return Ok(Some(((object, memory), builder.plan)));
             }

@@ -1,11 +1,11 @@
 //! Checks a partition's objects for `purlin cluster verify`, and has the lost ones uploaded again.
 
 use super::change::PartitionTier;
-use super::{Error, Led, Tiering};
+use super::{Error, LedPartition, Tiering};
 use purlin_admin_api::audit::{TierCheck, TierStatus};
 use purlin_base::ordered::SortDyn as _;
-use purlin_base::types::tier::Pointer;
 use purlin_base::types::PartitionId;
+use purlin_base::types::tier::Pointer;
 use purlin_remote::{Entry, Home, Objects};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -26,14 +26,16 @@ pub async fn verify(
 ) -> Option<(TierStatus, Option<String>)> {
     let PartitionId { topic_id: topic, partition: index } = id;
     let partition = tiering.host.table.by_id(topic, index)?;
-    let led_partition = Led { topic, index, epoch: partition.leader_epoch() };
+    let led_partition = LedPartition { topic, index, epoch: partition.leader_epoch() };
     let bounds = || Some(tiering.metadata.image().topic_by_id(topic)?.bounds(index));
-    let current = || bounds()?.pointer().or_else(|| Some(tiering.points.snapshot(led_partition)?.pointer));
+    let current =
+        || bounds()?.pointer().or_else(|| Some(tiering.points.snapshot(led_partition)?.pointer));
     let is_tiered = bounds()?.pointer().is_some();
     let first = current()?;
     let mut lost = Vec::new();
     let checked = async {
-        let tier = PartitionTier::new(tiering, &partition, led_partition.epoch, Default::default())?;
+        let tier =
+            PartitionTier::new(tiering, &partition, led_partition.epoch, Default::default())?;
         let tier = if is_tiered { tier } else { tier.in_snapshot(first.cluster)? };
         let objects = Objects { home: &Home::new(first.cluster, topic), ..tier.objects() };
         let directory = objects.home.heads(index);
@@ -76,12 +78,7 @@ pub async fn verify(
         Err(error) => return Some((TierStatus::Incomplete, Some(error.to_string()))),
     };
     tiering.points.note_corruption(led_partition);
-    tiering
-        .leaders
-        .lock()
-        .get(&id)
-        .filter(|_| is_tiered)
-        .inspect(|leader| leader.repair(lost));
+    tiering.leaders.lock().get(&id).filter(|_| is_tiered).inspect(|leader| leader.repair(lost));
     Some((TierStatus::Damaged, Some(cause)))
 }
 

@@ -7,7 +7,7 @@ use purlin_coordinator::Coordinators;
 use purlin_metadata::state::configs::StaticConfigs;
 use purlin_replication::partition::Table;
 use purlin_rpc::Peers;
-use purlin_security::access::{Enforced, Rules};
+use purlin_security::access::{EnforcedRules, Rules};
 use purlin_settings::config::BrokerConfig;
 use std::ops::Deref;
 use std::sync::Arc;
@@ -26,7 +26,7 @@ pub struct Core {
 
 impl Core {
     /// The access rules of `image`, as this node enforces them.
-    pub fn enforced<'a>(&self, image: &'a purlin_metadata::Image) -> Enforced<'a> {
+    pub fn enforced<'a>(&self, image: &'a purlin_metadata::Image) -> EnforcedRules<'a> {
         image.enforced(self.node, &self.config)
     }
 
@@ -54,7 +54,7 @@ impl Handles {
         let quorum = tokio::time::timeout(wait, self.metadata.quorum()).await;
         let quorum = quorum.map_err(|_| "the controller does not respond")?;
         let committed = quorum.map_err(|error| error.to_string())?.high_watermark;
-        let is_current = self.metadata.wait_beyond(committed.saturating_sub(1), wait).await;
+        let is_current = self.metadata.wait_applied_beyond(committed.saturating_sub(1), wait).await;
         if is_current { Ok(()) } else { Err("this node's metadata lags".to_owned()) }
     }
 

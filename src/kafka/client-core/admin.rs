@@ -421,9 +421,11 @@ impl Admin {
             .collect();
         let isolation = Isolation::ReadUncommitted;
         let earliest =
-            list_offsets(&self.cluster, name, &led_partitions, OffsetQuery::Earliest, isolation).await?;
+            list_offsets(&self.cluster, name, &led_partitions, OffsetQuery::Earliest, isolation)
+                .await?;
         let latest =
-            list_offsets(&self.cluster, name, &led_partitions, OffsetQuery::Latest, isolation).await?;
+            list_offsets(&self.cluster, name, &led_partitions, OffsetQuery::Latest, isolation)
+                .await?;
         Ok(earliest
             .into_iter()
             .filter_map(|(number, start)| Some((number, (start, *latest.get(&number)?))))

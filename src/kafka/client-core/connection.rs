@@ -251,7 +251,8 @@ impl Connection {
     /// broker may close the connection afterwards.
     pub(crate) async fn required_mechanisms(&self) -> Vec<Str> {
         let response = self.call(&SaslHandshakeRequest::default()).await.ok();
-        let response = response.filter(|response| response.error_code == ErrorCode::UnsupportedSaslMechanism);
+        let response =
+            response.filter(|response| response.error_code == ErrorCode::UnsupportedSaslMechanism);
         response.map(|response| response.mechanisms).unwrap_or_default()
     }
 
@@ -394,7 +395,11 @@ impl Connection {
                 .outgoing
                 .try_send(OutgoingFrame { chunks, written: None })
                 .map_err(|_| self.disconnected())?;
-            in_flight.waiting.push_back(InFlightRequest { correlation_id, response: sender, _permit: permit });
+            in_flight.waiting.push_back(InFlightRequest {
+                correlation_id,
+                response: sender,
+                _permit: permit,
+            });
         }
         Ok(UntypedPending {
             connection: self.clone(),
@@ -498,7 +503,8 @@ impl Shared {
         let _ = self.ended.set(error);
         self.permits.close();
         let waiting = {
-            let mut in_flight = self.in_flight.lock().expect("invariant: nothing panics under this lock");
+            let mut in_flight =
+                self.in_flight.lock().expect("invariant: nothing panics under this lock");
             std::mem::take(&mut in_flight.waiting)
         };
         drop(waiting);
@@ -640,10 +646,13 @@ async fn read_frame(read: &mut BufReader<TimedReader>) -> io::Result<Bytes> {
 fn deliver_response(shared: &Shared, frame: Bytes, is_pipe: bool) -> Result<(), String> {
     let correlation_id = (&frame[..4]).get_i32();
     let waiting = {
-        let mut in_flight = shared.in_flight.lock().expect("invariant: nothing panics under this lock");
+        let mut in_flight =
+            shared.in_flight.lock().expect("invariant: nothing panics under this lock");
         let index =
             in_flight.waiting.iter().position(|request| request.correlation_id == correlation_id);
-        index.filter(|index| *index == 0 || is_pipe).and_then(|index| in_flight.waiting.remove(index))
+        index
+            .filter(|index| *index == 0 || is_pipe)
+            .and_then(|index| in_flight.waiting.remove(index))
     };
     let unexpected = || format!("a response with unexpected correlation id {correlation_id}");
     // The send fails only if the caller has stopped waiting.

@@ -73,7 +73,9 @@ impl Coordinator {
         let response = self.cluster.call_any(&find_coordinator(&self.group, self.key_type)).await?;
         // The response has one coordinator up to version 3, and a list from version 4.
         let (code, message, node) = match response.coordinators.first() {
-            Some(coordinator) => (coordinator.error_code, &coordinator.error_message, coordinator.node_id),
+            Some(coordinator) => {
+                (coordinator.error_code, &coordinator.error_message, coordinator.node_id)
+            }
             None => (response.error_code, &response.error_message, response.node_id),
         };
         if code.is_err() {

@@ -1,8 +1,8 @@
 //! Builds the requests that several callers send, and reads error codes. Each caller chooses its
 //! broker and retries.
 
-use crate::admin::TopicPartition;
 use super::Error;
+use crate::admin::TopicPartition;
 use bytes::Bytes;
 use purlin_admin_api::lag::Detail;
 use purlin_admin_api::tags::POSITION_TAG;
@@ -35,16 +35,21 @@ pub const TOPIC_RESOURCE: i8 = 2;
 pub const GROUP_KEY: i8 = 0;
 
 /// A topic, a partition, and the leader epoch that the broker must have, if any.
-pub type Led<'a> = (&'a str, i32, LeaderEpoch);
+pub type PartitionWithEpoch<'a> = (&'a str, i32, LeaderEpoch);
 
 /// The offsets at `timestamp`. The partitions of a topic must be adjacent.
-pub fn list_offsets(partitions: &[Led<'_>], timestamp: i64, timeout_ms: i32) -> ListOffsetsRequest {
-    let row = |&(_, partition, current_leader_epoch): &Led<'_>| ListOffsetsPartition {
-        partition_index: PartitionIndex(partition),
-        current_leader_epoch,
-        timestamp,
-        ..Default::default()
-    };
+pub fn list_offsets(
+    partitions: &[PartitionWithEpoch<'_>],
+    timestamp: i64,
+    timeout_ms: i32,
+) -> ListOffsetsRequest {
+    let row =
+        |&(_, partition, current_leader_epoch): &PartitionWithEpoch<'_>| ListOffsetsPartition {
+            partition_index: PartitionIndex(partition),
+            current_leader_epoch,
+            timestamp,
+            ..Default::default()
+        };
     let topics = partitions.chunk_by(|a, b| a.0 == b.0).map(|of_topic| ListOffsetsTopic {
         name: Str::from(of_topic[0].0),
         partitions: of_topic.iter().map(row).collect(),

@@ -4,7 +4,7 @@
 use super::group::record::share::ShareRecord;
 use super::group::record::streams::StreamsRecord;
 use super::group::record::{ClassicGroupValue, Record};
-use super::machine::Encoded;
+use super::machine::EncodedRecord;
 use crate::limits::metrics::LOGGED_CHANGES_MAX;
 use purlin_base::metrics;
 
@@ -14,9 +14,9 @@ const LOGGED_MEMBERS_MAX: usize = 10;
 const LOGGED_NAME_BYTES_MAX: usize = 256;
 
 /// Logs the group changes in the records of one step, and counts rebalances.
-pub(super) fn report(records: &[Encoded]) {
+pub(super) fn report(records: &[EncodedRecord]) {
     let mut logged = 0;
-    for Encoded { key, value } in records.iter().filter(|record| !record.is_offset()) {
+    for EncodedRecord { key, value } in records.iter().filter(|record| !record.is_offset()) {
         let Ok(Some(record)) = Record::decode(key.clone(), value.clone()) else {
             if let Ok(Some((group, record))) = ShareRecord::decode(key.clone(), value.clone()) {
                 if matches!(record, ShareRecord::Target(Some(_))) {
@@ -74,7 +74,11 @@ fn log(record: &Record) -> bool {
             "group member joined or changed its subscription"
         ),
         Record::Member { group, member, value: None } => {
-            purlin_base::info!(group = truncated(group), member = truncated(member), "group member left");
+            purlin_base::info!(
+                group = truncated(group),
+                member = truncated(member),
+                "group member left"
+            );
         }
         // A group that changes its protocol is removed under the old one.
         Record::ClassicGroup { group, value: None } => {

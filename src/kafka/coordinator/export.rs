@@ -96,7 +96,12 @@ impl Coordinators {
                 None => all.unread_shards.extend([shard]),
             }
         }
-        all.merge(join_all(by_leader.iter().map(|(node, led_shards)| self.export_node(*node, led_shards))).await);
+        all.merge(
+            join_all(
+                by_leader.iter().map(|(node, led_shards)| self.export_node(*node, led_shards)),
+            )
+            .await,
+        );
         all
     }
 

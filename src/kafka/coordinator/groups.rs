@@ -9,7 +9,7 @@ use super::group::{
     Call, Caller, CopyMode, Effects, Groups, Request, Response, ShareRequest, ShareResponse, Viewer,
 };
 use super::machine::{
-    Access, Encoded, Entry, Machine, Now, Output, ReplayError, Ticket, Topics, TopicsChange,
+    Access, EncodedRecord, Entry, Machine, Now, Output, ReplayError, Ticket, Topics, TopicsChange,
 };
 use super::runtime::Driver;
 use futures::future::BoxFuture;
@@ -192,7 +192,7 @@ impl Driver<Groups> for Settings {
         Groups::new(self.group_config())
     }
 
-    fn appended(&self, records: &[Encoded]) {
+    fn appended(&self, records: &[EncodedRecord]) {
         super::changes::report(records);
     }
 

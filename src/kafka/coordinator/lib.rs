@@ -86,7 +86,7 @@ pub struct GroupOffset {
 }
 
 impl Coordinators {
-    /// Coordinators of the groups whose partitions this node leads. [`Self::oversee`] has to run
+    /// Coordinators of the groups whose partitions this node leads. [`Self::run_shards`] has to run
     /// beside them. Transactions use default settings, and reach no other node.
     #[must_use]
     pub fn new(
@@ -144,15 +144,15 @@ impl Coordinators {
     }
 
     /// Starts and ends shards as leaderships change, until the shutdown.
-    pub async fn oversee(self: Arc<Self>, shutdown: Shutdown) {
-        let transactions = self.transactions.runtime.oversee(shutdown.clone());
-        let shares = self.shares.runtime.oversee(shutdown.clone());
-        futures::join!(self.groups.oversee(shutdown), transactions, shares);
+    pub async fn run_shards(self: Arc<Self>, shutdown: Shutdown) {
+        let transactions = self.transactions.runtime.run_shards(shutdown.clone());
+        let shares = self.shares.runtime.run_shards(shutdown.clone());
+        futures::join!(self.groups.run_shards(shutdown), transactions, shares);
     }
 
-    /// As [`Self::oversee`], compiled in this crate instead of the caller's.
-    pub fn oversee_boxed(self: Arc<Self>, shutdown: Shutdown) -> BoxFuture<'static, ()> {
-        Box::pin(self.oversee(shutdown))
+    /// As [`Self::run_shards`], compiled in this crate instead of the caller's.
+    pub fn run_shards_boxed(self: Arc<Self>, shutdown: Shutdown) -> BoxFuture<'static, ()> {
+        Box::pin(self.run_shards(shutdown))
     }
 
     /// Makes sure that the offsets topic exists.

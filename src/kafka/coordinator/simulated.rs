@@ -1,6 +1,6 @@
 //! Runs the coordinators without a metadata quorum or sockets, for the deterministic simulation.
 
-pub use super::runtime::surroundings::{PeerCall, Surroundings};
+pub use super::runtime::surroundings::{PeerCall, SimulatedEnvironment};
 
 use super::runtime::LocalNode;
 use super::runtime::source::Source;
@@ -14,9 +14,9 @@ use purlin_settings::config::BrokerConfig;
 use std::sync::Arc;
 
 impl Coordinators {
-    /// Coordinators that [`Self::follow`] keeps current, in place of [`Self::oversee`].
+    /// Coordinators that [`Self::follow`] keeps current, in place of [`Self::run_shards`].
     pub fn simulated(
-        environment: &Arc<Surroundings>,
+        environment: &Arc<SimulatedEnvironment>,
         partitions: Arc<Table>,
         clock: Arc<dyn Clock>,
         config: &BrokerConfig,
@@ -27,7 +27,7 @@ impl Coordinators {
         Self::assemble(local, Settings::of(config), config, Some(network))
     }
 
-    /// One round of [`Self::oversee`].
+    /// One round of [`Self::run_shards`].
     pub fn follow(&self, image: &Image, delta: &Delta) {
         if let Some(change) = change(image, delta) {
             self.groups.all().iter().for_each(|shard| shard.topics_changed(&change));

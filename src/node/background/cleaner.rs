@@ -5,9 +5,9 @@
 
 use crate::replicas::audit::Auditor;
 use crate::vitals::Vitals;
-use purlin_base::types::PartitionId;
 use purlin_base::env::rate::Limiter;
 use purlin_base::ordered::SortDyn as _;
+use purlin_base::types::PartitionId;
 use purlin_base::types::memory::Pool;
 use purlin_settings::broker;
 
@@ -17,7 +17,7 @@ use purlin_base::env::shutdown::Shutdown;
 use purlin_base::env::spawn;
 use purlin_broker::delivery::DeadLetterTopics;
 use purlin_replication::partition::Partition;
-use purlin_storage::compact::Compacted;
+use purlin_storage::compact::CompactionStats;
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -148,7 +148,8 @@ fn compact_due_logs(
         } else {
             COMPACTION_PAUSE_MS_MAX
         };
-        let partition_id = PartitionId::new(partition.topic_id(), partition.topic_partition().partition);
+        let partition_id =
+            PartitionId::new(partition.topic_id(), partition.topic_partition().partition);
         let compacted = auditor
             .sessions
             .begin_compaction(partition_id, wait_ms)
@@ -205,7 +206,7 @@ fn compact(cleaner: &Cleaner, partition: &Partition, stopping: &Shutdown) -> boo
     }
 }
 
-fn report(partition: &Partition, compacted: &Compacted, took: Duration) {
+fn report(partition: &Partition, compacted: &CompactionStats, took: Duration) {
     purlin_base::info!(
         partition = %partition.topic_partition(),
         upto = %compacted.upto,

@@ -5,9 +5,9 @@
 
 use crate::replicas::reconcile::Reconciler;
 use crate::vitals::Vitals;
-use purlin_base::types::PartitionId;
 use purlin_base::env::shutdown::Shutdown;
 use purlin_base::env::spawn;
+use purlin_base::types::PartitionId;
 use purlin_base::types::bounds::LogBounds;
 use purlin_broker::delivery::DeadLetterTopics;
 use purlin_catalog::CatalogService;
@@ -16,7 +16,7 @@ use purlin_metadata::Image;
 use purlin_metadata::limits::METADATA_PROPOSAL_TIMEOUT_MS;
 use purlin_metadata::state::bounds::{Advance, AdvanceBounds, Bound};
 use purlin_replication::partition::{self, Partition, Table};
-use purlin_storage::Removed;
+use purlin_storage::RemovedSegment;
 use purlin_storage::compact::Expiry;
 use std::sync::Arc;
 use std::time::Duration;
@@ -107,13 +107,15 @@ pub(crate) fn retain<P>(
         }
         let is_mirrored = image.state().mirrors().is_mirrored(topic_id);
         let saved = saved.filter(|_| image.has_snapshots(topic));
-        let saved_end = saved.map(|ends| ends.get(&PartitionId::new(topic_id, index)).copied().unwrap_or_default());
+        let saved_end = saved
+            .map(|ends| ends.get(&PartitionId::new(topic_id, index)).copied().unwrap_or_default());
         match partition.history().retention_start(&image.retention_pauses(topic, index)) {
             Ok(Some((start, epoch))) => {
-                let start = dead_letter_topics.held_from(partition).map_or(start, |from| from.min(start));
+                let start =
+                    dead_letter_topics.held_from(partition).map_or(start, |from| from.min(start));
                 let start = saved_end.map_or(start, |end| end.min(start));
                 let start =
-                    if is_mirrored { start.min(partition.source_start.offset()) } else { start };
+                    if is_mirrored { start.min(partition.upstream_start.offset()) } else { start };
                 if start > bounds(image, partition).log_start {
                     let advance = Advance::log_start(topic_id, index, epoch, start);
                     advances.extend(
@@ -137,7 +139,7 @@ pub(crate) fn adopt(table: &Table, image: &Image) {
     }
 }
 
-fn report(partition: &Partition, removed: Result<Vec<Removed>, partition::Error>) {
+fn report(partition: &Partition, removed: Result<Vec<RemovedSegment>, partition::Error>) {
     let partition = partition.topic_partition();
     match removed {
         Ok(removed) if removed.is_empty() => {}
@@ -169,7 +171,9 @@ pub(crate) fn horizons(table: &Table, image: &Image) -> Vec<AdvanceBounds> {
 /// expires, so that it can return without copying the log afresh.
 pub(crate) fn expiry(image: &Image, partition: &Partition) -> Expiry {
     let partition_state = image.partition(partition.topic_partition());
-    if partition_state.is_none_or(|partition_state| partition_state.isr.len() < partition_state.replicas.len()) {
+    if partition_state
+        .is_none_or(|partition_state| partition_state.isr.len() < partition_state.replicas.len())
+    {
         return Expiry::Deferred;
     }
     // The reconciler may not have seen this image yet.

@@ -10,7 +10,7 @@ use purlin_base::env::sync::Mutex;
 use purlin_base::types::memory::Pool;
 use purlin_broker::handles::Handles;
 use purlin_settings::broker::HTTP_IDEMPOTENCY_MS;
-use purlin_storage::{Keys, Shared};
+use purlin_storage::{Keys, SharedResources};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -46,7 +46,7 @@ impl State {
 /// Runs until the shutdown.
 pub(crate) async fn watch(
     node: Arc<Handles>,
-    logs: Arc<Shared>,
+    logs: Arc<SharedResources>,
     keys: Arc<State>,
     mut shutdown: Shutdown,
 ) {
@@ -68,7 +68,7 @@ pub(crate) fn lifetime_ms(node: &Handles) -> i64 {
     image.in_force(None, node.node, &node.statics(), |layers| HTTP_IDEMPOTENCY_MS.get(layers))
 }
 
-fn sweep(node: &Handles, logs: &Shared, keys: &State) {
+fn sweep(node: &Handles, logs: &SharedResources, keys: &State) {
     let lifetime_ms = lifetime_ms(node);
     let partitions = node.table.all();
     let mut usage = Usage::default();
@@ -92,7 +92,8 @@ fn sweep(node: &Handles, logs: &Shared, keys: &State) {
     };
     // While some memory is free, the largest table may take all of it.
     let largest = counts.iter().max().unwrap_or(&0) + allowed.saturating_sub(total);
-    let partition_max = usize::try_from(budget.bytes() / BUDGET_BYTES_PER_KEY).unwrap_or(usize::MAX);
+    let partition_max =
+        usize::try_from(budget.bytes() / BUDGET_BYTES_PER_KEY).unwrap_or(usize::MAX);
     let limit = fair_limit(counts, allowed).min(largest).min(partition_max);
     logs.limit_keys(limit.max(KEYS_MIN));
     *keys.0.lock() = usage;

@@ -13,7 +13,7 @@ use purlin_replication::partition::Notices;
 use purlin_replication::partition::fetcher::Manager;
 use purlin_replication::replica::{FlushReport, IsrProposal};
 use purlin_settings::broker::REPLICA_LAG_TIME_MAX_MS;
-use purlin_storage::Shared;
+use purlin_storage::SharedResources;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 use tokio::sync::Notify;
@@ -130,7 +130,7 @@ pub(crate) async fn checkpoint(
 }
 
 /// Waits until so many bytes were flushed.
-async fn flushed(bytes: u64, logs: &Shared) {
+async fn flushed(bytes: u64, logs: &SharedResources) {
     let before = logs.flushed_bytes();
     while logs.flushed_bytes() - before < bytes {
         pulse::sleep(FLUSHED_CHECK_INTERVAL).await;
@@ -190,7 +190,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn what_is_flushed_in_any_log_brings_the_next_recovery_point_near() {
         let disk = Arc::new(MemoryDisk::new());
-        let logs = Shared::new(disk.clone(), Path::new("/data"));
+        let logs = SharedResources::new(disk.clone(), Path::new("/data"));
         let open = |name: &str| {
             let hints = OpenHints { shared: Some(Arc::clone(&logs)), ..OpenHints::default() };
             let dir = Path::new("/data").join(name);

@@ -55,9 +55,9 @@ pub(crate) fn save(
         Some(stored) => {
             let text = format!("{ADDRESS_PREFIX}{stored}\n");
             let written = replace_small(disk, &root.join(ADDRESS), text.as_bytes());
-            written.or_else(
-                |error| if stored.is_empty() { write_empty(disk, root, ADDRESS) } else { Err(error) },
-            )
+            written.or_else(|error| {
+                if stored.is_empty() { write_empty(disk, root, ADDRESS) } else { Err(error) }
+            })
         }
         None => Ok(()),
     }

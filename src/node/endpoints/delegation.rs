@@ -7,7 +7,7 @@ use purlin_broker::kafka::Delegated;
 use purlin_client_core::security::{self, Dialer};
 use purlin_client_core::{Address, Cluster, ClusterOptions};
 use purlin_metadata::state::configs::advertised;
-use purlin_rpc::Carries;
+use purlin_rpc::DelegatedProtocol;
 use purlin_security::access::Session;
 use purlin_security::tls::Pipe;
 use std::io;
@@ -44,7 +44,7 @@ impl Dialer for DelegatingDialer {
             let node = self
                 .node_at(address)
                 .ok_or_else(|| io::Error::other("no node has this address"))?;
-            self.handles.peers.open_as(node, Carries::Kafka, &self.caller).await
+            self.handles.peers.open_as(node, DelegatedProtocol::Kafka, &self.caller).await
         })
     }
 }
@@ -56,7 +56,8 @@ pub(crate) fn connect(
     options: ClusterOptions,
 ) -> BoxFuture<'static, Result<Arc<Cluster>, purlin_client_core::Error>> {
     let bootstrap = vec![Address::new(Delegated::host_of(handles.node), 0)];
-    let dialer = Box::new(DelegatingDialer { handles: Arc::clone(handles), caller: caller.clone() });
+    let dialer =
+        Box::new(DelegatingDialer { handles: Arc::clone(handles), caller: caller.clone() });
     Box::pin(Cluster::connect_with(
         ClusterOptions { bootstrap, ..options },
         security::delegated(dialer),

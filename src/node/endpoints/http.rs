@@ -20,7 +20,7 @@ use purlin_broker::kafka::{self, Delegated};
 use purlin_client_core::{Cluster, ClusterOptions};
 use purlin_http::{Host, Port, TopicFacts};
 use purlin_http_server::{Responses, hosts};
-use purlin_rpc::{Carries, Delegate};
+use purlin_rpc::{Delegate, DelegatedProtocol};
 use purlin_security::access::{Rules, Session};
 use purlin_security::tls::Pipe;
 use purlin_security::trust::Trust;
@@ -155,7 +155,11 @@ impl Gateway {
         let open = self.node.delegated.sockets();
         let (connections_max, _) = self.node.connection_caps(None);
         out.gauge("purlin_http_connections", "Open connections of the HTTP port.", open);
-        out.gauge("purlin_http_connections_max", "Connections that the HTTP port may have.", connections_max);
+        out.gauge(
+            "purlin_http_connections_max",
+            "Connections that the HTTP port may have.",
+            connections_max,
+        );
         port.export_metrics(out);
     }
 
@@ -174,10 +178,10 @@ impl Gateway {
 }
 
 impl Delegate for Gateway {
-    fn accept(self: Arc<Self>, carries: Carries, caller: Session, pipe: Pipe) {
+    fn accept(self: Arc<Self>, carries: DelegatedProtocol, caller: Session, pipe: Pipe) {
         match carries {
-            Carries::Kafka => self.node.delegated.accept(caller, pipe),
-            Carries::Http => self.port().serve_forwarded(caller, pipe),
+            DelegatedProtocol::Kafka => self.node.delegated.accept(caller, pipe),
+            DelegatedProtocol::Http => self.port().serve_forwarded(caller, pipe),
         }
     }
 }
@@ -294,6 +298,6 @@ impl Host for Node {
     }
 
     fn forward<'a>(&'a self, node: NodeId, caller: &'a Session) -> BoxFuture<'a, io::Result<Pipe>> {
-        self.handles.peers.open_as(node, Carries::Http, caller)
+        self.handles.peers.open_as(node, DelegatedProtocol::Http, caller)
     }
 }

@@ -12,14 +12,14 @@ use purlin_metadata::Image;
 use purlin_metadata::state::configs::validation::Validation;
 use purlin_metadata::state::{Topic, growth};
 use purlin_registry::Registry;
-use purlin_storage::Shared;
+use purlin_storage::SharedResources;
 use std::collections::HashMap;
 use std::sync::{Arc, OnceLock};
 
 pub(crate) struct LocalTopics {
     node: Arc<Handles>,
     pools: Arc<Pools>,
-    logs: Arc<Shared>,
+    logs: Arc<SharedResources>,
     registry: OnceLock<Arc<Registry>>,
     resolved: Mutex<RulesCache>,
 }
@@ -33,7 +33,7 @@ struct RulesCache {
 }
 
 impl LocalTopics {
-    pub(crate) fn new(node: Arc<Handles>, pools: Arc<Pools>, logs: Arc<Shared>) -> Self {
+    pub(crate) fn new(node: Arc<Handles>, pools: Arc<Pools>, logs: Arc<SharedResources>) -> Self {
         Self { node, pools, logs, registry: OnceLock::new(), resolved: Mutex::default() }
     }
 
@@ -68,7 +68,7 @@ fn fault(rejection: Rejection) -> Fault {
             let (record, cause) = records.into_iter().next().unzip();
             let message = format!("schema validation failed: {}", cause.unwrap_or_default());
             let next = "Name the topic's subjects with schema and key_schema.";
-            Fault { record, error: Error::bad_request(message).next(next) }
+            Fault { record, error: Error::bad_request(message).with_advice(next) }
         }
         Rejection::Malformed(cause) => Error::bad_request(cause).into(),
         Rejection::TooLarge(max) => {

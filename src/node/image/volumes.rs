@@ -135,8 +135,9 @@ fn is_empty(dir: &Path) -> bool {
 /// Why a new node cannot keep its data on a volume that was mounted for Kafka, and the remedy.
 fn unusable_reason(volume: &Path) -> Option<String> {
     // A new volume is filled with the image's empty `data`, which is a mount point itself.
-    let is_ignored =
-        |name: &str| IGNORED_ENTRIES.contains(&name) || (name == "data" && is_empty(&volume.join(name)));
+    let is_ignored = |name: &str| {
+        IGNORED_ENTRIES.contains(&name) || (name == "data" && is_empty(&volume.join(name)))
+    };
     if !RealDisk.list(volume).unwrap_or_default().iter().all(|entry| is_ignored(&entry.name)) {
         return Some(
             "holds Kafka's files, which are left alone; replace it with an empty one".to_owned(),

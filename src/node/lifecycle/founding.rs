@@ -16,7 +16,7 @@ use futures::future::{join, join_all};
 use purlin_base::env::{rng, shutdown};
 use purlin_base::types::IncarnationId;
 use purlin_base::types::mutant::Mutant;
-use purlin_rpc::{Affiliation, Newcomer};
+use purlin_rpc::{ClusterMembership, Newcomer};
 use purlin_settings::config::{HostPort, NodeConfig};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
@@ -45,7 +45,7 @@ pub(crate) async fn await_majority(
     founder_ports: FounderPorts,
 ) -> Result<(), Error> {
     let started = Instant::now();
-    let own = Newcomer { incarnation: IncarnationId(rng::id_bytes()), would_found: true };
+    let own = Newcomer { incarnation: IncarnationId(rng::id_bytes()), would_create_cluster: true };
     let mut vote = FounderVote::new(own.incarnation, config.seeds.len().saturating_sub(uncounted));
     // A refusal comes before systemd is told of the start, so that `systemctl start` fails.
     let mut responses = query_all(own, config).await?;
@@ -60,8 +60,10 @@ pub(crate) async fn await_majority(
     let probes = Arc::new(Probes { started, data, stage: STAGE, sources: OnceLock::new() });
     let (_running, stop) = shutdown::channel();
     let host = config.admin.host.clone();
-    let responding =
-        join(own.respond(&rpc.socket), admin::serve(admin.socket, host, founder_ports.guard, probes, stop));
+    let responding = join(
+        own.respond(&rpc.socket),
+        admin::serve(admin.socket, host, founder_ports.guard, probes, stop),
+    );
     let querying = async {
         let mut last_logged_at: Option<Instant> = None;
         while !vote.permits(&responses) {
@@ -85,7 +87,7 @@ type SeedResponse = Result<Newcomer, String>;
 
 fn log_waiting(seeds: &[HostPort], responses: &[SeedResponse]) {
     let describe = |(seed, response): (&HostPort, &SeedResponse)| match response {
-        Ok(other) if other.would_found => format!("{seed} would create a cluster"),
+        Ok(other) if other.would_create_cluster => format!("{seed} would create a cluster"),
         Ok(_) => format!("{seed} has no cluster"),
         Err(reason) => reason.clone(),
     };
@@ -100,8 +102,8 @@ fn log_waiting(seeds: &[HostPort], responses: &[SeedResponse]) {
 async fn query_all(own: Newcomer, config: &NodeConfig) -> Result<Vec<SeedResponse>, Error> {
     let responses = join_all(config.seeds.iter().map(|seed| query_affiliation(own, seed))).await;
     let classify = |(seed, response): (&HostPort, _)| match response {
-        Ok(Affiliation::None(other)) => Ok(Ok(other)),
-        Ok(Affiliation::Member(cluster_id)) => Err(Error::ClusterExists {
+        Ok(ClusterMembership::None(other)) => Ok(Ok(other)),
+        Ok(ClusterMembership::Member(cluster_id)) => Err(Error::ClusterExists {
             seed: seed.to_string(),
             cluster_id,
             dir: config.data_dir.clone(),
@@ -145,7 +147,7 @@ impl FounderVote {
                 continue;
             };
             self.competing_founders.retain(|competitor| *competitor != position);
-            if other.would_found && other.incarnation.0 < self.own.0 {
+            if other.would_create_cluster && other.incarnation.0 < self.own.0 {
                 self.competing_founders.push(position);
             }
             if is_counted && !without_cluster.contains(&other.incarnation) {
@@ -169,7 +171,7 @@ mod tests {
             let number = word.trim_end_matches('!').parse().map_err(|_| String::new())?;
             Ok(Newcomer {
                 incarnation: IncarnationId([number; 16]),
-                would_found: word.ends_with('!'),
+                would_create_cluster: word.ends_with('!'),
             })
         };
         words.split_whitespace().map(response).collect()
@@ -191,7 +193,11 @@ mod tests {
             ("5! 1 -", true),
         ] {
             let responses = responses(words);
-            assert_eq!(FounderVote::new(OWN, responses.len()).permits(&responses), expected, "{words}");
+            assert_eq!(
+                FounderVote::new(OWN, responses.len()).permits(&responses),
+                expected,
+                "{words}"
+            );
         }
     }
 

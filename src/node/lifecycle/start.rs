@@ -20,7 +20,7 @@ mod startup;
 pub use prepare::Options;
 
 use super::{Parts, RunningNode, Signals};
-use crate::membership::join::Seeding;
+use crate::membership::join::SeedPolicy;
 use crate::membership::ownership::Ownership;
 use crate::{Error, secure};
 use assemble::Assembled;
@@ -41,7 +41,7 @@ pub fn start(config: NodeConfig) -> Result<RunningNode, Error> {
 }
 
 pub(crate) fn start_with(config: NodeConfig, options: Options) -> Result<RunningNode, Error> {
-    let launched = launch(config, options, Seeding::default(), Host::Program)?;
+    let launched = launch(config, options, SeedPolicy::default(), Host::Program)?;
     let mut node = launched.expect("invariant: only a signal interrupts a launch");
     node.become_ready(std::future::pending())?;
     Ok(node.into_running())
@@ -51,11 +51,13 @@ pub(crate) fn start_with(config: NodeConfig, options: Options) -> Result<Running
 fn start_unless_signalled(
     config: NodeConfig,
     security: secure::Options,
-    seeding: Seeding,
+    seed_policy: SeedPolicy,
     launched: impl FnOnce(&Parts),
 ) -> Result<Option<(RunningNode, Signals)>, Error> {
     let options = Options { security, ..Default::default() };
-    let Some(mut node) = launch(config, options, seeding, Host::Process)? else { return Ok(None) };
+    let Some(mut node) = launch(config, options, seed_policy, Host::Process)? else {
+        return Ok(None);
+    };
     let mut signals = match node.startup.signals.take() {
         Some(signals) => signals,
         None => node.startup.control.block_on(async { Signals::listen() })?,
@@ -75,13 +77,14 @@ fn start_unless_signalled(
 fn launch(
     config: NodeConfig,
     options: Options,
-    seeding: Seeding,
+    seed_policy: SeedPolicy,
     host: Host,
 ) -> Result<Option<Launched>, Error> {
-    let (mut startup, Sockets { rpc, admin }) = prepare::prepare(config, options, seeding, host)?;
+    let (mut startup, Sockets { rpc, admin }) =
+        prepare::prepare(config, options, seed_policy, host)?;
     let background = shutdown::channel();
     let (probes, admin_task) = ports::serve_admin(&startup, admin, &background.1)?;
-    let Some((ownership, membership)) = join::join_cluster(&mut startup, &rpc, seeding)? else {
+    let Some((ownership, membership)) = join::join_cluster(&mut startup, &rpc, seed_policy)? else {
         return Ok(None);
     };
     let assembled =
@@ -125,10 +128,11 @@ impl Launched {
 pub(crate) fn run(
     config: NodeConfig,
     security: secure::Options,
-    seeding: Seeding,
+    seed_policy: SeedPolicy,
     launched: impl FnOnce(&Parts),
 ) -> Result<(), Error> {
-    let Some((node, signals)) = start_unless_signalled(config, security, seeding, launched)? else {
+    let Some((node, signals)) = start_unless_signalled(config, security, seed_policy, launched)?
+    else {
         return Ok(());
     };
     purlin_base::development::warn_of_speed();

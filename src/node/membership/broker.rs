@@ -241,7 +241,11 @@ impl Broker {
         let mut status = self.status();
         let exit_reason = status.wait_for(|current| current.exit_reason.is_some()).await;
         let unknown = || ExitReason::Temporary("its heartbeats ended".to_owned());
-        exit_reason.ok().and_then(|current| current.exit_reason.clone()).unwrap_or_else(unknown).into()
+        exit_reason
+            .ok()
+            .and_then(|current| current.exit_reason.clone())
+            .unwrap_or_else(unknown)
+            .into()
     }
 
     /// Sends heartbeats to the controller, until the shutdown.
@@ -305,7 +309,8 @@ impl Broker {
 
     fn heartbeat(&self) -> Heartbeat {
         // A bad disk must not keep the node fenced: it may hold the only copy of a partition.
-        let is_disk_usable = self.disk_healthy.load(Ordering::Acquire) || !self.status.borrow().unfenced;
+        let is_disk_usable =
+            self.disk_healthy.load(Ordering::Acquire) || !self.status.borrow().unfenced;
         Heartbeat {
             node_id: self.registration.node_id,
             broker_epoch: self.epoch(),

@@ -145,7 +145,8 @@ impl Update<'_> {
 
 /// A suffix counts too, because of `listener.name.<name>.<key>`.
 fn is_secret(key: &str) -> bool {
-    listed(BROKER).any(|setting| setting.kind == ConfigKind::Password && key.ends_with(setting.name()))
+    listed(BROKER)
+        .any(|setting| setting.kind == ConfigKind::Password && key.ends_with(setting.name()))
 }
 
 fn list(nodes: &[NodeId]) -> String {

@@ -104,7 +104,8 @@ fn agree(a_ms: i64, b_ms: i64) -> bool {
 
 impl Readings {
     fn median(&self) -> Option<i64> {
-        let mut origins: Vec<i64> = self.by_node.values().map(|reading| reading.origin_ms).collect();
+        let mut origins: Vec<i64> =
+            self.by_node.values().map(|reading| reading.origin_ms).collect();
         origins.sort_dyn();
         origins.get(origins.len() / 2).copied()
     }

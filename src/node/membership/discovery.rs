@@ -37,7 +37,7 @@ async fn query(broker: &Broker, seed: &str) {
     let Ok(identity) = broker.peers.identify(seed).await else { return };
     let ours = broker.metadata.image().cluster_id();
     if identity.cluster_id == ours {
-        broker.metadata.found_at(identity.node_id, seed);
+        broker.metadata.note_node_address(identity.node_id, seed);
     } else if let Some(exit_reason) = superseded(seed, identity.cluster_id, ours) {
         broker.require_exit(exit_reason);
     }

@@ -9,7 +9,7 @@ use purlin_base::types::{ClusterId, IncarnationId, NodeId};
 use purlin_metadata::state::RefusalKind;
 use purlin_metadata::{Admission, Admitted};
 use purlin_rpc::limits::JOIN_MS_MAX;
-use purlin_rpc::{Affiliation, Newcomer};
+use purlin_rpc::{ClusterMembership, Newcomer};
 use purlin_security::trust::Trust;
 use purlin_settings::config::HostPort;
 use std::collections::BTreeMap;
@@ -23,9 +23,9 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How a new node treats its seeds.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct Seeding {
+pub struct SeedPolicy {
     /// Whether the node waits for its seeds indefinitely, as a command that runs unattended must.
-    pub is_patient: bool,
+    pub waits_indefinitely: bool,
     /// How many of the last seeds may not exist yet, so that a founder's majority leaves them out.
     pub uncounted: usize,
 }
@@ -34,7 +34,7 @@ pub struct Seeding {
 pub(crate) struct Candidate<'a> {
     pub(crate) own: Newcomer,
     pub(crate) seeds: Vec<HostPort>,
-    pub(crate) is_patient: bool,
+    pub(crate) waits_indefinitely: bool,
     /// Its rpc port, unless a cluster has admitted the directory before.
     pub(crate) port: Option<&'a TcpListener>,
 }
@@ -50,7 +50,9 @@ impl Candidate<'_> {
             loop {
                 match attempt().await {
                     Err(error @ Error::NoSeedResponds { .. }) => {
-                        if !self.is_patient && !is_founding_under_way(self.own, &self.seeds).await {
+                        if !self.waits_indefinitely
+                            && !is_founding_under_way(self.own, &self.seeds).await
+                        {
                             return Err(error);
                         }
                         purlin_base::warn!(%error, "trying again");
@@ -125,7 +127,9 @@ pub(crate) async fn request_admission(
             }
             match (identified, &own_identity) {
                 // An admission would change the address that another cluster has for this directory.
-                (Ok(identified), Some(own_identity)) if identified.cluster_id != own_identity.cluster_id => {
+                (Ok(identified), Some(own_identity))
+                    if identified.cluster_id != own_identity.cluster_id =>
+                {
                     other_cluster_error = Some(other_cluster(dir, seed, identified.cluster_id));
                     continue;
                 }
@@ -140,7 +144,10 @@ pub(crate) async fn request_admission(
             match send_request(seed, joiner, &admission).await {
                 JoinAttempt::Admitted(admitted) => {
                     // An interrupted join belongs to one cluster, and this seed to another.
-                    if own_identity.as_ref().is_some_and(|own_identity| own_identity.cluster_id != admitted.cluster_id) {
+                    if own_identity
+                        .as_ref()
+                        .is_some_and(|own_identity| own_identity.cluster_id != admitted.cluster_id)
+                    {
                         return Err(other_cluster(dir, seed, admitted.cluster_id));
                     }
                     dir.admitted(admitted.node_id, admitted.cluster_id)?;
@@ -246,14 +253,14 @@ async fn is_founding_under_way(own: Newcomer, seeds: &[HostPort]) -> bool {
     let responses = join_all(seeds.iter().map(|seed| query_affiliation(own, seed))).await;
     responses
         .iter()
-        .any(|response| matches!(response, Ok(Affiliation::None(other)) if other.would_found))
+        .any(|response| matches!(response, Ok(ClusterMembership::None(other)) if other.would_create_cluster))
 }
 
 /// Asks a seed whether it belongs to a cluster.
 pub(crate) async fn query_affiliation(
     own: Newcomer,
     seed: &HostPort,
-) -> Result<Affiliation, purlin_rpc::Error> {
+) -> Result<ClusterMembership, purlin_rpc::Error> {
     let address = seed.to_string();
     let timeout = Duration::from_millis(FOUNDING_RESPONSE_MS_MAX);
     let response = tokio::time::timeout(timeout, own.query(&address)).await;

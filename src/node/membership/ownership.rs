@@ -130,7 +130,8 @@ impl Ownership {
             responder = tokio::time::timeout(OWN_ADDRESS_WAIT, querying) => responder.ok().flatten(),
             () = purlin_rpc::respond_while_starting(listener, own, trust) => None,
         };
-        let Some(other) = responder.filter(|responder| responder.incarnation != own.incarnation) else {
+        let Some(other) = responder.filter(|responder| responder.incarnation != own.incarnation)
+        else {
             return Ok(());
         };
         if own.cluster_id.is_separated_from(other.cluster_id) {

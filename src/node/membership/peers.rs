@@ -7,7 +7,7 @@ use futures::future::BoxFuture;
 use purlin_base::env::sync::Mutex;
 use purlin_base::types::NodeId;
 use purlin_metadata::{Peers, RaftCall, ResponseFuture};
-use purlin_rpc::{Alive, Disconnected, Payload, Pool};
+use purlin_rpc::{Disconnected, Payload, Pool, ProbeResponse};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -72,8 +72,10 @@ impl PoolPeers {
     /// Describes the failed calls to each node, for an error message.
     pub(crate) fn tried(&self) -> String {
         let failures = self.failures.lock();
-        let descriptions: Vec<String> =
-            failures.iter().map(|(node, failure)| format!("node {node}: {}", failure.text)).collect();
+        let descriptions: Vec<String> = failures
+            .iter()
+            .map(|(node, failure)| format!("node {node}: {}", failure.text))
+            .collect();
         descriptions.join("; ")
     }
 
@@ -99,8 +101,12 @@ impl PoolPeers {
                         keep_first_report(&duplicate, &text);
                     }
                     let refused = match error {
-                        purlin_rpc::Error::Removed { .. } => Some(ExitReason::Removed(text.clone())),
-                        purlin_rpc::Error::Refused { .. } => Some(ExitReason::Temporary(text.clone())),
+                        purlin_rpc::Error::Removed { .. } => {
+                            Some(ExitReason::Removed(text.clone()))
+                        }
+                        purlin_rpc::Error::Refused { .. } => {
+                            Some(ExitReason::Temporary(text.clone()))
+                        }
                         _ => None,
                     };
                     let superseded = match error {
@@ -156,7 +162,7 @@ impl Peers for PoolPeers {
         self.watch(node, Peers::control(&self.pool, node, address, call, within))
     }
 
-    fn probe(&self, address: &str) -> BoxFuture<'static, Alive> {
+    fn probe(&self, address: &str) -> BoxFuture<'static, ProbeResponse> {
         Peers::probe(&self.pool, address)
     }
 

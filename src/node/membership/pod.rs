@@ -46,7 +46,9 @@ impl Pod {
     /// removed is about to go, and must not join again.
     pub(crate) fn clear_if_removed(&self, exit_error: &Error) {
         let served_in = read_small(&RealDisk, &self.data_dir.join(FILE)).ok().flatten();
-        if !matches!(exit_error, Error::Removed(_)) || served_in.as_deref() == Some(self.uid.as_bytes()) {
+        if !matches!(exit_error, Error::Removed(_))
+            || served_in.as_deref() == Some(self.uid.as_bytes())
+        {
             return;
         }
         let disk: Arc<dyn Disk> = Arc::new(RealDisk);

@@ -8,7 +8,7 @@ use purlin_broker::handles::Handles;
 use purlin_metadata::state::configs::{ConfigResource, declared};
 use purlin_metadata::state::{ConfigMap, CreateTopics, NewTopic, RefusalKind};
 use purlin_metadata::{Command, Response};
-use purlin_settings::config::{Provisions, WantedTopic};
+use purlin_settings::config::{ClusterProvisioning, TopicToCreate};
 use purlin_settings::topic::CLEANUP_POLICY;
 use purlin_storage::{read_small, replace_small};
 use std::path::{Path, PathBuf};
@@ -27,13 +27,13 @@ pub(crate) struct Provisioner {
     /// The defaults that this node declared at its previous start. `None` for a new node.
     earlier: Option<ConfigMap>,
     declared: Option<ConfigMap>,
-    topics: Vec<WantedTopic>,
+    topics: Vec<TopicToCreate>,
     /// The last logged reason why an attempt failed.
     last_failure: String,
 }
 
 impl Provisioner {
-    pub(crate) fn new(provisions: &Provisions, data_dir: &Path, is_new: bool) -> Self {
+    pub(crate) fn new(provisions: &ClusterProvisioning, data_dir: &Path, is_new: bool) -> Self {
         let file = data_dir.join(FILE);
         let bytes = read_small(&RealDisk, &file).ok().flatten().unwrap_or_default();
         let text = String::from_utf8_lossy(&bytes);
@@ -84,7 +84,10 @@ impl Provisioner {
         }
         let image = node.metadata.image();
         for (key, value) in declared {
-            if image.state().configs(&ConfigResource::BrokerDefault).and_then(|configs| configs.get(key))
+            if image
+                .state()
+                .configs(&ConfigResource::BrokerDefault)
+                .and_then(|configs| configs.get(key))
                 != Some(value)
             {
                 purlin_base::warn!(
@@ -156,7 +159,7 @@ impl Provisioner {
     }
 }
 
-fn new_topic(wanted: &WantedTopic) -> NewTopic {
+fn new_topic(wanted: &TopicToCreate) -> NewTopic {
     let policy =
         wanted.cleanup_policy.clone().map(|policy| (CLEANUP_POLICY.name.to_owned(), Some(policy)));
     NewTopic {

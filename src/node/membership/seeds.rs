@@ -58,7 +58,9 @@ impl SeedCheck {
             return Ok(());
         };
         match find_conflict(broker, seeds).await {
-            Some(conflict) => Err(Error::NotAdmitted { reason: conflict.message(), seed: conflict.seed }),
+            Some(conflict) => {
+                Err(Error::NotAdmitted { reason: conflict.message(), seed: conflict.seed })
+            }
             None => Ok(()),
         }
     }

@@ -97,7 +97,7 @@ impl MemoryMonitor {
                 (swept, swept_cpu_ms) = (Instant::now(), cpu_ms);
             }
             if should_trim {
-                spawn::blocking("memory", memory::give_back_all).await;
+                spawn::blocking("memory", memory::trim_all).await;
                 resident = own_usage().resident_bytes;
                 (baseline_bytes, trimmed, was_growing) = (resident, Instant::now(), has_grown);
             }
@@ -141,7 +141,8 @@ impl MemoryMonitor {
             usize::MAX
         } else {
             let bytes_per_producer = producers.div_ceil(counts.iter().sum::<usize>().max(1));
-            fair_limit(counts.clone(), budget.share(Pool::PRODUCERS) / bytes_per_producer).max(PRODUCERS_MIN)
+            fair_limit(counts.clone(), budget.share(Pool::PRODUCERS) / bytes_per_producer)
+                .max(PRODUCERS_MIN)
         };
         self.reconciler.shared.limit_producers(limit);
         let mut at_producer_limit = Vec::new();

@@ -3,7 +3,7 @@
 //! Base units, low cardinality: what exists per partition is summed per topic.
 
 use super::memory::{PoolGauges, forget_deleted_topics};
-use crate::background::lag::{Lags, GroupLag};
+use crate::background::lag::{GroupLag, Lags};
 use crate::endpoints::http::Gateway;
 use crate::extensions::Extensions;
 use crate::membership::broker::Broker;
@@ -201,7 +201,8 @@ fn partitions(out: &mut Page, reconciler: &Reconciler, metadata: &purlin_metadat
         count(&|partition| partition.is_leader()),
     );
     let image = metadata.image();
-    let partition_state = image.topics().flat_map(|topic| topic.partitions()).map(|(_, partition)| partition);
+    let partition_state =
+        image.topics().flat_map(|topic| topic.partitions()).map(|(_, partition)| partition);
     let led = partition_state.filter(|partition| partition.leader == Some(reconciler.node));
     out.gauge(
         "purlin_partitions_under_replicated",
@@ -228,8 +229,9 @@ fn partitions(out: &mut Page, reconciler: &Reconciler, metadata: &purlin_metadat
 fn groups(out: &mut Page, lags: &Lags) {
     let readings = lags.readings();
     let rows = |figure: fn(&GroupLag) -> Option<i64>| {
-        let rows =
-            readings.iter().filter_map(|reading| Some(((&*reading.group, &*reading.topic), figure(reading)?)));
+        let rows = readings
+            .iter()
+            .filter_map(|reading| Some(((&*reading.group, &*reading.topic), figure(reading)?)));
         largest(rows)
             .into_iter()
             .map(|((group, topic), value)| ([group, topic].map(str::to_owned), value))
@@ -237,8 +239,8 @@ fn groups(out: &mut Page, lags: &Lags) {
     let in_seconds = |(labels, ms): ([String; 2], i64)| (labels, ms as f64 / 1000.0);
     let labels = ["group", "topic"];
     // The values are negated, so that the series with the least time left survive the cap.
-    let left =
-        rows(|reading| Some(-reading.retention_risk?.left_ms?)).map(|(labels, ms)| in_seconds((labels, -ms)));
+    let left = rows(|reading| Some(-reading.retention_risk?.left_ms?))
+        .map(|(labels, ms)| in_seconds((labels, -ms)));
     let help = "Offsets that a group has yet to read; on its coordinator.";
     out.gauges("purlin_group_lag_records", help, labels, rows(|reading| reading.position.lag));
     let help = "The age of the oldest of a group's next records; 0 with nothing to read.";
@@ -264,7 +266,11 @@ fn groups(out: &mut Page, lags: &Lags) {
 fn share_groups(out: &mut Page, delivery: &Delivery) {
     let queues = delivery.figures();
     out.gauge("purlin_share_sessions", "Open share sessions.", delivery.session_count());
-    out.gauge("purlin_share_partitions", "Pairs of share group and partition led here.", queues.len());
+    out.gauge(
+        "purlin_share_partitions",
+        "Pairs of share group and partition led here.",
+        queues.len(),
+    );
     let rows = |value: fn(&QueueFigures) -> u64, join: fn(u64, u64) -> u64| {
         let mut rows: BTreeMap<[String; 2], u64> = BTreeMap::new();
         for queue in &queues {
@@ -396,10 +402,12 @@ fn replication(
     let offline = offline.filter(|(_, partition)| partition.leader.is_none_or(is_lost)).count();
     out.gauge("purlin_partitions_offline", "Partitions of the cluster without a leader.", offline);
     let led = |partition: &Partition| partition.leader == Some(reconciler.node);
-    let below =
-        image.topics().flat_map(|topic| topic.partitions().map(move |(_, partition)| (topic, partition)));
-    let below = below
-        .filter(|(topic, partition)| led(partition) && partition.isr.len() < image.insync_replicas_min(topic, partition));
+    let below = image
+        .topics()
+        .flat_map(|topic| topic.partitions().map(move |(_, partition)| (topic, partition)));
+    let below = below.filter(|(topic, partition)| {
+        led(partition) && partition.isr.len() < image.insync_replicas_min(topic, partition)
+    });
     out.gauge(
         "purlin_partitions_under_min_isr",
         "Led partitions with fewer in-sync replicas than min.insync.replicas.",

@@ -150,8 +150,10 @@ impl Listeners {
     /// The values of `listeners` and `advertised.listeners`.
     pub(crate) fn describe(&self) -> [String; 2] {
         let list = |address: fn(&BoundListener) -> &HostPort| {
-            let items =
-                self.kafka.iter().map(|bound| format!("{}://{}", bound.config.name, address(bound)));
+            let items = self
+                .kafka
+                .iter()
+                .map(|bound| format!("{}://{}", bound.config.name, address(bound)));
             items.collect::<Vec<_>>().join(",")
         };
         [list(|bound| &bound.config.bind), list(|bound| &bound.advertised)]
@@ -271,7 +273,9 @@ impl Listeners {
                         )
                     })
                     .collect_tree();
-                conflicts.difference(&reported).for_each(|conflict| purlin_base::warn!("{conflict}"));
+                conflicts
+                    .difference(&reported)
+                    .for_each(|conflict| purlin_base::warn!("{conflict}"));
                 reported = conflicts;
             }
         };

@@ -120,8 +120,8 @@ fn guard(
             && client_auth_of(listener).is_some_and(|auth| auth != ClientAuth::None)
     });
     let identifying = identifying.and_then(|listener| listener.security.tls.as_ref());
-    let chosen =
-        identifying.or_else(|| kafka_listeners.iter().find_map(|listener| listener.security.tls.as_ref()));
+    let chosen = identifying
+        .or_else(|| kafka_listeners.iter().find_map(|listener| listener.security.tls.as_ref()));
     let client_auth = match identifying {
         _ if kafka_listeners.iter().all(requires_certificate) => ClientAuth::Required,
         Some(_) => ClientAuth::Requested,
@@ -142,7 +142,9 @@ fn guard(
         trust.is_some() || mechanisms.any(|mechanism| *mechanism != Mechanism::OAuthBearer);
     let allows_plaintext = trust.is_some_and(Trust::allows_plaintext);
     let has_logins = trust.is_some()
-        || kafka_listeners.iter().any(|listener| listener.security.sasl.is_some() || requires_certificate(listener));
+        || kafka_listeners
+            .iter()
+            .any(|listener| listener.security.sasl.is_some() || requires_certificate(listener));
     Ok(Guard {
         name,
         tls: files.map(load).transpose()?,

@@ -3,14 +3,14 @@
 //!
 //! Invariant: nothing here contacts an address in the copy's metadata.
 
-use super::{Plan, Refused, Stopped, refused, unwritable};
+use super::{Plan, Refused, StoppedNode, refused, unwritable};
 use crate::data_dir::address;
 use purlin_base::env::rng;
 use purlin_base::ordered::Tree as _;
 use purlin_base::types::{ClusterId, NodeId};
 use purlin_metadata::Survivor;
 use purlin_metadata::state::forced;
-use purlin_settings::config::{HostPort, KEPT_SETTINGS_FILE};
+use purlin_settings::config::{HostPort, SAVED_SETTINGS_FILE};
 use purlin_storage::{read_small, replace_small};
 use std::collections::BTreeSet;
 use std::io;
@@ -20,7 +20,7 @@ const START_IT: &str = "start it with its own addresses";
 /// The saved settings that would send a separated copy's clients and peers to its original.
 const ADVERTISING: [&str; 3] = ["advertise", "advertise-rpc", "advertised.listeners"];
 
-impl Stopped {
+impl StoppedNode {
     /// Removes the `barred` file, so that the next start checks for duplicates again. Returns
     /// whether it existed.
     pub fn confirm_move(&self) -> Result<bool, Refused> {
@@ -66,7 +66,7 @@ impl Stopped {
         }
         // A copy that was separated on its own by mistake has the original's records until it runs.
         let is_unused = || self.metadata().is_ok_and(|survivor| self.is_newly_separated(&survivor));
-        if theirs.is_separated_from(ours) || (theirs.is_separated_like(ours) && is_unused()) {
+        if theirs.is_separated_from(ours) || (theirs.has_same_original(ours) && is_unused()) {
             return Ok(theirs);
         }
         let cause = format!("cluster {theirs} at {seed} was not separated from cluster {ours}");
@@ -85,7 +85,7 @@ impl Stopped {
     }
 
     fn forget_advertised_addresses(&self) -> Result<(), Refused> {
-        let path = self.root.join(KEPT_SETTINGS_FILE);
+        let path = self.root.join(SAVED_SETTINGS_FILE);
         let saved = read_small(&*self.disk, &path);
         let saved = saved.map_err(|error| unwritable(&self.root, &io::Error::other(error)))?;
         let Some(saved) = saved else { return Ok(()) };

@@ -15,8 +15,6 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
 
-
-
 /// The partitions whose leaders wait for a commit to be recorded. Each leader keeps asking until it
 /// is.
 #[derive(Debug, Default)]
@@ -59,8 +57,10 @@ pub(crate) async fn record(
     let recording = async {
         loop {
             let partition_ids = pending.take().await;
-            let partitions =
-                partition_ids.iter().filter_map(|id| table.by_id(id.topic_id, id.partition)).collect();
+            let partitions = partition_ids
+                .iter()
+                .filter_map(|id| table.by_id(id.topic_id, id.partition))
+                .collect();
             let image = metadata.image();
             // This runs on a blocking thread, because a partition's lock can be held across a hung
             // write.

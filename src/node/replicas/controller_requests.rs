@@ -32,8 +32,6 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 /// The pause before a failed batch is proposed again.
 const PAUSE: Duration = Duration::from_millis(50);
 
-
-
 /// The proposals that wait for the next batch.
 #[derive(Debug, Default)]
 pub(crate) struct ControllerRequests {

@@ -15,8 +15,6 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Notify;
 
-
-
 /// The history of this node's replicas, which their logs cannot show.
 #[derive(Debug, Default)]
 pub(crate) struct Evidence {
@@ -70,7 +68,7 @@ impl Evidence {
 
     /// Whether a clean stop now would prove that the replica is complete.
     pub(crate) fn covers_replica(&self, partition_id: PartitionId) -> bool {
-        self.replicas.lock().of(partition_id).can_vouch()
+        self.replicas.lock().of(partition_id).is_clean_stop_proof()
     }
 
     pub(crate) fn has_suspects(&self) -> bool {
@@ -128,7 +126,10 @@ impl Evidence {
         let electing = self.replicas.lock().electing.clone();
         let describe = |partition_id: PartitionId| {
             let trust = self.replicas.lock().of(partition_id).trust();
-            Some((partition_id, describe(&*table.by_id(partition_id.topic_id, partition_id.partition)?, trust)?))
+            Some((
+                partition_id,
+                describe(&*table.by_id(partition_id.topic_id, partition_id.partition)?, trust)?,
+            ))
         };
         let logs: Vec<_> = electing.into_iter().filter_map(describe).collect();
         let batch = |logs: &[_]| LogReports { node_id, broker_epoch, logs: logs.to_vec() };

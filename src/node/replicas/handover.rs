@@ -89,7 +89,9 @@ impl Backlogs {
                 Poll::Ready(missing) => *last_backlog = missing.map(Some).map(backlog),
                 // A locked replica keeps its last known backlog, because among many busy ones some
                 // replica is always locked.
-                Poll::Pending => *last_backlog = last_backlog.take().or_else(|| Some(backlog(None))),
+                Poll::Pending => {
+                    *last_backlog = last_backlog.take().or_else(|| Some(backlog(None)))
+                }
             }
         }
         self.replicas.iter().filter_map(|(_, last_backlog)| last_backlog.clone()).collect()

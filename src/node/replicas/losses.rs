@@ -5,7 +5,7 @@ use purlin_base::types::TopicPartition;
 use purlin_metadata::Handle;
 use purlin_metadata::limits::METADATA_PROPOSAL_TIMEOUT_MS;
 use purlin_metadata::state::bounds::{Advance, AdvanceBounds, Bound};
-use purlin_storage::Shared;
+use purlin_storage::SharedResources;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,19 +16,23 @@ type Selection = Option<BTreeMap<String, Vec<i32>>>;
 
 fn includes(selection: &Selection, name: &TopicPartition) -> bool {
     selection.as_ref().is_none_or(|selection| {
-        selection.get(name.topic.as_str()).is_some_and(|indexes| indexes.contains(&name.partition.0))
+        selection
+            .get(name.topic.as_str())
+            .is_some_and(|indexes| indexes.contains(&name.partition.0))
     })
 }
 
 /// Clears the risky elections, and the losses in this node's quarantine. Returns their partitions.
 pub(crate) async fn acknowledge(
     metadata: &Handle,
-    logs: &Arc<Shared>,
+    logs: &Arc<SharedResources>,
     selection: Selection,
 ) -> Result<Vec<(String, i32)>, String> {
     let mut cleared = acknowledge_in_metadata(metadata, &selection).await?;
     let logs = Arc::clone(logs);
-    let files = spawn::blocking("acknowledge loss", move || acknowledge_in_quarantine(&logs, &selection)).await;
+    let files =
+        spawn::blocking("acknowledge loss", move || acknowledge_in_quarantine(&logs, &selection))
+            .await;
     cleared.extend(files.ok_or("see the node's log")?.map_err(|error| error.to_string())?);
     for partition in &cleared {
         purlin_base::warn!(%partition, "an operator acknowledged a loss");
@@ -36,7 +40,10 @@ pub(crate) async fn acknowledge(
     Ok(cleared.into_iter().map(|name| (name.topic.to_string(), name.partition.0)).collect())
 }
 
-async fn acknowledge_in_metadata(metadata: &Handle, selection: &Selection) -> Result<Vec<TopicPartition>, String> {
+async fn acknowledge_in_metadata(
+    metadata: &Handle,
+    selection: &Selection,
+) -> Result<Vec<TopicPartition>, String> {
     let image = metadata.image();
     let all =
         image.topics().flat_map(|topic| topic.partitions().map(move |(index, _)| (topic, index)));
@@ -70,13 +77,15 @@ async fn acknowledge_in_metadata(metadata: &Handle, selection: &Selection) -> Re
 }
 
 fn acknowledge_in_quarantine(
-    logs: &Shared,
+    logs: &SharedResources,
     selection: &Selection,
 ) -> Result<Vec<TopicPartition>, purlin_storage::Error> {
     logs.refresh_quarantine()?;
     let mut cleared = Vec::new();
     for file in logs.integrity().quarantined.iter().filter(|file| file.reason.is_loss()) {
-        if let Some(name) = TopicPartition::parse(&file.log).filter(|name| includes(selection, name)) {
+        if let Some(name) =
+            TopicPartition::parse(&file.log).filter(|name| includes(selection, name))
+        {
             logs.acknowledge_loss(file)?;
             cleared.push(name);
         }

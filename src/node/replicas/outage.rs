@@ -11,7 +11,7 @@ use purlin_base::types::NodeId;
 use purlin_broker::kafka::{Outage, ReadOnly};
 use purlin_broker::limits::read_only::CHECK_MS;
 use purlin_metadata::Peers as _;
-use purlin_rpc::Alive;
+use purlin_rpc::ProbeResponse;
 use purlin_settings::broker::READS_WITHOUT_QUORUM_ENABLE;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -153,7 +153,7 @@ async fn probe(quorum: &QuorumMonitor) {
         let probes = others.map(|broker| async {
             let is_up = matches!(
                 quorum.broker.peers.probe(&broker.rpc).await,
-                Alive::Responds(identity)
+                ProbeResponse::Responds(identity)
                     if identity.cluster_id == image.cluster_id() && identity.node_id == broker.id
             );
             is_up.then_some(broker.id)
@@ -213,10 +213,9 @@ async fn release_waiting(quorum: &QuorumMonitor) {
             let table = Arc::clone(&quorum.reconciler.table);
             let began = Instant::now();
             let release = move || {
-                table
-                    .active()
-                    .iter()
-                    .for_each(|partition| partition.health().release_stalled(LEASELESS_WAIT_MS_MAX));
+                table.active().iter().for_each(|partition| {
+                    partition.health().release_stalled(LEASELESS_WAIT_MS_MAX)
+                });
             };
             spawn::blocking("lease", release).await;
             // This pause bounds the cost with many partitions.

@@ -4,13 +4,13 @@ use crate::Error;
 use crate::membership::join::{PAUSE, no_seed_responds};
 use purlin_rpc::limits::JOIN_MS_MAX;
 use purlin_security::trust::Keyring;
-use purlin_security::trust::join::Pass;
+use purlin_security::trust::join::JoinCredential;
 use purlin_settings::config::HostPort;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 /// Asks the seeds in turn for a while, because they may still be starting.
-pub(super) async fn enrol(seeds: &[HostPort], pass: &Pass) -> Result<Keyring, Error> {
+pub(super) async fn enrol(seeds: &[HostPort], pass: &JoinCredential) -> Result<Keyring, Error> {
     let begun = Instant::now();
     let mut tried = BTreeMap::new();
     loop {
@@ -32,7 +32,10 @@ pub(super) async fn enrol(seeds: &[HostPort], pass: &Pass) -> Result<Keyring, Er
 }
 
 /// Asks each seed once. `None` if none gives the CA now.
-pub(super) async fn try_once(seeds: &[HostPort], pass: &Pass) -> Result<Option<Keyring>, Error> {
+pub(super) async fn try_once(
+    seeds: &[HostPort],
+    pass: &JoinCredential,
+) -> Result<Option<Keyring>, Error> {
     for seed in seeds {
         if let Ok(keyring) = send_request(&seed.to_string(), pass).await? {
             return Ok(Some(keyring));
@@ -44,7 +47,7 @@ pub(super) async fn try_once(seeds: &[HostPort], pass: &Pass) -> Result<Option<K
 /// The outer error is final. After the inner one, asking again may help.
 async fn send_request(
     seed: &str,
-    pass: &Pass,
+    pass: &JoinCredential,
 ) -> Result<Result<Keyring, purlin_rpc::Error>, Error> {
     match purlin_rpc::enrol(seed, pass).await {
         Err(purlin_rpc::Error::Refused { reason, .. }) => {

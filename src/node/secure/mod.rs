@@ -19,7 +19,7 @@ use purlin_base::ordered::SortDyn as _;
 use purlin_base::types::NodeId;
 use purlin_security::limits::trust::CERTIFICATE_LIFETIME_S;
 use purlin_security::tls::Secret;
-use purlin_security::trust::join::{ClusterSecret, Pass};
+use purlin_security::trust::join::{ClusterSecret, JoinCredential};
 use purlin_security::trust::{
     self, Issuance, Keyring, PeerFiles, Source, Token, Trust, now_s, store,
 };
@@ -73,8 +73,11 @@ impl Options {
         self.requests_security().then(guard).transpose().map_err(unusable)
     }
 
-    fn pass(&self) -> Option<Pass> {
-        self.token.clone().map(Pass::Token).or_else(|| self.secret.clone().map(Pass::Secret))
+    fn pass(&self) -> Option<JoinCredential> {
+        self.token
+            .clone()
+            .map(JoinCredential::Token)
+            .or_else(|| self.secret.clone().map(JoinCredential::Secret))
     }
 
     /// Where a joiner's certificate comes from, if that can be known at once. Writes nothing, here or
@@ -140,7 +143,7 @@ enum Plan {
     Known(Source),
     Files(PeerFiles),
     Create,
-    Enrol(Pass, Vec<HostPort>),
+    Enrol(JoinCredential, Vec<HostPort>),
 }
 
 /// A secure node during its start.
@@ -258,9 +261,9 @@ impl Security {
     }
 
     /// Gets the certificate for this node id, and writes it out for the Kafka listeners.
-    pub(super) fn admitted_as(&self, node: NodeId) -> Result<(), Error> {
+    pub(super) fn switch_to_node_id(&self, node: NodeId) -> Result<(), Error> {
         let trust = self.trust();
-        trust.admitted_as(node).map_err(unusable)?;
+        trust.switch_to_node_id(node).map_err(unusable)?;
         match trust.refresh(now_s()) {
             // A full disk must not stop a node. `Upkeep` retries, and logs the error.
             Err(error) if !trust.has_published() => Err(unusable(error)),

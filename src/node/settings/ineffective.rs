@@ -5,7 +5,7 @@ use purlin_security::limits::login::JWKS_REFRESH_MS_MIN;
 use purlin_security::login::{Location, Protocol};
 use purlin_security::tls::ClientAuth;
 use purlin_settings::broker::names;
-use purlin_settings::config::{ListenerConfig, NodeConfig, Resolved, split_listener_key};
+use purlin_settings::config::{ListenerConfig, NodeConfig, ResolvedSettings, split_listener_key};
 use purlin_settings::{BROKER, TOPIC, listed};
 
 fn is_unused(key: &str) -> bool {
@@ -21,7 +21,7 @@ const DEPENDENT_SETTINGS: [(&str, &str, &str); 3] = [
 
 /// Returns one warning for each ineffective setting. A secure node has an authoriser and SASL_SSL
 /// by default.
-pub(super) fn warnings(resolved: &Resolved, is_secure: bool) -> Vec<String> {
+pub(super) fn warnings(resolved: &ResolvedSettings, is_secure: bool) -> Vec<String> {
     let mut check = Check { resolved, warnings: Vec::new() };
     let mut config = resolved.config.clone();
     if is_secure && config.broker.get(names::SECURITY_PROTOCOL).is_none() {
@@ -44,7 +44,7 @@ pub(super) fn warnings(resolved: &Resolved, is_secure: bool) -> Vec<String> {
 }
 
 struct Check<'a> {
-    resolved: &'a Resolved,
+    resolved: &'a ResolvedSettings,
     warnings: Vec<String>,
 }
 
@@ -145,8 +145,10 @@ impl<'a> Check<'a> {
     fn shadowed(&mut self) {
         let settings = &self.resolved.settings;
         for definition in listed(TOPIC) {
-            let mut given =
-                definition.synonyms.iter().filter_map(|synonym| settings.get_key_value(synonym.name));
+            let mut given = definition
+                .synonyms
+                .iter()
+                .filter_map(|synonym| settings.get_key_value(synonym.name));
             let Some((winner, used)) = given.next() else { continue };
             let cause = format!("{winner}={} in {} takes precedence", used.value, used.source_name);
             for (key, _) in given.filter(|(key, _)| !is_unused(key)) {

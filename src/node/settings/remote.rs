@@ -5,18 +5,18 @@ use purlin_bucket::{Bucket, ConnectOptions, Location, url_scheme};
 use purlin_settings::broker::{
     REMOTE_INSTANCE_CREDENTIALS, REMOTE_LOG_STORAGE_SYSTEM_ENABLE, REMOTE_URL,
 };
-use purlin_settings::config::{Error, Resolved};
+use purlin_settings::config::{Error, ResolvedSettings};
 use purlin_tiering::name_credentials_setting;
 use std::time::Duration;
 
 const EXPECTED: &str =
     "expected s3://BUCKET/PREFIX, gs://BUCKET/PREFIX, az://CONTAINER/PREFIX or file:///PATH";
 
-fn url(resolved: &Resolved) -> Option<&str> {
+fn url(resolved: &ResolvedSettings) -> Option<&str> {
     resolved.config.broker.get(REMOTE_URL.name).filter(|url| !url.is_empty())
 }
 
-fn bad_value(resolved: &Resolved, key: &str, value: &str, reason: String) -> Error {
+fn bad_value(resolved: &ResolvedSettings, key: &str, value: &str, reason: String) -> Error {
     let source_name = resolved.settings.get(key).map(|setting| setting.source_name.clone());
     let key = key.to_owned();
     let value = value.escape_debug().to_string();
@@ -24,7 +24,7 @@ fn bad_value(resolved: &Resolved, key: &str, value: &str, reason: String) -> Err
 }
 
 /// What is wrong with the settings themselves.
-pub(super) fn invalid(resolved: &Resolved) -> Option<Error> {
+pub(super) fn invalid(resolved: &ResolvedSettings) -> Option<Error> {
     let url = url(resolved)?;
     let is_valid = url_scheme(url).is_some()
         && url.len() <= CONFIG_VALUE_BYTES_MAX
@@ -50,7 +50,7 @@ pub(super) fn invalid(resolved: &Resolved) -> Option<Error> {
 
 /// Refuses a URL as the data directory: `s3://bucket` would become the directory `s3:/bucket`. One
 /// that an earlier release has created still opens.
-pub(super) fn url_as_data_dir(resolved: &Resolved) -> Option<Error> {
+pub(super) fn url_as_data_dir(resolved: &ResolvedSettings) -> Option<Error> {
     let dir = &resolved.config.data_dir;
     let scheme = url_scheme(dir.to_str()?).filter(|_| !dir.exists())?;
     let reason = format!("it must be a local path; an object store belongs in {REMOTE_URL}");
@@ -58,7 +58,7 @@ pub(super) fn url_as_data_dir(resolved: &Resolved) -> Option<Error> {
 }
 
 /// Why this process cannot use a valid URL with the variables that it has.
-pub(super) fn unusable(resolved: &Resolved) -> Option<Error> {
+pub(super) fn unusable(resolved: &ResolvedSettings) -> Option<Error> {
     let url = url(resolved).filter(|_| invalid(resolved).is_none())?;
     let instance_credentials = REMOTE_INSTANCE_CREDENTIALS.get(&resolved.config.broker);
     let options = ConnectOptions { instance_credentials, retry_timeout: Duration::ZERO };

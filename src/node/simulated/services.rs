@@ -9,19 +9,19 @@ use purlin_base::protocol::ErrorCode;
 use purlin_base::protocol::messages::offset_commit::{OffsetCommitRequest, OffsetCommitResponse};
 use purlin_base::types::{Offset, ProducerEpoch, ProducerId, Sequence, TopicPartition};
 use purlin_coordinator::Coordinators;
-use purlin_coordinator::simulated::Surroundings;
+use purlin_coordinator::simulated::SimulatedEnvironment;
 use purlin_coordinator::transactions::Writer;
 use purlin_coordinator::txn::{Operation, Producer, Response};
 use purlin_metadata::Delta;
 use purlin_metadata::state::bounds::{Advance, AdvanceBounds};
-use purlin_replication::partition::late::{Connection, Late};
+use purlin_replication::partition::late::{Connection, LateRequest};
 use purlin_replication::partition::{Acks, Appended, Error, Group, Partition};
 use purlin_rpc::Payload;
 use std::sync::Arc;
 
 /// A transactional producer, as its requests name it.
 #[derive(Debug, Clone)]
-pub struct Transactor {
+pub struct TransactionalProducer {
     /// The transactional id.
     pub id: String,
     /// The producer id; none before InitProducerId.
@@ -34,7 +34,7 @@ pub struct Transactor {
     pub connection: Option<Arc<Connection>>,
 }
 
-impl Transactor {
+impl TransactionalProducer {
     /// A producer that has yet to call InitProducerId.
     #[must_use]
     pub fn new(id: String, is_version_2: bool) -> Self {
@@ -74,7 +74,7 @@ pub enum Refusal {
 #[derive(Debug, Clone)]
 pub struct Services {
     coordinators: Arc<Coordinators>,
-    environment: Arc<Surroundings>,
+    environment: Arc<SimulatedEnvironment>,
 }
 
 impl Services {
@@ -84,7 +84,7 @@ impl Services {
     pub fn start(host: &Host) -> Self {
         spawn::keep_on_this_thread();
         let node = &host.reconciler;
-        let environment = Surroundings::new(node.node, Arc::clone(&host.image));
+        let environment = SimulatedEnvironment::new(node.node, Arc::clone(&host.image));
         let table = Arc::clone(&node.table);
         let clock = Arc::clone(&node.clock);
         let coordinators = Coordinators::simulated(&environment, table, clock, &node.config);
@@ -130,10 +130,10 @@ impl Services {
     /// The response's error code.
     pub async fn init(
         &self,
-        transactor: &Transactor,
+        transactor: &TransactionalProducer,
         timeout_ms: i32,
         fresh: ProducerId,
-    ) -> Result<Transactor, ErrorCode> {
+    ) -> Result<TransactionalProducer, ErrorCode> {
         self.operate(transactor, Operation::Init { timeout_ms, held: None }, Some(fresh)).await
     }
 
@@ -143,9 +143,9 @@ impl Services {
     /// The response's error code.
     pub async fn add(
         &self,
-        transactor: &Transactor,
+        transactor: &TransactionalProducer,
         name: TopicPartition,
-    ) -> Result<Transactor, ErrorCode> {
+    ) -> Result<TransactionalProducer, ErrorCode> {
         let operation = Operation::Add { producer: transactor.producer(), partitions: vec![name] };
         self.operate(transactor, operation, None).await
     }
@@ -156,9 +156,9 @@ impl Services {
     /// The response's error code.
     pub async fn end(
         &self,
-        transactor: &Transactor,
+        transactor: &TransactionalProducer,
         commit: bool,
-    ) -> Result<Transactor, ErrorCode> {
+    ) -> Result<TransactionalProducer, ErrorCode> {
         let producer = transactor.producer();
         let bumps_epoch = transactor.is_version_2;
         self.operate(transactor, Operation::End { producer, commit, bumps_epoch }, None).await
@@ -166,15 +166,15 @@ impl Services {
 
     async fn operate(
         &self,
-        transactor: &Transactor,
+        transactor: &TransactionalProducer,
         operation: Operation,
         fresh: Option<ProducerId>,
-    ) -> Result<Transactor, ErrorCode> {
+    ) -> Result<TransactionalProducer, ErrorCode> {
         let id = transactor.id.as_str().into();
         let connection = transactor.connection.as_deref();
         match self.coordinators.transactions().call(&id, &operation, fresh, connection).await? {
             Response::Done(Producer { id: producer_id, epoch }) => {
-                Ok(Transactor { producer_id, epoch, ..transactor.clone() })
+                Ok(TransactionalProducer { producer_id, epoch, ..transactor.clone() })
             }
             _ => Err(ErrorCode::InvalidTxnState),
         }
@@ -186,7 +186,7 @@ impl Services {
     /// Why nothing was appended.
     pub async fn append(
         &self,
-        transactor: &Transactor,
+        transactor: &TransactionalProducer,
         partition: &Partition,
         batch: Bytes,
         sequence: Sequence,
@@ -204,8 +204,10 @@ impl Services {
             purlin_replication::partition::late::have_same_records(&batch, stored, false)
         };
         writer.screen(partition, &mut guard, &repeats).map_err(|why| match why {
-            Late::Contradicted => Refusal::Coordinator(ErrorCode::InvalidTxnState),
-            Late::Superseded | Late::Unproven => Refusal::Coordinator(ErrorCode::NotEnoughReplicas),
+            LateRequest::Contradicted => Refusal::Coordinator(ErrorCode::InvalidTxnState),
+            LateRequest::Superseded | LateRequest::Unproven => {
+                Refusal::Coordinator(ErrorCode::NotEnoughReplicas)
+            }
         })?;
         let written = Group::default().append(partition, batch.into(), Acks::All, Some(&guard));
         written.map(|written| written.appended).map_err(Refusal::Partition)
@@ -234,7 +236,7 @@ impl Services {
     /// The error code of every partition.
     pub async fn commit_offsets(
         &self,
-        transactor: &Transactor,
+        transactor: &TransactionalProducer,
         request: OffsetCommitRequest,
     ) -> Result<OffsetCommitResponse, ErrorCode> {
         let version = if transactor.is_version_2 { 5 } else { 4 };

@@ -13,13 +13,13 @@ use purlin_broker::handles::Core;
 use purlin_metadata::state::bounds::AdvanceBounds;
 use purlin_metadata::{Command, Image};
 use purlin_replication::partition::{Error, Partition};
-use purlin_storage::Integrity;
-use purlin_storage::compact::Compacted;
+use purlin_storage::IntegrityStats;
+use purlin_storage::compact::CompactionStats;
 use std::sync::Arc;
 
 /// One health finding.
 #[derive(Debug, Clone)]
-pub struct Symptom {
+pub struct HealthFinding {
     /// The finding's stable name.
     pub code: String,
     /// Whether it says that nothing is wrong now.
@@ -94,7 +94,7 @@ impl Upkeep {
         partition: &Partition,
         keys_bytes_max: usize,
         pace: &mut dyn FnMut(u64) -> bool,
-    ) -> Result<Option<Compacted>, Error> {
+    ) -> Result<Option<CompactionStats>, Error> {
         if partition.compaction().due()?.is_none() {
             return Ok(None);
         }
@@ -116,7 +116,8 @@ impl Upkeep {
         self.reconciler.release_unused();
         shared.refresh_quarantine()?;
         shared.sync_durable_offsets(|topic, index| {
-            let partition_state = self.image.topic_by_id(topic).and_then(|topic| topic.partition(index));
+            let partition_state =
+                self.image.topic_by_id(topic).and_then(|topic| topic.partition(index));
             partition_state.is_some_and(|partition_state| partition_state.replicas.contains(node))
                 || table.by_id(topic, index).is_some()
         })
@@ -124,17 +125,17 @@ impl Upkeep {
 
     /// The counters of the scrub and of repairs.
     #[must_use]
-    pub fn integrity(&self) -> Integrity {
+    pub fn integrity(&self) -> IntegrityStats {
         self.reconciler.shared.integrity()
     }
 
     /// What health reports about this node's replicas, defaults and clock.
     #[must_use]
-    pub fn symptoms(&self) -> Vec<Symptom> {
+    pub fn symptoms(&self) -> Vec<HealthFinding> {
         let findings = health::partitions::storage(&self.reconciler).into_iter();
         let findings =
             findings.chain(health::expiry::findings(&self.reconciler, &self.image, &self.clock));
-        let symptoms = findings.map(|finding| Symptom {
+        let symptoms = findings.map(|finding| HealthFinding {
             code: finding.code,
             is_notice: finding.impact == Impact::Notice,
             message: finding.message,

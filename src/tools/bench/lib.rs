@@ -29,7 +29,7 @@ pub use error::Error;
 pub use options::Options;
 pub use outcome::{Broker, Flow, Latency, Outcome};
 
-use meter::{Counts, Meter, SecondStats, LatencySummary};
+use meter::{Counts, LatencySummary, Meter, SecondStats};
 use options::Target;
 use purlin_base::env::clock::{Clock as _, SystemClock};
 use purlin_base::env::shutdown::Shutdown;
@@ -179,7 +179,8 @@ async fn measure(
             Some(_) => StartAt::Timestamp(SystemClock.now()),
             None => StartAt::Earliest,
         };
-        backlog_records = write_backlog(cluster, options, topic, &meter, &mut stop, progress).await?;
+        backlog_records =
+            write_backlog(cluster, options, topic, &meter, &mut stop, progress).await?;
         // These calls may block, because no client is running now.
         if !options.watched.is_empty() {
             // Brokers on this machine that do not sync would be read while their backlog is still being written.
@@ -254,11 +255,21 @@ async fn measure(
     progress("waiting for requests in flight");
     let members = readers.count();
     let totals =
-        wait_with_progress(writers.stop(), "records to be acknowledged or given up", progress).await;
+        wait_with_progress(writers.stop(), "records to be acknowledged or given up", progress)
+            .await;
     let finishing = readers.finish(backlog_records + totals.acknowledged);
     let read_result = wait_with_progress(finishing, "readers", progress).await;
     meter.record_remaining(end_ns);
-    let measured = FinalMeasurements { first, last, resident, members, read_result, totals, interrupted, caught_up };
+    let measured = FinalMeasurements {
+        first,
+        last,
+        resident,
+        members,
+        read_result,
+        totals,
+        interrupted,
+        caught_up,
+    };
     Ok(report(options, &meter, &measured))
 }
 
@@ -337,7 +348,8 @@ struct FinalMeasurements {
 fn report(options: &Options, meter: &Meter, measured: &FinalMeasurements) -> Report {
     let FinalMeasurements { first, last, .. } = measured;
     let seconds = last.at.duration_since(first.at).as_secs_f64();
-    let LatencySummary { acknowledged, arrived, ack_gap_ms, per_second_stats, warm_up } = meter.latency_summary();
+    let LatencySummary { acknowledged, arrived, ack_gap_ms, per_second_stats, warm_up } =
+        meter.latency_summary();
     let value_bytes = options.record_bytes();
     let written = last.written_since(first);
     let read = last.read_since(first);
@@ -345,7 +357,8 @@ fn report(options: &Options, meter: &Meter, measured: &FinalMeasurements) -> Rep
     let cpu_seconds = |before: &usage::Usage, now: &usage::Usage| {
         now.cpu_ms.saturating_sub(before.cpu_ms) as f64 / 1e3
     };
-    let pairs = first.brokers.iter().zip(&last.brokers).zip(&measured.resident).zip(&options.watched);
+    let pairs =
+        first.brokers.iter().zip(&last.brokers).zip(&measured.resident).zip(&options.watched);
     let brokers: Vec<Broker> = pairs
         .map(|(((before, now), resident), pid)| Broker {
             pid: *pid,
@@ -431,13 +444,18 @@ fn doubts(options: &Options, measured: &FinalMeasurements, seconds: f64) -> Vec<
 }
 
 /// Curves over the seconds of the run, each with its heading.
-fn charts(per_second_stats: &[SecondStats], warm_up: usize, value_bytes: u64) -> [(&'static str, String); 3] {
+fn charts(
+    per_second_stats: &[SecondStats],
+    warm_up: usize,
+    value_bytes: u64,
+) -> [(&'static str, String); 3] {
     let seconds = per_second_stats.len() as f64;
     let warm_up = Band { name: "warm-up".to_owned(), from_s: 0.0, to_s: warm_up as f64 };
     let bands = if warm_up.to_s > 0.0 { vec![warm_up] } else { Vec::new() };
     let mb = |records: u64| Some((records * value_bytes) as f64 / 1e6);
-    let values =
-        |value: &dyn Fn(&SecondStats) -> Option<f64>| per_second_stats.iter().map(value).collect::<Values>();
+    let values = |value: &dyn Fn(&SecondStats) -> Option<f64>| {
+        per_second_stats.iter().map(value).collect::<Values>()
+    };
     let latency = |of: &dyn Fn(&SecondStats) -> Option<Latency>| {
         [
             ("p50", values(&|second| Some(of(second)?.p50_ms))),

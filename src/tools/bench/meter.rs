@@ -260,7 +260,8 @@ mod tests {
         std::thread::sleep(std::time::Duration::from_millis(30));
         meter.acknowledged(0, 0);
         meter.end_second(1, 0);
-        let LatencySummary { acknowledged: acks, arrived, ack_gap_ms, per_second_stats, warm_up } = meter.latency_summary();
+        let LatencySummary { acknowledged: acks, arrived, ack_gap_ms, per_second_stats, warm_up } =
+            meter.latency_summary();
         assert!(acks.is_some_and(|acks| acks.worst_ms >= 30.0 && acks.count == 1), "{acks:?}");
         assert!(ack_gap_ms.is_some_and(|ms| ms >= 30.0), "{ack_gap_ms:?}");
         assert!(arrived.is_none() && per_second_stats.len() == 1 && warm_up == 0);
@@ -287,6 +288,9 @@ mod tests {
         meter.record_remaining(end_ns);
         let latency_summary = meter.latency_summary();
         assert!(latency_summary.ack_gap_ms.is_some_and(|ms| ms >= 5_000.0), "{latency_summary:?}");
-        assert!(latency_summary.acknowledged.is_some_and(|acks| acks.count == 3), "{latency_summary:?}");
+        assert!(
+            latency_summary.acknowledged.is_some_and(|acks| acks.count == 3),
+            "{latency_summary:?}"
+        );
     }
 }

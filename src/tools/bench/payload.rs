@@ -95,8 +95,12 @@ mod tests {
         let generator = ValueGenerator::new(1024);
         let mut encoder = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
         for number in 0..1000 {
-            let value =
-                generator.value(ValueHeader { run: 1, writer: 0, due_ns: number * 1_000_000, number });
+            let value = generator.value(ValueHeader {
+                run: 1,
+                writer: 0,
+                due_ns: number * 1_000_000,
+                number,
+            });
             encoder.write_all(&value).expect("written to memory");
         }
         let percent = encoder.finish().expect("whole").len() * 100 / (1000 * 1024);

@@ -66,7 +66,8 @@ impl Readers {
                 }
                 let mut consumer = Consumer::new(cluster, options.consumer.clone());
                 consumer.assign(topic, &share, start).await?;
-                let reading = read_until_stopped(consumer, meter.clone(), group.clone(), shutdown.clone());
+                let reading =
+                    read_until_stopped(consumer, meter.clone(), group.clone(), shutdown.clone());
                 readers.tasks.push(spawn::spawn("bench reader", reading));
             }
             readers.groups.push(group);

@@ -84,7 +84,10 @@ impl Writers {
                 }
             });
             let (timed, deliveries) = mpsc::channel(TIMED_DELIVERIES_MAX);
-            timers.push(spawn::spawn("bench acknowledgements", time_deliveries(deliveries, meter.clone())));
+            timers.push(spawn::spawn(
+                "bench acknowledgements",
+                time_deliveries(deliveries, meter.clone()),
+            ));
             let writer = Writer {
                 producer: producer.clone(),
                 meter: meter.clone(),
@@ -219,7 +222,8 @@ impl Writer {
                 }
             };
             now_ns = self.meter.now_ns();
-            if self.meter.is_timed(number) && self.timed.blocking_send((due_ns, delivery)).is_err() {
+            if self.meter.is_timed(number) && self.timed.blocking_send((due_ns, delivery)).is_err()
+            {
                 return;
             }
         }

@@ -3,9 +3,9 @@
 use purlin_metadata::state::configs::ConfigKind;
 use purlin_node::settings;
 use purlin_settings::config::{
-    NodeFlags, OWN_KEYS, Origin, Resolved, Setting, derived_from, split_listener_key,
+    NodeFlags, OWN_KEYS, Origin, ResolvedSettings, Setting, derived_from, split_listener_key,
 };
-use purlin_settings::{Unset, broker};
+use purlin_settings::{UnsetValue, broker};
 use purlin_terminal::command_config::{JavaArgs, print_java};
 use purlin_terminal::failure::{Failure, warn};
 use purlin_terminal::output::Output;
@@ -88,7 +88,7 @@ pub(super) fn run(command: ConfigCommand) -> Result<(), Failure> {
 }
 
 impl Inputs {
-    fn resolve(&self) -> Resolved {
+    fn resolve(&self) -> ResolvedSettings {
         let config = self.file.clone().or_else(|| self.node.config.clone());
         let is_set =
             |name| std::env::var(name).is_ok_and(|value| !["", "0", "false"].contains(&&*value));
@@ -116,7 +116,7 @@ fn check(inputs: &Inputs) -> Result<(), Failure> {
     require_valid(&resolved)
 }
 
-fn require_valid(resolved: &Resolved) -> Result<(), Failure> {
+fn require_valid(resolved: &ResolvedSettings) -> Result<(), Failure> {
     match resolved.problems.errors.as_slice() {
         [] => Ok(()),
         [error] => Err(Failure::Usage(error.to_string())),
@@ -162,8 +162,9 @@ fn show(args: &ShowArgs) -> Result<(), Failure> {
 }
 
 fn follows_cluster_size(name: &str) -> bool {
-    broker(name)
-        .is_some_and(|definition| !matches!(definition.unset, Unset::Default | Unset::Lower(_)))
+    broker(name).is_some_and(|definition| {
+        !matches!(definition.unset, UnsetValue::Default | UnsetValue::Lower(_))
+    })
 }
 
 fn source(setting: &Setting) -> String {

@@ -25,7 +25,9 @@ impl CoordinatedKind {
             return Ok(());
         }
         Err(Failure::new(
-            format!("this list may be incomplete: a partition that stores {kind_name} has no leader"),
+            format!(
+                "this list may be incomplete: a partition that stores {kind_name} has no leader"
+            ),
             "purlin cluster health",
         ))
     }

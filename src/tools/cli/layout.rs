@@ -35,7 +35,9 @@ pub(super) async fn layout(admin: &Admin) -> Result<Layout, Failure> {
             let key = (topic.name.clone(), number);
             let mut replicas = info.replicas.clone();
             if let Some(reassignment) = moving.get(&key).or_else(|| moving_before.get(&key)) {
-                replicas.extend(reassignment.adding.iter().filter(|node| !info.replicas.contains(node)));
+                replicas.extend(
+                    reassignment.adding.iter().filter(|node| !info.replicas.contains(node)),
+                );
                 replicas.retain(|node| !reassignment.removing.contains(node));
             }
             partitions.push(LayoutPartition {
@@ -93,6 +95,7 @@ pub(super) async fn execute_plan(
     if !wait {
         return Ok(());
     }
-    let pending = plan.iter().map(|planned| (planned.topic.clone(), planned.partition.0)).collect_tree();
+    let pending =
+        plan.iter().map(|planned| (planned.topic.clone(), planned.partition.0)).collect_tree();
     wait_for_moves(admin, activity, pending).await
 }

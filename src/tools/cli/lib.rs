@@ -151,7 +151,7 @@ pub fn run() -> ExitCode {
 /// Runs the command, and returns its exit code.
 fn dispatch(parsed: Purlin) -> Result<u8, failure::Failure> {
     purlin_base::env::planted_bug::plant_from_environment().map_err(failure::Failure::Usage)?;
-    purlin_base::env::signals::end_as_usual()?;
+    purlin_base::env::signals::emulate_default_action()?;
     purlin_records::jq::process::allow();
     purlin_base::env::spawn::silence_shutdown_panics();
     logging::start(

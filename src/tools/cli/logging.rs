@@ -42,11 +42,12 @@ fn format(text: &str) -> Result<LogFormat, String> {
 pub(super) fn start(flags: &LogFlags, is_node: bool) {
     let default = format!("{},{LIBRARY_FILTERS}", if is_node { "info" } else { "warn" });
     let filter = match std::env::var("PURLIN_LOG") {
-        Ok(requested) if !requested.is_empty() => EnvFilter::try_new(format!("tarpc=off,{requested}"))
-            .unwrap_or_else(|error| {
+        Ok(requested) if !requested.is_empty() => {
+            EnvFilter::try_new(format!("tarpc=off,{requested}")).unwrap_or_else(|error| {
                 let _ = writeln!(io::stderr(), "PURLIN_LOG is ignored: {error}");
                 EnvFilter::new(&default)
-            }),
+            })
+        }
         _ => EnvFilter::new(&default),
     };
     let directives = filter.to_string();

@@ -74,7 +74,8 @@ impl CopyProgress {
     ) -> Option<Self> {
         let mut sum = Self::default();
         for (topic_partition, copied) in measured {
-            sum.bytes += if pending.contains(topic_partition) { copied.bytes } else { copied.total };
+            sum.bytes +=
+                if pending.contains(topic_partition) { copied.bytes } else { copied.total };
             sum.total += copied.total;
         }
         pending.iter().all(|topic_partition| measured.contains_key(topic_partition)).then_some(sum)
@@ -99,7 +100,10 @@ pub(super) async fn measure(
     moving
         .iter()
         .filter_map(|(topic_partition, reassignment)| {
-            Some((topic_partition.clone(), CopyProgress::of(topic_partition, &reassignment.adding, &sizes)?))
+            Some((
+                topic_partition.clone(),
+                CopyProgress::of(topic_partition, &reassignment.adding, &sizes)?,
+            ))
         })
         .collect_tree()
 }
@@ -135,7 +139,11 @@ pub(super) struct ProgressReporter {
 
 impl ProgressReporter {
     pub(super) fn start() -> Self {
-        Self { line: StatusLine::new(), reported: Instant::now(), estimator: TimeEstimator::default() }
+        Self {
+            line: StatusLine::new(),
+            reported: Instant::now(),
+            estimator: TimeEstimator::default(),
+        }
     }
 
     /// Adds the time left to `text`, once the `remaining` bytes allow an estimate.
@@ -260,7 +268,8 @@ mod tests {
     fn a_move_that_has_ended_counts_whole_and_an_unknown_one_hides_the_bytes() {
         let half = CopyProgress { bytes: 500, total: 1_000 };
         let measured = BTreeMap::from([(topic_partition(0), half), (topic_partition(1), half)]);
-        let text = |pending| progress_text(1, 2, CopyProgress::sum(&measured, &BTreeSet::from([pending])));
+        let text =
+            |pending| progress_text(1, 2, CopyProgress::sum(&measured, &BTreeSet::from([pending])));
         assert_eq!(text(topic_partition(1)), "1 of 2 partitions done, 1.5 kB of 2.0 kB copied");
         assert_eq!(text(topic_partition(2)), "1 of 2 partitions done");
     }

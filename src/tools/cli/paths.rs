@@ -41,7 +41,8 @@ pub(super) fn parse<T: Parser>(arguments: Vec<OsString>) -> Result<T, Error> {
 
 /// The arguments that are local paths, including those of flags that also accept a bucket's URL.
 fn paths(matches: &ArgMatches) -> Vec<&PathBuf> {
-    let direct = matches.ids().filter_map(|id| matches.try_get_many::<PathBuf>(id.as_str()).ok()?);
+    let direct =
+        matches.ids().filter_map(|id| matches.try_get_many::<PathBuf>(id.as_str()).ok()?);
     let locations =
         matches.ids().filter_map(|id| matches.try_get_many::<Location>(id.as_str()).ok()?);
     let directories = locations.flatten().filter_map(|location| match location {

@@ -177,7 +177,8 @@ impl Responses {
             other => other.ok().and_then(Result::ok),
         };
         let racks = brokers.into_iter().map(|broker| (broker.id, broker.rack));
-        let views = reports.into_iter().map(|(id, report)| (id, report.and_then(|report| report.quorum)));
+        let views =
+            reports.into_iter().map(|(id, report)| (id, report.and_then(|report| report.quorum)));
         Ok(Self { racks: racks.collect_tree(), views: views.collect_tree(), description })
     }
 
@@ -194,7 +195,9 @@ impl Responses {
     /// goes on describing the quorum.
     fn current_quorum(&self) -> Option<&QuorumInfo> {
         let description = self.description.as_ref()?;
-        self.view_of(description.leader?).is_none_or(|view| view.is_controller).then_some(description)
+        self.view_of(description.leader?)
+            .is_none_or(|view| view.is_controller)
+            .then_some(description)
     }
 
     fn roles(&self) -> BTreeMap<NodeId, Option<&'static str>> {
@@ -214,12 +217,18 @@ impl Responses {
         let controller = current_quorum.and_then(|current_quorum| current_quorum.leader);
         let member_info = |id: NodeId| {
             let current_quorum = current_quorum?;
-            current_quorum.voters.iter().chain(&current_quorum.learners).find(|member| member.id == id)
+            current_quorum
+                .voters
+                .iter()
+                .chain(&current_quorum.learners)
+                .find(|member| member.id == id)
         };
         // Lag and last contact are measured against the controller's own entry, so that only its
         // clock matters.
         let controller_entry = controller.and_then(member_info);
-        let behind = |controller_value: Option<i64>, value: Option<i64>| Some((controller_value? - value?).max(0));
+        let behind = |controller_value: Option<i64>, value: Option<i64>| {
+            Some((controller_value? - value?).max(0))
+        };
         let member = |(node, role): (NodeId, Option<&'static str>)| {
             let log_end = member_info(node).and_then(|member| member.log_end);
             let heard_at_ms = member_info(node).and_then(|member| member.heard_at_ms);
@@ -229,8 +238,14 @@ impl Responses {
                 rack: self.racks.get(&node).cloned().flatten(),
                 reachable: self.views.contains_key(&node),
                 log_end: log_end.or(self.view_of(node).map(|view| view.log_end.cast_signed())),
-                lag: behind(controller_entry.and_then(|controller_entry| controller_entry.log_end), log_end),
-                last_contact_ms: behind(controller_entry.and_then(|controller_entry| controller_entry.heard_at_ms), heard_at_ms),
+                lag: behind(
+                    controller_entry.and_then(|controller_entry| controller_entry.log_end),
+                    log_end,
+                ),
+                last_contact_ms: behind(
+                    controller_entry.and_then(|controller_entry| controller_entry.heard_at_ms),
+                    heard_at_ms,
+                ),
             }
         };
         Quorum {

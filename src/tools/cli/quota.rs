@@ -179,7 +179,8 @@ async fn remove(args: RemoveArgs) -> Result<(), Failure> {
     }
     let values = quotas.iter().map(|quota| (quota.kind, None)).collect();
     admin
-        .quotas().alter(&[(entity, values)])
+        .quotas()
+        .alter(&[(entity, values)])
         .await
         .map_err(|error| Failure::of_change(error, SHOW_COMMAND))?;
     print(&args.cluster.output, Some("removed:"), &quotas)

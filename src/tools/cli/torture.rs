@@ -12,8 +12,8 @@ use purlin_terminal::failure::Failure;
 use purlin_terminal::interrupt::Interrupts;
 use purlin_terminal::progress::note;
 use purlin_torture::{
-    Bounds, CheckResults, Chore, Error, FaultKind, FileSystem, Options, Own, ProxyKind, Routine,
-    Scenario, Target, Who, Workload, check, history, network, page, report,
+    Bounds, CheckResults, Chore, Error, FaultKind, FaultTarget, FileSystem, LocalCluster, Options,
+    ProxyKind, Routine, Scenario, Target, Workload, check, history, network, page, report,
 };
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -184,7 +184,7 @@ pub(super) struct TortureArgs {
     follower_lag: Option<u64>,
     /// The nodes that faults target [default: each of them]
     #[arg(long, value_enum, value_name = "WHO,…", value_delimiter = ',', help_heading = "Faults")]
-    target: Vec<Who>,
+    target: Vec<FaultTarget>,
     /// Put a real file system between each node and the disk that loses power
     #[arg(
         long,
@@ -273,7 +273,8 @@ fn check_history(path: &Path, page_path: Option<&Path>) -> Result<u8, Failure> {
             "--report would overwrite the history; name another file".to_owned(),
         ));
     }
-    let file = File::open(path).map_err(|error| Failure::plain(format!("{display_path}: {error}")))?;
+    let file =
+        File::open(path).map_err(|error| Failure::plain(format!("{display_path}: {error}")))?;
     let ops = history::parse(BufReader::new(file));
     let ops = ops.map_err(|error| Failure::plain(format!("{display_path}: {error}")))?;
     let results = check::check(&ops, Bounds::default());
@@ -314,7 +315,7 @@ fn run_test(args: &TortureArgs) -> Result<u8, Failure> {
         if args.inside.is_some() {
             end_with_stdin(trigger)?;
         } else {
-            interrupts.at_first(move || {
+            interrupts.on_first_interrupt(move || {
                 note(FIRST_INTERRUPT_MESSAGE);
                 trigger.begin();
             });
@@ -399,7 +400,8 @@ fn end_with_stdin(trigger: Trigger) -> Result<(), Failure> {
 /// Runs the same command in namespaces of its own.
 fn rerun_in_namespaces(seed: u64) -> Result<u8, Failure> {
     let words = std::env::args_os().skip(1);
-    let extra_words = ["--inside".into(), repeat_command(seed).into(), "--seed".into(), seed.to_string().into()];
+    let extra_words =
+        ["--inside".into(), repeat_command(seed).into(), "--seed".into(), seed.to_string().into()];
     let has_seed = std::env::args().any(|word| is_seed(&word));
     let extra_words = extra_words.into_iter().take(if has_seed { 2 } else { 4 });
     let mut child = network::enter(words.chain(extra_words))?;
@@ -569,7 +571,7 @@ impl TortureArgs {
     }
 
     /// The composed faults of the run.
-    fn scenarios(&self, own_cluster: &Own, seed: u64) -> Result<Vec<Scenario>, Failure> {
+    fn scenarios(&self, own_cluster: &LocalCluster, seed: u64) -> Result<Vec<Scenario>, Failure> {
         let has_state = self.has_workload(STATE);
         let has = |name: &str| self.faults.iter().any(|requested| requested == name);
         let mut scenarios = Scenario::value_variants().to_vec();
@@ -582,8 +584,9 @@ impl TortureArgs {
             let text = format!("node-death changes the node ids; leave --workload {STATE} out");
             return Err(Failure::Usage(text));
         }
-        let replaces =
-            |scenario: &&Scenario| matches!(scenario, Scenario::ReplacedVoter | Scenario::NodeRemoval);
+        let replaces = |scenario: &&Scenario| {
+            matches!(scenario, Scenario::ReplacedVoter | Scenario::NodeRemoval)
+        };
         if let Some(scenario) = scenarios.iter().find(replaces).filter(|_| has_state) {
             let text = format!("{} replaces a node; leave --workload {STATE} out", scenario.name());
             return Err(Failure::Usage(text));
@@ -592,8 +595,9 @@ impl TortureArgs {
             let text = "boot-clock goes back to before the certificates; leave --secure out";
             return Err(Failure::Usage(text.to_owned()));
         }
-        let missing_requirement =
-            |scenario: Scenario| scenario.lacks(own_cluster).or_else(|| self.missing_flag(scenario));
+        let missing_requirement = |scenario: Scenario| {
+            scenario.lacks(own_cluster).or_else(|| self.missing_flag(scenario))
+        };
         if !scenarios.is_empty() && !self.target.is_empty() {
             let text = "composed faults choose their own nodes; leave --target out";
             return Err(Failure::Usage(text.to_owned()));
@@ -609,7 +613,7 @@ impl TortureArgs {
                 (Target::External(addresses), Vec::new())
             }
             None => {
-                let own_cluster = Own {
+                let own_cluster = LocalCluster {
                     nodes: usize::from(self.nodes),
                     settings: self.set.clone(),
                     mutant: self.mutant.clone(),
@@ -619,7 +623,7 @@ impl TortureArgs {
                 purlin_node::check_settings(&own_cluster.settings)?;
                 if own_cluster.mutant.is_some()
                     && self.binary.is_none()
-                    && !purlin_base::development::HAS_BUGS
+                    && !purlin_base::development::HAS_PLANTED_BUGS
                 {
                     let text = "this build has no known bugs: build with `--features mutants`";
                     return Err(Failure::Usage(text.to_owned()));
@@ -631,12 +635,14 @@ impl TortureArgs {
                         .lacks(&own_cluster)
                         .or_else(|| (!hits).then(|| "another --target, or none".to_owned()))
                 })?;
-                (Target::Own(own_cluster), faults)
+                (Target::LocalCluster(own_cluster), faults)
             }
         };
         self.check_setup()?;
         let (scenarios, security) = match &target {
-            Target::Own(own_cluster) => (self.scenarios(own_cluster, seed)?, Security::default()),
+            Target::LocalCluster(own_cluster) => {
+                (self.scenarios(own_cluster, seed)?, Security::default())
+            }
             Target::External(_) => (Vec::new(), self.client.load()?.security),
         };
         let resolve = |path: &PathBuf| {
@@ -663,14 +669,16 @@ impl TortureArgs {
             faults,
             scenarios,
             routine,
-            whom: match self.target.as_slice() {
-                [] => Who::ALL.to_vec(),
+            fault_targets: match self.target.as_slice() {
+                [] => FaultTarget::ALL.to_vec(),
                 some => some.to_vec(),
             },
             workloads: match self.workload.as_slice() {
                 [] if self.is_routine() => Vec::new(),
                 [] => Workload::ALL.to_vec(),
-                some => some.iter().filter_map(|name| Workload::from_str(name, false).ok()).collect(),
+                some => {
+                    some.iter().filter_map(|name| Workload::from_str(name, false).ok()).collect()
+                }
             },
             time: Duration::from_secs(self.time),
             interval: Duration::from_secs(self.interval),

@@ -111,7 +111,8 @@ struct IdRow {
 
 async fn list(args: ListArgs) -> Result<(), Failure> {
     let admin = args.cluster.admin().await?;
-    let is_wanted = |state: &&str| args.state.iter().any(|requested| requested.eq_ignore_ascii_case(state));
+    let is_wanted =
+        |state: &&str| args.state.iter().any(|requested| requested.eq_ignore_ascii_case(state));
     let mut filter = TransactionFilter::default();
     filter.states = STATES.into_iter().filter(is_wanted).map(str::to_owned).collect();
     filter.older_than_ms = args.older_than.map(|seconds| seconds.saturating_mul(1000));
@@ -219,7 +220,8 @@ async fn find(admin: &Admin, id: &str) -> Result<TransactionInfo, Failure> {
         Err(error) if error.code() == Some(ErrorCode::TransactionalIdNotFound) => {
             let all = TransactionFilter::default();
             let known = admin.list_transactions(&all).await.unwrap_or_default();
-            let suggestion = did_you_mean(id, known.iter().map(|listing| listing.transactional_id.as_str()));
+            let suggestion =
+                did_you_mean(id, known.iter().map(|listing| listing.transactional_id.as_str()));
             let cause = format!("transactional id '{id}' does not exist{suggestion}");
             Err(Failure::new(printable(&cause), "purlin txn list"))
         }
@@ -265,14 +267,26 @@ async fn abort_hanging(
     let location = format!("offset {} of {topic}-{}", txn_start.1, txn_start.0);
     let show_command = format!("purlin txn list --hanging --topic {}", shell_word(topic));
     let hanging = admin.hanging_transactions(Some(topic)).await?;
-    if let Some(transaction) = hanging.iter().find(|transaction| (transaction.partition, transaction.start_offset) == txn_start) {
-        admin.abort_hanging(transaction).await.map_err(|error| Failure::of_change(error, &show_command))?;
+    if let Some(transaction) = hanging
+        .iter()
+        .find(|transaction| (transaction.partition, transaction.start_offset) == txn_start)
+    {
+        admin
+            .abort_hanging(transaction)
+            .await
+            .map_err(|error| Failure::of_change(error, &show_command))?;
         let result = json!({ "topic": topic, "partition": txn_start.0, "start_offset": txn_start.1.0, "aborted": true });
         return output.done(&result, &format!("aborted the transaction at {location}"));
     }
     let open = admin.open_transactions(Some(topic)).await?;
-    let Some(transaction) = open.iter().find(|transaction| (transaction.partition, transaction.start_offset) == txn_start) else {
-        return Err(Failure::new(format!("no open transaction starts at {location}"), show_command));
+    let Some(transaction) = open
+        .iter()
+        .find(|transaction| (transaction.partition, transaction.start_offset) == txn_start)
+    else {
+        return Err(Failure::new(
+            format!("no open transaction starts at {location}"),
+            show_command,
+        ));
     };
     let mut filter = TransactionFilter::default();
     filter.producer_ids = vec![transaction.producer_id];
@@ -282,6 +296,8 @@ async fn abort_hanging(
             "the transaction at {location} is not hanging; aborting it in one partition would break \
              its atomicity"
         ),
-        owner.map_or(show_command, |transaction| format!("purlin txn abort {}", shell_word(&transaction.transactional_id))),
+        owner.map_or(show_command, |transaction| {
+            format!("purlin txn abort {}", shell_word(&transaction.transactional_id))
+        }),
     ))
 }

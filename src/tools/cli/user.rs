@@ -130,7 +130,10 @@ fn read_password(path: &Path) -> Result<Secret, Failure> {
 }
 
 /// The user's mechanisms, and the names of all users.
-async fn look_up_user(admin: &Admin, name: &str) -> Result<(Vec<ScramMechanism>, Vec<String>), Failure> {
+async fn look_up_user(
+    admin: &Admin,
+    name: &str,
+) -> Result<(Vec<ScramMechanism>, Vec<String>), Failure> {
     let all = admin.users().list().await?;
     let mechanisms = all
         .iter()
@@ -234,7 +237,11 @@ async fn delete(args: DeleteArgs) -> Result<(), Failure> {
     let acls = admin.acls().list(&filter).await.map_or(0, |acls| acls.len());
     let groups = admin.users().memberships().await?.unwrap_or_default().groups_of(name).count();
     args.confirm.confirm_risk(risks::DELETE_USER, &format!("Delete user {name}?"))?;
-    admin.users().delete(name, &mechanisms).await.map_err(|error| Failure::of_change(error, SHOW_COMMAND))?;
+    admin
+        .users()
+        .delete(name, &mechanisms)
+        .await
+        .map_err(|error| Failure::of_change(error, SHOW_COMMAND))?;
     if acls > 0 {
         warn(
             "the user's ACLs remain, and apply to a new user, token or certificate of that name; \

@@ -212,7 +212,7 @@ pub fn run(args: &BenchArgs) -> Result<(), Failure> {
     let result = block_on(async {
         let mut interrupts = Interrupts::listen()?;
         let (trigger, stop) = shutdown::channel();
-        interrupts.at_first(move || trigger.begin());
+        interrupts.on_first_interrupt(move || trigger.begin());
         tokio::select! {
             report = purlin_bench::run(&cluster, &security, &options, stop, note) => Ok(report?),
             () = interrupts.wait(2) => Err(Failure::plain("interrupted before it was over")),

@@ -140,7 +140,10 @@ impl<R: Read> Frames<R> {
                 }
                 let value_at = self.buffer_prefixed_field(0)?;
                 self.buffer_prefixed_field(value_at)?;
-                Ok(Some(Frame { key: self.take_prefixed_field(), value: self.take_prefixed_field() }))
+                Ok(Some(Frame {
+                    key: self.take_prefixed_field(),
+                    value: self.take_prefixed_field(),
+                }))
             }
         }
     }

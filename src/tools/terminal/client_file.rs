@@ -66,8 +66,8 @@ pub fn for_user(cluster: &Cluster, name: &str, password: &str) -> Result<Entries
     let addresses = addresses.join(",");
     let protocol = if protocol.ends_with("SSL") { "SASL_SSL" } else { "SASL_PLAINTEXT" };
     // Only the trust settings are copied, never this command's own certificate or login.
-    let trust =
-        properties().filter(|(key, _)| key.starts_with("ssl.ca.") || key.starts_with("ssl.endpoint."));
+    let trust = properties()
+        .filter(|(key, _)| key.starts_with("ssl.ca.") || key.starts_with("ssl.endpoint."));
     let login =
         [("sasl.mechanism", "SCRAM-SHA-256"), ("sasl.username", name), ("sasl.password", password)];
     let mut entries = vec![(BOOTSTRAP, addresses.as_str()), ("security.protocol", protocol)];

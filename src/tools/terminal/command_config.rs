@@ -4,7 +4,7 @@ use super::failure::{Failure, warn};
 use super::sourced::{Sourced, WithSource};
 use clap::builder::PathBufValueParser;
 use purlin_client_core::Security;
-use purlin_records::schema_client::Outside;
+use purlin_records::schema_client::ExternalSettings;
 use purlin_settings::config::read_client_file;
 use std::path::PathBuf;
 
@@ -107,7 +107,8 @@ impl UnmergedSettings {
         let active = self.login().filter(|(_, key, _)| last_value(&self.flags, &[key]).is_none());
         let has_jaas = last_value(&self.file, &["sasl.jaas.config"]).is_some();
         let is_other_user = self.login().any(|(_, key, value)| {
-            key == "sasl.username" && last_value(&self.flags, &[key]).is_some_and(|configured| configured != value)
+            key == "sasl.username"
+                && last_value(&self.flags, &[key]).is_some_and(|configured| configured != value)
         });
         active
             .map(|(name, key, value)| {
@@ -115,7 +116,8 @@ impl UnmergedSettings {
                     name,
                     has_jaas
                         || is_other_user
-                        || last_value(&self.file, &[key]).is_some_and(|configured| configured != value),
+                        || last_value(&self.file, &[key])
+                            .is_some_and(|configured| configured != value),
                 )
             })
             .collect()
@@ -143,7 +145,7 @@ impl UnmergedSettings {
             context.retain(|(key, _)| !Security::is_key(key));
         }
         if self.file.iter().chain(&self.flags).any(|(key, _)| key == REGISTRY_URL) {
-            context.retain(|(key, _)| !Outside::is_key(key));
+            context.retain(|(key, _)| !ExternalSettings::is_key(key));
         }
         context.retain(|(key, _)| is_used(key));
         self.file.splice(..0, context);
@@ -188,7 +190,7 @@ pub fn arguments() -> impl Iterator<Item = String> {
         let pair = word.strip_prefix("-X=").or(word.strip_prefix("-X")).unwrap_or(&word);
         match pair.split_once('=') {
             Some((key, value))
-                if (Security::is_key(key.trim()) || Outside::is_key(key.trim()))
+                if (Security::is_key(key.trim()) || ExternalSettings::is_key(key.trim()))
                     && SECRETS.iter().any(|end| key.trim().ends_with(end))
                     && !["${env:", "${file:"].iter().any(|start| value.starts_with(start)) =>
             {
@@ -201,7 +203,7 @@ pub fn arguments() -> impl Iterator<Item = String> {
 
 fn is_used(key: &str) -> bool {
     Security::is_key(key)
-        || Outside::is_key(key)
+        || ExternalSettings::is_key(key)
         || [BOOTSTRAP, "metadata.broker.list", CLIENT_ID, REQUEST_TIMEOUT].contains(&key)
 }
 
@@ -252,8 +254,8 @@ impl ClientSettings {
     }
 
     /// The settings of an outside schema registry. Its URL is empty if there is none.
-    pub fn registry(&self) -> Result<Outside, Failure> {
-        let mut outside = Outside::default();
+    pub fn registry(&self) -> Result<ExternalSettings, Failure> {
+        let mut outside = ExternalSettings::default();
         for (key, value) in &self.others {
             outside.set(key, value)?;
         }

@@ -10,7 +10,7 @@ use super::sourced::{Sourced, WithSource};
 use clap::builder::StringValueParser;
 use purlin_base::types::text::shell_word;
 use purlin_client_core::{Address, Admin, Cluster, ClusterOptions, Error, Security};
-use purlin_records::schema_client::Outside;
+use purlin_records::schema_client::ExternalSettings;
 use purlin_settings::config::KAFKA_ADDRESS_DEFAULT;
 use std::future::Future;
 use std::sync::{Arc, OnceLock};
@@ -81,7 +81,8 @@ impl Connect {
     /// Connects to the cluster, and warns if the bootstrap list also names other clusters.
     pub async fn cluster(&self) -> Result<Arc<Cluster>, Failure> {
         let cluster = self.first_cluster().await?;
-        if let Some(foreign) = Box::pin(foreign_addresses::find(&cluster, FOREIGN_CHECK_WAIT)).await {
+        if let Some(foreign) = Box::pin(foreign_addresses::find(&cluster, FOREIGN_CHECK_WAIT)).await
+        {
             warn(&format!("{}; see purlin cluster health", foreign.cause));
         }
         Ok(cluster)
@@ -174,7 +175,7 @@ impl Connect {
     }
 
     /// The settings of an outside schema registry. Its URL is empty if there is none.
-    pub(super) fn outside_registry(&self) -> Result<Outside, Failure> {
+    pub(super) fn outside_registry(&self) -> Result<ExternalSettings, Failure> {
         self.loaded()?.settings.registry()
     }
 

@@ -48,7 +48,9 @@ impl Failure {
             format!(
                 "{error}; the change may still be made, now or once the cluster has a controller"
             ),
-            format!("{check_command}, to see whether it was; purlin cluster health, for what is wrong"),
+            format!(
+                "{check_command}, to see whether it was; purlin cluster health, for what is wrong"
+            ),
         )
     }
 
@@ -227,13 +229,18 @@ const NO_NODE_YET: &str = "purlin node init --data-dir ./data, if no node runs y
 fn next_step(error: &Error) -> Option<String> {
     let text = match error {
         Error::Unreachable { attempts, .. } => {
-            let any_cause_contains = |part: &str| attempts.iter().any(|attempt| attempt.cause.contains(part));
+            let any_cause_contains =
+                |part: &str| attempts.iter().any(|attempt| attempt.cause.contains(part));
             if attempts.iter().any(|attempt| attempt.cause.starts_with(LOGIN)) {
                 "check the sasl.* settings, or raise --connect-timeout to 30: a node delays logins \
                  from an address with many wrong passwords, and its log names the cause"
-            } else if any_cause_contains("not a Kafka broker") || any_cause_contains("is this a Kafka port?") {
+            } else if any_cause_contains("not a Kafka broker")
+                || any_cause_contains("is this a Kafka port?")
+            {
                 "check the port: another program listens there; brokers listen on 9092 by default, and --bootstrap (or PURLIN_BOOTSTRAP) names another address"
-            } else if any_cause_contains("reset by the peer") || any_cause_contains("closed the connection") {
+            } else if any_cause_contains("reset by the peer")
+                || any_cause_contains("closed the connection")
+            {
                 "check the port and security.protocol: something listens there, but closes the \
                  connection; brokers listen on 9092 by default"
             } else {

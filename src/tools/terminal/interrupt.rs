@@ -40,7 +40,7 @@ impl Interrupts {
     }
 
     /// Calls `act` once, at the first interrupt.
-    pub fn at_first(&self, act: impl FnOnce() + Send + 'static) {
+    pub fn on_first_interrupt(&self, act: impl FnOnce() + Send + 'static) {
         let mut interrupts = self.clone();
         drop(spawn::spawn("first interrupt", async move {
             interrupts.wait(1).await;

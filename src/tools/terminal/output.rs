@@ -92,9 +92,7 @@ impl Output {
         print(&match self.format {
             Format::Json => json(serde_json::to_string_pretty(item))?,
             Format::Jsonl => json(serde_json::to_string(item))?,
-            Format::Table => {
-                table(item)?.split('\n').map(printable).collect::<Vec<_>>().join("\n")
-            }
+            Format::Table => table(item)?.split('\n').map(printable).collect::<Vec<_>>().join("\n"),
         })
     }
 }

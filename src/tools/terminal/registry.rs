@@ -4,7 +4,7 @@ use super::connect::Connect;
 use super::failure::{Failure, warn};
 use purlin_base::types::text::shell_word;
 use purlin_client_core::Cluster;
-use purlin_records::schema_client::{Error, Outside, Registry};
+use purlin_records::schema_client::{Error, ExternalSettings, Registry};
 use purlin_records::spelling::did_you_mean;
 use std::sync::Arc;
 
@@ -44,7 +44,7 @@ impl RegistryFlag {
                 if !urls.is_empty() && (settings.user_info.is_some() || settings.token.is_some()) {
                     warn("the login in the client settings is another registry's, and is not sent");
                 }
-                settings = Outside::default();
+                settings = ExternalSettings::default();
             }
             settings.urls = urls;
         }
@@ -53,7 +53,7 @@ impl RegistryFlag {
     }
 
     /// Opens the outside registry if one is named, or else that of the connected `cluster`.
-    pub async fn open_beside(
+    pub async fn open_outside_or_own(
         &self,
         connect: &Connect,
         cluster: &Arc<Cluster>,

@@ -48,10 +48,10 @@ mod workload;
 pub use check::{Anomaly, Bounds, CheckResults, Finding};
 pub use disk::FileSystem;
 pub use nemesis::Scenario;
-pub use nemesis::{FaultKind, Who};
+pub use nemesis::{FaultKind, FaultTarget};
 pub use page::page;
 pub use routine::{Chore, Routine};
-pub use site::{Error as ClusterError, Own, ProxyKind};
+pub use site::{Error as ClusterError, LocalCluster, ProxyKind};
 pub use workload::Workload;
 
 use clap::ValueEnum as _;
@@ -66,7 +66,7 @@ use purlin_base::types::NodeId;
 use purlin_client_core::{Address, Error as ClientError};
 use purlin_settings::broker::DEFAULT_REPLICATION_FACTOR;
 use recorder::Recorder;
-use results::{EDN, HISTORY, RUN_FILE, RUN_FILE_FIRST_LINE, PAGE, RESULTS};
+use results::{EDN, HISTORY, PAGE, RESULTS, RUN_FILE, RUN_FILE_FIRST_LINE};
 use site::{TestCluster, clock_library};
 use std::fs::File;
 use std::io::{self, BufWriter, Write as _};
@@ -75,7 +75,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use workload::http::{self, Http};
 use workload::share::{self, Share};
-use workload::state::{self, State, Swarm, CommandRunner};
+use workload::state::{self, CommandRunner, State, Swarm};
 use workload::tier::Tiering;
 use workload::{Load, REPLICAS, World};
 
@@ -103,7 +103,7 @@ pub enum Error {
 #[derive(Debug, Clone)]
 pub enum Target {
     /// A cluster that the run starts itself.
-    Own(Own),
+    LocalCluster(LocalCluster),
     /// A cluster that is already running. Its operator injects the faults.
     External(Vec<Address>),
 }
@@ -140,7 +140,7 @@ pub struct Options {
     /// The faults to inject. [`FaultKind::lacks`] must report no missing requirement for them.
     pub faults: Vec<FaultKind>,
     /// The nodes that the faults target.
-    pub whom: Vec<Who>,
+    pub fault_targets: Vec<FaultTarget>,
     /// Composed faults, beside [`Options::faults`].
     pub scenarios: Vec<Scenario>,
     /// Planned work with its own applications, instead of faults and workloads.
@@ -199,10 +199,11 @@ async fn run_unboxed(
     let mut test_cluster = None;
     let mut security = options.security.clone();
     let bootstrap = match &options.target {
-        Target::Own(local_cluster) => {
+        Target::LocalCluster(local_cluster) => {
             prepare_results_folder(options)?;
             progress(&format!("starting {} nodes", local_cluster.nodes));
-            let started = TestCluster::start(cluster_plan(options, local_cluster, &recorder)?).await?;
+            let started =
+                TestCluster::start(cluster_plan(options, local_cluster, &recorder)?).await?;
             let addresses = started.addresses();
             security = started.prepare_clients().map_err(ClusterError::from)?;
             test_cluster = Some(started);
@@ -219,7 +220,9 @@ async fn run_unboxed(
     share.iter().flat_map(|share| share.describe()).for_each(|line| progress(&line));
     let tiering = options.is_tiered.then(|| Tiering::draw(options.seed));
     tiering.iter().for_each(|tiering| progress(&format!("{tiering:?}")));
-    let client = |test_cluster: &TestCluster| http::Client::new(test_cluster.http_urls(), test_cluster.proxy_url(), &security);
+    let client = |test_cluster: &TestCluster| {
+        http::Client::new(test_cluster.http_urls(), test_cluster.proxy_url(), &security)
+    };
     let load = Load {
         http: test_cluster.as_ref().filter(|_| options.has_http).map(client).map(Http::new),
         tiering,
@@ -227,7 +230,8 @@ async fn run_unboxed(
         share,
         workloads: options.workloads.clone(),
         is_routine: options.routine.is_some(),
-        has_default_factor_topic: options.routine.is_some() && !sets_default_factor(&options.target),
+        has_default_factor_topic: options.routine.is_some()
+            && !sets_default_factor(&options.target),
         has_txn: options.has_txn,
         corrupts_last_replica: options.scenarios.contains(&Scenario::TailCorrupt),
         has_pipelined: options.has_pipelined,
@@ -237,7 +241,9 @@ async fn run_unboxed(
         topics: 2,
         partitions: 4,
         replicas: match &options.target {
-            Target::Own(local_cluster) => i16::try_from(local_cluster.nodes.min(REPLICAS)).ok(),
+            Target::LocalCluster(local_cluster) => {
+                i16::try_from(local_cluster.nodes.min(REPLICAS)).ok()
+            }
             Target::External(_) => None,
         },
     };
@@ -263,8 +269,11 @@ async fn run_unboxed(
         let plan = nemesis::Plan {
             kinds: options.faults.clone(),
             scenarios: options.scenarios.clone(),
-            routine: options.routine.clone().map(|routine| (routine, tools(options, &test_cluster, false))),
-            whom: options.whom.clone(),
+            routine: options
+                .routine
+                .clone()
+                .map(|routine| (routine, tools(options, &test_cluster, false))),
+            fault_targets: options.fault_targets.clone(),
             interval: options.interval,
             stop: stop.clone(),
         };
@@ -295,7 +304,11 @@ async fn run_unboxed(
     match nemesis {
         Some(nemesis) => {
             let test_cluster = nemesis.testbed.test_cluster;
-            let done = if results.is_good() { test_cluster.discard() } else { test_cluster.export_files() };
+            let done = if results.is_good() {
+                test_cluster.discard()
+            } else {
+                test_cluster.export_files()
+            };
             if let Err(error) = done {
                 progress(&format!("what the nodes stored could not be put away: {error}"));
             }
@@ -309,7 +322,7 @@ async fn run_unboxed(
 
 fn sets_default_factor(target: &Target) -> bool {
     let sets = |setting: &String| setting.starts_with(DEFAULT_REPLICATION_FACTOR.name);
-    matches!(target, Target::Own(local_cluster) if local_cluster.settings.iter().any(sets))
+    matches!(target, Target::LocalCluster(local_cluster) if local_cluster.settings.iter().any(sets))
 }
 
 fn tools(options: &Options, test_cluster: &TestCluster, is_mirrored: bool) -> CommandRunner {
@@ -320,7 +333,7 @@ fn tools(options: &Options, test_cluster: &TestCluster, is_mirrored: bool) -> Co
         bootstrap: test_cluster.addresses().join(","),
         command_config: test_cluster.command_config(),
         mutant: match &options.target {
-            Target::Own(local_cluster) => local_cluster.mutant.clone(),
+            Target::LocalCluster(local_cluster) => local_cluster.mutant.clone(),
             Target::External(_) => None,
         },
         is_mirrored,
@@ -337,9 +350,11 @@ fn check_workload_support(
     progress: &mut impl FnMut(&str),
 ) -> Result<(), Error> {
     let missing = options.workloads.iter().filter(|workload| !world.workloads().contains(workload));
-    let missing =
-        missing.map(|workload| format!("{workload:?}: these brokers lack the group protocol of KIP-848"));
-    for what in missing.chain(world.txn_unsupported_error.iter().map(|error| format!("Txn: {error}"))) {
+    let missing = missing
+        .map(|workload| format!("{workload:?}: these brokers lack the group protocol of KIP-848"));
+    for what in
+        missing.chain(world.txn_unsupported_error.iter().map(|error| format!("Txn: {error}")))
+    {
         progress(&format!("left out: {what}"));
         if world.workload_names().is_empty() {
             return Err(Error::Unsupported(what));
@@ -367,19 +382,22 @@ fn prepare_results_folder(options: &Options) -> Result<(), Error> {
     for name in RESULTS.iter().map(|name| folder.join(name)).filter(|name| name.exists()) {
         std::fs::remove_file(name).map_err(failed)?;
     }
-    std::fs::write(folder.join(RUN_FILE), format!("{RUN_FILE_FIRST_LINE}\n{}\n", options.again)).map_err(failed)
+    std::fs::write(folder.join(RUN_FILE), format!("{RUN_FILE_FIRST_LINE}\n{}\n", options.again))
+        .map_err(failed)
 }
 
 fn cluster_plan(
     options: &Options,
-    local_cluster: &Own,
+    local_cluster: &LocalCluster,
     recorder: &Arc<Recorder>,
 ) -> Result<site::Plan, ClusterError> {
     let needs_clocks = options.faults.iter().any(|fault| fault.needs_clocks())
         || options.scenarios.iter().any(|scenario| scenario.needs_clocks());
     let clock_library = clock_library().filter(|_| needs_clocks);
-    let base_settings =
-        SHORT_TIMER_SETTINGS.iter().filter(|_| options.routine.is_none()).map(|setting| (*setting).to_owned());
+    let base_settings = SHORT_TIMER_SETTINGS
+        .iter()
+        .filter(|_| options.routine.is_none())
+        .map(|setting| (*setting).to_owned());
     let state_settings = options.has_state.then(|| Swarm::draw(options.seed).node_settings());
     let share_settings = share::NODE_SETTINGS.iter().filter(|_| options.has_share);
     let base_settings = base_settings.chain(share_settings.map(|setting| (*setting).to_owned()));
@@ -388,10 +406,14 @@ fn cluster_plan(
     let base_settings = base_settings.chain(canary_settings.map(|setting| (*setting).to_owned()));
     let tier_settings = options.is_tiered.then(|| Tiering::draw(options.seed).node_settings());
     let base_settings = base_settings.chain(tier_settings.into_iter().flatten());
-    let settings = base_settings.chain(state_settings.into_iter().flatten()).chain(local_cluster.settings.iter().cloned());
-    let mutant = local_cluster.mutant.iter().flat_map(|name| purlin_base::development::bug_variables(name));
+    let settings = base_settings
+        .chain(state_settings.into_iter().flatten())
+        .chain(local_cluster.settings.iter().cloned());
+    let mutant =
+        local_cluster.mutant.iter().flat_map(|name| purlin_base::development::bug_variables(name));
     // The workloads are too light to count as streams. Another binary may not know the variable.
-    let alternates = options.seed % 2 == 1 && local_cluster.mutant.is_none() && options.binary.is_none();
+    let alternates =
+        options.seed % 2 == 1 && local_cluster.mutant.is_none() && options.binary.is_none();
     let variable = purlin_base::development::ALTERNATE_FLUSHES_VARIABLE;
     let flush_variable = alternates.then(|| (variable.to_owned(), "1".to_owned()));
     Ok(site::Plan {
@@ -558,7 +580,7 @@ fn setup(options: &Options, world: &World) -> Setup {
         selected: faults.map(str::to_owned).chain(chores.map(|chore| chore.name())).collect(),
         ..Setup::default()
     };
-    if let Target::Own(local_cluster) = &options.target
+    if let Target::LocalCluster(local_cluster) = &options.target
         && !setup.is_routine
     {
         let kinds = FaultKind::ALL.iter().map(|kind| (kind.name(), kind.lacks(local_cluster)));

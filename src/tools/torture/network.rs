@@ -40,7 +40,8 @@ pub fn missing() -> Option<String> {
     trial.args(NAMESPACES).args(["mount", "-t", "tmpfs", "none", "/run"]);
     let status_result = trial.stdin(Stdio::null()).stderr(Stdio::null()).status();
     let is_permitted = status_result.is_ok_and(|status| status.success());
-    (!is_permitted).then(|| "the right to make namespaces (a container needs --privileged)".to_owned())
+    (!is_permitted)
+        .then(|| "the right to make namespaces (a container needs --privileged)".to_owned())
 }
 
 /// The command prefix that kills a program when this process dies. It is empty if `setpriv` does

@@ -39,7 +39,13 @@ impl Recorder {
     }
 
     /// Appends an entry.
-    pub(crate) fn record_entry(&self, process: Process, kind: Kind, action: Action, error: Option<String>) {
+    pub(crate) fn record_entry(
+        &self,
+        process: Process,
+        kind: Kind,
+        action: Action,
+        error: Option<String>,
+    ) {
         let records: usize = match &action {
             Action::Steps(steps) | Action::Txn(steps) => steps.iter().map(records_of).sum(),
             // A record of a reading takes about 16 bytes of text.
@@ -56,7 +62,12 @@ impl Recorder {
 
     /// Notes the end of an operation. After an error, its outcome is unknown.
     pub(crate) fn end(&self, process: Process, action: Action, error: Option<String>) {
-        self.record_entry(process, if error.is_none() { Kind::Ok } else { Kind::Info }, action, error);
+        self.record_entry(
+            process,
+            if error.is_none() { Kind::Ok } else { Kind::Info },
+            action,
+            error,
+        );
     }
 
     /// Records both ends of an operation that has succeeded already.
@@ -75,8 +86,12 @@ impl Recorder {
         self.record_entry(process, Kind::Invoke, action(None), None);
         let result = querying.await;
         match &result {
-            Ok(response) => self.record_entry(process, Kind::Ok, action(Some(response.clone())), None),
-            Err(error) => self.record_entry(process, Kind::Fail, action(None), Some(error.to_string())),
+            Ok(response) => {
+                self.record_entry(process, Kind::Ok, action(Some(response.clone())), None)
+            }
+            Err(error) => {
+                self.record_entry(process, Kind::Fail, action(None), Some(error.to_string()))
+            }
         }
         result
     }

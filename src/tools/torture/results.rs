@@ -2,7 +2,8 @@
 
 /// The file that says how to repeat a run, and its first line, which tells a folder of results from others.
 pub(crate) const RUN_FILE: &str = "run.txt";
-pub(crate) const RUN_FILE_FIRST_LINE: &str = "results of purlin torture; the next run here removes them";
+pub(crate) const RUN_FILE_FIRST_LINE: &str =
+    "results of purlin torture; the next run here removes them";
 
 /// The files that a run writes, apart from the nodes' data and logs.
 pub(crate) const RESULTS: [&str; 5] = [RUN_FILE, HISTORY, EDN, PAGE, HEALTH_FILE];

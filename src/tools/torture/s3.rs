@@ -325,7 +325,11 @@ impl State {
             "PUT" => {
                 self.counts.uploaded_bytes += http_request.body.len() as u64;
                 self.objects.insert(key.clone(), http_request.body.clone());
-                Response { status: 200, headers: etag_header(&http_request.body), body: Bytes::new() }
+                Response {
+                    status: 200,
+                    headers: etag_header(&http_request.body),
+                    body: Bytes::new(),
+                }
             }
             "DELETE" => {
                 let mut content = String::new();
@@ -341,7 +345,9 @@ impl State {
     }
 
     fn get(&mut self, http_request: &HttpRequest) -> Response {
-        let Some(object) = self.objects.get(&http_request.request.key) else { return Response::error(404) };
+        let Some(object) = self.objects.get(&http_request.request.key) else {
+            return Response::error(404);
+        };
         let mut response =
             Response { status: 200, headers: etag_header(object), body: object.clone() };
         response.headers += "last-modified: Thu, 01 Jan 1970 00:00:00 GMT\r\n";

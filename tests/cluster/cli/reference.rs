@@ -2,9 +2,10 @@
 
 use super::{json_lines, well_text};
 use crate::common::purlin;
-use purlin_metadata::state::configs::named::Named;
+use purlin_metadata::state::configs::named::NamedResource;
 use purlin_settings::{
-    ABSENT, BROKER, ChangeOutcome, Dynamic, Listed, Setting, TOPIC, Valid, change_outcome, listed,
+    ABSENT, BROKER, ChangeOutcome, Setting, TOPIC, UpdateMode, ValidValues, Visibility,
+    change_outcome, listed,
 };
 
 const REGENERATE: &str = "PURLIN_TEST_REGENERATE=1 cargo test --test cluster cli::reference";
@@ -44,9 +45,13 @@ fn reference() -> String {
     ));
     commands(&[], &common, &mut text);
     broker_settings(&mut text);
-    let of_users = TOPIC.iter().filter(|it| it.listed != Listed::Internal);
+    let of_users = TOPIC.iter().filter(|it| it.listed != Visibility::Internal);
     settings("Topic", of_users, &mut text);
-    settings("Group", Named::Group(String::new()).definitions(&Default::default()), &mut text);
+    settings(
+        "Group",
+        NamedResource::Group(String::new()).definitions(&Default::default()),
+        &mut text,
+    );
     text
 }
 
@@ -109,10 +114,10 @@ fn broker_settings(text: &mut String) {
             ways.push(if row["reloadable"] == true { "reload" } else { "restart" });
         }
         match definition.dynamic {
-            Dynamic::ReadOnly => {}
-            Dynamic::PerBroker => ways.push("broker"),
-            Dynamic::ClusterWide if per_node => ways.extend(["broker", "cluster"]),
-            Dynamic::ClusterWide => ways.push("cluster"),
+            UpdateMode::ReadOnly => {}
+            UpdateMode::PerBroker => ways.push("broker"),
+            UpdateMode::ClusterWide if per_node => ways.extend(["broker", "cluster"]),
+            UpdateMode::ClusterWide => ways.push("cluster"),
         }
         let follows_size =
             row.is_some_and(|row| row["value"].is_null()) && definition.default.is_some();
@@ -171,13 +176,15 @@ fn default(definition: &Setting) -> String {
 fn values(definition: &Setting) -> String {
     let kind = format!("{:?}", definition.kind).to_lowercase();
     match definition.valid {
-        Valid::AtLeast(least) => format!("{kind} ≥ {least}"),
-        Valid::Between(least, most) => format!("{least} to {most}"),
-        Valid::BetweenFractions(least, f64::MAX) => format!("{kind} ≥ {least}"),
-        Valid::BetweenFractions(least, most) => format!("{least:.1} to {most:.1}"),
-        Valid::DefaultOrBetween(special, least, most) => format!("{special}, or {least} to {most}"),
-        Valid::OneOf(texts) => texts.join(", "),
-        Valid::ListOf(texts) => format!("list of {}", texts.join(", ")),
+        ValidValues::AtLeast(least) => format!("{kind} ≥ {least}"),
+        ValidValues::Between(least, most) => format!("{least} to {most}"),
+        ValidValues::BetweenFractions(least, f64::MAX) => format!("{kind} ≥ {least}"),
+        ValidValues::BetweenFractions(least, most) => format!("{least:.1} to {most:.1}"),
+        ValidValues::DefaultOrBetween(special, least, most) => {
+            format!("{special}, or {least} to {most}")
+        }
+        ValidValues::OneOf(texts) => texts.join(", "),
+        ValidValues::ListOf(texts) => format!("list of {}", texts.join(", ")),
         _ => kind,
     }
 }

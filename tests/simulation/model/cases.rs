@@ -167,7 +167,7 @@ pub fn races() -> Vec<Config> {
     let version = MetadataVersion::PREVIOUS;
     vec![
         Config {
-            sights: vec![Sight::TwoCommits, Sight::Failover, Sight::Tallied],
+            sights: vec![Sight::TwoCommits, Sight::Failover, Sight::TallyOutcome],
             ..small("defaults")
         },
         Config { insync_min: Some(1), fences_max: 2, ..small("minimum-1") },

@@ -169,7 +169,7 @@ impl Node {
         self.storage.flush();
         self.checkpoint.high_watermark = self.high_watermark();
         self.checkpoint.clean_stop = Some(CleanStop {
-            end: self.process.provenance.can_vouch().then(|| self.storage.end()),
+            end: self.process.provenance.is_clean_stop_proof().then(|| self.storage.end()),
             peers: self.process.departures.not_failed(),
         });
         self.end_process();

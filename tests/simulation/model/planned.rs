@@ -245,7 +245,7 @@ fn hand_over(world: &mut World, config: &Config, id: NodeId, stop: &mut Stop) {
         }
         StopStep::PassOn(transfers) => {
             let (change, approved_transfers) =
-                PlannedChange::passing_on(&world.metadata, &transfers);
+                PlannedChange::for_stopping_leader(&world.metadata, &transfers);
             world.apply_cleared(change, approved_transfers);
         }
         StopStep::RequestStop => stop.is_querying = true,

@@ -9,7 +9,7 @@ use super::world::{Alter, FetchPayload, Image, Message, PARTITION, TOPIC, World}
 use super::{check, recovery};
 use purlin_base::types::{LeaderEpoch, NodeId, Offset};
 use purlin_metadata::state::{AlterPartitions, Command, IsrChange, LeaderRecoveryState, Response};
-use purlin_replication::replica::short::{self, CommitInput, Extension, Tallied, Tally};
+use purlin_replication::replica::short::{self, CommitInput, Extension, Tally, TallyOutcome};
 use purlin_replication::replica::{self, Effect, FetchClaim, FetchValidation, Input, Settings};
 
 /// What the node makes of the metadata that it has applied.
@@ -101,7 +101,8 @@ pub fn review_departures(world: &mut World, id: NodeId) {
     let image = world.image_of(id);
     let process = &mut world.node_mut(id).process;
     if process.replica.is_some() {
-        let is_in_minority = process.departures.review(&image.state, id, image.topic(), PARTITION);
+        let is_in_minority =
+            process.departures.observe_partition(&image.state, id, image.topic(), PARTITION);
         process.handover.set_in_minority(is_in_minority);
     }
 }
@@ -307,13 +308,13 @@ fn run(
 pub fn tally(world: &mut World, id: NodeId, news: CommitInput) -> bool {
     let Some(tally) = &mut world.node_mut(id).process.tally else { return false };
     match tally.hold(news) {
-        Tallied::Held => {}
-        Tallied::Irregular => return false,
-        Tallied::Due => {
+        TallyOutcome::Held => {}
+        TallyOutcome::NeedsSlowPath => return false,
+        TallyOutcome::Due => {
             let has_waited = tally.has_fetches();
             tally.add(news);
             settle(world, id);
-            world.seen.note(Sight::Tallied, has_waited);
+            world.seen.note(Sight::TallyOutcome, has_waited);
         }
     }
     true

@@ -26,7 +26,7 @@ macro_rules! sights {
 
 sights! {
     TwoCommits "two commits",
-    Tallied "a commit with news that waited in a tally",
+    TallyOutcome "a commit with news that waited in a tally",
     Failover "a commit and a failover",
     RecoveryElection "a recovery election after a commit",
     CommitRecorded "a commit of an old epoch in the metadata",

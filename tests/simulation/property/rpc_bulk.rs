@@ -17,8 +17,8 @@ use purlin_rpc::replica::{
     ReportResponse,
 };
 use purlin_rpc::{
-    BulkPeer, Caller, ControlHandler, Declined, Handlers, Own, Payload, Pool, RaftHandler,
-    ReplicaHandler, Server,
+    BulkPeer, Caller, ControlHandler, Declined, Handlers, LocalIdentity, Payload, Pool,
+    RaftHandler, ReplicaHandler, Server,
 };
 use std::io::IoSlice;
 use std::net::SocketAddr;
@@ -61,7 +61,7 @@ impl ReplicaHandler for Leader {
             log_start: Offset::ZERO,
             record_bytes: records.len() as u32,
             diverging: None,
-            spared_above: None,
+            unneeded_above: None,
         };
         FetchResponse {
             error: None,
@@ -109,8 +109,8 @@ impl ControlHandler for Nothing {
     }
 }
 
-fn own(node: i32, rpc: String) -> Own {
-    Own {
+fn own(node: i32, rpc: String) -> LocalIdentity {
+    LocalIdentity {
         cluster_id: ClusterId([1; 16]),
         node_id: NodeId(node),
         incarnation: IncarnationId([node as u8; 16]),
@@ -274,7 +274,7 @@ fn median(mut values: Vec<f64>) -> f64 {
 
 #[test]
 fn the_bulk_path_keeps_up_with_a_plain_copy() {
-    let release = !purlin_base::development::IS_ON;
+    let release = !purlin_base::development::IS_DEVELOPMENT_BUILD;
     let fetches = setting("PURLIN_BULK_MIB", if release { 2_048 } else { 64 });
     let rounds = setting("PURLIN_BULK_ROUNDS", if release { 7 } else { 1 });
     let batches = batches();

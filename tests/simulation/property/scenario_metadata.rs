@@ -8,7 +8,8 @@ use purlin_base::types::{
     TopicName,
 };
 use purlin_metadata::liveness::{
-    Beat, BrokerView, FenceReason, Input, Liveness, LivenessConfig, Output, ProbeOutcome,
+    BrokerView, FenceReason, Input, Liveness, LivenessConfig, Output, ProbeOutcome,
+    SessionHeartbeat,
 };
 use purlin_metadata::state::configs::ConfigResource;
 use purlin_metadata::state::{
@@ -505,8 +506,8 @@ fn liveness(cluster: &Cluster) -> Liveness {
     liveness
 }
 
-fn beat(view: &BrokerView) -> Beat {
-    Beat {
+fn beat(view: &BrokerView) -> SessionHeartbeat {
+    SessionHeartbeat {
         node_id: view.node_id,
         broker_epoch: view.broker_epoch,
         incarnation: view.incarnation,

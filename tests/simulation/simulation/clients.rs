@@ -11,7 +11,7 @@ use purlin_base::types::{
     LeaderEpoch, NodeId, Offset, PartitionIndex, ProducerEpoch, ProducerId, Sequence, TimestampMs,
     TopicId, invariant as catalogue,
 };
-use purlin_replication::partition::rejected::{Sent, Topic};
+use purlin_replication::partition::rejected::{ProducerBatch, Topic};
 use purlin_replication::partition::{Acks, Error, Isolation, ReadRequest, Records};
 use purlin_storage::{AppendError, Cursors};
 use std::collections::BTreeMap;
@@ -254,7 +254,7 @@ impl Sim {
         let index = PartitionIndex(partition);
         let (taken, table) = (self.node(node).partition(index), self.node(node).table.clone());
         let header = BatchHeader::parse(&bytes).expect("a batch");
-        let sent = Sent::of(&Topic::Id(TOPIC), index, &header).expect("it has a producer");
+        let sent = ProducerBatch::of(&Topic::Id(TOPIC), index, &header).expect("it has a producer");
         let runtime = Rc::clone(&self.runtime);
         let _inside = runtime.enter();
         let result = taken.ok_or(Error::NotLeader).and_then(|one| {

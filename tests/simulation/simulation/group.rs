@@ -16,7 +16,7 @@ use purlin_base::types::{
     BrokerEpoch, DirectoryId, IncarnationId, NodeId, PartitionIndex, TimestampMs, TopicId,
 };
 use purlin_metadata::liveness::{
-    Beat, BrokerView, Input, Liveness, LivenessConfig, Output, ProbeOutcome,
+    BrokerView, Input, Liveness, LivenessConfig, Output, ProbeOutcome, SessionHeartbeat,
 };
 use purlin_metadata::state::bounds::{self, AdvanceBounds};
 use purlin_metadata::state::handover::{ApprovedTransfers, PlannedChange};
@@ -426,7 +426,7 @@ impl Sim {
         changes
     }
 
-    pub fn heartbeat(&mut self, to: NodeId, from: NodeId, beat: Beat, sent_ms: i64) {
+    pub fn heartbeat(&mut self, to: NodeId, from: NodeId, beat: SessionHeartbeat, sent_ms: i64) {
         if self.group.controller != Some(to) {
             return;
         }

@@ -152,7 +152,7 @@ impl Sim {
     pub fn pass_on(&mut self, from: NodeId, transfers: &[Transfer]) {
         if self.group.controller.is_some_and(|controller| self.passes(from, controller)) {
             let (change, approved_transfers) =
-                PlannedChange::passing_on(self.group.newest(), transfers);
+                PlannedChange::for_stopping_leader(self.group.newest(), transfers);
             self.submit(change, Progress::Cleared(approved_transfers));
         }
     }

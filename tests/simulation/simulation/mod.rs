@@ -28,11 +28,11 @@ use plan::{Mode, Plan};
 use purlin_base::env::rng::Seeded;
 use purlin_base::types::invariant::{EpochLeaders, Violation};
 use purlin_base::types::{LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId};
-use purlin_metadata::liveness::{Beat, BeatResponse};
+use purlin_metadata::liveness::{SessionHeartbeat, SessionHeartbeatResponse};
 use purlin_metadata::state::bounds::AdvanceBounds;
 use purlin_metadata::state::recovery::{ElectRecovered, LogReports};
 use purlin_metadata::state::{Command, Response};
-use purlin_replication::partition::rejected::Sent;
+use purlin_replication::partition::rejected::ProducerBatch;
 use purlin_rpc::replica::{FetchRequest, FetchResponse, Report, ReportResponse};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
@@ -72,11 +72,11 @@ pub enum Message {
         response: ReportResponse,
     },
     /// With the time at which it was sent.
-    Heartbeat(Beat, i64),
+    Heartbeat(SessionHeartbeat, i64),
     LogReports(LogReports),
     BrokerHeartbeatResponse {
         boot: u32,
-        reply: BeatResponse,
+        reply: SessionHeartbeatResponse,
         lease_until_ms: i64,
     },
     Propose {
@@ -258,7 +258,7 @@ pub struct Waiting {
     pub number: u64,
     pub attempt: u64,
     pub base_offset: Offset,
-    pub sent: Sent,
+    pub sent: ProducerBatch,
     /// `Partition::committed`.
     pub committed: Pin<Box<dyn Future<Output = Result<(), purlin_replication::partition::Error>>>>,
 }

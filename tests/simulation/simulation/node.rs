@@ -15,12 +15,12 @@ use purlin_base::types::invariant::{self as catalogue, Invariant};
 use purlin_base::types::{
     BrokerEpoch, IncarnationId, LeaderEpoch, NodeId, Offset, PartitionIndex, TimestampMs,
 };
-use purlin_metadata::liveness::Beat;
+use purlin_metadata::liveness::SessionHeartbeat;
 use purlin_metadata::state::configs::ConfigResource;
 use purlin_metadata::state::{Command, Response};
 use purlin_node::simulated::{FetchOrder, Host};
 use purlin_replication::partition::fetcher::{Core, Options, Throttle};
-use purlin_replication::partition::serve::{Fetching, ReplicaServer};
+use purlin_replication::partition::serve::{PendingFetch, ReplicaServer};
 use purlin_replication::partition::{Isolation, Partition, ReadRequest, Records, Table};
 use purlin_rpc::replica::{FetchResponse, Report, ReportResponse};
 use purlin_settings::config::BrokerConfig;
@@ -76,7 +76,7 @@ pub struct Node {
     pub downlink: Downlink,
     cores: BTreeMap<NodeId, Core>,
     throttle: Arc<Mutex<Throttle>>,
-    fetching: Vec<(NodeId, (u32, i32), u64, Fetching)>,
+    fetching: Vec<(NodeId, (u32, i32), u64, PendingFetch)>,
     /// The report that waits for its answer, by leader.
     reporting: BTreeMap<NodeId, Report>,
     pub up: bool,
@@ -371,7 +371,7 @@ impl Sim {
     pub fn send_heartbeat(&mut self, id: NodeId) {
         let node = self.node(id);
         let reports: Vec<_> = node.host.iter().flat_map(Host::log_reports).collect();
-        let beat = Beat {
+        let beat = SessionHeartbeat {
             node_id: id,
             broker_epoch: node.broker_epoch.unwrap_or(BrokerEpoch::NONE),
             incarnation: node.incarnation(),

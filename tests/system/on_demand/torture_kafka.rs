@@ -12,7 +12,7 @@ use crate::common::wait::Wait;
 use crate::common::{Node as PurlinNode, scratch, setting, tools};
 use purlin_base::env::shutdown;
 use purlin_client_core::{Address, Security};
-use purlin_torture::disk::{Cut, FileSystem, PowerDisk};
+use purlin_torture::disk::{FileSystem, PowerCut, PowerDisk};
 use purlin_torture::history::{self, Action, Kind, Op, Step};
 use purlin_torture::{Anomaly, Bounds, Options, Target, Workload, report, run};
 use std::collections::BTreeSet;
@@ -215,7 +215,7 @@ fn cut_power(broker: Broker, above: Option<FileSystem>) -> Option<usize> {
         has_http: false,
         proxy: None,
         faults: Vec::new(),
-        whom: Vec::new(),
+        fault_targets: Vec::new(),
         scenarios: Vec::new(),
         routine: None,
         time: LOAD_MAX,
@@ -239,7 +239,7 @@ fn cut_power(broker: Broker, above: Option<FileSystem>) -> Option<usize> {
         std::thread::sleep(UP);
         nodes.iter_mut().for_each(Node::kill);
         for disk in &mut disks {
-            disk.power_cycle(Cut::Everything).expect("cut and mounted again");
+            disk.power_cycle(PowerCut::Everything).expect("cut and mounted again");
         }
         nodes.iter_mut().for_each(Node::launch);
         match wait_for_all(&nodes) {

@@ -58,9 +58,9 @@ impl BatchWaker {
         Ok(batch_waker)
     }
 
-    /// As [`wakeups::together`], but the runtime does the waking.
-    pub fn together(&self, work: impl FnOnce()) {
-        let mut wakers = wakeups::withheld(work);
+    /// As [`wakeups::batched`], but the runtime does the waking.
+    pub fn batched(&self, work: impl FnOnce()) {
+        let mut wakers = wakeups::collect_wakers(work);
         let mut must_notify = false;
         if let Some(waiting) = &mut *self.waiting.lock() {
             let queued_before = waiting.len();
@@ -98,7 +98,7 @@ mod tests {
         let (sender, woken) = sync_channel(4);
         let waker = Waker::from(Arc::new(Teller(sender)));
         let ring = || {
-            batch_waker.together(|| (0..3).for_each(|_| wakeups::wake(waker.clone())));
+            batch_waker.batched(|| (0..3).for_each(|_| wakeups::wake(waker.clone())));
             woken.recv_timeout(Duration::from_secs(60)).unwrap()
         };
         (0..1_000).for_each(|_| assert_ne!(ring(), current().id()));

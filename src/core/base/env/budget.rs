@@ -103,7 +103,7 @@ impl Budget {
     }
 
     /// Resolves once there are waiters, and none has been served for a `period`.
-    pub async fn stagnation(&self, period: Duration) {
+    pub async fn wait_for_stall(&self, period: Duration) {
         let served_count = || self.has_waiters().then(|| self.waits.served.load(Relaxed));
         loop {
             let before = served_count();

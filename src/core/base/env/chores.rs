@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 /// The queued items. They are lost when the process ends, so a caller must add an item again after
 /// a restart if it still matters.
-pub struct Chores<T> {
+pub struct BackgroundQueue<T> {
     name: &'static str,
     work: Box<dyn Fn(T) + Send + Sync>,
     state: Mutex<QueueState<T>>,
@@ -22,13 +22,13 @@ struct QueueState<T> {
     has_worker: bool,
 }
 
-impl<T> fmt::Debug for Chores<T> {
+impl<T> fmt::Debug for BackgroundQueue<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "Chores({:?}, {} waiting)", self.name, self.count())
     }
 }
 
-impl<T> Chores<T> {
+impl<T> BackgroundQueue<T> {
     /// How many items wait.
     #[must_use]
     pub fn count(&self) -> usize {
@@ -36,7 +36,7 @@ impl<T> Chores<T> {
     }
 }
 
-impl<T: Send + 'static> Chores<T> {
+impl<T: Send + 'static> BackgroundQueue<T> {
     /// Creates an empty queue, whose thread will be called `name`.
     #[must_use]
     pub fn new(name: &'static str, work: impl Fn(T) + Send + Sync + 'static) -> Arc<Self> {
@@ -80,7 +80,7 @@ mod tests {
     #[test]
     fn every_item_is_done_whatever_happens_to_one_and_whenever_it_comes() {
         let (done, seen) = sync_channel(1);
-        let chores = Chores::new("test", move |item| {
+        let chores = BackgroundQueue::new("test", move |item| {
             assert_ne!(item, 2, "on purpose");
             done.send(item).expect("somebody listens");
         });

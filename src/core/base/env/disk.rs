@@ -206,11 +206,11 @@ pub trait DiskFile: Send + Sync + fmt::Debug {
     /// Preallocates blocks for bytes that will be written, also beyond the end of the file, whose
     /// length stays. [`Self::set_len`] frees the unused ones. This is only a hint, because some
     /// file systems cannot preallocate.
-    fn set_aside(&self, bytes: Range<u64>) {
+    fn preallocate(&self, bytes: Range<u64>) {
         let _ = bytes;
     }
 
-    /// As [`Self::set_aside`], but with a guarantee: writes to these bytes do not fail for lack of
+    /// As [`Self::preallocate`], but with a guarantee: writes to these bytes do not fail for lack of
     /// space.
     ///
     /// # Errors
@@ -378,7 +378,7 @@ impl DiskFile for RealFile {
     }
 
     #[cfg(target_os = "linux")]
-    fn set_aside(&self, bytes: Range<u64>) {
+    fn preallocate(&self, bytes: Range<u64>) {
         // A failure is ignored, because a write that finds no blocks reports that itself.
         let _ = super::disk_linux::allocate(&self.0, bytes);
     }

@@ -190,8 +190,8 @@ impl DiskFile for Tracked<dyn DiskFile> {
         self.inner.identity()
     }
 
-    fn set_aside(&self, bytes: Range<u64>) {
-        self.inner.set_aside(bytes);
+    fn preallocate(&self, bytes: Range<u64>) {
+        self.inner.preallocate(bytes);
     }
 
     fn release_pages(&self, bytes: Range<u64>) {

@@ -65,7 +65,9 @@ pub fn hold_within(path: &Path, timeout: Duration) -> io::Result<LockOutcome> {
     let start = Instant::now();
     loop {
         match hold(path)? {
-            LockOutcome::HeldByOther(_) if start.elapsed() < timeout => thread::sleep(RETRY_INTERVAL),
+            LockOutcome::HeldByOther(_) if start.elapsed() < timeout => {
+                thread::sleep(RETRY_INTERVAL)
+            }
             outcome => return Ok(outcome),
         }
     }

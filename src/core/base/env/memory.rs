@@ -14,7 +14,7 @@ static REUSED_BYTES_MAX: AtomicI32 = AtomicI32::new(16 * 1024 * 1024);
 /// nothing with other C libraries, whose allocators do it themselves.
 #[cfg(all(target_os = "linux", target_env = "gnu"))]
 #[expect(unsafe_code, reason = "glibc has no other way to say so, and it is foreign code")]
-pub fn give_back() {
+pub fn trim() {
     if super::platform::is_linux() {
         // SAFETY: it may be called at any time, from any thread, with any number, and touches no
         // memory in use.
@@ -24,7 +24,7 @@ pub fn give_back() {
 
 /// Does nothing, because only glibc's allocator needs this.
 #[cfg(not(all(target_os = "linux", target_env = "gnu")))]
-pub fn give_back() {}
+pub fn trim() {}
 
 /// Lets the allocator reuse the memory of large requests. By default glibc returns it once about
 /// two requests are free, and each page then faults again. Each arena keeps such blocks, so a small
@@ -57,19 +57,19 @@ pub fn limit_arenas(cores: usize) {
 #[cfg(not(all(target_os = "linux", target_env = "gnu")))]
 pub fn limit_arenas(_cores: usize) {}
 
-/// Makes the calling thread's heap known to [`give_back_all`].
+/// Makes the calling thread's heap known to [`trim_all`].
 pub(crate) fn register_thread() {
     #[cfg(all(target_os = "linux", target_env = "gnu"))]
     arenas::register_current();
 }
 
-/// As [`give_back`], but also releases what [`reuse_large_blocks`] has kept so far.
-pub fn give_back_all() {
+/// As [`trim`], but also releases what [`reuse_large_blocks`] has kept so far.
+pub fn trim_all() {
     #[cfg(all(target_os = "linux", target_env = "gnu"))]
     if super::platform::is_linux() {
         arenas::trim();
     }
-    give_back();
+    trim();
 }
 
 /// glibc has several arenas, and `malloc_trim` leaves the free end of all but the first. Only a
@@ -143,7 +143,7 @@ mod tests {
             number += 1;
             number % 64 == 0
         });
-        give_back();
+        trim();
         let left_bytes = resident_bytes();
         // Other tests of this process allocate too.
         assert!(left_bytes + FREED_BYTES / 2 < full_bytes, "{left_bytes} left of {full_bytes}");

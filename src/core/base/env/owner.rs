@@ -11,7 +11,7 @@ const DEPTH_MAX: usize = 16;
 
 /// Gives root's files below `dir` to the owner of `dir`. Does nothing unless this process is
 /// root's.
-pub fn give_back(dir: &Path) -> io::Result<()> {
+pub fn restore_owner(dir: &Path) -> io::Result<()> {
     if !rustix::process::geteuid().is_root() {
         return Ok(());
     }
@@ -44,7 +44,11 @@ fn chown_entries(dir: &OwnedFd, top_stat: &Stat, depth: usize) -> Result<()> {
             _ => continue,
         }
         if stat.st_uid == 0 {
-            fs::fchown(&file, Some(Uid::from_raw(top_stat.st_uid)), Some(Gid::from_raw(top_stat.st_gid)))?;
+            fs::fchown(
+                &file,
+                Some(Uid::from_raw(top_stat.st_uid)),
+                Some(Gid::from_raw(top_stat.st_gid)),
+            )?;
         }
     }
     Ok(())

@@ -1,6 +1,6 @@
 //! Reads from the environment which planted bug a process runs with.
 
-use crate::development::{BUG_VARIABLE, CONFIRMATION, HAS_BUGS};
+use crate::development::{BUG_VARIABLE, CONFIRMATION, HAS_PLANTED_BUGS};
 use crate::types::mutant::{Mutant, active};
 
 /// Switches on the planted bug that [`bug_variables`](crate::development::bug_variables) name, and
@@ -9,7 +9,7 @@ use crate::types::mutant::{Mutant, active};
 /// # Errors
 /// When the bug is unknown or not confirmed.
 pub fn plant_from_environment() -> Result<(), String> {
-    let Some(name) = std::env::var(BUG_VARIABLE).ok().filter(|_| HAS_BUGS) else {
+    let Some(name) = std::env::var(BUG_VARIABLE).ok().filter(|_| HAS_PLANTED_BUGS) else {
         active::for_this_process(None);
         return Ok(());
     };

@@ -3,7 +3,7 @@
 //! Invariant: a fallback may be slower or know less, but keeps every promise about durability and
 //! exclusion.
 
-use crate::development::{IS_ON, PORTABLE_VARIABLE};
+use crate::development::{IS_DEVELOPMENT_BUILD, PORTABLE_VARIABLE};
 use std::io;
 use std::os::fd::AsFd;
 use std::process::{Command, Stdio};
@@ -15,7 +15,7 @@ use std::time::Duration;
 pub fn is_linux() -> bool {
     static IS_FORCED: LazyLock<bool> =
         LazyLock::new(|| std::env::var(PORTABLE_VARIABLE).is_ok_and(|value| value == "1"));
-    cfg!(target_os = "linux") && !(IS_ON && *IS_FORCED)
+    cfg!(target_os = "linux") && !(IS_DEVELOPMENT_BUILD && *IS_FORCED)
 }
 
 /// Reads a file in `/proc` or `/sys`. Returns `None` on other systems than Linux.

@@ -50,7 +50,8 @@ pub fn close_with_entries(dir: &Path, public: &[&str]) {
     if follows_links {
         deny_others(&dir);
     }
-    let link_flags = if follows_links { FLAGS | OFlags::DIRECTORY } else { FLAGS | OFlags::NOFOLLOW };
+    let link_flags =
+        if follows_links { FLAGS | OFlags::DIRECTORY } else { FLAGS | OFlags::NOFOLLOW };
     for entry in Dir::read_from(&dir).into_iter().flatten().flatten() {
         let name = entry.file_name();
         let is_named = |other: &&str| name.to_bytes() == other.as_bytes();

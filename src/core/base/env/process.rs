@@ -1,6 +1,6 @@
 //! Inspects and controls this process's terminal, parent, descendants and resource limits.
 
-use super::platform::{is_linux, read_kernel_file, ps};
+use super::platform::{is_linux, ps, read_kernel_file};
 use rustix::process::{Pid, Resource, Rlimit, Signal, getpid, getppid, getrlimit, setrlimit};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::PathBuf;

@@ -3,7 +3,7 @@
 //! tokio treats a task that is woken while it runs as one that yields, and wakes another worker for
 //! it. It does the same for the second task that one poll wakes. For a few microseconds of work,
 //! that costs more than it gains. So a task polls itself again, and the tasks that it wakes within
-//! [`in_line`] run one after another on its worker.
+//! [`wake_in_sequence`] run one after another on its worker.
 //!
 //! Such tasks wait in a short *wake queue*, and each wakes the next after its poll.
 //!
@@ -31,9 +31,9 @@ const WAKE_QUEUE_MAX: usize = 3;
 type WakeQueue = SmallVec<Arc<WakeState>, WAKE_QUEUE_MAX>;
 
 thread_local! {
-    /// Whether [`Signal::turn`] is running on this thread.
+    /// Whether [`RepollWaker::run_poll`] is running on this thread.
     static IS_POLLING: Cell<bool> = const { Cell::new(false) };
-    /// Whether woken tasks join the wake queue, as they may during `in_line`.
+    /// Whether woken tasks join the wake queue, as they may during `wake_in_sequence`.
     static IS_QUEUEING: Cell<bool> = const { Cell::new(false) };
     static WAKE_QUEUE: RefCell<WakeQueue> = RefCell::default();
 }
@@ -107,7 +107,7 @@ impl<F: Fn()> Drop for OnDrop<F> {
 
 /// Runs `work`. If `are_tasks_short` says that the tasks which it wakes have little to do, the
 /// first few of them are woken after this poll, one after another.
-pub fn in_line<T>(are_tasks_short: bool, work: impl FnOnce() -> T) -> T {
+pub fn wake_in_sequence<T>(are_tasks_short: bool, work: impl FnOnce() -> T) -> T {
     IS_QUEUEING.set(are_tasks_short && IS_POLLING.get());
     let _end = OnDrop(|| IS_QUEUEING.set(false));
     work()
@@ -115,15 +115,15 @@ pub fn in_line<T>(are_tasks_short: bool, work: impl FnOnce() -> T) -> T {
 
 /// A task's waker, which only sets a flag while that task runs.
 #[derive(Debug, Default)]
-pub struct Signal(Arc<WakeState>);
+pub struct RepollWaker(Arc<WakeState>);
 
-impl Signal {
+impl RepollWaker {
     pub fn waker(&self) -> Waker {
         Arc::clone(&self.0).into()
     }
 
     /// Runs one poll of the task. Afterwards, the next task in its wake queue is woken.
-    pub fn turn<T>(&self, poll: impl FnOnce() -> T) -> T {
+    pub fn run_poll<T>(&self, poll: impl FnOnce() -> T) -> T {
         let successors = std::mem::take(&mut self.0.parked.lock().queue);
         WAKE_QUEUE.with_borrow_mut(|queue| queue.extend(successors));
         let is_outermost = !IS_POLLING.replace(true);
@@ -150,7 +150,7 @@ impl Signal {
     }
 }
 
-impl Drop for Signal {
+impl Drop for RepollWaker {
     fn drop(&mut self) {
         let parked = std::mem::take(&mut *self.0.parked.lock());
         wake_next(parked.queue);
@@ -159,10 +159,10 @@ impl Drop for Signal {
 
 /// Runs `future`, and polls it again at once if it was woken during a poll.
 pub async fn repolled<F: Future>(mut future: Pin<&mut F>) -> F::Output {
-    let signal = Signal::default();
+    let signal = RepollWaker::default();
     let waker = signal.waker();
     poll_fn(|cx| {
-        signal.turn(|| {
+        signal.run_poll(|| {
             for _ in 0..POLLS_MAX {
                 signal.begin();
                 let poll = future.as_mut().poll(&mut Context::from_waker(&waker));
@@ -186,7 +186,7 @@ mod tests {
     fn only_later_or_endless_wakeups_reach_the_task() {
         for (wakes, polls, is_rescheduled) in [(0, 1, false), (2, 3, false), (99, POLLS_MAX, true)]
         {
-            let task = Signal::default();
+            let task = RepollWaker::default();
             let wakers = RefCell::new(Vec::new());
             let future = poll_fn(|cx| {
                 let mut wakers = wakers.borrow_mut();
@@ -208,9 +208,9 @@ mod tests {
     }
 
     /// A sleeping task, and a signal that stands for its scheduler.
-    fn parked() -> (Signal, Signal) {
-        let task = Signal::default();
-        let scheduler = Signal::default();
+    fn parked() -> (RepollWaker, RepollWaker) {
+        let task = RepollWaker::default();
+        let scheduler = RepollWaker::default();
         assert!(task.can_sleep(&Context::from_waker(&scheduler.waker())));
         (task, scheduler)
     }
@@ -218,13 +218,13 @@ mod tests {
     #[test]
     fn a_line_moves_on_when_a_task_has_run_waits_for_the_disk_or_is_dropped() {
         let (tasks, schedulers): (Vec<_>, Vec<_>) = (0..=WAKE_QUEUE_MAX).map(|_| parked()).unzip();
-        let woken = || Vec::from_iter(schedulers.iter().map(Signal::begin));
-        Signal::default().turn(|| {
-            in_line(true, || tasks.iter().for_each(|task| task.waker().wake()));
+        let woken = || Vec::from_iter(schedulers.iter().map(RepollWaker::begin));
+        RepollWaker::default().run_poll(|| {
+            wake_in_sequence(true, || tasks.iter().for_each(|task| task.waker().wake()));
             assert_eq!(woken(), [false, false, false, true], "only a few wait");
             crate::env::spawn::in_place(|| assert_eq!(woken(), [true, false, false, false]));
         });
-        tasks[0].turn(|| assert_eq!(woken(), [false; 4]));
+        tasks[0].run_poll(|| assert_eq!(woken(), [false; 4]));
         assert_eq!(woken(), [false, true, false, false]);
         let _others = Vec::from_iter(tasks.into_iter().skip(2));
         assert_eq!(woken(), [false, false, true, false]);
@@ -232,11 +232,13 @@ mod tests {
 
     #[test]
     fn nobody_waits_for_large_work_for_a_task_that_is_gone_or_outside_a_task() {
-        let wake = |task: &Signal, are_tasks_short| in_line(are_tasks_short, || task.waker().wake());
+        let wake = |task: &RepollWaker, are_tasks_short| {
+            wake_in_sequence(are_tasks_short, || task.waker().wake())
+        };
         let [(large, first), (outside, second), (gone, _), (last, third)] =
             [(); 4].map(|()| parked());
         wake(&outside, true);
-        Signal::default().turn(|| {
+        RepollWaker::default().run_poll(|| {
             wake(&large, false);
             assert!(first.begin() && second.begin());
             wake(&gone, true);

@@ -9,7 +9,7 @@ use tokio::signal::unix::{SignalKind, signal};
 static IS_HANDLED: AtomicBool = AtomicBool::new(false);
 
 /// Makes these signals end process 1 as they end any other, until [`take_over`].
-pub fn end_as_usual() -> io::Result<()> {
+pub fn emulate_default_action() -> io::Result<()> {
     if std::process::id() != 1 {
         return Ok(());
     }

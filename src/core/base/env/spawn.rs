@@ -224,7 +224,7 @@ impl Handover {
 }
 
 /// Locks a mutex unless its holder keeps it for more than a few microseconds.
-pub fn lock_briefly<T>(mutex: &Mutex<T>) -> Option<LockResult<MutexGuard<'_, T>>> {
+pub fn try_lock_spinning<T>(mutex: &Mutex<T>) -> Option<LockResult<MutexGuard<'_, T>>> {
     (0..LOCK_SPINS_MAX).find_map(|_| match mutex.try_lock() {
         Ok(guard) => Some(Ok(guard)),
         Err(TryLockError::Poisoned(poisoned)) => Some(Err(poisoned)),
@@ -237,7 +237,7 @@ pub fn lock_briefly<T>(mutex: &Mutex<T>) -> Option<LockResult<MutexGuard<'_, T>>
 
 /// Locks a mutex whose holder may be waiting for a disk, without stalling other tasks.
 pub fn lock_in_place<T>(mutex: &Mutex<T>) -> LockResult<MutexGuard<'_, T>> {
-    lock_briefly(mutex).unwrap_or_else(|| in_place(|| mutex.lock()))
+    try_lock_spinning(mutex).unwrap_or_else(|| in_place(|| mutex.lock()))
 }
 
 /// Does `work` for every item, on up to `threads_max` threads of its own, and returns when all are

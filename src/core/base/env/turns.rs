@@ -8,7 +8,7 @@ use tokio::sync::oneshot;
 
 /// The semaphore, which its clones share. The caller bounds the number of waiters.
 #[derive(Debug, Clone)]
-pub struct Turns(Arc<Mutex<State>>);
+pub struct FairSemaphore(Arc<Mutex<State>>);
 
 #[derive(Debug)]
 struct State {
@@ -31,15 +31,16 @@ struct Owner {
 
 /// One permit, which is held until it is dropped.
 #[derive(Debug)]
-pub struct Turn {
-    semaphore: Turns,
+pub struct FairPermit {
+    semaphore: FairSemaphore,
     owner: Arc<str>,
     ticket: u64,
 }
 
 impl State {
     fn grant(&mut self) {
-        let is_eligible = |owner: &&mut Owner| owner.held < self.per_owner && !owner.waiting.is_empty();
+        let is_eligible =
+            |owner: &&mut Owner| owner.held < self.per_owner && !owner.waiting.is_empty();
         if self.free > 0
             && let Some(next) = self
                 .owners
@@ -56,7 +57,7 @@ impl State {
     }
 }
 
-impl Turns {
+impl FairSemaphore {
     /// Creates `count` permits. With `per_owner` below `count`, no single owner can take them all.
     pub fn new(count: usize, per_owner: usize) -> Self {
         Self(Arc::new(Mutex::new(State {
@@ -68,21 +69,21 @@ impl Turns {
     }
 
     /// Waits for a permit on behalf of `owner`.
-    pub async fn take(&self, owner: &str) -> Turn {
+    pub async fn take(&self, owner: &str) -> FairPermit {
         let (waiter, granted) = oneshot::channel();
         let permit = self.enqueue(owner.into(), waiter);
         let _ = granted.await;
         permit
     }
 
-    fn enqueue(&self, owner: Arc<str>, waiter: oneshot::Sender<()>) -> Turn {
+    fn enqueue(&self, owner: Arc<str>, waiter: oneshot::Sender<()>) -> FairPermit {
         let mut state = self.0.lock();
         state.last_ticket += 1;
         let ticket = state.last_ticket;
         let new_owner = Owner { waiting_since: ticket, ..Owner::default() };
         state.owners.entry(Arc::clone(&owner)).or_insert(new_owner).waiting.insert(ticket, waiter);
         state.grant();
-        Turn { semaphore: self.clone(), owner, ticket }
+        FairPermit { semaphore: self.clone(), owner, ticket }
     }
 
     /// The number of permits that are held.
@@ -91,7 +92,7 @@ impl Turns {
     }
 }
 
-impl Turn {
+impl FairPermit {
     /// Whether this permit should be given up: an owner without a permit is waiting, and no owner
     /// holds more permits than this permit's owner.
     pub fn is_wanted(&self) -> bool {
@@ -102,7 +103,7 @@ impl Turn {
     }
 }
 
-impl Drop for Turn {
+impl Drop for FairPermit {
     fn drop(&mut self) {
         let state = &mut *self.semaphore.0.lock();
         let Some(owner) = state.owners.get_mut(&self.owner) else { return };
@@ -123,7 +124,7 @@ mod tests {
 
     #[test]
     fn a_newcomer_goes_before_the_backlog_of_others_and_a_cancelled_wait_holds_nothing() {
-        let turns = Turns::new(3, 2);
+        let turns = FairSemaphore::new(3, 2);
         let take = |owner| turns.take(owner).now_or_never();
         let [first, second, refused, other] = ["a", "a", "a", "b"].map(take);
         assert!(refused.is_none());

@@ -1,6 +1,6 @@
 //! The CPU time and memory that processes and the machine use, from `/proc` or else from `ps`.
 
-use super::platform::{is_linux, read_kernel_file, ps};
+use super::platform::{is_linux, ps, read_kernel_file};
 use rustix::time::{ClockId, clock_gettime};
 use std::fs;
 use std::time::Duration;
@@ -32,7 +32,10 @@ pub fn of(process: Option<u32>) -> Option<Usage> {
 
 fn from_ps(process: u32) -> Option<Usage> {
     let (time, kib) = ps(process, ["time", "rss"])?;
-    Some(Usage { cpu_ms: parse_cpu_time_ms(&time)?, resident_bytes: kib.parse::<u64>().ok()? * 1024 })
+    Some(Usage {
+        cpu_ms: parse_cpu_time_ms(&time)?,
+        resident_bytes: kib.parse::<u64>().ok()? * 1024,
+    })
 }
 
 /// Reads `[[DAYS-]HOURS:]MINUTES:SECONDS[.FRACTION]`.

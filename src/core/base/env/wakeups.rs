@@ -15,7 +15,7 @@ use std::task::Waker;
 const HELD_MAX: usize = 64;
 
 thread_local! {
-    /// Whether wake-ups are held back, as they are during [`together`].
+    /// Whether wake-ups are held back, as they are during [`batched`].
     static IS_HOLDING: Cell<bool> = const { Cell::new(false) };
     static HELD: RefCell<VecDeque<Waker>> = const { RefCell::new(VecDeque::new()) };
 }
@@ -33,14 +33,14 @@ impl Drop for WakeOnDrop {
 }
 
 /// Runs `work`, and then wakes each waker that it passed to [`wake`], once.
-pub fn together<T>(work: impl FnOnce() -> T) -> T {
+pub fn batched<T>(work: impl FnOnce() -> T) -> T {
     let _release = if IS_HOLDING.replace(true) { None } else { Some(WakeOnDrop) };
     work()
 }
 
-/// As [`together`], but returns the wakers instead of waking them.
-pub fn withheld(work: impl FnOnce()) -> impl Iterator<Item = Waker> {
-    together(|| {
+/// As [`batched`], but returns the wakers instead of waking them.
+pub fn collect_wakers(work: impl FnOnce()) -> impl Iterator<Item = Waker> {
+    batched(|| {
         work();
         HELD.with_borrow_mut(|held| held.drain(..).collect::<SmallVec<_, 4>>()).into_iter()
     })
@@ -55,7 +55,7 @@ pub(super) fn suspended<T>(work: impl FnOnce() -> T) -> T {
     output
 }
 
-/// Wakes now, or at the end of the enclosing [`together`].
+/// Wakes now, or at the end of the enclosing [`batched`].
 pub fn wake(waker: Waker) {
     if !IS_HOLDING.get() || HELD.with_borrow(VecDeque::len) >= HELD_MAX {
         return waker.wake();
@@ -88,9 +88,9 @@ mod tests {
             wake(Arc::clone(&count).into());
             count.0.load(Ordering::Relaxed)
         };
-        assert_eq!(together(|| [woken(), together(woken), woken()]), [0, 0, 0]);
+        assert_eq!(batched(|| [woken(), batched(woken), woken()]), [0, 0, 0]);
         assert_eq!(woken(), 2);
-        assert_eq!(together(|| [woken(), spawn::in_place(woken), woken()]), [2, 4, 4]);
+        assert_eq!(batched(|| [woken(), spawn::in_place(woken), woken()]), [2, 4, 4]);
         assert_eq!(woken(), 6);
     }
 }

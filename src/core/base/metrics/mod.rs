@@ -90,7 +90,9 @@ pub fn denied(resource: &'static str, operation: &'static str) {
 
 /// A quota delayed a client.
 pub fn throttled(quota: &'static str, delay: Duration) {
-    record(|recorder| _ = recorder.throttle.get_or_create(&[("quota", quota)]).inc_by(delay.as_secs_f64()));
+    record(|recorder| {
+        _ = recorder.throttle.get_or_create(&[("quota", quota)]).inc_by(delay.as_secs_f64())
+    });
 }
 
 /// A login failed.
@@ -101,7 +103,9 @@ pub fn authentication_failed(mechanism: &'static str, reason: &'static str) {
 
 /// A TLS handshake failed on the `kafka`, `rpc` or `admin` port.
 pub fn tls_failed(port: &'static str, reason: &'static str) {
-    record(|recorder| _ = recorder.tls_failures.get_or_create(&[("port", port), ("reason", reason)]).inc());
+    record(|recorder| {
+        _ = recorder.tls_failures.get_or_create(&[("port", port), ("reason", reason)]).inc()
+    });
 }
 
 /// A certificate was loaded that expires at `unix_seconds`.

@@ -138,6 +138,8 @@ impl Recorder {
         };
         by_topic("purlin_topic_produce_records", "Records produced.", |totals| totals.records_in);
         by_topic("purlin_topic_produce_bytes", "Bytes produced.", |totals| totals.bytes_in);
-        by_topic("purlin_topic_fetch_bytes", "Bytes that consumers fetched.", |totals| totals.bytes_out);
+        by_topic("purlin_topic_fetch_bytes", "Bytes that consumers fetched.", |totals| {
+            totals.bytes_out
+        });
     }
 }

@@ -74,7 +74,8 @@ impl Topics {
     /// Sorted by topic.
     pub(super) fn all(&self) -> Vec<(String, Traffic)> {
         let by_topic = self.by_topic.read();
-        let mut all: Vec<_> = by_topic.iter().map(|(topic, counters)| (topic.clone(), counters.get())).collect();
+        let mut all: Vec<_> =
+            by_topic.iter().map(|(topic, counters)| (topic.clone(), counters.get())).collect();
         drop(by_topic);
         if self.other.get() != Traffic::default() {
             all.push((OTHER.to_owned(), self.other.get()));

@@ -44,8 +44,8 @@ pub enum Writers {
     All,
     /// The topic has moved to another cluster. Open transactions may still end.
     Coordinators,
-    /// The partition is a mirror's copy, so only the mirror may append.
-    Mirror,
+    /// The partition is a copy of an upstream partition, so only its copier may append.
+    Upstream,
 }
 
 /// Says that a leader committed records of an older epoch. It replaces the no-op entry that a Raft

@@ -51,7 +51,7 @@ impl ClusterId {
 
     /// Whether both clusters are separated copies of the same original.
     #[doc(hidden)]
-    pub fn is_separated_like(self, other: Self) -> bool {
+    pub fn has_same_original(self, other: Self) -> bool {
         self.origin() == other.origin()
     }
 
@@ -89,8 +89,8 @@ mod tests {
         let original = ClusterId(*b"production-12345");
         let staging = original.separated([1; 16]);
         let sibling = original.separated([2; 16]);
-        assert!(staging.is_separated_from(original) && staging.is_separated_like(sibling));
-        assert!(!original.is_separated_from(staging) && !original.is_separated_like(staging));
+        assert!(staging.is_separated_from(original) && staging.has_same_original(sibling));
+        assert!(!original.is_separated_from(staging) && !original.has_same_original(staging));
         assert!(!staging.is_separated_from(sibling));
         for copy in [staging, staging.next_generation([3; 16])] {
             assert!(!copy.supersedes(original) && !copy.supersedes(sibling));

@@ -9,7 +9,7 @@ mod list;
 
 pub use list::Mutant;
 
-use crate::development::HAS_BUGS;
+use crate::development::HAS_PLANTED_BUGS;
 use std::fmt;
 
 impl fmt::Display for Mutant {
@@ -23,7 +23,7 @@ impl Mutant {
     #[must_use]
     #[inline]
     pub fn is_active(self) -> bool {
-        HAS_BUGS && active::get() == Some(self)
+        HAS_PLANTED_BUGS && active::get() == Some(self)
     }
 
     /// Switches this bug on for the whole process, permanently. Only the first call counts.

@@ -33,7 +33,7 @@ pub const REPLICAS_TARGET_CONFIG: &str = "purlin.replication.factor.target";
 
 /// Stands in for a topic's id where Kafka has none, as with an inter-broker protocol before 2.8. It
 /// is stored, so the hash (128-bit FNV-1a) is a format.
-pub fn stand_in_id(topic: &str) -> TopicId {
+pub fn placeholder_topic_id(topic: &str) -> TopicId {
     const BASIS: u128 = 0x6c62_272e_07bb_0142_62b8_2175_6295_c58d;
     const PRIME: u128 = (1 << 88) + 0x13b;
     let hash =

@@ -72,7 +72,8 @@ impl ControllerClient {
             if remaining.is_zero() {
                 break;
             }
-            let known_controller = if bypass_controller || is_diverged { None } else { self.proposer.controller() };
+            let known_controller =
+                if bypass_controller || is_diverged { None } else { self.proposer.controller() };
             let node = known_controller.or_else(|| self.pick_other_node(attempt));
             let target = redirect.take().or(node.map(|node| Target { node, address: None }));
             let attempt_error = match target {
@@ -82,7 +83,8 @@ impl ControllerClient {
                     Err(attempt_error) => attempt_error,
                 },
             };
-            bypass_controller = matches!(attempt_error, AttemptError::Unreachable(_)) && !bypass_controller;
+            bypass_controller =
+                matches!(attempt_error, AttemptError::Unreachable(_)) && !bypass_controller;
             match attempt_error {
                 AttemptError::Unreachable(error) => last_error = Some(error),
                 AttemptError::Retryable(error, leader_hint) => {
@@ -90,7 +92,9 @@ impl ControllerClient {
                     last_error = Some(error);
                 }
                 AttemptError::Indeterminate(error) if repeatable => last_error = Some(error),
-                AttemptError::Indeterminate(error) | AttemptError::Fatal(error) => return Err(error),
+                AttemptError::Indeterminate(error) | AttemptError::Fatal(error) => {
+                    return Err(error);
+                }
             }
             tokio::time::sleep(Duration::from_millis(CONTROL_RETRY_MS).min(remaining)).await;
         }
@@ -175,7 +179,8 @@ impl ControllerClient {
             }
         };
         match response {
-            Ok(reply) => wire::unpack(&reply).map_err(|error| AttemptError::Indeterminate(unknown_outcome(&error))),
+            Ok(reply) => wire::unpack(&reply)
+                .map_err(|error| AttemptError::Indeterminate(unknown_outcome(&error))),
             Err(error) if error.is_certainly_not_done() => {
                 purlin_base::debug!(%node, %error, "the controller can't be reached");
                 Err(unreachable_error())
@@ -204,7 +209,9 @@ impl ControllerClient {
         let initial_leader = self.proposer.raft.roles().current_leader;
         loop {
             let leader = self.proposer.raft.roles().current_leader;
-            if leader.is_some_and(|leader| leader != raft_id(node) && Some(leader) != initial_leader) {
+            if leader
+                .is_some_and(|leader| leader != raft_id(node) && Some(leader) != initial_leader)
+            {
                 return;
             }
             if roles.changed().await.is_err() {
@@ -226,11 +233,15 @@ impl ControllerClient {
             Failure::Stopped => AttemptError::Retryable(failure.into_error(here), None),
             // The failure is that node's, so the caller must not conclude that this node has
             // failed.
-            Failure::Broken(what) if node != here => AttemptError::Indeterminate(Error::Unknown(what)),
+            Failure::Broken(what) if node != here => {
+                AttemptError::Indeterminate(Error::Unknown(what))
+            }
             Failure::Overloaded | Failure::TooLarge { .. } | Failure::Broken(_) => {
                 AttemptError::Fatal(failure.into_error(here))
             }
-            Failure::Timeout(_) | Failure::Unknown(_) => AttemptError::Indeterminate(failure.into_error(here)),
+            Failure::Timeout(_) | Failure::Unknown(_) => {
+                AttemptError::Indeterminate(failure.into_error(here))
+            }
         }
     }
 }

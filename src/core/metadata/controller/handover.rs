@@ -6,7 +6,7 @@
 //!
 //! Invariant: no other planned change is written between a proposal's last dry run and its commit.
 
-use super::super::controller::proposer::{Proposer, HandoverMode, ProposalResult};
+use super::super::controller::proposer::{HandoverMode, ProposalResult, Proposer};
 use super::super::peers::Peers;
 use super::super::publisher::Publisher;
 use super::super::state::handover::preparation::{
@@ -26,7 +26,7 @@ use crate::state::handover::{ApprovedTransfers, DueTransfers, PlannedChange, Tra
 use futures::future::{join, join_all};
 use purlin_base::env::{pulse, spawn};
 use purlin_base::types::{BrokerEpoch, NodeId, PartitionIndex};
-use purlin_rpc::Alive;
+use purlin_rpc::ProbeResponse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -76,7 +76,7 @@ impl Handovers {
         proposer: &Proposer,
         proposal: &Proposal,
     ) -> Option<(ApprovedTransfers, MutexGuard<'_, ()>)> {
-        (proposal.may_transfer() && self.publisher.image().state().hands_over()).then_some(())?;
+        (proposal.may_transfer() && self.publisher.image().state().can_hand_over()).then_some(())?;
         let began = Instant::now();
         let mut preparation = Preparation::default();
         let prepare = async {
@@ -155,11 +155,15 @@ impl Handovers {
                 let mut pending_transfers = BTreeSet::new();
                 pending_transfers.extend(pending);
                 let response = |transfer: &Transfer| {
-                    if pending_transfers.contains(transfer) { Readiness::Pending } else { Readiness::Ready }
+                    if pending_transfers.contains(transfer) {
+                        Readiness::Pending
+                    } else {
+                        Readiness::Ready
+                    }
                 };
                 transfers.iter().map(response).collect()
             }
-            _ if matches!(self.peers.probe(&broker.rpc).await, Alive::Refused) => {
+            _ if matches!(self.peers.probe(&broker.rpc).await, ProbeResponse::Refused) => {
                 vec![Readiness::Unready; transfers.len()]
             }
             _ => {
@@ -180,7 +184,7 @@ impl Handovers {
         let Some(local) = self.local.get() else { return vec![Readiness::Ready; transfers.len()] };
         // A partition that is not open yet cannot be sealed, and may be led a moment later.
         let is_current =
-            timeout(CALL_WAIT, self.publisher.wait_taken_up(applied_count)).await.is_ok();
+            timeout(CALL_WAIT, self.publisher.wait_reconciled(applied_count)).await.is_ok();
         let if_absent = if is_current { Readiness::Ready } else { Readiness::Pending };
         let mut responses = vec![Readiness::Pending; transfers.len()];
         let poll = async {
@@ -341,8 +345,11 @@ pub(super) async fn retry_postponed(proposer: Arc<Proposer>) {
         attempt += 1;
         match proposer.handovers.prepare(&proposer, &proposal).await {
             Some((approved_transfers, _commit_lock)) if !approved_transfers.is_empty() => {
-                let commit =
-                    proposer.commit(proposal, HandoverMode::Immediate(approved_transfers), CALL_TIMEOUT);
+                let commit = proposer.commit(
+                    proposal,
+                    HandoverMode::Immediate(approved_transfers),
+                    CALL_TIMEOUT,
+                );
                 if let Err(error) = commit.await {
                     purlin_base::info!(%error, "leaders were not moved; trying again");
                 }
@@ -356,8 +363,11 @@ pub(super) async fn retry_postponed(proposer: Arc<Proposer>) {
 }
 
 /// Makes the transfers that a stopping leader asks for.
-pub(super) async fn pass_on(proposer: &Proposer, transfers: &[Transfer]) -> Result<ProposalResult, Error> {
+pub(super) async fn pass_on(
+    proposer: &Proposer,
+    transfers: &[Transfer],
+) -> Result<ProposalResult, Error> {
     let (change, approved_transfers) =
-        PlannedChange::passing_on(proposer.publisher.image().state(), transfers);
+        PlannedChange::for_stopping_leader(proposer.publisher.image().state(), transfers);
     proposer.commit(change.0, HandoverMode::Immediate(approved_transfers), CALL_TIMEOUT).await
 }

@@ -49,7 +49,8 @@ impl LinkWatch {
         let links = self.contacts.links();
         if links != self.links {
             let recorded = |node: &NodeId| self.silent.iter().find(|(id, _)| id == node).copied();
-            let silent_since = |node: &NodeId| recorded(node).unwrap_or_else(|| self.last_response(*node));
+            let silent_since =
+                |node: &NodeId| recorded(node).unwrap_or_else(|| self.last_response(*node));
             self.silent = links.unreachable.iter().map(silent_since).collect();
             (self.links, self.due_ms, self.idle_at_count) = (links, now_ms + SETTLE_MS, None);
         }

@@ -186,7 +186,8 @@ pub(crate) fn next_change(view: &View) -> Option<Change> {
 /// of a dead voter is preferred.
 fn wanted_voters(view: &View, voters: &BTreeSet<u64>) -> BTreeSet<u64> {
     let staying = voters.iter().copied().filter(|id| !view.is_removed(*id));
-    let is_dead = |id: &u64| *id != view.local_id && view.nodes.get(id).is_some_and(|node| node.dead);
+    let is_dead =
+        |id: &u64| *id != view.local_id && view.nodes.get(id).is_some_and(|node| node.dead);
     let (dead, mut ranked): (Vec<u64>, Vec<u64>) = staying.partition(is_dead);
     // If there are too many voters, those that are down lose their vote first, and the leader last.
     ranked.sort_dyn_by_key(|id| (*id != view.local_id, !view.is_promotable(*id), *id));
@@ -223,7 +224,8 @@ fn successors(mut view: View, leaving: u64) -> Option<BTreeSet<u64>> {
         return Some(last.clone());
     }
     let wanted = wanted_voters(&view, last);
-    let live_count = wanted.iter().filter(|id| **id == view.local_id || view.is_promotable(**id)).count();
+    let live_count =
+        wanted.iter().filter(|id| **id == view.local_id || view.is_promotable(**id)).count();
     (!wanted.contains(&leaving) && live_count > wanted.len() / 2).then_some(wanted)
 }
 

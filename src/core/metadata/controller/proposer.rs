@@ -206,8 +206,10 @@ impl Proposer {
             HandoverMode::Planned => Box::pin(self.handovers.prepare(self, &command)).await.unzip(),
             HandoverMode::Immediate(approved_transfers) => (Some(approved_transfers), None),
         };
-        let command =
-            command.cleared(self.publisher.image().state(), approved_transfers.unwrap_or_default());
+        let command = command.with_approved_transfers(
+            self.publisher.image().state(),
+            approved_transfers.unwrap_or_default(),
+        );
         check_size(&command)?;
         let is_replaced = || self.log.is_stalled() && !self.leads();
         if is_replaced() {

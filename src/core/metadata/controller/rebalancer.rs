@@ -4,7 +4,7 @@
 
 mod healer;
 
-use super::super::controller::proposer::{Proposer, ProposalResult};
+use super::super::controller::proposer::{ProposalResult, Proposer};
 use super::super::peers::Peers;
 use super::super::raft::Contacts;
 use super::super::state::State;
@@ -105,7 +105,9 @@ impl Rebalancer {
                 Action::Wait => {}
                 Action::Plan => {
                     if let Some(plan) = self.with_sizes(Plan::new).await {
-                        driver.planned(plan.around(&self.contacts.links(), image.state()));
+                        driver.planned(
+                            plan.avoiding_broken_links(&self.contacts.links(), image.state()),
+                        );
                     }
                 }
                 Action::Propose(change) => {
@@ -151,9 +153,13 @@ impl Rebalancer {
 
     /// The high watermarks of this node's replicas. The list is empty while the node is starting or
     /// its disk is slow.
-    pub(super) async fn local_high_watermarks(&self, partitions: Vec<TopicPartition>) -> Vec<Option<Offset>> {
+    pub(super) async fn local_high_watermarks(
+        &self,
+        partitions: Vec<TopicPartition>,
+    ) -> Vec<Option<Offset>> {
         let Some(node) = self.node.get().cloned() else { return Vec::new() };
-        let read = move || partitions.iter().map(|partition| node.high_watermark(partition)).collect();
+        let read =
+            move || partitions.iter().map(|partition| node.high_watermark(partition)).collect();
         let watermarks = timeout(CALL_TIMEOUT, spawn::blocking("high watermarks", read)).await;
         watermarks.ok().flatten().unwrap_or_default()
     }

@@ -5,7 +5,7 @@
 //! is harmless: applying an election checks the epochs that it was based on.
 
 use super::super::Error;
-use super::super::controller::proposer::{Proposer, ProposalResult};
+use super::super::controller::proposer::{ProposalResult, Proposer};
 use super::super::peers::Peers;
 use super::super::state::proposal::Extension;
 use super::super::state::recovery::{ElectRecovered, LogReports, Recovery};
@@ -17,7 +17,7 @@ use purlin_base::env::running::RunningInstant;
 use purlin_base::env::sync::Mutex;
 use purlin_base::env::{pulse, spawn};
 use purlin_base::ordered::CollectTree as _;
-use purlin_rpc::Alive;
+use purlin_rpc::ProbeResponse;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -77,8 +77,9 @@ impl RecoveryElector {
 
     /// Runs an operator's unclean election. The most complete log wins wherever one is reported.
     pub(super) async fn force(&self, command: ElectLeaders) -> Result<ProposalResult, Error> {
-        let named: Option<BTreeSet<_>> = (command.partitions.as_ref())
-            .map(|partitions| partitions.iter().map(|(topic, index)| (topic.as_str(), *index)).collect_tree());
+        let named: Option<BTreeSet<_>> = (command.partitions.as_ref()).map(|partitions| {
+            partitions.iter().map(|(topic, index)| (topic.as_str(), *index)).collect_tree()
+        });
         let image = self.proposer.publisher.image();
         let forced =
             self.recovery.lock().forced(image.state(), self.clock.now(), |topic, index| {
@@ -94,8 +95,10 @@ impl RecoveryElector {
         match &mut written.response {
             Response::ElectLeaders(results) if covers_all_partitions => results.extend(elected),
             Response::ElectLeaders(results) => {
-                let elected_partitions: BTreeSet<_> =
-                    elected.into_iter().map(|election| (election.topic, election.partition)).collect_tree();
+                let elected_partitions: BTreeSet<_> = elected
+                    .into_iter()
+                    .map(|election| (election.topic, election.partition))
+                    .collect_tree();
                 for result in results {
                     if elected_partitions.contains(&(result.topic.clone(), result.partition)) {
                         result.outcome = Ok(());
@@ -173,7 +176,7 @@ impl RecoveryElector {
             let mut probes = Vec::new();
             for broker in image.brokers().filter(|broker| broker.fenced) {
                 probes.push(async {
-                    if let Alive::Responds(process) = peers.probe(&broker.rpc).await {
+                    if let ProbeResponse::Responds(process) = peers.probe(&broker.rpc).await {
                         let now_ms = self.now_ms();
                         self.recovery.lock().probed(
                             now_ms,

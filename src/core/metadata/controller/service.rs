@@ -18,7 +18,7 @@ use super::membership::vote_move;
 use super::quorum;
 use super::rebalancer::Rebalancer;
 use super::recovery::RecoveryElector;
-use super::shell::{Message, Reply, EventLoop};
+use super::shell::{EventLoop, Message, Reply};
 use super::validator::Validator;
 use crate::limits::{
     CLOCK_DIFFERENCE_MS_MAX, CONTROL_CALL_MS_MAX, CONTROLLER_QUEUE_MAX,
@@ -60,7 +60,8 @@ impl Service {
         options: ControllerOptions,
     ) -> Self {
         let (event_loop, messages) = mpsc::channel(CONTROLLER_QUEUE_MAX);
-        let elector = RecoveryElector::start(Arc::clone(&proposer), Arc::clone(&peers), Arc::clone(&clock));
+        let elector =
+            RecoveryElector::start(Arc::clone(&proposer), Arc::clone(&peers), Arc::clone(&clock));
         let rebalancer =
             Rebalancer::new(Arc::clone(&proposer), Arc::clone(&peers), Arc::clone(&contacts));
         let succession = Succession::new(Arc::clone(&proposer), Arc::clone(&voter), options.voters);
@@ -170,9 +171,9 @@ impl Service {
             ControlCall::ReplicaSizes => {
                 Ok(ControlResponse::ReplicaSizes(self.rebalancer.local_sizes().await))
             }
-            ControlCall::HighWatermarks(partitions) => {
-                Ok(ControlResponse::HighWatermarks(self.rebalancer.local_high_watermarks(partitions).await))
-            }
+            ControlCall::HighWatermarks(partitions) => Ok(ControlResponse::HighWatermarks(
+                self.rebalancer.local_high_watermarks(partitions).await,
+            )),
             ControlCall::Approach { applied_count, transfers } => {
                 let serving =
                     self.handovers().serve(applied_count, HandoverRequest::Approach, &transfers);
@@ -230,7 +231,7 @@ impl Service {
             }
             ControlCall::Admit(admission) => self.admit(admission).await,
             ControlCall::TakenUp { applied_count } => {
-                let reconciled = self.proposer.publisher.wait_taken_up(applied_count);
+                let reconciled = self.proposer.publisher.wait_reconciled(applied_count);
                 let within = Duration::from_millis(CONTROL_CALL_MS_MAX);
                 let waited = tokio::time::timeout(within, reconciled).await;
                 waited.map_err(|_| Error::Timeout(CONTROL_CALL_MS_MAX))?;

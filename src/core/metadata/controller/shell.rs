@@ -9,9 +9,10 @@
 mod registration;
 
 use super::super::contact::own_session_reduction_ms;
-use super::super::controller::proposer::{Proposer, HandoverMode};
+use super::super::controller::proposer::{HandoverMode, Proposer};
 use super::super::liveness::{
-    Beat, BrokerView, Fitness, Input, Liveness, LivenessConfig, Output, ProbeOutcome, VoterTimeout,
+    BrokerView, Fitness, Input, Liveness, LivenessConfig, Output, ProbeOutcome, SessionHeartbeat,
+    VoterTimeout,
 };
 use super::super::ownership::{Probe, Process, Registrations};
 use super::super::peers::Peers;
@@ -40,7 +41,7 @@ use purlin_base::env::pulse;
 use purlin_base::env::running::RunningInstant;
 use purlin_base::env::spawn::{self, AbortOnDrop};
 use purlin_base::types::{BrokerEpoch, IncarnationId, NodeId, PartitionIndex};
-use purlin_rpc::Alive;
+use purlin_rpc::ProbeResponse;
 use registration::PendingRegistration;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -169,7 +170,8 @@ impl EventLoop {
         // A node without a transport gets no heartbeats, so it must not expire sessions.
         let sees_disconnections = self.peers.disconnections().is_some();
         let rebalance_interval = Duration::from_secs(self.options.rebalance_interval_s.max(1));
-        let mut rebalance = tokio::time::interval_at(Instant::now() + rebalance_interval, rebalance_interval);
+        let mut rebalance =
+            tokio::time::interval_at(Instant::now() + rebalance_interval, rebalance_interval);
         rebalance.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let end = loop {
             tokio::select! {
@@ -423,21 +425,21 @@ impl TermState {
         let probing = self.probe_address(broker);
         self.jobs.push(Box::pin(async move {
             let outcome = match probing.await {
-                Alive::Responds(probed) => ProbeOutcome::Alive(probed.incarnation),
-                Alive::Refused => ProbeOutcome::Refused,
-                Alive::Unknown => ProbeOutcome::Unknown,
+                ProbeResponse::Responds(probed) => ProbeOutcome::Alive(probed.incarnation),
+                ProbeResponse::Refused => ProbeOutcome::Refused,
+                ProbeResponse::Unknown => ProbeOutcome::Unknown,
             };
             JobResult::Probed { node_id, broker_epoch, outcome }
         }));
     }
 
-    fn probe_address(&self, broker: &Broker) -> BoxFuture<'static, Alive> {
+    fn probe_address(&self, broker: &Broker) -> BoxFuture<'static, ProbeResponse> {
         let probing = self.peers.probe(&broker.rpc);
         // A firewall may refuse the direct link of a node that lives.
         let is_relayed = self.links.current().is_cut(self.proposer.node_id, broker.id);
         Box::pin(async move {
             match probing.await {
-                Alive::Refused if is_relayed => Alive::Unknown,
+                ProbeResponse::Refused if is_relayed => ProbeResponse::Unknown,
                 probed => probed,
             }
         })
@@ -455,7 +457,9 @@ impl TermState {
                 self.proposing = false;
                 self.propose_fencing();
             }
-            JobResult::Undecided(pending_registration, probe) => self.decide(pending_registration, probe),
+            JobResult::Undecided(pending_registration, probe) => {
+                self.decide(pending_registration, probe)
+            }
             JobResult::Registered(node_id) => self.registrations.settle(node_id),
             JobResult::Other => {}
         }
@@ -483,7 +487,11 @@ impl TermState {
             }
             Message::Suspected(node_id, incarnation) => {
                 // A lost connection of an earlier process says nothing about the current one.
-                if self.image.broker(node_id).is_some_and(|broker| broker.incarnation == incarnation) {
+                if self
+                    .image
+                    .broker(node_id)
+                    .is_some_and(|broker| broker.incarnation == incarnation)
+                {
                     self.step(Input::Suspected(node_id));
                 }
             }
@@ -505,7 +513,7 @@ impl TermState {
         if !self.registrations.may_renew(process) {
             return BrokerHeartbeatResponse::RegisterAgain;
         }
-        let demoted = self.handle_heartbeat(Beat {
+        let demoted = self.handle_heartbeat(SessionHeartbeat {
             node_id,
             broker_epoch,
             incarnation: heartbeat.incarnation,
@@ -524,7 +532,7 @@ impl TermState {
     }
 
     /// Passes a heartbeat to `fitness` and `liveness`. Returns whether the broker is demoted.
-    fn handle_heartbeat(&mut self, mut beat: Beat) -> bool {
+    fn handle_heartbeat(&mut self, mut beat: SessionHeartbeat) -> bool {
         let node = beat.node_id;
         let image = Arc::clone(&self.image);
         let current = image.broker(node).filter(|broker| broker.epoch == beat.broker_epoch);
@@ -586,7 +594,8 @@ impl TermState {
     /// heartbeats, so [`Liveness`] assumes that this controller is cut off and expires no session.
     /// A deferred registration from another node proves that it is reachable.
     fn fence_unconfirmed(&mut self) {
-        let is_reachable = self.deferred_registrations.keys().any(|id| *id != self.proposer.node_id);
+        let is_reachable =
+            self.deferred_registrations.keys().any(|id| *id != self.proposer.node_id);
         for id in self.unconfirmed.take_remaining().into_iter().filter(|_| is_reachable) {
             if let Some(epoch) = self.image.broker(id).map(|broker| broker.epoch) {
                 self.fence(id, epoch, |change| change.fenced = true);

@@ -3,7 +3,7 @@
 //! Invariant: planning runs on the blocking pool. Raft and the heartbeats share two threads with
 //! this code, and placing thousands of partitions takes longer than an election timeout.
 
-use super::super::controller::proposer::{Proposer, ProposalResult};
+use super::super::controller::proposer::{ProposalResult, Proposer};
 use super::super::state::configs::{defaults, voters};
 use super::super::state::{
     self, Command, Delta, Refusal, RefusalKind, Response, UnregisterBroker, features, growth,
@@ -93,7 +93,8 @@ impl Validator {
         if !voters::is_missing(image.state()) {
             return;
         }
-        let count = membership::cluster_view(proposer, image.state(), self.configured_voters).target;
+        let count =
+            membership::cluster_view(proposer, image.state(), self.configured_voters).target;
         let (entry, _) = validated::validate(image.state(), &voters::store(count));
         if let Err(error) = proposer.write(entry, TIMEOUT).await {
             purlin_base::info!(%error, "the number of voters was not stored; trying again");
@@ -137,7 +138,8 @@ impl Validator {
         }
         if let Command::UnregisterBroker(removal) = &command {
             let node = removal.node_id;
-            return unregister(proposer, &self.succession, &guard, &image, log_end, node, now).await;
+            return unregister(proposer, &self.succession, &guard, &image, log_end, node, now)
+                .await;
         }
         write_validated(proposer, &guard, image.state(), command, now).await
     }
@@ -217,8 +219,11 @@ async fn write_validated(
     let validate = move || validated::validate(&before, &command);
     let (entry, response) = guard.plan(proposer, validate).await?;
     // An entry without accepted items is committed too: it proves that the state was current.
-    let written = proposer.write(growth::dated(entry, now), TIMEOUT).await?;
-    Ok(ProposalResult { response: validated::with_conflicts(response, written.response), ..written })
+    let written = proposer.write(growth::with_timestamp(entry, now), TIMEOUT).await?;
+    Ok(ProposalResult {
+        response: validated::with_conflicts(response, written.response),
+        ..written
+    })
 }
 
 /// Waits, unless this node stops leading first. The caller may then retry elsewhere.

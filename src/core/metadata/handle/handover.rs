@@ -62,7 +62,7 @@ impl<'a> HandoverClient<'a> {
         })
     }
 
-    /// As [`Handle::wait_taken_up`], for the many writes that wait for one successor: they share a
+    /// As [`Handle::wait_reconciled`], for the many writes that wait for one successor: they share a
     /// call.
     pub fn wait_for_successor(self, node: NodeId, applied_count: u64) -> BoxFuture<'a, ()> {
         Box::pin(async move {

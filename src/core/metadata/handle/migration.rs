@@ -5,7 +5,7 @@
 //! except the migration's entry.
 
 use super::Handle;
-use crate::controller::proposer::{Proposer, HandoverMode};
+use crate::controller::proposer::{HandoverMode, Proposer};
 use crate::controller::{ControlCall, ControlResponse, Failure};
 use crate::limits::{CONTROL_CALL_MS_MAX, CONTROL_RETRY_MS, METADATA_PROPOSAL_TIMEOUT_MS};
 use crate::state::handover::ApprovedTransfers;

@@ -11,12 +11,12 @@ impl Handle {
     /// Records the address that a calling node gave in its handshake.
     pub(crate) fn note_address(&self, caller: &Caller) {
         if let Some(node) = caller.node {
-            self.found_at(node, &caller.rpc);
+            self.note_node_address(node, &caller.rpc);
         }
     }
 
     /// Notes an address to try for a node that is not where the metadata says.
-    pub fn found_at(&self, node: NodeId, address: &str) {
+    pub fn note_node_address(&self, node: NodeId, address: &str) {
         if node.0 >= 0 {
             self.0.contacts.note_address(raft::raft_id(node), address);
         }
@@ -69,7 +69,8 @@ impl Handle {
         // Until the founder has admitted itself, a joiner could take its id, so joiners must retry.
         // They must also wait for a migration to end.
         if self.0.proposer.is_paused() || self.image().state().nodes().next().is_none() {
-            let no_controller = Error::NotController { here: self.0.proposer.node_id, controller: None };
+            let no_controller =
+                Error::NotController { here: self.0.proposer.node_id, controller: None };
             return Ok(wire::pack(&ControlResponse::failed(&no_controller)));
         }
         let response = match self.admit(admission).await {

@@ -5,7 +5,7 @@
 //! and keeps the partitions that no other broker can serve.
 
 use super::super::state::State;
-use super::Beat;
+use super::SessionHeartbeat;
 use purlin_base::types::mutant::Mutant;
 use purlin_base::types::{BrokerEpoch, NodeId};
 use std::collections::BTreeMap;
@@ -30,7 +30,7 @@ struct LastHeartbeat {
 
 impl Fitness {
     /// Records a heartbeat of a current registration. `applied_index` is the controller's.
-    pub(crate) fn observe(&mut self, now_ms: u64, beat: &Beat, applied_index: u64) {
+    pub(crate) fn observe(&mut self, now_ms: u64, beat: &SessionHeartbeat, applied_index: u64) {
         let position = (beat.broker_epoch, beat.applied_index);
         let unmoved = self.0.get(&beat.node_id).filter(|last| last.position == position);
         let since_ms = unmoved.and_then(|last| last.behind_since_ms).unwrap_or(now_ms);
@@ -80,10 +80,10 @@ mod tests {
     use crate::state::tests::versions::upgraded;
     use purlin_base::types::IncarnationId;
 
-    fn beat(id: i32, applied_index: u64, ready: bool) -> Beat {
+    fn beat(id: i32, applied_index: u64, ready: bool) -> SessionHeartbeat {
         let broker_epoch = BrokerEpoch(1);
         let incarnation = IncarnationId([1; 16]);
-        Beat {
+        SessionHeartbeat {
             node_id: NodeId(id),
             broker_epoch,
             incarnation,

@@ -62,7 +62,7 @@ pub struct BrokerView {
 
 /// The heartbeat that a broker sends every [`LivenessConfig::heartbeat_ms`].
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Beat {
+pub struct SessionHeartbeat {
     /// The broker.
     pub node_id: NodeId,
     /// The registration that it knows of.
@@ -101,7 +101,7 @@ pub enum Input {
     /// A broker was unregistered.
     Unregistered(NodeId),
     /// A heartbeat.
-    Heartbeat(Beat),
+    Heartbeat(SessionHeartbeat),
     /// The broker's connections were reset or closed, so its process may be gone.
     Suspected(NodeId),
     /// The result of an [`Output::Probe`].
@@ -156,7 +156,7 @@ pub enum Output {
     },
     /// Propose `in_controlled_shutdown`: leaderships move away. Once that is applied, and reported
     /// with [`Input::Registered`], its heartbeats are answered with
-    /// [`BeatResponse::shutdown_granted`].
+    /// [`SessionHeartbeatResponse::shutdown_granted`].
     GrantShutdown {
         /// The broker.
         node_id: NodeId,
@@ -167,7 +167,7 @@ pub enum Output {
 
 /// The response to a heartbeat.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct BeatResponse {
+pub struct SessionHeartbeatResponse {
     /// Whether the broker is fenced.
     pub fenced: bool,
     /// Whether it may stop now, because every partition that can move has moved.

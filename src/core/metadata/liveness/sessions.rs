@@ -5,7 +5,8 @@
 
 use super::silence::Silence;
 use super::{
-    Beat, BeatResponse, BrokerView, FenceReason, Input, LivenessConfig, Output, ProbeOutcome,
+    BrokerView, FenceReason, Input, LivenessConfig, Output, ProbeOutcome, SessionHeartbeat,
+    SessionHeartbeatResponse,
 };
 use purlin_base::ordered::CollectTree as _;
 use purlin_base::types::{BrokerEpoch, NodeId};
@@ -36,7 +37,7 @@ struct Session {
     /// How much shorter its session is, until its next heartbeat.
     reduction_ms: u64,
     /// Its last heartbeat under this registration.
-    beat: Option<Beat>,
+    beat: Option<SessionHeartbeat>,
     /// Set when a probe finds the process gone, which fences the broker before its session ends. A
     /// later heartbeat clears it.
     gone_reason: Option<FenceReason>,
@@ -142,13 +143,17 @@ impl Liveness {
         let missed: Vec<NodeId> =
             self.ages_ms(now_ms).into_iter().filter(is_missed).map(|(node, _)| node).collect();
         let misses_majority = 2 * missed.len() > voters.len() && voters.len() > 1;
-        self.voters_missed_since_ms = misses_majority.then(|| self.voters_missed_since_ms.unwrap_or(now_ms));
+        self.voters_missed_since_ms =
+            misses_majority.then(|| self.voters_missed_since_ms.unwrap_or(now_ms));
         missed
     }
 
     fn rules(&self) -> ExpiryRules {
         let is_recent = |since_ms| self.last_ms.saturating_sub(since_ms) < FENCING_HOLD_MS_MAX;
-        ExpiryRules { config: self.config, suspends_expiry: self.voters_missed_since_ms.is_some_and(is_recent) }
+        ExpiryRules {
+            config: self.config,
+            suspends_expiry: self.voters_missed_since_ms.is_some_and(is_recent),
+        }
     }
 
     /// Shortens the first session of the previous controller, whose lease is that much shorter.
@@ -197,7 +202,7 @@ impl Liveness {
         }
     }
 
-    fn heartbeat(&mut self, now_ms: u64, beat: Beat) -> Vec<Output> {
+    fn heartbeat(&mut self, now_ms: u64, beat: SessionHeartbeat) -> Vec<Output> {
         let rules = self.rules();
         let Some(session) = self.session(beat.node_id) else { return Vec::new() };
         let view = &session.view;
@@ -247,15 +252,19 @@ impl Liveness {
 
     /// The response to a heartbeat that [`Self::step`] has taken.
     #[must_use]
-    pub fn response(&self, node_id: NodeId, broker_epoch: BrokerEpoch) -> BeatResponse {
+    pub fn response(&self, node_id: NodeId, broker_epoch: BrokerEpoch) -> SessionHeartbeatResponse {
         let session = self.sessions.as_ref().and_then(|sessions| sessions.get(&node_id));
         let session = session.filter(|session| session.view.broker_epoch == broker_epoch);
         let Some(session) = session else {
-            return BeatResponse { fenced: true, shutdown_granted: false, unknown: true };
+            return SessionHeartbeatResponse {
+                fenced: true,
+                shutdown_granted: false,
+                unknown: true,
+            };
         };
         let view = &session.view;
         let is_stopping = self.wants_shutdown(node_id);
-        BeatResponse {
+        SessionHeartbeatResponse {
             fenced: view.fenced,
             // A fenced broker leads nothing, so it has nothing to hand over.
             shutdown_granted: is_stopping && (view.in_controlled_shutdown || view.fenced),

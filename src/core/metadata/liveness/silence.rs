@@ -81,7 +81,7 @@ impl VoterTimeout {
 
 #[cfg(test)]
 mod tests {
-    use super::super::{Beat, BrokerView, Input, LivenessConfig, Output};
+    use super::super::{BrokerView, Input, LivenessConfig, Output, SessionHeartbeat};
     use super::*;
     use crate::limits::CONTROL_CALL_MS_MAX;
     use purlin_base::types::{BrokerEpoch, IncarnationId};
@@ -171,7 +171,7 @@ mod tests {
         }
 
         fn beat(&mut self, conduct: Conduct) {
-            let beat = Beat {
+            let beat = SessionHeartbeat {
                 node_id: NODE,
                 broker_epoch: self.broker.broker_epoch,
                 incarnation: self.broker.incarnation,

@@ -16,11 +16,18 @@ fn view(id: i32, epoch: i64, fenced: bool) -> BrokerView {
     }
 }
 
-fn beat(id: i32, epoch: i64) -> Beat {
+fn beat(id: i32, epoch: i64) -> SessionHeartbeat {
     let BrokerView { node_id, broker_epoch, incarnation, index, .. } = view(id, epoch, false);
     let ready = true;
     let wants_shutdown = false;
-    Beat { node_id, broker_epoch, incarnation, applied_index: index, ready, wants_shutdown }
+    SessionHeartbeat {
+        node_id,
+        broker_epoch,
+        incarnation,
+        applied_index: index,
+        ready,
+        wants_shutdown,
+    }
 }
 
 fn term(views: Vec<BrokerView>) -> Liveness {
@@ -93,7 +100,7 @@ fn what_had_no_effect_is_asked_for_again_until_it_has() {
 fn a_broker_is_unfenced_once_it_is_ready_and_has_seen_its_registration() {
     let mut liveness = term(vec![view(1, 7, true)]);
     let query = |liveness: &mut Liveness, applied_index, ready| {
-        let beat = Beat { applied_index, ready, ..beat(1, 7) };
+        let beat = SessionHeartbeat { applied_index, ready, ..beat(1, 7) };
         liveness.step(5_100, Input::Heartbeat(beat))
     };
     assert_eq!(query(&mut liveness, 6, true), []);
@@ -111,7 +118,7 @@ fn who_was_fenced_by_mistake_has_to_see_that_before_it_comes_back() {
     assert_eq!(liveness.step(5_200, Input::Heartbeat(beat(1, 7))), []);
     // What changed later for others does not hold it back.
     liveness.step(5_200, Input::Registered(BrokerView { index: 30, ..view(1, 7, true) }));
-    let caught_up = Beat { applied_index: 20, ..beat(1, 7) };
+    let caught_up = SessionHeartbeat { applied_index: 20, ..beat(1, 7) };
     assert_eq!(liveness.step(5_300, Input::Heartbeat(caught_up)), [unfence(1, 7)]);
 }
 
@@ -137,7 +144,7 @@ fn a_refused_probe_fences_at_once_and_nothing_else_a_probe_finds_does() {
     assert_eq!(ticks(&mut liveness, 5_170, 5_500), [(5_500, refused)]);
     // It lives after all, and is not held to what the probe found.
     liveness.step(5_510, Input::Registered(BrokerView { index: 9, ..view(1, 7, true) }));
-    let alive = Beat { applied_index: 9, ..beat(1, 7) };
+    let alive = SessionHeartbeat { applied_index: 9, ..beat(1, 7) };
     assert_eq!(liveness.step(5_520, Input::Heartbeat(alive)), [unfence(1, 7)]);
 
     let other = ProbeOutcome::Alive(IncarnationId([99; 16]));
@@ -161,7 +168,7 @@ fn another_registration_starts_anew_and_the_old_ones_words_count_for_nothing() {
     liveness.step(5_900, Input::Registered(view(1, 12, true)));
     assert_eq!(ticks(&mut liveness, 5_900, 6_800), [], "a whole session");
     assert_eq!(liveness.step(6_850, Input::Heartbeat(beat(1, 7))), []);
-    let foreign = Beat { incarnation: IncarnationId([50; 16]), ..beat(1, 12) };
+    let foreign = SessionHeartbeat { incarnation: IncarnationId([50; 16]), ..beat(1, 12) };
     assert_eq!(liveness.step(6_850, Input::Heartbeat(foreign)), []);
     assert!(liveness.response(NodeId(1), BrokerEpoch(7)).unknown);
     assert_eq!(liveness.step(6_850, Input::Heartbeat(beat(1, 12))), [unfence(1, 12)]);
@@ -175,7 +182,7 @@ fn another_registration_starts_anew_and_the_old_ones_words_count_for_nothing() {
 #[test]
 fn who_wants_to_stop_may_once_its_partitions_are_in_other_hands() {
     let mut liveness = term(vec![view(1, 7, false)]);
-    let stop = || Input::Heartbeat(Beat { wants_shutdown: true, ..beat(1, 7) });
+    let stop = || Input::Heartbeat(SessionHeartbeat { wants_shutdown: true, ..beat(1, 7) });
     let grant = Output::GrantShutdown { node_id: NodeId(1), broker_epoch: BrokerEpoch(7) };
     assert_eq!(liveness.step(5_100, stop()), [grant]);
     assert!(!liveness.response(NodeId(1), BrokerEpoch(7)).shutdown_granted);

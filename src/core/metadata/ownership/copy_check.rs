@@ -73,7 +73,8 @@ impl CopyCheck {
     /// Whether the cluster runs at its stored addresses, and no seed leads to it. The silent seeds
     /// may then be other copies, which are the only evidence while this node's original is down.
     fn may_have_starting_copies(&self, round: &Round) -> bool {
-        let peers = || round.at_stored_addresses.iter().filter(|process| **process != self.local_process);
+        let peers =
+            || round.at_stored_addresses.iter().filter(|process| **process != self.local_process);
         round.has_silent_seed
             && peers().next().is_some()
             && !peers().any(|process| round.at_seeds.contains(process))

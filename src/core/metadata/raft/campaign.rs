@@ -57,7 +57,9 @@ impl Voter {
             }
             // The interval is short enough to notice a disconnection before the lease ends.
             let check_interval = self.timing().lease() / 4;
-            let pause = remaining.filter(|remaining| *remaining <= check_interval).map_or_else(|| pulse::sleep(check_interval), sleep);
+            let pause = remaining
+                .filter(|remaining| *remaining <= check_interval)
+                .map_or_else(|| pulse::sleep(check_interval), sleep);
             tokio::select! {
                 () = pause => {}
                 _ = releases.changed() => {}
@@ -154,7 +156,8 @@ impl Voter {
     async fn await_leader(&self, round_trip: Duration, elections: u32) {
         let timing = self.timing();
         let spread = timing.election_ms_max - timing.election_ms_min;
-        let random_timeout_ms = timing.election_ms_min + u64::from(rng::positive_i32().unsigned_abs()) % spread;
+        let random_timeout_ms =
+            timing.election_ms_min + u64::from(rng::positive_i32().unsigned_abs()) % spread;
         let limit = backed_off(Duration::from_millis(random_timeout_ms), elections)
             + round_trip
             + 2 * self.log().activity().write_time();

@@ -119,7 +119,8 @@ impl StopFile {
 mod tests {
     use super::*;
 
-    const STOP: CleanStop = CleanStop { term: 9, last: None, at: TimestampMs(100), term_at_stop: 7 };
+    const STOP: CleanStop =
+        CleanStop { term: 9, last: None, at: TimestampMs(100), term_at_stop: 7 };
 
     #[test]
     fn the_format_is_stable() {

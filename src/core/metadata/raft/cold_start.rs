@@ -164,7 +164,8 @@ async fn poll_members(
     };
     if member_responses.may_miss_replacement() {
         let responses = join_all(poll.keys().copied().map(&query)).await;
-        member_responses.has_running_voter = responses.iter().flatten().any(|response| response.vote_granted);
+        member_responses.has_running_voter =
+            responses.iter().flatten().any(|response| response.vote_granted);
     }
     if !member_responses.may_miss_replacement() {
         return member_responses.awaited(required_quorum, waited);

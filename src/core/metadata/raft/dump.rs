@@ -25,7 +25,9 @@ pub fn describe_file(
     let dir = path.parent()?;
     let name = path.file_name()?.to_str()?;
     let result = match magic {
-        vote::VOTE_MAGIC => vote::read_vote_named(disk, dir, name).map(|vote| vote.map(vote_fields)),
+        vote::VOTE_MAGIC => {
+            vote::read_vote_named(disk, dir, name).map(|vote| vote.map(vote_fields))
+        }
         vote::PURGED_MAGIC => vote::read_as(disk, dir, name, magic)
             .map(|id| id.map(|id| vec![("purged_up_to", format_log_id(id))])),
         vote::COMMITTED_MAGIC => vote::read_as(disk, dir, name, magic)

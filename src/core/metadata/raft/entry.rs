@@ -63,7 +63,8 @@ fn decode_one(header: &BatchHeader, batch: &Bytes) -> Result<Entry, String> {
     let record = records.next().ok_or_else(|| entry_error("its batch is empty".to_owned()))?;
     let record = record.map_err(|error| entry_error(error.to_string()))?;
     let value = record.value.ok_or_else(|| entry_error("its record has no value".to_owned()))?;
-    let entry: Entry = codec::decode(VERSION, &value).map_err(|error| entry_error(error.to_string()))?;
+    let entry: Entry =
+        codec::decode(VERSION, &value).map_err(|error| entry_error(error.to_string()))?;
     let epoch = i64::from(header.leader_epoch.0);
     let matches_batch = offset(entry.log_id.index) == at
         && i64::try_from(entry.log_id.leader_id.term) == Ok(epoch)

@@ -120,7 +120,9 @@ impl Inspection {
         if proven > self.vote {
             self.vote = proven;
         }
-        if let Some(newer) = membership.filter(|candidate| candidate.log_id() > self.membership.log_id()) {
+        if let Some(newer) =
+            membership.filter(|candidate| candidate.log_id() > self.membership.log_id())
+        {
             self.membership = newer.clone();
         }
     }

@@ -120,7 +120,9 @@ impl LogView {
     /// The index at which replication failed to read, until that is purged.
     pub(super) fn unreadable(&self) -> Option<u64> {
         let pointers = self.0.pointers.lock();
-        pointers.unreadable.filter(|index| pointers.purged.is_none_or(|purged| purged.index < *index))
+        pointers
+            .unreadable
+            .filter(|index| pointers.purged.is_none_or(|purged| purged.index < *index))
     }
 
     /// Durably notes that this member has caught up.
@@ -253,7 +255,13 @@ impl LogStore {
             log: SharedLog::new(log),
             snapshots,
             disk_retry,
-            pointers: Mutex::new(LogPointers { vote, purged, last, committed: None, unreadable: None }),
+            pointers: Mutex::new(LogPointers {
+                vote,
+                purged,
+                last,
+                committed: None,
+                unreadable: None,
+            }),
             activity: WriteTimer::default(),
             progress: Mutex::new(progress),
             has_slot_format: AtomicBool::new(slots.is_some()),
@@ -349,7 +357,8 @@ impl Inner {
     /// Whether the metadata is migrated. Until then, the directory gets no file that the old
     /// release may not know.
     fn is_migrated(&self) -> bool {
-        let image = self.member_context.get().map(|member_context| member_context.publisher.image());
+        let image =
+            self.member_context.get().map(|member_context| member_context.publisher.image());
         image.is_some_and(|image| !image.state().metadata_version().needs_migration())
     }
 

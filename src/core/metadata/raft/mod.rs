@@ -67,7 +67,7 @@ use clean_stop::{CleanStop, StopFile};
 use disk_full::DiskFullRetry;
 use error::Error;
 use inspect::Inspection;
-use log_store::{LogStore, LogBounds, make_dir};
+use log_store::{LogBounds, LogStore, make_dir};
 use machine::Machine;
 use network::Network;
 use openraft::{EntryPayload, LogIdOptionExt as _};
@@ -182,7 +182,8 @@ fn prepare(options: &MetadataOptions, owner: Owner) -> Result<(Trust, Option<Ope
     let open_store = || store::open(state_dir, owner).map_err(Error::foreign(state_dir, owner));
     let mut inspection = Inspection::of(&**disk, dir, owner)?;
     let lacks_snapshot = inspection.snapshot.last < inspection.purged;
-    let may_refuse = !inspection.faults.is_empty() || !inspection.log_looks_complete() || lacks_snapshot;
+    let may_refuse =
+        !inspection.faults.is_empty() || !inspection.log_looks_complete() || lacks_snapshot;
     let (store, stored) = if may_refuse {
         // The copy fails on a full disk; the store is only additional evidence.
         let stored = store::peek(state_dir, owner).unwrap_or(Ok(None));
@@ -212,9 +213,12 @@ fn prepare(options: &MetadataOptions, owner: Owner) -> Result<(Trust, Option<Ope
             .and_then(|()| salvage()?.install(disk, dir, owner))
             .map_err(Error::io(dir))?;
     } else if lacks_snapshot {
-        salvage().and_then(|salvaged| salvaged.save_base(disk, dir, owner)).map_err(Error::io(dir))?;
+        salvage()
+            .and_then(|salvaged| salvaged.save_base(disk, dir, owner))
+            .map_err(Error::io(dir))?;
     }
-    let has_other_voters = inspection.has_peers(local_id) || inspection.membership.voter_ids().count() > 1;
+    let has_other_voters =
+        inspection.has_peers(local_id) || inspection.membership.voter_ids().count() > 1;
     let trust = Trust::at_start(inspection.recovering || !faults.is_empty(), has_other_voters);
     Ok((trust, if may_refuse { open_store()? } else { store }))
 }
@@ -261,7 +265,12 @@ enum StoreConsistency {
     Inconsistent,
 }
 
-fn check_store_against_log(log: &LogStore, bounds: LogBounds, stored: &AppliedState, snapshot: &AppliedState) -> Result<StoreConsistency, Error> {
+fn check_store_against_log(
+    log: &LogStore,
+    bounds: LogBounds,
+    stored: &AppliedState,
+    snapshot: &AppliedState,
+) -> Result<StoreConsistency, Error> {
     if stored.last < bounds.purged || stored.last < snapshot.last {
         // The stored state is too old to replay from, or older than the snapshot.
         return Ok(StoreConsistency::Inconsistent);
@@ -275,7 +284,11 @@ fn check_store_against_log(log: &LogStore, bounds: LogBounds, stored: &AppliedSt
         return Ok(StoreConsistency::Inconsistent);
     }
     let log_entry = log.entry(last.index).map_err(|error| Error::Corrupt(error.to_string()))?;
-    Ok(if log_entry.is_some_and(|entry| entry.log_id == last) { StoreConsistency::Consistent } else { StoreConsistency::Inconsistent })
+    Ok(if log_entry.is_some_and(|entry| entry.log_id == last) {
+        StoreConsistency::Consistent
+    } else {
+        StoreConsistency::Inconsistent
+    })
 }
 
 /// The parts of a running member that the node needs besides openraft.

@@ -117,16 +117,22 @@ impl Contacts {
     /// Records the address that a member gave when it called.
     pub(crate) fn note_address(&self, member: u64, address: &str) {
         let mut advertised_addresses = self.advertised_addresses.lock();
-        if advertised_addresses.get(&member).is_none_or(|advertised| advertised.address != address) {
-            advertised_addresses.insert(member, AdvertisedAddress { address: address.to_owned(), preferred: false });
+        if advertised_addresses.get(&member).is_none_or(|advertised| advertised.address != address)
+        {
+            advertised_addresses.insert(
+                member,
+                AdvertisedAddress { address: address.to_owned(), preferred: false },
+            );
         }
     }
 
     /// Where to try to reach a member that the membership has at `member_address`.
     pub(crate) fn address(&self, member: u64, member_address: &str) -> String {
         let advertised_addresses = self.advertised_addresses.lock();
-        let advertised = advertised_addresses.get(&member).filter(|advertised| advertised.preferred);
-        advertised.map_or_else(|| member_address.to_owned(), |advertised| advertised.address.clone())
+        let advertised =
+            advertised_addresses.get(&member).filter(|advertised| advertised.preferred);
+        advertised
+            .map_or_else(|| member_address.to_owned(), |advertised| advertised.address.clone())
     }
 
     /// Notes a failed call to `tried`. If the member was not there, the other address is next.
@@ -361,8 +367,9 @@ impl RaftNetworkV2<TypeConfig> for Connection {
         let call = RaftCall::Vote(wire::pack(&VoteRequest::new(rpc.vote, rpc.last_log_id)));
         let response = self.call(call, within).await?;
         let counts_rolled_back = flags.count_rolled_back.load(Ordering::Relaxed);
-        let VoteResponse { vote, vote_granted, last_log_id } =
-            log.progress().discount_rolled_back_vote(self.target, held, counts_rolled_back, response);
+        let VoteResponse { vote, vote_granted, last_log_id } = log
+            .progress()
+            .discount_rolled_back_vote(self.target, held, counts_rolled_back, response);
         let vote = self.sanitized_vote(vote, rpc.vote);
         Ok(openraft::raft::VoteResponse { vote, vote_granted, last_log_id })
     }

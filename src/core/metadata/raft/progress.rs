@@ -45,7 +45,10 @@ impl Progress {
     }
 
     /// Takes the evidence from a snapshot, which stands for entries that this member never sees.
-    pub(super) fn note_snapshot(&mut self, served_epochs: impl Iterator<Item = (NodeId, BrokerEpoch)>) {
+    pub(super) fn note_snapshot(
+        &mut self,
+        served_epochs: impl Iterator<Item = (NodeId, BrokerEpoch)>,
+    ) {
         if !Mutant::SnapshotStartsIgnored.is_active() {
             served_epochs.for_each(|(node, epoch)| self.note_unfenced(node, epoch));
         }
@@ -90,7 +93,8 @@ impl Progress {
         let rolled_back = last < held
             && !Mutant::RolledBackVoterVotes.is_active()
             && !Mutant::UndoneStartsIgnored.is_active();
-        let was_rolled_back = std::mem::replace(&mut self.0.entry(id).or_default().rolled_back, rolled_back);
+        let was_rolled_back =
+            std::mem::replace(&mut self.0.entry(id).or_default().rolled_back, rolled_back);
         if rolled_back && !was_rolled_back {
             purlin_base::error!(
                 node = id,
@@ -145,14 +149,22 @@ pub(super) fn end_of_term(
 /// Adjusts the vote of member `id` before openraft sees it. If it is a vote for this node in a term
 /// that this node has forgotten, it is replaced by a vote of the next term. openraft would
 /// otherwise adopt it, and resume as the candidate or leader of the forgotten term.
-pub(super) fn supersede_forgotten_vote(id: u64, member_vote: Vote, sent: Vote, current: Vote) -> Vote {
+pub(super) fn supersede_forgotten_vote(
+    id: u64,
+    member_vote: Vote,
+    sent: Vote,
+    current: Vote,
+) -> Vote {
     let mutant = if sent.committed {
         Mutant::ForgottenLeadershipAdopted
     } else {
         Mutant::ForgottenVoteAdopted
     };
     let voted_for = member_vote.leader_id;
-    match voted_for.node_id == sent.leader_id.node_id && voted_for > current.leader_id && !mutant.is_active() {
+    match voted_for.node_id == sent.leader_id.node_id
+        && voted_for > current.leader_id
+        && !mutant.is_active()
+    {
         true => Vote::new(voted_for.term + 1, id),
         false => member_vote,
     }

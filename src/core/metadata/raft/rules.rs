@@ -235,7 +235,9 @@ impl TrustStatus {
             }
             (_, Some(_)) if Mutant::TargetOutlivesVoters.is_active() => AppendPolicy::All,
             (_, Some(_)) => AppendPolicy::UpToChange,
-            (Trust::Lost, None) if Mutant::DamagedVoterAcknowledges.is_active() => AppendPolicy::All,
+            (Trust::Lost, None) if Mutant::DamagedVoterAcknowledges.is_active() => {
+                AppendPolicy::All
+            }
             (Trust::Restarted, None) if Mutant::RestartedVoterAcknowledges.is_active() => {
                 AppendPolicy::All
             }
@@ -334,9 +336,10 @@ pub(super) fn has_required_entry(
     entry_at_index: Option<LogId>,
     last: Option<LogId>,
 ) -> bool {
-    entry_at_index.map_or(last.is_some_and(|last| last.index >= required_entry.index), |entry_at_index| {
-        entry_at_index == required_entry
-    })
+    entry_at_index
+        .map_or(last.is_some_and(|last| last.index >= required_entry.index), |entry_at_index| {
+            entry_at_index == required_entry
+        })
 }
 
 /// Whether no single log can hold both entries.

@@ -193,7 +193,8 @@ impl Service {
         if !done {
             return Ok(SnapshotPieceResponse::Taken(vote));
         }
-        let Some(IncomingSnapshot { meta, bytes, .. }) = self.snapshot_buffer.lock().0.take() else {
+        let Some(IncomingSnapshot { meta, bytes, .. }) = self.snapshot_buffer.lock().0.take()
+        else {
             return Err(declined("the snapshot was taken by another call"));
         };
         let cluster_id = self.cluster_id;
@@ -210,7 +211,8 @@ impl Service {
             Some(Err(what)) => return Err(declined(format!("the snapshot can't be used: {what}"))),
             None => return Err(declined("the snapshot could not be checked")),
         };
-        let installed = self.voter.raft.install_full_snapshot(sender, meta.with_payload(bytes)).await;
+        let installed =
+            self.voter.raft.install_full_snapshot(sender, meta.with_payload(bytes)).await;
         Ok(SnapshotPieceResponse::Taken(installed.map_err(declined)?))
     }
 }
@@ -240,8 +242,10 @@ impl SnapshotBuffer {
             let bytes = Vec::new();
             self.0 = Some(IncomingSnapshot { meta, bytes, last_piece: Instant::now() });
         }
-        let incoming_snapshot = self.0.as_mut().filter(|incoming_snapshot| incoming_snapshot.meta == piece.meta);
-        let length = incoming_snapshot.as_ref().map_or(0, |incoming_snapshot| incoming_snapshot.bytes.len());
+        let incoming_snapshot =
+            self.0.as_mut().filter(|incoming_snapshot| incoming_snapshot.meta == piece.meta);
+        let length =
+            incoming_snapshot.as_ref().map_or(0, |incoming_snapshot| incoming_snapshot.bytes.len());
         if let Some(incoming_snapshot) = incoming_snapshot {
             if length == offset {
                 incoming_snapshot.bytes.extend_from_slice(&piece.data);

@@ -52,7 +52,10 @@ pub(super) struct Snapshots {
 impl Snapshots {
     /// Loads the directory, and also returns the newest intact snapshot. Corrupt files are logged
     /// and renamed, so that older ones are used.
-    pub(super) fn open(disk: Arc<dyn Disk>, dir: PathBuf) -> io::Result<(Self, Option<LoadedSnapshot>)> {
+    pub(super) fn open(
+        disk: Arc<dyn Disk>,
+        dir: PathBuf,
+    ) -> io::Result<(Self, Option<LoadedSnapshot>)> {
         checked_file::remove_leftovers(&*disk, &dir)?;
         let this = Self { disk, dir, kept: Mutex::default(), newest_in_memory: Mutex::default() };
         let mut newest = None;

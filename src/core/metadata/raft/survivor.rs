@@ -37,7 +37,7 @@ pub struct Survivor {
 
 /// How a running node's metadata compares with the survivor's.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Compared {
+pub enum LogComparison {
     Newer,
     NotNewer,
     /// It has a storage fault, and does not vote.
@@ -67,7 +67,12 @@ impl Survivor {
         for entry in entries.into_values() {
             machine::apply_entry(&mut applied, entry, &mut Delta::default());
         }
-        Ok(Self { node: owner.node_id, applied, term: vote.leader_id.term, faults: inspection.faults })
+        Ok(Self {
+            node: owner.node_id,
+            applied,
+            term: vote.leader_id.term,
+            faults: inspection.faults,
+        })
     }
 
     pub fn state(&self) -> &State {
@@ -94,16 +99,16 @@ impl Survivor {
         peers: &dyn Peers,
         node: NodeId,
         address: &str,
-    ) -> Result<Compared, purlin_rpc::Error> {
+    ) -> Result<LogComparison, purlin_rpc::Error> {
         let call = RaftCall::Vote(wire::pack(&poll::request()));
         let within = Duration::from_millis(FORCED_CALL_MS_MAX);
         let response: VoteResponse = wire::unpack(&peers.raft(node, address, call, within).await?)?;
         Ok(if response.vote == poll::abstention() {
-            Compared::Abstains
+            LogComparison::Abstains
         } else if response.last_log_id > self.applied.last {
-            Compared::Newer
+            LogComparison::Newer
         } else {
-            Compared::NotNewer
+            LogComparison::NotNewer
         })
     }
 

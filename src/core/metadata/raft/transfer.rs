@@ -116,7 +116,9 @@ impl Voter {
 
     /// Whether the resigning leader has named this member as its successor.
     pub(super) fn is_successor(&self) -> bool {
-        self.raft.released().is_some_and(|release| release.names_as_successor(self.id, self.log().vote()))
+        self.raft
+            .released()
+            .is_some_and(|release| release.names_as_successor(self.id, self.log().vote()))
     }
 
     /// Steps down after a transfer that nobody has completed. openraft cannot cancel one.
@@ -149,7 +151,11 @@ mod tests {
         let leader = Vote::new_committed(5, 1);
         let release = Release::new(leader, 2);
         assert_eq!(wire::pack(&release).raw().concat(), [1, 5, 1, 1, 2]);
-        assert!(release.ends(leader) && release.names_as_successor(2, leader) && !release.names_as_successor(3, leader));
+        assert!(
+            release.ends(leader)
+                && release.names_as_successor(2, leader)
+                && !release.names_as_successor(3, leader)
+        );
         for later in [Vote::new_committed(5, 3), Vote::new_committed(6, 1), Vote::new(6, 2)] {
             assert!(!release.ends(later) && !release.names_as_successor(2, later));
         }

@@ -74,7 +74,10 @@ impl Responses<'_> {
     fn silent_voters(&self) -> Vec<u64> {
         let mut voters = BTreeSet::new();
         voters.extend(self.voters.iter().flatten().copied());
-        voters.into_iter().filter(|id| *id != self.local_id && !self.poll.contains_key(id)).collect()
+        voters
+            .into_iter()
+            .filter(|id| *id != self.local_id && !self.poll.contains_key(id))
+            .collect()
     }
 
     /// Whether a replacement of a voter could be unknown to those that responded. That is ruled out
@@ -191,7 +194,8 @@ impl TermSkip {
         // A repeated election goes on from a fresh term already, and terms are finite. A candidate
         // that has yielded to another skips again, or the two could stay in step.
         let is_retry = self.last_candidacy_term.is_some_and(|term| {
-            term == current_term || self.vote.leader_id == Vote::new(term + 1, self.local_id).leader_id
+            term == current_term
+                || self.vote.leader_id == Vote::new(term + 1, self.local_id).leader_id
         });
         // A wrong clock uses up many terms, so an ordinary start does not use the clock.
         let stop = self.stop.filter(|_| self.is_cold && self.misses_a_term);

@@ -281,7 +281,8 @@ impl Voter {
         let Some(leader_commit) = committed else { return Ok(()) };
         let Some(index) = local_view.index_to_compare(sender, leader_commit) else { return Ok(()) };
         let log = self.log().clone();
-        let entry_at_index = spawn::blocking("metadata history", move || log.id_at(index)).await.flatten();
+        let entry_at_index =
+            spawn::blocking("metadata history", move || log.id_at(index)).await.flatten();
         match local_view.contradicted_entry(entry_at_index, leader_commit) {
             Some(local) => Err(self.diverged(&format!(
                 "this node applied metadata entry {local}, but the controller has committed {leader_commit}"
@@ -305,9 +306,12 @@ impl Voter {
         // The view is read first, so that the image is not older than its applied entry.
         let local_view = self.local_view();
         let local = self.log().image().map(|image| RegistrationHistory::of(image.state(), node));
-        let local =
-            RegistrationHistory { served: self.served.get().copied().flatten(), ..local.unwrap_or_default() };
-        let checked = local_view.check_snapshot(&local, last, &RegistrationHistory::of(state, node));
+        let local = RegistrationHistory {
+            served: self.served.get().copied().flatten(),
+            ..local.unwrap_or_default()
+        };
+        let checked =
+            local_view.check_snapshot(&local, last, &RegistrationHistory::of(state, node));
         checked.map_err(|evidence| self.diverged(&evidence.to_string()))
     }
 

@@ -137,8 +137,10 @@ pub fn advance(state: &mut State, command: AdvanceBounds, delta: &mut Delta) {
 fn advance_one(state: &mut State, advance: Advance, delta: &mut Delta) -> Option<()> {
     let topic = state.topic_by_id(advance.topic_id)?;
     let partition_state = topic.partition(advance.partition)?;
-    let has_leader_or_operator = partition_state.leader.is_some() || advance.bound == Bound::LossAcknowledged;
-    (has_leader_or_operator && partition_state.leader_epoch == advance.leader_epoch).then_some(())?;
+    let has_leader_or_operator =
+        partition_state.leader.is_some() || advance.bound == Bound::LossAcknowledged;
+    (has_leader_or_operator && partition_state.leader_epoch == advance.leader_epoch)
+        .then_some(())?;
     let before = topic.bounds(advance.partition);
     let after = before.merged(match advance.bound {
         Bound::LogStart(log_start) => {
@@ -163,9 +165,12 @@ fn advance_one(state: &mut State, advance: Advance, delta: &mut Delta) -> Option
         }
         Bound::Horizon(horizon, partition_epoch) | Bound::Horizons(horizon, partition_epoch, _) => {
             let is_fully_in_sync = partition_state.isr.len() == partition_state.replicas.len();
-            (is_fully_in_sync && partition_state.partition_epoch == partition_epoch).then_some(())?;
+            (is_fully_in_sync && partition_state.partition_epoch == partition_epoch)
+                .then_some(())?;
             let tombstones = match advance.bound {
-                Bound::Horizons(.., tombstones_end) => Some(tombstones_end.max(before.tombstone_horizon())),
+                Bound::Horizons(.., tombstones_end) => {
+                    Some(tombstones_end.max(before.tombstone_horizon()))
+                }
                 _ => before.tombstones.and(Some(horizon)),
             };
             LogBounds { horizon, tombstones, ..before }

@@ -2,7 +2,7 @@
 
 use super::configs::ConfigMap;
 use purlin_settings::broker::{CORDONED_LOG_DIRS, DRAIN, MAINTENANCE};
-use purlin_settings::{Key, Only, PerBroker};
+use purlin_settings::{Key, PerBroker, SingleLayer};
 
 /// A view of one broker's own configs. The cluster's defaults do not count.
 #[derive(Debug, Clone, Copy)]
@@ -24,7 +24,7 @@ impl<'a> BrokerFlags<'a> {
     /// own.
     #[must_use]
     pub fn is_cordoned(self) -> bool {
-        CORDONED_LOG_DIRS.has(&Only(self.0), "*")
+        CORDONED_LOG_DIRS.has(&SingleLayer(self.0), "*")
     }
 
     /// Whether the broker's downtime was announced, so that it is not replaced.
@@ -33,6 +33,6 @@ impl<'a> BrokerFlags<'a> {
     }
 
     fn is_set(self, flag: Key<bool, PerBroker>) -> bool {
-        flag.given(&Only(self.0)) == Some(true)
+        flag.given(&SingleLayer(self.0)) == Some(true)
     }
 }

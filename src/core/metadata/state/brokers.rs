@@ -26,7 +26,8 @@ pub(super) fn register(
     nodes::check_admitted(state, id, &command.directories)?;
     super::diverged::refuse_registration(state, id)?;
     check_features(state, &command)?;
-    let same_incarnation = state.broker(id).filter(|before| before.incarnation == command.incarnation);
+    let same_incarnation =
+        state.broker(id).filter(|before| before.incarnation == command.incarnation);
     if let Some(before) = same_incarnation {
         // This is a retry whose first response was lost.
         return Ok(before.epoch);
@@ -67,7 +68,8 @@ fn reset_replicas(state: &mut State, id: NodeId, unclean: bool, delta: &mut Delt
     sweep(state, delta, &statuses, is_affected, |election, config, partition| {
         let before = partition.clone();
         partition.offline.retain(|offline| *offline != id);
-        let may_have_lost_records = unclean && config.write_caching && !Mutant::LossyStopKeepsEligible.is_active();
+        let may_have_lost_records =
+            unclean && config.write_caching && !Mutant::LossyStopKeepsEligible.is_active();
         let excluded: &[NodeId] = if may_have_lost_records { &[id] } else { &[] };
         election.settle(partition, &before, excluded)
     });
@@ -75,8 +77,11 @@ fn reset_replicas(state: &mut State, id: NodeId, unclean: bool, delta: &mut Delt
 
 fn check_features(state: &State, command: &RegisterBroker) -> Result<(), Refusal> {
     for (name, level) in state.features() {
-        let supported =
-            command.features.iter().find(|(feature, _)| feature == name).map_or(0, |(_, max_level)| *max_level);
+        let supported = command
+            .features
+            .iter()
+            .find(|(feature, _)| feature == name)
+            .map_or(0, |(_, max_level)| *max_level);
         if supported < level {
             return Err(Refusal::new(
                 RefusalKind::UnsupportedVersion,

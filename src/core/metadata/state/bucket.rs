@@ -56,7 +56,7 @@ impl BucketState {
     }
 
     /// Whether this cluster may have written this claim.
-    pub fn made(&self, claim: u64) -> bool {
+    pub fn has_claim(&self, claim: u64) -> bool {
         self.claims.contains(&claim)
     }
 

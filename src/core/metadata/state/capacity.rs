@@ -37,7 +37,8 @@ impl ReplicaCounts {
         let applies = !state.old_rules().has(OldRule::NodesUnlimited)
             && state.partition_count() + more > NODE_PARTITIONS_MAX
             && !INTERNAL_TOPICS.contains(&topic);
-        let all = || state.topics().flat_map(|topic| topic.partitions()).map(|(_, partition)| partition);
+        let all =
+            || state.topics().flat_map(|topic| topic.partitions()).map(|(_, partition)| partition);
         applies.then(|| &*self.0.get_or_insert_with(|| count(all())))
     }
 
@@ -181,7 +182,8 @@ pub(super) fn refuse_oversized(state: &State, command: &Command) -> Option<Respo
     match command {
         Command::CreateTopics(command) => {
             let topics = &command.topics;
-            let demands = topics.iter().filter_map(|new| PartitionDemand::of_topic(state, command, new));
+            let demands =
+                topics.iter().filter_map(|new| PartitionDemand::of_topic(state, command, new));
             let refusal = check_total_demand(state, &Vec::from_iter(demands)).err()?;
             let results = topics.iter().map(|new| refused(&new.name, &refusal));
             Some(Response::CreateTopics(results.collect()))

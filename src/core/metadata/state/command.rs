@@ -6,7 +6,10 @@
 //! that every node that applies a command comes to the same state.
 
 use super::configs::ConfigResource;
-use purlin_base::types::{BrokerEpoch, DirectoryId, IncarnationId, LeaderEpoch, NodeId, PartitionEpoch, PartitionId, PartitionIndex, TimestampMs, TopicId};
+use purlin_base::types::{
+    BrokerEpoch, DirectoryId, IncarnationId, LeaderEpoch, NodeId, PartitionEpoch, PartitionId,
+    PartitionIndex, TimestampMs, TopicId,
+};
 use serde::{Deserialize, Serialize};
 
 /// One change to the metadata. It is applied as one entry, with a result for each of its items.

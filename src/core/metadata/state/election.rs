@@ -230,7 +230,9 @@ impl Election<'_> {
         partition.isr = isr
             .into_iter()
             .filter(|id| usable(id))
-            .filter(|id| self.statuses.is_active(*id) || (!has_active_member && before.leader == Some(*id)))
+            .filter(|id| {
+                self.statuses.is_active(*id) || (!has_active_member && before.leader == Some(*id))
+            })
             .collect();
     }
 
@@ -259,7 +261,8 @@ impl Election<'_> {
         let target = partition.target();
         let kept = in_order_of(&target, &partition.isr);
         let enough = insync_min_of(self.insync_min, target.len());
-        let original_in_sync = partition.isr.iter().filter(|id| !partition.adding.contains(id)).count();
+        let original_in_sync =
+            partition.isr.iter().filter(|id| !partition.adding.contains(id)).count();
         let enough = enough.max(original_in_sync.min(target.len()));
         let enough = kept.len() >= enough || Mutant::ReassignmentDropsBelowMin.is_active();
         let additions_in_sync = partition.adding.iter().all(|id| kept.contains(id));

@@ -74,7 +74,11 @@ fn elect_one(
     let intended_leader = next.leader;
     let changed = election.settle(&mut next, &before, &[]);
     if next.leader == before.leader {
-        election.check_successor(&before, intended_leader, RefusalKind::PreferredLeaderNotAvailable)?;
+        election.check_successor(
+            &before,
+            intended_leader,
+            RefusalKind::PreferredLeaderNotAvailable,
+        )?;
     }
     if next.leader.is_none() {
         return Err(Refusal::new(

@@ -21,9 +21,9 @@ const FORCED_PRODUCER_ID_GAP: i64 = 1 << 32;
 
 /// What remains of a partition's records.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Fate {
+pub enum SurvivingData {
     /// A member of the ISR or the ELR survives.
-    Kept,
+    Complete,
     /// Only replicas that had fallen behind survive.
     Stale,
     /// No replica survives.
@@ -31,14 +31,14 @@ pub enum Fate {
 }
 
 /// What remains of a partition if only the replicas on `holders` survive.
-pub fn fate(partition: &Partition, holders: impl Fn(NodeId) -> bool) -> Fate {
+pub fn surviving_data(partition: &Partition, holders: impl Fn(NodeId) -> bool) -> SurvivingData {
     let any = |ids: &[NodeId]| ids.iter().copied().any(&holders);
     if any(&partition.isr) || any(&partition.elr) {
-        Fate::Kept
+        SurvivingData::Complete
     } else if any(&partition.replicas) {
-        Fate::Stale
+        SurvivingData::Stale
     } else {
-        Fate::Lost
+        SurvivingData::Lost
     }
 }
 
@@ -73,7 +73,7 @@ pub fn recover(before: &State, local_node: NodeId, survivors: &BTreeSet<NodeId>)
         };
         next.note_replenished(before.metadata_version());
         for (index, partition) in topic.partitions() {
-            if fate(partition, |id| survivors.contains(&id)) != Fate::Kept {
+            if surviving_data(partition, |id| survivors.contains(&id)) != SurvivingData::Complete {
                 next.risky_elections.insert_mut(index, accepted_loss(partition, local_node));
             }
         }
@@ -101,7 +101,8 @@ pub fn separate(
         copy.nodes.update(Node { rpc: String::new(), ..Node::clone(node) });
     }
     for broker in before.brokers() {
-        let without_addresses = Broker { rpc: String::new(), endpoints: Vec::new(), ..Broker::clone(broker) };
+        let without_addresses =
+            Broker { rpc: String::new(), endpoints: Vec::new(), ..Broker::clone(broker) };
         copy.brokers.insert_mut(broker.id, Arc::new(without_addresses));
     }
     let mut state = recover(&copy, local_node, survivors);

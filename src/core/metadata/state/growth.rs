@@ -10,7 +10,7 @@ use purlin_base::types::TimestampMs;
 use purlin_base::types::idempotency::{GROWTH_CONFIG, Growth};
 
 /// Adds the time to an entry that adds partitions.
-pub(crate) fn dated(entry: Extension, now: TimestampMs) -> Extension {
+pub(crate) fn with_timestamp(entry: Extension, now: TimestampMs) -> Extension {
     match entry {
         Extension::AddPartitions(added) => Extension::AddPartitionsAt(now, unpinned(added)),
         Extension::AddPartitionsWithPins(added) => Extension::AddPartitionsAt(now, added),
@@ -36,7 +36,8 @@ pub(super) fn add_partitions(
             continue;
         }
         let mut topic_configs = state.configs(&resource).cloned().unwrap_or_default();
-        topic_configs.insert(GROWTH_CONFIG.into(), Growth { former_count: item.first, at }.value(&earlier));
+        topic_configs
+            .insert(GROWTH_CONFIG.into(), Growth { former_count: item.first, at }.value(&earlier));
         configs::store(state, &resource, topic_configs, delta);
     }
     outcomes

@@ -115,7 +115,9 @@ fn check_members(
         return refuse(format!("broker {non_replica} of the new ISR is not a replica"));
     }
     if let Some(conflicting) = change.lost.iter().find(|id| members.contains(id)) {
-        return refuse(format!("broker {conflicting} cannot be in sync and lack committed records"));
+        return refuse(format!(
+            "broker {conflicting} cannot be in sync and lack committed records"
+        ));
     }
     match change.recovery {
         LeaderRecoveryState::Recovering if members.len() > 1 => {

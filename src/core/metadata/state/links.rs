@@ -98,8 +98,9 @@ impl Links {
             return None;
         }
         let needed = state.insync_replicas_min(&topic.name, partition).max(2);
-        let connected = candidates(state, partition)
-            .filter(|node| reachable_count < needed && self.reachable_count(*node, partition) >= needed);
+        let connected = candidates(state, partition).filter(|node| {
+            reachable_count < needed && self.reachable_count(*node, partition) >= needed
+        });
         // The first of the best wins, which spreads the leaders as the replica order does.
         connected.min_by_key(|node| std::cmp::Reverse(self.reachable_count(*node, partition)))
     }
@@ -128,11 +129,15 @@ fn candidates(state: &State, partition: &Partition) -> impl Iterator<Item = Node
 pub(super) fn move_leaders(state: &mut State, moves: &[LeaderMove], delta: &mut Delta) {
     let statuses = BrokerStatuses::of(state);
     for leader_move in moves {
-        let Ok((topic, before)) = sweep::by_id(state, leader_move.topic_id, leader_move.partition) else {
+        let Ok((topic, before)) = sweep::by_id(state, leader_move.topic_id, leader_move.partition)
+        else {
             continue;
         };
         let is_current = before.partition_epoch == leader_move.partition_epoch;
-        if !is_current || !before.isr.contains(&leader_move.leader) || !statuses.is_active(leader_move.leader) {
+        if !is_current
+            || !before.isr.contains(&leader_move.leader)
+            || !statuses.is_active(leader_move.leader)
+        {
             continue;
         }
         let mut next = Partition { leader: Some(leader_move.leader), ..before.clone() };

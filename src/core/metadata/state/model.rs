@@ -6,7 +6,7 @@
 use super::broker_flags::BrokerFlags;
 use super::bucket::BucketState;
 use super::command::{Endpoint, LeaderRecoveryState};
-use super::configs::named::Named;
+use super::configs::named::NamedResource;
 use super::configs::{ConfigMap, ConfigResource};
 use super::node_registry::{Node, NodeRegistry};
 use super::rebalance::{Healing, Pins, Rebalancing};
@@ -36,7 +36,7 @@ pub struct State {
     /// The topic that owns each name when `.` and `_` count as equal. It is derived from `topics`.
     pub(super) collision_keys: RedBlackTreeMapSync<String, TopicName>,
     pub(super) configs: RedBlackTreeMapSync<ConfigResource, Arc<ConfigMap>>,
-    pub(super) named_configs: RedBlackTreeMapSync<Named, Arc<ConfigMap>>,
+    pub(super) named_configs: RedBlackTreeMapSync<NamedResource, Arc<ConfigMap>>,
     pub(super) features: RedBlackTreeMapSync<String, i16>,
     pub(super) producer_id_next: ProducerId,
     pub(super) rebalancing: Arc<Rebalancing>,
@@ -352,7 +352,7 @@ impl State {
     /// The value of `purlin.http.confluent.bytes.enable` that is in force.
     #[must_use]
     pub fn has_confluent_bytes(&self) -> bool {
-        let cluster = purlin_settings::Only(self.configs(&ConfigResource::BrokerDefault));
+        let cluster = purlin_settings::SingleLayer(self.configs(&ConfigResource::BrokerDefault));
         let given = purlin_settings::broker::HTTP_CONFLUENT_BYTES_ENABLE.given(&cluster);
         given.unwrap_or(self.has_defaults_of_version_11)
     }

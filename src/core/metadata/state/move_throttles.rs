@@ -9,13 +9,13 @@ use super::model::{Partition, State, Topic};
 use purlin_base::ordered::CollectTree as _;
 use purlin_base::types::PartitionIndex;
 use purlin_settings::topic::MOVE_THROTTLES;
-use purlin_settings::{Only, partition_rate};
+use purlin_settings::{SingleLayer, partition_rate};
 use std::collections::BTreeSet;
 
 impl State {
     /// The partitions of a topic that have a throttle, with its bytes per second.
     pub fn move_throttles(&self, topic: &Topic) -> Vec<(PartitionIndex, u64)> {
-        let configs = Only(self.configs(&ConfigResource::Topic(topic.name.clone())));
+        let configs = SingleLayer(self.configs(&ConfigResource::Topic(topic.name.clone())));
         let entries = MOVE_THROTTLES.given(&configs).unwrap_or_default();
         entries.iter().filter_map(|entry| partition_rate(entry)).collect()
     }

@@ -166,7 +166,9 @@ pub(super) fn unregister(
     };
     let node = Node { removed: true, ..Node::clone(node) };
     let replica_count: usize = (state.topics())
-        .map(|topic| topic.partitions().filter(|(_, partition)| partition.replicas.contains(&id)).count())
+        .map(|topic| {
+            topic.partitions().filter(|(_, partition)| partition.replicas.contains(&id)).count()
+        })
         .sum();
     if replica_count > 0 {
         return refuse(

@@ -75,7 +75,8 @@ pub(super) fn place(
     // Drained brokers should not lead, so they come after the others. Brokers that are not active
     // come last, because they cannot copy anything now.
     let ring = |active: bool, draining: bool| {
-        let has_status = |broker: &&Candidate| broker.active == active && broker.draining == draining;
+        let has_status =
+            |broker: &&Candidate| broker.active == active && broker.draining == draining;
         interleave(candidates.iter().filter(has_status))
     };
     let mut active = ring(true, false);
@@ -173,7 +174,8 @@ fn spread(mut candidates: Vec<&Candidate>, count: usize) -> Vec<NodeId> {
     let mut chosen = Vec::with_capacity(count.min(candidates.len()));
     while chosen.len() < count {
         let uses = |candidate: &&Candidate| used.get(&candidate.rack.as_deref()).copied();
-        let Some((at, _)) = candidates.iter().enumerate().min_by_key(|(_, broker)| uses(broker)) else {
+        let Some((at, _)) = candidates.iter().enumerate().min_by_key(|(_, broker)| uses(broker))
+        else {
             break;
         };
         let candidate = candidates.remove(at);

@@ -100,7 +100,10 @@ struct ClusterLoad<'a> {
 impl<'a> ClusterLoad<'a> {
     fn of(layout: &'a Layout, weights: &'a [DiskWeight]) -> Self {
         let mut load = Self { weights, ..Self::default() };
-        layout.partitions.iter().for_each(|partition| load.add(&partition.topic, &partition.replicas));
+        layout
+            .partitions
+            .iter()
+            .for_each(|partition| load.add(&partition.topic, &partition.replicas));
         load
     }
 

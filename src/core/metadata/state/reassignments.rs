@@ -97,7 +97,11 @@ fn cancelled(before: &Partition) -> Result<Partition, Refusal> {
 
 /// The partition with a reassignment to `target` started. A reassignment that is under way is
 /// replaced: the replicas that it added and that `target` lacks are dropped at once.
-fn started(before: &Partition, target: &[NodeId], allows_factor_change: bool) -> Result<Partition, Refusal> {
+fn started(
+    before: &Partition,
+    target: &[NodeId],
+    allows_factor_change: bool,
+) -> Result<Partition, Refusal> {
     let original = original(before);
     if !allows_factor_change && original.len() != target.len() {
         return Err(Refusal::new(

@@ -31,14 +31,14 @@ pub struct Receipt {
 pub enum Coverage {
     Saved,
     /// Some records are not in the bucket. This names the first such partition, and the cause.
-    Unsaved(PartitionIndex, Obstacle),
+    Unsaved(PartitionIndex, UnsavedCause),
     /// The configs asked for no upload. Earlier records may still be in the bucket.
     Skipped,
 }
 
 /// Why a partition's records were not uploaded to the bucket.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub enum Obstacle {
+pub enum UnsavedCause {
     NoLeader,
     Upload,
     RestorePoint,
@@ -47,7 +47,7 @@ pub enum Obstacle {
     BucketAhead,
 }
 
-impl Obstacle {
+impl UnsavedCause {
     /// Whether only an operator can remove this cause.
     pub fn is_lasting(self) -> bool {
         matches!(self, Self::CopyDisabled | Self::BucketAhead)
@@ -56,17 +56,17 @@ impl Obstacle {
 
 impl Receipt {
     /// The warning for the user, if an upload has failed.
-    pub fn lack(&self) -> Option<String> {
-        let Self { name, coverage: Coverage::Unsaved(index, obstacle), .. } = self else {
+    pub fn unsaved_warning(&self) -> Option<String> {
+        let Self { name, coverage: Coverage::Unsaved(index, unsaved_cause), .. } = self else {
             return None;
         };
-        let cause = match obstacle {
-            Obstacle::NoLeader => "had no working leader",
-            Obstacle::Upload => "was not uploaded in time",
-            Obstacle::RestorePoint => "got no restore point in time",
-            Obstacle::OpenTransaction => "had an open transaction",
-            Obstacle::CopyDisabled => "had remote.log.copy.disable=true",
-            Obstacle::BucketAhead => "could not be uploaded to a bucket that is ahead",
+        let cause = match unsaved_cause {
+            UnsavedCause::NoLeader => "had no working leader",
+            UnsavedCause::Upload => "was not uploaded in time",
+            UnsavedCause::RestorePoint => "got no restore point in time",
+            UnsavedCause::OpenTransaction => "had an open transaction",
+            UnsavedCause::CopyDisabled => "had remote.log.copy.disable=true",
+            UnsavedCause::BucketAhead => "could not be uploaded to a bucket that is ahead",
         };
         Some(format!("the bucket may lack the last records of '{name}': partition {index} {cause}"))
     }

@@ -46,7 +46,7 @@ pub use super::record_format::{RecordChange, fingerprint};
 
 use super::bucket::BucketState;
 use super::codec::{self, CodecError};
-use super::configs::named::Named;
+use super::configs::named::NamedResource;
 use super::configs::{ConfigMap, ConfigResource};
 use super::delta::{Delta, TopicChange};
 use super::mirror::record as mirrors;
@@ -59,7 +59,9 @@ use super::recovery::RiskyElection;
 use super::{access, deletions, first_epochs, topics};
 use purlin_base::ordered::CollectTree as _;
 use purlin_base::types::bounds::LogBounds;
-use purlin_base::types::{LeaderEpoch, NodeId, PartitionId, PartitionIndex, ProducerId, TimestampMs, TopicId, TopicName};
+use purlin_base::types::{
+    LeaderEpoch, NodeId, PartitionId, PartitionIndex, ProducerId, TimestampMs, TopicId, TopicName,
+};
 use rpds::{RedBlackTreeMapSync, VectorSync};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -403,7 +405,8 @@ pub fn changes(before: &State, after: &State, delta: &Delta) -> Vec<RecordChange
             push(soft_pins_key(*id), encoded(old), encoded(new));
         }
         let mut push_partition = |index: PartitionIndex| {
-            let encoded = |topic: Option<&Topic>| value(topic.and_then(|topic| topic.partition(index)));
+            let encoded =
+                |topic: Option<&Topic>| value(topic.and_then(|topic| topic.partition(index)));
             push(partition_key(*id, index), encoded(old), encoded(new));
             let encoded = |topic: Option<&Topic>| value(topic?.risky_elections.get(&index));
             push(risky_election_key(*id, index), encoded(old), encoded(new));
@@ -415,7 +418,8 @@ pub fn changes(before: &State, after: &State, delta: &Delta) -> Vec<RecordChange
             push(commit_key(*id, index), encoded(old), encoded(new));
             let encoded = |topic: Option<&Topic>| value(topic?.bounds.get(&index)?.rewind.as_ref());
             push(rewind_key(*id, index), encoded(old), encoded(new));
-            let encoded = |topic: Option<&Topic>| value(topic?.bounds.get(&index)?.tombstones.as_ref());
+            let encoded =
+                |topic: Option<&Topic>| value(topic?.bounds.get(&index)?.tombstones.as_ref());
             push(tombstones_key(*id, index), encoded(old), encoded(new));
         };
         match change {
@@ -505,7 +509,7 @@ impl Loader {
                 self.state.features.insert_mut(name.to_owned(), level);
             }
             b'g' => {
-                let resource = Named::from_key(rest).ok_or_else(unknown)?;
+                let resource = NamedResource::from_key(rest).ok_or_else(unknown)?;
                 let configs: ConfigMap = codec::decode(VERSION, value).map_err(value_error)?;
                 self.state.named_configs.insert_mut(resource, Arc::new(configs));
             }
@@ -521,12 +525,18 @@ impl Loader {
                 self.first_epochs.insert(id, codec::decode(VERSION, value).map_err(value_error)?);
             }
             b'T' | b'k' | b'l' | b'o' | b'q' => {
-                let PartitionId { topic_id: id, partition: index } = parse_partition_id(rest).ok_or_else(unknown)?;
+                let PartitionId { topic_id: id, partition: index } =
+                    parse_partition_id(rest).ok_or_else(unknown)?;
                 let all = self.bounds.entry(id).or_default();
                 let mut bounds = all.get(&index).copied().unwrap_or_default();
                 match kind {
-                    b'T' => bounds.tombstones = Some(codec::decode(VERSION, value).map_err(value_error)?),
-                    b'k' => bounds.commit = Some(codec::decode(VERSION, value).map_err(value_error)?),
+                    b'T' => {
+                        bounds.tombstones =
+                            Some(codec::decode(VERSION, value).map_err(value_error)?)
+                    }
+                    b'k' => {
+                        bounds.commit = Some(codec::decode(VERSION, value).map_err(value_error)?)
+                    }
                     b'l' => {
                         LogBounds { log_start: bounds.log_start, horizon: bounds.horizon, .. } =
                             codec::decode(VERSION, value).map_err(value_error)?
@@ -537,7 +547,8 @@ impl Loader {
                 all.insert_mut(index, bounds);
             }
             b'm' if rest.is_empty() => {
-                self.state.rebalancing = Arc::new(codec::decode(VERSION, value).map_err(value_error)?);
+                self.state.rebalancing =
+                    Arc::new(codec::decode(VERSION, value).map_err(value_error)?);
             }
             b'm' if rest == [0] => {
                 self.state.has_defaults_of_version_11 =
@@ -558,18 +569,22 @@ impl Loader {
                 self.state.nodes.insert(node);
             }
             b'p' => {
-                let PartitionId { topic_id: id, partition: index } = parse_partition_id(rest).ok_or_else(unknown)?;
+                let PartitionId { topic_id: id, partition: index } =
+                    parse_partition_id(rest).ok_or_else(unknown)?;
                 let partition: Partition = codec::decode(VERSION, value).map_err(value_error)?;
                 self.partitions.entry(id).or_default().insert(index, partition);
             }
             b'r' => {
-                let PartitionId { topic_id: id, partition: index } = parse_partition_id(rest).ok_or_else(unknown)?;
+                let PartitionId { topic_id: id, partition: index } =
+                    parse_partition_id(rest).ok_or_else(unknown)?;
                 let election = codec::decode(VERSION, value).map_err(value_error)?;
                 self.risky_elections.entry(id).or_default().insert_mut(index, election);
             }
             b's' => {
                 let id = NodeId(i32::from_be_bytes(rest.try_into().map_err(|_| unknown())?));
-                self.state.served.insert_mut(id, codec::decode(VERSION, value).map_err(value_error)?);
+                self.state
+                    .served
+                    .insert_mut(id, codec::decode(VERSION, value).map_err(value_error)?);
             }
             b't' => {
                 let id = TopicId(rest.try_into().map_err(|_| unknown())?);

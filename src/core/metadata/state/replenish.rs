@@ -25,7 +25,8 @@ impl Topic {
 
     /// The topic's target, unless every partition has reached it.
     pub fn replenish_to(&self) -> Option<i16> {
-        self.replenish_to.filter(|_| self.partitions().any(|(_, partition)| self.is_below_target(partition)))
+        self.replenish_to
+            .filter(|_| self.partitions().any(|(_, partition)| self.is_below_target(partition)))
     }
 
     fn is_below_target(&self, partition: &Partition) -> bool {
@@ -35,14 +36,21 @@ impl Topic {
 
     /// Whether a move of the partition may be one toward the target.
     pub(super) fn may_grow(&self, partition: &Partition, version: MetadataVersion) -> bool {
-        if keeps_targets(version) { self.is_below_target(partition) } else { self.replenish_to.is_some() }
+        if keeps_targets(version) {
+            self.is_below_target(partition)
+        } else {
+            self.replenish_to.is_some()
+        }
     }
 
     /// Forgets a target that every partition has reached, at the versions that do so.
     pub(super) fn note_replenished(&mut self, version: MetadataVersion) {
-        let has_reached_target =
-            |(_, partition): (_, &Partition)| !partition.is_reassigning() && !self.is_below_target(partition);
-        if self.replenish_to.is_some() && !keeps_targets(version) && self.partitions().all(has_reached_target)
+        let has_reached_target = |(_, partition): (_, &Partition)| {
+            !partition.is_reassigning() && !self.is_below_target(partition)
+        };
+        if self.replenish_to.is_some()
+            && !keeps_targets(version)
+            && self.partitions().all(has_reached_target)
         {
             self.replenish_to = None;
         }
@@ -137,8 +145,8 @@ pub fn plan(state: &State, moving_max: usize) -> Vec<Reassignment> {
         return Vec::new();
     }
     let replication_factor = i16::try_from(factor).unwrap_or(i16::MAX);
-    let mut plan =
-        plan_replication_factor(&Layout::of(state), Some(&names), replication_factor).unwrap_or_default();
+    let mut plan = plan_replication_factor(&Layout::of(state), Some(&names), replication_factor)
+        .unwrap_or_default();
     // A partition whose other replicas are down has more of them than there are active brokers.
     plan.retain(|step| {
         let topic = state.topic_by_name(&step.topic);

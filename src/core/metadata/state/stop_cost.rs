@@ -25,7 +25,7 @@ const TOPICS_MAX: usize = 20;
 /// What a stop can take away, the most severe first. Several can affect one partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Harm {
+pub enum StopImpact {
     /// No majority of the voters is left.
     Quorum,
     /// No in-sync replica is left to lead.
@@ -58,7 +58,7 @@ pub enum Absence {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Cost {
     /// What is lost.
-    pub harm: Harm,
+    pub harm: StopImpact,
     /// Whether the cost vanishes once the nodes of `waits_for` are back and in sync.
     pub waiting_helps: bool,
     /// How many partitions are affected. It is zero for the quorum.
@@ -83,13 +83,13 @@ pub struct StopCost {
 impl StopCost {
     /// Whether the stop would have this impact now.
     #[must_use]
-    pub fn has(&self, harm: Harm) -> bool {
+    pub fn has(&self, harm: StopImpact) -> bool {
         self.costs.iter().any(|cost| cost.harm == harm)
     }
 
     /// The part of this impact that the stop also has on a cluster with every node up and in sync.
     #[must_use]
-    pub fn lasting(&self, harm: Harm) -> Option<&Cost> {
+    pub fn unavoidable(&self, harm: StopImpact) -> Option<&Cost> {
         self.costs.iter().find(|cost| cost.harm == harm && !cost.waiting_helps)
     }
 
@@ -103,18 +103,18 @@ impl StopCost {
 /// The cost of stopping `nodes`, by the metadata alone. It takes one pass over the partitions.
 #[must_use]
 pub fn of(state: &State, voters: &[NodeId], nodes: &[NodeId]) -> StopCost {
-    Stop::new(nodes, Roster::of(state)).cost_in(state, voters)
+    StopCostBuilder::new(nodes, NodeAvailability::of(state)).cost_in(state, voters)
 }
 
 /// The registered nodes, each with the reason why it cannot be counted on, if there is one.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Roster(BTreeMap<NodeId, Option<Absence>>);
+pub struct NodeAvailability(BTreeMap<NodeId, Option<Absence>>);
 
-impl Roster {
+impl NodeAvailability {
     /// The nodes' availability according to the metadata alone.
     #[must_use]
     pub fn of(state: &State) -> Self {
-        let mut roster = Self::default();
+        let mut availability = Self::default();
         for broker in state.brokers() {
             let absence = match () {
                 () if broker.fenced => Some(Absence::Down),
@@ -124,9 +124,9 @@ impl Roster {
                 }
                 () => None,
             };
-            roster.add(broker.id, absence);
+            availability.add(broker.id, absence);
         }
-        roster
+        availability
     }
 
     /// Adds a node, or what else is known about it. The first reason for its absence stays.
@@ -142,20 +142,20 @@ impl Roster {
 
 /// Adds up the cost of one stop, topic by topic.
 #[derive(Debug)]
-pub struct Stop<'a> {
+pub struct StopCostBuilder<'a> {
     nodes: &'a [NodeId],
-    roster: Roster,
+    availability: NodeAvailability,
     /// The costs by impact and by whether waiting helps, each with the number of the topic that it
     /// counted last.
-    costs_by_impact: BTreeMap<(Harm, bool), (Cost, usize)>,
+    costs_by_impact: BTreeMap<(StopImpact, bool), (Cost, usize)>,
     topics_seen: usize,
 }
 
-impl<'a> Stop<'a> {
+impl<'a> StopCostBuilder<'a> {
     /// The stop of `nodes`.
     #[must_use]
-    pub fn new(nodes: &'a [NodeId], roster: Roster) -> Self {
-        Self { nodes, roster, costs_by_impact: BTreeMap::new(), topics_seen: 0 }
+    pub fn new(nodes: &'a [NodeId], availability: NodeAvailability) -> Self {
+        Self { nodes, availability, costs_by_impact: BTreeMap::new(), topics_seen: 0 }
     }
 
     /// The cost, with the topics of `state`.
@@ -189,18 +189,19 @@ impl<'a> Stop<'a> {
     pub fn cost(mut self, voters: &[NodeId]) -> StopCost {
         let staying: Vec<NodeId> =
             voters.iter().copied().filter(|id| !self.nodes.contains(id)).collect();
-        let absent = |id: &NodeId| Some((*id, self.roster.absence(*id)?));
+        let absent = |id: &NodeId| Some((*id, self.availability.absence(*id)?));
         let absent: Vec<(NodeId, Absence)> = staying.iter().filter_map(absent).collect();
-        let is_running = |id: &NodeId| self.roster.absence(*id) != Some(Absence::Down);
+        let is_running = |id: &NodeId| self.availability.absence(*id) != Some(Absence::Down);
         let stops_a_voter = voters.iter().any(|id| self.nodes.contains(id) && is_running(id));
         if stops_a_voter && 2 * (staying.len() - absent.len()) <= voters.len() {
-            self.entry(Harm::Quorum, 2 * staying.len() > voters.len(), &absent);
+            self.entry(StopImpact::Quorum, 2 * staying.len() > voters.len(), &absent);
         }
         StopCost { costs: self.costs_by_impact.into_values().map(|(cost, _)| cost).collect() }
     }
 
     fn add_partition(&mut self, topic: &str, configured: Option<i32>, partition: &Partition) {
-        let stays = |id: &NodeId| !self.nodes.contains(id) && self.roster.absence(*id).is_none();
+        let stays =
+            |id: &NodeId| !self.nodes.contains(id) && self.availability.absence(*id).is_none();
         let (copies, needed) = if partition.is_reassigning() {
             // A smaller ISR can end a move, which then drops the replicas that it removes.
             let mut after = partition.clone();
@@ -223,14 +224,14 @@ impl<'a> Stop<'a> {
             let is_added = partition.adding.contains(id);
             let lag = if is_added { Absence::Receiving } else { Absence::CatchingUp };
             let lag = (!partition.isr.contains(id)).then_some(lag);
-            Some((*id, self.roster.absence(*id).or(lag)?))
+            Some((*id, self.availability.absence(*id).or(lag)?))
         };
         let absent: Vec<(NodeId, Absence)> = target.iter().filter_map(absent).collect();
         let topic_number = self.topics_seen;
         for (harm, occurs, waiting_helps) in [
-            (Harm::Reads, copies == 0, !target.is_empty()),
-            (Harm::Writes, copies < needed, target.len() >= needed_later),
-            (Harm::OneCopy, copies == 1, target.len() > 1),
+            (StopImpact::Reads, copies == 0, !target.is_empty()),
+            (StopImpact::Writes, copies < needed, target.len() >= needed_later),
+            (StopImpact::OneCopy, copies == 1, target.len() > 1),
         ] {
             if !occurs {
                 continue;
@@ -246,7 +247,7 @@ impl<'a> Stop<'a> {
 
     fn entry(
         &mut self,
-        harm: Harm,
+        harm: StopImpact,
         waiting_helps: bool,
         absent: &[(NodeId, Absence)],
     ) -> &mut (Cost, usize) {

@@ -52,7 +52,8 @@ pub(super) fn sweep(
     is_affected: impl Fn(&Partition) -> bool,
     change: impl Fn(&Election<'_>, &SharedConfig, &mut Partition) -> bool,
 ) {
-    let has_affected = |topic: &&Topic| topic.partitions().any(|(_, partition)| is_affected(partition));
+    let has_affected =
+        |topic: &&Topic| topic.partitions().any(|(_, partition)| is_affected(partition));
     let topics: Vec<Topic> = state.topics().filter(has_affected).cloned().collect();
     for topic in topics {
         sweep_topic(state, delta, statuses, &topic, &is_affected, &change);

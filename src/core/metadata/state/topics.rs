@@ -286,7 +286,8 @@ pub(super) fn delete(
 ) -> Vec<DeletedTopic> {
     let results: Vec<_> =
         command.topics.into_iter().map(|selector| delete_one(state, selector, delta)).collect();
-    let ids: Vec<_> = results.iter().filter(|result| result.outcome.is_ok()).map(|result| result.id).collect();
+    let ids: Vec<_> =
+        results.iter().filter(|result| result.outcome.is_ok()).map(|result| result.id).collect();
     super::deletions::note(state, &ids);
     results
 }

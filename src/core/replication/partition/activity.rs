@@ -35,9 +35,7 @@ pub(super) enum Activity {
     #[default]
     Busy,
     /// No input has arrived since this time.
-    Quiet {
-        since_ms: i64,
-    },
+    Quiet { since_ms: i64 },
     /// The partition has left this set, and rejoins it at the next input.
     Inactive(Arc<ActivePartitions>, PartitionId),
 }

@@ -11,7 +11,7 @@
 use bytes::Bytes;
 use purlin_base::env::sync::Mutex;
 use purlin_base::types::Offset;
-use purlin_storage::{Piece, ReadPlan};
+use purlin_storage::{ReadAheadPiece, ReadPlan};
 use tokio::sync::oneshot;
 
 /// Milliseconds for which a piece that was read ahead waits for its reader.
@@ -32,7 +32,7 @@ struct ReadAheadState {
 #[derive(Debug)]
 struct PendingRead {
     from: Offset,
-    piece: oneshot::Receiver<Piece>,
+    piece: oneshot::Receiver<ReadAheadPiece>,
 }
 
 impl ReadAhead {
@@ -53,7 +53,7 @@ impl ReadAhead {
     }
 
     /// Notes that the piece at `from` is being read.
-    pub(super) fn set_pending(&self, from: Offset, piece: oneshot::Receiver<Piece>) {
+    pub(super) fn set_pending(&self, from: Offset, piece: oneshot::Receiver<ReadAheadPiece>) {
         self.0.lock().pending = Some(PendingRead { from, piece });
     }
 

@@ -15,7 +15,7 @@ use bytes::Bytes;
 use purlin_base::env::spawn;
 use purlin_base::types::bounds::Writers;
 use purlin_base::types::{LeaderEpoch, Offset, TimestampMs};
-use purlin_storage::{AppendError, Incoming, Origin, RestoredBatches};
+use purlin_storage::{AppendError, IncomingBatch, Origin, RestoredBatches};
 
 /// When a produce counts as done.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -105,9 +105,9 @@ impl Partition {
     /// Calls `append` under the lock. An expensive validation runs first, so that it blocks no one.
     pub(super) fn append_with<T>(
         &self,
-        batch: impl Into<Incoming>,
+        batch: impl Into<IncomingBatch>,
         origin: Origin,
-        append: impl FnOnce(&mut Inner, Incoming) -> T,
+        append: impl FnOnce(&mut Inner, IncomingBatch) -> T,
     ) -> T {
         let batch = batch.into();
         let config = || Some(self.lock().leader_log(LeaderEpoch::NONE).ok()?.config().clone());
@@ -177,8 +177,8 @@ impl EpochLeader<'_> {
 
     /// As [`Partition::restore`], for batches that are copied from an upstream partition in this
     /// epoch.
-    pub fn append_mirrored(&self, batches: Vec<u8>) -> Result<Appended, Error> {
-        let batches = RestoredBatches::mirrored(batches)?;
+    pub fn append_from_upstream(&self, batches: Vec<u8>) -> Result<Appended, Error> {
+        let batches = RestoredBatches::from_upstream(batches)?;
         self.partition.change(|inner| inner.restore(batches, self.epoch))
     }
 }
@@ -186,7 +186,7 @@ impl EpochLeader<'_> {
 impl Inner {
     pub(super) fn append(
         &mut self,
-        batch: Incoming,
+        batch: IncomingBatch,
         acks: Acks,
         origin: Origin,
     ) -> Result<Appended, Error> {
@@ -213,7 +213,7 @@ impl Inner {
         if log.epochs().first_after(leader_epoch).is_some() {
             return Err(Error::NotLeader);
         }
-        let batch = if acks == Acks::All { batch } else { batch.written_at_once() };
+        let batch = if acks == Acks::All { batch } else { batch.bypassing_write_stage() };
         match log.append_incoming(batch, leader_epoch, origin) {
             Ok(stored) => {
                 let end = log.log_end_offset();
@@ -223,7 +223,11 @@ impl Inner {
                 if !stored.duplicate {
                     self.step(Input::Appended { end });
                     self.deferred.flush_can_wait = self.replica.awaits_followers();
-                    self.deferred.push_batch(Batch { base: stored.base_offset, end, bytes: stored.bytes });
+                    self.deferred.push_batch(Batch {
+                        base: stored.base_offset,
+                        end,
+                        bytes: stored.bytes,
+                    });
                 }
                 Ok(Appended {
                     base_offset: stored.base_offset,
@@ -244,7 +248,7 @@ impl Inner {
 
     fn restore(&mut self, batches: RestoredBatches, epoch: LeaderEpoch) -> Result<Appended, Error> {
         self.check_leader(epoch)?;
-        let expected = if epoch.is_known() { Writers::Mirror } else { Writers::All };
+        let expected = if epoch.is_known() { Writers::Upstream } else { Writers::All };
         if self.history.writers() != expected {
             return Err(Error::NotLeader);
         }

@@ -6,7 +6,7 @@ use purlin_base::types::Offset;
 use purlin_base::types::mutant::Mutant;
 use purlin_storage::Log;
 use purlin_storage::compact::{
-    self, CompactTarget, Compacted, CompactionLimits, Dirtiness, Expiry,
+    self, CompactTarget, CompactionLimits, CompactionStats, Dirtiness, Expiry,
 };
 use std::sync::atomic::Ordering;
 
@@ -76,7 +76,8 @@ impl Compaction<'_> {
         };
         let assessment: Option<Result<_, purlin_storage::Error>> =
             RoundTarget(self.0, Expiry::Deferred).with_log(assess);
-        let need = assessment.transpose().map_err(|error| self.handle_failure(error))?.unwrap_or_default();
+        let need =
+            assessment.transpose().map_err(|error| self.handle_failure(error))?.unwrap_or_default();
         if need.has_sealed {
             self.0.request_flush();
         }
@@ -98,7 +99,7 @@ impl Compaction<'_> {
         keys_bytes_max: usize,
         expiry: Expiry,
         pace: &mut dyn FnMut(u64) -> bool,
-    ) -> Result<Option<Compacted>, Error> {
+    ) -> Result<Option<CompactionStats>, Error> {
         let Some(stable) = self.stable_offset() else { return Ok(None) };
         // No round begins while a restore point holds the log. One that has begun may finish.
         if self.0.restore_point.pauses_compaction() && !Mutant::PointOvertaken.is_active() {
@@ -114,7 +115,7 @@ impl Compaction<'_> {
         self.0.compactions.fetch_add(1, Ordering::Release);
         match result {
             Ok(compacted) => Ok(compacted),
-            Err(purlin_storage::Error::Moved | purlin_storage::Error::CalledOff) => Ok(None),
+            Err(purlin_storage::Error::Moved | purlin_storage::Error::Cancelled) => Ok(None),
             Err(error) => Err(self.handle_failure(error)),
         }
     }

@@ -75,7 +75,9 @@ impl ReplicaCondition {
     }
 
     pub(super) fn take_report(&mut self) -> Option<String> {
-        let StorageState::Failed { reason, is_report_due, .. } = &mut self.storage else { return None };
+        let StorageState::Failed { reason, is_report_due, .. } = &mut self.storage else {
+            return None;
+        };
         std::mem::take(is_report_due).then(|| reason.clone())
     }
 

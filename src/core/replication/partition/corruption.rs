@@ -104,7 +104,8 @@ impl Integrity<'_> {
     /// be newer than everything that this node wrote before it started.
     pub fn distrust_epochs_after(&self, newest: LeaderEpoch) {
         let mut inner = self.0.lock();
-        let is_sole_isr_member = inner.replica.leader().is_some_and(|leader| leader.isr().len() == 1);
+        let is_sole_isr_member =
+            inner.replica.leader().is_some_and(|leader| leader.isr().len() == 1);
         let Some(log) = inner.log.as_mut() else { return };
         let Some(offset) = log.epochs().first_after(newest) else { return };
         let name = &self.0.name;
@@ -122,18 +123,20 @@ impl Integrity<'_> {
     }
 
     /// Notes that the leader of `epoch` relies on nothing above `offset` in this replica's log: see
-    /// [`Fetched::spared_above`](purlin_rpc::replica::Fetched::spared_above).
+    /// [`Fetched::unneeded_above`](purlin_rpc::replica::Fetched::unneeded_above).
     pub(super) fn truncate_if_unneeded(&self, epoch: LeaderEpoch, offset: Offset) {
-        spawn::in_place(|| self.0.change(|inner| inner.truncate_corrupt_records(self.0.node, epoch, offset)));
+        spawn::in_place(|| {
+            self.0.change(|inner| inner.truncate_corrupt_records(self.0.node, epoch, offset))
+        });
     }
 
     /// Reads cold records for a follower. May wait for the disk.
     pub(super) fn read_for_replica(&self, plan: &ReadPlan) -> Result<Bytes, ReplicaError> {
         match plan.execute() {
             // The records were deleted meanwhile, or the first batch does not fit the response.
-            Ok(bytes) if bytes.is_empty() => Err(ReplicaError::NameAgain),
+            Ok(bytes) if bytes.is_empty() => Err(ReplicaError::ResendPosition),
             Ok(bytes) => Ok(bytes),
-            Err(purlin_storage::Error::Moved) => Err(ReplicaError::NameAgain),
+            Err(purlin_storage::Error::Moved) => Err(ReplicaError::ResendPosition),
             Err(error) => {
                 self.read_failed(&error);
                 Err(if error.is_shortage() { ReplicaError::Busy } else { ReplicaError::Storage })
@@ -280,8 +283,8 @@ impl Inner {
         let end = log.log_end_offset();
         // If the minimum ISR is all replicas, no wait would ever make one of them dispensable.
         let is_isr_full = self.replicas.are_all_in_sync();
-        let is_dispensable =
-            is_isr_full || self.replicas.has_min_isr_without(node, self.replica.settings().min_insync_replicas);
+        let is_dispensable = is_isr_full
+            || self.replicas.has_min_isr_without(node, self.replica.settings().min_insync_replicas);
         self.refetch_from(log).filter(|_| is_dispensable).unwrap_or(end)
     }
 
@@ -293,10 +296,15 @@ impl Inner {
 
     /// Truncates the corrupt records, if this replica follows and cannot be elected. The metadata
     /// must list it in neither the ISR nor the ELR, and the leader must have said that it relies on
-    /// nothing above `spared_above`, where the corruption begins. The metadata alone is not enough:
+    /// nothing above `unneeded_above`, where the corruption begins. The metadata alone is not enough:
     /// the leader may have seen a fetch at the full log end, and be about to propose this replica
     /// for the ISR.
-    fn truncate_corrupt_records(&mut self, node: NodeId, epoch: LeaderEpoch, spared_above: Offset) {
+    fn truncate_corrupt_records(
+        &mut self,
+        node: NodeId,
+        epoch: LeaderEpoch,
+        unneeded_above: Offset,
+    ) {
         let is_unelectable = !self.replicas.is_electable(node);
         let follows = self.replica.follower().is_some_and(|follower| follower.epoch() == epoch);
         let from = self.log.as_ref().and_then(|log| log.corrupt_ranges().first_offset());
@@ -306,7 +314,7 @@ impl Inner {
             return;
         };
         let end = log.log_end_offset();
-        if !(is_unelectable && follows && usable && requested == Some(spared_above)) {
+        if !(is_unelectable && follows && usable && requested == Some(unneeded_above)) {
             return;
         }
         let dir = log.dir().display();

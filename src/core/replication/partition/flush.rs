@@ -45,7 +45,7 @@ impl FlushTarget for Partition {
     }
 
     fn is_busy(&self) -> bool {
-        spawn::lock_briefly(&self.inner).is_none()
+        spawn::try_lock_spinning(&self.inner).is_none()
     }
 
     fn finish_small_flush(&self, job: FlushJob) -> Option<FlushJob> {

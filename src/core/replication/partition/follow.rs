@@ -14,7 +14,7 @@ use bytes::Bytes;
 use purlin_base::env::spawn;
 use purlin_base::protocol::records::BatchIter;
 use purlin_base::types::{LeaderEpoch, NodeId, Offset};
-use purlin_storage::{AppendError, Appended, Log, Origin, Reason};
+use purlin_storage::{AppendError, Log, LogAppendInfo, Origin, Reason};
 
 /// One partition's part of a leader's fetch response.
 #[derive(Debug, Clone)]
@@ -236,7 +236,8 @@ impl Inner {
             && log_actions.contains(&LogAction::Append)
             && self.history.may_lack_tombstones(log, leader_epoch)
         {
-            log_actions = [LogAction::CopyFromScratch { at: log_start.max(log.log_start_offset()) }].into();
+            log_actions =
+                [LogAction::CopyFromScratch { at: log_start.max(log.log_start_offset()) }].into();
         }
         if let (FetchReply::Diverging { epoch, end, .. }, Some(log)) = (reply, &self.log)
             && epoch < leader_epoch
@@ -246,7 +247,8 @@ impl Inner {
             let committed = self.replica.high_watermark();
             let upto = if end >= committed { committed } else { log.log_end_offset() };
             for action in &mut log_actions {
-                if let LogAction::Truncate { to, unclean } | LogAction::Restart { at: to, unclean } = action
+                if let LogAction::Truncate { to, unclean }
+                | LogAction::Restart { at: to, unclean } = action
                 {
                     *unclean = *unclean && !self.log_trust.has_only_holes(log, *to..upto);
                 }
@@ -293,9 +295,8 @@ impl Inner {
         // The offset from which records are quarantined, and why, if the action may remove
         // acknowledged ones.
         let at_risk = match action {
-            LogAction::Truncate { to, unclean: true } | LogAction::Restart { at: to, unclean: true } => {
-                Some((to, Reason::Committed))
-            }
+            LogAction::Truncate { to, unclean: true }
+            | LogAction::Restart { at: to, unclean: true } => Some((to, Reason::Committed)),
             LogAction::Truncate { to, .. } | LogAction::Restart { at: to, .. }
                 if self.log_trust.missed_election() =>
             {
@@ -355,14 +356,19 @@ impl Inner {
         } else {
             report_truncation(log, to, unclean);
         }
-        let quarantined = at_risk.map_or(Ok(()), |(from, reason)| log.quarantine_from(from, reason));
-        let diverges = !matches!(action, LogAction::CopyFromScratch { .. }) && to < log.log_end_offset();
+        let quarantined =
+            at_risk.map_or(Ok(()), |(from, reason)| log.quarantine_from(from, reason));
+        let diverges =
+            !matches!(action, LogAction::CopyFromScratch { .. }) && to < log.log_end_offset();
         let is_restart = matches!(action, LogAction::Restart { .. });
         let local_snapshot =
             if is_reset && !is_restart { log.producer_state().snapshot_below(to) } else { None };
-        let producer_snapshot: &[u8] = if is_restart { records } else { local_snapshot.as_deref().unwrap_or_default() };
+        let producer_snapshot: &[u8] =
+            if is_restart { records } else { local_snapshot.as_deref().unwrap_or_default() };
         let truncated = quarantined
-            .and_then(|()| if is_reset { log.restart_at(to, producer_snapshot) } else { log.truncate_to(to) })
+            .and_then(|()| {
+                if is_reset { log.restart_at(to, producer_snapshot) } else { log.truncate_to(to) }
+            })
             // A tail that was lost after divergent records was divergent too.
             .and_then(
                 |()| if diverges { log.corruption_marks().forget_missing_tail() } else { Ok(()) },
@@ -378,14 +384,16 @@ impl Inner {
         self.log_trust.truncate(view.end);
         self.history.on_truncated();
         self.end_refetch_if_intact();
-        self.deferred.recovery_point_lowered |= self.stored_recovery_point.exceeds(self.recovery_point());
+        self.deferred.recovery_point_lowered |=
+            self.stored_recovery_point.exceeds(self.recovery_point());
         self.step(Input::Truncated(view));
         self.deferred.wake = true;
     }
 
     /// The recovery point that a checkpoint may record now.
     pub(super) fn recovery_point(&self) -> Offset {
-        self.stored_recovery_point.next_checkpoint(self.log.as_ref().map(|log| log.durability().recovery_point()))
+        self.stored_recovery_point
+            .next_checkpoint(self.log.as_ref().map(|log| log.durability().recovery_point()))
     }
 
     /// Appends the leader's records, and calls `step` with the new log end, even if none or only
@@ -440,7 +448,7 @@ impl Inner {
 /// Appends what the leader sent. If DeleteRecords put the log start inside a batch, an empty
 /// follower gets a batch that begins below its start. The log then stores that whole batch, and
 /// keeps its log start offset.
-fn append(log: &mut Log, records: &Bytes) -> Result<Appended, AppendError> {
+fn append(log: &mut Log, records: &Bytes) -> Result<LogAppendInfo, AppendError> {
     let start = log.log_start_offset();
     let end = log.log_end_offset();
     let first = (start == end).then(|| BatchIter::new(records).next()?.ok()).flatten();

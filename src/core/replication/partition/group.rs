@@ -9,7 +9,7 @@ use super::waiters::{Outcome, Waiter};
 use super::{Acks, Appended, Error, Inner, Offsets, Partition, TxnGuard};
 use purlin_base::types::mutant::Mutant;
 use purlin_base::types::{LeaderEpoch, Offset};
-use purlin_storage::{Incoming, KeyError, Origin};
+use purlin_storage::{IncomingBatch, KeyError, Origin};
 use smallvec::SmallVec;
 use std::future::poll_fn;
 use std::sync::{Arc, Weak};
@@ -38,7 +38,7 @@ impl Group {
     pub fn append(
         &mut self,
         partition: &Partition,
-        batch: Incoming,
+        batch: IncomingBatch,
         acks: Acks,
         guard: Option<&TxnGuard>,
     ) -> Result<Written, Error> {
@@ -53,7 +53,7 @@ impl Group {
     pub fn append_keyed(
         &mut self,
         partition: &Partition,
-        batch: Incoming,
+        batch: IncomingBatch,
         acks: Acks,
         admit_new: impl FnOnce() -> Result<(), KeyError>,
     ) -> Result<Result<Written, Error>, KeyError> {
@@ -85,7 +85,7 @@ impl Group {
         &mut self,
         partition: &Partition,
         inner: &mut Inner,
-        batch: Incoming,
+        batch: IncomingBatch,
         acks: Acks,
     ) -> Result<Written, Error> {
         let acks = inner.effective_acks(acks).unwrap_or(acks);

@@ -85,7 +85,7 @@ impl History {
     /// Whether `log` may lack a tombstone or marker that the leader of `epoch` can no longer send.
     /// It is called before each response of that leader is appended.
     pub(super) fn may_lack_tombstones(&mut self, log: &Log, epoch: LeaderEpoch) -> bool {
-        if log.is_pristine() {
+        if log.is_completely_empty() {
             self.copied_in = Some(epoch);
         }
         log.log_end_offset() < self.bounds.horizon

@@ -15,7 +15,7 @@
 use super::Inner;
 use super::position::FollowerStatus;
 use crate::replica::FlushReport;
-use crate::replica::short::{self, CommitInput, Tallied, Tally};
+use crate::replica::short::{self, CommitInput, Tally, TallyOutcome};
 use purlin_base::env::sync::Mutex;
 use purlin_base::types::mutant::Mutant;
 use purlin_base::types::{NodeId, Offset};
@@ -92,8 +92,10 @@ impl Inbox {
             }
             let disposition = match &mut contents.role {
                 Some(Role::Leader(tally)) => match tally.hold(CommitInput::Flushed(upto)) {
-                    Tallied::Held => FlushDisposition::Held,
-                    Tallied::Due | Tallied::Irregular => return FlushDisposition::Refused,
+                    TallyOutcome::Held => FlushDisposition::Held,
+                    TallyOutcome::Due | TallyOutcome::NeedsSlowPath => {
+                        return FlushDisposition::Refused;
+                    }
                 },
                 Some(Role::Follower(follower_status)) => {
                     FlushDisposition::Reported(follower_status.note_flushed(upto))
@@ -105,8 +107,10 @@ impl Inbox {
         })
     }
 
-    pub(super) fn post_fetch(&self, fetch: CommitInput) -> Tallied {
-        self.with(|contents| contents.tally().map_or(Tallied::Irregular, |tally| tally.hold(fetch)))
+    pub(super) fn post_fetch(&self, fetch: CommitInput) -> TallyOutcome {
+        self.with(|contents| {
+            contents.tally().map_or(TallyOutcome::NeedsSlowPath, |tally| tally.hold(fetch))
+        })
     }
 
     /// The follower's fetch position, if it is in sync and has no corruption.
@@ -146,7 +150,8 @@ impl Inbox {
             contents.deliver(inner, None);
             let epoch = inner.replica.leader_epoch();
             let deferred = &inner.deferred;
-            let is_only_unflushed_append = deferred.flush && deferred.appended_bytes == deferred.flush_bytes;
+            let is_only_unflushed_append =
+                deferred.flush && deferred.appended_bytes == deferred.flush_bytes;
             let Some(log) = inner.log.as_mut().filter(|_| inner.condition.is_usable()) else {
                 *contents = Contents::default();
                 return false;

@@ -22,7 +22,7 @@ pub struct Position {
 
 /// Why a replica cannot be read.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Obstacle {
+pub enum AuditReadError {
     /// The cause is temporary, so the audit can retry.
     Busy(String),
     /// The log start has moved up to this offset.
@@ -54,11 +54,11 @@ impl Partition {
 
 impl AuditReads<'_> {
     /// The offsets of the replica's log.
-    pub fn position(&self) -> Result<Position, Obstacle> {
+    pub fn position(&self) -> Result<Position, AuditReadError> {
         let inner = self.partition.lock();
         let log = inner.audited_log(self.epoch)?;
         if inner.replica.leader().is_some() && !inner.replica.knows_high_watermark() {
-            return Err(Obstacle::Busy("was just elected".to_owned()));
+            return Err(AuditReadError::Busy("was just elected".to_owned()));
         }
         let high_watermark = inner.replica.high_watermark();
         Ok(Position {
@@ -73,11 +73,16 @@ impl AuditReads<'_> {
 
     /// Reads from the batch that holds `from`. The chunk is empty if no batch ends before `upto`.
     /// The caller must keep the log from being compacted meanwhile.
-    pub fn read(&self, from: Offset, upto: Offset, bytes_max: usize) -> Result<Chunk, Obstacle> {
+    pub fn read(
+        &self,
+        from: Offset,
+        upto: Offset,
+        bytes_max: usize,
+    ) -> Result<Chunk, AuditReadError> {
         let plan = |log: &Log| (log.read(from, upto, bytes_max, true), log.log_dir().job_memory());
         let (plan, memory) = self.partition.lock().audited_log(self.epoch).map(plan)?;
         let read = memory.read(plan.map_err(|error| self.to_audit_error(error))?, Queueing::Wait);
-        let read = read.map_err(|_| Obstacle::Busy("waits for memory".to_owned()))?;
+        let read = read.map_err(|_| AuditReadError::Busy("waits for memory".to_owned()))?;
         let batches = read.map_err(|error| self.to_audit_error(error))?;
         let mut headers = BatchIter::new(&batches).map_while(Result::ok);
         let has_transactions = headers.any(|(header, _)| header.is_transactional());
@@ -86,7 +91,7 @@ impl AuditReads<'_> {
             let log = inner.audited_log(self.epoch)?;
             // A deleted segment takes its transaction index with it.
             if from < log.log_start_offset() {
-                return Err(Obstacle::Overtaken(log.log_start_offset()));
+                return Err(AuditReadError::Overtaken(log.log_start_offset()));
             }
             let next = next_offset(&batches).filter(|_| has_transactions);
             next.map_or(Ok(Vec::new()), |next| log.segments().aborted_transactions(from, next))
@@ -94,21 +99,23 @@ impl AuditReads<'_> {
         Ok(Chunk { batches, aborted: aborted.map_err(|error| self.to_audit_error(error))? })
     }
 
-    fn to_audit_error(&self, error: purlin_storage::Error) -> Obstacle {
+    fn to_audit_error(&self, error: purlin_storage::Error) -> AuditReadError {
         self.partition.integrity().record_corruption(&error);
         match error {
             purlin_storage::Error::OutOfRange { requested, start, .. } if requested < start => {
-                Obstacle::Overtaken(start)
+                AuditReadError::Overtaken(start)
             }
-            purlin_storage::Error::Moved => Obstacle::Busy("is changing its segments".to_owned()),
-            error => Obstacle::Unavailable(format!("cannot read its log ({error})")),
+            purlin_storage::Error::Moved => {
+                AuditReadError::Busy("is changing its segments".to_owned())
+            }
+            error => AuditReadError::Unavailable(format!("cannot read its log ({error})")),
         }
     }
 }
 
 impl Inner {
-    fn audited_log(&self, epoch: LeaderEpoch) -> Result<&Log, Obstacle> {
-        let unavailable = |reason: &str| Err(Obstacle::Unavailable(reason.to_owned()));
+    fn audited_log(&self, epoch: LeaderEpoch) -> Result<&Log, AuditReadError> {
+        let unavailable = |reason: &str| Err(AuditReadError::Unavailable(reason.to_owned()));
         let log = self.log.as_ref().filter(|_| self.condition.is_usable());
         match log {
             None => unavailable("is stopped"),
@@ -117,7 +124,7 @@ impl Inner {
             }
             Some(_) if self.replica.leader_epoch() > epoch => unavailable("has another leader"),
             Some(_) if self.replica.leader_epoch() < epoch => {
-                Err(Obstacle::Busy("lags in metadata".to_owned()))
+                Err(AuditReadError::Busy("lags in metadata".to_owned()))
             }
             Some(log) => Ok(log),
         }

@@ -11,7 +11,9 @@ use super::{Checkpoint, DeferredActions, Error, Inner, Notices, Partition};
 use crate::replica::{self, Input, Settings};
 use purlin_base::env::clock::Clock;
 use purlin_base::env::disk::Disk;
-use purlin_base::types::{BrokerEpoch, LeaderEpoch, NodeId, Offset, PartitionEpoch, PartitionId, TopicId, TopicPartition};
+use purlin_base::types::{
+    BrokerEpoch, LeaderEpoch, NodeId, Offset, PartitionEpoch, PartitionId, TopicId, TopicPartition,
+};
 use purlin_storage::flush::Flusher;
 use purlin_storage::{Log, LogConfig, OpenHints, RecoveryReport};
 use std::collections::BTreeSet;
@@ -116,7 +118,7 @@ impl Partition {
             tiers: Default::default(),
             restore_point: Default::default(),
             dead_letter_bound: Default::default(),
-            source_start: Default::default(),
+            upstream_start: Default::default(),
             compactions: Default::default(),
             flusher: options.flusher,
             clock: options.clock,
@@ -287,7 +289,11 @@ impl Partition {
             }
             std::thread::sleep(Duration::from_millis(1));
         };
-        self.run_deferred(DeferredActions { wake: true, followers: true, ..DeferredActions::default() });
+        self.run_deferred(DeferredActions {
+            wake: true,
+            followers: true,
+            ..DeferredActions::default()
+        });
         log
     }
 }

@@ -141,7 +141,8 @@ impl Lookups<'_> {
     ) -> Result<Option<(LeaderEpoch, Offset)>, Error> {
         let inner = self.0.lock();
         let (found_epoch, end) = inner.readable_log()?.epoch_end_offset(epoch);
-        Ok((found_epoch.is_known() && end < inner.replica.high_watermark()).then_some((found_epoch, end)))
+        Ok((found_epoch.is_known() && end < inner.replica.high_watermark())
+            .then_some((found_epoch, end)))
     }
 }
 

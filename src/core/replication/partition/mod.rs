@@ -156,7 +156,7 @@ pub struct Partition {
     pub tiers: remote::RemoteTierAccess,
     pub restore_point: restore_point::RestorePoint,
     pub dead_letter_bound: dead_letters::DeadLetterBound,
-    pub source_start: source_start::UpstreamStart,
+    pub upstream_start: source_start::UpstreamStart,
     /// The number of compaction rounds that have ended since the replica was opened.
     compactions: AtomicU64,
     flusher: Flusher,
@@ -333,12 +333,15 @@ impl Partition {
 
     /// As [`Self::lock_without_delivery`], unless that would wait.
     fn try_lock_without_delivery(&self) -> Option<MutexGuard<'_, Inner>> {
-        spawn::lock_briefly(&self.inner).map(|locked| self.halt_if_poisoned(locked))
+        spawn::try_lock_spinning(&self.inner).map(|locked| self.halt_if_poisoned(locked))
     }
 
     /// Completes taking the lock. If it is poisoned, the state may be half changed, so the replica
     /// is stopped.
-    fn halt_if_poisoned<'a>(&self, locked: LockResult<MutexGuard<'a, Inner>>) -> MutexGuard<'a, Inner> {
+    fn halt_if_poisoned<'a>(
+        &self,
+        locked: LockResult<MutexGuard<'a, Inner>>,
+    ) -> MutexGuard<'a, Inner> {
         #[cfg(test)]
         tests::touches::note_lock();
         match locked {
@@ -367,7 +370,8 @@ impl Partition {
         let mut deferred = std::mem::take(&mut inner.deferred);
         let batch = deferred.batch.take();
         let has_batch = batch.is_some();
-        let update = (is_fast_path && !deferred.followers).then(|| Update::of(&inner.replica, batch));
+        let update =
+            (is_fast_path && !deferred.followers).then(|| Update::of(&inner.replica, batch));
         drop(inner);
         deferred.followers |= has_batch;
         self.run_deferred_with(deferred, update.as_ref());
@@ -508,7 +512,9 @@ impl Inner {
                 Effect::Restart { at, unclean } => {
                     deferred.log_actions.push(LogAction::Restart { at, unclean });
                 }
-                Effect::RaiseStart(start) => deferred.log_actions.push(LogAction::RaiseStart(start)),
+                Effect::RaiseStart(start) => {
+                    deferred.log_actions.push(LogAction::RaiseStart(start))
+                }
                 Effect::GiveUpLeadership => {
                     deferred.failed =
                         Some(self.condition.failure().map(str::to_owned).unwrap_or_default());

@@ -54,7 +54,9 @@ impl CommitTimer {
         let lacks = |id: &NodeId| {
             let reached = match leader.progress(*id) {
                 Some(progress) => commit_rule.counted(progress.end, progress.flushed),
-                None => commit_rule.counted(Some(log.end), Some(log.flushed)).filter(|_| *id == node),
+                None => {
+                    commit_rule.counted(Some(log.end), Some(log.flushed)).filter(|_| *id == node)
+                }
             };
             reached < Some(mark.end)
         };

@@ -11,8 +11,8 @@ use bytes::Bytes;
 use purlin_base::env::spawn;
 use purlin_base::protocol::records::BatchIter;
 use purlin_base::types::{LeaderEpoch, Offset, ProducerId};
-use purlin_storage::compact::occupied::{Audience, Occupied, occupied};
-use purlin_storage::{Cursors, Log, Outgoing, ReadPlan};
+use purlin_storage::compact::occupied::{ReaderKind, VisibleBatches, without_empty_batches};
+use purlin_storage::{Cursors, Log, OutgoingRecords, ReadPlan};
 use std::time::Duration;
 use tokio::sync::oneshot;
 
@@ -108,10 +108,10 @@ impl Partition {
     /// Gives access to the partition as consumers read it.
     #[must_use]
     pub fn reads(&self) -> Reads<'_> {
-        self.reads_for(Audience::Consumer)
+        self.reads_for(ReaderKind::Consumer)
     }
 
-    pub fn reads_for(&self, audience: Audience) -> Reads<'_> {
+    pub fn reads_for(&self, audience: ReaderKind) -> Reads<'_> {
         Reads { partition: self, audience, cursors: None }
     }
 }
@@ -121,7 +121,7 @@ impl Partition {
 #[derive(Debug, Clone, Copy)]
 pub struct Reads<'a> {
     partition: &'a Partition,
-    audience: Audience,
+    audience: ReaderKind,
     /// Set for a reader that takes its records in parts.
     cursors: Option<&'a Cursors>,
 }
@@ -164,13 +164,14 @@ impl<'a> Reads<'a> {
     }
 
     fn read_tiers(self, check_read: ReadCheck, request: ReadRequest) -> Result<ReadResult, Error> {
-        let (response, _) = self.partition.tiered().read_tiers(check_read, request, self.audience)?;
+        let (response, _) =
+            self.partition.tiered().read_tiers(check_read, request, self.audience)?;
         Ok(if self.cursors.is_some() { response } else { response.joined() })
     }
 
     /// As [`Self::load`], but avoids copies: batches in the tail cache are shared, and those in the
     /// page cache are streamed.
-    pub async fn load_parts(self, records: Records) -> Result<Outgoing, Error> {
+    pub async fn load_parts(self, records: Records) -> Result<OutgoingRecords, Error> {
         if let (Records::Cold(plan), Some(cursors)) = (&records, self.cursors) {
             if let Some(shared) = plan.share() {
                 return Ok(shared);
@@ -182,7 +183,7 @@ impl<'a> Reads<'a> {
                 return Ok(streamed);
             }
         }
-        self.load(records).await.map(Outgoing::from)
+        self.load(records).await.map(OutgoingRecords::from)
     }
 
     /// The bytes of a read, from the disk if need be; checksums are verified there. Empty when
@@ -203,13 +204,13 @@ impl<'a> Reads<'a> {
                 Some(bytes) => (plan, bytes),
                 None => self.load_cold(plan).await?,
             };
-            let (bytes, next) = match occupied(&bytes, audience) {
-                Occupied::None { last, next } => (last, next),
-                Occupied::Some { batches, next } => {
+            let (bytes, next) = match without_empty_batches(&bytes, audience) {
+                VisibleBatches::None { last, next } => (last, next),
+                VisibleBatches::Some { batches, next } => {
                     self.read_ahead(&finished_plan, next, cursors.is_some());
                     return Ok(batches);
                 }
-                Occupied::Nothing => return Ok(without_records),
+                VisibleBatches::Nothing => return Ok(without_records),
             };
             let next_plan = {
                 let inner = partition.lock();
@@ -248,7 +249,8 @@ impl<'a> Reads<'a> {
         if !self.partition.read_ahead.note_read(finished_plan.from(), next) {
             return;
         }
-        let plan = self.partition.lock().log.as_ref().and_then(|log| finished_plan.ahead(log, next));
+        let plan =
+            self.partition.lock().log.as_ref().and_then(|log| finished_plan.ahead(log, next));
         let Some(plan) = plan.filter(|plan| !(may_stream && plan.can_stream())) else { return };
         let (sender, piece) = oneshot::channel();
         self.partition.read_ahead.set_pending(next, piece);

@@ -1,7 +1,7 @@
 //! The disk space and memory that a partition can be made to give back.
 
 use super::{Error, Partition};
-use purlin_storage::{Log, Removed};
+use purlin_storage::{Log, RemovedSegment};
 
 /// Frees disk space and memory that a replica holds.
 #[derive(Debug)]
@@ -54,7 +54,7 @@ impl Reclaim<'_> {
     ///
     /// # Errors
     /// [`Error::Storage`] and [`Error::Corrupt`]; the replica is stopped if it could not remove.
-    pub fn remove_deleted(&self) -> Result<Vec<Removed>, Error> {
+    pub fn remove_deleted(&self) -> Result<Vec<RemovedSegment>, Error> {
         let now = self.0.clock.now();
         let mut inner = self.0.lock();
         if inner.condition.failure().is_some() {

@@ -41,13 +41,13 @@ type Key = (ProducerId, ProducerEpoch, PartitionIndex, Topic);
 
 /// One batch of an idempotent producer.
 #[derive(Debug)]
-pub struct Sent {
+pub struct ProducerBatch {
     key: Key,
     first: Sequence,
     last: Sequence,
 }
 
-impl Sent {
+impl ProducerBatch {
     /// Returns `None` for a batch without a producer id, or with an idempotency key, because no
     /// other batch depends on those.
     pub fn of(topic: &Topic, index: PartitionIndex, header: &BatchHeader) -> Option<Self> {
@@ -99,7 +99,7 @@ impl Gap {
         Self { first, last, code, held: None, all_holds: 0, holds_max: 2 * PRODUCER_BATCHES_KEPT }
     }
 
-    fn holds(&self, batch: &Sent) -> bool {
+    fn holds(&self, batch: &ProducerBatch) -> bool {
         is_after(batch.first, self.first)
             && self.held != Some((batch.first, self.holds_max))
             && self.all_holds < self.holds_max * 2 * PRODUCER_BATCHES_KEPT
@@ -125,16 +125,17 @@ impl Shard {
 }
 
 impl RejectedBatches {
-    fn shard(&self, batch: &Sent) -> MutexGuard<'_, Shard> {
+    fn shard(&self, batch: &ProducerBatch) -> MutexGuard<'_, Shard> {
         let shard = &self.shards[batch.key.0.0.unsigned_abs() as usize % REJECTED_SHARDS];
         shard.lock()
     }
 
     /// Whether the batch may be offered to the log. If not, it counts as out of order. A log that
     /// knows the producer decides by itself: another leader may have appended the rejected batch.
-    pub fn admits(&self, batch: &Sent, partition: &Partition) -> bool {
+    pub fn admits(&self, batch: &ProducerBatch, partition: &Partition) -> bool {
         let inner = partition.lock();
-        let is_known = inner.log.as_ref().is_some_and(|log| log.producer_state().knows(batch.key.0));
+        let is_known =
+            inner.log.as_ref().is_some_and(|log| log.producer_state().knows(batch.key.0));
         let gap_start = self.rejected_elsewhere(batch, &inner);
         drop(inner);
         let mut shard = self.shard(batch);
@@ -143,7 +144,9 @@ impl RejectedBatches {
             if !is_known {
                 gap.holds_max = UNKNOWN_PRODUCER_HOLDS;
             }
-            let recorded = shard.take(&batch.key).filter(|recorded| !is_known || !is_after(recorded.first, first));
+            let recorded = shard
+                .take(&batch.key)
+                .filter(|recorded| !is_known || !is_after(recorded.first, first));
             shard.put(&batch.key, recorded.unwrap_or(gap));
         }
         is_known || !shard.get(&batch.key).is_some_and(|gap| gap.holds(batch))
@@ -151,14 +154,15 @@ impl RejectedBatches {
 
     /// The start of a gap before the batch, if another node may have rejected it. librdkafka can
     /// send later batches to a new leader before it retries those.
-    fn rejected_elsewhere(&self, batch: &Sent, inner: &Inner) -> Option<Sequence> {
+    fn rejected_elsewhere(&self, batch: &ProducerBatch, inner: &Inner) -> Option<Sequence> {
         let (next, oldest) =
             inner.log.as_ref()?.producer_state().next_sequence(batch.key.0, batch.key.1).unzip();
-        let first =
-            Some(next.unwrap_or(Sequence(0))).filter(|sequence| is_after(batch.first, *sequence))?;
+        let first = Some(next.unwrap_or(Sequence(0)))
+            .filter(|sequence| is_after(batch.first, *sequence))?;
         let leader = inner.replica.leader().filter(|leader| leader.replica_count() > 1)?;
         let now_ms = inner.clock.monotonic_ms();
-        let is_recent_election = inner.leader_changed_ms.is_some_and(|since| now_ms - since < REROUTING_MS);
+        let is_recent_election =
+            inner.leader_changed_ms.is_some_and(|since| now_ms - since < REROUTING_MS);
         let is_rerouted = is_recent_election
             || oldest.is_some_and(|oldest| oldest < leader.epoch_start())
             || leader.followers().any(|(_, follower)| follower.broker_epoch.is_none())
@@ -173,16 +177,17 @@ impl RejectedBatches {
     }
 
     /// Records that the log has the batch.
-    pub fn appended(&self, batch: &Sent) {
+    pub fn appended(&self, batch: &ProducerBatch) {
         let mut shard = self.shard(batch);
         if let Some(gap) = shard.take(&batch.key).filter(|gap| is_after(gap.last, batch.last)) {
-            let first = if is_after(gap.first, batch.last) { gap.first } else { batch.last.plus(1) };
+            let first =
+                if is_after(gap.first, batch.last) { gap.first } else { batch.last.plus(1) };
             shard.put(&batch.key, Gap { first, held: None, all_holds: 0, ..gap });
         }
     }
 
     /// Records a failure, before or after the append. Returns the code for the producer.
-    pub fn failed(&self, batch: &Sent, code: ErrorCode) -> ErrorCode {
+    pub fn failed(&self, batch: &ProducerBatch, code: ErrorCode) -> ErrorCode {
         let mut shard = self.shard(batch);
         let gap = shard.take(&batch.key);
         let (code, gap) = match gap {

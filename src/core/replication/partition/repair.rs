@@ -124,7 +124,7 @@ impl Repair<'_> {
             match rebuilt {
                 Ok(true) => self.0.request_flush(),
                 Ok(false)
-                | Err(purlin_storage::Error::Moved | purlin_storage::Error::CalledOff) => {
+                | Err(purlin_storage::Error::Moved | purlin_storage::Error::Cancelled) => {
                     return Ok(());
                 }
                 Err(error @ purlin_storage::Error::Corrupt { .. }) => {
@@ -158,7 +158,7 @@ impl Repair<'_> {
         match job.run(pace).and_then(|()| self.change_log(|log| log.repairer().finish_scrub(&job)))
         {
             Ok(()) | Err(purlin_storage::Error::Moved) => Ok(job.next()),
-            Err(purlin_storage::Error::CalledOff) => Ok(None),
+            Err(purlin_storage::Error::Cancelled) => Ok(None),
             Err(error) => {
                 let is_fault = error.is_disk_fault() && !Mutant::ScrubReadErrorIgnored.is_active();
                 if is_fault && self.0.lock().replicas.has_multiple() {
@@ -178,7 +178,7 @@ impl Repair<'_> {
         let mut inner = self.0.lock();
         let is_usable = inner.condition.is_usable() && !inner.condition.must_refetch();
         let log =
-            inner.log.as_mut().filter(|_| is_usable).ok_or(purlin_storage::Error::CalledOff)?;
+            inner.log.as_mut().filter(|_| is_usable).ok_or(purlin_storage::Error::Cancelled)?;
         let before = log.corrupt_ranges().all();
         let result = step(log);
         match log.failure().map(str::to_owned) {
@@ -222,7 +222,7 @@ impl Repair<'_> {
             };
             match self.repair_hole(request, batches, &mut fetch) {
                 Ok(()) => repaired += 1,
-                Err(purlin_storage::Error::Moved | purlin_storage::Error::CalledOff) => {}
+                Err(purlin_storage::Error::Moved | purlin_storage::Error::Cancelled) => {}
                 Err(error) => return Err(self.cannot_serve(hole.from, error)),
             }
         }
@@ -289,7 +289,7 @@ impl Repair<'_> {
         }
         while let Some(wanted) = job.wanted() {
             (request.from, request.upto) = (wanted.start, wanted.end);
-            job.add(&fetch(&request).ok_or(purlin_storage::Error::CalledOff)?)?;
+            job.add(&fetch(&request).ok_or(purlin_storage::Error::Cancelled)?)?;
         }
         job.copy_rest()?;
         self.change_log(|log| log.repairer().finish_repair(job))

@@ -32,7 +32,7 @@ impl SharedHistory<'_> {
 
     /// Applies what the metadata says about a copy of an upstream partition: who may write, the
     /// fork offset, and any rewind. Call it before the replica is assigned. May wait for the disk.
-    pub fn follow_mirror(&self, writers: Writers, fork: Option<Offset>) {
+    pub fn apply_upstream_state(&self, writers: Writers, fork: Option<Offset>) {
         let mut inner = self.0.lock();
         inner.history.set_writers(writers);
         if let Some((log, fork)) = inner.log.as_mut().zip(fork) {
@@ -127,8 +127,10 @@ impl SharedHistory<'_> {
     pub fn tombstones(&self) -> Option<Tombstones> {
         let inner = self.0.lock();
         let log = inner.log.as_ref()?;
-        let removed_below =
-            inner.history.inherited_horizon().max(log.compaction_progress().tombstones_removed_below());
+        let removed_below = inner
+            .history
+            .inherited_horizon()
+            .max(log.compaction_progress().tombstones_removed_below());
         Some(Tombstones {
             removed_below,
             applied_below: log.compaction_progress().upto().max(removed_below),
@@ -159,8 +161,9 @@ impl SharedHistory<'_> {
     /// watermark; [`Error::NotDeletable`] where the topic is compacted and nothing else.
     pub fn check_deletion(&self, upto: Offset) -> Result<(Offset, LeaderEpoch), Error> {
         let inner = self.0.lock();
-        let wanted =
-            inner.visible(inner.leader_log(LeaderEpoch::NONE)?).deletable_upto(&self.0.name, upto)?;
+        let wanted = inner
+            .visible(inner.leader_log(LeaderEpoch::NONE)?)
+            .deletable_upto(&self.0.name, upto)?;
         let start = inner.history.start_across_tiers(inner.replica.log().start);
         Ok((wanted.max(start), inner.replica.leader_epoch()))
     }

@@ -1,7 +1,7 @@
 //! The leader's side of replication: what followers fetch and report.
 
 use super::{Error, Inner, Partition};
-use crate::replica::short::{CommitInput, Tallied};
+use crate::replica::short::{CommitInput, TallyOutcome};
 use crate::replica::{self, FetchClaim, FetchValidation, Input};
 use bytes::Bytes;
 use purlin_base::types::{BrokerEpoch, LeaderEpoch, NodeId, Offset};
@@ -40,8 +40,8 @@ pub enum ReplicaFetchResult {
         log_start: Offset,
         /// The log end offset.
         log_end: Offset,
-        /// See [`Fetched::spared_above`](purlin_rpc::replica::Fetched::spared_above).
-        spared_above: Option<Offset>,
+        /// See [`Fetched::unneeded_above`](purlin_rpc::replica::Fetched::unneeded_above).
+        unneeded_above: Option<Offset>,
         /// The batches.
         records: ReplicaRecords,
     },
@@ -75,7 +75,7 @@ pub(super) enum PartitionResponse {
         high_watermark: Offset,
         log_start: Offset,
         log_end: Offset,
-        spared_above: Option<Offset>,
+        unneeded_above: Option<Offset>,
         records: ResponseRecords,
     },
     Diverging {
@@ -96,7 +96,7 @@ pub(super) enum ResponseRecords {
 impl PartitionResponse {
     fn into_result(self) -> ReplicaFetchResult {
         match self {
-            Self::Records { high_watermark, log_start, log_end, spared_above, records } => {
+            Self::Records { high_watermark, log_start, log_end, unneeded_above, records } => {
                 let records = match records {
                     ResponseRecords::Ready(batches) => ReplicaRecords::Ready(batches.into_vec()),
                     ResponseRecords::Cold(plan) => ReplicaRecords::Cold(*plan),
@@ -105,7 +105,7 @@ impl PartitionResponse {
                     high_watermark,
                     log_start,
                     log_end,
-                    spared_above,
+                    unneeded_above,
                     records,
                 }
             }
@@ -173,9 +173,9 @@ impl Followers<'_> {
     /// commit. If it returns false, nothing was counted, and the fetch needs [`Self::fetch_from`].
     pub(super) fn count_acknowledgement(&self, fetch: CommitInput) -> bool {
         match self.0.inbox.post_fetch(fetch) {
-            Tallied::Held => true,
-            Tallied::Irregular => false,
-            Tallied::Due => {
+            TallyOutcome::Held => true,
+            TallyOutcome::NeedsSlowPath => false,
+            TallyOutcome::Due => {
                 let mut inner = self.0.lock_without_delivery();
                 let is_counted = self.0.inbox.deliver_with(&mut inner, fetch);
                 self.0.release(inner);
@@ -219,7 +219,7 @@ impl Followers<'_> {
         // The state machine would ignore the report, and an idle follower would send no other, so
         // it is told to fetch.
         if progress.is_none_or(|progress| !progress.accepts_reports()) {
-            return Err(ReplicaError::NameAgain);
+            return Err(ReplicaError::ResendPosition);
         }
         inner.step(Input::Reported { follower, leader_epoch, broker_epoch, end, flushed, now_ms });
         self.0.release(inner);
@@ -364,7 +364,7 @@ impl Inner {
                 if progress.is_none_or(|progress| progress.end.is_none()) {
                     // The leader has discarded this follower's progress since, so it needs a fresh
                     // position.
-                    return Err(ReplicaError::NameAgain);
+                    return Err(ReplicaError::ResendPosition);
                 }
             }
             FetchValidation::Serve => self.step(Input::Fetched {
@@ -377,8 +377,12 @@ impl Inner {
             }),
             FetchValidation::Diverging { epoch, end } => {
                 let high_watermark = self.replica.high_watermark();
-                let response =
-                    PartitionResponse::Diverging { high_watermark, log_start: log.start, epoch, end };
+                let response = PartitionResponse::Diverging {
+                    high_watermark,
+                    log_start: log.start,
+                    epoch,
+                    end,
+                };
                 return Ok(response);
             }
             FetchValidation::OutOfRange => {
@@ -389,7 +393,11 @@ impl Inner {
         self.partition_response(fetch, from)
     }
 
-    fn partition_response(&self, fetch: &ReplicaFetch, from: Option<Offset>) -> Result<PartitionResponse, ReplicaError> {
+    fn partition_response(
+        &self,
+        fetch: &ReplicaFetch,
+        from: Option<Offset>,
+    ) -> Result<PartitionResponse, ReplicaError> {
         let log = self.log.as_ref().ok_or(ReplicaError::NotLeader)?;
         let end = log.log_end_offset();
         let records = match from.filter(|from| *from != end) {
@@ -401,7 +409,7 @@ impl Inner {
             high_watermark: self.replica.high_watermark(),
             log_start: log.log_start_offset(),
             log_end: end,
-            spared_above: leader.and_then(|leader| leader.unneeded_above(fetch.claim.follower)),
+            unneeded_above: leader.and_then(|leader| leader.unneeded_above(fetch.claim.follower)),
             records,
         })
     }

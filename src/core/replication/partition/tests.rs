@@ -30,7 +30,7 @@ use purlin_base::types::{
     Sequence, TimestampMs, TopicName,
 };
 use purlin_storage::flush::FlushTarget;
-use purlin_storage::{AppendError, LogConfig, OpenHints, Origin, Shared};
+use purlin_storage::{AppendError, LogConfig, OpenHints, Origin, SharedResources};
 use std::collections::BTreeSet;
 use std::io;
 use std::path::Path;
@@ -85,16 +85,20 @@ impl Fixture {
 
     /// The partition on a disk that may hold it already, flushed up to the checkpoint.
     fn on(disk: MemoryDisk, flushed_checkpoint: Option<Offset>) -> Self {
-        let logs = Shared::with_basic_layout(Arc::new(disk.clone()), Path::new("/d"));
+        let logs = SharedResources::with_basic_layout(Arc::new(disk.clone()), Path::new("/d"));
         Self::sharing(disk, flushed_checkpoint, logs)
     }
 
     fn at(disk: MemoryDisk, flushed_checkpoint: Option<Offset>, version: MetadataVersion) -> Self {
-        let logs = Shared::new(Arc::new(disk.clone()), Path::new("/d"));
+        let logs = SharedResources::new(Arc::new(disk.clone()), Path::new("/d"));
         Self::sharing(disk, flushed_checkpoint, logs.gated(VersionGate::new(version)))
     }
 
-    fn sharing(disk: MemoryDisk, flushed_checkpoint: Option<Offset>, logs: Arc<Shared>) -> Self {
+    fn sharing(
+        disk: MemoryDisk,
+        flushed_checkpoint: Option<Offset>,
+        logs: Arc<SharedResources>,
+    ) -> Self {
         let shared: Arc<dyn purlin_base::env::disk::Disk> = Arc::new(disk.clone());
         let flusher = Flusher::manual();
         let heard = Arc::new(Heard::default());
@@ -128,7 +132,7 @@ impl Fixture {
     fn logged() -> Self {
         let disk = MemoryDisk::new();
         let dir = Path::new("/d");
-        let logs = Shared::new(Arc::new(disk.clone()), dir)
+        let logs = SharedResources::new(Arc::new(disk.clone()), dir)
             .gated(VersionGate::new(MetadataVersion::LATEST))
             .with_wal(
                 (Arc::new(disk.clone()), Arc::new(ManualClock::at(NOW))),
@@ -481,7 +485,10 @@ async fn whoever_reads_old_records_in_order_finds_the_next_piece_read() {
     load(1).await.expect("loads");
     let ahead = partition.read_ahead.take(&plan(2, bytes_max)).await.expect("read ahead");
     assert_eq!(ahead, load(2).await.expect("loads"), "the same as from the disk");
-    assert!(partition.read_ahead.take(&plan(3, bytes_max - 1)).await.is_none(), "more than is wanted");
+    assert!(
+        partition.read_ahead.take(&plan(3, bytes_max - 1)).await.is_none(),
+        "more than is wanted"
+    );
     assert_eq!(BatchIter::new(&load(3).await.expect("loads")).count(), 1);
 }
 

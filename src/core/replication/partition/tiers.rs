@@ -19,7 +19,7 @@ use purlin_base::types::point::Snapshot;
 use purlin_base::types::tier::Pointer;
 use purlin_base::types::{LeaderEpoch, Offset, TimestampMs};
 use purlin_storage::Log;
-use purlin_storage::compact::occupied::{Audience, Occupied, occupied};
+use purlin_storage::compact::occupied::{ReaderKind, VisibleBatches, without_empty_batches};
 use std::ops::Range;
 use tokio::time::{Instant, timeout_at};
 
@@ -84,7 +84,7 @@ impl TieredLog<'_> {
 
     /// As [`Reads::read`](super::Reads::read), but waits for the download of remote records.
     pub async fn read_loaded(self, request: ReadRequest) -> Result<ReadResult, Error> {
-        settled(|| match self.read_tiers(Inner::check_leader_read, request, Audience::Consumer) {
+        settled(|| match self.read_tiers(Inner::check_leader_read, request, ReaderKind::Consumer) {
             Ok((_, Some(loading))) => Err(loading),
             done => Ok(done.map(|(response, _)| response.joined())),
         })
@@ -119,7 +119,7 @@ impl TieredLog<'_> {
         self,
         check_read: ReadCheck,
         mut request: ReadRequest,
-        audience: Audience,
+        audience: ReaderKind,
     ) -> Result<(ReadResult, Option<Miss>), Error> {
         let mut without_records = None;
         let mut skips = 0;
@@ -151,15 +151,15 @@ impl TieredLog<'_> {
                 Err(loading) => return Ok((response, Some(loading))),
             };
             self.0.tiers.clear_fault(request.offset..batches.next);
-            match occupied(&batches.bytes, audience) {
-                Occupied::Some { batches: records, .. } => {
+            match without_empty_batches(&batches.bytes, audience) {
+                VisibleBatches::Some { batches: records, .. } => {
                     response.records = Records::Ready(records);
                     let is_committed = request.isolation == Isolation::ReadCommitted;
                     response.aborted = is_committed.then_some(batches.aborted);
                     return Ok((response, None));
                 }
-                Occupied::None { last, .. } => without_records = Some(last),
-                Occupied::Nothing => {}
+                VisibleBatches::None { last, .. } => without_records = Some(last),
+                VisibleBatches::Nothing => {}
             }
             if batches.next == request.offset || skips == EMPTY_BLOCKS_MAX {
                 response.records = Records::Ready(without_records.unwrap_or_default());

@@ -3,7 +3,9 @@
 //! A leader asks the coordinator about a batch without holding the lock. A [`TxnGuard`] taken
 //! before that, and checked with the append, detects a marker that landed in between.
 
-use super::late::{COMPARED_BYTES_MAX, Connection, Late, Moment, LastTransaction, Sender, Write};
+use super::late::{
+    COMPARED_BYTES_MAX, Connection, LastTransaction, LateRequest, Moment, Sender, Write,
+};
 use super::{Acks, Appended, Error, Inner, Partition};
 use bytes::Bytes;
 use purlin_base::env::spawn;
@@ -120,7 +122,7 @@ impl Transactions<'_> {
         guard: &mut TxnGuard,
         connection: &Connection,
         repeats: &dyn Fn(&Bytes) -> bool,
-    ) -> Result<(), Late> {
+    ) -> Result<(), LateRequest> {
         // The epoch and the sequence already order such a batch. Offset commits have no sequence.
         if guard.is_version_2 && guard.sequence.is_some() {
             return Ok(());
@@ -153,8 +155,13 @@ impl Transactions<'_> {
         };
         let write = Write { sender: connection.sender(), sequence: guard.sequence };
         guard.sender = Some(write.sender);
-        let result =
-            inner.writers.check((id, epoch), write, last_transaction, differs, self.0.clock.monotonic_ms());
+        let result = inner.writers.check(
+            (id, epoch),
+            write,
+            last_transaction,
+            differs,
+            self.0.clock.monotonic_ms(),
+        );
         result.inspect_err(|reason| connection.reject(*reason))
     }
 
@@ -180,7 +187,8 @@ impl Transactions<'_> {
                 return Err(Error::FencedEpoch);
             }
             if marker.bumps_epoch {
-                log.producer_state().check_bumped(marker.producer_id, marker.producer_epoch)?;
+                log.producer_state()
+                    .check_marker_bumps_epoch(marker.producer_id, marker.producer_epoch)?;
             }
             let was_open =
                 log.producer_state().is_in_transaction(marker.producer_id, marker.producer_epoch);

@@ -8,7 +8,7 @@ use purlin_base::types::pauses::PartitionPauses;
 use purlin_base::types::point::OffsetSnapshot;
 use purlin_base::types::tier::{Retention, TierConfig};
 use purlin_base::types::{LeaderEpoch, Offset};
-use purlin_storage::{Log, Position, Queueing};
+use purlin_storage::{Log, Queueing, SegmentPosition};
 use std::ops::Range;
 
 /// A leader's local log, measured against its topic's tiering configs.
@@ -41,7 +41,7 @@ impl Uploads<'_> {
         config: &TierConfig,
         pauses: &PartitionPauses,
         uploaded: Offset,
-        position: &mut Option<Position>,
+        position: &mut Option<SegmentPosition>,
     ) -> Result<LocalLog, Error> {
         let now = self.partition.clock.now();
         let inner = self.partition.lock();

@@ -14,7 +14,7 @@ use purlin_base::env::spawn;
 use purlin_base::types::mutant::Mutant;
 use purlin_base::types::{Offset, TimestampMs, TopicPartition};
 use purlin_storage::Log;
-use purlin_storage::compact::occupied::{Audience, Occupied, occupied};
+use purlin_storage::compact::occupied::{ReaderKind, VisibleBatches, without_empty_batches};
 
 /// A read-only view of a log, with the state that bounds what clients may see of it.
 pub(super) struct VisibleLog<'a> {
@@ -100,7 +100,7 @@ impl VisibleLog<'_> {
     pub(super) fn read(
         &self,
         request: ReadRequest,
-        audience: Audience,
+        audience: ReaderKind,
     ) -> Result<ReadResult, Error> {
         let log = self.log;
         let high_watermark = self.replica.high_watermark();
@@ -122,10 +122,10 @@ impl VisibleLog<'_> {
                     break Records::Cold(plan);
                 }
                 let Some(bytes) = plan.bytes_if_cached() else { break Records::Cold(plan) };
-                let (bytes, next) = match occupied(&bytes, audience) {
-                    Occupied::None { last, next } => (last, next),
-                    Occupied::Some { batches, .. } => break Records::Ready(batches),
-                    Occupied::Nothing => break Records::Ready(without_records),
+                let (bytes, next) = match without_empty_batches(&bytes, audience) {
+                    VisibleBatches::None { last, next } => (last, next),
+                    VisibleBatches::Some { batches, .. } => break Records::Ready(batches),
+                    VisibleBatches::Nothing => break Records::Ready(without_records),
                 };
                 match plan.read_on(log, next) {
                     Some(next_plan) => (plan, without_records) = (next_plan, bytes),

@@ -80,7 +80,8 @@ pub(super) fn on_response(
 ) {
     let log = state.log;
     let Role::Follower(follower) = &mut state.role else { return };
-    let is_other_epoch = follower.epoch != leader_epoch && !Mutant::AnswerOfOldEpochTaken.is_active();
+    let is_other_epoch =
+        follower.epoch != leader_epoch && !Mutant::AnswerOfOldEpochTaken.is_active();
     let is_other_offset = fetch_offset != log.end && !Mutant::AnswerFromElsewhereTaken.is_active();
     if is_other_epoch || is_other_offset {
         return;
@@ -111,7 +112,8 @@ pub(super) fn on_response(
             follower.matched = false;
             // The logs agree up to the end of their largest common epoch, in whichever log has less
             // of it (KIP-279). A follower without epochs takes the leader's offset.
-            let has_no_epochs = local.1 == Offset::NONE || Mutant::TruncateToLeaderEndAlone.is_active();
+            let has_no_epochs =
+                local.1 == Offset::NONE || Mutant::TruncateToLeaderEndAlone.is_active();
             let local_end = if has_no_epochs { log.end } else { local.1 };
             let to = end.min(local_end).min(log.end);
             effects.push(if to > log_start {

@@ -122,8 +122,10 @@ pub(super) fn consider_all(state: &mut State, effects: &mut Vec<Effect>) {
     }
     let staying = leader.isr.decided.iter().copied();
     let joining = leader.idle_joiners(log_end, high_watermark, commit_rule);
-    let new_isr =
-        staying.chain(joining).filter(|node| !leader.has_lost(*node, high_watermark)).collect_tree();
+    let new_isr = staying
+        .chain(joining)
+        .filter(|node| !leader.has_lost(*node, high_watermark))
+        .collect_tree();
     propose_changes(leader, new_isr, high_watermark, effects);
 }
 
@@ -172,8 +174,10 @@ pub(super) fn tick(state: &mut State, now_ms: i64, effects: &mut Vec<Effect>) {
     };
     let staying = leader.isr.decided.iter().copied().filter(|node| !is_lagging(node));
     let joining = leader.idle_joiners(log_end, high_watermark, commit_rule);
-    let new_isr =
-        staying.chain(joining).filter(|node| !leader.has_lost(*node, high_watermark)).collect_tree();
+    let new_isr = staying
+        .chain(joining)
+        .filter(|node| !leader.has_lost(*node, high_watermark))
+        .collect_tree();
     propose_changes(leader, new_isr, high_watermark, effects);
 }
 
@@ -229,7 +233,12 @@ impl Leader {
     /// The followers that could join but will not fetch again, because they have the whole log.
     /// Reaching the high watermark is not enough here: such a follower may have stopped fetching,
     /// and just have been removed for it.
-    fn idle_joiners(&self, log_end: Offset, high_watermark: Offset, commit_rule: CommitRule) -> Vec<NodeId> {
+    fn idle_joiners(
+        &self,
+        log_end: Offset,
+        high_watermark: Offset,
+        commit_rule: CommitRule,
+    ) -> Vec<NodeId> {
         let outside = self.followers.iter().filter(|(node, _)| !self.isr.decided.contains(node));
         outside
             .filter(|(_, progress)| {
@@ -241,7 +250,12 @@ impl Leader {
     }
 
     /// Whether a follower outside of the ISR has all that a member must have.
-    fn has_reached(&self, follower: NodeId, high_watermark: Offset, commit_rule: CommitRule) -> bool {
+    fn has_reached(
+        &self,
+        follower: NodeId,
+        high_watermark: Offset,
+        commit_rule: CommitRule,
+    ) -> bool {
         let Some(progress) = self.followers.get(&follower) else { return false };
         let reached = commit_rule.reached(progress.end, progress.flushed);
         let reached = reached.or(Mutant::JoinWithoutFetch.is_active().then_some(high_watermark));
@@ -291,7 +305,8 @@ fn send(
     lost: Vec<NodeId>,
     effects: &mut Vec<Effect>,
 ) {
-    let registration = |node: &NodeId| leader.followers.get(node).and_then(|progress| progress.broker_epoch);
+    let registration =
+        |node: &NodeId| leader.followers.get(node).and_then(|progress| progress.broker_epoch);
     let isr = new_isr.iter().map(|node| (*node, registration(node))).collect();
     effects.push(Effect::ProposeIsr(IsrProposal {
         leader_epoch: leader.epoch,

@@ -219,7 +219,10 @@ pub(super) fn lead(
             .collect_tree();
         // The controller refuses to add a stopping follower, but may accept it after its restart.
         let was_registered = |(node, updated): (&NodeId, &Progress)| {
-            leader.followers.get(node).is_some_and(|previous| previous.broker_epoch == updated.broker_epoch)
+            leader
+                .followers
+                .get(node)
+                .is_some_and(|previous| previous.broker_epoch == updated.broker_epoch)
         };
         leader.isr.refused &= followers.iter().all(was_registered);
         leader.followers = followers;

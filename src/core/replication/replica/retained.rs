@@ -25,7 +25,11 @@ impl State {
 
 /// Proposes an empty ELR if retained replicas hold up a commit. `tick_ms` is the time, if a tick
 /// causes the call.
-pub(super) fn release_if_blocking(state: &mut State, tick_ms: Option<i64>, effects: &mut Vec<Effect>) {
+pub(super) fn release_if_blocking(
+    state: &mut State,
+    tick_ms: Option<i64>,
+    effects: &mut Vec<Effect>,
+) {
     let is_waiting = |leader: &&Leader| {
         !leader.isr.elr.is_empty()
             && leader.isr.proposed.is_none()
@@ -34,7 +38,8 @@ pub(super) fn release_if_blocking(state: &mut State, tick_ms: Option<i64>, effec
     let Some(leader) = state.leader().filter(is_waiting) else { return };
     let end = state.log.end;
     let commit_rule = state.commit_rule();
-    let lacks = |progress: &&Progress| commit_rule.counted(progress.end, progress.flushed) < Some(end);
+    let lacks =
+        |progress: &&Progress| commit_rule.counted(progress.end, progress.flushed) < Some(end);
     let behind = || state.retained().filter_map(|node| leader.progress(node)).filter(lacks);
     if behind().next().is_none() || Mutant::RetainedNeverReleased.is_active() {
         return;

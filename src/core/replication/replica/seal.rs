@@ -113,8 +113,10 @@ impl HandoverState {
     pub(crate) fn close(&mut self, state: &State, now_ms: i64, span_ms: u32) -> Offset {
         let epoch = state.leader_epoch();
         let until_ms = now_ms + i64::from(span_ms);
-        self.write_block.take_if(|write_block| write_block.epoch != epoch || write_block.until_ms <= now_ms);
-        let write_block = self.write_block.get_or_insert(WriteBlock { epoch, end: state.log.end, until_ms });
+        self.write_block
+            .take_if(|write_block| write_block.epoch != epoch || write_block.until_ms <= now_ms);
+        let write_block =
+            self.write_block.get_or_insert(WriteBlock { epoch, end: state.log.end, until_ms });
         write_block.until_ms = write_block.until_ms.max(until_ms);
         write_block.end
     }
@@ -171,7 +173,8 @@ impl HandoverState {
     ) -> Drain {
         let (node, registration) = stopping_replica;
         with_leader(state, epoch, |leader| {
-            let previous = self.shutdown_seal.take().filter(|previous| previous.seal.epoch == epoch);
+            let previous =
+                self.shutdown_seal.take().filter(|previous| previous.seal.epoch == epoch);
             let is_retry = |previous: &&ShutdownSeal| {
                 previous.stopping_replicas.get(&node) >= Some(&registration)
                     && now_ms - previous.seal.at_ms < RETRY_MS
@@ -183,7 +186,8 @@ impl HandoverState {
             let new = LogEndMark { epoch, end: state.log.end, at_ms };
             let seal = previous.as_ref().filter(is_retry).map_or(new, |previous| previous.seal);
             let current = previous.filter(|previous| now_ms - previous.seal.at_ms < SEAL_MS);
-            let mut stopping_replicas = current.map(|previous| previous.stopping_replicas).unwrap_or_default();
+            let mut stopping_replicas =
+                current.map(|previous| previous.stopping_replicas).unwrap_or_default();
             let stopped = stopping_replicas.entry(node).or_insert(registration);
             *stopped = registration.max(*stopped);
             self.shutdown_seal = Some(ShutdownSeal { seal, stopping_replicas });
@@ -204,7 +208,8 @@ impl HandoverState {
             self.handed_over = lacking.iter().map(|(_, count)| end.plus(-count)).max();
             // An eligible replica may lead next. One that has left this leader in the minority may
             // still be copying its last records, and its clean stop will vouch for them.
-            let may_still_copy = self.is_in_minority && !Mutant::LastRecordsNotCollected.is_active();
+            let may_still_copy =
+                self.is_in_minority && !Mutant::LastRecordsNotCollected.is_active();
             let must_rejoin = lacking.is_empty() && !self.is_in_minority;
             let has_tail = (may_still_copy || must_rejoin) && state.high_watermark < end;
             let eligible = leader.followers().filter(|(node, progress)| {
@@ -253,8 +258,10 @@ impl HandoverState {
         if self.write_block.is_some_and(|write_block| now_ms() < write_block.until_ms) {
             return WriteAdmission::Paused;
         }
-        let shutdown_seal = self.shutdown_seal.as_ref().filter(|shutdown_seal| !shutdown_seal.is_over(state));
-        let seals = self.seal.into_iter().chain(shutdown_seal.map(|shutdown_seal| shutdown_seal.seal));
+        let shutdown_seal =
+            self.shutdown_seal.as_ref().filter(|shutdown_seal| !shutdown_seal.is_over(state));
+        let seals =
+            self.seal.into_iter().chain(shutdown_seal.map(|shutdown_seal| shutdown_seal.seal));
         let seal =
             seals.filter(|seal| seal.epoch == state.leader_epoch()).max_by_key(|seal| seal.at_ms);
         match seal.map(|seal| now_ms() - seal.at_ms) {

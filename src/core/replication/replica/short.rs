@@ -28,13 +28,13 @@ pub enum CommitInput {
 
 /// What a tally has done with an input.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Tallied {
+pub enum TallyOutcome {
     /// The tally keeps the input until the next step.
     Held,
     /// The input was not taken, as it may complete a commit. [`Tally::add`] it, and [`settle`].
     Due,
     /// The input was not taken, because it needs the slow path.
-    Irregular,
+    NeedsSlowPath,
 }
 
 /// How far each member of the ISR has come, including inputs that the state has yet to take.
@@ -88,8 +88,10 @@ impl Tally {
     }
 
     /// Holds `input` if it can wait for the next step.
-    pub fn hold(&mut self, input: CommitInput) -> Tallied {
-        let Some((member_index, position)) = self.admit(input) else { return Tallied::Irregular };
+    pub fn hold(&mut self, input: CommitInput) -> TallyOutcome {
+        let Some((member_index, position)) = self.admit(input) else {
+            return TallyOutcome::NeedsSlowPath;
+        };
         let is_ahead = |at: Option<usize>, previous: LogOffsets| {
             let LogOffsets { end, flushed } = if at == member_index { position } else { previous };
             self.commit_rule.counted(Some(end), Some(flushed)) > Some(self.high_watermark)
@@ -98,10 +100,10 @@ impl Tally {
         let commits = is_ahead(None, self.leader_position)
             && members.all(|(at, member)| is_ahead(Some(at), member.position));
         if commits && !Mutant::TallyHoldsCommit.is_active() {
-            return Tallied::Due;
+            return TallyOutcome::Due;
         }
         self.note(input, member_index, position);
-        Tallied::Held
+        TallyOutcome::Held
     }
 
     /// Takes `input` whether it can wait or not. Returns false if it needs the slow path.

@@ -65,7 +65,8 @@ pub(super) fn advance(state: &mut State, effects: &mut Vec<Effect>) {
     }
     let commit_rule = state.commit_rule();
     let log = state.log;
-    let leader_offset = commit_rule.counted(Some(log.end), Some(log.flushed)).unwrap_or(log.flushed);
+    let leader_offset =
+        commit_rule.counted(Some(log.end), Some(log.flushed)).unwrap_or(log.flushed);
     let lowest = if Mutant::AckBeforeFlush.is_active() { log.end } else { leader_offset };
     // The other members can only lower it, and there is nothing to withhold.
     let is_stuck =
@@ -95,7 +96,8 @@ pub(super) fn advance(state: &mut State, effects: &mut Vec<Effect>) {
         Some(lowest.min(counted?)).filter(|lowest| !is_stuck(*lowest))
     };
     let joining = joining.map(|(node, _)| node);
-    let lowest = leader.isr.maximal().chain(joining).chain(state.retained()).try_fold(lowest, lower);
+    let lowest =
+        leader.isr.maximal().chain(joining).chain(state.retained()).try_fold(lowest, lower);
     let Some(lowest) = lowest else { return };
     // Unflushed records may be lost, whatever the metadata says.
     let lowest = if commit_rule.is_cached { lowest } else { state.barrier.limit(lowest) };

@@ -90,8 +90,11 @@ impl<Req: WireRequest, Resp: WireResponse> Client<Req, Resp> {
             alarm,
             close_signal: close_signal.clone(),
         }));
-        let client =
-            Self { state: Arc::downgrade(&state), permits: Semaphore::new(CALLS_MAX), close_signal };
+        let client = Self {
+            state: Arc::downgrade(&state),
+            permits: Semaphore::new(CALLS_MAX),
+            close_signal,
+        };
         (client, poll_fn(move |cx| state.lock().poll(cx)))
     }
 

@@ -10,7 +10,7 @@ use crate::transport::{CloseSignal, Transport};
 use futures::future::BoxFuture;
 use futures::{SinkExt as _, StreamExt as _};
 use purlin_base::env::alarm::Alarm;
-use purlin_base::env::repoll::Signal;
+use purlin_base::env::repoll::RepollWaker;
 use purlin_base::env::spawn;
 use std::io::ErrorKind;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -42,7 +42,7 @@ pub(crate) struct Connection {
     /// in flight.
     unsent: usize,
     /// The waker of all calls.
-    signal: Arc<Signal>,
+    signal: Arc<RepollWaker>,
     alarm: Alarm,
 }
 
@@ -135,6 +135,6 @@ impl Future for Connection {
     type Output = ();
 
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
-        Arc::clone(&self.signal).turn(|| self.get_mut().advance(cx))
+        Arc::clone(&self.signal).run_poll(|| self.get_mut().advance(cx))
     }
 }

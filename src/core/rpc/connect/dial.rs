@@ -3,13 +3,13 @@
 //! Invariant: no call is sent here, so after any error the caller knows that its call was not
 //! carried out.
 
-use super::relay::{RelayRequest, Relay};
+use super::relay::{Relay, RelayRequest};
 use crate::Error;
 use crate::handshake::{
     self, Class, Hello, Identity, NoResponse, Reason, Refusal, VERSIONS, Welcome,
 };
 use crate::limits::{RPC_CONNECT_MS_MAX, RPC_PROBE_MS};
-use crate::protocol::Sighting;
+use crate::protocol::ProbedNode;
 use crate::tls::{self, Socket};
 use purlin_base::types::{ClusterId, IncarnationId, NodeId};
 use purlin_security::trust::Trust;
@@ -22,7 +22,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 /// The identity and address that this process gives to other nodes.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Own {
+pub struct LocalIdentity {
     /// Its cluster.
     pub cluster_id: ClusterId,
     /// Its node id.
@@ -35,7 +35,7 @@ pub struct Own {
 
 /// The result of a probe.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Alive {
+pub enum ProbeResponse {
     /// A node responds, of whatever cluster.
     Responds(Identity),
     /// Nothing listens there: the machine reported that the port is closed.
@@ -50,7 +50,7 @@ pub(crate) fn release() -> String {
 }
 
 /// The hello of a member of a cluster.
-pub(crate) fn member_hello(local: &Own, wanted: Option<NodeId>) -> Hello {
+pub(crate) fn member_hello(local: &LocalIdentity, wanted: Option<NodeId>) -> Hello {
     Hello {
         cluster_id: Some(local.cluster_id),
         node_id: Some(local.node_id),
@@ -100,7 +100,9 @@ pub(crate) async fn dial_by(
     relay_route: RelayRoute<'_>,
 ) -> Result<(Socket, Welcome), Error> {
     match exchange_hello_in_time(address, class, hello, trust, relay_route).await? {
-        (socket, Ok(welcome)) => check_welcome(address, hello, welcome).map(|welcome| (socket, welcome)),
+        (socket, Ok(welcome)) => {
+            check_welcome(address, hello, welcome).map(|welcome| (socket, welcome))
+        }
         (_, Err(refusal)) => Err(refused(address, hello, refusal)),
     }
 }
@@ -125,33 +127,36 @@ pub(crate) async fn exchange_hello_in_time(
 ) -> Result<HelloOutcome, Error> {
     let limit_ms = RPC_CONNECT_MS_MAX * if relay_route.is_some() { 2 } else { 1 };
     let until = Instant::now() + Duration::from_millis(limit_ms);
-    let reason = match timeout_at(until, exchange_hello(address, class, hello, trust, relay_route, until)).await {
-        Ok(Ok(hello_outcome)) => return Ok(hello_outcome),
-        Err(_) => format!("no response within {limit_ms} ms"),
-        Ok(Err(HelloError::Connect(error))) => describe_io_error(&error),
-        Ok(Err(HelloError::Untrusted(reason))) => reason,
-        Ok(Err(HelloError::Closed(error))) => format!(
-            "the TLS handshake was cut off ({}); if that node serves, and is not secure yet, \
+    let reason =
+        match timeout_at(until, exchange_hello(address, class, hello, trust, relay_route, until))
+            .await
+        {
+            Ok(Ok(hello_outcome)) => return Ok(hello_outcome),
+            Err(_) => format!("no response within {limit_ms} ms"),
+            Ok(Err(HelloError::Connect(error))) => describe_io_error(&error),
+            Ok(Err(HelloError::Untrusted(reason))) => reason,
+            Ok(Err(HelloError::Closed(error))) => format!(
+                "the TLS handshake was cut off ({}); if that node serves, and is not secure yet, \
              start this one with --allow-plaintext",
-            describe_io_error(&error)
-        ),
-        Ok(Err(HelloError::Response(NoResponse::Nothing(error)))) => format!(
-            "it closed the connection without a response ({}); \
+                describe_io_error(&error)
+            ),
+            Ok(Err(HelloError::Response(NoResponse::Nothing(error)))) => format!(
+                "it closed the connection without a response ({}); \
              if that goes on, it may not be a node's rpc port",
-            describe_io_error(&error)
-        ),
-        Ok(Err(HelloError::Response(NoResponse::Other(reason)))) => {
-            return Err(Error::NotANode { address: address.to_owned(), reason });
-        }
-        Ok(Err(HelloError::Response(NoResponse::TooNew))) => {
-            return Err(Error::ProtocolVersion {
-                address: address.to_owned(),
-                theirs: "newer than this release knows".to_owned(),
-                ours: describe_versions(VERSIONS),
-                ours_is_older: true,
-            });
-        }
-    };
+                describe_io_error(&error)
+            ),
+            Ok(Err(HelloError::Response(NoResponse::Other(reason)))) => {
+                return Err(Error::NotANode { address: address.to_owned(), reason });
+            }
+            Ok(Err(HelloError::Response(NoResponse::TooNew))) => {
+                return Err(Error::ProtocolVersion {
+                    address: address.to_owned(),
+                    theirs: "newer than this release knows".to_owned(),
+                    ours: describe_versions(VERSIONS),
+                    ours_is_older: true,
+                });
+            }
+        };
     Err(Error::Unreachable { address: address.to_owned(), reason })
 }
 
@@ -296,7 +301,11 @@ pub(crate) fn refused(address: &str, hello: &Hello, refusal: Refusal) -> Error {
         }
         (Some(Reason::Version), _, _) => Error::ProtocolVersion {
             address,
-            theirs: format!("{} (release {})", describe_versions(refusal.versions), refusal.identity.version),
+            theirs: format!(
+                "{} (release {})",
+                describe_versions(refusal.versions),
+                refusal.identity.version
+            ),
             ours: format!("{} (release {})", describe_versions(hello.versions), hello.release),
             ours_is_older: refusal.versions.1 > hello.versions.1,
         },
@@ -326,17 +335,17 @@ pub async fn identify(address: &str, trust: Option<&Trust>) -> Result<Identity, 
 /// The process at `address`, also if it refuses the connection. An address that drops packets costs
 /// little time, while a busy process that has accepted the connection gets `RPC_CONNECT_MS_MAX`.
 pub async fn who_responds(address: &str, trust: Option<&Trust>) -> Option<Identity> {
-    Some(sight(address, trust).await?.identity)
+    Some(probe_stage(address, trust).await?.identity)
 }
 
 /// As [`who_responds`], with what the process's protocol versions say about it.
-pub async fn sight(address: &str, trust: Option<&Trust>) -> Option<Sighting> {
+pub async fn probe_stage(address: &str, trust: Option<&Trust>) -> Option<ProbedNode> {
     let hello = anonymous_hello(IncarnationId::ZERO, "");
     let connected_by = Instant::now() + Duration::from_millis(2 * RPC_PROBE_MS);
     let exchange = exchange_hello(address, Class::Probe, &hello, trust, None, connected_by);
     let within = Duration::from_millis(RPC_CONNECT_MS_MAX);
     let (_, response) = timeout(within, exchange).await.ok()?.ok()?;
-    Some(Sighting::of(response))
+    Some(ProbedNode::of(response))
 }
 
 /// The node at `address`, if it accepts plaintext. An error if no node listens there.
@@ -353,30 +362,30 @@ pub(crate) async fn plaintext_node(address: &str) -> Result<Option<NodeId>, Erro
 
 /// Checks which node is at `address`, within `RPC_PROBE_MS`, or twice that for the round trips of
 /// TLS.
-pub(crate) async fn probe(address: &str, trust: Option<&Trust>) -> Alive {
+pub(crate) async fn probe(address: &str, trust: Option<&Trust>) -> ProbeResponse {
     let time_limit = Duration::from_millis(RPC_PROBE_MS) * if trust.is_some() { 2 } else { 1 };
     let until = Instant::now() + time_limit;
-    timeout(time_limit, probe_now(address, trust, until)).await.unwrap_or(Alive::Unknown)
+    timeout(time_limit, probe_now(address, trust, until)).await.unwrap_or(ProbeResponse::Unknown)
 }
 
-async fn probe_now(address: &str, trust: Option<&Trust>, until: Instant) -> Alive {
+async fn probe_now(address: &str, trust: Option<&Trust>, until: Instant) -> ProbeResponse {
     let hello = anonymous_hello(IncarnationId::ZERO, "");
     // A dying process resets the connections that wait to be accepted, and only the next attempt is
     // refused. So a reset is retried.
     for _ in 0..3 {
         match exchange_hello(address, Class::Probe, &hello, trust, None, until).await {
-            Ok((_, response)) => return Alive::Responds(identity_in(&response).clone()),
+            Ok((_, response)) => return ProbeResponse::Responds(identity_in(&response).clone()),
             Err(HelloError::Connect(error)) => match error.kind() {
-                io::ErrorKind::ConnectionRefused => return Alive::Refused,
+                io::ErrorKind::ConnectionRefused => return ProbeResponse::Refused,
                 io::ErrorKind::ConnectionReset | io::ErrorKind::BrokenPipe => continue,
-                _ => return Alive::Unknown,
+                _ => return ProbeResponse::Unknown,
             },
             Err(HelloError::Closed(_) | HelloError::Response(NoResponse::Nothing(_))) => {}
-            Err(_) => return Alive::Unknown,
+            Err(_) => return ProbeResponse::Unknown,
         }
         tokio::time::sleep(probe_pause()).await;
     }
-    Alive::Unknown
+    ProbeResponse::Unknown
 }
 
 fn probe_pause() -> Duration {
@@ -400,7 +409,8 @@ pub(crate) async fn detect_kafka_port(address: &str, error: Error) -> Error {
 
 async fn speaks_kafka(address: &str) -> bool {
     // ApiVersions, version 0, correlation id "PRLN", no client id.
-    const API_VERSIONS_REQUEST: [u8; 14] = [0, 0, 0, 10, 0, 18, 0, 0, b'P', b'R', b'L', b'N', 0xff, 0xff];
+    const API_VERSIONS_REQUEST: [u8; 14] =
+        [0, 0, 0, 10, 0, 18, 0, 0, b'P', b'R', b'L', b'N', 0xff, 0xff];
     let until = Instant::now() + Duration::from_millis(RPC_CONNECT_MS_MAX);
     let Ok(mut socket) = connect(address, until).await else { return false };
     let mut response = [0; 8];

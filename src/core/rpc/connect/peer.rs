@@ -5,19 +5,21 @@
 //! - A call is retried only if it was never sent, so this module delivers no call twice.
 
 use super::dial::{dial_by, member_hello, probe};
-use super::relay::{self, RelayRequest, Relay};
+use super::relay::{self, Relay, RelayRequest};
 use crate::handshake::{Class, Hello, Identity};
 use crate::limits::{
     RPC_BACKOFF_MS_MAX, RPC_BACKOFF_MS_MIN, RPC_CALLS_PER_CONNECTION_MAX, RPC_DEADLINE_MS_MAX,
 };
-use crate::live::{ConnectionSlot, ConnectionTable, CLOSED_LOCALLY};
+use crate::live::{CLOSED_LOCALLY, ConnectionSlot, ConnectionTable};
 use crate::service::{
     Call, CallResponse, ClusterRequest, ClusterResponse, RaftRequest, RaftResponse, ReplicaRequest,
     ReplicaResponse, Ticket, WireRequest, WireResponse, context_until,
 };
 use crate::tls::Socket;
 use crate::transport::{CloseSignal, Transport};
-use crate::{Alive, Error, Own, Payload, Service, bulk, frame_bytes_max, replica};
+use crate::{
+    Error, LocalIdentity, Payload, ProbeResponse, Service, bulk, frame_bytes_max, replica,
+};
 use futures::FutureExt as _;
 use purlin_base::env::backoff::Backoff;
 use purlin_base::env::sync::Mutex;
@@ -53,7 +55,7 @@ pub(crate) struct Slot<Req, Resp> {
     pub(crate) node: NodeId,
     pub(crate) address: String,
     class: Class,
-    local: Arc<Own>,
+    local: Arc<LocalIdentity>,
     connection_table: Arc<ConnectionTable>,
     relay: Option<Arc<Relay>>,
     state: Mutex<State<Req, Resp>>,
@@ -150,7 +152,11 @@ impl<Req: WireRequest, Resp: WireResponse> Slot<Req, Resp> {
                 ConnectStep::Use(link) => return Ok(link),
                 ConnectStep::Await(mut outcome) => {
                     // All waiting calls share one attempt to connect.
-                    return match outcome.wait_for(Option::is_some).await.map(|result| result.clone()) {
+                    return match outcome
+                        .wait_for(Option::is_some)
+                        .await
+                        .map(|result| result.clone())
+                    {
                         Ok(Some(dialled)) => dialled,
                         _ => Err(self.unreachable("the attempt to connect was given up")),
                     };
@@ -228,10 +234,19 @@ impl<Req: WireRequest, Resp: WireResponse> Slot<Req, Resp> {
         let trust = self.connection_table.trust.as_deref();
         let relay = self.relay.as_deref().filter(|_| is_relayed);
         let relay_route = relay.map(|relay| (relay, RelayRequest::new(self.node, self.class)));
-        let (socket, welcome) = dial_by(&self.address, self.class, &hello, trust, relay_route).await?;
+        let (socket, welcome) =
+            dial_by(&self.address, self.class, &hello, trust, relay_route).await?;
         let close_signal = CloseSignal::default();
         let incarnation = welcome.identity.incarnation;
-        let slot = claim(&self.connection_table, self.node, incarnation, &self.address, self.class, &close_signal).await;
+        let slot = claim(
+            &self.connection_table,
+            self.node,
+            incarnation,
+            &self.address,
+            self.class,
+            &close_signal,
+        )
+        .await;
         let slot = slot.map_err(|reason| Error::Refused {
             address: self.address.clone(),
             reason: format!("two processes are node {}: {reason}", self.node),
@@ -263,7 +278,8 @@ impl<Req: WireRequest, Resp: WireResponse> Slot<Req, Resp> {
                     .map_err(|_| self.unreachable("no connection before the deadline"))??,
             };
             let outcome =
-                call_over(&link.channel, &self.address, &payload, until, to_request, from_response).await;
+                call_over(&link.channel, &self.address, &payload, until, to_request, from_response)
+                    .await;
             match outcome {
                 // The connection was lost unnoticed, and this call was never sent, so a retry is
                 // safe.
@@ -298,7 +314,8 @@ impl<Req, Resp> Default for PeerSlots<Req, Resp> {
 
 /// What a slot needs to connect: the identity, the connection table and the routes. Without routes
 /// it always connects directly.
-pub(crate) type DialContext<'a> = (&'a Arc<Own>, &'a Arc<ConnectionTable>, Option<&'a Arc<Relay>>);
+pub(crate) type DialContext<'a> =
+    (&'a Arc<LocalIdentity>, &'a Arc<ConnectionTable>, Option<&'a Arc<Relay>>);
 
 impl<Req: WireRequest, Resp: WireResponse> PeerSlots<Req, Resp> {
     /// Returns the node's slot. If the node's address has changed, a new slot replaces the old one,
@@ -373,12 +390,13 @@ pub(crate) async fn claim(
 ) -> Result<ConnectionSlot, String> {
     // The claim is repeated, because another incarnation may register during the probe.
     for _ in 0..3 {
-        let competitor = match connection_table.claim(node, incarnation, rpc, class, close_signal.clone()) {
-            Ok(slot) => return Ok(slot),
-            Err(competitor) => competitor,
-        };
+        let competitor =
+            match connection_table.claim(node, incarnation, rpc, class, close_signal.clone()) {
+                Ok(slot) => return Ok(slot),
+                Err(competitor) => competitor,
+            };
         match probe(&competitor.rpc, connection_table.trust.as_deref()).await {
-            Alive::Responds(identity)
+            ProbeResponse::Responds(identity)
                 if identity.incarnation == competitor.incarnation && identity.node_id == node =>
             {
                 return Err(format!("{DUPLICATE} {}", competitor.rpc));
@@ -398,8 +416,9 @@ pub(crate) fn start_client<Req: WireRequest, Resp: WireResponse>(
 ) -> Channel<Req, Resp> {
     let transport = Transport::new(socket, frame_bytes_max(class), close_signal.clone());
     let (client, dispatch) = if class == Class::Bulk {
-        let transport = transport
-            .with_frame_semaphore(slot.as_ref().map(ConnectionSlot::frame_semaphore).unwrap_or_default());
+        let transport = transport.with_frame_semaphore(
+            slot.as_ref().map(ConnectionSlot::frame_semaphore).unwrap_or_default(),
+        );
         let (client, dispatch) = bulk::Client::new(transport, close_signal.clone());
         (Channel::Bulk(client), dispatch.boxed())
     } else {
@@ -464,7 +483,9 @@ pub(crate) async fn call_over<Req: WireRequest, Resp: WireResponse>(
         Ok(Err(RpcError::Server(error))) => {
             Err(Error::Declined { address: address.to_owned(), reason: error.detail })
         }
-        Ok(Err(RpcError::DeadlineExceeded)) | Err(_) => Err(to_error(&ticket, "the deadline passed")),
+        Ok(Err(RpcError::DeadlineExceeded)) | Err(_) => {
+            Err(to_error(&ticket, "the deadline passed"))
+        }
         Ok(Err(_)) => Err(to_error(&ticket, "the connection was lost")),
     }
 }

@@ -24,7 +24,7 @@ use crate::limits::RPC_ADDRESS_BYTES_MAX;
 use crate::limits::links::RELAYS_MAX;
 use crate::live::ConnectionTable;
 use crate::service::{ClusterRequest, ClusterResponse};
-use crate::{Declined, Own};
+use crate::{Declined, LocalIdentity};
 use futures::future::BoxFuture;
 use purlin_base::env::rng;
 use purlin_base::env::sync::Mutex;
@@ -77,7 +77,7 @@ impl RelayRequest {
 /// The routes of one node, and the tickets that it has issued.
 #[derive(Debug)]
 pub(crate) struct Relay {
-    local: Arc<Own>,
+    local: Arc<LocalIdentity>,
     connection_table: Arc<ConnectionTable>,
     /// Connections that are never relayed.
     pub(crate) direct: PeerSlots<ClusterRequest, ClusterResponse>,
@@ -86,7 +86,10 @@ pub(crate) struct Relay {
 }
 
 impl Relay {
-    pub(crate) fn new(local: Arc<Own>, connection_table: Arc<ConnectionTable>) -> Arc<Self> {
+    pub(crate) fn new(
+        local: Arc<LocalIdentity>,
+        connection_table: Arc<ConnectionTable>,
+    ) -> Arc<Self> {
         let routes = Mutex::default();
         let tickets = Mutex::default();
         Arc::new(Self { local, connection_table, direct: PeerSlots::default(), routes, tickets })
@@ -94,7 +97,12 @@ impl Relay {
 
     /// Control calls to `node` on a connection that is never relayed.
     pub(crate) fn direct(&self, node: NodeId, address: &str) -> ControlPeer {
-        ControlPeer(self.direct.of(node, address, Class::Control, (&self.local, &self.connection_table, None)))
+        ControlPeer(self.direct.of(
+            node,
+            address,
+            Class::Control,
+            (&self.local, &self.connection_table, None),
+        ))
     }
 
     /// The node that connections to `target` go through, if any.
@@ -168,12 +176,16 @@ impl Relay {
         let (ticket, _) = read_preface(socket).await?;
         let issued = self.tickets.lock().remove(&ticket);
         let issued = issued.filter(|(valid_until, _)| *valid_until > Instant::now());
-        let (_, relay_request) = issued.ok_or_else(|| io::Error::other("its relay ticket is not valid"))?;
+        let (_, relay_request) =
+            issued.ok_or_else(|| io::Error::other("its relay ticket is not valid"))?;
         let mut onward = None;
         if relay_request.target != self.local.node_id {
             let left = relay_request.relays_left.min(RELAYS_MAX).checked_sub(1);
             let relays_left = left.ok_or_else(|| io::Error::other("the route is too long"))?;
-            onward = Some((self.connect(RelayRequest { relays_left, ..relay_request }, until).await?, relay_request));
+            onward = Some((
+                self.connect(RelayRequest { relays_left, ..relay_request }, until).await?,
+                relay_request,
+            ));
         }
         socket.write_u8(0).await?;
         Ok(onward)

@@ -3,7 +3,7 @@
 use super::*;
 use crate::connect::dial;
 use crate::handshake::{self, Class, Hello, Identity, Reason, Refusal, Welcome};
-use crate::{Alive, Error, admit, identify};
+use crate::{Error, ProbeResponse, admit, identify};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
@@ -65,7 +65,7 @@ async fn the_newest_common_version_is_spoken_and_none_is_refused_by_name() {
 
 #[tokio::test]
 async fn an_older_release_is_a_peer_only_at_the_previous_metadata_version() {
-    use crate::{Protocol, Stage, sight};
+    use crate::{Protocol, Stage, probe_stage};
     use purlin_base::types::version::{MetadataVersion, VersionGate};
 
     let server = node(1, 1).await;
@@ -86,7 +86,7 @@ async fn an_older_release_is_a_peer_only_at_the_previous_metadata_version() {
         assert_eq!(server.pool.older_caller().is_none(), is_peer, "{protocol:?}");
         say(&server.address, Class::Raft, &hello).await.expect("this release is a peer");
         say(&server.address, Class::Probe, &probe).await.expect("every release may probe");
-        assert_eq!(sight(&server.address, None).await.expect("it responds").stage, stage);
+        assert_eq!(probe_stage(&server.address, None).await.expect("it responds").stage, stage);
     }
 }
 
@@ -120,7 +120,8 @@ async fn outsiders_may_ask_who_is_there_and_for_admission_but_not_for_records_or
     // On a control connection, too, only admission is answered.
     let (socket, _) =
         dial::dial(&server.address, Class::Control, &nobody, None).await.expect("let in");
-    let channel = crate::connect::peer::start_client(socket, Class::Control, Default::default(), None);
+    let channel =
+        crate::connect::peer::start_client(socket, Class::Control, Default::default(), None);
     let request = Payload::encode(&1u64);
     let response = crate::connect::peer::call_over(
         &channel,
@@ -227,16 +228,16 @@ async fn a_peer_that_lies_about_its_version_or_identity_is_not_believed() {
 async fn a_probe_tells_a_living_process_from_a_closed_port_and_from_silence() {
     let server = node(1, 1).await;
     let pool = caller(2, 2);
-    assert_eq!(pool.probe(&server.address).await, Alive::Responds(server.pool.identity()));
+    assert_eq!(pool.probe(&server.address).await, ProbeResponse::Responds(server.pool.identity()));
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("binds");
     let address = listener.local_addr().expect("bound").to_string();
     // The kernel takes the connection; nobody answers, as with a stopped process.
-    assert_eq!(pool.probe(&address).await, Alive::Unknown);
+    assert_eq!(pool.probe(&address).await, ProbeResponse::Unknown);
     drop(listener);
-    assert_eq!(pool.probe(&address).await, Alive::Refused);
-    assert_eq!(pool.probe("no-such-host.invalid:9192").await, Alive::Unknown);
+    assert_eq!(pool.probe(&address).await, ProbeResponse::Refused);
+    assert_eq!(pool.probe("no-such-host.invalid:9192").await, ProbeResponse::Unknown);
     let http = responds_with(b"HTTP/1.1 400 Bad Request\r\n\r\n").await;
-    assert_eq!(pool.probe(&http).await, Alive::Unknown);
+    assert_eq!(pool.probe(&http).await, ProbeResponse::Unknown);
 }
 
 #[test]

@@ -14,12 +14,15 @@ use super::replica::{
     FetchPartition, FetchRequest, FetchResponse, Fetched, FetchedPartition, Report, ReportResponse,
 };
 use super::{
-    Caller, ControlHandler, Declined, Handlers, Own, Payload, Pool, RaftHandler, ReplicaHandler,
-    Server,
+    Caller, ControlHandler, Declined, Handlers, LocalIdentity, Payload, Pool, RaftHandler,
+    ReplicaHandler, Server,
 };
 use bytes::Bytes;
 use purlin_base::env::{shutdown, spawn};
-use purlin_base::types::{BrokerEpoch, ClusterId, IncarnationId, LeaderEpoch, NodeId, Offset, PartitionId, PartitionIndex, TopicId};
+use purlin_base::types::{
+    BrokerEpoch, ClusterId, IncarnationId, LeaderEpoch, NodeId, Offset, PartitionId,
+    PartitionIndex, TopicId,
+};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -109,7 +112,7 @@ impl ReplicaHandler for TestService {
                 log_start: Offset::ZERO,
                 record_bytes: records.len() as u32,
                 diverging: None,
-                spared_above: None,
+                unneeded_above: None,
             }),
         };
         FetchResponse {
@@ -137,8 +140,8 @@ impl ReplicaHandler for TestService {
     }
 }
 
-fn own(cluster: u8, node: i32, incarnation: u8, rpc: &str) -> Own {
-    Own {
+fn own(cluster: u8, node: i32, incarnation: u8, rpc: &str) -> LocalIdentity {
+    LocalIdentity {
         cluster_id: ClusterId([cluster; 16]),
         node_id: NodeId(node),
         incarnation: IncarnationId([incarnation; 16]),

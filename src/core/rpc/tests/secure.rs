@@ -1,8 +1,8 @@
 //! Mutual TLS between nodes, and joins.
 
 use super::*;
-use crate::{Alive, Error, admit, enrol, identify, offer};
-use purlin_security::trust::join::Pass;
+use crate::{Error, ProbeResponse, admit, enrol, identify, offer};
+use purlin_security::trust::join::JoinCredential;
 use purlin_security::trust::{Issuance, Keyring, Source, Token, Trust, now_s};
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -55,7 +55,7 @@ async fn calls_larger_than_the_tls_buffer_pass_in_both_directions() {
     let request = Payload::encode(&()).with_raw(raw.clone());
     let response = pool.raft(NodeId(1), &server.address).install_snapshot(request, LONG).await;
     assert!(response.unwrap().raw().concat() == raw.concat());
-    assert_ne!(pool.probe(&server.address).await, Alive::Refused);
+    assert_ne!(pool.probe(&server.address).await, ProbeResponse::Refused);
     assert_eq!(pool.identify(&server.address).await.unwrap().node_id, NodeId(1));
 }
 
@@ -126,7 +126,7 @@ async fn plaintext_is_used_only_if_allowed() {
 async fn a_token_gets_the_ca_only_from_the_cluster_that_it_pins() {
     let cluster = Secured::new();
     let server = serve(cluster.trust(Some(1))).await;
-    let token = |keyring: &Keyring| Pass::Token(Token::issue(keyring, now_s() + 600));
+    let token = |keyring: &Keyring| JoinCredential::Token(Token::issue(keyring, now_s() + 600));
     let keyring = enrol(&server.address, &token(&cluster.keyring)).await.unwrap();
     assert_eq!(keyring.revision(), cluster.keyring.revision());
     let error = enrol(&server.address, &token(&Secured::new().keyring)).await.unwrap_err();

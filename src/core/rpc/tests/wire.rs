@@ -147,7 +147,7 @@ fn golden_replica_payloads() {
                     log_start: Offset(1),
                     record_bytes: 3,
                     diverging: Some((LeaderEpoch(2), Offset(4))),
-                    spared_above: Some(Offset(6)),
+                    unneeded_above: Some(Offset(6)),
                 }),
             },
             FetchedPartition {
@@ -203,7 +203,7 @@ fn record_bytes_must_be_as_many_as_were_named() {
                     log_start: Offset(0),
                     record_bytes,
                     diverging: None,
-                    spared_above: None,
+                    unneeded_above: None,
                 }),
             })
             .collect(),

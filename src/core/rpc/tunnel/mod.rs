@@ -31,7 +31,7 @@ use tokio::runtime::Handle;
 
 /// The protocol of a delegated connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Carries {
+pub enum DelegatedProtocol {
     Kafka = 1,
     /// One request of the HTTP port.
     Http = 2,
@@ -40,7 +40,7 @@ pub enum Carries {
 /// Serves delegated connections.
 pub trait Delegate: Send + Sync {
     /// Dropping `pipe` refuses the connection.
-    fn accept(self: Arc<Self>, protocol: Carries, caller: Session, pipe: Pipe);
+    fn accept(self: Arc<Self>, protocol: DelegatedProtocol, caller: Session, pipe: Pipe);
 }
 
 /// An attempt to open a tunnel, which all waiting callers share.
@@ -57,11 +57,11 @@ pub(super) fn is_requested(class: Class, hello: &Hello) -> bool {
     class == Class::Probe && hello.cluster_id.is_some() && hello.node_id.is_some()
 }
 
-/// The first message of a stream: its `Carries`, and the caller's user name, address and listener.
+/// The first message of a stream: its `DelegatedProtocol`, and the caller's user name, address and listener.
 type Opening = (u8, String, IpAddr, String);
 
 /// The groups follow the opening only if the caller has any.
-fn encode(protocol: Carries, caller: &Session) -> Bytes {
+fn encode(protocol: DelegatedProtocol, caller: &Session) -> Bytes {
     let Session { principal, address, listener, groups } = caller;
     let opening = (protocol as u8, principal.name(), address, &**listener);
     let payload = match groups.is_none() {
@@ -71,12 +71,13 @@ fn encode(protocol: Carries, caller: &Session) -> Bytes {
     payload.into_parts().0
 }
 
-fn decode(opening: Bytes) -> Option<(Carries, Session)> {
+fn decode(opening: Bytes) -> Option<(DelegatedProtocol, Session)> {
     let payload = Payload::from_parts(opening, Vec::new());
     let plain = payload.decode::<Opening>().map(|opening| (opening, TokenGroups::default()));
     let ((protocol, user, address, listener), groups) = plain.or_else(|_| payload.decode()).ok()?;
-    let protocol =
-        [Carries::Kafka, Carries::Http].into_iter().find(|kind| *kind as u8 == protocol)?;
+    let protocol = [DelegatedProtocol::Kafka, DelegatedProtocol::Http]
+        .into_iter()
+        .find(|kind| *kind as u8 == protocol)?;
     Some((
         protocol,
         Session { principal: Principal::user(&user), address, listener: listener.into(), groups },
@@ -84,7 +85,7 @@ fn decode(opening: Bytes) -> Option<(Carries, Session)> {
 }
 
 impl Tunnels {
-    pub(super) fn accept(&self, protocol: Carries, caller: Session, pipe: Pipe) {
+    pub(super) fn accept(&self, protocol: DelegatedProtocol, caller: Session, pipe: Pipe) {
         if let Some(delegate) = self.delegate.get().and_then(Weak::upgrade) {
             delegate.accept(protocol, caller, pipe);
         }
@@ -115,7 +116,7 @@ impl Tunnels {
         (identity, connection_table, relay): DialContext<'_>,
         (node, address): (NodeId, String),
         runtime: &Handle,
-        protocol: Carries,
+        protocol: DelegatedProtocol,
         caller: &Session,
     ) -> Result<Pipe, String> {
         let dialling = {
@@ -130,7 +131,9 @@ impl Tunnels {
                 let task_close_signal = close_signal.clone();
                 let task = spawn::spawn("tunnel connect", async move {
                     let dial_context = (&identity, &connection_table, relay.as_ref());
-                    dial(dial_context, node, &address, &task_close_signal).await.inspect_err(|_| streams::close(&task_close_signal))
+                    dial(dial_context, node, &address, &task_close_signal)
+                        .await
+                        .inspect_err(|_| streams::close(&task_close_signal))
                 });
                 let stopped = || Err("this node is stopping".to_owned());
                 (
@@ -156,14 +159,16 @@ async fn dial(
     address: &str,
     close_signal: &CloseSignal,
 ) -> Result<Arc<Tunnel>, String> {
-    let hello = Hello { versions: connection_table.versions(), ..member_hello(identity, Some(node)) };
+    let hello =
+        Hello { versions: connection_table.versions(), ..member_hello(identity, Some(node)) };
     let trust = connection_table.trust.as_deref();
     let relay = relay.filter(|relay| relay.via(node).is_some());
     let relay_route = relay.map(|relay| (&**relay, RelayRequest::new(node, Class::Bulk)));
     let dialled = dial_by(address, Class::Probe, &hello, trust, relay_route).await;
     let (socket, welcome) = dialled.map_err(|error| error.to_string())?;
     let incarnation = welcome.identity.incarnation;
-    let slot = claim(connection_table, node, incarnation, address, Class::Bulk, close_signal).await?;
+    let slot =
+        claim(connection_table, node, incarnation, address, Class::Bulk, close_signal).await?;
     let (tunnel, outbox) = Tunnel::new(close_signal.clone());
     let task_tunnel = Arc::clone(&tunnel);
     spawn::spawn("tunnel", async move {
@@ -182,14 +187,14 @@ mod tests {
         let user = "u".repeat(4096);
         let plain = Session::new(Principal::user(&user), [10, 0, 0, 1].into(), "http".into());
         let old = Payload::encode(&(1_u8, &user, plain.address, "http")).into_parts().0;
-        assert_eq!(encode(Carries::Kafka, &plain), old);
+        assert_eq!(encode(DelegatedProtocol::Kafka, &plain), old);
         let names = Vec::from_iter((0..2000).map(|number| format!("{number:040}")));
         let most = TokenGroups::new(names.iter().map(String::as_str), false);
         for groups in [TokenGroups::default(), TokenGroups::new([], true), most] {
             let caller = Session { groups, ..plain.clone() };
-            let opening = encode(Carries::Http, &caller);
+            let opening = encode(DelegatedProtocol::Http, &caller);
             assert!(opening.len() <= Pipe::CHUNK_BYTES_MAX);
-            assert_eq!(decode(opening), Some((Carries::Http, caller)));
+            assert_eq!(decode(opening), Some((DelegatedProtocol::Http, caller)));
         }
     }
 }

@@ -80,7 +80,13 @@ impl Tunnel {
         let next_stream = AtomicU64::new(1);
         let silent_intervals = AtomicU32::new(0);
         (
-            Arc::new(Self { outbox, streams: Mutex::default(), next_stream, silent_intervals, close_signal }),
+            Arc::new(Self {
+                outbox,
+                streams: Mutex::default(),
+                next_stream,
+                silent_intervals,
+                close_signal,
+            }),
             frames,
         )
     }

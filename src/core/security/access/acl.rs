@@ -262,7 +262,8 @@ pub(super) enum Hosts {
 
 impl Hosts {
     pub(super) fn parse(host: &str) -> Self {
-        let single_address = || host.parse::<IpAddr>().map(|address| address.to_canonical().into()).ok();
+        let single_address =
+            || host.parse::<IpAddr>().map(|address| address.to_canonical().into()).ok();
         match host {
             WILDCARD => Self::All,
             _ => host.parse().ok().or_else(single_address).map_or(Self::None, Self::Range),

@@ -34,7 +34,8 @@ impl LineLimiter {
     fn admit(limiter: &Mutex<Self>, kind: &str) -> bool {
         let now = Instant::now();
         let mut this = limiter.lock();
-        if this.window_start.is_none_or(|window_start| now >= window_start + Duration::from_secs(1)) {
+        if this.window_start.is_none_or(|window_start| now >= window_start + Duration::from_secs(1))
+        {
             if this.suppressed > 0 {
                 tracing::warn!(target: TARGET, kind, lines = this.suppressed, "audit lines suppressed");
             }

@@ -2,7 +2,7 @@
 
 use super::acl::Hosts;
 use super::{
-    Acl, Enforced, GROUP_PREFIX, Operation, PatternType, Permission, Resource, ResourceType,
+    Acl, EnforcedRules, GROUP_PREFIX, Operation, PatternType, Permission, Resource, ResourceType,
     Session, WILDCARD,
 };
 use rpds::RedBlackTreeMapSync as Map;
@@ -20,7 +20,7 @@ impl Pattern {
     /// The ACLs that match this operation and this session's principal, groups and address.
     pub(super) fn matching_acls<'a>(
         &'a self,
-        enforced: Enforced<'_>,
+        enforced: EnforcedRules<'_>,
         session: &Session,
         operation: Operation,
     ) -> impl Iterator<Item = &'a Acl> {
@@ -34,9 +34,11 @@ impl Pattern {
             acls.filter(move |(acl, _)| is_member || acl.permission == Permission::Deny)
         });
         let address = session.address;
-        principal_acls.into_iter().flatten().flatten().chain(group_acls).filter_map(move |(acl, hosts)| {
-            (acl.covers(operation) && hosts.contains(address)).then_some(&**acl)
-        })
+        principal_acls.into_iter().flatten().flatten().chain(group_acls).filter_map(
+            move |(acl, hosts)| {
+                (acl.covers(operation) && hosts.contains(address)).then_some(&**acl)
+            },
+        )
     }
 
     /// The ACLs of groups, by name. Decisions iterate over these, because a pattern has few groups
@@ -110,7 +112,9 @@ impl Acls {
 
     pub(super) fn insert(&mut self, acl: &Acl) {
         if !self.contains(acl) {
-            self.change(acl, |principal_acls| principal_acls.insert_mut(Arc::new(acl.clone()), Hosts::parse(&acl.host)));
+            self.change(acl, |principal_acls| {
+                principal_acls.insert_mut(Arc::new(acl.clone()), Hosts::parse(&acl.host))
+            });
             self.count += 1;
             self.group_count += usize::from(acl.group().is_some());
             self.revision = self.revision.wrapping_add(hash(acl));
@@ -135,7 +139,9 @@ impl Acls {
 
     /// Every pattern of a resource type.
     pub(super) fn of_type(&self, kind: ResourceType) -> impl Iterator<Item = &Pattern> {
-        let maps = PatternType::ALL.iter().filter_map(move |pattern_type| self.patterns.get(&(kind, *pattern_type)));
+        let maps = PatternType::ALL
+            .iter()
+            .filter_map(move |pattern_type| self.patterns.get(&(kind, *pattern_type)));
         maps.flat_map(Map::values)
     }
 

@@ -69,7 +69,8 @@ impl Meters {
             key = self.hasher.hash_one(limit.kind);
         }
         let existing = buckets.by_owner.get(&key).copied();
-        let mut bucket = existing.unwrap_or_else(|| Limiter::new(limit.rate, now).saving(savings_max));
+        let mut bucket =
+            existing.unwrap_or_else(|| Limiter::new(limit.rate, now).saving(savings_max));
         bucket.set_rate(limit.rate, now);
         bucket.spend(amount, now);
         bucket.forgive_beyond(burst + debt_max);

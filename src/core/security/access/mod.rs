@@ -39,7 +39,7 @@ pub use index::Acls;
 pub use meters::Meters;
 pub use policy::AUTHORIZERS;
 pub use policy::Decision;
-pub use policy::Enforced;
+pub use policy::EnforcedRules;
 pub use policy::Policy;
 pub use quota::Entity;
 pub use quota::EntityName;

@@ -27,13 +27,13 @@ pub struct Policy {
 
 /// The rules as one node enforces them at one moment.
 #[derive(Debug, Clone, Copy)]
-pub struct Enforced<'a> {
+pub struct EnforcedRules<'a> {
     pub rules: &'a Rules,
     /// Whether ACLs for groups apply. If not, such an ACL matches nobody.
     pub applies_groups: bool,
 }
 
-impl Enforced<'_> {
+impl EnforcedRules<'_> {
     /// A hash that changes whenever a decision about the same session may change.
     pub fn revision(self) -> u64 {
         let acls = self.rules.acls().revision();
@@ -112,7 +112,7 @@ impl Policy {
 
     pub fn decide<'a>(
         &self,
-        enforced: Enforced<'a>,
+        enforced: EnforcedRules<'a>,
         session: &Session,
         operation: Operation,
         resource: Resource<'_>,
@@ -141,7 +141,7 @@ impl Policy {
     /// Decides without an audit line, as for the items of a listing.
     pub fn allows(
         &self,
-        enforced: Enforced<'_>,
+        enforced: EnforcedRules<'_>,
         session: &Session,
         operation: Operation,
         resource: Resource<'_>,
@@ -152,7 +152,7 @@ impl Policy {
     /// Decides, and audits a denial. `request` names the API or route.
     pub fn authorize(
         &self,
-        enforced: Enforced<'_>,
+        enforced: EnforcedRules<'_>,
         session: &Session,
         operation: Operation,
         resource: Resource<'_>,
@@ -169,7 +169,7 @@ impl Policy {
     /// Whether the operation is allowed on some resource of a type, existing or not (KIP-679).
     pub fn allows_any(
         &self,
-        enforced: Enforced<'_>,
+        enforced: EnforcedRules<'_>,
         session: &Session,
         operation: Operation,
         kind: ResourceType,

@@ -107,7 +107,11 @@ impl Rules {
 
     /// Calls `on_difference` for every item that differs, with the change that sets it as in `self`
     /// and the one that sets it as in `after`. `None` means that the item is absent there.
-    pub fn diff(&self, after: &Self, mut on_difference: impl FnMut(Option<Change>, Option<Change>)) {
+    pub fn diff(
+        &self,
+        after: &Self,
+        mut on_difference: impl FnMut(Option<Change>, Option<Change>),
+    ) {
         let [old, new] = [self, after].map(|rules| rules.acls.iter().map(|acl| (acl, &())));
         diff(old, new, &mut on_difference, |acl, ()| Change::AddAcl(Acl::clone(acl)));
         let old = self.credentials.iter();
@@ -117,15 +121,23 @@ impl Rules {
             mechanism: *mechanism,
             credential: credential.clone(),
         });
-        diff(self.quotas.iter(), after.quotas.iter(), &mut on_difference, |(kind, entity), rate| {
-            Change::SetQuota(Quota { entity: entity.clone(), kind: *kind, rate: *rate })
-        });
+        diff(
+            self.quotas.iter(),
+            after.quotas.iter(),
+            &mut on_difference,
+            |(kind, entity), rate| {
+                Change::SetQuota(Quota { entity: entity.clone(), kind: *kind, rate: *rate })
+            },
+        );
         if self.decoy_key != after.decoy_key {
             let set = |rules: &Self| rules.decoy_key.map(|key| Change::SetDecoyKey(Some(key)));
             on_difference(set(self), set(after));
         }
-        let [old, new] = [self, after].map(|rules| rules.memberships.iter().map(|membership| (membership, &())));
-        diff(old, new, &mut on_difference, |membership, ()| Change::AddMembership(membership.clone()));
+        let [old, new] =
+            [self, after].map(|rules| rules.memberships.iter().map(|membership| (membership, &())));
+        diff(old, new, &mut on_difference, |membership, ()| {
+            Change::AddMembership(membership.clone())
+        });
     }
 
     pub fn acls(&self) -> &Acls {
@@ -149,7 +161,7 @@ impl Rules {
 
     /// Whether the user has had a credential ever since `earlier`. Its password sessions last that
     /// long.
-    pub fn has_kept_user(&self, user: &str, earlier: &Self) -> bool {
+    pub fn user_exists_since(&self, user: &str, earlier: &Self) -> bool {
         self.accounts.is_same_account(user, &earlier.accounts)
     }
 
@@ -172,7 +184,7 @@ impl Rules {
     }
 
     /// Whether it is certain that no user was deleted since `earlier`.
-    pub fn has_kept_all_users(&self, earlier: &Self) -> bool {
+    pub fn has_no_deleted_users_since(&self, earlier: &Self) -> bool {
         self.accounts.has_no_deletions_since(&earlier.accounts)
     }
 
@@ -212,7 +224,10 @@ impl Rules {
     pub fn client_limit(&self, kind: QuotaKind, user: &str, client_id: &str) -> Option<Limit> {
         // This returns early, because every produce and fetch calls it and most clusters have no
         // quota.
-        self.quotas.range((kind, Entity::default())..).next().filter(|((quota_kind, _), _)| *quota_kind == kind)?;
+        self.quotas
+            .range((kind, Entity::default())..)
+            .next()
+            .filter(|((quota_kind, _), _)| *quota_kind == kind)?;
         let [users, clients] = [user, client_id]
             .map(|name| [Some(EntityName::Named(name.into())), Some(EntityName::Default), None]);
         let mut pairs = users.iter().flat_map(|user| clients.iter().map(move |id| (user, id)));

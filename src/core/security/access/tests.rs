@@ -40,8 +40,8 @@ fn session(user: &str, address: &str) -> Session {
     Session::new(Principal::user(user), address, "TEST".into())
 }
 
-fn enforced(rules: &Rules) -> Enforced<'_> {
-    Enforced { rules, applies_groups: true }
+fn enforced(rules: &Rules) -> EnforcedRules<'_> {
+    EnforcedRules { rules, applies_groups: true }
 }
 
 fn allows(rules: &Rules, user: &str, operation: Operation, topic: &str) -> bool {
@@ -105,7 +105,7 @@ fn without_the_setting_an_acl_for_a_group_matches_nobody() {
     rules.apply(Change::AddMembership(membership("a", "devs")));
     let session = Session { groups: TokenGroups::new(["devs"], true), ..session("a", "::1") };
     for applies_groups in [false, true] {
-        let enforced = Enforced { rules: &rules, applies_groups };
+        let enforced = EnforcedRules { rules: &rules, applies_groups };
         let may = |what| policy("true").allows(enforced, &session, what, Resource::topic("t"));
         assert_eq!([may(Read), may(Write)], [applies_groups, !applies_groups]);
         assert!(!revisions.contains(&enforced.revision()));
@@ -338,14 +338,14 @@ fn a_user_is_kept_until_its_last_credential_is_removed() {
     let mut rules = Rules::default();
     rules.apply(first.clone());
     let at_login = rules.clone();
-    let is_kept = |rules: &Rules| rules.has_kept_user("bob", &at_login);
+    let is_kept = |rules: &Rules| rules.user_exists_since("bob", &at_login);
 
     for change in [set(ScramMechanism::Sha256, "new"), second.clone(), first.removal()] {
         rules.apply(change);
-        assert!(is_kept(&rules) && rules.has_kept_all_users(&at_login));
+        assert!(is_kept(&rules) && rules.has_no_deleted_users_since(&at_login));
     }
     rules.apply(second.removal());
-    assert!(!is_kept(&rules) && !rules.has_kept_all_users(&at_login));
+    assert!(!is_kept(&rules) && !rules.has_no_deleted_users_since(&at_login));
     rules.apply(first.clone());
     assert!(!is_kept(&rules), "it is another user of that name");
     assert_eq!(rules, at_login);
@@ -371,10 +371,10 @@ fn a_snapshot_keeps_only_the_users_who_still_have_one_of_their_credentials() {
     };
 
     let loaded = load(&rules, &[new_password.clone(), set("bob"), set("di")]);
-    let kept = ["ann", "bob", "cy", "di"].map(|user| loaded.has_kept_user(user, &at_login));
+    let kept = ["ann", "bob", "cy", "di"].map(|user| loaded.user_exists_since(user, &at_login));
     assert_eq!(kept, [true, false, false, false]);
-    assert!(!loaded.has_kept_all_users(&rules) && loaded.has_kept_user("bob", &loaded));
+    assert!(!loaded.has_no_deleted_users_since(&rules) && loaded.user_exists_since("bob", &loaded));
 
     let before = load(&Rules::default(), std::slice::from_ref(&unchanged));
-    assert!(load(&before, &[unchanged, new_password]).has_kept_all_users(&before));
+    assert!(load(&before, &[unchanged, new_password]).has_no_deleted_users_since(&before));
 }

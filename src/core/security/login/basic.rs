@@ -1,6 +1,6 @@
 //! HTTP Basic logins against the SCRAM users.
 
-use super::{Guesses, verify_password};
+use super::{GuessLimiter, verify_password};
 use crate::access::{Rules, ScramMechanism, audit};
 use crate::limits::trust::ADMIN_LOGIN_WAIT_MS_MAX;
 use crate::random;
@@ -30,7 +30,7 @@ const MECHANISM: &str = "basic";
 /// The logins of one HTTP port.
 pub struct BasicLogins {
     listener: &'static str,
-    guesses: Guesses,
+    guesses: GuessLimiter,
     check_permits: Arc<Semaphore>,
     /// The key of the attempts' hashes. It is lazy, because seeding the generator slows the start
     /// of a node that has no logins.
@@ -85,7 +85,7 @@ impl BasicLogins {
     pub fn new(listener: &'static str) -> Self {
         Self {
             listener,
-            guesses: Guesses::new(0),
+            guesses: GuessLimiter::new(0),
             check_permits: Arc::new(Semaphore::new(ADMIN_LOGINS_MAX)),
             cache_key: LazyLock::new(random),
             verified: RecentAttempts::default(),

@@ -56,10 +56,10 @@ impl Login {
 /// The state between two messages of the client.
 #[derive(Debug)]
 pub enum Exchange {
-    Begun(Mechanism),
+    AwaitingFirstMessage(Mechanism),
     Challenged(Box<scram::Challenge>),
     /// The token was rejected. OAUTHBEARER fails only once the client has acknowledged the error.
-    Doomed(Rejection),
+    AwaitingErrorAck(Rejection),
 }
 
 /// What follows a message of the client.
@@ -102,7 +102,7 @@ impl Exchange {
         decoy_key: &[u8],
     ) -> Step {
         let step = match self {
-            Self::Begun(Mechanism::Scram(mechanism)) => {
+            Self::AwaitingFirstMessage(Mechanism::Scram(mechanism)) => {
                 scram::ClientFirst::parse(message).map(|first| {
                     let decoy = scram::decoy(mechanism, decoy_key, &first.user);
                     let credential = credential(&first.user, mechanism).unwrap_or(decoy);
@@ -113,12 +113,12 @@ impl Exchange {
             Self::Challenged(challenge) => challenge
                 .verify(message)
                 .map(|reply| Step::Accept(reply, Login::with_password(challenge.user))),
-            Self::Begun(Mechanism::Plain) => {
+            Self::AwaitingFirstMessage(Mechanism::Plain) => {
                 plain::parse(message).map(|(user, password)| Step::CheckPassword { user, password })
             }
-            Self::Begun(Mechanism::OAuthBearer) => oauth::parse(message)
+            Self::AwaitingFirstMessage(Mechanism::OAuthBearer) => oauth::parse(message)
                 .map(|(token, acting_as)| Step::CheckToken { token, acting_as }),
-            Self::Doomed(rejection) => Ok(Step::Acknowledged(rejection)),
+            Self::AwaitingErrorAck(rejection) => Ok(Step::Acknowledged(rejection)),
         };
         step.unwrap_or_else(Step::Reject)
     }
@@ -141,9 +141,10 @@ impl Step {
                 Self::Reject(Rejection::impersonation(&login.user))
             }
             Ok(login) => Self::Accept(Vec::new(), login),
-            Err(rejection) => {
-                Self::Challenge(oauth::ERROR_CHALLENGE.to_vec(), Exchange::Doomed(rejection))
-            }
+            Err(rejection) => Self::Challenge(
+                oauth::ERROR_CHALLENGE.to_vec(),
+                Exchange::AwaitingErrorAck(rejection),
+            ),
         }
     }
 }

@@ -26,7 +26,7 @@ pub fn sasl(data: &[u8]) {
     let keys = jwks::parse_keys(KEYS.as_bytes()).expect("invariant: the document is valid");
     let _ = jwks::parse_keys(data);
     for mechanism in Mechanism::ALL {
-        let mut exchange = Exchange::Begun(mechanism);
+        let mut exchange = Exchange::AwaitingFirstMessage(mechanism);
         for message in data.split(|byte| *byte == 0xff) {
             // The server's nonce is random, so the input refers to it as `\0`.
             let message = match &exchange {

@@ -27,7 +27,7 @@ const FAILURE_MEMORY: Duration = Duration::from_millis(LOGIN_FAILURE_MEMORY_MS);
 
 /// Counts the failed logins of one port, and decides who may try again.
 #[derive(Debug)]
-pub struct Guesses {
+pub struct GuessLimiter {
     addresses: Throttle,
     /// The most refusals of one address that are delayed at a time.
     delayed_max: u32,
@@ -48,7 +48,7 @@ struct LastLogin {
     expires_at: Instant,
 }
 
-impl Guesses {
+impl GuessLimiter {
     pub fn new(delayed_max: u32) -> Self {
         let (addresses, hasher, names) = Default::default();
         Self { addresses, delayed_max, hasher, names }

@@ -59,7 +59,7 @@ impl TokenValidator {
     }
 
     /// Fetches the keys if the token names an unknown one, which the provider may just have added.
-    pub async fn learn_key_of(self: &Arc<Self>, token: &Secret) {
+    pub async fn fetch_key_if_unknown(self: &Arc<Self>, token: &Secret) {
         let Some(token) = UnverifiedToken::parse(token.expose()) else { return };
         if !self.keys().iter().any(|key| token.matches_key_id(key)) {
             self.fetch_if_older(0).await;
@@ -188,7 +188,8 @@ fn verified_claims(keys: &[SigningKey], token: &str) -> Result<Value, Rejection>
     }
     let algorithm = token.header["alg"].as_str().ok_or_else(not_a_token)?;
     let mut matching_keys = keys.iter().filter(|key| token.matches_key_id(key));
-    if !matching_keys.any(|key| key.verifies(algorithm, token.signed.as_bytes(), &token.signature)) {
+    if !matching_keys.any(|key| key.verifies(algorithm, token.signed.as_bytes(), &token.signature))
+    {
         let hint = if !is_supported(algorithm) {
             "; its algorithm must be one of RS*, PS*, ES256, ES384, ES512 and EdDSA with Ed25519"
         } else if !keys.iter().any(|key| token.matches_key_id(key)) {

@@ -1,7 +1,7 @@
 //! Authenticates clients: SASL's PLAIN, SCRAM and OAUTHBEARER for both sides of a connection, and
 //! HTTP Basic logins.
 //!
-//! A rejection never tells a client whether a user exists. [`Guesses`] and [`Throttle`] limit the
+//! A rejection never tells a client whether a user exists. [`GuessLimiter`] and [`Throttle`] limit the
 //! rate of failed logins, and [`PendingLogins`] the number of unauthenticated connections.
 
 mod basic;
@@ -31,7 +31,7 @@ pub use exchange::Exchange;
 pub use exchange::Login;
 pub use exchange::Rejection;
 pub use exchange::Step;
-pub use guesses::Guesses;
+pub use guesses::GuessLimiter;
 pub use http::Location;
 pub use jwks::TokenSettings;
 pub use jwks::TokenValidator;

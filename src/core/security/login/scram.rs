@@ -226,7 +226,8 @@ impl Client {
         let transcript = format!("{},{text},{signed}", self.bare);
         let signature = sign(mechanism, hash(mechanism, &client_key).as_ref(), &transcript);
         let proof = STANDARD.encode(&*xor(&client_key, &signature));
-        let server_signature = sign(mechanism, &sign(mechanism, &salted, "Server Key"), &transcript);
+        let server_signature =
+            sign(mechanism, &sign(mechanism, &salted, "Server Key"), &transcript);
         let expected = Secret::new(format!("v={}", STANDARD.encode(&*server_signature)));
         Ok((format!("{signed},p={proof}").into_bytes(), expected))
     }

@@ -1,7 +1,7 @@
 //! Tests of the SASL mechanisms and their bounds.
 
 use super::scram::{Client, ClientFirst};
-use super::{Guesses, PendingLogins, Throttle};
+use super::{GuessLimiter, PendingLogins, Throttle};
 use crate::access::ScramCredential;
 use crate::access::ScramMechanism::Sha256;
 use crate::limits::login::{LOGIN_FAILURE_INTERVAL_MS, LOGIN_FAILURES_BURST};
@@ -53,7 +53,7 @@ async fn an_address_gets_a_burst_of_failures_and_then_a_steady_rate() {
 
 #[tokio::test(start_paused = true)]
 async fn a_guesser_who_ignores_the_delays_is_stopped_before_other_users_are() {
-    let guesses = Guesses::new(10);
+    let guesses = GuessLimiter::new(10);
     let shared = address("192.0.2.1");
     let guess = |user: &str| guesses.admit(shared, user).then(|| guesses.failed(shared, user));
     guesses.succeeded(shared, "regular");

@@ -99,7 +99,8 @@ impl Acceptor {
             }
             Err(error) => {
                 let earlier = loaded.failure.take().filter(|(earlier, _)| *earlier == error);
-                let repeat_count = earlier.map_or(1, |(_, repeat_count)| repeat_count.saturating_add(1));
+                let repeat_count =
+                    earlier.map_or(1, |(_, repeat_count)| repeat_count.saturating_add(1));
                 // A first failure is not logged, because the key may be replaced just after the
                 // certificate.
                 if repeat_count == 2 {

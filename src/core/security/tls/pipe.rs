@@ -84,8 +84,10 @@ impl Pipe {
     pub fn pair() -> (Self, Self) {
         let inbound = Arc::default();
         let outbound = Arc::default();
-        let first =
-            Self { reader: PipeReader(Arc::clone(&inbound)), writer: PipeWriter(Arc::clone(&outbound)) };
+        let first = Self {
+            reader: PipeReader(Arc::clone(&inbound)),
+            writer: PipeWriter(Arc::clone(&outbound)),
+        };
         (first, Self { reader: PipeReader(outbound), writer: PipeWriter(inbound) })
     }
 }

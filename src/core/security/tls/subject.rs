@@ -80,7 +80,12 @@ pub struct MappingRules(Vec<Rule>);
 #[derive(Debug, Clone)]
 enum Rule {
     Default,
-    Replace { anchored_pattern: Regex, pattern: Regex, replacement: Vec<ReplacementPart>, case: Option<char> },
+    Replace {
+        anchored_pattern: Regex,
+        pattern: Regex,
+        replacement: Vec<ReplacementPart>,
+        case: Option<char>,
+    },
 }
 
 #[derive(Debug, Clone)]
@@ -106,7 +111,9 @@ impl MappingRules {
                 rest = &after[usize::from(case.is_some())..];
                 // The pattern is compiled alone first, because `a)|(b` would escape the anchors.
                 let (pattern, anchored_pattern) = Regex::new(pattern)
-                    .and_then(|unanchored| Ok((unanchored, Regex::new(&format!("^(?:{pattern})$"))?)))
+                    .and_then(|unanchored| {
+                        Ok((unanchored, Regex::new(&format!("^(?:{pattern})$"))?))
+                    })
                     .map_err(|error| {
                         format!("rule {} has a bad pattern: {error}", rules.len() + 1)
                     })?;
@@ -127,8 +134,9 @@ impl MappingRules {
             let Rule::Replace { anchored_pattern, pattern, replacement, case } = rule else {
                 return Some(subject.to_owned());
             };
-            let name =
-                anchored_pattern.is_match(subject).then(|| replace_all(pattern, replacement, subject))?;
+            let name = anchored_pattern
+                .is_match(subject)
+                .then(|| replace_all(pattern, replacement, subject))?;
             Some(match case {
                 Some('L') => name.to_lowercase(),
                 Some(_) => name.to_uppercase(),
@@ -153,7 +161,9 @@ fn replace_all(pattern: &Regex, replacement: &[ReplacementPart], subject: &str) 
         for piece in replacement {
             match piece {
                 ReplacementPart::Character(character) => name.push(*character),
-                ReplacementPart::Group(index) => name.extend(groups.get(*index).map(|group| group.as_str())),
+                ReplacementPart::Group(index) => {
+                    name.extend(groups.get(*index).map(|group| group.as_str()))
+                }
             }
         }
         copied = matched.end();
@@ -182,7 +192,9 @@ fn pieces(replacement: &str, pattern: &Regex) -> Vec<ReplacementPart> {
     while let Some(character) = characters.next() {
         if character == '$' && characters.peek() == Some(&'{') {
             let name: String = characters.clone().skip(1).take_while(|next| *next != '}').collect();
-            if let Some(group) = pattern.capture_names().position(|group_name| group_name == Some(&name)) {
+            if let Some(group) =
+                pattern.capture_names().position(|group_name| group_name == Some(&name))
+            {
                 characters.nth(name.chars().count() + 1);
                 pieces.push(ReplacementPart::Group(group));
                 continue;
@@ -199,7 +211,9 @@ fn pieces(replacement: &str, pattern: &Regex) -> Vec<ReplacementPart> {
         }
         pieces.push(match group {
             Some(group) => ReplacementPart::Group(group),
-            None if character == '\\' => ReplacementPart::Character(characters.next().unwrap_or('\\')),
+            None if character == '\\' => {
+                ReplacementPart::Character(characters.next().unwrap_or('\\'))
+            }
             None => ReplacementPart::Character(character),
         });
     }

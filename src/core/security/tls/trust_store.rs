@@ -58,8 +58,10 @@ impl TrustStore {
     /// The anchors that may issue client certificates, which are only the CAs. Otherwise a client
     /// whose own certificate is in the store could issue one for any user.
     pub(super) fn authorities(&self) -> RootCertStore {
-        let issuers =
-            self.certificates.iter().filter(|candidate| parse(candidate).is_ok_and(|candidate| is_root(&candidate)));
+        let issuers = self
+            .certificates
+            .iter()
+            .filter(|candidate| parse(candidate).is_ok_and(|candidate| is_root(&candidate)));
         let mut roots = RootCertStore::empty();
         roots.add_parsable_certificates(issuers.cloned());
         roots
@@ -94,8 +96,9 @@ impl TrustStore {
             chain.iter().take(CHAIN_CERTIFICATES_MAX).flat_map(parse).collect();
         let mut depth = 0;
         while !roots.iter().any(|root| has_issued(root, &child, depth)) {
-            let issuer =
-                unused.iter().position(|candidate| candidate.is_ca() && has_issued(candidate, &child, depth));
+            let issuer = unused
+                .iter()
+                .position(|candidate| candidate.is_ca() && has_issued(candidate, &child, depth));
             child = unused.swap_remove(issuer.ok_or(CertificateError::UnknownIssuer)?);
             check_validity_and_purpose(&child, role, now)?;
             depth += 1;
@@ -152,7 +155,8 @@ pub(super) fn has_common_name(leaf: &CertificateDer<'_>, name: &ServerName<'_>) 
         return false;
     }
     let host = name.to_str();
-    let common = leaf.subject().iter_common_name().last().and_then(|candidate| candidate.as_str().ok());
+    let common =
+        leaf.subject().iter_common_name().last().and_then(|candidate| candidate.as_str().ok());
     common.is_some_and(|common| match (common.strip_prefix("*."), host.split_once('.')) {
         (Some(domain), Some((_, rest))) => {
             is_dns && domain.contains('.') && domain.eq_ignore_ascii_case(rest)

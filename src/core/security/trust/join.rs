@@ -52,7 +52,7 @@ impl fmt::Debug for ClusterSecret {
 
 /// The credential with which a node joins.
 #[derive(Debug, Clone)]
-pub enum Pass {
+pub enum JoinCredential {
     Token(Token),
     Secret(ClusterSecret),
 }
@@ -84,7 +84,7 @@ fn is_equal(left: &[u8], right: &[u8]) -> bool {
     constant_time::verify_slices_are_equal(left, right).is_ok()
 }
 
-impl Pass {
+impl JoinCredential {
     fn key(&self) -> &[u8] {
         match self {
             Self::Token(token) => &*token.secret,

@@ -115,14 +115,19 @@ impl CredentialState {
             Source::BuiltIn(keyring) => {
                 let subject = Subject { cluster: keyring.cluster().to_owned(), node };
                 let Issuance { names, lifetime_s } = issuance;
-                let node_certificate = keyring.signer().issue(&subject, names, now_s, *lifetime_s)?;
+                let node_certificate =
+                    keyring.signer().issue(&subject, names, now_s, *lifetime_s)?;
                 let join_certificate = keyring.newest().issue(&subject, &[], now_s, *lifetime_s)?;
                 let [key, join_key] = [&node_certificate, &join_certificate].map(|issued| {
                     tls::key_pair(issued.chain.as_bytes(), issued.key.as_bytes(), "the certificate")
                 });
                 let credentials =
                     Credentials::new(key?, Some(join_key?), keyring.certificates(), "the CA")?;
-                (credentials, Some((node_certificate.chain + &node_certificate.key).into()), [0; 32])
+                (
+                    credentials,
+                    Some((node_certificate.chain + &node_certificate.key).into()),
+                    [0; 32],
+                )
             }
             Source::Files(files) => {
                 let (credentials, digest) = files.load()?;
@@ -170,7 +175,7 @@ impl Trust {
     }
 
     /// Loads the certificates of the stopped node in `dir`. Returns `None` if none are stored.
-    pub fn of_stopped(dir: &Path, node: NodeId) -> Result<Option<Arc<Self>>, Error> {
+    pub fn load_for_stopped_node(dir: &Path, node: NodeId) -> Result<Option<Arc<Self>>, Error> {
         let open = |source| Self::new(dir, source, Some(node), Issuance::default()).map(Arc::new);
         store::load(dir)?.map(open).transpose()
     }
@@ -210,11 +215,12 @@ impl Trust {
     }
 
     /// Switches to a certificate for the node id that the cluster assigned. Blocks on the disk.
-    pub fn admitted_as(&self, node: NodeId) -> Result<(), Error> {
+    pub fn switch_to_node_id(&self, node: NodeId) -> Result<(), Error> {
         let _writer = self.writer.lock();
         let current = self.current();
         if current.credentials.subject.node != Some(node) {
-            let next = CredentialState::new(current.source.clone(), Some(node), &self.issuance, now_s())?;
+            let next =
+                CredentialState::new(current.source.clone(), Some(node), &self.issuance, now_s())?;
             *self.current.lock() = Arc::new(next);
         }
         Ok(())
@@ -239,7 +245,9 @@ impl Trust {
     /// disk.
     pub fn adopt(&self, keyring: Keyring) -> Result<Revision, Error> {
         let mut written = self.writer.lock();
-        let Some(current_keyring) = self.keyring().filter(|current_keyring| current_keyring.cluster() == keyring.cluster()) else {
+        let Some(current_keyring) =
+            self.keyring().filter(|current_keyring| current_keyring.cluster() == keyring.cluster())
+        else {
             return Err(Error("this node does not use that cluster's built-in CA".to_owned()));
         };
         let revision = keyring.revision();

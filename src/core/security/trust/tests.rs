@@ -1,6 +1,6 @@
 //! Tokens, proofs, rotation and renewal, without a network.
 
-use super::join::{ClusterSecret, Pass};
+use super::join::{ClusterSecret, JoinCredential};
 use super::*;
 use crate::limits::trust::{BACKDATE_S, CERTIFICATE_LIFETIME_S};
 use purlin_base::types::NodeId;
@@ -36,7 +36,7 @@ fn a_token_survives_wrapping_and_any_typo_is_noticed() {
 fn a_proof_counts_only_for_its_connection_cluster_and_lifetime() {
     let ours = keyring();
     let other = keyring();
-    let pass = Pass::Token(Token::issue(&ours, 100));
+    let pass = JoinCredential::Token(Token::issue(&ours, 100));
     let reason = |binding, keyring, now_s| {
         pass.request(BINDING)
             .decide(binding, keyring, None, now_s)
@@ -61,14 +61,16 @@ fn both_sides_must_know_the_cluster_secret() {
         ["0123456789abcdef", "0123456789abcdeF"].map(|secret| ClusterSecret::new(secret).unwrap());
     assert!(ClusterSecret::new("too short").is_err());
     let ours = keyring();
-    let pass = Pass::Secret(right.clone());
+    let pass = JoinCredential::Secret(right.clone());
     let decide = |secret| pass.request(BINDING).decide(BINDING, &ours, secret, 0);
     assert_eq!(decide(Some(&wrong)).err().unwrap().reason, "bad_credentials");
     assert_eq!(decide(None).err().unwrap().reason, "not_configured");
     let granted = pass.accept(BINDING, decide(Some(&right)).ok().unwrap()).unwrap();
     assert_eq!(granted.revision(), ours.revision());
     assert!(
-        Pass::Secret(wrong.clone()).accept(BINDING, decide(Some(&right)).ok().unwrap()).is_err()
+        JoinCredential::Secret(wrong.clone())
+            .accept(BINDING, decide(Some(&right)).ok().unwrap())
+            .is_err()
     );
 }
 
@@ -98,7 +100,7 @@ fn only_a_newer_keyring_of_the_same_cluster_is_adopted_and_stored() {
     assert_eq!(trust.adopt(next.clone()), Ok(next.revision()));
     assert_eq!(trust.adopt(first), Ok(next.revision()));
     assert!(trust.adopt(Keyring::generate("other", now_s()).unwrap()).is_err());
-    let restarted = Trust::of_stopped(dir.path(), NodeId(1)).unwrap().unwrap();
+    let restarted = Trust::load_for_stopped_node(dir.path(), NodeId(1)).unwrap().unwrap();
     assert_eq!(restarted.keyring().unwrap().revision(), next.revision());
 
     let path = dir.path().join("trust/ca.json");

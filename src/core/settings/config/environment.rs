@@ -4,7 +4,8 @@ use super::layer::{Layer, Origin, Problems, Setting, excerpt, misspelled, neares
 use super::listener_security::listener_key_of_variable;
 use super::{Error, kafka_names, suggestion_text};
 use purlin_base::development::{
-    ALTERNATE_FLUSHES_VARIABLE, BUG_VARIABLE, CONFIRMATION, HAS_BUGS, IS_ON, PORTABLE_VARIABLE,
+    ALTERNATE_FLUSHES_VARIABLE, BUG_VARIABLE, CONFIRMATION, HAS_PLANTED_BUGS, IS_DEVELOPMENT_BUILD,
+    PORTABLE_VARIABLE,
 };
 use purlin_base::ordered::CollectTree as _;
 use std::collections::BTreeMap;
@@ -86,8 +87,8 @@ pub(super) fn read(
             }
             continue;
         }
-        let renamed =
-            kafka_names::purlin_key_of(&unprefixed.to_lowercase().replace('_', ".")).map(variable_of);
+        let renamed = kafka_names::purlin_key_of(&unprefixed.to_lowercase().replace('_', "."))
+            .map(variable_of);
         if let Some(intended) = renamed.as_deref().or_else(|| misspelled(unprefixed, variables())) {
             problems.errors.push(Error::UnknownKey {
                 key: excerpt(&name),
@@ -95,7 +96,8 @@ pub(super) fn read(
                 suggestion: Some(format!("{PREFIX}{intended}")),
             });
         } else {
-            let similar = nearest(unprefixed, variables()).map(|similar| format!("{PREFIX}{similar}"));
+            let similar =
+                nearest(unprefixed, variables()).map(|similar| format!("{PREFIX}{similar}"));
             let name = excerpt(&name);
             let hint = suggestion_text(similar.as_deref());
             problems
@@ -109,9 +111,9 @@ pub(super) fn read(
 /// Variables under our prefix that are not settings: those of other commands, and those that
 /// Kubernetes sets in every pod for a service that is called `purlin` or `purlin-…`.
 fn is_foreign(name: &str) -> bool {
-    (HAS_BUGS && [BUG_VARIABLE, CONFIRMATION.0].contains(&name))
+    (HAS_PLANTED_BUGS && [BUG_VARIABLE, CONFIRMATION.0].contains(&name))
         || name == ALTERNATE_FLUSHES_VARIABLE
-        || (IS_ON && name == PORTABLE_VARIABLE)
+        || (IS_DEVELOPMENT_BUILD && name == PORTABLE_VARIABLE)
         || OTHER_VARIABLES.contains(&name)
         || SECURITY_VARIABLES.contains(&name)
         || name.contains("_SERVICE_HOST")

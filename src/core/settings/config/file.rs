@@ -28,7 +28,8 @@ pub(super) enum Dialect {
 /// the content does.
 pub(super) fn read(path: &Path) -> Result<(Entries, Dialect), Error> {
     let bytes = read_bytes(path)?;
-    let has_extension = |wanted| path.extension().is_some_and(|extension| extension.eq_ignore_ascii_case(wanted));
+    let has_extension =
+        |wanted| path.extension().is_some_and(|extension| extension.eq_ignore_ascii_case(wanted));
     let (text, decode_error) = match encoding::decode(&bytes) {
         Ok(text) => (text, None),
         // Java's tools save properties in ISO 8859-1, which does no harm in a comment.
@@ -41,7 +42,10 @@ pub(super) fn read(path: &Path) -> Result<(Entries, Dialect), Error> {
     let (entries, dialect) = match parse_toml(&text) {
         Ok(entries) if has_extension("properties") => (entries, Dialect::Properties),
         Ok(entries) => (entries, Dialect::Toml),
-        Err(_) if has_extension("properties") || (!has_extension("toml") && properties::resembles(&text)) => {
+        Err(_)
+            if has_extension("properties")
+                || (!has_extension("toml") && properties::resembles(&text)) =>
+        {
             (properties::parse(&text).map_err(|reason| syntax(path, reason))?, Dialect::Properties)
         }
         Err(reason) if properties::resembles(&text) => {
@@ -65,7 +69,9 @@ pub(super) fn read(path: &Path) -> Result<(Entries, Dialect), Error> {
 /// The text of a file that must be Unicode.
 pub(super) fn read_text(path: &Path) -> Result<String, Error> {
     let bytes = read_bytes(path)?;
-    encoding::decode(&bytes).map(Cow::into_owned).map_err(|decode_error| syntax(path, decode_error.to_string()))
+    encoding::decode(&bytes)
+        .map(Cow::into_owned)
+        .map_err(|decode_error| syntax(path, decode_error.to_string()))
 }
 
 pub(super) fn syntax(path: &Path, reason: String) -> Error {

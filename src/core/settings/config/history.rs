@@ -1,7 +1,7 @@
 //! Where a node's settings came from, and what a reload has changed since the start.
 
 use super::layer::Origin;
-use super::{BrokerConfig, Provisions};
+use super::{BrokerConfig, ClusterProvisioning};
 use purlin_base::env::sync::RwLock;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 #[derive(Debug, Clone, Default)]
 pub(super) struct History {
     pub(super) origins: BTreeMap<String, Origin>,
-    pub(super) provisions: Provisions,
+    pub(super) provisions: ClusterProvisioning,
     /// The values that reloads have changed, which all clones share. `None` is a setting that was
     /// removed.
     reloaded: Arc<RwLock<BTreeMap<String, Option<String>>>>,
@@ -37,7 +37,7 @@ impl BrokerConfig {
     }
 
     /// What the settings set up in the cluster, such as default configs and topics.
-    pub fn provisions(&self) -> &Provisions {
+    pub fn provisions(&self) -> &ClusterProvisioning {
         &self.history.provisions
     }
 

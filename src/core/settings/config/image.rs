@@ -16,7 +16,7 @@ fn default(key: &str, value: &str) -> (String, Setting) {
 
 impl Image {
     /// Whether the listeners come from Kafka's variables.
-    pub fn has_kafkas_listeners(settings: &Layer) -> bool {
+    pub fn has_listeners_from_kafka(settings: &Layer) -> bool {
         settings.get(LISTENERS.name).is_some_and(|list| list.origin == Origin::Kafka)
     }
 
@@ -29,7 +29,7 @@ impl Image {
             default("admin", "0.0.0.0:9644"),
         ];
         // Kafka advertises a listener under the host's name.
-        if !Self::has_kafkas_listeners(settings)
+        if !Self::has_listeners_from_kafka(settings)
             && !settings.contains_key(ADVERTISED_LISTENERS.name)
         {
             defaults.push(default("advertise", "localhost:0"));

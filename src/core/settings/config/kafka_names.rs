@@ -107,7 +107,8 @@ fn drop_unknown(layer: &mut Layer, names: &[&str], problems: &mut Problems) {
         // Ignoring `ssl.client.auht` would let anyone in.
         let listener_key = key.strip_prefix("listener.name.").and_then(|rest| rest.split_once('.'));
         let is_misspelled = misspelled(key, names()).is_some()
-            || listener_key.is_some_and(|(_, base_key)| misspelled(base_key, per_listener()).is_some());
+            || listener_key
+                .is_some_and(|(_, base_key)| misspelled(base_key, per_listener()).is_some());
         if NOT_APPLICABLE.iter().any(|prefix| key.starts_with(prefix)) && !is_misspelled {
             not_applicable.push(excerpt(key));
             file.clone_from(&setting.source_name);

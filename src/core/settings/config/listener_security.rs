@@ -75,8 +75,9 @@ impl<'a> Scope<'a> {
     /// The `listener.name.<name>.<key>` form of a key, if that is set for this listener.
     fn prefixed_key(&self, key: &str) -> Option<&str> {
         self.settings.given().keys().map(String::as_str).find(|full| {
-            split_listener_key(full)
-                .is_some_and(|(name, base_key)| base_key == key && name.eq_ignore_ascii_case(self.name))
+            split_listener_key(full).is_some_and(|(name, base_key)| {
+                base_key == key && name.eq_ignore_ascii_case(self.name)
+            })
         })
     }
 
@@ -93,7 +94,11 @@ impl Source<ReadOnly> for Scope<'_> {
 }
 
 impl ListenerSecurity {
-    pub(super) fn of(config: &NodeConfig, name: &str, protocol: Protocol) -> Result<Self, InvalidSetting> {
+    pub(super) fn of(
+        config: &NodeConfig,
+        name: &str,
+        protocol: Protocol,
+    ) -> Result<Self, InvalidSetting> {
         let scope = Scope::new(&config.broker, name);
         Ok(Self {
             tls: protocol.has_tls().then(|| tls(config, &scope, protocol)).transpose()?,
@@ -102,7 +107,11 @@ impl ListenerSecurity {
     }
 }
 
-fn tls(config: &NodeConfig, scope: &Scope<'_>, protocol: Protocol) -> Result<TlsSettings, InvalidSetting> {
+fn tls(
+    config: &NodeConfig,
+    scope: &Scope<'_>,
+    protocol: Protocol,
+) -> Result<TlsSettings, InvalidSetting> {
     // As in Kafka (KIP-684), a SASL listener asks for certificates only by its own key.
     let applies = !protocol.has_sasl() || scope.prefixed_key(CLIENT_AUTH.name).is_some();
     let client_auth = match CLIENT_AUTH.given(scope).as_deref().filter(|_| applies) {
@@ -118,7 +127,8 @@ fn tls(config: &NodeConfig, scope: &Scope<'_>, protocol: Protocol) -> Result<Tls
     // A listener with a certificate of its own does not inherit the key of another.
     let has_own_chain = scope.prefixed_key(broker::SSL_KEYSTORE_LOCATION.name).is_some();
     let key = broker::SSL_KEY_LOCATION.get(scope);
-    let key = key.filter(|_| !has_own_chain || scope.prefixed_key(broker::SSL_KEY_LOCATION.name).is_some());
+    let key = key
+        .filter(|_| !has_own_chain || scope.prefixed_key(broker::SSL_KEY_LOCATION.name).is_some());
     if is_built_in && key.is_some() {
         return Err(scope.invalid(broker::SSL_KEY_LOCATION.name, "also set ssl.keystore.location"));
     }
@@ -159,7 +169,10 @@ fn sasl(scope: &Scope<'_>, protocol: Protocol) -> Result<SaslSettings, InvalidSe
             .collect::<Option<Vec<_>>>()
             .filter(|all| !all.is_empty())
             .ok_or_else(|| scope.invalid(MECHANISMS.name, Mechanism::EXPECTED))?,
-        None => Mechanism::ALL.into_iter().filter(|mechanism| unusable_reason(mechanism).is_none()).collect(),
+        None => Mechanism::ALL
+            .into_iter()
+            .filter(|mechanism| unusable_reason(mechanism).is_none())
+            .collect(),
     };
     if let Some(reason) = mechanisms.iter().find_map(unusable_reason) {
         return Err(scope.invalid(MECHANISMS.name, reason));

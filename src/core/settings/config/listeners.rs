@@ -64,10 +64,16 @@ fn entries(key: &str, list: Option<&str>) -> Result<Vec<Entry>, InvalidSetting> 
             return Err(InvalidSetting::new(key, reason));
         };
         if entries.iter().any(|(name, _)| *name == entry.0) {
-            return Err(InvalidSetting::new(key, format!("{} occurs twice; names must differ", entry.0)));
+            return Err(InvalidSetting::new(
+                key,
+                format!("{} occurs twice; names must differ", entry.0),
+            ));
         }
         if entries.len() == LISTENERS_MAX {
-            return Err(InvalidSetting::new(key, format!("a node has at most {LISTENERS_MAX} listeners")));
+            return Err(InvalidSetting::new(
+                key,
+                format!("a node has at most {LISTENERS_MAX} listeners"),
+            ));
         }
         entries.push(entry);
     }
@@ -127,7 +133,8 @@ impl NodeConfig {
     pub(super) fn check_listeners(&self, settings: &Layer) -> Result<(), Error> {
         let advertised = entries(ADVERTISED, self.broker.get(ADVERTISED)).unwrap_or_default();
         let likely_protocol = advertised.first().and_then(|(name, _)| Protocol::from_name(name));
-        let Err(InvalidSetting { key, reason }) = self.resolve_listeners(likely_protocol.unwrap_or_default())
+        let Err(InvalidSetting { key, reason }) =
+            self.resolve_listeners(likely_protocol.unwrap_or_default())
         else {
             return Ok(());
         };
@@ -140,7 +147,8 @@ impl NodeConfig {
         let mut bound = entries(LISTENERS, settings.get(LISTENERS))?;
         if bound.is_empty() {
             let protocol = settings.get(PROTOCOL).map_or(Some(fallback), Protocol::from_name);
-            let protocol = protocol.ok_or_else(|| InvalidSetting::new(PROTOCOL, Protocol::EXPECTED))?;
+            let protocol =
+                protocol.ok_or_else(|| InvalidSetting::new(PROTOCOL, Protocol::EXPECTED))?;
             bound.push((protocol.name().to_owned(), self.kafka.clone()));
         }
         let advertised = entries(ADVERTISED, settings.get(ADVERTISED))?;
@@ -171,7 +179,8 @@ impl NodeConfig {
                 name: name.clone(),
                 protocol,
                 bind: bind_address(address),
-                advertise: advertised_address.or_else(|| self.advertise.clone().filter(|_| index == 0)),
+                advertise: advertised_address
+                    .or_else(|| self.advertise.clone().filter(|_| index == 0)),
                 security: ListenerSecurity::of(self, name, protocol)?,
             })
         };
@@ -192,7 +201,8 @@ impl NodeConfig {
         };
         // `node.toml` saves both keys. If both come from there, the list wins, because that is the
         // one that a person would edit.
-        let outranks = |flag_key: &str, list: &str| rank(flag_key) >= rank(list) && rank(flag_key) > Some(0);
+        let outranks =
+            |flag_key: &str, list: &str| rank(flag_key) >= rank(list) && rank(flag_key) > Some(0);
         let (Ok(mut bound), Ok(mut advertised)) = (
             entries(LISTENERS, self.broker.get(LISTENERS)),
             entries(ADVERTISED, self.broker.get(ADVERTISED)),

@@ -7,12 +7,12 @@ use purlin_base::types::NodeId;
 use std::collections::BTreeMap;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Provisions {
+pub struct ClusterProvisioning {
     /// The cluster-wide configs that this node's settings give. `None` unless the node runs in a
     /// pod or reads Kafka's variables.
     pub cluster_defaults: Option<BTreeMap<String, String>>,
     /// The topics that the node creates at each start, unless they exist.
-    pub topics: Vec<WantedTopic>,
+    pub topics: Vec<TopicToCreate>,
     /// The id that a new node takes if it is free.
     pub preferred_id: Option<NodeId>,
     /// Whether the node is the first of Kafka's voters, which creates the cluster. `None` if the
@@ -23,14 +23,14 @@ pub struct Provisions {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct WantedTopic {
+pub struct TopicToCreate {
     pub name: String,
     pub partitions: i32,
     pub replicas: i16,
     pub cleanup_policy: Option<String>,
 }
 
-impl Provisions {
+impl ClusterProvisioning {
     /// Moves the settings that belong to the cluster out of `layer`. Earlier layers win.
     pub(super) fn take_cluster_defaults(&mut self, layer: &mut Layer, problems: &mut Problems) {
         let defaults = self.cluster_defaults.get_or_insert_default();

@@ -4,8 +4,8 @@ use super::file::{self, Dialect};
 use super::kafka_variables::{KafkaFiles, KafkaVariables, PROPERTIES_VARIABLE, several_voters};
 use super::layer::{Layer, Origin, Problems, Setting, excerpt, is_known, unknown};
 use super::{
-    BrokerConfig, Error, HostPort, Image, KEPT_SETTINGS_FILE, NodeConfig, Provisions, StartMode,
-    environment, expansion, kafka_names, saved, split_listener_key, units,
+    BrokerConfig, ClusterProvisioning, Error, HostPort, Image, NodeConfig, SAVED_SETTINGS_FILE,
+    StartMode, environment, expansion, kafka_names, saved, split_listener_key, units,
 };
 use crate::broker::{
     ADVERTISED_LISTENERS, BROKER_RACK, HTTP_LISTENER, KAFKA_PROPERTIES_FILE,
@@ -110,7 +110,7 @@ pub struct Sources {
 }
 
 /// The settings of a node. They are complete only if `problems` has no error.
-pub struct Resolved {
+pub struct ResolvedSettings {
     pub config: NodeConfig,
     /// Every setting that is given, with its source.
     pub settings: Layer,
@@ -163,13 +163,13 @@ impl Sources {
 
     /// Adds the image's defaults, for a start by its own command.
     #[must_use]
-    pub fn within(self, image: Option<Image>) -> Self {
+    pub fn with_image(self, image: Option<Image>) -> Self {
         Self { image, ..self }
     }
 
     /// Adds the files of Kafka's settings that the image's container has.
     #[must_use]
-    pub fn beside(self, kafka_files: KafkaFiles) -> Self {
+    pub fn with_kafka_files(self, kafka_files: KafkaFiles) -> Self {
         Self { kafka_files, ..self }
     }
 
@@ -185,7 +185,7 @@ impl Sources {
     }
 
     /// Merges the sources for a node that is to start, which needs a data directory.
-    pub fn resolve(self, mode: StartMode, known: KnownBrokerKeys<'_>) -> Resolved {
+    pub fn resolve(self, mode: StartMode, known: KnownBrokerKeys<'_>) -> ResolvedSettings {
         let has_data_dir = self.data_dir().is_some();
         let mut resolved = self.merge(mode, known);
         if !has_data_dir {
@@ -198,7 +198,7 @@ impl Sources {
     }
 
     /// Merges the sources with `node.toml`, if there is one, and checks every value.
-    pub fn merge(self, mode: StartMode, known: KnownBrokerKeys<'_>) -> Resolved {
+    pub fn merge(self, mode: StartMode, known: KnownBrokerKeys<'_>) -> ResolvedSettings {
         let data_dir = self.data_dir();
         let Self {
             mut overrides,
@@ -210,7 +210,7 @@ impl Sources {
             is_pod,
             mut problems,
         } = self;
-        let saved_path = data_dir.as_ref().map(|dir| dir.join(KEPT_SETTINGS_FILE));
+        let saved_path = data_dir.as_ref().map(|dir| dir.join(SAVED_SETTINGS_FILE));
         let saved_path = saved_path.filter(|_| mode != StartMode::Init);
         let names = known.with_purlin_keys();
         let existing = saved_path.as_deref().filter(|path| path.exists());
@@ -233,7 +233,7 @@ impl Sources {
         let properties = given(KAFKA_PROPERTIES_FILE.name)
             .cloned()
             .or_else(|| kafka_files.choose(is_new && is_enabled, config_file, &mut problems));
-        let mut provisions = Provisions::default();
+        let mut provisions = ClusterProvisioning::default();
         // Outside its container, a node has none of the variables, and keeps what it saved of them.
         let mut kafka_layer = if is_enabled && (image.is_some() || !kafka.is_empty()) {
             Some(kafka.translate(properties.as_ref(), known.names, &mut provisions, &mut problems))
@@ -287,7 +287,7 @@ impl Sources {
             problems.errors.push(voters.invalid("Kafka's voters", reason));
         }
         config.broker.history.provisions = provisions;
-        Resolved { config, settings, to_save, problems }
+        ResolvedSettings { config, settings, to_save, problems }
     }
 }
 
@@ -311,7 +311,7 @@ impl NodeConfig {
     /// The settings file that `node init` and `node join` keep, so that a bare `node start` serves the same
     /// addresses with the same settings.
     #[must_use]
-    pub fn kept_settings(&self) -> String {
+    pub fn render_saved_settings(&self) -> String {
         let origins = &self.broker.history.origins;
         let values = self.values();
         let origin = |key: &str, value: &str| match origins.get(key) {
@@ -320,7 +320,9 @@ impl NodeConfig {
             None => Origin::Unknown,
         };
         let saved_values = values.iter().filter(|(key, _)| !UNSAVED_KEYS.contains(&key.as_str()));
-        saved::render(saved_values.map(|(key, value)| (key.as_str(), value.as_str(), origin(key, value))))
+        saved::render(
+            saved_values.map(|(key, value)| (key.as_str(), value.as_str(), origin(key, value))),
+        )
     }
 
     /// The addresses, the identity and every broker setting that is given, by key.
@@ -338,7 +340,9 @@ impl NodeConfig {
             ("seed", (!seeds.is_empty()).then(|| seeds.join(","))),
         ];
         let mut values = self.broker.given().clone();
-        values.extend(node_values.into_iter().filter_map(|(key, value)| Some((key.to_owned(), value?))));
+        values.extend(
+            node_values.into_iter().filter_map(|(key, value)| Some((key.to_owned(), value?))),
+        );
         values
     }
 }
@@ -357,7 +361,9 @@ fn is_same_file(left: &Path, right: &Path) -> bool {
 }
 
 fn render(layer: &Layer) -> String {
-    saved::render(layer.iter().map(|(key, setting)| (key.as_str(), setting.value.as_str(), setting.origin)))
+    saved::render(
+        layer.iter().map(|(key, setting)| (key.as_str(), setting.value.as_str(), setting.origin)),
+    )
 }
 
 /// Kafka's key that gives one of our own keys its value.
@@ -674,7 +680,7 @@ mod tests {
         )
         .expect("written");
         std::fs::write(
-            dir.path().join(KEPT_SETTINGS_FILE),
+            dir.path().join(SAVED_SETTINGS_FILE),
             "rack = \"kept\"\nkafka = \"h:0\"\n\"auto.create.topics.enable\" = \"false\"\n",
         )
         .expect("written");
@@ -728,7 +734,7 @@ mod tests {
         config.rack = Some("a \"quoted\" rack".to_owned());
         config.advertise_rpc = HostPort::parse("broker-1:9192");
         config.broker.set("num.partitions", "5");
-        std::fs::write(dir.path().join(KEPT_SETTINGS_FILE), config.kept_settings())
+        std::fs::write(dir.path().join(SAVED_SETTINGS_FILE), config.render_saved_settings())
             .expect("written");
         let flags = NodeFlags { data_dir: Some(dir.path().to_owned()), ..NodeFlags::default() };
         let loaded = load(&flags, &[]).expect("loads");

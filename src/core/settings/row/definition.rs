@@ -49,7 +49,7 @@ impl ConfigKind {
 
 /// Which values a config takes, beyond its type.
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub enum Valid {
+pub enum ValidValues {
     /// Every value of the type.
     Any,
     /// Numbers from here up.
@@ -72,7 +72,7 @@ pub enum Valid {
 
 /// When a broker config can change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Dynamic {
+pub enum UpdateMode {
     /// Only in the settings of the process, before it starts.
     ReadOnly,
     /// Per broker, while it runs.

@@ -2,7 +2,7 @@
 //!
 //! Invariant: a key's type fits its row, which is checked at compile time.
 
-use crate::{ConfigKind, Dynamic, Setting, entries};
+use crate::{ConfigKind, Setting, UpdateMode, entries};
 use purlin_base::types::direct_writes::DirectWrites;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 /// Where a key can be set, and therefore which sources can read it.
 pub trait Scope {
-    const DYNAMIC: Dynamic = Dynamic::ClusterWide;
+    const DYNAMIC: UpdateMode = UpdateMode::ClusterWide;
 }
 
 /// The scope of a key that only a node's own settings can set.
@@ -27,10 +27,10 @@ pub enum Topic {}
 pub enum Group {}
 
 impl Scope for ReadOnly {
-    const DYNAMIC: Dynamic = Dynamic::ReadOnly;
+    const DYNAMIC: UpdateMode = UpdateMode::ReadOnly;
 }
 impl Scope for PerBroker {
-    const DYNAMIC: Dynamic = Dynamic::PerBroker;
+    const DYNAMIC: UpdateMode = UpdateMode::PerBroker;
 }
 impl Scope for ClusterWide {}
 impl Scope for Topic {}
@@ -57,9 +57,9 @@ impl<S, T: Source<S>> Source<S> for Arc<T> {
 }
 
 /// A source that has only the configs of one resource, and no other layers.
-pub struct Only<'a>(pub Option<&'a BTreeMap<String, String>>);
+pub struct SingleLayer<'a>(pub Option<&'a BTreeMap<String, String>>);
 
-impl<S> Source<S> for Only<'_> {
+impl<S> Source<S> for SingleLayer<'_> {
     fn lookup(&self, row: &Setting) -> Option<Cow<'_, str>> {
         self.0?.get(row.name()).map(Cow::from)
     }
@@ -96,7 +96,7 @@ impl<T: Value, S> Key<T, S> {
     }
 
     pub fn default(&self) -> T {
-        self.get(&Only(None))
+        self.get(&SingleLayer(None))
     }
 
     /// Whether the value in force is `entry`, or a list with it. Copies nothing.

@@ -2,7 +2,7 @@
 //!
 //! Code that treats some settings specially reads a property of the row, not a list of names.
 
-use crate::{ConfigKind, Dynamic, Key, ReadOnly, Synonym, Valid, entries};
+use crate::{ConfigKind, Key, ReadOnly, Synonym, UpdateMode, ValidValues, entries};
 use purlin_base::types::version::Feature;
 use std::borrow::Cow;
 
@@ -10,8 +10,8 @@ pub(crate) type Str = &'static str;
 
 /// Largest value of a 64-bit config: Kafka's "never".
 pub(crate) const NEVER: &str = "9223372036854775807";
-pub(crate) const FROM_0: Valid = Valid::AtLeast(0);
-pub(crate) const FROM_1: Valid = Valid::AtLeast(1);
+pub(crate) const FROM_0: ValidValues = ValidValues::AtLeast(0);
+pub(crate) const FROM_1: ValidValues = ValidValues::AtLeast(1);
 
 /// A broker setting, or a config of a topic or group.
 #[derive(Debug, Clone, Copy)]
@@ -20,20 +20,20 @@ pub struct Setting {
     pub kind: ConfigKind,
     /// The value that applies if none is set; `None` for Kafka's null.
     pub default: Option<Str>,
-    pub valid: Valid,
+    pub valid: ValidValues,
     /// For a topic config, the broker settings that give its default, most important first.
     pub synonyms: &'static [Synonym],
     /// For a broker setting, whether it can change while the broker runs.
-    pub dynamic: Dynamic,
+    pub dynamic: UpdateMode,
     /// The description that DescribeConfigs and the manual show.
     pub doc: Str,
-    pub listed: Listed,
+    pub listed: Visibility,
     pub owner: Owner,
     /// The feature that the metadata version must have before the setting can be stored, if the
     /// previous release lacks the setting.
     pub since: Option<Feature>,
     /// For a setting that decides what is deleted, which value applies while the nodes disagree.
-    pub safer: Option<Safer>,
+    pub safer: Option<SafeValueRule>,
     /// Whether it is accepted only for the sake of Kafka's tools and templates.
     pub is_unused: bool,
     /// What to do instead of changing a read-only broker setting, if a restart would not apply the
@@ -43,7 +43,7 @@ pub struct Setting {
     pub is_local: bool,
     /// Whether `listener.name.<name>.<key>` overrides it.
     pub is_per_listener: bool,
-    pub unset: Unset,
+    pub unset: UnsetValue,
     /// The settings that give a group config's minimum and maximum.
     pub bounds: Option<[Key<i32, ReadOnly>; 2]>,
     /// Settings that it must not exceed, and what happens if it does.
@@ -64,7 +64,7 @@ pub struct Setting {
 
 /// What applies where nobody has set a value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Unset {
+pub enum UnsetValue {
     Default,
     /// This value applies, while the definition shows Kafka's default.
     Lower(usize),
@@ -73,14 +73,14 @@ pub enum Unset {
     /// One replica for each broker, up to 3.
     Replicas,
     /// The partitions of an internal topic, which are fewer on a single node.
-    Shards,
+    InternalTopicPartitions,
     /// The value is 0 on a single node, and otherwise the default.
-    ZeroAlone,
+    ZeroOnSingleNode,
 }
 
 /// When DescribeConfigs and the manual show a setting.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Listed {
+pub enum Visibility {
     Always,
     /// Kafka lacks it, so DescribeConfigs shows it only where it is set.
     WhereSet,
@@ -107,7 +107,7 @@ pub enum Owner {
 
 /// How to choose the value that applies on every node while the nodes' own values differ.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Safer {
+pub enum SafeValueRule {
     /// The largest count. Anything but a count means no limit, and is written as `unlimited`.
     Largest { unlimited: i64 },
     /// The entries of a list that all nodes have.
@@ -120,7 +120,7 @@ pub(crate) const fn define(
     name: Str,
     kind: ConfigKind,
     default: Option<Str>,
-    valid: Valid,
+    valid: ValidValues,
     doc: Str,
 ) -> Setting {
     Setting {
@@ -129,9 +129,9 @@ pub(crate) const fn define(
         default,
         valid,
         synonyms: &[],
-        dynamic: Dynamic::ClusterWide,
+        dynamic: UpdateMode::ClusterWide,
         doc,
-        listed: Listed::Always,
+        listed: Visibility::Always,
         owner: Owner::Node,
         since: None,
         safer: None,
@@ -139,7 +139,7 @@ pub(crate) const fn define(
         instead: None,
         is_local: false,
         is_per_listener: false,
-        unset: Unset::Default,
+        unset: UnsetValue::Default,
         bounds: None,
         ceilings: (&[], ""),
         effective_min: None,
@@ -158,11 +158,11 @@ pub(crate) const fn inherit(name: Str, broker: &'static Setting, doc: Str) -> Se
 }
 
 impl Setting {
-    pub(crate) const fn dynamic(self, dynamic: Dynamic) -> Self {
+    pub(crate) const fn dynamic(self, dynamic: UpdateMode) -> Self {
         Self { dynamic, ..self }
     }
 
-    pub(crate) const fn valid(self, valid: Valid) -> Self {
+    pub(crate) const fn valid(self, valid: ValidValues) -> Self {
         Self { valid, ..self }
     }
 
@@ -170,7 +170,7 @@ impl Setting {
         Self { synonyms, ..self }
     }
 
-    pub(crate) const fn unset(self, unset: Unset) -> Self {
+    pub(crate) const fn unset(self, unset: UnsetValue) -> Self {
         Self { unset, ..self }
     }
 
@@ -190,7 +190,7 @@ impl Setting {
         Self { effective_min: Some((least, effect)), ..self }
     }
 
-    pub(crate) const fn listed(self, listed: Listed) -> Self {
+    pub(crate) const fn listed(self, listed: Visibility) -> Self {
         Self { listed, ..self }
     }
 
@@ -203,7 +203,7 @@ impl Setting {
     }
 
     /// Marks a broker setting that decides what is deleted. Its topic config then does too.
-    pub(crate) const fn deletes(self, safer: Safer) -> Self {
+    pub(crate) const fn deletes(self, safer: SafeValueRule) -> Self {
         Self { safer: Some(safer), ..self }
     }
 
@@ -259,7 +259,7 @@ impl Setting {
     /// The default, without any adjustment for the cluster's size.
     pub fn fixed_default(&self) -> Option<Cow<'static, str>> {
         match self.unset {
-            Unset::Lower(value) => Some(value.to_string().into()),
+            UnsetValue::Lower(value) => Some(value.to_string().into()),
             _ => self.default.map(Cow::from),
         }
     }

@@ -66,7 +66,8 @@ impl<'a> Scanner<'a> {
         let buffered = self.buffer_at + self.buffer.len() as u64;
         if position < self.buffer_at || position + count as u64 > buffered {
             let read_bytes = count.max(limits::SCAN_BUFFER_BYTES);
-            let read_bytes = read_bytes.min(usize::try_from(self.end - position).unwrap_or(usize::MAX));
+            let read_bytes =
+                read_bytes.min(usize::try_from(self.end - position).unwrap_or(usize::MAX));
             if read_bytes > self.buffer.capacity() {
                 // Unlike `resize`, a new vector neither copies the old bytes nor zeroes the new
                 // ones one by one.

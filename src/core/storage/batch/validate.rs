@@ -33,7 +33,7 @@ pub(crate) struct ValidatedBatch {
 
 /// A batch on its way to a leader's log. Its header is parsed once.
 #[derive(Debug)]
-pub struct Incoming {
+pub struct IncomingBatch {
     pub(crate) batch: BatchBytes,
     header: Result<BatchHeader, BatchError>,
     pub(crate) checked: Option<Result<ValidatedBatch, AppendError>>,
@@ -71,13 +71,13 @@ impl BatchBytes {
     }
 }
 
-impl From<Bytes> for Incoming {
+impl From<Bytes> for IncomingBatch {
     fn from(batch: Bytes) -> Self {
         Self::new(BatchBytes::Shared(batch))
     }
 }
 
-impl Incoming {
+impl IncomingBatch {
     fn new(batch: BatchBytes) -> Self {
         let header = BatchHeader::parse(&batch);
         Self { header, batch, checked: None, may_queue: true, checks_delays: false }
@@ -116,7 +116,7 @@ impl Incoming {
     /// one.
     pub fn check_framing(&self) -> Result<(), BatchError> {
         let codec = self.header.as_ref().map_err(BatchError::clone)?.compression()?;
-        codec.check_arriving(self.batch.get(BatchHeader::SIZE..).unwrap_or_default())
+        codec.check_client_readable(self.batch.get(BatchHeader::SIZE..).unwrap_or_default())
     }
 
     /// Copies the batch, so that it no longer keeps its request's buffer alive.
@@ -160,7 +160,7 @@ impl Incoming {
 
     /// Marks a batch to skip the write stage. Its response waits for no flush, and it must still
     /// survive a crash of the process.
-    pub fn written_at_once(self) -> Self {
+    pub fn bypassing_write_stage(self) -> Self {
         Self { may_queue: Mutant::StagedAcknowledged.is_active(), ..self }
     }
 }
@@ -171,7 +171,7 @@ pub(crate) fn invalid(message: impl Into<String>) -> AppendError {
 
 /// Checks exactly one batch, as a leader gets it.
 pub(crate) fn check(
-    incoming: &Incoming,
+    incoming: &IncomingBatch,
     config: &LogConfig,
     origin: Origin,
     now: TimestampMs,
@@ -244,7 +244,7 @@ fn check_client_header(header: &BatchHeader) -> Result<(), AppendError> {
 /// Validates each record of a batch.
 fn check_records(
     header: &BatchHeader,
-    incoming: &Incoming,
+    incoming: &IncomingBatch,
     config: &LogConfig,
     now: TimestampMs,
 ) -> Result<ValidatedBatch, AppendError> {
@@ -305,7 +305,7 @@ fn scan_without_blocking_worker<T>(
     header: &BatchHeader,
     scan: impl Fn(usize) -> Result<T, BatchError>,
 ) -> Result<T, BatchError> {
-    let is_slow = Incoming::is_slow_to_read(header);
+    let is_slow = IncomingBatch::is_slow_to_read(header);
     let bytes = header.total_bytes();
     if is_slow && bytes <= QUICK_VALIDATION_BYTES_MAX {
         match scan(QUICK_OUTPUT_BYTES_MAX.min(QUICK_RATIO_MAX * bytes)) {
@@ -429,7 +429,7 @@ mod tests {
                 let mut builder = BatchBuilder::new(codec);
                 builder.append(now, None, None, &Vec::from_iter(values.iter().map(header)));
                 builder.append(now, None, Some(b"next"), &[]);
-                let letter = Incoming::from(builder.build());
+                let letter = IncomingBatch::from(builder.build());
                 assert!(check(&letter, config, Origin::Client, now).is_ok());
                 match (check(&letter.with_checked_delays(), config, Origin::Client, now), refusal) {
                     (Ok(_), None) => {}
@@ -460,7 +460,7 @@ mod tests {
                 let checksum = crc32c::crc32c(&batch[21..]);
                 batch[17..21].copy_from_slice(&checksum.to_be_bytes());
                 assert_eq!(scan_records(&batch, 100, drop), Ok(()), "a stored one is read");
-                let incoming = Incoming::from(Bytes::from(batch));
+                let incoming = IncomingBatch::from(Bytes::from(batch));
                 let checked = check(&incoming, &LogConfig::default(), Origin::Client, now);
                 assert_eq!(checked.is_ok(), is_valid, "{codec:?}, {length_bytes}: {checked:?}");
             }

@@ -54,7 +54,9 @@ pub(super) struct AbortedTransactions(BTreeMap<(ProducerId, Offset), AbortedTran
 
 impl AbortedTransactions {
     pub(super) fn new(transactions: Vec<AbortedTransaction>) -> Self {
-        let by_marker = |transaction: AbortedTransaction| ((transaction.producer_id, transaction.last_offset), transaction);
+        let by_marker = |transaction: AbortedTransaction| {
+            ((transaction.producer_id, transaction.last_offset), transaction)
+        };
         Self(transactions.into_iter().map(by_marker).collect_tree())
     }
 
@@ -62,14 +64,18 @@ impl AbortedTransactions {
     pub(super) fn covers(&self, header: &BatchHeader) -> bool {
         let id = header.producer_id;
         header.is_transactional()
-            && self.0.range((id, header.base_offset)..).next().is_some_and(|((owner, _), transaction)| {
-                *owner == id && transaction.first_offset <= header.base_offset
-            })
+            && self.0.range((id, header.base_offset)..).next().is_some_and(
+                |((owner, _), transaction)| {
+                    *owner == id && transaction.first_offset <= header.base_offset
+                },
+            )
     }
 
     /// Whether a transaction begins before `offset`, and has its marker there or later.
     pub(super) fn spans(&self, offset: Offset) -> bool {
-        self.0.values().any(|transaction| transaction.first_offset < offset && offset <= transaction.last_offset)
+        self.0.values().any(|transaction| {
+            transaction.first_offset < offset && offset <= transaction.last_offset
+        })
     }
 
     fn ended_by(&self, header: &BatchHeader) -> Option<AbortedTransaction> {
@@ -343,7 +349,11 @@ impl Filter {
             _ if !self.has_expired(header) => keep(header),
             _ => {
                 self.has_expired_any = true;
-                if holds_producer_state { without_records(header, KeepReason::Producer) } else { dropped() }
+                if holds_producer_state {
+                    without_records(header, KeepReason::Producer)
+                } else {
+                    dropped()
+                }
             }
         }
     }

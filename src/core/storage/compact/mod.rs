@@ -81,7 +81,7 @@ impl Dirtiness {
 
 /// What a round did.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Compacted {
+pub struct CompactionStats {
     /// The offset up to which the log is now compacted.
     pub upto: Offset,
     /// The number of distinct keys in the dirty range.

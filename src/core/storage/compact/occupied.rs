@@ -10,21 +10,21 @@ use std::ops::Range;
 
 /// The kind of client that fetches, which decides which empty batches it gets.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Audience {
+pub enum ReaderKind {
     Consumer,
     /// A client that copies the log, and so also needs the empty batches that hold idempotency
     /// keys.
     Copier,
 }
 
-impl Audience {
+impl ReaderKind {
     fn needs(self, header: &BatchHeader) -> bool {
         header.record_count > 0 || (self == Self::Copier && header.has_idempotency_key())
     }
 }
 
 /// The batches that remain for a reader after the empty ones are removed.
-pub enum Occupied {
+pub enum VisibleBatches {
     /// There are no batches.
     Nothing,
     /// The batches that the reader needs. It continues at `next`.
@@ -35,7 +35,7 @@ pub enum Occupied {
 
 /// Removes the empty batches that `audience` does not need. It copies bytes only if such a batch
 /// lies between two others.
-pub fn occupied(batches: &Bytes, audience: Audience) -> Occupied {
+pub fn without_empty_batches(batches: &Bytes, audience: ReaderKind) -> VisibleBatches {
     let mut runs: Vec<Range<usize>> = Vec::new();
     let mut last = 0..0;
     let mut next = Offset::ZERO;
@@ -52,12 +52,12 @@ pub fn occupied(batches: &Bytes, audience: Audience) -> Occupied {
         }
     }
     match &runs[..] {
-        [] if last.is_empty() => Occupied::Nothing,
-        [] => Occupied::None { last: batches.slice(last), next },
-        [run] => Occupied::Some { batches: batches.slice(run.clone()), next },
+        [] if last.is_empty() => VisibleBatches::Nothing,
+        [] => VisibleBatches::None { last: batches.slice(last), next },
+        [run] => VisibleBatches::Some { batches: batches.slice(run.clone()), next },
         runs => {
             let parts: Vec<&[u8]> = runs.iter().map(|run| &batches[run.clone()]).collect();
-            Occupied::Some { batches: Bytes::from(parts.concat()), next }
+            VisibleBatches::Some { batches: Bytes::from(parts.concat()), next }
         }
     }
 }

@@ -5,7 +5,7 @@ use super::plan::{Plan, SourceSegment};
 use crate::config::AbortedTransaction;
 use crate::directory::gap_index;
 use crate::error::Error;
-use crate::file::access::{FileKind, path_of, ignore_not_found};
+use crate::file::access::{FileKind, ignore_not_found, path_of};
 use crate::file::index::Entry;
 use crate::local::txn_index;
 use crate::segments::segment::IndexEntries;
@@ -92,7 +92,8 @@ impl<'a> SegmentWriter<'a> {
     /// By how many bytes a batch may grow, if `remaining_bytes` bytes of its source segment have
     /// yet to be added.
     pub(super) fn growth_max(&self, remaining_bytes: u64) -> usize {
-        usize::try_from(SPAN_MAX.saturating_sub(self.size() + remaining_bytes)).unwrap_or(usize::MAX)
+        usize::try_from(SPAN_MAX.saturating_sub(self.size() + remaining_bytes))
+            .unwrap_or(usize::MAX)
     }
 
     /// Whether another segment still fits into this one.
@@ -209,7 +210,15 @@ impl<'a> SegmentWriter<'a> {
         plan.disk.sync_dir(&plan.dir).map_err(Error::io(&plan.dir))?;
         let has_txn_index = !aborted.is_empty();
         let txn_crc = txn_index::checksum_of(aborted);
-        Ok(Some(CompactedSegment { base, size, indexed, has_txn_index, txn_crc, has_gap_index, sources }))
+        Ok(Some(CompactedSegment {
+            base,
+            size,
+            indexed,
+            has_txn_index,
+            txn_crc,
+            has_gap_index,
+            sources,
+        }))
     }
 
     fn write_index_file(&self, kind: FileKind, bytes: &[u8]) -> Result<(), Error> {

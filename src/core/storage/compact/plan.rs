@@ -5,14 +5,14 @@ use super::{CompactionLimits, Dirtiness};
 use crate::config::LogConfig;
 use crate::directory::log_dir::LogDir;
 use crate::directory::segment_files::SegmentFiles;
-use crate::directory::shared::Shared;
+use crate::directory::shared::SharedResources;
 use crate::error::Error;
 use crate::local::log::Log;
 use crate::segments::list::Segments;
 use crate::segments::segment::Segment;
 use crate::state::compaction::CompactionProgress;
 use crate::state::epochs::Epochs;
-use crate::state::moves::{RewriteWatch, RewriteCounter};
+use crate::state::moves::{RewriteCounter, RewriteWatch};
 use crate::state::producers::Producers;
 use purlin_base::env::disk::Disk;
 use purlin_base::types::{LeaderEpoch, Offset, TimestampMs};
@@ -34,7 +34,7 @@ pub(super) struct SourceSegment {
 pub(super) struct Plan {
     pub(super) dir: PathBuf,
     pub(super) disk: Arc<dyn Disk>,
-    pub(super) shared: Arc<Shared>,
+    pub(super) shared: Arc<SharedResources>,
     /// The segments to compact, from the log's first on.
     pub(super) sources: Vec<SourceSegment>,
     /// Before this offset the log is compacted.
@@ -81,7 +81,16 @@ impl Log {
     pub fn compaction(&self) -> CompactionPlanner<'_> {
         let Self { dir, config, segments, epochs, producers, compacted, rewrites, .. } = self;
         let is_corrupt = self.corrupt_ranges().first_offset().is_some();
-        CompactionPlanner { dir, config, segments, epochs, producers, compacted, rewrites, is_corrupt }
+        CompactionPlanner {
+            dir,
+            config,
+            segments,
+            epochs,
+            producers,
+            compacted,
+            rewrites,
+            is_corrupt,
+        }
     }
 
     /// Restores the compacted offset from a checkpoint. It is only a hint: an impossible offset

@@ -152,7 +152,10 @@ impl Editor<'_> {
 
 /// Finishes, at startup, the replacements that a crash interrupted. Returns their swap markers,
 /// which the caller removes once recovery has made its changes durable.
-pub(crate) fn finish_interrupted_replacements(disk: &dyn Disk, dir: &Path) -> Result<Vec<PathBuf>, Error> {
+pub(crate) fn finish_interrupted_replacements(
+    disk: &dyn Disk,
+    dir: &Path,
+) -> Result<Vec<PathBuf>, Error> {
     let names = disk.list(dir).map_err(Error::io(dir))?;
     let is_log = |name: &str| match parse_name(name) {
         Some((base, FileKind::Log)) => Some(base),

@@ -5,7 +5,7 @@ use super::keys::KeyMap;
 use super::output::{CompactedSegment, SegmentWriter, discard};
 use super::plan::{Plan, SourceSegment};
 use super::replace::swap_marker_path;
-use super::{CompactTarget, Compacted, CompactionLimits, Expiry};
+use super::{CompactTarget, CompactionLimits, CompactionStats, Expiry};
 use crate::directory::job_memory::Queueing;
 use crate::directory::walk::{End, Extent, Item, Walker};
 use crate::error::{Error, is_full};
@@ -42,7 +42,7 @@ impl Throttle<'_> {
         if self.bytes < COMPACT_PACE_BYTES || (self.pace)(std::mem::take(&mut self.bytes)) {
             Ok(())
         } else {
-            Err(Error::CalledOff)
+            Err(Error::Cancelled)
         }
     }
 }
@@ -52,14 +52,14 @@ impl Throttle<'_> {
 /// one did.
 ///
 /// # Errors
-/// [`Error::Moved`] if the log was truncated, closed or abandoned meanwhile, [`Error::CalledOff`]
+/// [`Error::Moved`] if the log was truncated, closed or abandoned meanwhile, [`Error::Cancelled`]
 /// if `pace` returned false, [`Error::Corrupt`] for a corrupt batch, and I/O errors.
 pub fn compact(
     target: &impl CompactTarget,
     limits: &CompactionLimits,
     expiry: Expiry,
     pace: &mut dyn FnMut(u64) -> bool,
-) -> Result<Option<Compacted>, Error> {
+) -> Result<Option<CompactionStats>, Error> {
     let lacks_space = |result: &Result<_, Error>| matches!(result, Err(Error::Io { source, .. }) if is_full(source));
     let full_round = round(target, limits, expiry, 0, pace);
     if !lacks_space(&full_round) {
@@ -81,7 +81,7 @@ fn round(
     expiry: Expiry,
     skipped: usize,
     pace: Pace<'_>,
-) -> Result<Option<Compacted>, Error> {
+) -> Result<Option<CompactionStats>, Error> {
     let planned = target.with_log(|log| log.compaction().plan(limits)).ok_or(Error::Moved)?;
     let Some(mut plan) = planned?.and_then(|plan| plan.skipping(skipped)) else { return Ok(None) };
     let mut throttle = Throttle { pace, bytes: 0 };
@@ -104,12 +104,13 @@ fn run(
     limits: &CompactionLimits,
     expiry: Expiry,
     throttle: &mut Throttle<'_>,
-) -> Result<Compacted, Error> {
+) -> Result<CompactionStats, Error> {
     let (keys, upto) = read_keys(plan, limits.keys_bytes_max, throttle)?;
-    let mut stats = Compacted { upto, keys: keys.len(), ..Compacted::default() };
+    let mut stats = CompactionStats { upto, keys: keys.len(), ..CompactionStats::default() };
     let aborted: AbortedTransactions = std::mem::take(&mut plan.aborted);
     let times = (plan.now, plan.delete_retention_ms, expiry);
-    let mut filter = Filter::new(keys, upto, times, (&plan.producers, plan.committed_upto), aborted);
+    let mut filter =
+        Filter::new(keys, upto, times, (&plan.producers, plan.committed_upto), aborted);
     filter.is_partial = plan.is_partial;
     let count = plan.sources.iter().take_while(|source| source.files.base < upto).count();
     let mut at = 0;
@@ -122,7 +123,8 @@ fn run(
                 return Err(error);
             }
         };
-        let before: u64 = plan.sources[at..at + source_count].iter().map(|source| source.size).sum();
+        let before: u64 =
+            plan.sources[at..at + source_count].iter().map(|source| source.size).sum();
         stats.segments_before += source_count;
         stats.segments_after += 1;
         stats.bytes_before += before;
@@ -230,7 +232,8 @@ fn note_keys(plan: &Plan, header: &BatchHeader, batch: &[u8], keys: &mut KeyMap)
     !is_well_formed
         || RawRecords::new(&records, count).map_while(Result::ok).all(|record| {
             let offset = header.base_offset.plus(i64::from(record.offset_delta));
-            let is_already_compacted = offset < plan.first_dirty && (record.has_value || !plan.is_hint);
+            let is_already_compacted =
+                offset < plan.first_dirty && (record.has_value || !plan.is_hint);
             record.key.is_none_or(|key| is_already_compacted || keys.note(key, offset))
         })
 }
@@ -295,7 +298,7 @@ fn each_batch(
         };
         // Without memory the round ends, and the next one tries again.
         let reserved = plan.shared.job_memory.reserve(header.total_bytes(), Queueing::Wait);
-        let lease = reserved.map_err(|_| Error::CalledOff)?;
+        let lease = reserved.map_err(|_| Error::Cancelled)?;
         let batch = walker.bytes(position, header.total_bytes()).map_err(io)?;
         // A corrupt field must not decide which batch stays as the first of its epoch.
         header.leader_epoch =
@@ -336,7 +339,8 @@ fn install_segment(
     };
     // The new segment's names must be durable before the old segments are removed.
     sync_directory(target, plan)?;
-    let deleted_paths = target.with_log(|log| log.editor().rename_replaced()).ok_or(Error::Moved)??;
+    let deleted_paths =
+        target.with_log(|log| log.editor().rename_replaced()).ok_or(Error::Moved)??;
     if !deleted_paths.is_empty() {
         sync_directory(target, plan)?;
     }

@@ -38,7 +38,11 @@ impl LogDir {
 
     /// An assertion that stays on in release builds. A violation fails the log, which takes its
     /// replica offline. Call it before the write that it guards.
-    pub(crate) fn require(&mut self, condition: bool, what: fmt::Arguments<'_>) -> Result<(), Error> {
+    pub(crate) fn require(
+        &mut self,
+        condition: bool,
+        what: fmt::Arguments<'_>,
+    ) -> Result<(), Error> {
         if condition { Ok(()) } else { Err(self.fail_assertion(&what)) }
     }
 
@@ -61,7 +65,9 @@ impl LogDir {
     pub(crate) fn fail_on_error<T>(&mut self, result: Result<T, Error>) -> Result<T, Error> {
         match &result {
             Ok(_) => {}
-            Err(error @ Error::Io { source, .. }) => self.fail_with_cause(&error.to_string(), Some(source)),
+            Err(error @ Error::Io { source, .. }) => {
+                self.fail_with_cause(&error.to_string(), Some(source))
+            }
             Err(error) => self.fail(&error.to_string()),
         }
         result
@@ -69,7 +75,10 @@ impl LogDir {
 
     /// As [`Self::fail_on_error`], for a step that can be repeated once there are file descriptors
     /// again.
-    pub(crate) fn fail_unless_retryable<T>(&mut self, result: Result<T, Error>) -> Result<T, Error> {
+    pub(crate) fn fail_unless_retryable<T>(
+        &mut self,
+        result: Result<T, Error>,
+    ) -> Result<T, Error> {
         if result.as_ref().is_err_and(Error::is_descriptor_shortage) {
             result
         } else {

@@ -2,7 +2,7 @@
 
 use purlin_base::types::version::VersionGate;
 
-/// What the logs of one [`Shared`](crate::Shared) write, and expect to find.
+/// What the logs of one [`SharedResources`](crate::SharedResources) write, and expect to find.
 #[derive(Debug)]
 pub(crate) enum Layout {
     /// The files of the first release, which every release can open. A log reads the newer files

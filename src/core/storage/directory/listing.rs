@@ -1,7 +1,7 @@
 //! What a log's directory holds, by the names of its files.
 
 use crate::error::Error;
-use crate::file::access::{FileKind, parse_name, ignore_not_found};
+use crate::file::access::{FileKind, ignore_not_found, parse_name};
 use purlin_base::env::disk::Disk;
 use purlin_base::ordered::CollectTree as _;
 use purlin_base::types::{Offset, PartitionId, TopicPartition};
@@ -44,7 +44,10 @@ pub(crate) fn is_renamed_for_removal(
     let PartitionId { topic_id, partition: index } = partition_id;
     let topic_suffix = format!(".{topic_id}");
     // A long name is shortened, and loses its partition number.
-    let is_this_partition = |name: &str| TopicPartition::parse(name).is_none_or(|parsed| parsed.partition == index);
+    let is_this_partition =
+        |name: &str| TopicPartition::parse(name).is_none_or(|parsed| parsed.partition == index);
     let names = ignore_not_found(disk.list(logs_dir)).map_err(Error::io(logs_dir))?;
-    Ok(names.iter().any(|entry| entry.name.split_once(&topic_suffix).is_some_and(|(name, _)| is_this_partition(name))))
+    Ok(names.iter().any(|entry| {
+        entry.name.split_once(&topic_suffix).is_some_and(|(name, _)| is_this_partition(name))
+    }))
 }

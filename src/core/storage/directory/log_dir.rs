@@ -2,8 +2,8 @@
 
 use super::failure::Failure;
 use super::job_memory::JobMemory;
-use super::shared::Shared;
-use super::wal::{WalMember, Wal};
+use super::shared::SharedResources;
+use super::wal::{Wal, WalMember};
 use crate::durability::offsets::DurableOffsets;
 use crate::error::Error;
 use crate::file::access::{FileKind, parse_name, path_of, remove};
@@ -22,7 +22,7 @@ pub struct LogDir {
     pub(crate) disk: Arc<dyn Disk>,
     pub(crate) path: PathBuf,
     pub(crate) clock: Arc<dyn Clock>,
-    pub(crate) shared: Arc<Shared>,
+    pub(crate) shared: Arc<SharedResources>,
     /// The log's key in `durable-offsets`, or `None` if the log has no topic id.
     pub(crate) partition_id: Option<PartitionId>,
     /// Whether another replica can supply a batch that this one cannot verify.
@@ -65,7 +65,7 @@ impl LogDir {
         self.shared.job_memory.clone()
     }
 
-    /// Charges the tail cache for the rest of a buffer of which [parts](crate::Incoming::part) were
+    /// Charges the tail cache for the rest of a buffer of which [parts](crate::IncomingBatch::part) were
     /// appended.
     pub fn charge_tail(&self, bytes: usize) {
         self.shared.tail_budget.charge(bytes);
@@ -96,7 +96,10 @@ impl LogDir {
     }
 
     /// Removes the producer snapshots at the offsets that are chosen.
-    pub(crate) fn remove_snapshots(&self, should_remove: impl Fn(Offset) -> bool) -> Result<(), Error> {
+    pub(crate) fn remove_snapshots(
+        &self,
+        should_remove: impl Fn(Offset) -> bool,
+    ) -> Result<(), Error> {
         for offset in self.snapshot_offsets()? {
             if should_remove(offset) {
                 self.remove(offset, FileKind::Snapshot)?;
@@ -124,7 +127,9 @@ impl LogDir {
     ) -> Result<(), Error> {
         let table = &self.shared.durable;
         match self.partition_id {
-            Some(partition_id) if table.update(partition_id, |old| old.and_then(change))? => table.sync(),
+            Some(partition_id) if table.update(partition_id, |old| old.and_then(change))? => {
+                table.sync()
+            }
             _ => Ok(()),
         }
     }

@@ -10,7 +10,7 @@ use super::segment_files::SegmentFiles;
 use super::walk::{End, Extent, Item, Walker};
 use crate::batch::scan::is_zero_filled;
 use crate::error::{Error, is_full};
-use crate::file::access::{FileKind, copy_range, parse_name, ignore_not_found};
+use crate::file::access::{FileKind, copy_range, ignore_not_found, parse_name};
 use crate::limits::storage::CORRUPT_BATCH_OFFSETS_MAX;
 use purlin_base::env::disk::{Disk, DiskFile, OpenMode};
 use purlin_base::env::sync::Mutex;
@@ -81,7 +81,7 @@ impl Reason {
 
 /// One file in the quarantine.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Quarantined {
+pub struct QuarantinedFile {
     /// The name of the log's directory.
     pub log: String,
     /// The first offset.
@@ -98,7 +98,7 @@ pub struct Quarantined {
     pub path: PathBuf,
 }
 
-impl Quarantined {
+impl QuarantinedFile {
     /// Shows each intact batch to `visit`, and returns how many other bytes the file has.
     pub fn read_batches(
         &self,
@@ -125,13 +125,16 @@ impl Quarantined {
 }
 
 /// The quarantined files of a data directory. Its node may be running.
-pub fn list_quarantine(disk: Arc<dyn Disk>, data_dir: &Path) -> Result<Vec<Quarantined>, Error> {
+pub fn list_quarantine(
+    disk: Arc<dyn Disk>,
+    data_dir: &Path,
+) -> Result<Vec<QuarantinedFile>, Error> {
     let quarantine = Quarantine::new(disk, data_dir);
     quarantine.refresh().map(|()| quarantine.files())
 }
 
 /// The segments of the replicas that a node has renamed to `.stray`, as if they were quarantined.
-pub fn list_strays(disk: &dyn Disk, logs_dir: &Path) -> io::Result<Vec<Quarantined>> {
+pub fn list_strays(disk: &dyn Disk, logs_dir: &Path) -> io::Result<Vec<QuarantinedFile>> {
     let mut files = Vec::new();
     for dir in disk.list(logs_dir)? {
         let Some((log, _)) = dir.name.strip_suffix(".stray").and_then(|stem| stem.rsplit_once('.'))
@@ -144,7 +147,7 @@ pub fn list_strays(disk: &dyn Disk, logs_dir: &Path) -> io::Result<Vec<Quarantin
 }
 
 /// The segments in the directory of the replica `log`, in order, as if they were quarantined.
-pub fn list_segments(disk: &dyn Disk, dir: &Path, log: &str) -> io::Result<Vec<Quarantined>> {
+pub fn list_segments(disk: &dyn Disk, dir: &Path, log: &str) -> io::Result<Vec<QuarantinedFile>> {
     let mut files = Vec::new();
     for entry in disk.list(dir)? {
         if let Some((from, FileKind::Log)) = parse_name(&entry.name) {
@@ -153,7 +156,7 @@ pub fn list_segments(disk: &dyn Disk, dir: &Path, log: &str) -> io::Result<Vec<Q
             let bytes = disk.open(&path, OpenMode::Read)?.len()?;
             let time = TimestampMs::NONE;
             let reason = Reason::Divergent;
-            files.push(Quarantined { log, from, upto: from, time, reason, bytes, path });
+            files.push(QuarantinedFile { log, from, upto: from, time, reason, bytes, path });
         }
     }
     files.sort_dyn_by_key(|file| file.from);
@@ -189,7 +192,7 @@ pub(crate) struct Quarantine {
     /// This lock is held during I/O. Its value is true once the directory has been listed.
     writer: Mutex<bool>,
     /// This lock is never held during I/O, so that health can be assessed while the disk hangs.
-    listing: Mutex<Vec<Quarantined>>,
+    listing: Mutex<Vec<QuarantinedFile>>,
 }
 
 impl Quarantine {
@@ -204,11 +207,11 @@ impl Quarantine {
         }
     }
 
-    pub(crate) fn files(&self) -> Vec<Quarantined> {
+    pub(crate) fn files(&self) -> Vec<QuarantinedFile> {
         self.listing.lock().clone()
     }
 
-    fn publish(&self, files: Vec<Quarantined>) {
+    fn publish(&self, files: Vec<QuarantinedFile>) {
         *self.listing.lock() = files;
     }
 
@@ -222,10 +225,12 @@ impl Quarantine {
     }
 
     /// Gives the record of a loss a reason that health does not report.
-    pub(crate) fn acknowledge(&self, file: &Quarantined) -> io::Result<()> {
+    pub(crate) fn acknowledge(&self, file: &QuarantinedFile) -> io::Result<()> {
         let _writer = self.writer.lock();
         let mut files = self.files();
-        let Some(listed_file) = files.iter_mut().find(|listed| listed.path == file.path) else { return Ok(()) };
+        let Some(listed_file) = files.iter_mut().find(|listed| listed.path == file.path) else {
+            return Ok(());
+        };
         listed_file.reason = Reason::Divergent;
         listed_file.path.set_extension(listed_file.reason.name());
         self.disk.rename(&file.path, &listed_file.path)?;
@@ -233,7 +238,7 @@ impl Quarantine {
         self.disk.sync_dir(&self.dir.join(&file.log))
     }
 
-    fn load_files(&self, is_listed: &mut bool) -> io::Result<Vec<Quarantined>> {
+    fn load_files(&self, is_listed: &mut bool) -> io::Result<Vec<QuarantinedFile>> {
         if !*is_listed && self.disk.exists(&self.dir)? {
             let mut files = Vec::new();
             for log in self.disk.list(&self.dir)?.into_iter().filter(|entry| entry.is_dir) {
@@ -250,7 +255,7 @@ impl Quarantine {
         Ok(self.files())
     }
 
-    fn parse(&self, log: &str, name: &str) -> Option<Quarantined> {
+    fn parse(&self, log: &str, name: &str) -> Option<QuarantinedFile> {
         let (numbers, extension) = name.split_once('.')?;
         let reason = Reason::ALL.into_iter().find(|reason| reason.name() == extension)?;
         let mut numbers = numbers.splitn(3, '-').map(|number| number.parse().ok());
@@ -265,11 +270,11 @@ impl Quarantine {
         offsets: &Range<Offset>,
         time: TimestampMs,
         reason: Reason,
-    ) -> Quarantined {
+    ) -> QuarantinedFile {
         let from = offsets.start;
         let upto = offsets.end;
         let path = self.dir.join(log).join(format!("{from}-{upto}-{}.{}", time.0, reason.name()));
-        Quarantined { log: log.to_owned(), from, upto, time, reason, bytes: 0, path }
+        QuarantinedFile { log: log.to_owned(), from, upto, time, reason, bytes: 0, path }
     }
 
     /// Copies bytes here, durably. A full disk does not stop the caller.
@@ -326,7 +331,7 @@ impl Quarantine {
     /// reasons leave no room.
     fn evict(
         &self,
-        files: &mut Vec<Quarantined>,
+        files: &mut Vec<QuarantinedFile>,
         reason: Reason,
         wanted: u64,
     ) -> io::Result<Option<u64>> {
@@ -354,7 +359,7 @@ impl Quarantine {
 
     fn write(
         &self,
-        entry: &Quarantined,
+        entry: &QuarantinedFile,
         pieces: &[(&impl CopySource, Range<u64>)],
         bytes_max: u64,
     ) -> io::Result<u64> {

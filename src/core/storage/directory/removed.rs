@@ -7,7 +7,7 @@
 //!
 //! Invariant: a file that is truncated here has no readers left.
 
-use purlin_base::env::chores::Chores;
+use purlin_base::env::chores::BackgroundQueue;
 use purlin_base::env::disk::{Disk, DiskFile, OpenMode};
 use std::io;
 use std::path::Path;
@@ -23,11 +23,13 @@ const REMOVED_FILES_WAITING_MAX: usize = 64;
 
 /// The removed files of a data directory that are still open.
 #[derive(Debug)]
-pub(crate) struct RemovedFiles(Arc<Chores<Arc<dyn DiskFile>>>);
+pub(crate) struct RemovedFiles(Arc<BackgroundQueue<Arc<dyn DiskFile>>>);
 
 impl RemovedFiles {
     pub(crate) fn new() -> Self {
-        Self(Chores::new("free removed files", |file: Arc<dyn DiskFile>| truncate_in_steps(&*file)))
+        Self(BackgroundQueue::new("free removed files", |file: Arc<dyn DiskFile>| {
+            truncate_in_steps(&*file)
+        }))
     }
 
     /// Takes a file that was removed, and that nobody uses any more.

@@ -2,9 +2,9 @@
 
 use super::gap_index::{self, GapIndex};
 use super::log_dir::LogDir;
-use super::shared::Shared;
+use super::shared::SharedResources;
 use super::stage::StagedFile;
-use crate::file::access::{FileKind, path_of, ignore_not_found};
+use crate::file::access::{FileKind, ignore_not_found, path_of};
 use crate::file::unreadable::BadBlocks;
 use crate::state::page_window::{Access, Readers, Span};
 use purlin_base::env::disk::{Disk, DiskFile, OpenMode};
@@ -34,7 +34,7 @@ pub(crate) struct SegmentFiles {
     pub(crate) base: Offset,
     dir: PathBuf,
     disk: Arc<dyn Disk>,
-    shared: Arc<Shared>,
+    shared: Arc<SharedResources>,
     /// The log file, from the first write to it until it is sealed and flushed, and once it is
     /// removed.
     pinned: Mutex<Option<Arc<StagedFile>>>,
@@ -154,7 +154,12 @@ impl SegmentFiles {
 
     /// Records that bytes of the log file were just written or read, and evicts the pages that no
     /// reader is likely to need from the page cache.
-    pub(crate) fn note_access(self: &Arc<Self>, bytes: Range<u64>, access: Access, readers: &Arc<Readers>) {
+    pub(crate) fn note_access(
+        self: &Arc<Self>,
+        bytes: Range<u64>,
+        access: Access,
+        readers: &Arc<Readers>,
+    ) {
         self.was_used.store(true, Ordering::Relaxed);
         if access == Access::Read {
             readers.note_read();

@@ -4,7 +4,7 @@
 
 use super::job_memory::JobMemory;
 use super::layout::Layout;
-use super::quarantine::{Quarantine, Quarantined};
+use super::quarantine::{Quarantine, QuarantinedFile};
 use super::removed::RemovedFiles;
 use super::segment_files::SegmentFiles;
 use super::space::DiskSpaceGuard;
@@ -37,7 +37,7 @@ const READ_BUFFER_BYTES_KEPT_MAX: usize = 16 * 1024 * 1024;
 /// The most bytes of read-ahead, per data directory, over all partitions.
 const READ_AHEAD_BYTES_MAX: usize = 16 * 1024 * 1024;
 
-/// The bounds of [`Shared`].
+/// The bounds of [`SharedResources`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SharedBounds {
     /// The most segment and index files that the cache keeps open.
@@ -64,9 +64,9 @@ impl Default for SharedBounds {
 
 /// The quarantine of a data directory, and counts since the node started.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Integrity {
+pub struct IntegrityStats {
     /// The files in the quarantine.
-    pub quarantined: Vec<Quarantined>,
+    pub quarantined: Vec<QuarantinedFile>,
     /// Bytes that the scrub has verified.
     pub scrubbed_bytes: u64,
     /// Scrub passes over all logs.
@@ -87,7 +87,7 @@ pub(crate) struct IntegrityCounters {
 
 /// What all logs of one data directory share: open files, caches, and the free disk space.
 #[derive(Debug)]
-pub struct Shared {
+pub struct SharedResources {
     pub(crate) open_files: OpenFiles,
     pub(crate) tail_budget: TailBudget,
     pub(crate) pages: PageWindow<Weak<SegmentFiles>>,
@@ -115,7 +115,7 @@ pub struct Shared {
     flushed_bytes: AtomicU64,
 }
 
-impl Shared {
+impl SharedResources {
     /// Creates the resources for the logs under `data_dir`, with the default bounds.
     #[must_use]
     pub fn new(disk: Arc<dyn Disk>, data_dir: &Path) -> Arc<Self> {
@@ -282,14 +282,14 @@ impl Shared {
     }
 
     /// Stops reporting the loss that a quarantined file records. Its bytes are kept.
-    pub fn acknowledge_loss(&self, file: &Quarantined) -> Result<(), Error> {
+    pub fn acknowledge_loss(&self, file: &QuarantinedFile) -> Result<(), Error> {
         self.quarantine.acknowledge(file).map_err(Error::io(&file.path))
     }
 
     /// The state of the quarantine, the scrub and repairs. Never waits for the disk.
     #[must_use]
-    pub fn integrity(&self) -> Integrity {
-        Integrity {
+    pub fn integrity(&self) -> IntegrityStats {
+        IntegrityStats {
             quarantined: self.quarantine.files(),
             scrubbed_bytes: self.counts.scrubbed_bytes.load(Ordering::Relaxed),
             scrub_passes: self.counts.scrub_passes.load(Ordering::Relaxed),
@@ -326,7 +326,7 @@ impl Shared {
         self.counts.scrub_passes.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Brings [`Integrity::quarantined`] up to date with the directory.
+    /// Brings [`IntegrityStats::quarantined`] up to date with the directory.
     pub fn refresh_quarantine(&self) -> Result<(), Error> {
         self.quarantine.refresh()
     }

@@ -43,7 +43,7 @@ pub(crate) struct DiskSpaceGuard {
     was_rejected: AtomicBool,
 }
 
-impl crate::Shared {
+impl crate::SharedResources {
     /// Whether an append was rejected for lack of space since the previous call.
     pub fn take_space_rejection(&self) -> bool {
         self.space.was_rejected.swap(false, Ordering::Relaxed)
@@ -55,13 +55,13 @@ impl crate::Shared {
     }
 
     /// Whether the unused blocks may be near their limit, so that they have to be counted.
-    pub fn may_have_much_unused(&self) -> bool {
+    pub fn may_exceed_unused_limit(&self) -> bool {
         let bytes = self.space.unused_bytes.load(Ordering::Relaxed);
         bytes > 0 && self.usable_bytes().is_some_and(|usable| 4 * bytes >= usable / UNUSED_DIVISOR)
     }
 
     /// Takes the sum of all logs' unused blocks, and returns whether they must be given back.
-    pub fn count_unused(&self, bytes: u64) -> bool {
+    pub fn report_unused_bytes(&self, bytes: u64) -> bool {
         self.space.unused_bytes.store(bytes, Ordering::Relaxed);
         bytes > 0 && self.usable_bytes().is_some_and(|usable| bytes / 2 >= usable / UNUSED_DIVISOR)
     }

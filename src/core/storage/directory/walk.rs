@@ -48,7 +48,8 @@ pub(crate) enum OffsetGaps {
 }
 
 impl End {
-    pub(crate) const UNKNOWN: Self = Self::Unknown { flushed: None, offset_gaps: OffsetGaps::Possible };
+    pub(crate) const UNKNOWN: Self =
+        Self::Unknown { flushed: None, offset_gaps: OffsetGaps::Possible };
 
     pub(crate) fn offset(self) -> Option<Offset> {
         match self {
@@ -161,7 +162,9 @@ impl<'a> Walker<'a> {
         let mut has_placeholder = false;
         if position >= self.extent.size {
             match self.extent.end {
-                End::Sealed(end) if from < end && end <= self.extent.offset_limit() => self.next = end,
+                End::Sealed(end) if from < end && end <= self.extent.offset_limit() => {
+                    self.next = end
+                }
                 _ => return Ok(None),
             }
         } else if let Some(header) = self.verified(position)? {
@@ -172,7 +175,8 @@ impl<'a> Walker<'a> {
                 return Ok(Some(Item::Batch { position, header }));
             }
         } else {
-            let end = self.extent.end.offset().unwrap_or(from).min(self.extent.offset_limit()).max(from);
+            let end =
+                self.extent.end.offset().unwrap_or(from).min(self.extent.offset_limit()).max(from);
             (self.position, self.next) = self.resynchronise()?.unwrap_or((self.extent.size, end));
         }
         let bytes = position..self.position;
@@ -248,7 +252,11 @@ impl<'a> Walker<'a> {
         Ok(self.checksum(0, covered)? == header.crc)
     }
 
-    fn has_expected_offset_and_epoch(&mut self, header: &BatchHeader, position: u64) -> io::Result<bool> {
+    fn has_expected_offset_and_epoch(
+        &mut self,
+        header: &BatchHeader,
+        position: u64,
+    ) -> io::Result<bool> {
         if has_wrong_epoch(self.epochs, header) {
             let successor = self.header(position + header.total_bytes() as u64)?;
             if !successor_confirms_epoch(self.epochs, successor) {
@@ -279,18 +287,21 @@ impl<'a> Walker<'a> {
         }
         let follows_hole = position > self.position;
         Ok(match self.extent.end {
-            End::Unknown { flushed, offset_gaps } if !follows_hole && flushed != Some(end) => match offset_gaps
-            {
-                OffsetGaps::Impossible => false,
-                // Either the base offset is corrupt, or the batch was never flushed.
-                OffsetGaps::InGapIndex if flushed.is_none_or(|flushed| flushed <= self.next) => {
-                    self.unindexed = Some(position);
-                    false
+            End::Unknown { flushed, offset_gaps } if !follows_hole && flushed != Some(end) => {
+                match offset_gaps {
+                    OffsetGaps::Impossible => false,
+                    // Either the base offset is corrupt, or the batch was never flushed.
+                    OffsetGaps::InGapIndex
+                        if flushed.is_none_or(|flushed| flushed <= self.next) =>
+                    {
+                        self.unindexed = Some(position);
+                        false
+                    }
+                    OffsetGaps::InGapIndex | OffsetGaps::Possible => {
+                        flushed != Some(end_without_gap) || flushed == Some(header.base_offset)
+                    }
                 }
-                OffsetGaps::InGapIndex | OffsetGaps::Possible => {
-                    flushed != Some(end_without_gap) || flushed == Some(header.base_offset)
-                }
-            },
+            }
             _ => true,
         })
     }
@@ -300,8 +311,10 @@ impl<'a> Walker<'a> {
     /// A record's value may itself contain a batch. So if the bad batch still has its header, a
     /// candidate inside it counts only if the checksum proves that its length field was wrong.
     fn resynchronise(&mut self) -> io::Result<Option<(u64, Offset)>> {
-        let corrupt_header = self.header(self.position)?.filter(|header| header.base_offset == self.next);
-        let corrupt_end = self.position + corrupt_header.as_ref().map_or(0, |header| header.total_bytes() as u64);
+        let corrupt_header =
+            self.header(self.position)?.filter(|header| header.base_offset == self.next);
+        let corrupt_end =
+            self.position + corrupt_header.as_ref().map_or(0, |header| header.total_bytes() as u64);
         let mut crc = 0;
         let mut crc_upto = self.position + BatchHeader::CRC_COVERS_FROM as u64;
         let mut at = self.position + HEADER_BYTES;
@@ -312,12 +325,16 @@ impl<'a> Walker<'a> {
                 continue;
             }
             let is_real = match &corrupt_header {
-                Some(corrupt_header) if candidate < corrupt_end && corrupt_header.record_count > 0 => {
+                Some(corrupt_header)
+                    if candidate < corrupt_end && corrupt_header.record_count > 0 =>
+                {
                     crc = self.checksum(crc, crc_upto..candidate)?;
                     crc_upto = candidate;
                     crc == corrupt_header.crc
                 }
-                _ => candidate == corrupt_end || self.has_plausible_successor(candidate, &header)?,
+                _ => {
+                    candidate == corrupt_end || self.has_plausible_successor(candidate, &header)?
+                }
             };
             if is_real {
                 return Ok(Some((candidate, header.base_offset)));

@@ -87,8 +87,9 @@ pub(super) fn positions(
     Rows::new(file, path, PositionEntry::SIZE, move |bytes, previous: Option<PositionEntry>| {
         let entry = PositionEntry::decode(bytes, base);
         let dump_entry = Entry::Position { offset: entry.offset, position: entry.position };
-        let ascends = previous
-            .is_none_or(|previous| previous.offset < entry.offset && previous.position < entry.position);
+        let ascends = previous.is_none_or(|previous| {
+            previous.offset < entry.offset && previous.position < entry.position
+        });
         (entry, dump_entry, (!ascends).then_some(NOT_ASCENDING))
     })
 }
@@ -116,7 +117,8 @@ pub(super) fn aborted(
     Rows::new(file, path, txn_index::ENTRY_BYTES, move |bytes, previous: Option<Offset>| {
         let AbortedTransaction { producer_id, first_offset, last_offset, last_stable_offset } =
             txn_index::decode(bytes);
-        let dump_entry = Entry::Aborted { producer_id, first_offset, last_offset, last_stable_offset };
+        let dump_entry =
+            Entry::Aborted { producer_id, first_offset, last_offset, last_stable_offset };
         let defect = if bytes[..2] != [0, 0] {
             Some("the entry's version is not 0")
         } else if last_offset < base || previous.is_some_and(|previous| previous >= last_offset) {

@@ -33,7 +33,11 @@ impl Participant {
         let barrier = Arc::clone(&self.0);
         drop(self);
         let mut pending_count = barrier.pending_count.lock();
-        barrier.complete.wait_while_for(&mut pending_count, |pending_count| *pending_count > 0, STREAM_STRAGGLER_WAIT);
+        barrier.complete.wait_while_for(
+            &mut pending_count,
+            |pending_count| *pending_count > 0,
+            STREAM_STRAGGLER_WAIT,
+        );
     }
 }
 

@@ -7,7 +7,9 @@
 
 use crate::file::slots::Row;
 use bytes::{Buf as _, BufMut as _};
-use purlin_base::types::{LeaderEpoch, Offset, PartitionId, PartitionIndex, TopicId, TopicPartition};
+use purlin_base::types::{
+    LeaderEpoch, Offset, PartitionId, PartitionIndex, TopicId, TopicPartition,
+};
 use std::path::Path;
 
 /// The key of the log in `dir`, if it belongs to a topic.

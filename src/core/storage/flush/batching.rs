@@ -44,7 +44,7 @@ impl Drop for EnqueueOnDrop {
 /// overlap with syncs.
 pub fn batch_flushes<T>(bytes: usize, append: impl FnOnce() -> T) -> T {
     let is_outermost = bytes <= FLUSH_BATCH_BYTES_MAX && HELD.with_borrow(Option::is_none);
-    wakeups::together(|| {
+    wakeups::batched(|| {
         let _release = is_outermost.then(|| {
             HELD.set(Some(Group::new()));
             EnqueueOnDrop

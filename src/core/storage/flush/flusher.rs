@@ -6,7 +6,7 @@
 
 use super::delay::FlushDelay;
 use super::pipelining::Pipelining;
-use super::streams::{WalSync, StreamStep, StreamQueue, GroupFlush};
+use super::streams::{GroupFlush, StreamQueue, StreamStep, WalSync};
 use super::{DurableUpdate, FlushJob, batching};
 use crate::file::group::Group;
 use purlin_base::env::batch_waker::BatchWaker;
@@ -203,7 +203,7 @@ impl Flusher {
 
     /// Leaves the wake-ups after a flush to the runtime of `batch_waker`. Only the first call
     /// counts.
-    pub fn wake_through(&self, batch_waker: Arc<BatchWaker>) {
+    pub fn set_batch_waker(&self, batch_waker: Arc<BatchWaker>) {
         let _ = self.0.0.batch_waker.set(batch_waker);
     }
 
@@ -341,8 +341,8 @@ impl FlusherState {
     /// Runs `finish`, which ends flushes, and then wakes all their waiters together.
     fn finish_and_wake(&self, finish: impl FnOnce()) {
         match self.batch_waker.get() {
-            Some(batch_waker) => batch_waker.together(finish),
-            None => wakeups::together(finish),
+            Some(batch_waker) => batch_waker.batched(finish),
+            None => wakeups::batched(finish),
         }
     }
 
@@ -442,7 +442,7 @@ impl FlusherState {
         queue.streams.note_synced(group, bytes, self.started.elapsed());
         drop(queue);
         let wakers = synced.and_then(|(result, job)| {
-            catch_panic(|| wakeups::withheld(|| target.finish_flush(job, result)))
+            catch_panic(|| wakeups::collect_wakers(|| target.finish_flush(job, result)))
         });
         let mut queue = self.queue.lock();
         queue.streams.finish_flush(group, wakers.into_iter().flatten(), self.started.elapsed());

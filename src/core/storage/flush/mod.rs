@@ -18,7 +18,7 @@ pub(crate) mod streams;
 
 pub use super::flush::flusher::{FlushTarget, Flusher};
 
-use super::directory::shared::Shared;
+use super::directory::shared::SharedResources;
 use super::directory::wal::{Entry, WalMember};
 use super::durability::barrier::Participant;
 use super::durability::epoch_starts::EpochStarts;
@@ -118,7 +118,7 @@ impl FlushJob {
 /// An entry of `durable-offsets` that was prepared under the log's lock, to be written without it.
 #[derive(Debug)]
 pub struct DurableUpdate {
-    pub(super) shared: Arc<Shared>,
+    pub(super) shared: Arc<SharedResources>,
     pub(super) partition_id: PartitionId,
     pub(super) entry: DurableOffsets,
     pub(super) rewrites: RewriteWatch,
@@ -133,8 +133,9 @@ impl DurableUpdate {
     /// As [`Self::write`], for logs of one data directory. Returns whether all were written.
     pub(super) fn write_all(updates: &[&Self]) -> bool {
         let Some(first) = updates.first() else { return false };
-        let changes =
-            updates.iter().map(|update| (update.partition_id, |old| update.apply(Some(old)).unwrap_or(old)));
+        let changes = updates
+            .iter()
+            .map(|update| (update.partition_id, |old| update.apply(Some(old)).unwrap_or(old)));
         let written = first.shared.durable.update_all(changes);
         let is_complete = matches!(written, Ok(count) if count == updates.len());
         log_failure(written.map(drop));

@@ -156,7 +156,7 @@ impl Log {
     }
 
     /// Whether nothing is left of any earlier contents, other than producers' sequences.
-    pub fn is_pristine(&self) -> bool {
+    pub fn is_completely_empty(&self) -> bool {
         self.segments.start() == self.segments.end()
             && self.size_bytes() == 0
             && self.producers.last_stable_offset(self.segments.end()) == self.segments.end()
@@ -217,7 +217,9 @@ impl LogDir {
     /// Removes the fresh-copy marker once the contents are gone. A marker that stays only makes a
     /// later repair copy more than it needs to.
     pub fn forget_fresh_copy(&self) {
-        if let Err(error) = access::ignore_not_found(self.disk.remove_file(&self.join(FRESH_COPY_MARKER))) {
+        if let Err(error) =
+            access::ignore_not_found(self.disk.remove_file(&self.join(FRESH_COPY_MARKER)))
+        {
             purlin_base::warn!(dir = %self.display(), %error, "cannot remove {FRESH_COPY_MARKER}");
         }
     }

@@ -4,7 +4,7 @@ use crate::checkpoint::{self, CLEAN_SHUTDOWN, HIGH_WATERMARK, RECOVERY_POINT};
 use crate::config::LogConfig;
 use crate::directory::gap_index::GapIndex;
 use crate::directory::listing::{Listing, is_renamed_for_removal};
-use crate::directory::shared::Shared;
+use crate::directory::shared::SharedResources;
 use crate::directory::wal::{self, Contents, Overlay, WalBounds};
 use crate::directory::walk::{Extent, OffsetGaps};
 use crate::durability::offsets::{DurableOffsets, partition_id_of};
@@ -47,7 +47,7 @@ pub struct Inspection {
 pub struct OfflineLogs {
     disk: Arc<dyn Disk>,
     dir: PathBuf,
-    shared: Arc<Shared>,
+    shared: Arc<SharedResources>,
     partitions: Vec<TopicPartition>,
     /// The partitions without a directory, each with its topic id if that is known.
     missing: BTreeMap<TopicPartition, Option<TopicId>>,
@@ -72,7 +72,7 @@ impl OfflineLogs {
         let mut logs = Self {
             missing: BTreeMap::new(),
             unnamed: Vec::new(),
-            shared: Shared::with_basic_layout(Arc::clone(&disk), data_dir),
+            shared: SharedResources::with_basic_layout(Arc::clone(&disk), data_dir),
             wal: Mutex::new(Contents::read(&*disk, &data_dir.join(wal::DIR))?),
             data_dir: data_dir.to_owned(),
             partitions: dirs.filter_map(|entry| TopicPartition::parse(&entry.name)).collect(),
@@ -93,11 +93,14 @@ impl OfflineLogs {
         let mut topics: BTreeMap<_, _> =
             identified.iter().map(|(id, name)| (*id, name.topic.clone())).collect_tree();
         for (name, log_entries) in &self.wal.lock().entries_by_log {
-            topics.extend(TopicPartition::parse(name).map(|name| (log_entries.topic_id, name.topic)));
+            topics
+                .extend(TopicPartition::parse(name).map(|name| (log_entries.topic_id, name.topic)));
         }
         let present: BTreeSet<_> = self.partitions.iter().cloned().collect_tree();
-        let known: BTreeSet<_> =
-            identified.iter().map(|(id, name)| PartitionId::new(*id, name.partition)).collect_tree();
+        let known: BTreeSet<_> = identified
+            .iter()
+            .map(|(id, name)| PartitionId::new(*id, name.partition))
+            .collect_tree();
         let checkpointed = self.flushed.iter().filter(|(name, _)| !present.contains(*name));
         let mut checkpointed: BTreeMap<_, _> = checkpointed.collect_tree();
         let mut unnamed = Vec::new();
@@ -106,7 +109,9 @@ impl OfflineLogs {
             if known.contains(&partition_id) {
                 continue;
             }
-            let name = topics.get(&partition_id.topic_id).map(|topic| TopicPartition::new(topic.clone(), partition_id.partition));
+            let name = topics
+                .get(&partition_id.topic_id)
+                .map(|topic| TopicPartition::new(topic.clone(), partition_id.partition));
             if is_renamed_for_removal(&*self.disk, &self.dir, partition_id)? {
                 checkpointed.retain(|listed, _| listed.partition != partition_id.partition);
             } else if let Some(name) = name {
@@ -120,25 +125,35 @@ impl OfflineLogs {
         }
         for (&name, &flushed) in &checkpointed {
             // Entries have no names, so one counts only if no other could be this partition's.
-            let fits = |(partition_id, _): &(PartitionId, DurableOffsets)| partition_id.partition == name.partition;
+            let fits = |(partition_id, _): &(PartitionId, DurableOffsets)| {
+                partition_id.partition == name.partition
+            };
             let is_unambiguous = unnamed.iter().filter(|entry| fits(entry)).count() == 1
-                && checkpointed.keys().filter(|listed| listed.partition == name.partition).count() == 1;
-            let id = unnamed.iter().find(|entry| is_unambiguous && fits(entry)).map(|(partition_id, _)| partition_id.topic_id);
+                && checkpointed.keys().filter(|listed| listed.partition == name.partition).count()
+                    == 1;
+            let id = unnamed
+                .iter()
+                .find(|entry| is_unambiguous && fits(entry))
+                .map(|(partition_id, _)| partition_id.topic_id);
             if id.is_some() || *flushed > Offset::ZERO {
                 self.missing.insert(name.clone(), id);
             }
         }
         // A directory whose `partition.metadata` is corrupt may be the one that an entry means.
         let named: BTreeSet<_> = identified.iter().map(|(_, name)| name).collect_tree();
-        let stored: BTreeSet<_> = entries.iter().map(|(partition_id, _)| *partition_id).collect_tree();
-        let unmatched =
-            identified.iter().filter(|(id, name)| !stored.contains(&PartitionId::new(*id, name.partition)));
+        let stored: BTreeSet<_> =
+            entries.iter().map(|(partition_id, _)| *partition_id).collect_tree();
+        let unmatched = identified
+            .iter()
+            .filter(|(id, name)| !stored.contains(&PartitionId::new(*id, name.partition)));
         let unconfirmed = present.iter().filter(|name| !named.contains(name));
         let explained: BTreeSet<_> = (unconfirmed.chain(unmatched.map(|(_, name)| name)))
             .chain(self.missing.keys())
             .map(|name| name.partition)
             .collect_tree();
-        unnamed.retain(|(partition_id, entry)| entry.flushed > entry.start && !explained.contains(&partition_id.partition));
+        unnamed.retain(|(partition_id, entry)| {
+            entry.flushed > entry.start && !explained.contains(&partition_id.partition)
+        });
         self.unnamed = unnamed.into_iter().map(|(partition_id, _)| partition_id).collect();
         self.partitions.extend(self.missing.keys().cloned());
         Ok(())
@@ -230,7 +245,7 @@ impl OfflineLogs {
 
 /// Reads every batch of the log in `dir`, as its only replica would. Changes no file.
 fn inspect(
-    shared: &Shared,
+    shared: &SharedResources,
     disk: &dyn Disk,
     dir: &Path,
     hints: &OpenHints,
@@ -240,14 +255,15 @@ fn inspect(
     // The topic's settings are not known here, so gaps are allowed.
     let evidence = Evidence::new(hints, durable, OffsetGaps::Possible);
     let mut listing = Listing::read(disk, dir)?;
-    let overlaid = overlay.as_ref().and_then(|overlay| parse_name(overlay.path.file_name()?.to_str()?));
+    let overlaid =
+        overlay.as_ref().and_then(|overlay| parse_name(overlay.path.file_name()?.to_str()?));
     if let Some((base, _)) = overlaid
         && let Err(segment_index) = listing.bases.binary_search(&base)
     {
         listing.bases.insert(segment_index, base);
     }
-    let overlay =
-        overlay.map(|overlay| (overlay.path.clone(), Arc::new(ReadOnly(overlay)) as Arc<dyn DiskFile>));
+    let overlay = overlay
+        .map(|overlay| (overlay.path.clone(), Arc::new(ReadOnly(overlay)) as Arc<dyn DiskFile>));
     let mut unreadable = Vec::new();
     let recorded_start = crate::recovery::open::recorded_start(hints, durable);
     let first = listing.bases.first().copied().unwrap_or(recorded_start);

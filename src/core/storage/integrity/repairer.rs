@@ -90,7 +90,17 @@ impl Repairer<'_> {
             checkpoints,
             ..
         } = self;
-        Editor { dir, segments, corruption, replaced, unsynced, tail, rewrites, wal_member, checkpoints }
+        Editor {
+            dir,
+            segments,
+            corruption,
+            replaced,
+            unsynced,
+            tail,
+            rewrites,
+            wal_member,
+            checkpoints,
+        }
     }
 
     pub(super) fn derived(&mut self) -> DerivedState<'_> {

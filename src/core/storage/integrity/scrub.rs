@@ -120,7 +120,8 @@ impl ScrubJob {
             indexes.observe(&item);
             match item {
                 Item::Batch { position, header } => {
-                    lacks_rows |= gaps.observe(position, &header, next).any(|row| !rows.contains(&row))
+                    lacks_rows |=
+                        gaps.observe(position, &header, next).any(|row| !rows.contains(&row))
                 }
                 Item::Hole(hole) => self.holes.push(hole),
             }
@@ -132,7 +133,7 @@ impl ScrubJob {
                     self.files.release_pages(paced..position);
                 }
                 if !pace(position - std::mem::replace(&mut paced, position)) {
-                    return Err(Error::CalledOff);
+                    return Err(Error::Cancelled);
                 }
             }
         }
@@ -143,7 +144,7 @@ impl ScrubJob {
             });
             new.written = Some(written);
             if !pace(self.extent.size) {
-                return Err(Error::CalledOff);
+                return Err(Error::Cancelled);
             }
         }
         if Mutant::ScrubReadErrorIgnored.is_active() {

@@ -23,7 +23,7 @@ pub struct ReadAheadPlan {
 
 /// Batches that a consumer will probably fetch next.
 #[derive(Debug)]
-pub struct Piece {
+pub struct ReadAheadPiece {
     bytes: Bytes,
     /// The offset after the last batch.
     next: Offset,
@@ -40,7 +40,8 @@ impl ReadPlan {
     pub fn ahead(&self, log: &Log, next: Offset) -> Option<ReadAheadPlan> {
         let mut plan = self.read_on(log, next).filter(|plan| !plan.is_cached())?;
         let bytes = u32::try_from(plan.bytes_max).ok()?;
-        let permit = Arc::clone(&log.dir.shared.read_ahead_permits).try_acquire_many_owned(bytes).ok()?;
+        let permit =
+            Arc::clone(&log.dir.shared.read_ahead_permits).try_acquire_many_owned(bytes).ok()?;
         // Even the first batch must not exceed the reserved memory.
         plan.at_least_one = false;
         Some(ReadAheadPlan { plan, permit })
@@ -49,7 +50,7 @@ impl ReadPlan {
     /// The piece's batches, if they are within this plan's limits and the segments are unchanged.
     /// The caller must check that the piece begins at this plan's offset.
     #[must_use]
-    pub fn take(&self, piece: Piece) -> Option<Bytes> {
+    pub fn take(&self, piece: ReadAheadPiece) -> Option<Bytes> {
         let fits = piece.rewrites.is_same_version(&self.rewrites)
             && piece.next <= self.upto
             && piece.bytes.len() <= self.bytes_max;
@@ -67,10 +68,10 @@ impl ReadAheadPlan {
     /// Reads the piece, as [`ReadPlan::execute`] does. `None` if that fails: the fetch itself then
     /// meets the error and reports it.
     #[must_use]
-    pub fn execute(self) -> Option<Piece> {
+    pub fn execute(self) -> Option<ReadAheadPiece> {
         let bytes = self.plan.execute().ok()?;
         let last = BatchIter::new(&bytes).map_while(Result::ok).last()?;
         let next = last.0.next_offset();
-        Some(Piece { bytes, next, rewrites: self.plan.rewrites, _permit: self.permit })
+        Some(ReadAheadPiece { bytes, next, rewrites: self.plan.rewrites, _permit: self.permit })
     }
 }

@@ -8,8 +8,8 @@
 use super::log::Log;
 use super::txn_index;
 use crate::batch::records;
-use crate::batch::validate::{self, ValidatedBatch, Incoming};
-use crate::config::{Appended, LogConfig, Origin};
+use crate::batch::validate::{self, IncomingBatch, ValidatedBatch};
+use crate::config::{LogAppendInfo, LogConfig, Origin};
 use crate::directory::gap_index;
 use crate::directory::log_dir::LogDir;
 use crate::directory::wal::WalMember;
@@ -71,17 +71,17 @@ impl Log {
         batch: Bytes,
         epoch: LeaderEpoch,
         origin: Origin,
-    ) -> Result<Appended, AppendError> {
+    ) -> Result<LogAppendInfo, AppendError> {
         self.append_incoming(batch.into(), epoch, origin)
     }
 
     /// As [`Self::append_as_leader`], for a batch that may be validated already.
     pub fn append_incoming(
         &mut self,
-        mut incoming: Incoming,
+        mut incoming: IncomingBatch,
         epoch: LeaderEpoch,
         origin: Origin,
-    ) -> Result<Appended, AppendError> {
+    ) -> Result<LogAppendInfo, AppendError> {
         self.dir.check_open()?;
         assert!(
             self.epochs.latest().is_none_or(|latest| latest <= epoch),
@@ -100,9 +100,10 @@ impl Log {
                 let earliest = self.dir.clock.expiry_time(now).filter(|time| *time < now);
                 earliest.map_or(Err(error), check)
             })?;
-        let Incoming { batch, may_queue, .. } = incoming;
+        let IncomingBatch { batch, may_queue, .. } = incoming;
         let mut marker = marker_of(&header, &batch)?;
-        if let Some(original) = self.producers.check(&header, marker.map(|(control, _)| control), origin)?
+        if let Some(original) =
+            self.producers.check(&header, marker.map(|(control, _)| control), origin)?
             && !Mutant::DuplicateAppended.is_active()
         {
             if !may_queue {
@@ -152,7 +153,7 @@ impl Log {
         if is_key {
             self.producers.keys.mark_newest_as_leader_append();
         }
-        Ok(Appended {
+        Ok(LogAppendInfo {
             base_offset,
             last_offset,
             append_time: stamps_time.then_some(now),
@@ -172,7 +173,7 @@ impl Log {
         &mut self,
         batches: Bytes,
         origin: Origin,
-    ) -> Result<Appended, AppendError> {
+    ) -> Result<LogAppendInfo, AppendError> {
         self.dir.check_open()?;
         let mut planned = plan_replicated(&batches, self.segments.end())?;
         let (Some(first), Some(last)) = (planned.first(), planned.last()) else {
@@ -186,7 +187,8 @@ impl Log {
             let policy = RollPolicy { dir: &self.dir, config: &self.config };
             let run = policy.run_length(&self.segments, &planned[from..]);
             let until = from + run;
-            let bytes = batches.slice(planned[from].byte_range.start..planned[until - 1].byte_range.end);
+            let bytes =
+                batches.slice(planned[from].byte_range.start..planned[until - 1].byte_range.end);
             let shift = planned[from].byte_range.start;
             let run = &mut planned[from..until];
             let mut next = self.segments.end();
@@ -200,7 +202,7 @@ impl Log {
             self.write(&bytes, run, Route { may_queue: true, is_follower: true, has_gap }, now)?;
             from = until;
         }
-        Ok(Appended {
+        Ok(LogAppendInfo {
             base_offset,
             last_offset,
             append_time: None,
@@ -254,9 +256,11 @@ impl Log {
             match spawn::in_place(|| self.roll(base)) {
                 // The next append rolls instead.
                 Err(error)
-                    if is_descriptor_shortage(&error) && self.segments.can_exceed_segment_bytes(bytes, run) => {
+                    if is_descriptor_shortage(&error)
+                        && self.segments.can_exceed_segment_bytes(bytes, run) => {}
+                rolled => {
+                    rolled.map_err(|error| self.dir.append_error("rolling a segment", error))?
                 }
-                rolled => rolled.map_err(|error| self.dir.append_error("rolling a segment", error))?,
             }
         }
         let gap_file = if route.has_gap { self.side_files().open_gap_index()? } else { None };
@@ -301,8 +305,9 @@ impl Log {
         else {
             return Ok(());
         };
-        let backed_up =
-            spawn::in_place(|| self.side_files().back_up_headers(partition_id, &new_epochs, gap_file, &gap_rows));
+        let backed_up = spawn::in_place(|| {
+            self.side_files().back_up_headers(partition_id, &new_epochs, gap_file, &gap_rows)
+        });
         // The batches are on the log already, so they cannot be refused any more.
         self.dir.fail_on_error(backed_up).map_err(|error| AppendError::Failed(error.to_string()))
     }
@@ -365,7 +370,9 @@ impl Log {
     }
 }
 
-pub(crate) fn aborted(completed: &producers::CompletedTransaction) -> crate::config::AbortedTransaction {
+pub(crate) fn aborted(
+    completed: &producers::CompletedTransaction,
+) -> crate::config::AbortedTransaction {
     crate::config::AbortedTransaction {
         first_offset: completed.first_offset,
         producer_id: completed.producer_id,
@@ -413,11 +420,11 @@ fn probe(
     keys: &Keys,
     config: &LogConfig,
     log_start_offset: Offset,
-) -> Result<Appended, AppendError> {
+) -> Result<LogAppendInfo, AppendError> {
     if let Some(original) = keys.check(header)? {
         return Ok(duplicate(original, config, log_start_offset));
     }
-    Ok(Appended {
+    Ok(LogAppendInfo {
         base_offset: Offset::NONE,
         last_offset: Offset::NONE,
         append_time: None,
@@ -427,9 +434,13 @@ fn probe(
     })
 }
 
-fn duplicate(original: producers::BatchMetadata, config: &LogConfig, log_start_offset: Offset) -> Appended {
+fn duplicate(
+    original: producers::BatchMetadata,
+    config: &LogConfig,
+    log_start_offset: Offset,
+) -> LogAppendInfo {
     let stamped = config.timestamp_kind == TimestampKind::LogAppendTime;
-    Appended {
+    LogAppendInfo {
         base_offset: original.first_offset,
         last_offset: original.last_offset,
         append_time: stamped.then_some(original.timestamp),
@@ -440,7 +451,10 @@ fn duplicate(original: producers::BatchMetadata, config: &LogConfig, log_start_o
 }
 
 /// Parses a leader's batches, which must begin at `next` or later.
-fn plan_replicated(batches: &Bytes, mut next: Offset) -> Result<SmallVec<PendingBatch, 2>, AppendError> {
+fn plan_replicated(
+    batches: &Bytes,
+    mut next: Offset,
+) -> Result<SmallVec<PendingBatch, 2>, AppendError> {
     let mut planned = SmallVec::new();
     let mut position = 0;
     for batch in BatchIter::new(batches) {
@@ -595,7 +609,10 @@ impl SideFiles<'_> {
         Ok(())
     }
 
-    fn note_aborted(&mut self, completed: &producers::CompletedTransaction) -> Result<(), AppendError> {
+    fn note_aborted(
+        &mut self,
+        completed: &producers::CompletedTransaction,
+    ) -> Result<(), AppendError> {
         let active = self.segments.active();
         if !active.has_txn_index {
             active.has_txn_index = true;

@@ -34,7 +34,9 @@ impl Log {
     #[must_use]
     #[inline]
     pub fn durability(&self) -> Durability<'_> {
-        let Self { dir, wal_member, segments, unsynced, epochs, checkpoints, tail, rewrites, .. } = self;
+        let Self {
+            dir, wal_member, segments, unsynced, epochs, checkpoints, tail, rewrites, ..
+        } = self;
         Durability { dir, wal_member, segments, unsynced, epochs, checkpoints, tail, rewrites }
     }
 }

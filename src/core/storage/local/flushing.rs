@@ -36,7 +36,9 @@ impl Log {
     /// Starts and finishes flushes.
     #[inline]
     pub fn flushing(&mut self) -> Flushing<'_> {
-        let Self { dir, wal_member, segments, unsynced, epochs, checkpoints, tail, rewrites, .. } = self;
+        let Self {
+            dir, wal_member, segments, unsynced, epochs, checkpoints, tail, rewrites, ..
+        } = self;
         Flushing { dir, wal_member, segments, unsynced, epochs, checkpoints, tail, rewrites }
     }
 }
@@ -142,7 +144,8 @@ impl Flushing<'_> {
             // disk.
             let may_reopen =
                 error.kind() == io::ErrorKind::NotFound && !self.durability().needs_replay(&error);
-            self.dir.fail_with_cause(&format!("a sync failed: {error}"), may_reopen.then_some(&error));
+            self.dir
+                .fail_with_cause(&format!("a sync failed: {error}"), may_reopen.then_some(&error));
         }
         self.end_flush(job.upto, job.bytes)
     }
@@ -174,7 +177,8 @@ impl Flushing<'_> {
     }
 
     fn durability(&self) -> Durability<'_> {
-        let Self { dir, wal_member, segments, unsynced, epochs, checkpoints, tail, rewrites } = self;
+        let Self { dir, wal_member, segments, unsynced, epochs, checkpoints, tail, rewrites } =
+            self;
         Durability { dir, wal_member, segments, unsynced, epochs, checkpoints, tail, rewrites }
     }
 }

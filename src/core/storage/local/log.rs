@@ -177,9 +177,21 @@ impl Log {
     }
 
     pub(crate) fn editor(&mut self) -> Editor<'_> {
-        let Self { dir, segments, corruption, replaced, unsynced, tail, rewrites, wal_member, .. } = self;
+        let Self {
+            dir, segments, corruption, replaced, unsynced, tail, rewrites, wal_member, ..
+        } = self;
         let checkpoints = &mut self.checkpoints;
-        Editor { dir, segments, corruption, replaced, unsynced, tail, rewrites, wal_member, checkpoints }
+        Editor {
+            dir,
+            segments,
+            corruption,
+            replaced,
+            unsynced,
+            tail,
+            rewrites,
+            wal_member,
+            checkpoints,
+        }
     }
 
     /// Which leader epoch began where.

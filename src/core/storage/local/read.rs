@@ -7,14 +7,14 @@ mod outgoing;
 mod stream;
 
 pub use locate::Cursors;
-pub use outgoing::{Outgoing, Part};
+pub use outgoing::{OutgoingRecords, Part};
 pub use stream::{RecordStream, yield_for};
 
 use super::log::Log;
 use super::txn_index;
 use crate::batch::placeholder::is_placeholder;
 use crate::config::AbortedTransaction;
-use crate::directory::job_memory::{UNRESERVED_BYTES_MAX, JobMemory, MemoryExhausted, Queueing};
+use crate::directory::job_memory::{JobMemory, MemoryExhausted, Queueing, UNRESERVED_BYTES_MAX};
 use crate::directory::segment_files::SegmentFiles;
 use crate::directory::walk::{Extent, Item, Walker};
 use crate::error::Error;
@@ -316,7 +316,11 @@ impl ReadPlan {
     }
 
     /// The batches of one segment; `None` when all of it lies before the offset.
-    fn read_view(&self, view: &SegmentView, entry: Option<PositionEntry>) -> Result<Option<Bytes>, Error> {
+    fn read_view(
+        &self,
+        view: &SegmentView,
+        entry: Option<PositionEntry>,
+    ) -> Result<Option<Bytes>, Error> {
         let path = || view.files.path(FileKind::Log);
         let io = |source| Error::Io { path: path(), source };
         let corrupt = |offset, what| Error::Corrupt { offset, path: path(), what };
@@ -363,12 +367,14 @@ impl ReadPlan {
     ) -> io::Result<Option<Bytes>> {
         let needed_bytes = first.total_bytes();
         if needed_bytes > self.bytes_max
-            && !(self.at_least_one && self.limit.as_ref().is_none_or(|limit| limit.admits(needed_bytes)))
+            && !(self.at_least_one
+                && self.limit.as_ref().is_none_or(|limit| limit.admits(needed_bytes)))
         {
             return Ok(Some(Bytes::new()));
         }
         let wanted_bytes = needed_bytes.max(self.bytes_max);
-        let wanted_bytes = wanted_bytes.min(usize::try_from(view.extent.size - at).unwrap_or(usize::MAX));
+        let wanted_bytes =
+            wanted_bytes.min(usize::try_from(view.extent.size - at).unwrap_or(usize::MAX));
         let mut buffer = self.buffers.take(wanted_bytes).unwrap_or_else(|| vec![0; wanted_bytes]);
         if buffer.len() < wanted_bytes {
             buffer.resize(wanted_bytes, 0);
@@ -477,7 +483,12 @@ fn read_fitting(
 
 /// Whether the base offset of the batch at the start of `bytes` is confirmed: by its predecessor,
 /// which ended at `next`, or after a gap by what follows it.
-fn is_base_offset_confirmed(next: Offset, header: &BatchHeader, bytes: &[u8], view: &SegmentView) -> bool {
+fn is_base_offset_confirmed(
+    next: Offset,
+    header: &BatchHeader,
+    bytes: &[u8],
+    view: &SegmentView,
+) -> bool {
     if header.base_offset <= next {
         return header.base_offset == next;
     }
@@ -514,7 +525,8 @@ impl<'a> ReadBuffer<'a> {
     fn load(&mut self, at: u64, needed_bytes: usize, wanted_bytes: usize) -> io::Result<()> {
         let left = usize::try_from(self.end.saturating_sub(at)).unwrap_or(usize::MAX);
         let needed_bytes = needed_bytes.min(left);
-        let covered = at >= self.at && at + needed_bytes as u64 <= self.at + self.bytes.len() as u64;
+        let covered =
+            at >= self.at && at + needed_bytes as u64 <= self.at + self.bytes.len() as u64;
         if !covered || self.bytes.is_empty() {
             self.bytes = vec![0; wanted_bytes.max(needed_bytes).min(left)];
             let read = self.file.read_at(&mut self.bytes, at)?;

@@ -284,7 +284,11 @@ impl Producers {
             // An unreadable control record did not count as a marker when it was appended either.
             marker = records::marker(header, batch).ok().flatten();
         }
-        Ok(self.apply(header, marker, now).filter(|completed| completed.aborted).as_ref().map(aborted))
+        Ok(self
+            .apply(header, marker, now)
+            .filter(|completed| completed.aborted)
+            .as_ref()
+            .map(aborted))
     }
 }
 

@@ -7,7 +7,7 @@ use crate::config::LogConfig;
 use crate::error::Error;
 use crate::segments::editor::Editor;
 use crate::segments::ledger::CorruptionLedger;
-use crate::segments::list::{Removed, Segments, remove_segment};
+use crate::segments::list::{RemovedSegment, Segments, remove_segment};
 use crate::segments::segment::Segment;
 use crate::state::ages::ObservedTimes;
 use purlin_base::env::clock::Clock;
@@ -24,7 +24,7 @@ impl Log {
     ///
     /// # Errors
     /// I/O errors. A failed removal of a segment fails the log, unless descriptors ran out.
-    pub fn raise_log_start(&mut self, offset: Offset) -> Result<Vec<Removed>, Error> {
+    pub fn raise_log_start(&mut self, offset: Offset) -> Result<Vec<RemovedSegment>, Error> {
         self.dir.check_failure()?;
         let offset = offset.min(self.segments.end());
         if offset <= self.segments.start() {
@@ -38,7 +38,16 @@ impl Log {
     pub fn retention(&self, now: TimestampMs, high_watermark: Offset) -> RetentionPlanner<'_> {
         let Self { segments, corruption, observed_times, config, dir, .. } = self;
         let clock = &*dir.clock;
-        RetentionPlanner { segments, corruption, observed_times, config, clock, now, high_watermark, pauses: None }
+        RetentionPlanner {
+            segments,
+            corruption,
+            observed_times,
+            config,
+            clock,
+            now,
+            high_watermark,
+            pauses: None,
+        }
     }
 
     /// Removes the segments below the log start, and expires idle producers. Also rebuilds the
@@ -50,12 +59,13 @@ impl Log {
         &mut self,
         now: TimestampMs,
         high_watermark: Offset,
-    ) -> Result<Vec<Removed>, Error> {
+    ) -> Result<Vec<RemovedSegment>, Error> {
         self.dir.check_failure()?;
         let start = self.segments.start();
         if let Some(now) = self.dir.clock.expiry_time(now) {
-            let expiration_ms = Some(self.config.producer_expiration_ms)
-                .filter(|ms| now.since(self.observed_times.process_start(&*self.dir.clock)).0 >= *ms);
+            let expiration_ms = Some(self.config.producer_expiration_ms).filter(|ms| {
+                now.since(self.observed_times.process_start(&*self.dir.clock)).0 >= *ms
+            });
             self.producers.expire(now, expiration_ms.unwrap_or(i64::MAX), high_watermark);
         }
         self.segments.repair_indexes(&self.config)?;
@@ -191,7 +201,7 @@ impl<'a> RetentionPlanner<'a> {
 impl Editor<'_> {
     /// Removes segments at the front, and their producer snapshots. Without file descriptors, the
     /// rest is left to the next retention run.
-    fn remove_front(&mut self, count: usize) -> Result<Vec<Removed>, Error> {
+    fn remove_front(&mut self, count: usize) -> Result<Vec<RemovedSegment>, Error> {
         let mut removed = Vec::new();
         match self.remove_front_into(count, &mut removed) {
             Err(error) if !error.is_descriptor_shortage() => Err(error),
@@ -199,7 +209,11 @@ impl Editor<'_> {
         }
     }
 
-    fn remove_front_into(&mut self, count: usize, removed: &mut Vec<Removed>) -> Result<(), Error> {
+    fn remove_front_into(
+        &mut self,
+        count: usize,
+        removed: &mut Vec<RemovedSegment>,
+    ) -> Result<(), Error> {
         if count > 0 {
             self.finish_replacement()?;
         }

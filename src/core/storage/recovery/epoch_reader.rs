@@ -163,8 +163,11 @@ impl EpochReader {
     /// the log, so the last segment is exempt.
     fn is_superseded(&self, batch: &PendingBatch, epoch: LeaderEpoch) -> bool {
         // `epoch-starts` may lack entries, so an older epoch there proves nothing.
-        let has_newer =
-            self.starts.range(..=batch.base).next_back().is_some_and(|(_, started_epoch)| *started_epoch > epoch);
+        let has_newer = self
+            .starts
+            .range(..=batch.base)
+            .next_back()
+            .is_some_and(|(_, started_epoch)| *started_epoch > epoch);
         let had_other_epoch = batch.span.offsets.end <= self.contradicted.upto
             && self.contradicted.epochs.epoch_for(batch.base).is_some_and(|saved| saved != epoch);
         batch.segment < self.last_segment && (has_newer || had_other_epoch)
@@ -179,7 +182,9 @@ impl EpochReader {
         let recorded = self.starts.get(&batch.base).copied().or(flushed);
         let is_too_old = !stored_epoch.is_known() || Some(stored_epoch) < before;
         match (recorded, before) {
-            (Some(recorded), _) if recorded == stored_epoch || Some(recorded) == after || is_too_old => {
+            (Some(recorded), _)
+                if recorded == stored_epoch || Some(recorded) == after || is_too_old =>
+            {
                 return InferredEpoch::Certain(recorded);
             }
             (_, Some(before)) if Some(before) == after => return InferredEpoch::Certain(before),
@@ -190,8 +195,8 @@ impl EpochReader {
             _ => {}
         }
         let covering = self.starts.range(..batch.base).next_back().map(|(_, epoch)| *epoch);
-        let is_confirmed =
-            covering == Some(stored_epoch) || self.in_file.epoch_for(batch.base) == Some(stored_epoch);
+        let is_confirmed = covering == Some(stored_epoch)
+            || self.in_file.epoch_for(batch.base) == Some(stored_epoch);
         let starts_later = self.starts.range(end..).any(|(_, epoch)| *epoch == stored_epoch);
         let is_too_new = (after.is_some_and(|after| after < stored_epoch) && before <= after)
             || self

@@ -1,6 +1,6 @@
 //! What a caller knows before a log is opened, and what recovery reports back.
 
-use crate::directory::shared::Shared;
+use crate::directory::shared::SharedResources;
 use purlin_base::types::{Offset, TopicId};
 use std::sync::Arc;
 
@@ -29,7 +29,7 @@ pub struct OpenHints {
     /// Whether the node shut down cleanly, with every log closed.
     pub clean_shutdown: bool,
     /// What the logs of a data directory share; a private one with the basic layout when missing.
-    pub shared: Option<Arc<Shared>>,
+    pub shared: Option<Arc<SharedResources>>,
     /// Whether other replicas hold what recovery truncates.
     pub redundancy: Redundancy,
 }

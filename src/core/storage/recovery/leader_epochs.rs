@@ -48,7 +48,8 @@ impl Recovery {
             verified_upto = None;
             purlin_base::warn!(dir = %self.log.dir.display(), "the leader epoch checkpoint contradicts the log; rebuilding it");
             // Either side may be the older copy, so a batch that differs is fetched again.
-            let saved_upto = matching_durable.map_or(Offset::ZERO, |durable| durable.recovery_point);
+            let saved_upto =
+                matching_durable.map_or(Offset::ZERO, |durable| durable.recovery_point);
             self.contradicted = ContradictedEpochs {
                 epochs: std::mem::take(&mut parsed),
                 upto: saved_upto.min(self.log.corruption.epochs_proven_upto()),
@@ -87,7 +88,9 @@ impl Recovery {
                     // A hole may hide the start of an epoch, so an election has to know of it.
                     Item::Hole(hole) => {
                         let from = hole.offsets.start.max(self.log.segments.start());
-                        if self.log.dir.partition_id.is_none() || from >= hole.offsets.end.min(known_from) {
+                        if self.log.dir.partition_id.is_none()
+                            || from >= hole.offsets.end.min(known_from)
+                        {
                             continue;
                         }
                         if !self.log.corruption.knows(from) {
@@ -102,7 +105,11 @@ impl Recovery {
             }
         }
         for batch in reader.take_unverified() {
-            ignore_disk_full(self.log.editor().isolate(batch.segment, &batch.hole, Reason::Corrupt))?;
+            ignore_disk_full(self.log.editor().isolate(
+                batch.segment,
+                &batch.hole,
+                Reason::Corrupt,
+            ))?;
             self.log
                 .corruption
                 .report_once(batch.hole.offsets.start.max(self.log.segments.start()));
@@ -156,7 +163,11 @@ impl Recovery {
 
     /// The offset from which the log may hold other records than were flushed, as an older copy
     /// does.
-    pub(crate) fn divergence_offset(&self, durable: DurableOffsets, starts: &EpochsByOffset) -> Option<Offset> {
+    pub(crate) fn divergence_offset(
+        &self,
+        durable: DurableOffsets,
+        starts: &EpochsByOffset,
+    ) -> Option<Offset> {
         let log_start = self.log.segments.start();
         let log_end = self.log.segments.end();
         let last = durable.flushed.min(log_end).plus(-1);
@@ -164,7 +175,8 @@ impl Recovery {
         let covering = starts.range(..=last).next_back().map(|(_, epoch)| *epoch);
         let flushed = Some(durable.last_epoch).filter(|epoch| epoch.is_known());
         let recorded = if log_end < durable.flushed { covering.or(flushed) } else { flushed };
-        let agrees = (flushed == Some(log_epoch) || recorded.is_none_or(|epoch| epoch == log_epoch))
+        let agrees = (flushed == Some(log_epoch)
+            || recorded.is_none_or(|epoch| epoch == log_epoch))
             && covering <= Some(log_epoch);
         let ended = starts.iter().skip_while(|(_, epoch)| **epoch != log_epoch).nth(1);
         (!agrees).then(|| ended.map_or(log_start, |(start, _)| log_start.max(*start)))

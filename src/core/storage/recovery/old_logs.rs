@@ -24,7 +24,7 @@
 use crate::checkpoint::MetaProperties;
 use crate::directory::log_dir::LogDir;
 use crate::error::Error;
-use crate::file::access::{remove, replace_small, ignore_not_found};
+use crate::file::access::{ignore_not_found, remove, replace_small};
 use purlin_base::env::disk::Disk;
 use purlin_base::types::TopicPartition;
 use purlin_base::types::version::MetadataVersion;

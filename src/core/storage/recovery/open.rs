@@ -12,7 +12,7 @@ use crate::config::LogConfig;
 use crate::directory::listing::Listing;
 use crate::directory::log_dir::LogDir;
 use crate::directory::quarantine::Reason;
-use crate::directory::shared::Shared;
+use crate::directory::shared::SharedResources;
 use crate::directory::wal::WalMember;
 use crate::directory::walk::{Hole, OffsetGaps};
 use crate::durability::offsets::{DurableOffsets, partition_id_of};
@@ -80,7 +80,7 @@ impl Log {
         hints: OpenHints,
     ) -> Result<(Self, RecoveryReport), Error> {
         let parent = dir.parent().unwrap_or(Path::new("."));
-        let private = || Shared::with_basic_layout(Arc::clone(&disk), parent);
+        let private = || SharedResources::with_basic_layout(Arc::clone(&disk), parent);
         let shared = hints.shared.clone().unwrap_or_else(private);
         let partition_id = partition_id_of(hints.topic_id, dir);
         let name = dir.file_name().unwrap_or_default().to_string_lossy();
@@ -96,7 +96,9 @@ impl Log {
         let durable = shared.durable.get(partition_id)?;
         let offset_gaps = match hints.redundancy {
             Redundancy::Sole | Redundancy::Replicated if !config.compact => OffsetGaps::Impossible,
-            Redundancy::Replicated if partition_id.is_some() && shared.has_full_layout() => OffsetGaps::InGapIndex,
+            Redundancy::Replicated if partition_id.is_some() && shared.has_full_layout() => {
+                OffsetGaps::InGapIndex
+            }
             _ => OffsetGaps::Possible,
         };
         let evidence = Evidence::new(&hints, durable, offset_gaps);
@@ -104,7 +106,15 @@ impl Log {
         let path = dir.to_owned();
         let has_peers = hints.redundancy == Redundancy::Replicated;
         let log = Self {
-            dir: LogDir { disk, path, clock, shared, partition_id, has_peers, failure: Default::default() },
+            dir: LogDir {
+                disk,
+                path,
+                clock,
+                shared,
+                partition_id,
+                has_peers,
+                failure: Default::default(),
+            },
             config,
             segments: Segments::new(recorded_start(&hints, durable)),
             epochs: Epochs::default(),

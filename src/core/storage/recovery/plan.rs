@@ -6,7 +6,7 @@
 use super::epoch_reader::UnverifiedBatch;
 use super::hints::{OpenHints, Redundancy};
 use crate::directory::gap_index::GapIndex;
-use crate::directory::walk::{End, Extent, Hole, Item, OffsetGaps, MAGIC_AT, Walker};
+use crate::directory::walk::{End, Extent, Hole, Item, MAGIC_AT, OffsetGaps, Walker};
 use crate::durability::offsets::DurableOffsets;
 use crate::limits::storage::CORRUPT_BATCH_OFFSETS_MAX;
 use crate::segments::ledger::{CorruptRange, CorruptionKind};
@@ -31,14 +31,21 @@ pub(crate) struct Evidence {
 }
 
 impl Evidence {
-    pub(crate) fn new(hints: &OpenHints, durable: Option<DurableOffsets>, offset_gaps: OffsetGaps) -> Self {
+    pub(crate) fn new(
+        hints: &OpenHints,
+        durable: Option<DurableOffsets>,
+        offset_gaps: OffsetGaps,
+    ) -> Self {
         let flushed = durable.map(|durable| durable.flushed).or(hints.flushed_checkpoint);
         Self { flushed, is_current: durable.is_some(), redundancy: hints.redundancy, offset_gaps }
     }
 
     /// How a segment ends, given the base offset of the next one.
     pub(crate) fn end(&self, next: Option<Offset>) -> End {
-        next.map_or(End::Unknown { flushed: self.flushed, offset_gaps: self.offset_gaps }, End::Sealed)
+        next.map_or(
+            End::Unknown { flushed: self.flushed, offset_gaps: self.offset_gaps },
+            End::Sealed,
+        )
     }
 }
 
@@ -143,7 +150,8 @@ impl RecoveryScan {
             let hole_kind = if is_torn { HoleKind::Torn } else { HoleKind::Altered(count) };
             self.segment_holes.push(SegmentHole { base: segment, hole, hole_kind });
         }
-        self.segment_holes.sort_dyn_by_key(|segment_hole| (segment_hole.base, segment_hole.hole.bytes.start));
+        self.segment_holes
+            .sort_dyn_by_key(|segment_hole| (segment_hole.base, segment_hole.hole.bytes.start));
     }
 
     pub(crate) fn decide(self, evidence: &Evidence) -> Plan {
@@ -171,7 +179,11 @@ impl RecoveryScan {
         } else {
             CorruptionKind::Suspect
         };
-        let missing = (end < highest_offset).then_some(CorruptRange { from: end, upto: highest_offset, kind });
+        let missing = (end < highest_offset).then_some(CorruptRange {
+            from: end,
+            upto: highest_offset,
+            kind,
+        });
         Plan { actions, end, missing }
     }
 
@@ -183,7 +195,8 @@ impl RecoveryScan {
             Action::Truncate
         } else if evidence.flushed.is_some_and(|flushed| offsets.start < flushed) {
             Action::Isolate
-        } else if segment_hole.hole.has_placeholder && evidence.redundancy == Redundancy::Replicated {
+        } else if segment_hole.hole.has_placeholder && evidence.redundancy == Redundancy::Replicated
+        {
             // No interrupted write leaves a placeholder, so the later batches may be acknowledged.
             Action::Isolate
         } else if evidence.redundancy != Redundancy::Sole {

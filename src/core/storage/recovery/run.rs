@@ -8,7 +8,7 @@
 use super::epoch_reader::EpochReader;
 use super::hints::Redundancy;
 use super::open::Recovery;
-use super::plan::{Action, Evidence, SegmentHole, Plan, RecoveryScan};
+use super::plan::{Action, Evidence, Plan, RecoveryScan, SegmentHole};
 use crate::batch::scan::is_zero_filled;
 use crate::checkpoint::read_topic_id;
 use crate::directory::quarantine::Reason;
@@ -89,7 +89,8 @@ impl Recovery {
     /// and only if another file shows that the disk reads at all.
     fn check_readable(&self, plan: &Plan) -> Result<(), Error> {
         let can_read = || matches!(read_topic_id(&self.log.dir.disk, &self.log.dir), Ok(Some(_)));
-        let has_bad_blocks = self.log.segments.iter().any(|segment| !segment.files.bad_blocks.is_empty());
+        let has_bad_blocks =
+            self.log.segments.iter().any(|segment| !segment.files.bad_blocks.is_empty());
         if !has_bad_blocks || (self.evidence.redundancy == Redundancy::Replicated && can_read()) {
             return Ok(());
         }
@@ -245,7 +246,10 @@ impl Recovery {
     }
 
     /// The checkpoint in the segment at `segment_index`, if it can be trusted.
-    pub(crate) fn read_resume(&self, segment_index: usize) -> Result<Option<RecoveryCheckpoint>, Error> {
+    pub(crate) fn read_resume(
+        &self,
+        segment_index: usize,
+    ) -> Result<Option<RecoveryCheckpoint>, Error> {
         let Some(durable) = self.durable.filter(|_| self.log.corruption.is_empty()) else {
             return Ok(None);
         };

@@ -5,7 +5,9 @@ use super::open::Recovery;
 use crate::checkpoint::encode_rows;
 use crate::error::{Error, ignore_disk_full};
 use crate::file::access::replace_small;
-use crate::local::txn_index::{CHECKSUMS_FILE, REBUILD_PENDING_SIZE, checksum_of, parse_checksums, stored};
+use crate::local::txn_index::{
+    CHECKSUMS_FILE, REBUILD_PENDING_SIZE, checksum_of, parse_checksums, stored,
+};
 use std::collections::BTreeMap;
 
 impl Recovery {
@@ -18,8 +20,9 @@ impl Recovery {
             // The file is replaced and not overwritten, because a bad block may not be writable
             // either.
             let path = self.log.dir.join(CHECKSUMS_FILE);
-            let pending_row =
-                encode_rows([format!("{} {REBUILD_PENDING_SIZE} 0", self.log.segments[0].base())].into_iter());
+            let pending_row = encode_rows(
+                [format!("{} {REBUILD_PENDING_SIZE} 0", self.log.segments[0].base())].into_iter(),
+            );
             let written = replace_small(&*self.log.dir.disk, &path, pending_row.as_bytes());
             ignore_disk_full(written.map_err(Error::io(&path)))?;
             return Ok(Some(0));

@@ -9,7 +9,7 @@
 use super::list::Segments;
 use crate::checkpoint::{encode_rows, parse_rows};
 use crate::directory::log_dir::LogDir;
-use crate::directory::shared::Shared;
+use crate::directory::shared::SharedResources;
 use crate::error::{Error, is_full};
 use crate::file::access;
 use purlin_base::env::disk::Disk;
@@ -50,15 +50,23 @@ struct Content {
 impl CorruptionLedger {
     /// Reads the file. A malformed one still proves corruption, which is reported at the log's
     /// start.
-    pub(crate) fn read(shared: &Shared, disk: &dyn Disk, dir: &Path) -> Result<Self, Error> {
+    pub(crate) fn read(
+        shared: &SharedResources,
+        disk: &dyn Disk,
+        dir: &Path,
+    ) -> Result<Self, Error> {
         let parse = |bytes: Vec<u8>| {
             let parsed = std::str::from_utf8(&bytes).ok().and_then(Content::parse);
             parsed.unwrap_or(Content { reported: Some(Offset::ZERO), ..Content::default() })
         };
-        let current = shared.read_optional_file(disk, &dir.join(FILE))?.map(parse).unwrap_or_default();
+        let current =
+            shared.read_optional_file(disk, &dir.join(FILE))?.map(parse).unwrap_or_default();
         let may_have_guessed = !current.is_empty() && !Mutant::GuessedEpochsTrusted.is_active();
-        let epochs_proven_upto =
-            if may_have_guessed { current.epochs_proven_upto.unwrap_or(Offset::ZERO) } else { ALL_EPOCHS_PROVEN };
+        let epochs_proven_upto = if may_have_guessed {
+            current.epochs_proven_upto.unwrap_or(Offset::ZERO)
+        } else {
+            ALL_EPOCHS_PROVEN
+        };
         Ok(Self { saved: current.clone(), current, epochs_proven_upto })
     }
 
@@ -229,10 +237,12 @@ impl Content {
                 "epochs" => content.epochs_proven_upto = Some(upto),
                 "hole" => _ = content.holes.insert(from, upto),
                 "missing" => {
-                    content.missing = Some(CorruptRange { from, upto, kind: CorruptionKind::Corrupt })
+                    content.missing =
+                        Some(CorruptRange { from, upto, kind: CorruptionKind::Corrupt })
                 }
                 _ => {
-                    content.missing = Some(CorruptRange { from, upto, kind: CorruptionKind::Suspect })
+                    content.missing =
+                        Some(CorruptRange { from, upto, kind: CorruptionKind::Suspect })
                 }
             }
         }

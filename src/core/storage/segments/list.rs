@@ -252,7 +252,11 @@ impl Segments {
     }
 
     /// The log's bytes from a position of the segment at `segment_index` on.
-    pub(crate) fn pieces_from(&self, segment_index: usize, mut position: u64) -> Vec<SegmentRange<'_>> {
+    pub(crate) fn pieces_from(
+        &self,
+        segment_index: usize,
+        mut position: u64,
+    ) -> Vec<SegmentRange<'_>> {
         let segments = self.range(segment_index..);
         segments
             .map(|segment| (&*segment.files, std::mem::take(&mut position)..segment.size))
@@ -290,7 +294,7 @@ impl IndexMut<usize> for Segments {
 
 /// A segment that retention, truncation or DeleteRecords removed.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Removed {
+pub struct RemovedSegment {
     /// Its first offset.
     pub base_offset: Offset,
     /// Its bytes.
@@ -300,8 +304,8 @@ pub struct Removed {
 }
 
 /// Removes a segment's files, durably.
-pub(crate) fn remove_segment(segment: &Segment) -> Result<Removed, Error> {
+pub(crate) fn remove_segment(segment: &Segment) -> Result<RemovedSegment, Error> {
     let path = segment.files.path(FileKind::Log);
     segment.files.remove().map_err(Error::io(&path))?;
-    Ok(Removed { base_offset: segment.base(), bytes: segment.size, path })
+    Ok(RemovedSegment { base_offset: segment.base(), bytes: segment.size, path })
 }

@@ -65,7 +65,7 @@ impl Segment {
         let end = self.size + bytes;
         let ahead = preallocated_bytes_max(end);
         if end > self.preallocated_end && ahead > 0 && self.files.can_preallocate(ahead) {
-            file.set_aside(self.size..end + ahead);
+            file.preallocate(self.size..end + ahead);
             self.preallocated_end = end + ahead;
         }
     }

@@ -246,7 +246,11 @@ impl Segment {
     }
 
     /// As [`Self::replace_indexes`], for the batches after a recovery checkpoint.
-    pub(crate) fn extend_indexes(&mut self, resume: &RecoveryCheckpoint, mut scanned: IndexEntries) -> io::Result<()> {
+    pub(crate) fn extend_indexes(
+        &mut self,
+        resume: &RecoveryCheckpoint,
+        mut scanned: IndexEntries,
+    ) -> io::Result<()> {
         self.resumed_max = Some((resume.cursor, resume.max));
         self.positions.keep(&self.files, resume.index_entries[0])?;
         self.times.keep(&self.files, resume.index_entries[1])?;
@@ -316,7 +320,8 @@ impl Segment {
         predicate: impl Fn(TimeEntry) -> bool,
     ) -> Result<Option<(TimeEntry, u64)>, Error> {
         let buffered = self.times.last_buffered(&predicate);
-        let scanned = buffered.or_else(|| find_written(&self.files, FileKind::TimeIndex, &predicate));
+        let scanned =
+            buffered.or_else(|| find_written(&self.files, FileKind::TimeIndex, &predicate));
         let Some(entry) = scanned else {
             return Ok(None);
         };

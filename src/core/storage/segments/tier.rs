@@ -7,7 +7,7 @@ use purlin_base::types::{Offset, TimestampMs};
 
 /// Where an offset lies in the files.
 #[derive(Debug, Clone, Copy)]
-pub struct Position {
+pub struct SegmentPosition {
     pub offset: Offset,
     segment: Offset,
     bytes: u64,
@@ -15,10 +15,10 @@ pub struct Position {
 
 impl Segments {
     /// Finds where `offset` lies in the files, which may read the disk.
-    pub fn position_of(&self, offset: Offset) -> Result<Position, Error> {
+    pub fn position_of(&self, offset: Offset) -> Result<SegmentPosition, Error> {
         let segment = &self[self.index_of(offset)];
         let found = if offset < self.end() { segment.locate(offset)? } else { None };
-        Ok(Position {
+        Ok(SegmentPosition {
             offset,
             segment: segment.base(),
             bytes: found.map_or(segment.size, |located| located.0),
@@ -26,7 +26,7 @@ impl Segments {
     }
 
     /// The bytes from a position to the log end.
-    pub fn bytes_from(&self, position: Position) -> u64 {
+    pub fn bytes_from(&self, position: SegmentPosition) -> u64 {
         let later = self.iter().rev().take_while(|segment| segment.base() >= position.segment);
         let skipped = |base| if base == position.segment { position.bytes } else { 0 };
         later.map(|segment| segment.size.saturating_sub(skipped(segment.base()))).sum()

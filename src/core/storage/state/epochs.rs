@@ -147,7 +147,11 @@ impl Epochs {
     }
 
     /// Records that `epoch` holds `offsets`, as repaired batches show.
-    pub(crate) fn record_repaired_range(&mut self, epoch: LeaderEpoch, offsets: std::ops::Range<Offset>) {
+    pub(crate) fn record_repaired_range(
+        &mut self,
+        epoch: LeaderEpoch,
+        offsets: std::ops::Range<Offset>,
+    ) {
         let start = offsets.start;
         if !epoch.is_known()
             || matches!(self.between(start, offsets.end)[..], [known] if known.0 == epoch && known.1 <= start)

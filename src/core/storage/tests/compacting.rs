@@ -1,7 +1,7 @@
 //! Compaction, rule by rule; `tests/simulation/property/log_compaction` has everything at once.
 
 use super::*;
-use crate::compact::{CompactTarget, Compacted, CompactionLimits, Expiry, compact};
+use crate::compact::{CompactTarget, CompactionLimits, CompactionStats, Expiry, compact};
 use purlin_base::protocol::records::{ControlKind, ControlRecord, decode_records};
 use std::cell::RefCell;
 
@@ -21,7 +21,7 @@ fn compacted_fixture() -> LogFixture {
     // Reads come from the files.
     let bounds = SharedBounds { tail_bytes_max: 0, ..SharedBounds::default() };
     let disk: Arc<dyn Disk> = Arc::new(fixture.disk.clone());
-    fixture.hints.shared = Some(Shared::with_bounds(disk, Path::new("/data"), bounds));
+    fixture.hints.shared = Some(SharedResources::with_bounds(disk, Path::new("/data"), bounds));
     fixture
 }
 
@@ -41,7 +41,7 @@ fn seal(log: &mut Log) {
 }
 
 /// Compacts all that is sealed.
-fn try_round(log: Log) -> (Log, Result<Option<Compacted>, Error>) {
+fn try_round(log: Log) -> (Log, Result<Option<CompactionStats>, Error>) {
     let stable = log.last_stable_offset(log.flushed_offset());
     let held = Held(RefCell::new(log));
     let done = compact(

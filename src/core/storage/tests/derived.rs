@@ -19,7 +19,7 @@ pub(super) fn fixture(segment_bytes: u32) -> LogFixture {
 pub(super) fn try_open(fixture: &LogFixture, redundancy: Redundancy) -> Result<Log, Error> {
     let disk: Arc<dyn Disk> = Arc::new(fixture.disk.clone());
     let bounds = SharedBounds { tail_bytes_max: 0, ..SharedBounds::default() };
-    let shared = Shared::with_bounds(Arc::clone(&disk), Path::new("/data"), bounds);
+    let shared = SharedResources::with_bounds(Arc::clone(&disk), Path::new("/data"), bounds);
     let shared = Some(shared.gated(VersionGate::new(MetadataVersion::LATEST)));
     let hints = OpenHints { shared, redundancy, ..fixture.hints.clone() };
     let clock = Arc::new(fixture.clock.clone());
@@ -207,7 +207,10 @@ fn the_scrub_rebuilds_an_offset_or_time_index_with_any_flipped_bit() {
             let found =
                 log.by_time().offset_for_timestamp(TimestampMs(NOW + 1), ALL).expect("look up");
             assert_eq!(found.map(|found| found.offset), Some(Offset(8)), "{suffix}, bit {bit}");
-            log.segments[0].files.has_suspect_indexes.store(false, std::sync::atomic::Ordering::Relaxed);
+            log.segments[0]
+                .files
+                .has_suspect_indexes
+                .store(false, std::sync::atomic::Ordering::Relaxed);
             log.repairer().scrub_all().expect("scrub");
             assert_eq!(content(), intact, "{suffix}, bit {bit}");
         }

@@ -9,7 +9,7 @@ struct Node {
     fixture: LogFixture,
     cache: Arc<FileCache>,
     cached: Arc<dyn Disk>,
-    shared: Arc<Shared>,
+    shared: Arc<SharedResources>,
 }
 
 impl Node {
@@ -19,7 +19,7 @@ impl Node {
         let data = Path::new("/data");
         let bounds = SharedBounds { tail_bytes_max, ..SharedBounds::default() };
         let env = (Arc::clone(&disk), Arc::new(fixture.clock.clone()) as Arc<dyn Clock>);
-        let shared = Shared::with_bounds(Arc::clone(&disk), data, bounds)
+        let shared = SharedResources::with_bounds(Arc::clone(&disk), data, bounds)
             .gated(VersionGate::new(MetadataVersion::LATEST))
             .with_wal(env, (data, data), WalBounds::SIMULATED);
         let cache = FileCache::new(Some(2));
@@ -113,7 +113,7 @@ fn a_segment_that_cannot_be_reopened_postpones_appends_and_syncs() {
         append(&mut log, plain(3));
         node.take_descriptors();
         node.fixture.disk.limit_opens(Some(0));
-        let unflushed = Incoming::from(plain(1)).written_at_once();
+        let unflushed = IncomingBatch::from(plain(1)).bypassing_write_stage();
         let refused = log.append_incoming(unflushed, LeaderEpoch(0), Origin::Client);
         assert!(matches!(refused, Err(AppendError::DiskFull(_))), "{refused:?}");
         assert!(log.flushing().flush_now().is_err_and(|error| error.is_descriptor_shortage()));
@@ -158,7 +158,7 @@ fn a_log_that_appends_to_a_removed_segment_can_be_reopened_if_it_has_peers() {
             }
             node.take_descriptors();
             node.fixture.disk.remove_file(&log_file(0)).expect("remove");
-            let batch = Incoming::from(plain(records)).written_at_once();
+            let batch = IncomingBatch::from(plain(records)).bypassing_write_stage();
             let refused = log.append_incoming(batch, LeaderEpoch(0), Origin::Client);
             assert!(matches!(refused, Err(AppendError::Failed(_))), "{refused:?}");
             assert_eq!(log.dir.is_reopenable(), has_peers, "{refused:?}");

@@ -99,7 +99,7 @@ fn a_full_disk_refuses_clients_first_and_recovers() {
     fixture.disk.set_capacity(100_000);
     let bounds = SharedBounds { reserve_bytes: 60_000, ..SharedBounds::default() };
     let disk: Arc<dyn Disk> = Arc::new(fixture.disk.clone());
-    fixture.hints.shared = Some(Shared::with_bounds(disk, Path::new("/data"), bounds));
+    fixture.hints.shared = Some(SharedResources::with_bounds(disk, Path::new("/data"), bounds));
     let mut log = fixture.open();
     let large = || builder(1, &"x".repeat(500)).build();
     let mut appended = 0;
@@ -123,7 +123,7 @@ fn a_disk_that_fills_up_within_a_write_leaves_no_part() {
     let mut fixture = LogFixture::new();
     let bounds = SharedBounds { reserve_bytes: 0, ..SharedBounds::default() };
     let disk: Arc<dyn Disk> = Arc::new(fixture.disk.clone());
-    fixture.hints.shared = Some(Shared::with_bounds(disk, Path::new("/data"), bounds));
+    fixture.hints.shared = Some(SharedResources::with_bounds(disk, Path::new("/data"), bounds));
     let mut log = fixture.open();
     append(&mut log, plain(1));
     // The guard was told of plenty of space; then it went.
@@ -250,7 +250,7 @@ fn an_idle_log_holds_one_file_open_at_most() {
     let mut fixture = LogFixture::new();
     let bounds = SharedBounds { open_files_max: 2, ..SharedBounds::default() };
     let disk: Arc<dyn Disk> = Arc::new(fixture.disk.clone());
-    let shared = Shared::with_bounds(disk, Path::new("/data"), bounds);
+    let shared = SharedResources::with_bounds(disk, Path::new("/data"), bounds);
     fixture.hints.shared = Some(Arc::clone(&shared));
     let mut log = fixture.open();
     for _ in 0..60 {

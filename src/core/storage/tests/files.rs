@@ -111,7 +111,7 @@ fn a_log_that_is_given_up_leaves_no_file_open_and_no_read_to_be_served() {
     let mut fixture = LogFixture::new();
     let disk: Arc<dyn Disk> = Arc::new(fixture.disk.clone());
     let bounds = SharedBounds { tail_bytes_max: 0, ..SharedBounds::default() };
-    let shared = Shared::with_bounds(disk, Path::new("/data"), bounds);
+    let shared = SharedResources::with_bounds(disk, Path::new("/data"), bounds);
     fixture.hints.shared = Some(Arc::clone(&shared));
     let mut log = fixture.open();
     for _ in 0..40 {
@@ -134,7 +134,7 @@ fn the_page_cache_keeps_what_was_written_last_unless_somebody_is_behind() {
     let bounds =
         SharedBounds { tail_bytes_max: 0, page_window_bytes: 4 * MIB, ..SharedBounds::default() };
     let disk: Arc<dyn Disk> = Arc::new(fixture.disk.clone());
-    fixture.hints.shared = Some(Shared::with_bounds(disk, Path::new("/data"), bounds));
+    fixture.hints.shared = Some(SharedResources::with_bounds(disk, Path::new("/data"), bounds));
     fixture.config.segment_bytes = 1 << 30;
     let mut log = fixture.open();
     let large = "v".repeat(100_000);
@@ -167,12 +167,12 @@ fn blocks_are_set_aside_as_a_log_grows_where_there_is_room() {
         let large = "v".repeat(1_000_000);
         while log.size_bytes() < mib * MIB {
             append(&mut log, builder(1, &large).build());
-            let end = fixture.disk.set_aside().last().map_or(0, |bytes| bytes.end);
+            let end = fixture.disk.preallocate().last().map_or(0, |bytes| bytes.end);
             assert!(
                 end <= log.size_bytes() + log.size_bytes().min(limits::SEGMENT_AHEAD_BYTES_MAX)
             );
         }
-        let count = fixture.disk.set_aside().len();
+        let count = fixture.disk.preallocate().len();
         assert!(steps.contains(&count), "{count} times, of {capacity_bytes} bytes");
     }
 }

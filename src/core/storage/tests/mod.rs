@@ -70,7 +70,7 @@ fn log_file(base: i64) -> PathBuf {
 }
 
 /// Gives the logs the layout that `version` wrote. The first one wrote the basic layout.
-fn in_layout_of(version: MetadataVersion, shared: Arc<Shared>) -> Arc<Shared> {
+fn in_layout_of(version: MetadataVersion, shared: Arc<SharedResources>) -> Arc<SharedResources> {
     if version == MetadataVersion::INITIAL {
         return shared;
     }
@@ -78,7 +78,11 @@ fn in_layout_of(version: MetadataVersion, shared: Arc<Shared>) -> Arc<Shared> {
 }
 
 /// Applies the topic's retention in the steps that a node takes.
-fn retain(log: &mut Log, now: TimestampMs, high_watermark: Offset) -> Result<Vec<Removed>, Error> {
+fn retain(
+    log: &mut Log,
+    now: TimestampMs,
+    high_watermark: Offset,
+) -> Result<Vec<RemovedSegment>, Error> {
     let start = log.retention(now, high_watermark).start()?;
     let mut removed = log.raise_log_start(start)?;
     removed.extend(log.remove_deleted(now, high_watermark)?);
@@ -89,7 +93,7 @@ fn retain(log: &mut Log, now: TimestampMs, high_watermark: Offset) -> Result<Vec
 fn uncached(fixture: &mut LogFixture) {
     let bounds = SharedBounds { tail_bytes_max: 0, ..SharedBounds::default() };
     let disk: Arc<dyn Disk> = Arc::new(fixture.disk.clone());
-    fixture.hints.shared = Some(Shared::with_bounds(disk, Path::new("/data"), bounds));
+    fixture.hints.shared = Some(SharedResources::with_bounds(disk, Path::new("/data"), bounds));
 }
 
 fn builder(count: i64, value: &str) -> BatchBuilder {
@@ -116,11 +120,11 @@ fn idempotent(id: i64, sequence: i32, count: i64) -> Bytes {
     batch.build()
 }
 
-fn append(log: &mut Log, batch: Bytes) -> Appended {
+fn append(log: &mut Log, batch: Bytes) -> LogAppendInfo {
     append_in(log, batch, 0)
 }
 
-fn append_in(log: &mut Log, batch: Bytes, epoch: i32) -> Appended {
+fn append_in(log: &mut Log, batch: Bytes, epoch: i32) -> LogAppendInfo {
     log.append_as_leader(batch, LeaderEpoch(epoch), Origin::Client).expect("append")
 }
 

@@ -31,7 +31,7 @@ impl Node {
         let disk: Arc<dyn Disk> = Arc::new(self.fixture.disk.clone());
         let bounds =
             SharedBounds { tail_bytes_max: 0, open_files_max: 2, ..SharedBounds::default() };
-        let shared = Shared::with_bounds(Arc::clone(&disk), Path::new("/data"), bounds);
+        let shared = SharedResources::with_bounds(Arc::clone(&disk), Path::new("/data"), bounds);
         let shared = Some(in_layout_of(self.version, shared));
         let hints =
             OpenHints { shared, redundancy: Redundancy::Sole, ..self.fixture.hints.clone() };
@@ -151,7 +151,7 @@ fn first_segment() -> PathBuf {
     Path::new(DIR).join("00000000000000000000.log")
 }
 
-fn quarantined(log: &Log) -> Vec<Quarantined> {
+fn quarantined(log: &Log) -> Vec<QuarantinedFile> {
     log.dir.shared.refresh_quarantine().expect("list");
     log.dir.shared.integrity().quarantined
 }
@@ -442,7 +442,7 @@ fn inspection_changes_nothing_and_predicts_the_repair() {
 #[test]
 fn a_full_quarantine_keeps_the_gravest_bytes_and_every_record_of_a_loss() {
     let mut fixture = LogFixture::new();
-    let mut shared = Shared::new(Arc::new(fixture.disk.clone()), Path::new("/data"));
+    let mut shared = SharedResources::new(Arc::new(fixture.disk.clone()), Path::new("/data"));
     Arc::get_mut(&mut shared).expect("unshared").quarantine.bytes_max = 100;
     fixture.hints.shared = Some(shared);
     let mut log = fixture.open();
@@ -451,7 +451,7 @@ fn a_full_quarantine_keeps_the_gravest_bytes_and_every_record_of_a_loss() {
         log.quarantine_from(Offset::ZERO, reason).expect("quarantine");
     }
     let files = quarantined(&log);
-    let size = |file: &Quarantined| {
+    let size = |file: &QuarantinedFile| {
         read_small(&fixture.disk, &file.path).expect("read").expect("exists").len()
     };
     let sizes: Vec<_> = files.iter().map(|file| (file.reason, size(file))).collect();

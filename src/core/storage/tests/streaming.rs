@@ -43,12 +43,12 @@ fn plan(log: &Log, from: i64, bytes_max: usize) -> ReadPlan {
     log.read(Offset(from), ALL, bytes_max, true).expect("in range")
 }
 
-fn begin(log: &Log) -> Outgoing {
+fn begin(log: &Log) -> OutgoingRecords {
     plan(log, 0, MIB).stream(&Cursors::default()).expect("streamed")
 }
 
 /// All that a connection would write, which must be as much as was announced.
-fn sent(outgoing: Outgoing) -> Vec<u8> {
+fn sent(outgoing: OutgoingRecords) -> Vec<u8> {
     let announced = outgoing.first.len() + outgoing.rest.iter().map(Part::bytes).sum::<usize>();
     let mut sent = outgoing.first.to_vec();
     for part in outgoing.rest {
@@ -95,7 +95,7 @@ fn a_stream_gives_what_a_whole_read_gives_without_waiting() {
         }
         let upto = if below(3) == 0 { Offset(*from + below(400) as i64) } else { ALL };
         let plan = log.read(Offset(*from), upto, below(3 * MIB), false).expect("in range");
-        let whole = Outgoing::from(plan.execute().expect("intact"));
+        let whole = OutgoingRecords::from(plan.execute().expect("intact"));
         let Some(outgoing) = spawn::as_worker(true, || plan.stream(&cursors)) else {
             assert!(whole.first.is_empty(), "turn {turn} was not streamed");
             continue;

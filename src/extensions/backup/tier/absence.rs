@@ -14,14 +14,19 @@ const SUPERSEDED: &str = "the bucket has only another topic of this name, which 
 
 /// The catalog, unless its cluster is too old to keep receipts, and to update it for `--at`.
 fn recent_catalog<'a>(restore: &TimeRestore<'a>) -> Option<&'a Catalog> {
-    restore.contents
+    restore
+        .contents
         .catalog
         .as_ref()
         .filter(|catalog| catalog.point.as_ref().is_some_and(|point| point.cut_ms.is_some()))
 }
 
 /// Why the topic may have had later records than the bucket shows, if it is deleted.
-pub(super) fn unsaved_tail_cause(restore: &TimeRestore<'_>, id: TopicId, facts: &TopicFacts) -> Option<String> {
+pub(super) fn unsaved_tail_cause(
+    restore: &TimeRestore<'_>,
+    id: TopicId,
+    facts: &TopicFacts,
+) -> Option<String> {
     let id_text = id.to_string();
     if let Some(receipt) = restore.contents.catalog.as_ref()?.receipts.get(&id_text) {
         return match &receipt.failure {

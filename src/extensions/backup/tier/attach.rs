@@ -19,7 +19,7 @@ use purlin_base::types::{Offset, PartitionId, PartitionIndex, TimestampMs};
 use purlin_client_core::bulk::{Resource, described};
 use purlin_client_core::requests::none_if;
 use purlin_records::copying::{Rewriter, overlapping};
-use purlin_remote::{Home, Objects, Unfinished};
+use purlin_remote::{Home, Objects, UnfinishedTransaction};
 use purlin_settings::broker::HTTP_IDEMPOTENCY_MS;
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -74,7 +74,8 @@ impl Attachments<'_> {
         let has_grown = extent.may_grow && start < restored && restored <= end;
         let last = if has_grown { batch_before(loader, restored).await? } else { None };
         let marker = last.filter(BatchHeader::is_control);
-        let mut sent_bytes = self.copy_keys(loader, partition_id, start..attached, &mut rewriter).await?;
+        let mut sent_bytes =
+            self.copy_keys(loader, partition_id, start..attached, &mut rewriter).await?;
         rewriter.fill(attached);
         sent_bytes += self.copy(loader, extent, &mut rewriter, marker).await?;
         rewriter.fill(end);
@@ -120,7 +121,8 @@ impl Attachments<'_> {
         }
         let age_max = key_lifetime_ms(loader).await?.saturating_add(CLOCK_SLACK_MS);
         let home = Home::new(tier.head.pointer.cluster, partition_id.topic_id);
-        let objects = Objects { store: self.contents.store, home: &home, index: partition_id.partition };
+        let objects =
+            Objects { store: self.contents.store, home: &home, index: partition_id.partition };
         let mut sent_bytes = 0;
         for span in spans(TimestampMs(SystemClock.now().0.saturating_sub(age_max))) {
             let listing = objects.within(tier.manifest.entries(), span).await;
@@ -144,9 +146,9 @@ impl Attachments<'_> {
     /// Treats a lost object as empty. The retry of a lost record has to be stored, so its
     /// idempotency key is not needed.
     fn ignore_lost<T: Default>(&self, result: Result<T, purlin_remote::Error>) -> Result<T, Error> {
-        result.or_else(
-            |error| if error.is_loss() { Ok(T::default()) } else { Err(self.bucket_error(error)) },
-        )
+        result.or_else(|error| {
+            if error.is_loss() { Ok(T::default()) } else { Err(self.bucket_error(error)) }
+        })
     }
 
     fn bucket_error(&self, error: purlin_remote::Error) -> Error {
@@ -166,8 +168,11 @@ impl Attachments<'_> {
         let mut sent_bytes = 0;
         for blocks in &extent.copied {
             for block in &blocks.entries {
-                let batches =
-                    blocks.objects().batches(block).await.map_err(|error| self.bucket_error(error))?;
+                let batches = blocks
+                    .objects()
+                    .batches(block)
+                    .await
+                    .map_err(|error| self.bucket_error(error))?;
                 // A manifest may use only a part of a block.
                 let used = next.max(block.start)..block.end.min(extent.end);
                 let (batches, Some(end)) = overlapping(&batches, used) else { continue };
@@ -216,7 +221,7 @@ async fn key_lifetime_ms(loader: &Loader<'_>) -> Result<i64, Error> {
     Ok(value.unwrap_or_else(|| HTTP_IDEMPOTENCY_MS.default()))
 }
 
-fn append_markers(rewriter: &mut Rewriter, markers: &[(Unfinished, TimestampMs)]) {
+fn append_markers(rewriter: &mut Rewriter, markers: &[(UnfinishedTransaction, TimestampMs)]) {
     for (transaction, time) in markers {
         let kind = if transaction.is_aborted { ControlKind::Abort } else { ControlKind::Commit };
         rewriter.mark(transaction.producer_id, transaction.producer_epoch, kind, *time);

@@ -259,7 +259,12 @@ impl Catalog {
                 || is_last_copy
                 || next.is_none_or(|successor| successor.facts != topic.facts)
             {
-                self.former.push(FormerSnapshot { since_ms: point.taken_ms, id, topic, is_last_copy });
+                self.former.push(FormerSnapshot {
+                    since_ms: point.taken_ms,
+                    id,
+                    topic,
+                    is_last_copy,
+                });
             }
         }
         self.point = Some(point);
@@ -271,7 +276,8 @@ impl Catalog {
             .former
             .iter()
             .filter(|former| former.is_last_copy && self.topics.contains_key(&former.id));
-        last_copies.take(ADVICE_MAX)
+        last_copies
+            .take(ADVICE_MAX)
             .map(|former| former.advice(url))
             .reduce(|joined, next| format!("{joined}; {next}"))
     }

@@ -4,7 +4,7 @@
 
 use super::Tier;
 use super::catalog::Catalog;
-use super::extent::{PointDeviation, Extent, Source};
+use super::extent::{Extent, PointDeviation, Source};
 use super::live::LiveOffsets;
 use super::past::BucketHistory;
 use super::point::Point;
@@ -25,14 +25,12 @@ use purlin_base::types::restore::RESTORE_CONFIG;
 use purlin_base::types::tier::{Head, TopicFacts};
 use purlin_base::types::{ClusterId, PartitionId, PartitionIndex, TimestampMs, TopicId};
 use purlin_client_core::bulk::concurrently;
-use purlin_remote::{Entry, Home, Manifest, Objects, Store, Unfinished, heads};
-use purlin_settings::{Only, topic};
+use purlin_remote::{Entry, Home, Manifest, Objects, Store, UnfinishedTransaction, heads};
+use purlin_settings::{SingleLayer, topic};
 use std::collections::{BTreeMap, BTreeSet};
 
 const LOST_OBJECT_ADVICE: &str = "if the source still runs, try again; otherwise bring the object back, \
     or choose the other topics with --topic";
-
-
 
 /// One partition in the bucket.
 #[derive(Debug)]
@@ -66,7 +64,8 @@ pub(super) struct Contents<'a> {
 /// Whether the catalog says that the head's topic was deleted, or its tiering turned off.
 fn is_obsolete(catalog: &Catalog, partition_id: PartitionId, head: &Head) -> bool {
     let id = partition_id.topic_id.to_string();
-    let retired = catalog.topics.get(&id).and_then(|topic| topic.retired.get(&partition_id.partition.0));
+    let retired =
+        catalog.topics.get(&id).and_then(|topic| topic.retired.get(&partition_id.partition.0));
     catalog.deleted.contains(&id) || retired >= Some(&head.pointer.manifest.generation)
 }
 
@@ -107,16 +106,19 @@ fn topics<'a>(
     if let Some((at, past)) = earlier {
         for (id, _) in past.topics() {
             let states = past.states_from(id, at);
-            let Some(facts_at_time) = states.first().and_then(|state| state.topic.facts.as_ref()) else {
+            let Some(facts_at_time) = states.first().and_then(|state| state.topic.facts.as_ref())
+            else {
                 continue;
             };
             let (_, facts) = facts_by_id.entry(id).or_insert_with(|| (at, facts_at_time.clone()));
             let later = states.iter().filter_map(|state| state.topic.facts.as_ref());
-            *facts = later.fold(with_max_partitions(facts_at_time.clone(), facts), with_max_partitions);
+            *facts =
+                later.fold(with_max_partitions(facts_at_time.clone(), facts), with_max_partitions);
         }
         facts_by_id.retain(|_, (_, facts)| facts.created <= at);
     }
-    let mut newest_first: Vec<_> = facts_by_id.into_iter().map(|(id, (_, facts))| (id, facts)).collect();
+    let mut newest_first: Vec<_> =
+        facts_by_id.into_iter().map(|(id, (_, facts))| (id, facts)).collect();
     newest_first.sort_dyn_by(|(_, a), (_, b)| a.name.cmp(&b.name).then(b.created.cmp(&a.created)));
     newest_first.dedup_by(|(_, a), (_, b)| a.name == b.name);
     newest_first.into_iter().collect_tree()
@@ -133,7 +135,8 @@ pub(super) async fn uploaded(
         let lost = match objects.page(&Entry::root(&head.pointer)).await {
             Err(error) if error.is_loss() => error,
             page => {
-                return page.map(|manifest| Some(UploadedPartition { head, manifest, has_head: true }));
+                return page
+                    .map(|manifest| Some(UploadedPartition { head, manifest, has_head: true }));
             }
         };
         match heads::newest(objects.store, objects.home, objects.index).await? {
@@ -161,7 +164,7 @@ pub(super) async fn uploaded(
 
 impl UploadedPartition {
     /// The decided transactions whose markers are not uploaded.
-    pub(super) fn markers(&self) -> Vec<(Unfinished, TimestampMs)> {
+    pub(super) fn markers(&self) -> Vec<(UnfinishedTransaction, TimestampMs)> {
         self.manifest
             .unfinished()
             .iter()
@@ -253,7 +256,8 @@ impl<'a> Contents<'a> {
         let mut past = BucketHistory::default();
         let mut retired = BTreeMap::new();
         if options.at.is_some() {
-            past = BucketHistory::read(tier, cluster, catalog.as_ref(), &options.topics, meter).await?;
+            past = BucketHistory::read(tier, cluster, catalog.as_ref(), &options.topics, meter)
+                .await?;
             retired = past.last_heads(store, &heads).await.map_err(|error| tier.failed(error))?;
         } else {
             heads.retain(|partition_id, head| {
@@ -268,13 +272,20 @@ impl<'a> Contents<'a> {
             .await
             .map_err(|error| tier.failed(error))?;
         let reads = heads.into_iter().map(|(partition_id, head)| async move {
-            let objects =
-                Objects { store, home: &Home::new(head.pointer.cluster, partition_id.topic_id), index: partition_id.partition };
+            let objects = Objects {
+                store,
+                home: &Home::new(head.pointer.cluster, partition_id.topic_id),
+                index: partition_id.partition,
+            };
             let Some(read_result) = uploaded(objects, head, options.at.is_some()).await? else {
                 return Ok(None);
             };
             let loss = read_result.check(objects).await;
-            Ok(Some((partition_id, UploadedPartition { has_head: !lost.contains(&partition_id), ..read_result }, loss)))
+            Ok(Some((
+                partition_id,
+                UploadedPartition { has_head: !lost.contains(&partition_id), ..read_result },
+                loss,
+            )))
         });
         let read_result = concurrently(reads).await.map_err(|error| tier.failed(error))?;
         let mut partitions = BTreeMap::new();
@@ -308,14 +319,20 @@ impl<'a> Contents<'a> {
                 ..contents
             });
         };
-        let restore = TimeRestore { at, later: options.later, past: &past, live, contents: &contents, meter };
+        let restore =
+            TimeRestore { at, later: options.later, past: &past, live, contents: &contents, meter };
         let (extents, missing) =
             restore.extents(&options.topics).await.map_err(|error| tier.failed(error))?;
         Ok(Self { extents, missing, point_ms: restore.point_ms(), ..contents })
     }
 
     pub(super) fn source(&self, partition_id: PartitionId) -> Source<'_> {
-        Source { store: self.store, cluster: self.cluster, partition_id, tier: self.partitions.get(&partition_id) }
+        Source {
+            store: self.store,
+            cluster: self.cluster,
+            partition_id,
+            tier: self.partitions.get(&partition_id),
+        }
     }
 
     pub(super) fn point(&self) -> Option<&Point> {
@@ -350,7 +367,8 @@ impl<'a> Contents<'a> {
                     .snapshot(topic.partitions.get(index as usize).copied().unwrap_or_default())
                     .await
                     .map(|mut extent| {
-                        let skips = unprocessed.get(&partition_id).is_some_and(|from| *from < extent.start);
+                        let skips =
+                            unprocessed.get(&partition_id).is_some_and(|from| *from < extent.start);
                         extent.deviations.extend(skips.then_some(PointDeviation::Deleted));
                         extent
                     }),
@@ -373,12 +391,14 @@ impl<'a> Contents<'a> {
                         .await
                 }
             };
-            extent.map(|extent| Some((partition_id, extent))).map_err(|error| match error.is_loss() {
-                true => Error::refused(
-                    format!("{}-{index} cannot be restored: {error}", facts.name),
-                    LOST_OBJECT_ADVICE,
-                ),
-                false => tier.failed(error),
+            extent.map(|extent| Some((partition_id, extent))).map_err(|error| {
+                match error.is_loss() {
+                    true => Error::refused(
+                        format!("{}-{index} cannot be restored: {error}", facts.name),
+                        LOST_OBJECT_ADVICE,
+                    ),
+                    false => tier.failed(error),
+                }
             })
         });
         Ok(concurrently(jobs).await?.into_iter().flatten().collect_tree())
@@ -476,7 +496,7 @@ impl<'a> Contents<'a> {
                     .map(|name| (name.to_owned(), "-1".to_owned())),
             );
         }
-        let layers = &Only(Some(&configs));
+        let layers = &SingleLayer(Some(&configs));
         let expires = topic::CLEANUP_POLICY.has(layers, "delete");
         let retention_ms = topic::RETENTION_MS.given(layers);
         let mut saved = Topic {

@@ -10,8 +10,8 @@ use purlin_base::ordered::SortDyn as _;
 use purlin_base::types::point::{Saved, Snapshot};
 use purlin_base::types::tier::{Head, Pointer};
 use purlin_base::types::{ClusterId, Offset, PartitionId, PartitionIndex, TimestampMs};
-use purlin_remote::heads::Retired;
-use purlin_remote::{Entry, Home, Objects, Store, Unfinished};
+use purlin_remote::heads::RetiredHead;
+use purlin_remote::{Entry, Home, Objects, Store, UnfinishedTransaction};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -27,7 +27,7 @@ pub(super) struct Extent {
     /// The blocks from `attached` on, which are copied, in order. They may overlap.
     pub(super) copied: Vec<Blocks>,
     /// Decided transactions whose markers lie beyond the end. All others there are aborted.
-    pub(super) markers: Vec<(Unfinished, TimestampMs)>,
+    pub(super) markers: Vec<(UnfinishedTransaction, TimestampMs)>,
     pub(super) deviations: Vec<PointDeviation>,
     /// Offsets between the copied blocks that the bucket lacks.
     pub(super) gaps: Vec<Range<Offset>>,
@@ -43,7 +43,7 @@ pub(super) struct Blocks {
     index: PartitionIndex,
     pub(super) entries: Vec<Entry>,
     /// The decided transactions whose markers are missing, for a gap that follows these blocks.
-    pub(super) markers: Vec<(Unfinished, TimestampMs)>,
+    pub(super) markers: Vec<(UnfinishedTransaction, TimestampMs)>,
 }
 
 /// How a restored partition differs from the restore point, which the operator is warned of.
@@ -205,9 +205,9 @@ impl Source<'_> {
             return Ok(extent);
         };
         let has_no_later_transactions = cut.stable == cut.end
-            && self.tier.is_none_or(|tier| tier.manifest.plain_from() <= cut.end);
-        let takes_later_records =
-            uploaded_end > cut.end && (later == Later::All || (later == Later::Plain && has_no_later_transactions));
+            && self.tier.is_none_or(|tier| tier.manifest.non_transactional_from() <= cut.end);
+        let takes_later_records = uploaded_end > cut.end
+            && (later == Later::All || (later == Later::Plain && has_no_later_transactions));
         if takes_later_records {
             extent.deviations.extend((!has_no_later_transactions).then_some(PointDeviation::Ahead));
         } else {
@@ -215,7 +215,8 @@ impl Source<'_> {
             (extent.attached, extent.end) = (cut.stable.min(uploaded_end), cut.end);
             extent.markers.clear();
             extent.deviations.extend(
-                (uploaded_end > cut.end).then(|| PointDeviation::LeftOut(uploaded_end.since(cut.end))),
+                (uploaded_end > cut.end)
+                    .then(|| PointDeviation::LeftOut(uploaded_end.since(cut.end))),
             );
         }
         extent.start = extent.start.max(cut.start).min(extent.end);
@@ -262,7 +263,7 @@ impl Source<'_> {
         let mut retired = if offsets.is_empty() {
             Vec::new()
         } else {
-            Retired::list(store, &home.retired(index)).await?
+            RetiredHead::list(store, &home.retired(index)).await?
         };
         while let Some(last) = retired.pop()
             && heads.last().is_none_or(|head| head.pointer.first.0 > offsets.start)

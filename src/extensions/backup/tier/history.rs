@@ -63,7 +63,8 @@ impl Discontinuity {
                     && !later.partitions.is_empty()
                     && !later.partitions.iter().any(|partition| partition.follows_loss) =>
             {
-                let keeps_snapshots = topic.facts.is_none() || topic.snapshots().eq(later.snapshots());
+                let keeps_snapshots =
+                    topic.facts.is_none() || topic.snapshots().eq(later.snapshots());
                 let mut pairs = topic.partitions.iter().zip(&later.partitions);
                 // Kafka Streams deletes the records of such a topic as soon as it has processed
                 // them.
@@ -110,7 +111,11 @@ impl History {
                 part,
                 cut_ms: point.moment().cut_ms,
                 until_ms: next.moment().cut_ms,
-                ends: if continues { Discontinuity::between(point, next) } else { Discontinuity::History },
+                ends: if continues {
+                    Discontinuity::between(point, next)
+                } else {
+                    Discontinuity::History
+                },
                 unstored: Some(Arc::new(point.only_saved_topics())),
             });
         }
@@ -129,7 +134,8 @@ impl History {
                 ((before.ends.max(point.ends), excess_ms), index)
             });
             let is_full = self.points.len() > POINTS_MAX;
-            let cheapest = costs.min().filter(|(cost, _)| is_full || *cost < (Discontinuity::Nothing, 0));
+            let cheapest =
+                costs.min().filter(|(cost, _)| is_full || *cost < (Discontinuity::Nothing, 0));
             let Some((_, index)) = cheapest else { return };
             let dropped = self.points.remove(index);
             let before = &mut self.points[index - 1];
@@ -176,12 +182,9 @@ mod tests {
 
     #[test]
     fn points_thin_with_age_and_cover_the_grace_period() {
-        let left =
-            kept(
-                600,
-                DAY_MS,
-                |number| if number == 333 { Discontinuity::Snapshot } else { Discontinuity::Nothing },
-            );
+        let left = kept(600, DAY_MS, |number| {
+            if number == 333 { Discontinuity::Snapshot } else { Discontinuity::Nothing }
+        });
         assert!(left.len() < 80 && (270..=312).contains(&left[0]), "{left:?}");
         assert!((576..600).chain([333, 334]).all(|number| left.contains(&number)), "{left:?}");
         assert!(
@@ -192,12 +195,9 @@ mod tests {
 
     #[test]
     fn a_full_history_keeps_the_last_point_of_a_topic() {
-        let left =
-            kept(
-                700,
-                7 * DAY_MS,
-                |number| if number == 5 { Discontinuity::Topic } else { Discontinuity::Snapshot },
-            );
+        let left = kept(700, 7 * DAY_MS, |number| {
+            if number == 5 { Discontinuity::Topic } else { Discontinuity::Snapshot }
+        });
         assert!(left.len() == POINTS_MAX && left.contains(&5), "{left:?}");
     }
 }

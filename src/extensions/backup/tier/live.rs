@@ -21,7 +21,10 @@ pub(super) struct LiveOffsets {
 }
 
 /// Reads the offsets of the selected topics, and then has the cluster take a restore point.
-pub(super) async fn catch_up(session: &Session<'_>, filter: &TopicFilter) -> Result<LiveOffsets, Error> {
+pub(super) async fn catch_up(
+    session: &Session<'_>,
+    filter: &TopicFilter,
+) -> Result<LiveOffsets, Error> {
     let read = async || {
         let cluster = session.all_topics().await?;
         let mut live = LiveOffsets::default();
@@ -31,7 +34,12 @@ pub(super) async fn catch_up(session: &Session<'_>, filter: &TopicFilter) -> Res
             for index in (0..).take(topic.partitions.len()) {
                 let partition_id = PartitionId::new(topic.id, PartitionIndex(index));
                 live.offsets.insert(partition_id, None);
-                with_leader.extend(session.leader(name, index).ok().map(|_| ((name.as_str(), index), partition_id)));
+                with_leader.extend(
+                    session
+                        .leader(name, index)
+                        .ok()
+                        .map(|_| ((name.as_str(), index), partition_id)),
+                );
             }
         }
         let starts = session.offsets(with_leader.keys().copied(), Bound::Start).await?;

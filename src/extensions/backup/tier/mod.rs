@@ -31,7 +31,7 @@ pub use locate::{Tier, read_heads};
 
 use super::format::Snapshot;
 use super::missing::Missing;
-use super::plan::{COPY_MARKER, RestoreJob, NEEDS_BUCKET, is_true};
+use super::plan::{COPY_MARKER, NEEDS_BUCKET, RestoreJob, is_true};
 use super::report::{RestoreReport, TierReport};
 use super::restore::apply_options;
 use super::retention::source_defaults;
@@ -40,8 +40,8 @@ use attach::Attachments;
 use contents::Contents;
 use futures::future::LocalBoxFuture;
 use purlin_base::protocol::ErrorCode;
-use purlin_base::types::{PartitionId, PartitionIndex};
 use purlin_base::types::tier::ATTACH_MARKER;
+use purlin_base::types::{PartitionId, PartitionIndex};
 use purlin_settings::topic::{REMOTE_STORAGE_ENABLE, RETENTION_BYTES, RETENTION_MS};
 
 /// The most missing ranges that a refusal names.
@@ -78,7 +78,8 @@ async fn restore_unboxed(
         session.require_bucket("a restore from a tier", NEEDS_BUCKET).await?;
     }
     let is_same_cluster = source.to_string() == target;
-    let live = if is_same_cluster { Some(live::catch_up(session, &options.topics).await?) } else { None };
+    let live =
+        if is_same_cluster { Some(live::catch_up(session, &options.topics).await?) } else { None };
     let contents = Contents::read(tier, source, options, live.as_ref(), session.meter).await?;
     if options.later == super::Later::None && contents.point().is_none() {
         return Err(Error::refused(
@@ -108,14 +109,22 @@ async fn restore_unboxed(
     };
 
     snapshot.atomic = !is_copy && report::is_consistent(&contents);
-    let shortfalls = if is_copy { Vec::new() } else { shortfall::missing_records(&contents, &snapshot) };
+    let shortfalls =
+        if is_copy { Vec::new() } else { shortfall::missing_records(&contents, &snapshot) };
     let (mut incomplete_topics, mut missing): (Vec<_>, Vec<_>) = shortfalls.into_iter().unzip();
     let next = if options.dry_run { INCOMPLETE_DRY_RUN_ADVICE } else { INCOMPLETE_ADVICE };
     let shortfall = check_missing(session, &missing, options, next).err();
     incomplete_topics.retain(|_| shortfall.is_some());
     missing.extend(contents.missing.iter().cloned());
 
-    let job = RestoreJob { session, snapshot: &snapshot, options, marker, source_defaults, incomplete_topics };
+    let job = RestoreJob {
+        session,
+        snapshot: &snapshot,
+        options,
+        marker,
+        source_defaults,
+        incomplete_topics,
+    };
     let attachments = Attachments { contents: &contents, attached };
     let plan = job.plan().await?;
     job.check_retention(&attachments).await?;
@@ -127,7 +136,8 @@ async fn restore_unboxed(
 /// The target's prefix in a bucket: the one that its nodes report, or else its cluster id.
 async fn target_prefix(session: &Session<'_>) -> Result<String, purlin_client_core::Error> {
     let cluster = session.admin.describe_cluster().await?;
-    let Some(report) = session.admin.nodes().reports(&cluster.brokers).await.into_values().next() else {
+    let Some(report) = session.admin.nodes().reports(&cluster.brokers).await.into_values().next()
+    else {
         return Err(purlin_client_core::Error::refused(
             "the nodes' reports",
             ErrorCode::RequestTimedOut,
@@ -145,7 +155,9 @@ fn check_missing(
     next: &str,
 ) -> Result<(), Error> {
     if missing.is_empty() || options.allow_missing {
-        missing.iter().for_each(|range| session.meter.warn(format!("records are missing: {range}")));
+        missing
+            .iter()
+            .for_each(|range| session.meter.warn(format!("records are missing: {range}")));
         return Ok(());
     }
     let mut shown = Vec::from_iter(missing.iter().take(MISSING_SHOWN_MAX).map(ToString::to_string));
@@ -180,11 +192,13 @@ fn prepare_copy(snapshot: &mut Snapshot, contents: &Contents<'_>) -> String {
                 .map(|name| (name.to_owned(), "-1".to_owned())),
         );
         topic.retention_ms = -1;
-        let all = PartitionId::new(topic.id, PartitionIndex(0))..=PartitionId::new(topic.id, PartitionIndex(i32::MAX));
+        let all = PartitionId::new(topic.id, PartitionIndex(0))
+            ..=PartitionId::new(topic.id, PartitionIndex(i32::MAX));
         let ranges = contents.extents.range(all).map(|(_, extent)| {
             (extent.start, &extent.gaps, (!extent.may_grow).then_some(extent.end))
         });
-        topic.content_hash = Some(crc32c::crc32c(format!("{:?}", Vec::from_iter(ranges)).as_bytes()));
+        topic.content_hash =
+            Some(crc32c::crc32c(format!("{:?}", Vec::from_iter(ranges)).as_bytes()));
     }
     let ids = Vec::from_iter(snapshot.topics.iter().map(|topic| topic.id));
     format!("{COPY_MARKER}{:08x}", crc32c::crc32c(format!("{ids:?}").as_bytes()))

@@ -12,7 +12,7 @@ use purlin_base::types::tier::Head;
 use purlin_base::types::{ClusterId, PartitionId, TimestampMs, TopicId};
 use purlin_client_core::bulk::{CONCURRENCY, concurrently};
 use purlin_remote::Store;
-use purlin_remote::heads::Retired;
+use purlin_remote::heads::RetiredHead;
 use std::collections::BTreeMap;
 
 /// The time that is allowed for a point's uploads. Release 497593f dates a former snapshot by the
@@ -42,7 +42,7 @@ impl TopicAtPoint {
 #[derive(Debug, Default)]
 pub(super) struct BucketHistory {
     states: BTreeMap<TopicId, Vec<TopicAtPoint>>,
-    retired: BTreeMap<PartitionId, Vec<Retired>>,
+    retired: BTreeMap<PartitionId, Vec<RetiredHead>>,
 }
 
 impl BucketHistory {
@@ -56,7 +56,7 @@ impl BucketHistory {
         meter: &Meter<'_>,
     ) -> Result<Self, Error> {
         let mut past = Self::default();
-        let retired = Retired::list(&tier.store, &format!("{cluster}/retired")).await;
+        let retired = RetiredHead::list(&tier.store, &format!("{cluster}/retired")).await;
         for head in retired.map_err(|error| tier.failed(error))? {
             past.retired.entry(head.partition_id).or_default().push(head);
         }
@@ -142,7 +142,11 @@ impl BucketHistory {
     }
 
     /// The partition's last head that was retired up to `at` if there is one, and all later ones.
-    pub(super) fn retired_from(&self, partition_id: PartitionId, at: TimestampMs) -> &[Retired] {
+    pub(super) fn retired_from(
+        &self,
+        partition_id: PartitionId,
+        at: TimestampMs,
+    ) -> &[RetiredHead] {
         let all = self.retired.get(&partition_id).map_or(&[][..], Vec::as_slice);
         &all[all.iter().take_while(|retired| retired.since <= at).count().saturating_sub(1)..]
     }

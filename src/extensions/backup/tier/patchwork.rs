@@ -91,7 +91,11 @@ impl<'a> RangeAssembler<'a> {
     ) -> Result<(), purlin_remote::Error> {
         let Source { store, partition_id, .. } = self.source;
         let pointer = head.pointer;
-        let objects = Objects { store, home: &Home::new(pointer.cluster, partition_id.topic_id), index: partition_id.partition };
+        let objects = Objects {
+            store,
+            home: &Home::new(pointer.cluster, partition_id.topic_id),
+            index: partition_id.partition,
+        };
         // DeleteRecords moves the log start before the head is retired.
         let head = Head { start: pointer.first.0, ..head.clone() };
         let Some(tier) = uploaded(objects, head, true).await? else { return Ok(()) };

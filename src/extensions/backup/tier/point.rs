@@ -244,18 +244,22 @@ impl Point {
     }
 
     /// For each partition, the lowest offset at which [`Self::rewind`] puts a group of `catalog`.
-    pub(super) fn unprocessed(
-        &self,
-        catalog: &Catalog,
-    ) -> BTreeMap<PartitionId, Offset> {
+    pub(super) fn unprocessed(&self, catalog: &Catalog) -> BTreeMap<PartitionId, Offset> {
         let at_point: BTreeMap<_, _> = positions(&self.groups, &self.share_groups).collect_tree();
         let ids = catalog.topic_ids();
         let mut lowest_offsets = BTreeMap::new();
         for (group_partition @ (group, topic, index), latest) in
             positions(&catalog.groups, &catalog.share_groups)
         {
-            let Some(partition_id) = ids.get(topic).map(|id| PartitionId::new(*id, PartitionIndex(index))) else { continue };
-            let Some(Saved { cut, .. }) = self.saved(partition_id.topic_id, partition_id.partition) else { continue };
+            let Some(partition_id) =
+                ids.get(topic).map(|id| PartitionId::new(*id, PartitionIndex(index)))
+            else {
+                continue;
+            };
+            let Some(Saved { cut, .. }) = self.saved(partition_id.topic_id, partition_id.partition)
+            else {
+                continue;
+            };
             let offset = at_point
                 .get(&group_partition)
                 .filter(|_| self.topics.contains_key(&partition_id.topic_id.to_string()))
@@ -264,7 +268,8 @@ impl Point {
             if offset >= cut.start || latest != offset {
                 let lags = self.lag.as_ref().is_some_and(|lag| lag.has_group(group));
                 let offset = if lags { offset } else { offset.max(cut.start) };
-                lowest_offsets.entry(partition_id)
+                lowest_offsets
+                    .entry(partition_id)
                     .and_modify(|lowest: &mut Offset| *lowest = offset.min(*lowest))
                     .or_insert(offset);
             }

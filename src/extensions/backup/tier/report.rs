@@ -39,8 +39,13 @@ fn names<'a>(job: &RestoreJob<'a>, filter: impl Fn(&Topic) -> bool) -> Vec<&'a s
 }
 
 fn heads<'a>(contents: &'a Contents<'_>, topic: &Topic) -> Vec<&'a Head> {
-    let partition_ids = (0..).take(topic.partitions.len()).map(|index| PartitionId::new(topic.id, PartitionIndex(index)));
-    partition_ids.filter_map(|partition_id| contents.partitions.get(&partition_id)).map(|partition| &partition.head).collect()
+    let partition_ids = (0..)
+        .take(topic.partitions.len())
+        .map(|index| PartitionId::new(topic.id, PartitionIndex(index)));
+    partition_ids
+        .filter_map(|partition_id| contents.partitions.get(&partition_id))
+        .map(|partition| &partition.head)
+        .collect()
 }
 
 impl TierReport {
@@ -64,8 +69,9 @@ impl TierReport {
         let written = || all_heads.iter().map(|head| head.written);
         let catalog_ms = contents.catalog.as_ref().map(|catalog| catalog.taken_ms);
         let url = format!("{}/{}", contents.url, contents.cluster);
-        let empty =
-            names(job, |topic| !contents.extents.contains_key(&PartitionId::new(topic.id, PartitionIndex(0))));
+        let empty = names(job, |topic| {
+            !contents.extents.contains_key(&PartitionId::new(topic.id, PartitionIndex(0)))
+        });
 
         let mut notes = Vec::new();
         if let Some((newest, oldest)) = written().max().zip(written().min()) {
@@ -124,14 +130,16 @@ impl TierReport {
 pub(super) fn is_consistent(contents: &Contents<'_>) -> bool {
     let mut all = contents.extents.values().flat_map(|extent| &extent.deviations);
     contents.point().is_some()
-        && !all.any(|deviation| matches!(deviation, PointDeviation::Ahead | PointDeviation::Unsaved))
+        && !all
+            .any(|deviation| matches!(deviation, PointDeviation::Ahead | PointDeviation::Unsaved))
 }
 
 fn deviations<'a>(
     contents: &'a Contents<'_>,
     topic: &Topic,
 ) -> impl Iterator<Item = &'a PointDeviation> + use<'a> {
-    let all = PartitionId::new(topic.id, PartitionIndex(0))..=PartitionId::new(topic.id, PartitionIndex(i32::MAX));
+    let all = PartitionId::new(topic.id, PartitionIndex(0))
+        ..=PartitionId::new(topic.id, PartitionIndex(i32::MAX));
     contents.extents.range(all).flat_map(|entry| &entry.1.deviations)
 }
 
@@ -142,7 +150,12 @@ fn left_out(contents: &Contents<'_>) -> i64 {
 }
 
 /// Warns of records and group positions that the restore point does not cover.
-fn warn_of_point(job: &RestoreJob<'_>, contents: &Contents<'_>, replaying: &ReplayingGroups, is_same_cluster: bool) {
+fn warn_of_point(
+    job: &RestoreJob<'_>,
+    contents: &Contents<'_>,
+    replaying: &ReplayingGroups,
+    is_same_cluster: bool,
+) {
     let (meter, Some(point)) = (job.session.meter, contents.point()) else { return };
     if let Some(at) = job.options.at {
         if !is_same_cluster && at > point.moment().cut_ms {
@@ -197,9 +210,11 @@ fn warn_of_deviations(job: &RestoreJob<'_>, contents: &Contents<'_>) {
         ));
     }
     for former in contents.catalog.iter().flat_map(|catalog| &catalog.former) {
-        let mut same_topics = job.snapshot.topics.iter().filter(|topic| topic.id.to_string() == former.id);
-        let is_missed =
-            |topic| deviations(contents, topic).any(|deviation| *deviation == PointDeviation::Unsaved);
+        let mut same_topics =
+            job.snapshot.topics.iter().filter(|topic| topic.id.to_string() == former.id);
+        let is_missed = |topic| {
+            deviations(contents, topic).any(|deviation| *deviation == PointDeviation::Unsaved)
+        };
         if job.options.at.is_none_or(|at| at >= former.since_ms)
             && same_topics.any(|topic| former.is_last_copy || is_missed(topic))
         {

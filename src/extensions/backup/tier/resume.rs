@@ -33,7 +33,9 @@ pub(super) async fn match_earlier_run(
     for topic in &mut snapshot.topics {
         match (markers.get(&topic.name), target.topics.get(&topic.name)) {
             (Some(None), _) => unmarked.push(Topic { configs: Configs::new(), ..topic.clone() }),
-            (Some(Some(target_marker)), Some(info)) if *target_marker == topic_marker(marker, topic) => {
+            (Some(Some(target_marker)), Some(info))
+                if *target_marker == topic_marker(marker, topic) =>
+            {
                 is_resumed = true;
                 topic.partitions.truncate(info.partitions.len());
                 attached.extend(keep_attached_ends(session, topic).await?);
@@ -60,12 +62,20 @@ pub(super) fn check_kept_ends(
     let mut with_later_records = Vec::new();
     for (topic, index, kept) in snapshot.partitions() {
         let partition_id = PartitionId::new(topic.id, PartitionIndex(index));
-        let saved = contents.point().and_then(|point| point.saved(partition_id.topic_id, partition_id.partition));
+        let saved = contents
+            .point()
+            .and_then(|point| point.saved(partition_id.topic_id, partition_id.partition));
         let needed = saved
             .zip(contents.extents.get(&partition_id))
             .map(|(saved, extent)| saved.cut.end.min(extent.end));
-        if let Some(tier) = contents.partitions.get(&partition_id).filter(|_| Some(kept.end) < needed) {
-            let names = if tier.manifest.plain_from() > kept.end { &mut with_later_transactions } else { &mut with_later_records };
+        if let Some(tier) =
+            contents.partitions.get(&partition_id).filter(|_| Some(kept.end) < needed)
+        {
+            let names = if tier.manifest.non_transactional_from() > kept.end {
+                &mut with_later_transactions
+            } else {
+                &mut with_later_records
+            };
             names.push(topic.name.as_str());
             names.dedup();
         }
@@ -75,10 +85,15 @@ pub(super) fn check_kept_ends(
     };
     if !with_later_transactions.is_empty() {
         let next = "delete these topics in the target; then run this command again";
-        return Err(Error::refused(format!("{}, with transactions", cause(&with_later_transactions)), next));
+        return Err(Error::refused(
+            format!("{}, with transactions", cause(&with_later_transactions)),
+            next,
+        ));
     }
     if !with_later_records.is_empty() {
-        session.meter.warn(format!("{}, so groups can be ahead of that output", cause(&with_later_records)));
+        session
+            .meter
+            .warn(format!("{}, so groups can be ahead of that output", cause(&with_later_records)));
     }
     Ok(())
 }
@@ -86,7 +101,10 @@ pub(super) fn check_kept_ends(
 /// Keeps the ends of the partitions that an earlier run has finished, and returns those partitions.
 /// Their local start shows it, because a restore moves that last: to the attached end, or to the
 /// start of a copy.
-async fn keep_attached_ends(session: &Session<'_>, topic: &mut Topic) -> Result<Vec<PartitionId>, Error> {
+async fn keep_attached_ends(
+    session: &Session<'_>,
+    topic: &mut Topic,
+) -> Result<Vec<PartitionId>, Error> {
     let name = topic.name.as_str();
     let count = topic.partitions.len();
     let partitions = Vec::from_iter((0..).take(count).map(|index| (name, index)));

@@ -15,7 +15,10 @@ const HEADLESS: &str = "partitions with uploads have no head in the bucket; if t
 const UNFINISHED: &str = "the source was still restoring it";
 
 /// What the bucket lacks of the snapshot's topics.
-pub(super) fn missing_records(contents: &Contents<'_>, snapshot: &Snapshot) -> Vec<(TopicId, Missing)> {
+pub(super) fn missing_records(
+    contents: &Contents<'_>,
+    snapshot: &Snapshot,
+) -> Vec<(TopicId, Missing)> {
     let all = snapshot.topics.iter().flat_map(|topic| {
         let causes = causes(contents, topic).into_iter();
         causes.map(|cause| (topic.id, Missing::of_topic(&topic.name, cause)))
@@ -31,10 +34,12 @@ pub(super) fn was_being_restored(contents: &Contents<'_>, topic: &Topic) -> bool
 fn causes(contents: &Contents<'_>, topic: &Topic) -> Vec<String> {
     let saved =
         contents.catalog.as_ref().and_then(|catalog| catalog.topics.get(&topic.id.to_string()));
-    let lacks_head =
-        |index: &i32| !contents.partitions.contains_key(&PartitionId::new(topic.id, PartitionIndex(*index)));
+    let lacks_head = |index: &i32| {
+        !contents.partitions.contains_key(&PartitionId::new(topic.id, PartitionIndex(*index)))
+    };
     let fixed_causes = [
-        (!contents.extents.contains_key(&PartitionId::new(topic.id, PartitionIndex(0)))).then_some(UNSAVED),
+        (!contents.extents.contains_key(&PartitionId::new(topic.id, PartitionIndex(0))))
+            .then_some(UNSAVED),
         saved.is_some_and(|saved| saved.uploaded.iter().any(lacks_head)).then_some(HEADLESS),
         was_being_restored(contents, topic).then_some(UNFINISHED),
     ];

@@ -23,7 +23,7 @@ use purlin_base::types::point::Saved;
 use purlin_base::types::tier::{Head, TopicFacts};
 use purlin_base::types::{Offset, PartitionId, PartitionIndex, TimestampMs, TopicId};
 use purlin_client_core::bulk::concurrently;
-use purlin_settings::{Only, topic};
+use purlin_settings::{SingleLayer, topic};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
@@ -54,21 +54,29 @@ impl TimeRestore<'_> {
                 missing.push(Missing::of_topic(&facts.name, "it has no tier and no snapshots"));
                 continue;
             }
-            let partition_ids = (0..facts.partitions).map(|index| PartitionId::new(*id, PartitionIndex(index)));
+            let partition_ids =
+                (0..facts.partitions).map(|index| PartitionId::new(*id, PartitionIndex(index)));
             jobs.extend(partition_ids.map(|partition_id| (partition_id, facts)));
         }
         // All partitions of a topic have to end at the same time.
-        let checks =
-            jobs.iter().filter(|_| self.later != Later::All).map(|&(partition_id, facts)| async move {
+        let checks = jobs.iter().filter(|_| self.later != Later::All).map(
+            |&(partition_id, facts)| async move {
                 Ok::<_, purlin_remote::Error>(
-                    Timeline::new(self, partition_id, facts).ends_at_requested_time().await?.then_some(partition_id.topic_id),
+                    Timeline::new(self, partition_id, facts)
+                        .ends_at_requested_time()
+                        .await?
+                        .then_some(partition_id.topic_id),
                 )
-            });
+            },
+        );
         let compacted_topics = &BTreeSet::of(concurrently(checks).await?.into_iter().flatten());
         let jobs = jobs.into_iter().map(|(partition_id, facts)| async move {
             let mut timeline = Timeline::new(self, partition_id, facts);
-            let extent =
-                if compacted_topics.contains(&partition_id.topic_id) { timeline.compacted_extent().await? } else { timeline.full_extent().await? };
+            let extent = if compacted_topics.contains(&partition_id.topic_id) {
+                timeline.compacted_extent().await?
+            } else {
+                timeline.full_extent().await?
+            };
             Ok::<_, purlin_remote::Error>((partition_id, extent, timeline))
         });
         let mut extents = BTreeMap::new();
@@ -97,7 +105,7 @@ fn uses_bucket(facts: &TopicFacts) -> bool {
 }
 
 fn is_compacted(facts: &TopicFacts) -> bool {
-    topic::CLEANUP_POLICY.has(&Only(Some(&facts.configs)), "compact")
+    topic::CLEANUP_POLICY.has(&SingleLayer(Some(&facts.configs)), "compact")
 }
 
 fn saved(state: &TopicAtPoint, index: PartitionIndex) -> Saved {
@@ -128,8 +136,9 @@ struct Timeline<'a> {
 impl<'a> Timeline<'a> {
     fn new(restore: &'a TimeRestore<'a>, partition_id: PartitionId, facts: &'a TopicFacts) -> Self {
         let all_states = restore.past.states_from(partition_id.topic_id, restore.at);
-        let continues =
-            |earlier: &TopicAtPoint, next: &TopicAtPoint| !earlier.ends_history && !saved(next, partition_id.partition).follows_loss;
+        let continues = |earlier: &TopicAtPoint, next: &TopicAtPoint| {
+            !earlier.ends_history && !saved(next, partition_id.partition).follows_loss
+        };
         let states = all_states.chunk_by(continues).next().unwrap_or_default();
         let before = states.first().filter(|state| state.precedes(restore.at));
         let source = restore.contents.source(partition_id);
@@ -172,8 +181,12 @@ impl<'a> Timeline<'a> {
     /// The cleanup policy can change and change back between two points, so every kept point is
     /// checked, and so are the gaps that compaction has left.
     async fn ends_at_requested_time(&self) -> Result<bool, purlin_remote::Error> {
-        let mut facts =
-            self.restore.past.states(self.source.partition_id.topic_id).iter().flat_map(|state| &state.topic.facts);
+        let mut facts = self
+            .restore
+            .past
+            .states(self.source.partition_id.topic_id)
+            .iter()
+            .flat_map(|state| &state.topic.facts);
         Ok(self.facts_at_time().is_some()
             && (facts.any(is_compacted) || self.later_gaps().await?.is_some()))
     }
@@ -199,12 +212,21 @@ impl<'a> Timeline<'a> {
 
     /// The partition's offsets in the running source, unless those are of another history.
     fn live(&self) -> Option<Range<Offset>> {
-        self.restore.live?.offsets.get(&self.source.partition_id).filter(|_| !self.is_forked)?.clone()
+        self.restore
+            .live?
+            .offsets
+            .get(&self.source.partition_id)
+            .filter(|_| !self.is_forked)?
+            .clone()
     }
 
     /// Accounts for the last records of a deleted topic.
     fn check_deletion(&mut self) {
-        let cause = absence::unsaved_tail_cause(self.restore, self.source.partition_id.topic_id, self.facts);
+        let cause = absence::unsaved_tail_cause(
+            self.restore,
+            self.source.partition_id.topic_id,
+            self.facts,
+        );
         self.missing.extend(cause.map(|cause| Missing::of_topic(&self.facts.name, cause)));
     }
 
@@ -266,7 +288,9 @@ impl<'a> Timeline<'a> {
             (Some(None), _) => self.record_missing(end, None, "it has no leader to upload them"),
             (None, Some(lag)) => self.record_missing(end, None, &lag.describe()),
             (None, None)
-                if contents.point().is_some_and(|point| point.saved(partition_id.topic_id, partition_id.partition).is_none()) =>
+                if contents.point().is_some_and(|point| {
+                    point.saved(partition_id.topic_id, partition_id.partition).is_none()
+                }) =>
             {
                 self.record_missing(end, None, "the topic is no longer saved");
             }
@@ -411,7 +435,9 @@ impl<'a> Timeline<'a> {
     /// order, so all later ones then exist too.
     fn has_retired_head_before(&self) -> bool {
         let TimeRestore { past, at, .. } = self.restore;
-        past.retired_from(self.source.partition_id, *at).first().is_some_and(|retired| retired.since <= *at)
+        past.retired_from(self.source.partition_id, *at)
+            .first()
+            .is_some_and(|retired| retired.since <= *at)
     }
 }
 

@@ -37,7 +37,8 @@ pub(super) async fn users(call: &Call<'_>) -> Result<String, Error> {
     for acl in all_acls(call).await?.unwrap_or_default() {
         *counts.entry(acl.principal).or_default() += 1;
     }
-    let group_memberships = call.session().await?.admin.users().memberships().await?.unwrap_or_default();
+    let group_memberships =
+        call.session().await?.admin.users().memberships().await?.unwrap_or_default();
     let users = credentials.chunk_by(|a, b| a.user == b.user).collect();
     let page = params.page(users)?.map(|user_credentials| {
         let name = user_credentials.first().map_or("", |credential| &credential.user);

@@ -37,7 +37,8 @@ impl Call<'_> {
 
     /// Fails if a page of another site may have sent this request.
     pub(super) fn check_origin(&self) -> Result<(), Error> {
-        origin::cross_site_reason(&self.head.headers).map_or(Ok(()), |why| Err(Error::CrossSite(why)))
+        origin::cross_site_reason(&self.head.headers)
+            .map_or(Ok(()), |why| Err(Error::CrossSite(why)))
     }
 
     /// Fails unless record contents may leave the node by this request.

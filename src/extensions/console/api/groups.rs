@@ -40,7 +40,9 @@ pub(super) async fn listing(
     let mut missing = snapshot.absent_group_coordinators();
     for (node, list) in nodes.iter().zip(join_all(lists).await) {
         match list {
-            Some(list) => groups.extend(list.into_iter().map(|listed_group| (listed_group.group.clone(), listed_group))),
+            Some(list) => groups.extend(
+                list.into_iter().map(|listed_group| (listed_group.group.clone(), listed_group)),
+            ),
             None => _ = missing.insert(*node),
         }
     }
@@ -57,9 +59,11 @@ pub(super) fn find(
     missing: &[NodeId],
     id: &str,
 ) -> Result<GroupListing, Error> {
-    groups.into_iter().find(|listed_group| listed_group.group == id).ok_or_else(|| match missing.first() {
-        Some(node) => Error::Unavailable(format!("node {node} does not list its groups")),
-        None => Error::NotFound("there is no such group".to_owned()),
+    groups.into_iter().find(|listed_group| listed_group.group == id).ok_or_else(|| {
+        match missing.first() {
+            Some(node) => Error::Unavailable(format!("node {node} does not list its groups")),
+            None => Error::NotFound("there is no such group".to_owned()),
+        }
     })
 }
 
@@ -179,7 +183,9 @@ pub(super) async fn list(call: &Call<'_>) -> Result<String, Error> {
         Some(progress) => progress,
         None => Progress::of(call, &session, &snapshot, &page.items, &[]).await,
     };
-    let members = join_all(page.items.iter().map(|listed_group| member_count(&session, listed_group, None))).await;
+    let members =
+        join_all(page.items.iter().map(|listed_group| member_count(&session, listed_group, None)))
+            .await;
     let mut members = members.into_iter();
     let page = page.map(|listed_group| progress.summary(&listed_group, members.next().flatten()));
     to_json(&json!({ "groups": page, "missing_nodes": missing }))
@@ -202,16 +208,22 @@ pub(super) async fn of_topic(call: &Call<'_>, topic: &str) -> Result<String, Err
         committed.values().flat_map(BTreeMap::keys).map(|(_, number)| (topic, *number));
     let bounds = fan_out::bounds(&session.cluster, &snapshot, topic_partitions.collect()).await;
     let progress = Progress { committed, bounds };
-    let counts: Vec<_> =
-        groups.iter().map(|listed_group| member_count(&session, listed_group, Some(topic))).collect();
+    let counts: Vec<_> = groups
+        .iter()
+        .map(|listed_group| member_count(&session, listed_group, Some(topic)))
+        .collect();
     let counts: Vec<_> = futures::stream::iter(counts).buffered(GROUPS_PER_REQUEST).collect().await;
     let mut rows: Vec<(&GroupListing, Option<usize>)> = groups.iter().zip(counts).collect();
     rows.retain(|(listed_group, members)| {
         members.is_some_and(|count| count > 0)
-            || progress.committed.get(&listed_group.group).is_some_and(|offsets| !offsets.is_empty())
+            || progress
+                .committed
+                .get(&listed_group.group)
+                .is_some_and(|offsets| !offsets.is_empty())
     });
     rows.sort_by_cached_key(|(listed_group, _)| Reverse(progress.total(&listed_group.group).lag));
-    let page = params.page(rows)?.map(|(listed_group, members)| progress.summary(listed_group, members));
+    let page =
+        params.page(rows)?.map(|(listed_group, members)| progress.summary(listed_group, members));
     to_json(&json!({ "groups": page, "missing_nodes": missing }))
 }
 

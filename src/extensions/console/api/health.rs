@@ -31,8 +31,10 @@ fn of_cluster(health: &Health) -> Result<String, Error> {
     let mut reasons: Vec<Reason> = causes
         .map(|reason| Reason { message: reason.text.clone(), advice: reason.cause.advice() })
         .collect();
-    let notices = health.findings.iter().filter(|node_finding| node_finding.finding.impact == Impact::Notice);
-    reasons.extend(notices.map(|node_finding| of_finding(node_finding.node, &node_finding.finding)));
+    let notices =
+        health.findings.iter().filter(|node_finding| node_finding.finding.impact == Impact::Notice);
+    reasons
+        .extend(notices.map(|node_finding| of_finding(node_finding.node, &node_finding.finding)));
     let down = health.fenced.iter().filter(|node| !health.unreachable.contains(node)).count()
         + health.unreachable.len();
     to_json(&json!({
@@ -46,8 +48,8 @@ fn of_cluster(health: &Health) -> Result<String, Error> {
             "nodes_up": health.brokers - down,
             "topics": health.topics,
             "partitions": health.partitions,
-            "readable": health::read(health),
-            "writable": health::written(health),
+            "readable": health::readable_partitions(health),
+            "writable": health::writable_partitions(health),
             "under_replicated": health.under_replicated.len(),
         },
     }))
@@ -66,7 +68,14 @@ async fn of_this_node(call: &Call<'_>, cause: String) -> Result<String, Error> {
             command: None,
         },
     }];
-    reasons.extend(call.console.host.findings().await.iter().map(|node_finding| of_finding(node, node_finding)));
+    reasons.extend(
+        call.console
+            .host
+            .findings()
+            .await
+            .iter()
+            .map(|node_finding| of_finding(node, node_finding)),
+    );
     to_json(&json!({ "status": "unknown", "reasons": reasons, "works": [], "cluster": null }))
 }
 

@@ -52,7 +52,11 @@ async fn configs(
 /// Lists a node's configs. The brokers withhold the values of secrets.
 pub(super) async fn all_configs(call: &Call<'_>, id: &str) -> Result<String, Error> {
     call.params(&[])?;
-    call.permissions.require(Operation::DescribeConfigs, Resource::CLUSTER, "describe broker configs")?;
+    call.permissions.require(
+        Operation::DescribeConfigs,
+        Resource::CLUSTER,
+        "describe broker configs",
+    )?;
     let node =
         call.local.image.brokers().map(|broker| broker.id).find(|node| node.to_string() == id);
     let node = node.ok_or_else(|| Error::NotFound("there is no such node".to_owned()))?;
@@ -61,7 +65,12 @@ pub(super) async fn all_configs(call: &Call<'_>, id: &str) -> Result<String, Err
     topics::config_list(&entries)
 }
 
-fn node(facts: &Facts, disks: &DiskUsage, broker: &ClusterBroker, configs: &[ConfigEntry]) -> Value {
+fn node(
+    facts: &Facts,
+    disks: &DiskUsage,
+    broker: &ClusterBroker,
+    configs: &[ConfigEntry],
+) -> Value {
     let id = broker.id;
     let config = |name: &str| configs.iter().find(|entry| entry.name == name)?.value.as_deref();
     let report = facts.reports.get(&id);
@@ -130,19 +139,28 @@ pub(super) async fn replicas(call: &Call<'_>) -> Result<String, Error> {
     let facts = call.session().await?.facts().await?;
     let mut topics: Vec<&TopicInfo> = Vec::new();
     for topic in facts.topics.topics.values() {
-        if (internal || !topic.internal) && matches(&topic.name) && call.permissions.can_see_topic(&topic.name)
+        if (internal || !topic.internal)
+            && matches(&topic.name)
+            && call.permissions.can_see_topic(&topic.name)
         {
             topics.push(topic);
         }
     }
     let is_fully_replicated = |partition: &PartitionInfo| {
-        partition.replicas.iter().all(|node| matches!(replica_symbol(&facts, partition, *node), 'L' | 'F'))
+        partition
+            .replicas
+            .iter()
+            .all(|node| matches!(replica_symbol(&facts, partition, *node), 'L' | 'F'))
     };
     topics.sort_by_cached_key(|topic| topic.partitions.iter().all(is_fully_replicated));
     let nodes: Vec<NodeId> = facts.cluster.brokers.iter().map(|broker| broker.id).collect();
     let page = params.page(topics)?.map(|topic| {
         let symbols = |node: &NodeId| -> String {
-            topic.partitions.iter().map(|partition| replica_symbol(&facts, partition, *node)).collect()
+            topic
+                .partitions
+                .iter()
+                .map(|partition| replica_symbol(&facts, partition, *node))
+                .collect()
         };
         json!({ "topic": topic.name, "replicas": nodes.iter().map(symbols).collect::<Vec<_>>() })
     });

@@ -23,7 +23,7 @@ use purlin_base::ordered::SortDyn as _;
 use purlin_base::types::NodeId;
 use purlin_client_core::consumer::Isolation;
 use purlin_security::access::{Operation, Resource};
-use read::{PartitionRecords, PageRead};
+use read::{PageRead, PartitionRecords};
 use seek::{Seek, format_cursor};
 use serde_json::json;
 use std::collections::BTreeMap;
@@ -68,8 +68,15 @@ pub(super) async fn read(call: &Call<'_>, name: &str) -> Result<String, Error> {
     let budget_bytes = RECORD_BYTES_MAX / chosen.len().max(1);
     let field_bytes = field_bytes.unwrap_or(FIELD_BYTES_DEFAULT).min(budget_bytes / 3);
     let decoding = &RequestDecoder::new(&call.local, &session.registry, &call.permissions, formats);
-    let plan =
-        PageRead { topic: name, seek: &seek, limit, isolation, field_bytes, budget_bytes, decoding };
+    let plan = PageRead {
+        topic: name,
+        seek: &seek,
+        limit,
+        isolation,
+        field_bytes,
+        budget_bytes,
+        decoding,
+    };
 
     let mut by_leader: BTreeMap<NodeId, Vec<i32>> = BTreeMap::new();
     let mut failed: BTreeMap<i32, String> = BTreeMap::new();

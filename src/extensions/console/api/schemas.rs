@@ -16,10 +16,11 @@ async fn detail<T>(call: impl Future<Output = Result<T, schemas::Error>>) -> Opt
 }
 
 async fn row(call: &Call<'_>, registry: &Registry, name: &str, is_deleted: bool) -> Value {
-    let latest = match !is_deleted && call.permissions.allows(Operation::Read, Resource::subject(name)) {
-        true => detail(registry.version(name, Selector::Latest, false)).await,
-        false => None,
-    };
+    let latest =
+        match !is_deleted && call.permissions.allows(Operation::Read, Resource::subject(name)) {
+            true => detail(registry.version(name, Selector::Latest, false)).await,
+            false => None,
+        };
     json!({
         "name": name,
         "deleted": is_deleted,
@@ -75,14 +76,14 @@ pub(super) async fn show(call: &Call<'_>) -> Result<String, Error> {
         Some(number) => Some(registry.version(name, Selector::Number(number), true).await?.source),
         None => None,
     };
-    let (config, mode) = match call.permissions.allows(Operation::DescribeConfigs, Resource::subject(name))
-    {
-        true => tokio::join!(
-            detail(registry.effective_config(name)),
-            detail(registry.effective_mode(name))
-        ),
-        false => (None, None),
-    };
+    let (config, mode) =
+        match call.permissions.allows(Operation::DescribeConfigs, Resource::subject(name)) {
+            true => tokio::join!(
+                detail(registry.effective_config(name)),
+                detail(registry.effective_mode(name))
+            ),
+            false => (None, None),
+        };
     let source = shown.source.clone();
     let render = move || {
         (

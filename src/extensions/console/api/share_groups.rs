@@ -24,7 +24,9 @@ fn by_group<'a>(
 ) -> BTreeMap<&'a str, Vec<&'a QueueFigures>> {
     let mut all: BTreeMap<&str, Vec<&QueueFigures>> = BTreeMap::new();
     for partition in &queues.partitions {
-        if topic.is_none_or(|topic| topic == partition.topic) && call.permissions.can_see_topic(&partition.topic) {
+        if topic.is_none_or(|topic| topic == partition.topic)
+            && call.permissions.can_see_topic(&partition.topic)
+        {
             all.entry(&partition.group).or_default().push(partition);
         }
     }
@@ -47,7 +49,8 @@ fn oldest_age_ms(partitions: &[&QueueFigures]) -> Option<u64> {
 /// A group's row. Its figures are null while no leader reports any.
 fn summary(group: &GroupListing, members: Option<usize>, partitions: &[&QueueFigures]) -> Value {
     let sum = |figure: fn(&QueueFigures) -> u64| {
-        (!partitions.is_empty()).then(|| partitions.iter().map(|partition| figure(partition)).sum::<u64>())
+        (!partitions.is_empty())
+            .then(|| partitions.iter().map(|partition| figure(partition)).sum::<u64>())
     };
     json!({
         "id": group.group,
@@ -85,17 +88,27 @@ pub(super) async fn list(call: &Call<'_>) -> Result<String, Error> {
     let topic = params.text("topic");
     let matches = params.search();
     let figures = by_group(call, &queues, topic);
-    let figures_of = |listed_group: &GroupListing| figures.get(listed_group.group.as_str()).map_or(&[][..], Vec::as_slice);
-    listed.retain(|listed_group| matches(&listed_group.group) && (topic.is_none() || !figures_of(listed_group).is_empty()));
+    let figures_of = |listed_group: &GroupListing| {
+        figures.get(listed_group.group.as_str()).map_or(&[][..], Vec::as_slice)
+    };
+    listed.retain(|listed_group| {
+        matches(&listed_group.group) && (topic.is_none() || !figures_of(listed_group).is_empty())
+    });
     match sort {
-        "backlog" => listed.sort_by_cached_key(|listed_group| Reverse(backlog(figures_of(listed_group)))),
-        "age" => listed.sort_by_cached_key(|listed_group| Reverse(oldest_age_ms(figures_of(listed_group)))),
+        "backlog" => {
+            listed.sort_by_cached_key(|listed_group| Reverse(backlog(figures_of(listed_group))))
+        }
+        "age" => listed
+            .sort_by_cached_key(|listed_group| Reverse(oldest_age_ms(figures_of(listed_group)))),
         _ => {}
     }
     let page = params.page(listed)?;
-    let members = page.items.iter().map(|listed_group| groups::member_count(&session, listed_group, topic));
+    let members =
+        page.items.iter().map(|listed_group| groups::member_count(&session, listed_group, topic));
     let mut members = join_all(members).await.into_iter();
-    let page = page.map(|listed_group| summary(&listed_group, members.next().flatten(), figures_of(&listed_group)));
+    let page = page.map(|listed_group| {
+        summary(&listed_group, members.next().flatten(), figures_of(&listed_group))
+    });
     to_json(&json!({ "groups": page, "missing_nodes": missing_nodes(missing, &queues) }))
 }
 
@@ -147,7 +160,8 @@ pub(super) async fn show(call: &Call<'_>) -> Result<String, Error> {
         })
     });
     let members = info.members.iter().map(|member| {
-        let visible = member.partitions.iter().filter(|(topic, _)| call.permissions.can_see_topic(topic));
+        let visible =
+            member.partitions.iter().filter(|(topic, _)| call.permissions.can_see_topic(topic));
         groups::member_row(member, visible.count())
     });
     to_json(&json!({

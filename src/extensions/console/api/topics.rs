@@ -69,7 +69,11 @@ impl<'a> Summary<'a> {
             id: topic.id.to_string(),
             internal: topic.internal,
             partitions: topic.partitions.len(),
-            replication_factor: replication.iter().map(|partition| partition.replicas).min().unwrap_or(0),
+            replication_factor: replication
+                .iter()
+                .map(|partition| partition.replicas)
+                .min()
+                .unwrap_or(0),
             state: states().max().unwrap_or(State::Offline),
             unhealthy_partitions: states().filter(|state| *state != State::Healthy).count(),
             bytes: disks.partitions.of_topic(&topic.name).copied().reduce(|sum, size| sum + size),
@@ -119,7 +123,9 @@ pub(super) async fn list(call: &Call<'_>) -> Result<String, Error> {
     let disks = disks(call, &session).await;
     let mut all = Vec::new();
     for topic in snapshot.topics.values() {
-        if (internal || !topic.internal) && matches(&topic.name) && call.permissions.can_see_topic(&topic.name)
+        if (internal || !topic.internal)
+            && matches(&topic.name)
+            && call.permissions.can_see_topic(&topic.name)
         {
             all.push(Summary::of(topic, &moves.replication(topic), &disks));
         }
@@ -165,8 +171,12 @@ pub(super) async fn show(call: &Call<'_>, name: &str) -> Result<String, Error> {
         fan_out::bounds(&session.cluster, &snapshot, summary.topic_partitions().collect()).await;
     summary.count(&bounds);
     let mut all: Vec<(i32, &PartitionInfo)> = (0..).zip(&topic.partitions).collect();
-    let state = |number: i32, partition: &PartitionInfo| State::of(partition, &replication[number as usize]);
-    all.retain(|&(number, partition)| !only_unhealthy || state(number, partition) != State::Healthy);
+    let state = |number: i32, partition: &PartitionInfo| {
+        State::of(partition, &replication[number as usize])
+    };
+    all.retain(|&(number, partition)| {
+        !only_unhealthy || state(number, partition) != State::Healthy
+    });
     let partitions = params.page(all)?.map(|(number, partition)| {
         let bounds = bounds.get(name, number).copied().unwrap_or_default();
         let tiers = disks.tiers.get(name, number).copied().unwrap_or_default();
@@ -210,7 +220,9 @@ pub(super) async fn risk(call: &Call<'_>, name: &str) -> Result<String, Error> {
     let assessor = Assessor {
         admin: &session.admin,
         may_read: call.permissions.allows(Operation::Read, Resource::topic(name)),
-        may_describe_cluster: call.permissions.allows(Operation::DescribeConfigs, Resource::CLUSTER),
+        may_describe_cluster: call
+            .permissions
+            .allows(Operation::DescribeConfigs, Resource::CLUSTER),
     };
     let Some(config) = params.text("config") else {
         return to_json(&assessor.topic_deletion(name).await);

@@ -35,9 +35,10 @@ pub(super) async fn list(call: &Call<'_>) -> Result<String, Error> {
     let mut missing = snapshot.absent_transaction_coordinators();
     for (node, list) in nodes.iter().zip(join_all(lists).await) {
         match list {
-            Some(list) => {
-                by_id.extend(list.into_iter().map(|transaction| (transaction.transactional_id.clone(), transaction)))
-            }
+            Some(list) => by_id.extend(
+                list.into_iter()
+                    .map(|transaction| (transaction.transactional_id.clone(), transaction)),
+            ),
             None => _ = missing.insert(*node),
         }
     }
@@ -64,14 +65,17 @@ pub(super) async fn list(call: &Call<'_>) -> Result<String, Error> {
         .filter(|transaction| transaction.error_code.is_ok())
         .map(|transaction| (&*transaction.transactional_id, transaction))
         .collect_tree();
-    let page = page.map(|transaction| row(call, &transaction, states.get(transaction.transactional_id.as_str()).copied()));
+    let page = page.map(|transaction| {
+        row(call, &transaction, states.get(transaction.transactional_id.as_str()).copied())
+    });
     to_json(&json!({ "transactions": page, "missing_nodes": missing }))
 }
 
 fn row(call: &Call<'_>, listing: &TransactionListing, state: Option<&TransactionState>) -> Value {
     let topics = state.iter().flat_map(|state| &state.topics);
     let topics = topics.filter(|topic| call.permissions.can_see_topic(&topic.topic));
-    let topics = topics.map(|topic| json!({ "topic": &*topic.topic, "partitions": topic.partitions }));
+    let topics =
+        topics.map(|topic| json!({ "topic": &*topic.topic, "partitions": topic.partitions }));
     json!({
         "id": listing.transactional_id,
         "state": state.map_or(listing.state.as_str(), |state| &*state.transaction_state),
@@ -89,7 +93,9 @@ fn row(call: &Call<'_>, listing: &TransactionListing, state: Option<&Transaction
 pub(super) async fn hanging(call: &Call<'_>) -> Result<String, Error> {
     let params = call.params(&["skip", "limit"])?;
     let mut all = call.session().await?.admin.hanging_transactions(None).await?;
-    all.retain(|transaction| call.permissions.allows(Operation::Read, Resource::topic(&transaction.topic)));
+    all.retain(|transaction| {
+        call.permissions.allows(Operation::Read, Resource::topic(&transaction.topic))
+    });
     let page = params.page(all)?.map(|transaction| {
         json!({
             "topic": transaction.topic,

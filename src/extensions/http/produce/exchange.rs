@@ -155,7 +155,8 @@ impl TopicClient {
             let final_error =
                 || Err(retry_result.clone().expect_err("invariant: success leaves no batch open"));
             let may_be_stored = batch.indeterminate_attempts > 0;
-            let failure = |cause| Failure { cause, may_be_stored, keys_full_for: batch.keys_full_for };
+            let failure =
+                |cause| Failure { cause, may_be_stored, keys_full_for: batch.keys_full_for };
             batch.outcome.unwrap_or_else(final_error).map_err(failure)
         });
         results.collect()
@@ -224,10 +225,15 @@ impl SendAttempts<'_> {
         let current = port.host().topics().rules(&topic.name).filter(|rules| rules.id == topic.id);
         let unknown_topic =
             || ClientError::UnknownTopic { topic: topic.name.to_string(), known: Vec::new() };
-        let known =
-            current.ok_or_else(unknown_topic)?.leaders.get(self.partition as usize).copied().flatten();
+        let known = current
+            .ok_or_else(unknown_topic)?
+            .leaders
+            .get(self.partition as usize)
+            .copied()
+            .flatten();
         let leader = self.leader_hint.take().or(known);
-        leader.ok_or_else(|| self.client.refusal(self.partition, ErrorCode::LeaderNotAvailable, None))
+        leader
+            .ok_or_else(|| self.client.refusal(self.partition, ErrorCode::LeaderNotAvailable, None))
     }
 
     /// Begins an attempt at the batches without an outcome.
@@ -276,14 +282,18 @@ impl SendAttempts<'_> {
             batch.keys_full_for = is_full.then(|| time_until_capacity(&client.topic, result));
             if let WriteOutcome::Written { base_offset, append_time } = outcome {
                 let earlier_record_count = result.tagged_fields().count(KEY_RECORDS_TAG);
-                batch.outcome =
-                    Some(Ok(StoredPosition { offset: base_offset, append_time, earlier_record_count }));
+                batch.outcome = Some(Ok(StoredPosition {
+                    offset: base_offset,
+                    append_time,
+                    earlier_record_count,
+                }));
                 continue;
             }
             let cause = result.error(&client.topic.name);
             if cause.is_retriable() && !is_full {
                 let (reported_leader, _) = result.current_leader();
-                self.leader_hint = Some(reported_leader).filter(|node| ![NodeId::NONE, leader].contains(node));
+                self.leader_hint =
+                    Some(reported_leader).filter(|node| ![NodeId::NONE, leader].contains(node));
                 attempt = Err(cause);
             } else {
                 batch.outcome = Some(Err(cause));

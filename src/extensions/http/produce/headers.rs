@@ -58,7 +58,8 @@ impl RequestHeaders {
             let sets_attribute = |text: &[u8]| {
                 text.strip_prefix(&*attribute.key).is_some_and(|rest| rest.starts_with(b":"))
             };
-            !params.all("header").any(sets_attribute) && copied.iter().all(|copy| copy.key != attribute.key)
+            !params.all("header").any(sets_attribute)
+                && copied.iter().all(|copy| copy.key != attribute.key)
         });
         Ok(Self { event, copied })
     }
@@ -67,10 +68,16 @@ impl RequestHeaders {
     /// only the size of a copied header counts. The size decides which records share a batch.
     pub(super) fn add_to_digest(&self, key: &mut Key) {
         for Header { key: name, value } in &self.event {
-            key.add_to_digest("event", &[name, &b":"[..], value.as_deref().unwrap_or_default()].concat());
+            key.add_to_digest(
+                "event",
+                &[name, &b":"[..], value.as_deref().unwrap_or_default()].concat(),
+            );
         }
         for Header { value, .. } in &self.copied {
-            key.add_to_digest("copied", &(value.as_ref().map_or(0, Bytes::len) as u64).to_be_bytes());
+            key.add_to_digest(
+                "copied",
+                &(value.as_ref().map_or(0, Bytes::len) as u64).to_be_bytes(),
+            );
         }
     }
 

@@ -168,7 +168,9 @@ impl RecordParser {
             let record_text = &body[std::mem::replace(&mut start, end + 1)..end];
             if is_json { without_bom(record_text).trim_ascii() } else { record_text }
         });
-        (1..).zip(record_texts).filter(move |(_, record_text)| is_whole || !is_json || !record_text.is_empty())
+        (1..)
+            .zip(record_texts)
+            .filter(move |(_, record_text)| is_whole || !is_json || !record_text.is_empty())
     }
 
     fn parse(&self, record_text: Bytes, budget: &WorkBudget<'_>) -> Result<ProducerRecord, String> {

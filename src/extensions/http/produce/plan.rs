@@ -104,9 +104,8 @@ pub(super) fn check(
         let side = if time > now.0 { "after" } else { "before" };
         let message =
             format!("timestamp {time} is beyond message.timestamp.{side}.max.ms of topic '{name}'");
-        return Err(
-            Error::bad_request(message).with_advice("Write milliseconds since 1970, or no timestamp.")
-        );
+        return Err(Error::bad_request(message)
+            .with_advice("Write milliseconds since 1970, or no timestamp."));
     }
     if record.bytes_max() + BatchHeader::SIZE > bytes_max
         && let bytes = single_record_batch(record, now).len()
@@ -114,8 +113,9 @@ pub(super) fn check(
     {
         let message =
             format!("the record takes {bytes} bytes, and topic '{name}' allows {bytes_max}");
-        return Err(Error::too_large(message)
-            .with_advice("Raise the topic's max.message.bytes, and its segment.bytes if that is lower."));
+        return Err(Error::too_large(message).with_advice(
+            "Raise the topic's max.message.bytes, and its segment.bytes if that is lower.",
+        ));
     }
     Ok(())
 }

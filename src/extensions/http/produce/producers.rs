@@ -4,7 +4,7 @@
 //! outcome. All callers of a node share the ids: a log gets one for each concurrent batch, not each
 //! caller.
 
-use super::exchange::{BACKOFF_MS, Failure, TopicClient, StoredPosition};
+use super::exchange::{BACKOFF_MS, Failure, StoredPosition, TopicClient};
 use super::plan::ProducerStamp;
 use bytes::Bytes;
 use purlin_base::env::sync::Mutex;
@@ -62,10 +62,10 @@ impl Producers {
             let (count, batch) = build(stamp);
             let result = client.send(partition, batch, deadline).await;
             match &result {
-                Ok(_) => self
-                    .0
-                    .lock()
-                    .put(partition_id, ProducerStamp { sequence: stamp.sequence.plus(count), ..stamp }),
+                Ok(_) => self.0.lock().put(
+                    partition_id,
+                    ProducerStamp { sequence: stamp.sequence.plus(count), ..stamp },
+                ),
                 // A retry under a new id is safe: a log that had this batch would have recognised
                 // it.
                 Err(failure) if is_outdated(failure) && idle.take().is_some() => continue,
@@ -83,7 +83,11 @@ fn is_outdated(failure: &Failure) -> bool {
     failure.cause.code().is_some_and(writer::is_sequence_error)
 }
 
-async fn allocate(client: &TopicClient, partition: i32, deadline: Instant) -> Result<ProducerStamp, ClientError> {
+async fn allocate(
+    client: &TopicClient,
+    partition: i32,
+    deadline: Instant,
+) -> Result<ProducerStamp, ClientError> {
     let request = writer::producer_id_request();
     let refusal = |code| client.refusal(partition, code, Some("the cluster gave no producer id"));
     let attempt = || async {

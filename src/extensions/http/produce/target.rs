@@ -1,6 +1,6 @@
 //! The steps of one write: authorise, check, partition, send, and account for every record.
 
-use super::exchange::{Failure, TopicClient, StoredPosition, Throttle};
+use super::exchange::{Failure, StoredPosition, Throttle, TopicClient};
 use super::plan::{self, BatchPlan};
 use super::write_queues::{Write, WriteQueues};
 use super::{Fault, Key, Records, TopicRules, Topics, key};
@@ -197,7 +197,9 @@ impl Target {
         }
         let mut result = self.attempt(&mut write_state, key).await;
         // Only a write with a key becomes outdated, so repeating it is safe.
-        while write_state.is_outdated.swap(false, Relaxed) && Box::pin(self.adopt_added_partitions()).await {
+        while write_state.is_outdated.swap(false, Relaxed)
+            && Box::pin(self.adopt_added_partitions()).await
+        {
             let next = Box::pin(self.attempt(&mut write_state, key)).await;
             // A later fault must not replace earlier outcomes, because it would say that nothing
             // was written.
@@ -223,7 +225,11 @@ impl Target {
     }
 
     /// Partitions and sends the records by the topic's rules as they are known.
-    async fn attempt(&self, write_state: &mut WriteState, key: Option<Key>) -> Result<Vec<Outcome>, Fault> {
+    async fn attempt(
+        &self,
+        write_state: &mut WriteState,
+        key: Option<Key>,
+    ) -> Result<Vec<Outcome>, Fault> {
         let topic = self.rules();
         let (count, keyless_partition) = match key {
             None => (topic.leaders.len(), self.sticky_partition(write_state.records.bytes())),
@@ -231,14 +237,17 @@ impl Target {
                 let former = key::former_counts(topic, self.topics().clock().earliest());
                 let earlier = match former.is_empty() {
                     true => None,
-                    false => Box::pin(self.earlier_partition_count(write_state, key, former)).await?,
+                    false => {
+                        Box::pin(self.earlier_partition_count(write_state, key, former)).await?
+                    }
                 };
                 let count = earlier.unwrap_or(topic.leaders.len());
                 write_state.key = Some((key, count));
                 (count, key.partition(count))
             }
         };
-        let parts = plan::partition_records(topic, write_state.records.list(), count, keyless_partition);
+        let parts =
+            plan::partition_records(topic, write_state.records.list(), count, keyless_partition);
         if topic.validates_schemas {
             Box::pin(self.validate(write_state, &parts)).await?;
         }
@@ -291,10 +300,15 @@ impl Target {
         counts: Vec<usize>,
     ) -> Result<Option<usize>, Error> {
         for count in counts {
-            let parts =
-                plan::partition_records(self.rules(), write_state.records.list(), count, key.partition(count));
-            let responses =
-                self.probe(write_state, (key, count), partitions(&parts), write_state.deadline).await;
+            let parts = plan::partition_records(
+                self.rules(),
+                write_state.records.list(),
+                count,
+                key.partition(count),
+            );
+            let responses = self
+                .probe(write_state, (key, count), partitions(&parts), write_state.deadline)
+                .await;
             if responses.iter().flatten().any(|stored| stored.offset != Offset::NONE) {
                 return Ok(Some(count));
             }
@@ -345,7 +359,11 @@ impl Target {
         responses
     }
 
-    async fn send_all(&self, write_state: &WriteState, parts: &[BatchPlan]) -> Result<Vec<Outcome>, Error> {
+    async fn send_all(
+        &self,
+        write_state: &WriteState,
+        parts: &[BatchPlan],
+    ) -> Result<Vec<Outcome>, Error> {
         let mut responses = Vec::new();
         if let Some(key) = write_state.key {
             // All partitions are probed first. Otherwise, those that have not seen a reused key
@@ -357,11 +375,17 @@ impl Target {
         let mut sends = Vec::new();
         let mut responses = responses.into_iter();
         for partition_parts in plan::by_partition(parts) {
-            sends.push(self.send_in_order(write_state, partition_parts, responses.next().and_then(Result::ok)));
+            sends.push(self.send_in_order(
+                write_state,
+                partition_parts,
+                responses.next().and_then(Result::ok),
+            ));
         }
         let mut record_outcomes = vec![None; write_state.records.list().len()];
         for (partition_parts, outcomes) in plan::by_partition(parts).zip(join_all(sends).await) {
-            for (index, outcome) in partition_parts.iter().flat_map(|part| &part.indexes).zip(outcomes) {
+            for (index, outcome) in
+                partition_parts.iter().flat_map(|part| &part.indexes).zip(outcomes)
+            {
                 record_outcomes[*index] = Some(outcome);
             }
         }
@@ -455,7 +479,10 @@ fn reject_key_reuse(responses: &[Result<StoredPosition, Failure>]) -> Result<(),
 }
 
 /// The record count of the batch that an earlier attempt stored, if it differs from that of `part`.
-fn differing_record_count(part: &BatchPlan, result: &Result<StoredPosition, Arc<Error>>) -> Option<usize> {
+fn differing_record_count(
+    part: &BatchPlan,
+    result: &Result<StoredPosition, Arc<Error>>,
+) -> Option<usize> {
     result.as_ref().ok()?.earlier_record_count.filter(|count| *count != part.indexes.len())
 }
 

@@ -5,7 +5,7 @@
 //! is empty.
 
 use super::Records;
-use super::exchange::{Failure, TopicClient, StoredPosition};
+use super::exchange::{Failure, StoredPosition, TopicClient};
 use super::plan::{self, BatchPlan, ProducerStamp};
 use super::producers::Producers;
 use purlin_base::env::spawn;
@@ -83,7 +83,9 @@ impl WriteQueues {
             pending.senders += 1;
             drop(queues);
             match has_keys {
-                true => drop(spawn::spawn("http-write", self.drain_keyed(client.clone(), write_key))),
+                true => {
+                    drop(spawn::spawn("http-write", self.drain_keyed(client.clone(), write_key)))
+                }
                 false => drop(spawn::spawn("http-write", self.drain(client.clone(), write_key))),
             }
         }

@@ -1,7 +1,7 @@
 //! `POST /v1/queues/GROUP/ack`.
 
 use super::receipt::Receipt;
-use super::settler::{Acks, Acknowledger};
+use super::settler::{Acknowledger, Acks};
 use super::{group_of, share_group_error};
 use crate::{Call, Error, Host, Response, json};
 use axum::http::StatusCode;
@@ -113,7 +113,12 @@ fn parse(group: &str, body: &[u8]) -> Result<Vec<Item>, Error> {
 }
 
 impl Outcome {
-    async fn acknowledge_all(&mut self, host: &dyn Host, acknowledger: &Acknowledger, items: Vec<Item>) {
+    async fn acknowledge_all(
+        &mut self,
+        host: &dyn Host,
+        acknowledger: &Acknowledger,
+        items: Vec<Item>,
+    ) {
         let mut by_source: BTreeMap<Source, Acks> = BTreeMap::new();
         for (Receipt { source, partition, offset, holder }, verb) in items {
             let ack = Ack { holder, first: offset, last: offset, verb };

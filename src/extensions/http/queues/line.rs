@@ -72,7 +72,9 @@ impl WaitQueue {
             return Arc::clone(wait_queue);
         }
         let idle_max = if wait_queues.len() < IDLE_QUEUES_MAX { SESSION } else { Duration::ZERO };
-        wait_queues.retain(|_, (wait_queue, last_used)| Arc::strong_count(wait_queue) > 1 || now - *last_used < idle_max);
+        wait_queues.retain(|_, (wait_queue, last_used)| {
+            Arc::strong_count(wait_queue) > 1 || now - *last_used < idle_max
+        });
         let wait_queue = Arc::new(Self {
             membership: Membership::new(Arc::clone(&session.cluster), source.clone(), node),
             source: source.clone(),
@@ -87,7 +89,11 @@ impl WaitQueue {
     }
 
     pub(super) async fn acquire_permit(&self) -> Result<Arc<OwnedSemaphorePermit>, Error> {
-        Arc::clone(&self.acquisitions).acquire_owned().await.map(Arc::new).map_err(|_| Error::Closed)
+        Arc::clone(&self.acquisitions)
+            .acquire_owned()
+            .await
+            .map(Arc::new)
+            .map_err(|_| Error::Closed)
     }
 
     /// Records that jobs were found, which ends the pauses between watches.
@@ -111,7 +117,11 @@ impl WaitQueue {
                 watches.insert(target, watch);
             }
             drop(former);
-            if let Ok(target) = timeout(METADATA_CHECK_INTERVAL, poll_fn(|context| poll_watches(&mut watches, context))).await
+            if let Ok(target) = timeout(
+                METADATA_CHECK_INTERVAL,
+                poll_fn(|context| poll_watches(&mut watches, context)),
+            )
+            .await
             {
                 self.misses.fetch_add(1, Relaxed);
                 return Ok(Some(target));

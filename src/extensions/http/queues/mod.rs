@@ -62,9 +62,8 @@ fn share_group_error(error: ClientError) -> Error {
         Some(ErrorCode::GroupIdNotFound) => {
             Error::conflict(message).with_advice("Choose a name that no other kind of group has.")
         }
-        Some(ErrorCode::InvalidRecordState) => {
-            Error::bad_request(message).with_advice("Leave out renew, or change the group's config.")
-        }
+        Some(ErrorCode::InvalidRecordState) => Error::bad_request(message)
+            .with_advice("Leave out renew, or change the group's config."),
         Some(ErrorCode::GroupMaxSizeReached | ErrorCode::PolicyViolation) => Error::busy(message),
         _ => error.into(),
     }

@@ -1,8 +1,8 @@
 //! `POST /v1/queues/GROUP/receive`.
 
-use super::line::{WaitQueue, LeaderPartitions};
+use super::line::{LeaderPartitions, WaitQueue};
 use super::named::{self, LatestReceive};
-use super::take::{Locks, Acquisition, AcquireLimits};
+use super::take::{AcquireLimits, Acquisition, Locks};
 use super::{describe, group_of, share_group_error};
 use crate::coordinator::{COORDINATOR_WAIT, coordinator};
 use crate::leaders::by_leader;
@@ -154,7 +154,10 @@ impl Receiver<'_> {
 
     /// Acquires jobs from one leader, or from each in turn. A failure counts only if no leader has
     /// a job.
-    async fn acquire(&self, only_target: Option<LeaderPartitions>) -> Result<Option<AcquiredJobs>, Error> {
+    async fn acquire(
+        &self,
+        only_target: Option<LeaderPartitions>,
+    ) -> Result<Option<AcquiredJobs>, Error> {
         let (wait_queue, all) = self.wait_queue().await?;
         wait_queue.membership.keep_alive().await.map_err(share_group_error)?;
         let mut targets = only_target.map_or(all, |target| vec![target]);
@@ -176,8 +179,13 @@ impl Receiver<'_> {
             targets.pop().filter(|_| limits.jobs_max > 0 && limits.bytes_max > 0)
         {
             let limit = if limits.is_first { Duration::MAX } else { FURTHER_LEADER_TIMEOUT };
-            let acquiring =
-                Acquisition::run(self.call.port(), &wait_queue, Arc::clone(&permit), target.clone(), limits);
+            let acquiring = Acquisition::run(
+                self.call.port(),
+                &wait_queue,
+                Arc::clone(&permit),
+                target.clone(),
+                limits,
+            );
             let mut acquisition = match timeout(limit, acquiring).await {
                 Ok(Ok(acquisition)) => acquisition,
                 Ok(Err(error)) => {
@@ -206,7 +214,9 @@ impl Receiver<'_> {
         }
         if let Some(error) = &failure {
             wait_queue.membership.handle_error(error);
-            let _ = timeout(FURTHER_LEADER_TIMEOUT, self.session.cluster.refresh(Some(&[self.topic]))).await;
+            let _ =
+                timeout(FURTHER_LEADER_TIMEOUT, self.session.cluster.refresh(Some(&[self.topic])))
+                    .await;
         }
         if !acquisitions.is_empty() {
             wait_queue.reset_misses();
@@ -221,7 +231,11 @@ impl Receiver<'_> {
     }
 }
 
-async fn respond(call: &Call, renderer: &Renderer, acquired: AcquiredJobs) -> Result<Response, Error> {
+async fn respond(
+    call: &Call,
+    renderer: &Renderer,
+    acquired: AcquiredJobs,
+) -> Result<Response, Error> {
     let AcquiredJobs { mut acquisitions, memory } = acquired;
     let mut body = br#"{"records":["#.to_vec();
     for Acquisition { jobs, locks, .. } in &mut acquisitions {
@@ -244,7 +258,10 @@ async fn respond(call: &Call, renderer: &Renderer, acquired: AcquiredJobs) -> Re
         Some(lease) => lease,
         None => call.port().memory().for_response(body.len()).await?,
     };
-    let locks: Vec<_> = acquisitions.into_iter().map(|acquisition| acquisition.locks.retain(&acquisition.jobs)).collect();
+    let locks: Vec<_> = acquisitions
+        .into_iter()
+        .map(|acquisition| acquisition.locks.retain(&acquisition.jobs))
+        .collect();
     let mut response = json(call.port().memory().hold_output(lease, body.into()));
     Delivery::attach(&mut response, move || locks.into_iter().for_each(Locks::mark_delivered));
     Ok(response)

@@ -46,7 +46,12 @@ impl Acknowledger {
     }
 
     /// Sends acknowledgements until each partition has a final result, or the time is up.
-    pub(super) async fn acknowledge_all(&self, host: &dyn Host, source: &Source, mut pending: Acks) -> Results {
+    pub(super) async fn acknowledge_all(
+        &self,
+        host: &dyn Host,
+        source: &Source,
+        mut pending: Acks,
+    ) -> Results {
         let timed_out = || Err(Error::refused("acknowledging", ErrorCode::RequestTimedOut, None));
         let mut results: Results = pending.keys().map(|index| (*index, timed_out())).collect_tree();
         let attempts = async {
@@ -84,7 +89,8 @@ impl Acknowledger {
             Ok(topic) if topic.id == source.topic_id => topic,
             Ok(_) | Err(Error::UnknownTopic { .. }) => {
                 if !is_deleted(host, source).await {
-                    let stale_metadata_error = Error::refused("acknowledging", ErrorCode::LeaderNotAvailable, None);
+                    let stale_metadata_error =
+                        Error::refused("acknowledging", ErrorCode::LeaderNotAvailable, None);
                     return all_failed(acks, &stale_metadata_error);
                 }
                 // The topic was deleted, and its locks with it.

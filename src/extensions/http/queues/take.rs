@@ -1,6 +1,6 @@
 //! The jobs that one leader has locked for one request.
 
-use super::line::{WaitQueue, LeaderPartitions};
+use super::line::{LeaderPartitions, WaitQueue};
 use super::receipt::Receipt;
 use super::settler::Acks;
 use crate::Port;
@@ -132,7 +132,8 @@ impl Acquisition {
                 acquisition.error = Some(error);
                 continue;
             }
-            acquisition.locks
+            acquisition
+                .locks
                 .unsent
                 .extend(acquired(&row).into_keys().map(|at| ((index, at), Verb::Revoke)));
             acquisition.rows.push(row);
@@ -161,7 +162,11 @@ impl Acquisition {
                     }
                     memory.reserve().await?;
                 }
-                match self.unpack_batch(&mut row, &mut unmatched_offsets, memory.decompressed_bytes()) {
+                match self.unpack_batch(
+                    &mut row,
+                    &mut unmatched_offsets,
+                    memory.decompressed_bytes(),
+                ) {
                     Ok(()) => {}
                     Err(Error::Corrupt { cause: BatchError::TooLarge(_), .. })
                         if memory.allow_larger_batch() => {}
@@ -173,7 +178,9 @@ impl Acquisition {
                     }
                 }
             };
-            self.locks.unsent.extend(unmatched_offsets.into_keys().map(|offset| ((index, offset), verb)));
+            self.locks
+                .unsent
+                .extend(unmatched_offsets.into_keys().map(|offset| ((index, offset), verb)));
         }
         Ok(())
     }

@@ -57,7 +57,11 @@ impl Cursor {
             Some(StartAt::Timestamp(time)) => (3, time.0.max(0)),
             _ => unreachable!("invariant: only a fixed start leaves positions pending"),
         };
-        bytes.extend([VERSION, (kind << 1) | u8::from(self.covers_all_partitions), self.turn as u8]);
+        bytes.extend([
+            VERSION,
+            (kind << 1) | u8::from(self.covers_all_partitions),
+            self.turn as u8,
+        ]);
         bytes.extend(self.topic_id.0);
         if has_pending {
             write_varint(&mut bytes, value);
@@ -97,7 +101,11 @@ impl Cursor {
         };
         let mut positions = Vec::new();
         while !rest.is_empty() && positions.len() < PARTITIONS_MAX {
-            let partition = if covers_all_partitions { positions.len() as i64 } else { read_varint(&mut rest)? };
+            let partition = if covers_all_partitions {
+                positions.len() as i64
+            } else {
+                read_varint(&mut rest)?
+            };
             let partition = partition.try_into().ok()?;
             if start.is_some() && read_varint(&mut rest)? == 1 {
                 positions.push(Position::new(partition, Offset::NONE));
@@ -113,7 +121,13 @@ impl Cursor {
             && start.is_some() == positions.iter().any(Position::is_pending)
             && turn < positions.len()
             && positions.is_sorted_by(|a, b| a.partition < b.partition);
-        is_valid.then_some(Self { topic_id: TopicId(*topic_id), covers_all_partitions, turn, start, positions })
+        is_valid.then_some(Self {
+            topic_id: TopicId(*topic_id),
+            covers_all_partitions,
+            turn,
+            start,
+            positions,
+        })
     }
 
     /// Keeps only these partitions. The error is a partition that the cursor does not cover.
@@ -121,7 +135,9 @@ impl Cursor {
         let position = |&partition: &i32| {
             let known =
                 self.positions.iter().find(|position| position.partition == partition).copied();
-            known.or(self.covers_all_partitions.then(|| Position::new(partition, Offset::ZERO))).ok_or(partition)
+            known
+                .or(self.covers_all_partitions.then(|| Position::new(partition, Offset::ZERO)))
+                .ok_or(partition)
         };
         if !partitions.is_empty() {
             self.positions = partitions.iter().map(position).collect::<Result<_, _>>()?;
@@ -154,7 +170,13 @@ mod tests {
         let last =
             Position { partition: 1, offset: Offset(i64::MAX), epoch: LeaderEpoch(i32::MAX) };
         let positions = vec![Position::new(0, Offset(300)), last];
-        Cursor { topic_id: TopicId([7; 16]), covers_all_partitions, turn: 1, start: None, positions }
+        Cursor {
+            topic_id: TopicId([7; 16]),
+            covers_all_partitions,
+            turn: 1,
+            start: None,
+            positions,
+        }
     }
 
     fn pending(start: StartAt) -> Cursor {

@@ -132,7 +132,8 @@ impl Query {
                 reader.add(ReadPosition { topic: Arc::clone(&self.topic), topic_id, at });
             }
             let renderer = Renderer::new(self.decodes.then(|| session.registry.clone()));
-            let mut scan = Scan { reader, renderer, topic_id, covers_all_partitions, first_fetch_error: None };
+            let mut scan =
+                Scan { reader, renderer, topic_id, covers_all_partitions, first_fetch_error: None };
             scan.add_new_partitions(caller, self)?;
             attempts_left -= 1;
             match scan.reader.peek(Wait::Until(Instant::now())).await {
@@ -160,15 +161,24 @@ impl Query {
         };
         let (topic_id, count) = find_topic(caller, topic, partitions).await?;
         let covers_all_partitions = partitions.is_empty();
-        let selected_partitions = if covers_all_partitions { (0..count as i32).collect() } else { partitions.clone() };
+        let selected_partitions =
+            if covers_all_partitions { (0..count as i32).collect() } else { partitions.clone() };
         check_count(topic, selected_partitions.len())?;
         let read_positions = match start {
             // An end that is looked up later would skip what was written since this request.
-            StartAt::Latest => find_positions(session, topic, topic_id, &selected_partitions, start).await?,
-            StartAt::Tail(wanted) => {
-                find_last(caller, session, topic, topic_id, &selected_partitions, wanted).boxed().await?
+            StartAt::Latest => {
+                find_positions(session, topic, topic_id, &selected_partitions, start).await?
             }
-            _ => find_available_positions(session, topic, topic_id, &selected_partitions, start).boxed().await?,
+            StartAt::Tail(wanted) => {
+                find_last(caller, session, topic, topic_id, &selected_partitions, wanted)
+                    .boxed()
+                    .await?
+            }
+            _ => {
+                find_available_positions(session, topic, topic_id, &selected_partitions, start)
+                    .boxed()
+                    .await?
+            }
         };
         Ok(Cursor {
             topic_id,

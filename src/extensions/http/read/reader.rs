@@ -1,11 +1,11 @@
 //! Reads committed records from a set of partitions, which take turns.
 
 use super::ReadPosition;
-use super::fetcher::{Fetcher, FetchRow};
+use super::fetcher::{FetchRow, Fetcher};
 use super::gone::GoneCause;
 use super::reservation::Reservation;
 use super::start::find_available_positions;
-use super::tails::{PollInbox, SharedRecords, LongPolls};
+use super::tails::{LongPolls, PollInbox, SharedRecords};
 use crate::{Caller, Error, Session};
 use bytes::Bytes;
 use futures::FutureExt as _;
@@ -498,9 +498,13 @@ impl Reader {
         for (cursor_index, leader @ (node, _)) in order {
             let outcome = responses.get_mut(&node).and_then(VecDeque::pop_front);
             match outcome.expect("invariant: each row has an outcome") {
-                Outcome::Fetched(slice) => {
-                    slices.push(FetchedRecords { cursor_index, leader, slice, batch: None, _shared: None })
-                }
+                Outcome::Fetched(slice) => slices.push(FetchedRecords {
+                    cursor_index,
+                    leader,
+                    slice,
+                    batch: None,
+                    _shared: None,
+                }),
                 Outcome::Truncated(end) => {
                     // OffsetForLeaderEpoch identifies the topic by name, and it may have been
                     // re-created.
@@ -514,7 +518,12 @@ impl Reader {
         Ok(())
     }
 
-    async fn fetch_from_leader(&self, node: NodeId, rows: &[FetchRow], bytes_max: usize) -> VecDeque<Outcome> {
+    async fn fetch_from_leader(
+        &self,
+        node: NodeId,
+        rows: &[FetchRow],
+        bytes_max: usize,
+    ) -> VecDeque<Outcome> {
         let validate_and_fetch = async {
             let ends = self.fetcher.truncations(node, rows).await?;
             let slices = self.fetcher.fetch(node, rows, Duration::ZERO, bytes_max).await?;
@@ -538,8 +547,15 @@ impl Reader {
             let ReadPosition { topic, at, .. } = self.cursors[cursor_index].read_position.clone();
             let cluster = Arc::clone(&self.session.cluster);
             let partition_numbers = [at.partition];
-            let find =
-                |query| list_offsets(&cluster, &topic, &partition_numbers, query, Isolation::ReadUncommitted);
+            let find = |query| {
+                list_offsets(
+                    &cluster,
+                    &topic,
+                    &partition_numbers,
+                    query,
+                    Isolation::ReadUncommitted,
+                )
+            };
             let start = find(OffsetQuery::Earliest).await?.remove(&at.partition);
             if let Some(start) = start.filter(|start| *start > at.offset) {
                 return Err(self.mark_lost(cursor_index, GoneCause::RecordsDeleted(start)));

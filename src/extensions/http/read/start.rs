@@ -145,9 +145,8 @@ pub(crate) async fn find_available_positions(
     });
     for positions in join_all(lookups).await {
         match positions {
-            Ok(positions) => {
-                read_positions.extend(positions.into_iter().map(|start| (start.at.partition, start)))
-            }
+            Ok(positions) => read_positions
+                .extend(positions.into_iter().map(|start| (start.at.partition, start))),
             Err(error) if error.is_retriable() => {}
             Err(error) => return Err(error),
         }

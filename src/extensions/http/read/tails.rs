@@ -3,7 +3,7 @@
 //! A poll asks for the lowest position that is awaited in each partition. Readers at that position
 //! share its records. Others, and all after an error, are only woken, and fetch by themselves.
 
-use super::fetcher::{Fetcher, FetchRow};
+use super::fetcher::{FetchRow, Fetcher};
 use super::{Position, ReadPosition};
 use crate::Session;
 use futures::FutureExt as _;
@@ -82,8 +82,16 @@ struct Poll {
 }
 
 impl Poll {
-    fn add(&mut self, (read_position, epoch): FetchRow, inbox: &Arc<PollInbox>, cursor_index: usize) {
-        let entry = self.partitions.entry(PartitionId::new(read_position.topic_id, PartitionIndex(read_position.at.partition)));
+    fn add(
+        &mut self,
+        (read_position, epoch): FetchRow,
+        inbox: &Arc<PollInbox>,
+        cursor_index: usize,
+    ) {
+        let entry = self.partitions.entry(PartitionId::new(
+            read_position.topic_id,
+            PartitionIndex(read_position.at.partition),
+        ));
         let (_, waiters) = entry.or_insert_with(|| (read_position.topic, Waiters::new()));
         let position = (epoch, read_position.at.offset);
         if waiters.keys().next().is_none_or(|lowest| position < *lowest) {
@@ -109,12 +117,11 @@ impl Poll {
     }
 
     fn rows(&self) -> Vec<FetchRow> {
-        let rows =
-            self.partitions.iter().filter_map(|(id, (topic, waiters))| {
-                let &(epoch, offset) = waiters.keys().next()?;
-                let at = Position::new(id.partition.0, offset);
-                Some((ReadPosition { topic: Arc::clone(topic), topic_id: id.topic_id, at }, epoch))
-            });
+        let rows = self.partitions.iter().filter_map(|(id, (topic, waiters))| {
+            let &(epoch, offset) = waiters.keys().next()?;
+            let at = Position::new(id.partition.0, offset);
+            Some((ReadPosition { topic: Arc::clone(topic), topic_id: id.topic_id, at }, epoch))
+        });
         rows.collect()
     }
 
@@ -125,7 +132,8 @@ impl Poll {
         end: Option<Offset>,
         records: Option<&SharedRecords>,
     ) -> bool {
-        let key = PartitionId::new(read_position.topic_id, PartitionIndex(read_position.at.partition));
+        let key =
+            PartitionId::new(read_position.topic_id, PartitionIndex(read_position.at.partition));
         let Some((_, waiters)) = self.partitions.get_mut(&key) else { return false };
         let before = waiters.len();
         waiters.retain(|&(waiter_epoch, offset), readers| {
@@ -169,7 +177,11 @@ impl LongPolls {
     }
 
     /// The next request, and the signal that it is outdated. `None` ends the task.
-    fn next_request(&self, node: NodeId, last_pruned: &mut Instant) -> Option<(Vec<FetchRow>, Arc<Notify>)> {
+    fn next_request(
+        &self,
+        node: NodeId,
+        last_pruned: &mut Instant,
+    ) -> Option<(Vec<FetchRow>, Arc<Notify>)> {
         let mut polls = self.0.lock();
         let poll = polls.get_mut(&node)?;
         if last_pruned.elapsed() >= PRUNE_INTERVAL {

@@ -19,7 +19,7 @@ use axum::extract::Request;
 use axum::http::{Method, StatusCode, Uri};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use book::{TicketStore, LIFETIME, Secret};
+use book::{LIFETIME, Secret, TicketStore};
 use bytes::Bytes;
 use purlin_base::env::sync::Mutex;
 use purlin_base::metrics;
@@ -177,7 +177,7 @@ pub(crate) async fn authenticate_with_ticket(
     let (voucher, scope): Grant = grant
         .and_then(|grant| serde_json::from_slice(&grant).ok())
         .ok_or_else(|| refuse("the ticket is used, has expired, or is unknown"))?;
-    match guard.honour(&|| port.host().rules(), peer.ip(), voucher) {
+    match guard.redeem_voucher(&|| port.host().rules(), peer.ip(), voucher) {
         Ok(login) => Ok((Caller::new(Arc::clone(port), login), scope)),
         Err(LoginError::Unauthenticated(cause)) => Err(refuse(&cause)),
         Err(error) => Err(error.into()),

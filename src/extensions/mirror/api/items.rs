@@ -260,7 +260,8 @@ impl Readiness {
 
     /// Why a planned step must not go on, if an item is in the state `least_severe` or a worse one.
     pub(crate) fn refusal(&self, mirror: &str, least_severe: ItemState) -> Option<String> {
-        let gaps = Vec::from_iter(self.items.iter().filter(|finding| finding.state <= least_severe));
+        let gaps =
+            Vec::from_iter(self.items.iter().filter(|finding| finding.state <= least_severe));
         let named = &gaps[..gaps.len().min(NAMED_MAX)];
         let mut lines = Vec::from_iter(named.iter().map(ToString::to_string));
         if gaps.len() > named.len() {

@@ -12,14 +12,12 @@ use crate::sync::memberships;
 use crate::{readiness, status};
 use purlin_base::env::spawn;
 use purlin_base::ordered::CollectTree as _;
-use purlin_base::types::{Offset, PartitionId};
 use purlin_base::types::tier::Pointer;
+use purlin_base::types::{Offset, PartitionId};
 use purlin_client_core::bulk::concurrently;
 use purlin_metadata::Image;
 use purlin_metadata::state::Topic;
-use purlin_metadata::state::mirror::{
-    Mirror, NoteKind, Notes, Return, Step, splits_tier,
-};
+use purlin_metadata::state::mirror::{Mirror, NoteKind, Notes, Return, Step, splits_tier};
 use purlin_tiering::Tiering;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -100,8 +98,11 @@ pub(crate) async fn preview(task: &Task, split: &Split) -> Vec<Truncation> {
     let log_ends = calls::ends(task, &topics, false).await;
     let ends = topics.iter().map(|topic| {
         // A leader that does not respond may have records beyond the fork.
-        let end =
-            |index| log_ends.get(&PartitionId::new(topic.id, index)).map_or(Offset(i64::MAX), |end| end.committed);
+        let end = |index| {
+            log_ends
+                .get(&PartitionId::new(topic.id, index))
+                .map_or(Offset(i64::MAX), |end| end.committed)
+        };
         (topic.name.to_string(), topic.partitions().map(|(index, _)| end(index)).collect())
     });
     plan(&image, split, &ends.collect_tree())
@@ -241,18 +242,17 @@ async fn shorten_tiers(
     wanted.retain(|(partition_id, _, generation)| {
         tiers.get(partition_id).is_none_or(|pointer| pointer.manifest.generation <= *generation)
     });
-    let writes =
-        wanted.into_iter().map(async |(partition_id, end, _)| {
-            let written = with_tiering(task, |tiering| async move {
-                tiering.write_truncated(partition_id, end).await
-            });
-            written.await.map(|pointer| (partition_id, pointer)).map_err(|Error(cause)| {
-                Error(format!(
-                    "the tier of {} cannot be truncated: {cause}",
-                    status::label(&image, partition_id)
-                ))
-            })
+    let writes = wanted.into_iter().map(async |(partition_id, end, _)| {
+        let written = with_tiering(task, |tiering| async move {
+            tiering.write_truncated(partition_id, end).await
         });
+        written.await.map(|pointer| (partition_id, pointer)).map_err(|Error(cause)| {
+            Error(format!(
+                "the tier of {} cannot be truncated: {cause}",
+                status::label(&image, partition_id)
+            ))
+        })
+    });
     tiers.extend(concurrently(writes).await?);
     Ok(())
 }

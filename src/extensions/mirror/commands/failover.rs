@@ -19,7 +19,8 @@ pub(crate) async fn record_gaps(task: &Task, patterns: &[String]) -> Result<()> 
     let readiness = description.readiness.unwrap_or_default().without_values();
     let mut new = old.clone();
     let chosen = NamePatterns::new(patterns);
-    for row in description.topics.iter().filter(|row| !row.state.is_open() && chosen.selects(&row.topic))
+    for row in
+        description.topics.iter().filter(|row| !row.state.is_open() && chosen.selects(&row.topic))
     {
         let cause = match row.lag.lag_records {
             0 if patterns.is_empty() => continue,
@@ -33,7 +34,8 @@ pub(crate) async fn record_gaps(task: &Task, patterns: &[String]) -> Result<()> 
         gap.name != crate::api::SOURCE_ITEM && (patterns.is_empty() || !gap.topics.is_empty())
     };
     new.extend(
-        readiness.with(ItemState::LeftOut)
+        readiness
+            .with(ItemState::LeftOut)
             .filter(is_permanent)
             .map(|gap| (gap.name.clone(), gap.cause.clone())),
     );

@@ -338,7 +338,8 @@ pub(super) async fn add(
 }
 
 async fn create(task: &Task, source: &Source, dry_run: bool) -> Result<Report> {
-    let report = Box::pin(report::write(task, source, &check_creation(task, source).await?)).await?;
+    let report =
+        Box::pin(report::write(task, source, &check_creation(task, source).await?)).await?;
     if !dry_run {
         add(task, source, Mirror::default(), |mirror| Step::Create(mirror, Vec::new())).await?;
     }
@@ -400,7 +401,11 @@ fn deletion_step(task: &Task, image: &Image) -> Result<Step> {
     }
 }
 
-fn matching_topic_ids(task: &Task, image: &Image, patterns: Vec<String>) -> Result<Option<Vec<TopicId>>> {
+fn matching_topic_ids(
+    task: &Task,
+    image: &Image,
+    patterns: Vec<String>,
+) -> Result<Option<Vec<TopicId>>> {
     task.mirror(image)?;
     let mut ids = Vec::new();
     for text in &patterns {

@@ -133,13 +133,14 @@ pub(crate) async fn write(
     let mut by_config = BTreeMap::<_, Vec<_>>::new();
     for (name, configs) in &source_topics.configs {
         configs
-            .skipped.iter()
+            .skipped
+            .iter()
             .for_each(|config| by_config.entry(config).or_default().push(name.clone()));
     }
     report.not_copied.extend(
-        by_config
-            .into_iter()
-            .map(|(config, names)| format!("config {config} (topics {})", join_first_names(&names))),
+        by_config.into_iter().map(|(config, names)| {
+            format!("config {config} (topics {})", join_first_names(&names))
+        }),
     );
     let parts = [
         ("sizes and message formats", records(source, source_topics, &mut report).await),

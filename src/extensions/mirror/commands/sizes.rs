@@ -9,7 +9,10 @@ use purlin_base::types::{Offset, PartitionId};
 use std::collections::BTreeMap;
 
 /// Asks the leaders for each topic's size from `starts` on. Topics that do not exist are left out.
-pub(crate) async fn request_sizes(task: &Task, starts: &TopicOffsets) -> Result<BTreeMap<String, Size>> {
+pub(crate) async fn request_sizes(
+    task: &Task,
+    starts: &TopicOffsets,
+) -> Result<BTreeMap<String, Size>> {
     let image = task.node.image();
     let mut by_leader = BTreeMap::<_, Vec<_>>::new();
     for (name, starts) in starts {
@@ -47,7 +50,11 @@ pub(crate) fn measure_led_partitions(
         .collect()
 }
 
-fn measure(node: &Node, PartitionId { topic_id: id, partition: index }: PartitionId, start: Offset) -> Result<Size> {
+fn measure(
+    node: &Node,
+    PartitionId { topic_id: id, partition: index }: PartitionId,
+    start: Offset,
+) -> Result<Size> {
     let image = node.image();
     let lookup = image.topic_by_id(id).zip(node.host.table.by_id(id, index));
     let (topic, partition) = lookup.ok_or_else(|| Error("a partition has moved".to_owned()))?;

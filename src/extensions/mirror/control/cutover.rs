@@ -39,16 +39,15 @@ async fn end(task: &Task) -> Result<()> {
             .collect()
     };
     let image = task.node.image();
-    let settled = calls::ends(task, &ending_topics(false), false).await.into_iter().filter(
-        |(id, end)| {
+    let settled =
+        calls::ends(task, &ending_topics(false), false).await.into_iter().filter(|(id, end)| {
             end.is_settled
                 && image
                     .state()
                     .mirrors()
                     .link(id.topic_id)
                     .is_some_and(|link| link.fork(id.partition).is_none())
-        },
-    );
+        });
     let forks: Vec<_> = settled
         .map(|(partition_id, end)| {
             (partition_id, end.epoch, Fork { offset: end.committed, aborted: end.open })
@@ -62,7 +61,8 @@ async fn end(task: &Task) -> Result<()> {
     let ends = calls::ends(task, &ready, true).await;
     ready.retain(|topic| {
         topic.partitions().all(|(index, _)| {
-            ends.get(&PartitionId::new(topic.id, index)).is_some_and(|end| end.is_settled && end.open.is_empty())
+            ends.get(&PartitionId::new(topic.id, index))
+                .is_some_and(|end| end.is_settled && end.open.is_empty())
         })
     });
     if !ready.is_empty() {
@@ -102,10 +102,13 @@ pub(crate) async fn release(
         .mirrored(&task.name)
         .filter(|mirrored| mirrored.1.phase == phase)
         .filter_map(|mirrored| mirrored.1.source_id);
-    let topics: Vec<_> =
-        ids.filter(|id| lineages.get(id).is_some_and(|lineage| lineage.moved == moved_here)).collect();
+    let topics: Vec<_> = ids
+        .filter(|id| lineages.get(id).is_some_and(|lineage| lineage.moved == moved_here))
+        .collect();
     if !topics.is_empty() && task.node.is_director(&image) {
-        source.send_command::<serde::de::IgnoredAny>(&task.name, Command::Move { topics, to: None }).await?;
+        source
+            .send_command::<serde::de::IgnoredAny>(&task.name, Command::Move { topics, to: None })
+            .await?;
     }
     Ok(())
 }

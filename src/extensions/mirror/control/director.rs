@@ -11,9 +11,9 @@ use crate::source::Source;
 use crate::source::writers::EndOffsetHistory;
 use crate::status;
 use crate::sync::{access, broker_settings, groups, late_writes, quotas, schemas, topics};
-use purlin_base::types::PartitionId;
 use purlin_backup::inventory::{INVENTORY, Kind};
 use purlin_base::ordered::CollectTree as _;
+use purlin_base::types::PartitionId;
 use purlin_metadata::state::mirror::{Intake, Mirror, Phase};
 use std::cell::RefCell;
 use std::time::Duration;
@@ -33,7 +33,9 @@ pub(crate) struct Director {
 }
 
 pub(crate) async fn run(task: Task) {
-    task.with_progress(|mirror_progress| (mirror_progress.problems, mirror_progress.sections) = Default::default());
+    task.with_progress(|mirror_progress| {
+        (mirror_progress.problems, mirror_progress.sections) = Default::default()
+    });
     let director = Director {
         task,
         round_lock: Default::default(),
@@ -60,7 +62,9 @@ pub(crate) async fn sync_now(task: &Task) -> Result<Vec<String>> {
     let began = Instant::now();
     let mut last_as_director = began;
     while task.with_progress(|mirror_progress| {
-        mirror_progress.rounds_completed < rounds_requested || (mirror_progress.schema_rounds_completed < rounds_requested && began.elapsed() < RETRY_TIMEOUT)
+        mirror_progress.rounds_completed < rounds_requested
+            || (mirror_progress.schema_rounds_completed < rounds_requested
+                && began.elapsed() < RETRY_TIMEOUT)
     }) {
         // A busy controller can lose its lease for a moment and regain it.
         if task.node.is_director(&task.node.image()) {
@@ -86,8 +90,10 @@ pub(crate) async fn compare(task: &Task, source: &Source) -> Result<Vec<Item>> {
     );
     // Some services that speak Kafka's protocol cannot report these at all, so a failure can be
     // waived.
-    let items =
-        [failure_as_gap(source, "settings", settings).await?, failure_as_gap(source, "quotas", quotas).await?];
+    let items = [
+        failure_as_gap(source, "settings", settings).await?,
+        failure_as_gap(source, "quotas", quotas).await?,
+    ];
     Ok(items.concat().into_iter().map(|finding| Item { is_waivable: true, ..finding }).collect())
 }
 
@@ -120,7 +126,8 @@ impl Director {
         let mut connected = None;
         loop {
             let began = Instant::now();
-            let rounds_requested = task.with_progress(|mirror_progress| mirror_progress.rounds_requested);
+            let rounds_requested =
+                task.with_progress(|mirror_progress| mirror_progress.rounds_requested);
             let is_open = self.mirror_matches(|mirror| mirror.intake != Intake::Closed);
             let mut next = began + ROUND_INTERVAL;
             if self.mirror_matches(|mirror| !mirror.is_paused)
@@ -149,8 +156,13 @@ impl Director {
                     self.record_problems(DirectorJob::Source, outcome);
                 }
             }
-            task.with_progress(|mirror_progress| mirror_progress.rounds_completed = rounds_requested);
-            while Instant::now() < next && task.with_progress(|mirror_progress| mirror_progress.rounds_requested) == rounds_requested {
+            task.with_progress(|mirror_progress| {
+                mirror_progress.rounds_completed = rounds_requested
+            });
+            while Instant::now() < next
+                && task.with_progress(|mirror_progress| mirror_progress.rounds_requested)
+                    == rounds_requested
+            {
                 sleep(POLL).await;
             }
         }
@@ -164,7 +176,9 @@ impl Director {
         }
         if !is_open {
             let late = Box::pin(topics::new_source_topics(task, source)).await?;
-            task.with_progress(|mirror_progress| mirror_progress.sections.insert(DirectorJob::Watch, late.into()));
+            task.with_progress(|mirror_progress| {
+                mirror_progress.sections.insert(DirectorJob::Watch, late.into())
+            });
             // After a cut-over, only the groups' positions are still copied from the source.
             return groups::copy(task, source, &[]).await.map(drop);
         }
@@ -199,16 +213,24 @@ impl Director {
         let mut connected = None;
         loop {
             let began = Instant::now();
-            let rounds_requested = task.with_progress(|mirror_progress| mirror_progress.rounds_requested);
+            let rounds_requested =
+                task.with_progress(|mirror_progress| mirror_progress.rounds_requested);
             if self.mirror_matches(|mirror| !mirror.is_paused && mirror.intake != Intake::Closed)
                 && self.schema_round(&mut connected).await.is_err()
             {
                 // The other rounds report a lost source.
-                task.with_progress(|mirror_progress| mirror_progress.sections.remove(&DirectorJob::Schemas));
+                task.with_progress(|mirror_progress| {
+                    mirror_progress.sections.remove(&DirectorJob::Schemas)
+                });
             }
-            task.with_progress(|mirror_progress| mirror_progress.schema_rounds_completed = rounds_requested);
+            task.with_progress(|mirror_progress| {
+                mirror_progress.schema_rounds_completed = rounds_requested
+            });
             let next = next_round(began);
-            while Instant::now() < next && task.with_progress(|mirror_progress| mirror_progress.rounds_requested) == rounds_requested {
+            while Instant::now() < next
+                && task.with_progress(|mirror_progress| mirror_progress.rounds_requested)
+                    == rounds_requested
+            {
                 sleep(POLL).await;
             }
         }
@@ -241,7 +263,13 @@ impl Director {
             let mirror_progress = status::gather(task).await;
             let image = task.node.image();
             let ends = image.state().mirrored(&task.name).filter_map(|(topic, _)| {
-                let end = |index| mirror_progress.partitions.get(&PartitionId::new(topic.id, index))?.checkpoint.source_end;
+                let end = |index| {
+                    mirror_progress
+                        .partitions
+                        .get(&PartitionId::new(topic.id, index))?
+                        .checkpoint
+                        .source_end
+                };
                 let ends = topic
                     .partitions()
                     .map(|(index, _)| end(index).map(|offset| i128::from(offset.0)));

@@ -87,7 +87,8 @@ async fn attempt(director: &Director, source: &Source) -> Result<Step> {
         Box::pin(access::copy(task, source, &source_topics.selected, None)),
         Box::pin(director.copy_schemas(source)),
     )?;
-    let (last, ()) = futures::try_join!(SourceTopics::take(task, source), promotion.check_source_unchanged())?;
+    let (last, ()) =
+        futures::try_join!(SourceTopics::take(task, source), promotion.check_source_unchanged())?;
     if let Some(name) =
         last.selected.keys().find(|name| is_all && !source_topics.selected.contains_key(*name))
     {
@@ -146,7 +147,9 @@ impl Promotion<'_> {
         );
         items.extend(groups?);
         // A large registry is slow to read, so it is read twice only if it had a gap.
-        let schema_items = task.with_progress(|mirror_progress| mirror_progress.sections.get(&DirectorJob::Schemas).cloned());
+        let schema_items = task.with_progress(|mirror_progress| {
+            mirror_progress.sections.get(&DirectorJob::Schemas).cloned()
+        });
         if schema_items.is_none_or(|items| self.require(&items, ItemState::LeftOut).is_err()) {
             items.extend(director.copy_schemas(source).await?);
         }
@@ -162,7 +165,8 @@ impl Promotion<'_> {
         activities.sort_dyn_by_key(|(_, activity)| activity.wait_ms());
         let wait_ms = activities.last().map_or(0, |(_, activity)| activity.wait_ms());
         let with_producers = BTreeMap::of(activities);
-        let with_producers = with_producers.iter().filter(|(_, activity)| activity.wait_ms() > writers::WAIT_MS_MAX);
+        let with_producers =
+            with_producers.iter().filter(|(_, activity)| activity.wait_ms() > writers::WAIT_MS_MAX);
         items.extend(with_producers.map(|(topic, activity)| activity.item(topic)));
         self.require(&items, ItemState::LeftOut)?;
 
@@ -246,8 +250,9 @@ impl Promotion<'_> {
                         return fail(format!("{name}-{index} is stopped: {cause}"));
                     }
                     is_failing |= progress.is_none_or(|progress| progress.problem.is_some());
-                    is_comparing |= progress
-                        .is_some_and(|progress| progress.is_current && progress.checkpoint.is_doubted);
+                    is_comparing |= progress.is_some_and(|progress| {
+                        progress.is_current && progress.checkpoint.is_doubted
+                    });
                     let is_complete = progress.is_some_and(|progress| {
                         progress.is_current
                             && !progress.checkpoint.is_doubted
@@ -282,7 +287,9 @@ impl Promotion<'_> {
             if total > copied {
                 (copied, last_advance) = (total, RunningInstant::now());
             }
-            if crate::records::pace::has_stalled(self.task, last_advance.elapsed(), is_failing).await {
+            if crate::records::pace::has_stalled(self.task, last_advance.elapsed(), is_failing)
+                .await
+            {
                 return fail(if is_comparing {
                     "compacted partitions are still being compared with the source; try again later"
                         .to_owned()

@@ -38,8 +38,9 @@ pub(crate) fn rewriter(partition: &Partition) -> Result<Rewriter> {
 /// Waits until this node leads each partition, or knows that it will not. The metadata names a
 /// leader before that node has opened the log, or even heard of the topic. May wait for the disk.
 pub(crate) async fn await_leadership(node: &Node, partition_ids: &[PartitionId]) {
-    let leader =
-        |PartitionId { topic_id: id, partition: index }: PartitionId| Some(node.image().topic_by_id(id)?.partition(index)?.leader);
+    let leader = |PartitionId { topic_id: id, partition: index }: PartitionId| {
+        Some(node.image().topic_by_id(id)?.partition(index)?.leader)
+    };
     if partition_ids.iter().any(|partition_id| leader(*partition_id).is_none()) {
         // A topic that is still unknown after this was deleted. Without a quorum, the comparison
         // reports the unknown partition.
@@ -77,7 +78,7 @@ pub(crate) fn end(
     if aborts {
         let mut rewriter = rewriter(&partition).ok()?;
         if rewriter.finish(Offset::ZERO) > 0 {
-            partition.in_epoch(epoch).append_mirrored(rewriter.take()).ok()?;
+            partition.in_epoch(epoch).append_from_upstream(rewriter.take()).ok()?;
         }
     }
     let before = partition.offsets().ok().filter(|offsets| offsets.leader_epoch == epoch)?;

@@ -86,7 +86,7 @@ impl Node {
     /// Waits up to `within` for a later image than `seen`, and then briefly for the rest of a burst
     /// of changes.
     pub(super) async fn changed(&self, seen: &Image, within: Duration) {
-        self.host.metadata.wait_beyond(seen.applied_count(), within).await;
+        self.host.metadata.wait_applied_beyond(seen.applied_count(), within).await;
         sleep(Duration::from_millis(20)).await;
     }
 

@@ -40,7 +40,12 @@ pub(super) fn notes(task: &Task, note_kind: NoteKind) -> Notes {
 }
 
 /// Commits the difference between two states of one of the mirror's lists in the metadata.
-pub(super) async fn rewrite(task: &Task, note_kind: NoteKind, old: &Notes, new: &Notes) -> Result<()> {
+pub(super) async fn rewrite(
+    task: &Task,
+    note_kind: NoteKind,
+    old: &Notes,
+    new: &Notes,
+) -> Result<()> {
     let removed =
         old.keys().filter(|name| !new.contains_key(*name)).map(|name| (name.clone(), None));
     let changed = new.iter().filter(|(item, text)| old.get(*item) != Some(*text));
@@ -108,7 +113,8 @@ pub(super) async fn publish(task: &Task, job: DirectorJob, items: Vec<Item>) -> 
     let old = stored_gaps(task, job);
     let readiness = Readiness::of(&items, &scope(task, Vec::new())).without_values();
     let mut new = group_items::uncompared_gaps(&old, &items);
-    let before = task.with_progress(|mirror_progress| mirror_progress.sections.insert(job, items.into()));
+    let before =
+        task.with_progress(|mirror_progress| mirror_progress.sections.insert(job, items.into()));
     if before
         .is_none_or(|section| section.iter().all(|finding| finding.state != ItemState::LeftOut))
         && let Some(gap) = readiness.with(ItemState::LeftOut).next()
@@ -153,8 +159,12 @@ fn is_closed(task: &Task) -> bool {
 /// The items that this node has, without those for records. A section that it has not compared yet
 /// counts as behind.
 pub(super) fn local(task: &Task, scope: &Scope) -> Readiness {
-    let (mut sections, awaits_schemas) =
-        task.with_progress(|mirror_progress| (mirror_progress.sections.clone(), mirror_progress.schema_rounds_completed < mirror_progress.rounds_requested));
+    let (mut sections, awaits_schemas) = task.with_progress(|mirror_progress| {
+        (
+            mirror_progress.sections.clone(),
+            mirror_progress.schema_rounds_completed < mirror_progress.rounds_requested,
+        )
+    });
     sections.retain(|_, _| task.node.is_director(&task.node.image()));
     let late = sections.remove(&DirectorJob::Watch);
     if is_closed(task) {

@@ -267,7 +267,8 @@ impl Comparison<'_> {
 
     /// Compares the keys whose hashes are in `keys`, and shortens that range if they are too many.
     async fn pass(&self, keys: &mut Range<u64>) -> Result<Option<Difference>> {
-        let [mut copy_reader, mut source_reader] = self.logs.map(|log| Reader::new(log, self.offsets.clone()));
+        let [mut copy_reader, mut source_reader] =
+            self.logs.map(|log| Reader::new(log, self.offsets.clone()));
         let mut unmatched = BTreeMap::new();
         loop {
             let heads = [copy_reader.peek().await?, source_reader.peek().await?];
@@ -289,7 +290,9 @@ impl Comparison<'_> {
                     (self.progress)(u64::from(keys.start == 0));
                     continue;
                 }
-                _ if record.offset < copy_reader.offsets.start.max(source_reader.offsets.start) => continue,
+                _ if record.offset < copy_reader.offsets.start.max(source_reader.offsets.start) => {
+                    continue;
+                }
                 [Some(_), None] => Difference::OnlyInCopy(record.offset),
                 [None, _] => Difference::OnlyInSource(record.offset),
             };

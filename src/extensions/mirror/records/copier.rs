@@ -108,7 +108,8 @@ impl Copier {
                     });
                     kept.or_else(|| Slot::new(partition, link, tombstone_ms, task.now()).ok())
                 });
-                let Some(mut slot) = slot.filter(|slot| slot.epoch == partition_state.leader_epoch) else {
+                let Some(mut slot) = slot.filter(|slot| slot.epoch == partition_state.leader_epoch)
+                else {
                     is_complete = false;
                     continue;
                 };
@@ -125,8 +126,11 @@ impl Copier {
         let mut connected = None;
         loop {
             let now = Instant::now();
-            let names: BTreeSet<_> =
-                slots.borrow().values().filter_map(|slot| slot.topic_to_look_up(now)).collect_tree();
+            let names: BTreeSet<_> = slots
+                .borrow()
+                .values()
+                .filter_map(|slot| slot.topic_to_look_up(now))
+                .collect_tree();
             if !names.is_empty() {
                 let lookup: Result<_> = async {
                     let source = match connected.take() {
@@ -141,8 +145,10 @@ impl Copier {
                     Ok(topics)
                 }
                 .await;
-                for slot in
-                    slots.borrow_mut().values_mut().filter(|slot| slot.topic_to_look_up(now).is_some())
+                for slot in slots
+                    .borrow_mut()
+                    .values_mut()
+                    .filter(|slot| slot.topic_to_look_up(now).is_some())
                 {
                     match &lookup {
                         Ok(topics) => slot.route(topics),
@@ -187,8 +193,9 @@ impl Copier {
         let mut steps = Vec::new();
         let no_checkpoint = Checkpoint::default();
         for (partition_id, slot) in self.shared.slots.borrow_mut().iter_mut() {
-            let Some((topic, link)) =
-                image.topic_by_id(partition_id.topic_id).zip(image.state().mirrors().link(partition_id.topic_id))
+            let Some((topic, link)) = image
+                .topic_by_id(partition_id.topic_id)
+                .zip(image.state().mirrors().link(partition_id.topic_id))
             else {
                 continue;
             };
@@ -262,7 +269,7 @@ impl Copier {
         let mut advances = Vec::new();
         let mut raised = Vec::new();
         for (partition_id, slot) in self.shared.slots.borrow().iter() {
-            slot.partition.source_start.set_offset(slot.follower.source_start());
+            slot.partition.upstream_start.set_offset(slot.follower.source_start());
             if image
                 .topic_by_id(partition_id.topic_id)
                 .is_some_and(|topic| image.follows_source_start(topic))
@@ -306,8 +313,13 @@ impl Copier {
                 let thread_task = task.clone();
                 let compared = on_thread(move || {
                     async move {
-                        compare::partition(&thread_task, &Source::of(&thread_task).await?, partition_id, &|_| ())
-                            .await
+                        compare::partition(
+                            &thread_task,
+                            &Source::of(&thread_task).await?,
+                            partition_id,
+                            &|_| (),
+                        )
+                        .await
                     }
                     .boxed_local()
                 })

@@ -157,10 +157,12 @@ impl Fetcher<'_> {
             }) else {
                 continue;
             };
-            let start = || starts.get(&(wanted.topic.to_string(), partition_id.partition.0)).copied();
+            let start =
+                || starts.get(&(wanted.topic.to_string(), partition_id.partition.0)).copied();
             let appended = slot.step(now, |follower| {
-                if let Some(row) =
-                    row.as_ref().filter(|row| has_keys_for_missing_partitions(task, partition_id.topic_id, row))
+                if let Some(row) = row
+                    .as_ref()
+                    .filter(|row| has_keys_for_missing_partitions(task, partition_id.topic_id, row))
                 {
                     follower.hold_back(row.high_watermark);
                     return fail(

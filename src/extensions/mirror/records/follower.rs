@@ -182,8 +182,10 @@ impl Follower {
 
     fn observe(&mut self, source_end: Offset, now: TimestampMs) {
         let copied = self.checkpoint.copied;
-        let reached =
-            self.pending_source_end.take_if(|pending_source_end| pending_source_end.0 <= copied).map(|pending_source_end| pending_source_end.1);
+        let reached = self
+            .pending_source_end
+            .take_if(|pending_source_end| pending_source_end.0 <= copied)
+            .map(|pending_source_end| pending_source_end.1);
         if let Some(at) = (source_end <= copied).then_some(now).or(reached) {
             self.checkpoint.synced_at = Some(at);
             // Only half of `delete.retention.ms` counts, to allow for differences between the

@@ -6,8 +6,8 @@ use crate::node::Task;
 use crate::node::calls::{self, Call};
 use crate::node::paces::RateLimit;
 use futures::future::join_all;
-use purlin_base::types::PartitionId;
 use purlin_base::ordered::Tree as _;
+use purlin_base::types::PartitionId;
 use purlin_client_core::reader::THROTTLED_MAX;
 use purlin_metadata::Image;
 use purlin_replication::partition::fetcher::Throttle;
@@ -50,7 +50,9 @@ fn with_rate_limit<T>(task: &Task, edit: impl FnOnce(&mut RateLimit, i64) -> T) 
 
 /// This node's bytes per second; `usize::MAX` without a limit.
 pub(crate) fn rate(task: &Task) -> usize {
-    with_rate_limit(task, |rate_limit, _| rate_limit.limit.as_ref().map_or(usize::MAX, |(rate, _)| *rate as usize))
+    with_rate_limit(task, |rate_limit, _| {
+        rate_limit.limit.as_ref().map_or(usize::MAX, |(rate, _)| *rate as usize)
+    })
 }
 
 pub(crate) fn spend(task: &Task, bytes: usize) {
@@ -71,12 +73,16 @@ pub(crate) async fn wait(task: &Task) {
 
 /// Notes that reading is held back for `delay` from now.
 pub(crate) fn note_delay(task: &Task, delay: Duration) {
-    with_rate_limit(task, |rate_limit, _| rate_limit.throttled_until = rate_limit.throttled_until.max(Some(Instant::now() + delay)));
+    with_rate_limit(task, |rate_limit, _| {
+        rate_limit.throttled_until = rate_limit.throttled_until.max(Some(Instant::now() + delay))
+    });
 }
 
 /// Whether reading was held back on this node so lately that a copy may not have advanced since.
 pub(crate) fn was_throttled(task: &Task) -> bool {
-    with_rate_limit(task, |rate_limit, _| rate_limit.throttled_until.is_some_and(|until| until.elapsed() < STALL_TIMEOUT))
+    with_rate_limit(task, |rate_limit, _| {
+        rate_limit.throttled_until.is_some_and(|until| until.elapsed() < STALL_TIMEOUT)
+    })
 }
 
 /// Whether to give up on a copy that has not advanced for `idle`.
@@ -88,7 +94,10 @@ fn is_stall(idle: Duration, was_throttled: bool) -> bool {
 /// time for the rate or a quota.
 pub(crate) fn has_stalled_here(task: &Task, partition_id: PartitionId, idle: Duration) -> bool {
     let is_working = task.with_progress(|mirror_progress| {
-        mirror_progress.partitions.get(&partition_id).is_some_and(|progress| progress.problem.is_none())
+        mirror_progress
+            .partitions
+            .get(&partition_id)
+            .is_some_and(|progress| progress.problem.is_none())
     });
     is_stall(idle, is_working && was_throttled(task))
 }

@@ -110,7 +110,9 @@ impl Slot {
                 self.source_id = topic.id;
             }
         }
-        match source_topic.map(|topic| topic.partition(self.partition.topic_partition().partition.0)) {
+        match source_topic
+            .map(|topic| topic.partition(self.partition.topic_partition().partition.0))
+        {
             Ok(Some(partition)) if partition.leader.is_some() => {
                 self.route = partition.leader.zip(Some(partition.leader_epoch))
             }
@@ -171,7 +173,7 @@ impl Slot {
             self.must_copy_afresh |= effect == Effect::CopyAfresh;
             let Effect::Append(batches) = effect else { return Ok(None) };
             self.awaited = Some(before.copied);
-            self.partition.in_epoch(self.epoch).append_mirrored(batches).map(Some).map_err(
+            self.partition.in_epoch(self.epoch).append_from_upstream(batches).map(Some).map_err(
                 |error| {
                     // Without the leadership, this slot appends nothing more anyway.
                     if let (Ok(offsets), Ok(rewriter)) =

@@ -13,8 +13,8 @@ use crate::source::{Source, same_topic};
 use crate::status;
 use futures::future::join_all;
 use futures::{FutureExt, StreamExt};
-use purlin_base::types::PartitionId;
 use purlin_base::env::spawn;
+use purlin_base::types::PartitionId;
 use purlin_metadata::state::mirror::Phase;
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -73,8 +73,9 @@ pub(crate) fn poll(task: &Task, id: i32, partition_ids: Vec<PartitionId>) -> Res
     let thread_task = task.clone();
     let node = Arc::clone(&task.node);
     let progress = report.clone();
-    let mut work =
-        on_thread(move || async move { run(&thread_task, partition_ids, &progress).await }.boxed_local());
+    let mut work = on_thread(move || {
+        async move { run(&thread_task, partition_ids, &progress).await }.boxed_local()
+    });
     spawn::spawn("mirror verification", async move {
         while node.verifications.live().contains_key(&id) {
             let Ok(ended) = timeout(Duration::from_secs(1), &mut work).await else { continue };

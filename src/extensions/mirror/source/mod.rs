@@ -21,7 +21,7 @@ use purlin_client_core::requests::check;
 use purlin_client_core::{Address, Admin, Cluster, ClusterOptions, Security};
 use purlin_metadata::state::INTERNAL_TOPICS;
 use purlin_metadata::state::mirror::{Login, Settings};
-use purlin_records::schema_client::{self, Outside, Registry};
+use purlin_records::schema_client::{self, ExternalSettings, Registry};
 use purlin_replication::partition::Isolation;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -39,11 +39,11 @@ pub(super) struct Source {
 
 /// Parses a login. It refuses settings that would send a node's own files or variables to the
 /// source.
-fn parse(login: &Login) -> Result<(Security, Outside)> {
-    let mut registry = Outside::default();
+fn parse(login: &Login) -> Result<(Security, ExternalSettings)> {
+    let mut registry = ExternalSettings::default();
     let mut others = Vec::new();
     for (key, value) in &login.0 {
-        if Outside::is_key(key) && value.starts_with("${") {
+        if ExternalSettings::is_key(key) && value.starts_with("${") {
             return fail(format!("{key} must be a value, not a reference"));
         }
         if key == "sasl.oauthbearer.token.endpoint.url" && !value.starts_with("http") {
@@ -184,7 +184,7 @@ impl Source {
 
     /// Whether a quota has delayed any [`Self::read`].
     pub(super) fn is_throttled(&self) -> bool {
-        self.quota.is_felt()
+        self.quota.was_throttled()
     }
 
     /// Sends a mirror command to the source. Returns `None` unless the source is Purlin and allows

@@ -104,7 +104,10 @@ async fn local_starts(source: &Source, topics: &Topics) -> crate::error::Result<
 
 fn local(extents: &[Extent]) -> Sample {
     Sample {
-        offsets: extents.iter().map(|extent| extent.end.since(extent.local_start).unsigned_abs()).sum(),
+        offsets: extents
+            .iter()
+            .map(|extent| extent.end.since(extent.local_start).unsigned_abs())
+            .sum(),
         bytes: extents.iter().map(|extent| extent.local_bytes).sum(),
     }
 }
@@ -112,7 +115,8 @@ fn local(extents: &[Extent]) -> Sample {
 /// The size by Purlin's own figures, if the source has them.
 async fn reported(source: &Source, topic: &TopicInfo, extents: &[Extent]) -> Option<u64> {
     let nodes = source.cluster.snapshot().brokers.into_keys();
-    let reports = join_all(nodes.map(|node| source.admin.replicas().topic_usage(node, topic))).await;
+    let reports =
+        join_all(nodes.map(|node| source.admin.replicas().topic_usage(node, topic))).await;
     let mut tiers = BTreeMap::<i32, TierUsage>::new();
     for (index, _, usage) in reports.into_iter().flatten().flatten() {
         if let Some(usage) = usage {

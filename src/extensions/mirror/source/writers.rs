@@ -137,8 +137,13 @@ impl EndOffsetHistory {
 /// The times to probe, as ages: each second at first, and then ever more coarsely.
 fn ages() -> impl Iterator<Item = i64> {
     let next = |age: &i64| {
-        (*age < WINDOW_MS)
-            .then(|| if *age < 2 * SHORT_PAUSE_MS { age + PROBE_STEP_MS } else { (age * 6 / 5).min(WINDOW_MS) })
+        (*age < WINDOW_MS).then(|| {
+            if *age < 2 * SHORT_PAUSE_MS {
+                age + PROBE_STEP_MS
+            } else {
+                (age * 6 / 5).min(WINDOW_MS)
+            }
+        })
     };
     std::iter::successors(Some(PROBE_STEP_MS), next)
 }
@@ -195,7 +200,9 @@ pub(crate) async fn probe(
     let mut earliest = BTreeMap::new();
     for (age, writes) in ages().zip(Box::pin(session.retrying(None, read)).await?) {
         // A timestamp in the future does not tell when its record was written.
-        for (topic, _, time) in writes.into_iter().filter(|(.., time)| *time <= now.0 + PROBE_STEP_MS) {
+        for (topic, _, time) in
+            writes.into_iter().filter(|(.., time)| *time <= now.0 + PROBE_STEP_MS)
+        {
             let earliest_time = earliest.entry((topic, age)).or_insert(time);
             *earliest_time = time.min(*earliest_time);
         }
@@ -205,7 +212,10 @@ pub(crate) async fn probe(
             ages().map(|age| (age, earliest.get(&(topic.clone(), age)).map(|time| now.0 - time)));
         (topic.clone(), WriteActivity::from_probes(probes))
     };
-    Ok(BTreeSet::of(earliest.keys().map(|(topic, _)| topic)).into_iter().map(activity).collect_tree())
+    Ok(BTreeSet::of(earliest.keys().map(|(topic, _)| topic))
+        .into_iter()
+        .map(activity)
+        .collect_tree())
 }
 
 #[cfg(test)]

@@ -98,7 +98,12 @@ impl<'a> Plan<'a> {
 
     /// Plans the changes to ACLs. Those of the `opened` topics are left alone: these are cut over,
     /// and their owners may clean up or fence the source.
-    fn acls(&mut self, source_acls: &BTreeSet<Acl>, selected: &BTreeSet<&str>, opened: &BTreeSet<&str>) {
+    fn acls(
+        &mut self,
+        source_acls: &BTreeSet<Acl>,
+        selected: &BTreeSet<&str>,
+        opened: &BTreeSet<&str>,
+    ) {
         let mirror = self.mirror;
         let local_acls = self.rules.acls();
         let follows =
@@ -123,13 +128,15 @@ impl<'a> Plan<'a> {
                 Some(cause) => self.items.push(Item::noted(name_of(acl), cause)),
                 None if exclusion(acl).is_some() => self.items.push(Item::equal(name_of(acl))),
                 None => {
-                    self.changes.extend((!local_acls.contains(acl)).then(|| Change::AddAcl(acl.clone())));
+                    self.changes
+                        .extend((!local_acls.contains(acl)).then(|| Change::AddAcl(acl.clone())));
                     self.add_shared_item(Item::equal(name_of(acl)));
                 }
             }
         }
-        self.changes
-            .extend(mirror.acls.difference(source_acls).filter(follows).cloned().map(Change::RemoveAcl));
+        self.changes.extend(
+            mirror.acls.difference(source_acls).filter(follows).cloned().map(Change::RemoveAcl),
+        );
         let kept = local_acls
             .iter()
             .map(|acl| &**acl)
@@ -156,18 +163,27 @@ impl<'a> Plan<'a> {
         let (changes, items) = target.follow(source_memberships);
         self.changes.extend(changes);
         for item in items {
-            if item.state == ItemState::Equal { self.add_shared_item(item) } else { self.items.push(item) }
+            if item.state == ItemState::Equal {
+                self.add_shared_item(item)
+            } else {
+                self.items.push(item)
+            }
         }
     }
 
-    fn users(&mut self, source_users: &BTreeMap<String, Credentials>, is_super: impl Fn(&str) -> bool) {
+    fn users(
+        &mut self,
+        source_users: &BTreeMap<String, Credentials>,
+        is_super: impl Fn(&str) -> bool,
+    ) {
         let mut local_users = BTreeMap::<_, Credentials>::new();
         let none = Credentials::new();
         for (user, mechanism, stored) in self.rules.credentials() {
             local_users.entry(user.to_owned()).or_default().insert(mechanism, Some(stored.clone()));
         }
         for user in BTreeSet::of(local_users.keys().chain(source_users.keys())) {
-            let [local_users, source_users] = [&local_users, source_users].map(|users| users.get(user).unwrap_or(&none));
+            let [local_users, source_users] =
+                [&local_users, source_users].map(|users| users.get(user).unwrap_or(&none));
             if !is_super(user) {
                 self.user(user, local_users, source_users);
             } else if local_users.is_empty() {
@@ -177,7 +193,12 @@ impl<'a> Plan<'a> {
         }
     }
 
-    fn user(&mut self, user: &str, local_credentials: &Credentials, source_credentials: &Credentials) {
+    fn user(
+        &mut self,
+        user: &str,
+        local_credentials: &Credentials,
+        source_credentials: &Credentials,
+    ) {
         let name = format!("user:{user}");
         let quoted_user = shell_word(user);
         let is_managed = local_credentials.is_empty() || self.mirror.users.contains(user);
@@ -187,10 +208,13 @@ impl<'a> Plan<'a> {
         if is_managed && is_readable && local_credentials != source_credentials {
             // Removals come first: a removal ends the mirror's ownership of the user, and setting a
             // credential restores it.
-            let gone = local_credentials.keys().filter(|mechanism| !source_credentials.contains_key(*mechanism));
-            self.changes.extend(
-                gone.map(|scram| Change::RemoveCredential { user: user.to_owned(), mechanism: *scram }),
-            );
+            let gone = local_credentials
+                .keys()
+                .filter(|mechanism| !source_credentials.contains_key(*mechanism));
+            self.changes.extend(gone.map(|scram| Change::RemoveCredential {
+                user: user.to_owned(),
+                mechanism: *scram,
+            }));
             self.changes.extend(source_credentials.iter().filter_map(|(scram, credential)| {
                 Some(Change::SetCredential {
                     user: user.to_owned(),

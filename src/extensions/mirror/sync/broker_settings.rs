@@ -10,7 +10,7 @@ use purlin_base::ordered::CollectTree as _;
 use purlin_base::types::NodeId;
 use purlin_base::types::text::shell_word;
 use purlin_client_core::{bulk, requests};
-use purlin_settings::Dynamic;
+use purlin_settings::UpdateMode;
 use std::collections::BTreeMap;
 
 /// Kafka's numbers for the resource type of a broker, and for a config that nobody has set.
@@ -58,12 +58,24 @@ const RULES: &[(&str, Requirement, &str)] = &[
         Requirement::Enabled,
         "dead-letter topics are not created",
     ),
-    ("errors.deadletterqueue.topic.name.prefix", Requirement::Same, "dead-letter topics are refused"),
+    (
+        "errors.deadletterqueue.topic.name.prefix",
+        Requirement::Same,
+        "dead-letter topics are refused",
+    ),
     ("group.consumer.max.size", Requirement::AtLeast, "large groups are refused"),
     ("group.consumer.session.timeout.ms", Requirement::Any, "consumers expire after another time"),
-    ("group.max.session.timeout.ms", Requirement::AtLeast, "consumers with long sessions cannot join"),
+    (
+        "group.max.session.timeout.ms",
+        Requirement::AtLeast,
+        "consumers with long sessions cannot join",
+    ),
     ("group.max.size", Requirement::AtLeast, "large groups are refused"),
-    ("group.min.session.timeout.ms", Requirement::AtMost, "consumers with short sessions cannot join"),
+    (
+        "group.min.session.timeout.ms",
+        Requirement::AtMost,
+        "consumers with short sessions cannot join",
+    ),
     ("group.share.delivery.count.limit", Requirement::AtLeast, "queues give up on a record sooner"),
     ("group.share.max.size", Requirement::AtLeast, "large share groups are refused"),
     ("group.share.record.lock.duration.ms", Requirement::AtLeast, "slow jobs are delivered again"),
@@ -87,7 +99,11 @@ const RULES: &[(&str, Requirement, &str)] = &[
     ("producer.id.expiration.ms", Requirement::AtLeast, "idle producers are forgotten sooner"),
     (ACL_GROUPS, Requirement::Same, "the members of groups get other rights"),
     ("purlin.http.allowed.origins", Requirement::Includes, "web pages are refused"),
-    (CONFLUENT_BYTES, Requirement::Same, "keys that are written through Confluent's routes can move"),
+    (
+        CONFLUENT_BYTES,
+        Requirement::Same,
+        "keys that are written through Confluent's routes can move",
+    ),
     ("purlin.http.idempotency.ms", Requirement::AtLeast, "late retries are stored twice"),
     ("purlin.oauthbearer.groups.claim.name", Requirement::Same, "tokens give other groups"),
     ("socket.request.max.bytes", Requirement::AtLeast, "large requests are refused"),
@@ -96,8 +112,16 @@ const RULES: &[(&str, Requirement, &str)] = &[
         Requirement::Same,
         "certificates give other user names than the ACLs have",
     ),
-    ("transaction.max.timeout.ms", Requirement::AtLeast, "producers with long transactions cannot start"),
-    ("transactional.id.expiration.ms", Requirement::AtLeast, "idle transactional ids expire sooner"),
+    (
+        "transaction.max.timeout.ms",
+        Requirement::AtLeast,
+        "producers with long transactions cannot start",
+    ),
+    (
+        "transactional.id.expiration.ms",
+        Requirement::AtLeast,
+        "idle transactional ids expire sooner",
+    ),
 ];
 
 #[derive(Clone)]
@@ -118,7 +142,9 @@ impl Requirement {
         let limit = |value: i64| if value < 0 { i64::MAX } else { value };
         local.eq_ignore_ascii_case(at_source)
             || match self {
-                Self::AtLeast => numbers.is_some_and(|(local, at_source)| limit(local) >= limit(at_source)),
+                Self::AtLeast => {
+                    numbers.is_some_and(|(local, at_source)| limit(local) >= limit(at_source))
+                }
                 Self::AtMost => numbers.is_some_and(|(local, at_source)| local <= at_source),
                 Self::Enabled => local.eq_ignore_ascii_case("true"),
                 Self::Includes => at_source.split(',').map(str::trim).all(|entry| {
@@ -163,7 +189,7 @@ fn with_current_names(mut values: Values) -> Values {
 fn command(key: &str, value: &str) -> String {
     let pair = shell_word(format!("{key}={value}"));
     match purlin_settings::broker(key).map(|setting| setting.dynamic) {
-        Some(Dynamic::ClusterWide) => format!("run purlin cluster config set {pair}"),
+        Some(UpdateMode::ClusterWide) => format!("run purlin cluster config set {pair}"),
         _ => format!(
             "put it into each node's config file and restart, or use purlin node start --set {pair}"
         ),
@@ -218,14 +244,16 @@ fn compare_values(local: Values, at_source: Values, exposes_data: bool) -> Vec<I
         let name = format!("setting:{key}");
         let is_met = requirement.is_met(&local.text, &at_source.text);
         // Someone chose a limit at the source, which would be gone after the move.
-        let is_laxer = is_met && at_source.is_set && !requirement.is_met(&at_source.text, &local.text);
+        let is_laxer =
+            is_met && at_source.is_set && !requirement.is_met(&at_source.text, &local.text);
         if (is_met && !is_laxer) || (*key == ALLOW_EVERYONE && !authorises[1]) {
             items.push(Item::equal(name));
             continue;
         }
         let effect = if is_laxer { "this cluster is less strict" } else { *effect };
-        let is_harmless =
-            is_laxer || matches!(requirement, Requirement::Any) || (*key == ALLOW_EVERYONE && !authorises[0]);
+        let is_harmless = is_laxer
+            || matches!(requirement, Requirement::Any)
+            || (*key == ALLOW_EVERYONE && !authorises[0]);
         let state = if !is_harmless && (local.is_set || at_source.is_set) {
             ItemState::LeftOut
         } else {
@@ -239,7 +267,9 @@ fn compare_values(local: Values, at_source: Values, exposes_data: bool) -> Vec<I
             true => format!(
                 "Kafka hides its value, so look it up in server.properties; if it is {local_text}, as here, waive this item; only if it is {source_text}, {command}"
             ),
-            false => format!("it is {source_text} at the source and {local_text} here, so {effect}; {command}"),
+            false => format!(
+                "it is {source_text} at the source and {local_text} here, so {effect}; {command}"
+            ),
         };
         items.push(Item::new(state, name, cause));
     }
@@ -318,9 +348,13 @@ mod tests {
                 Value { text: text.replace(['(', ')'], ""), is_set, is_guessed: false },
             )
         };
-        compare_values(local.iter().map(value).collect(), at_source.iter().map(value).collect(), false)
-            .pop()
-            .expect("an item")
+        compare_values(
+            local.iter().map(value).collect(),
+            at_source.iter().map(value).collect(),
+            false,
+        )
+        .pop()
+        .expect("an item")
     }
 
     #[test]

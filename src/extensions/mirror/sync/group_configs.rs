@@ -11,11 +11,11 @@ use crate::source::{Source, is_denied};
 use purlin_base::ordered::Tree as _;
 use purlin_base::protocol::ErrorCode;
 use purlin_client_core::bulk::{Resource, described};
-use purlin_metadata::state::configs::named::{self, Named, NamedUpdate};
+use purlin_metadata::state::configs::named::{self, NamedResource, NamedUpdate};
 use purlin_metadata::state::configs::share::DEAD_LETTER_AUTHOR;
 use purlin_metadata::state::mirror::{Intake, Mirror, Step};
 use purlin_metadata::state::{ConfigChange, ConfigMap};
-use purlin_settings::Only;
+use purlin_settings::SingleLayer;
 use purlin_settings::group::{DEAD_LETTER_COPY, DEAD_LETTER_TOPIC};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -65,7 +65,8 @@ pub(crate) async fn copy(
         let mut rows = Vec::new();
         for (group, source_configs) in described(Resource::Group, response)? {
             let copied = mirror.group_configs.get(&group).cloned().unwrap_or_default();
-            let local_configs = image.state().named_configs(&Named::Group(group.as_str().into()));
+            let local_configs =
+                image.state().named_configs(&NamedResource::Group(group.as_str().into()));
             for (key, value) in local_configs.into_iter().flatten() {
                 if copied.get(key) != Some(value)
                     && source_configs.own.get(key).is_some_and(|current| current != value)
@@ -111,7 +112,7 @@ fn plan(
 ) -> (Option<(String, NamedUpdate, ConfigMap)>, Vec<String>) {
     let image = task.node.image();
     let host = &task.node.host;
-    let resource = Named::Group(group.into());
+    let resource = NamedResource::Group(group.into());
     let mut own = image.state().named_configs(&resource).cloned().unwrap_or_default();
     let has_author = own.remove(DEAD_LETTER_AUTHOR).is_some();
     let before = Configs { own, copied };
@@ -119,7 +120,7 @@ fn plan(
     let validate = |values: &ConfigMap| {
         // A source does not report with whose rights it writes dead letters. So with ACLs enabled,
         // the mirror copies no config that would write records with a user's rights.
-        let copies = DEAD_LETTER_COPY.get(&Only(Some(values)));
+        let copies = DEAD_LETTER_COPY.get(&SingleLayer(Some(values)));
         let has_topic = values.get(DEAD_LETTER_TOPIC.name).is_some_and(|topic| !topic.is_empty());
         let is_new =
             |key: &&str| values.get(*key).is_some_and(|value| before.own.get(*key) != Some(value));

@@ -61,14 +61,24 @@ impl SourceGroups {
             Box::pin(session.read_each_group(&listed)),
             Box::pin(session.read_each_share_group(&listed))
         )?;
-        all.groups = groups.into_iter().filter_map(|(name, group)| all.keep_if_readable(name, group)).collect();
-        all.shares = shares.into_iter().filter_map(|(name, group)| all.keep_if_readable(name, group)).collect();
+        all.groups = groups
+            .into_iter()
+            .filter_map(|(name, group)| all.keep_if_readable(name, group))
+            .collect();
+        all.shares = shares
+            .into_iter()
+            .filter_map(|(name, group)| all.keep_if_readable(name, group))
+            .collect();
         all.listed =
             listed.into_iter().map(|listing| (listing.group.clone(), listing)).collect_tree();
         Ok(all)
     }
 
-    fn keep_if_readable<T>(&mut self, name: String, read: Result<T, purlin_client_core::Error>) -> Option<T> {
+    fn keep_if_readable<T>(
+        &mut self,
+        name: String,
+        read: Result<T, purlin_client_core::Error>,
+    ) -> Option<T> {
         let cause = match read {
             Ok(group) => return Some(group),
             Err(error) if error.code() == Some(ErrorCode::GroupAuthorizationFailed) => {
@@ -164,7 +174,8 @@ impl SourceGroups {
         let mut positions = Positions::default();
         for group in &self.groups {
             let rows = group.offsets.iter().filter_map(|committed| {
-                let (PartitionId { topic_id, partition }, end) = limit(&committed.topic, committed.partition)?;
+                let (PartitionId { topic_id, partition }, end) =
+                    limit(&committed.topic, committed.partition)?;
                 let topic = committed.topic.clone();
                 let metadata = committed.metadata.clone();
                 Some(CommittedOffset {
@@ -179,7 +190,8 @@ impl SourceGroups {
         }
         for group in &self.shares {
             let rows = group.partitions.iter().filter_map(|position| {
-                let (PartitionId { topic_id, partition }, end) = limit(&position.topic, position.partition)?;
+                let (PartitionId { topic_id, partition }, end) =
+                    limit(&position.topic, position.partition)?;
                 let finished = position.finished.iter().copied().map(Into::into).collect();
                 Some(clamp_share_position(
                     SharePosition { topic_id, partition, start: position.start, finished },
@@ -236,9 +248,20 @@ async fn limits(
     let limit = |partition_id: PartitionId| {
         // If the source's log does not continue the copy, its offsets refer to other records.
         let is_current = !required.is_empty()
-            || mirror_progress.partitions.get(&partition_id).is_some_and(|progress| progress.is_current);
+            || mirror_progress
+                .partitions
+                .get(&partition_id)
+                .is_some_and(|progress| progress.is_current);
         let copied = ends.get(&partition_id).filter(|_| is_current).map(|end| end.committed);
-        Some((partition_id, image.state().mirrors().link(partition_id.topic_id)?.fork(partition_id.partition).or(copied)?))
+        Some((
+            partition_id,
+            image
+                .state()
+                .mirrors()
+                .link(partition_id.topic_id)?
+                .fork(partition_id.partition)
+                .or(copied)?,
+        ))
     };
     let of_topic = |topic: &Topic| {
         (
@@ -259,11 +282,13 @@ pub(crate) async fn copy(task: &Task, source: &Source, required: &[TopicId]) -> 
     let copying = BTreeSet::of(copying.map(|(topic, _)| topic.name.as_str()));
     let configs = Box::pin(group_configs::copy(task, source, &source_groups, &copying, None)).await;
     let mut items =
-        [source_groups.gaps(), readiness::failure_as_gap(source, "group-configs", configs).await?].concat();
+        [source_groups.gaps(), readiness::failure_as_gap(source, "group-configs", configs).await?]
+            .concat();
     let mut redrives = Redrives::among(&source_groups.queues(), &image, required);
     Box::pin(redrives.watch(task, source)).await?;
     let mut limits = limits(task, source, required, &redrives).await?;
-    let failed = Box::pin(write(task, &source_groups, &limits, &redrives, required.is_empty())).await?;
+    let failed =
+        Box::pin(write(task, &source_groups, &limits, &redrives, required.is_empty())).await?;
     limits.retain(|topic, _| copying.contains(topic.as_str()));
     items.extend(compare_stored(task, &source_groups, &limits, &failed).await?);
     Ok(items)
@@ -381,8 +406,11 @@ async fn compare_stored(
     let sent = source_groups.positions(limits);
     let image = task.node.image();
     let mut items = Vec::new();
-    let local_groups =
-        stored.offsets.keys().chain(stored.shares.keys()).filter(|group| !source_groups.is_unreadable(group));
+    let local_groups = stored
+        .offsets
+        .keys()
+        .chain(stored.shares.keys())
+        .filter(|group| !source_groups.is_unreadable(group));
     let mut readers: TopicsByGroup<'_> =
         local_groups.map(|group| (group.as_str(), BTreeSet::new())).collect_tree();
     readers.extend(source_groups.consumers().into_iter().chain(source_groups.queues()));
@@ -432,7 +460,11 @@ fn clamp_share_position(position: SharePosition, end: Offset) -> SharePosition {
 
 /// Lowers the positions of this cluster's groups to where the topics were last truncated. With
 /// `follows_source`, the groups follow the source again.
-pub(crate) async fn clamp_positions(task: &Task, topics: &[Topic], follows_source: bool) -> Result<()> {
+pub(crate) async fn clamp_positions(
+    task: &Task,
+    topics: &[Topic],
+    follows_source: bool,
+) -> Result<()> {
     // A share group cannot pass the end of a log, unless that is truncated.
     let Some(mut positions) = export(task, follows_source).await? else {
         return fail("a group coordinator is unavailable");
@@ -450,7 +482,9 @@ pub(crate) async fn clamp_positions(task: &Task, topics: &[Topic], follows_sourc
     for rows in positions.shares.values_mut() {
         *rows = rows
             .drain(..)
-            .filter_map(|row| end(row.topic_id, row.partition).map(|end| clamp_share_position(row, end)))
+            .filter_map(|row| {
+                end(row.topic_id, row.partition).map(|end| clamp_share_position(row, end))
+            })
             .collect();
     }
     let mut failed = send(task, positions, CopyMode::Override, &SourceGroups::default()).await?;
@@ -482,7 +516,9 @@ async fn send(
     let coordinators = &task.node.host.coordinators;
     if !copies.is_empty() {
         let coordinators_handle = Arc::clone(coordinators);
-        task.node.on_data_runtime(async move { Ok(coordinators_handle.ensure_topic().await?) }).await?;
+        task.node
+            .on_data_runtime(async move { Ok(coordinators_handle.ensure_topic().await?) })
+            .await?;
     }
     // The topic may be new, or a coordinator may be loading.
     let deadline = Instant::now() + RETRY_TIMEOUT;
@@ -556,18 +592,21 @@ async fn store_shares(task: &Task, copy: GroupPositions) -> Result<(), Refusal> 
     let mut resets = Vec::new();
     let is_redrive = redrives::is_redrive_group(&group);
     for SharePosition { topic_id: topic, partition, start, finished } in copy.shares {
-        let stored_position = stored.get(&PartitionId::new(topic, partition)).filter(|position| position.start.is_some());
+        let stored_position = stored
+            .get(&PartitionId::new(topic, partition))
+            .filter(|position| position.start.is_some());
         if copy.mode == CopyMode::Refresh && stored_position.is_none() {
             continue;
         }
-        let has_moved =
-            (has_joined || is_redrive) && stored_position.is_some() && copy.mode != CopyMode::Override;
+        let has_moved = (has_joined || is_redrive)
+            && stored_position.is_some()
+            && copy.mode != CopyMode::Override;
         // After a failback, every group has had members here. Records that either cluster has
         // finished stay finished.
         let merges =
             is_redrive || image.state().mirrors().link(topic).is_some_and(|link| link.is_failback);
-        let has_progress =
-            !finished.is_empty() || stored_position.is_none_or(|position| position.start < Some(start));
+        let has_progress = !finished.is_empty()
+            || stored_position.is_none_or(|position| position.start < Some(start));
         if (!has_moved || (merges && has_progress))
             && stored_position.is_none_or(|position| {
                 (position.start, &position.finished) != (Some(start), &finished)

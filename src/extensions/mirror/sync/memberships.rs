@@ -66,7 +66,8 @@ impl Target<'_> {
             }
         }
         let added = self.added.keys().filter_map(|key| Membership::from_key(key));
-        changes.extend(added.filter(|added| !at_source.contains(added)).map(Change::RemoveMembership));
+        changes
+            .extend(added.filter(|added| !at_source.contains(added)).map(Change::RemoveMembership));
         for kept in self.local.iter().filter(|local| !at_source.contains(local)) {
             if !self.added.contains_key(&kept.key()) && self.shared.contains_key(&name_of(kept)) {
                 let cause = format!(

@@ -32,7 +32,12 @@ pub(crate) async fn compare(task: &Task, source: &Source) -> Result<Vec<Item>> {
         .collect())
 }
 
-fn compare_quota(quota: &Quota, local_rate: Option<f64>, settings: &Settings, client_id: &str) -> Item {
+fn compare_quota(
+    quota: &Quota,
+    local_rate: Option<f64>,
+    settings: &Settings,
+    client_id: &str,
+) -> Item {
     let key = quota.kind.key();
     let rate = quota.rate.get();
     let parts = Vec::from_iter(quota.entity.parts());

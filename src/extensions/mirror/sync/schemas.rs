@@ -87,7 +87,9 @@ pub(crate) async fn copy(
     dry_run: bool,
 ) -> Result<(Vec<Item>, usize)> {
     match Box::pin(try_copy(task, source, dry_run)).await {
-        Err(error) => Ok((readiness::failure_as_gap(source, "subjects", Err(explain(error))).await?, 0)),
+        Err(error) => {
+            Ok((readiness::failure_as_gap(source, "subjects", Err(explain(error))).await?, 0))
+        }
         copied => copied,
     }
 }

@@ -73,7 +73,7 @@ impl SourceTopics {
                 .and_then(|topic| image.state().mirrors().link(topic.id))
                 .filter(|link| link.mirror.as_ref() == Some(&task.name))
             {
-                return link.phase.copies() && link.is_of(source_topic.id);
+                return link.phase.copies() && link.is_copy_of(source_topic.id);
             }
             if !source.settings.selects(name)
                 || task.mirror(&image).is_ok_and(|mirror| mirror.has_retired(name, source_topic.id))
@@ -165,10 +165,12 @@ impl SourceTopics {
             self.selected.values().filter(|topic| image.topic_by_name(&topic.name).is_none())
         {
             // The bucket keeps a deleted topic's objects under its id for a while.
-            let is_usable =
-                !source_topic.id.is_zero() && !image.state().bucket().deleted().contains_key(&source_topic.id);
-            let origin =
-                self.origin(if is_usable { source_topic.id } else { TopicId(rng::id_bytes()) }, source_topic);
+            let is_usable = !source_topic.id.is_zero()
+                && !image.state().bucket().deleted().contains_key(&source_topic.id);
+            let origin = self.origin(
+                if is_usable { source_topic.id } else { TopicId(rng::id_bytes()) },
+                source_topic,
+            );
             let was_here = origin.lineage.contains(&image.cluster_id().to_string())
                 || image
                     .state()
@@ -179,9 +181,8 @@ impl SourceTopics {
                 deletions_applied = Some(await_deletions(task, &image).await);
             }
             match &deletions_applied {
-                Some(Err(error)) if was_here => {
-                    failed.push(gap(&source_topic.name, format!("it is not copied yet: {}", error.0)))
-                }
+                Some(Err(error)) if was_here => failed
+                    .push(gap(&source_topic.name, format!("it is not copied yet: {}", error.0))),
                 _ => new.push((origin, source_topic)),
             }
         }
@@ -406,7 +407,9 @@ fn recreated(task: &Task, image: &Image, listed: &Topics) -> Vec<Item> {
     let cause = "the source has a new topic of this name, whose records are not copied; move its producers, send those records again and waive it";
     let recreated_topics = image.state().mirrored(&task.name).filter(|(topic, link)| {
         link.phase == Phase::Open
-            && listed.get(topic.name.as_str()).is_some_and(|source_topic| !link.is_of(source_topic.id))
+            && listed
+                .get(topic.name.as_str())
+                .is_some_and(|source_topic| !link.is_copy_of(source_topic.id))
     });
     recreated_topics.map(|(topic, _)| gap(topic.name.as_str(), cause)).collect()
 }
@@ -479,7 +482,10 @@ fn unmatched(task: &Task, source: &Source, image: &Image, listed: &Topics) -> Ve
     }
     let failed_over = state.mirrors().notes(mirror, NoteKind::FailoverGaps).keys();
     for source_topic in failed_over.filter_map(|name| listed.get(name.strip_prefix("topic:")?)) {
-        if task.mirror(image).is_ok_and(|mirror| mirror.has_retired(&source_topic.name, source_topic.id)) {
+        if task
+            .mirror(image)
+            .is_ok_and(|mirror| mirror.has_retired(&source_topic.name, source_topic.id))
+        {
             let cause = "it was failed over and then deleted here; to copy it again, create another mirror for it";
             items.push(image.topic_by_name(&source_topic.name).map_or_else(
                 || gap(&source_topic.name, cause),
@@ -506,7 +512,7 @@ async fn await_deletions(task: &Task, image: &Image) -> Result<()> {
             || !task
                 .node
                 .call_controller(async move |controller| {
-                    Ok(controller.wait_taken_up(node, applied, RETRY_TIMEOUT).await)
+                    Ok(controller.wait_reconciled(node, applied, RETRY_TIMEOUT).await)
                 })
                 .await?
         {

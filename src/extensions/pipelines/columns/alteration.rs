@@ -130,14 +130,17 @@ impl Alteration {
         for SourceColumn { name, kind, .. } in &old.columns {
             let new_name = successor(name).map(|next| next.name.clone());
             let older = earlier.remove(name).into_iter().flat_map(|retyping| retyping.from);
-            types
-                .extend(older.chain([kind.clone()]).map(|kind| (name.clone(), new_name.clone(), kind)));
+            types.extend(
+                older.chain([kind.clone()]).map(|kind| (name.clone(), new_name.clone(), kind)),
+            );
             self.gone.insert(name.clone(), new_name);
         }
         self.gone.retain(|name, _| new.column(name).is_none());
         for (name, new_name, kind) in types {
             let present = [Some(&name), new_name.as_ref()].into_iter().flatten();
-            for current in present.filter_map(|name| new.column(name)).filter(|current| current.kind != kind) {
+            for current in
+                present.filter_map(|name| new.column(name)).filter(|current| current.kind != kind)
+            {
                 let retyping = (self.retyped.entry(current.name.clone()))
                     .or_insert_with(|| Retyping { from: Vec::new(), to: current.kind.clone() });
                 push_type(&mut retyping.from, &kind);

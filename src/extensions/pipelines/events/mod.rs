@@ -20,7 +20,7 @@ pub use scales::Scales;
 pub(super) use sequence::{Sequence, sequence_of};
 pub use stand_in::{REMEDY, StandIns};
 pub use tombstones::Tombstones;
-pub use truncations::{Arrival, Truncations, advance_truncations};
+pub use truncations::{SequencedRecord, Truncations, advance_truncations};
 pub(super) use truncations::{
     is_raw_truncation_copy, is_transformed, is_truncation_copy, keep_source_position,
     truncation_key,

@@ -1,7 +1,7 @@
 //! Compares the events of one row by their position in the source's stream.
 
 use super::truncations::unframed;
-use super::{Action, Arrival, Event, Object};
+use super::{Action, Event, Object, SequencedRecord};
 use crate::record::Record;
 use std::cmp::Ordering;
 
@@ -12,7 +12,7 @@ pub(crate) fn sequence_of(record: &Record) -> (Action, Option<Sequence>) {
     let event = value.as_ref().and_then(|value| Event::of(value).ok().flatten());
     let plain = if record.value.is_some() { Action::Upsert } else { Action::Delete };
     let action = event.as_ref().map_or(plain, |event| event.action);
-    (action, Arrival::new(record, event.as_ref()).sequence())
+    (action, SequencedRecord::new(record, event.as_ref()).sequence())
 }
 
 /// An event's position, in a form that outlasts its record.
@@ -31,9 +31,10 @@ impl Sequence {
     /// `None` if the sequences do not tell which event is the earlier one.
     pub(crate) fn order(self, other: Self) -> Option<Ordering> {
         let order = match (self, other) {
-            (Self::Purlin(stream, lsn, count), Self::Purlin(other_stream, other_lsn, other_count)) => {
-                (stream == other_stream).then(|| (lsn, count).cmp(&(other_lsn, other_count)))
-            }
+            (
+                Self::Purlin(stream, lsn, count),
+                Self::Purlin(other_stream, other_lsn, other_count),
+            ) => (stream == other_stream).then(|| (lsn, count).cmp(&(other_lsn, other_count))),
             // LSNs start again in another database, and a clock can be set back.
             (Self::Lsn(position, time), Self::Lsn(other_position, other_time))
             | (Self::Clock(position, time), Self::Clock(other_position, other_time)) => {

@@ -70,7 +70,9 @@ impl<'a> Order<'a> {
 
     fn to_header(&self) -> Header {
         let (kind, (first, second)) = match self {
-            Self::Purlin(source_position) => (&*source_position.generation, source_position.sequence),
+            Self::Purlin(source_position) => {
+                (&*source_position.generation, source_position.sequence)
+            }
             Self::Lsn(mark) => ("", *mark),
             Self::Clock(mark) => ("@", *mark),
         };
@@ -91,7 +93,7 @@ fn clock(event: &Event<'_>) -> Option<Mark> {
 
 /// A record of a table, with what orders it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Arrival<'a> {
+pub struct SequencedRecord<'a> {
     record: &'a Record,
     order: Option<Order<'a>>,
     /// The connector's time and `source.ts_ms`. A truncation with an LSN has them too, since the
@@ -102,11 +104,12 @@ pub struct Arrival<'a> {
     is_truncation: bool,
 }
 
-impl<'a> Arrival<'a> {
+impl<'a> SequencedRecord<'a> {
     /// `event` is the record's value, unless that is a plain row or a tombstone.
     pub fn new(record: &'a Record, event: Option<&Event<'a>>) -> Self {
         let purlin_order = event.and_then(|event| event.source_position.clone()).map(Order::Purlin);
-        let order = purlin_order.or_else(|| Order::in_header(record)).or_else(|| Order::in_event(event?));
+        let order =
+            purlin_order.or_else(|| Order::in_header(record)).or_else(|| Order::in_event(event?));
         let truncation = event.filter(|event| event.action == Action::Truncate);
         let clock = match order {
             Some(Order::Clock(mark)) => Some(mark),
@@ -250,14 +253,17 @@ pub(crate) fn is_transformed(record: &Record) -> bool {
 
 /// Moves each of Debezium's truncations before the later events of its table in one write. `key`
 /// gives an item's table and record.
-pub fn advance_truncations<'a, T>(items: &mut [T], key: impl Fn(&T) -> (usize, &Arrival<'a>)) {
+pub fn advance_truncations<'a, T>(
+    items: &mut [T],
+    key: impl Fn(&T) -> (usize, &SequencedRecord<'a>),
+) {
     for index in 0..items.len() {
-        let (table, arrival) = key(&items[index]);
-        if !arrival.is_truncation || !arrival.record.has_other_partitions {
+        let (table, sequenced) = key(&items[index]);
+        if !sequenced.is_truncation || !sequenced.record.has_other_partitions {
             continue;
         }
-        let is_later = |(other, event): (usize, &Arrival<'a>)| {
-            other == table && event.record.has_other_partitions && event.follows(arrival)
+        let is_later = |(other, event): (usize, &SequencedRecord<'a>)| {
+            other == table && event.record.has_other_partitions && event.follows(sequenced)
         };
         if let Some(first) = items[..index].iter().position(|item| is_later(key(item))) {
             items[first..=index].rotate_right(1);
@@ -272,15 +278,15 @@ pub struct Truncations(pub BTreeMap<String, Mark>);
 
 impl Truncations {
     /// Whether a record is to be applied. An error is the record's fault, and changes nothing.
-    pub fn admit(&mut self, arrival: &Arrival<'_>) -> Result<bool, String> {
-        let Arrival { record, is_truncation, .. } = *arrival;
-        let Some((topic, index)) = record.origin.partition().filter(|_| arrival.needs_order())
+    pub fn admit(&mut self, sequenced: &SequencedRecord<'_>) -> Result<bool, String> {
+        let SequencedRecord { record, is_truncation, .. } = *sequenced;
+        let Some((topic, index)) = record.origin.partition().filter(|_| sequenced.needs_order())
         else {
             return Ok(true);
         };
-        match arrival.order {
+        match sequenced.order {
             Some(Order::Lsn(_) | Order::Clock(_)) => {
-                return self.admit_debezium(topic, index, arrival);
+                return self.admit_debezium(topic, index, sequenced);
             }
             None if is_truncation => {
                 return Err(format!(
@@ -290,7 +296,7 @@ impl Truncations {
             }
             _ => {}
         }
-        let position = arrival.purlin_position();
+        let position = sequenced.purlin_position();
         let time = (0, record.timestamp_ms.unwrap_or(0));
         let before = position.and_then(|source_position| self.get(&source_position.generation));
         let is_obsolete =
@@ -331,25 +337,25 @@ impl Truncations {
         &mut self,
         topic: &str,
         index: i32,
-        arrival: &Arrival<'_>,
+        sequenced: &SequencedRecord<'_>,
     ) -> Result<bool, String> {
-        let lsn = arrival.lsn();
-        let clock = arrival.clock;
+        let lsn = sequenced.lsn();
+        let clock = sequenced.clock;
         let lsn_key = format!("{topic}/lsn");
         let clock_key = format!("{topic}/clock");
         let is_obsolete = match lsn {
             Some(mark) => self.get(&lsn_key).is_some_and(|last| is_up_to(mark, last)),
-            None if self.is_surely_later(topic, arrival) => false,
-            None => self.is_obsolete_by_clock(topic, arrival)?,
+            None if self.is_surely_later(topic, sequenced) => false,
+            None => self.is_obsolete_by_clock(topic, sequenced)?,
         };
         if is_obsolete {
             return Ok(false);
         }
         let partition_key = |key: &str| format!("{key}/{index}");
-        if !self.admit_by_position(topic, index, arrival) {
+        if !self.admit_by_position(topic, index, sequenced) {
             return Ok(false);
         }
-        if !arrival.is_truncation {
+        if !sequenced.is_truncation {
             if let Some(mark) = lsn {
                 let latest = self.0.entry(partition_key(&lsn_key)).or_insert(mark);
                 *latest = std::cmp::max_by_key(*latest, mark, |(lsn, time_ms)| (*time_ms, *lsn));
@@ -359,13 +365,18 @@ impl Truncations {
             }
             return Ok(true);
         }
-        if self.partition_marks(&lsn_key).any(|(_, latest)| lsn.is_none_or(|mark| is_up_to(mark, *latest))) {
+        if self
+            .partition_marks(&lsn_key)
+            .any(|(_, latest)| lsn.is_none_or(|mark| is_up_to(mark, *latest)))
+        {
             return Err(would_delete("later rows"));
         }
         // After a crash, Debezium repeats a truncation with a new time, and then the later events.
         let is_repeat = |mark: Mark| self.get(&clock_key).is_some_and(|last| last.1 == mark.1);
         // What its own partition has delivered is earlier, whatever the clocks say.
-        for (_, latest) in self.partition_marks(&clock_key).filter(|(key, _)| **key != partition_key(&clock_key)) {
+        for (_, latest) in
+            self.partition_marks(&clock_key).filter(|(key, _)| **key != partition_key(&clock_key))
+        {
             match clock {
                 Some(mark) if latest.0 > mark.0 => return Err(would_delete("later rows")),
                 Some(mark) if is_surely_before(*latest, mark) => {}
@@ -375,9 +386,11 @@ impl Truncations {
         }
         self.0.extend(lsn.map(|mark| (lsn_key, mark)));
         if let Some(mark) = clock {
-            self.0.extend([(clock_key, mark), (format!("{topic}/origin"), arrival.origin())]);
+            self.0.extend([(clock_key, mark), (format!("{topic}/origin"), sequenced.origin())]);
         }
-        if let Some(position) = arrival.position.filter(|position| Some(*position) != self.position(topic)) {
+        if let Some(position) =
+            sequenced.position.filter(|position| Some(*position) != self.position(topic))
+        {
             self.0.insert(format!("{topic}/position"), (position.number, position.time_ms));
             self.0.extend(clock.map(|mark| (format!("{topic}/first"), mark)));
         }
@@ -392,18 +405,25 @@ impl Truncations {
 
     /// Whether the event follows the last truncation, even if Debezium sent that truncation again
     /// after the event.
-    fn is_surely_later(&self, topic: &str, arrival: &Arrival<'_>) -> bool {
-        let Some((position, last)) = arrival.position.zip(self.position(topic)) else { return false };
+    fn is_surely_later(&self, topic: &str, sequenced: &SequencedRecord<'_>) -> bool {
+        let Some((position, last)) = sequenced.position.zip(self.position(topic)) else {
+            return false;
+        };
         let sent = |mark: Option<Mark>| mark.map(|(handled_us, _)| handled_us);
         position.side_of(last) == Side::After
             && (position.number.min(last.number) > 0
-                || sent(arrival.clock) > sent(self.get(&format!("{topic}/first"))))
+                || sent(sequenced.clock) > sent(self.get(&format!("{topic}/first"))))
     }
 
     /// Drops the repeated events before the last truncation. A repeat of the truncation is dropped
     /// too, unless a row was applied that may precede it.
-    fn admit_by_position(&mut self, topic: &str, index: i32, arrival: &Arrival<'_>) -> bool {
-        let Some((position, last)) = arrival.position.zip(self.position(topic)) else {
+    fn admit_by_position(
+        &mut self,
+        topic: &str,
+        index: i32,
+        sequenced: &SequencedRecord<'_>,
+    ) -> bool {
+        let Some((position, last)) = sequenced.position.zip(self.position(topic)) else {
             return true;
         };
         let mark = (last.number, last.time_ms);
@@ -411,14 +431,15 @@ impl Truncations {
         match position.side_of(last) {
             Side::Before => return false,
             Side::After => {}
-            Side::Unclear if !arrival.is_truncation => {
+            Side::Unclear if !sequenced.is_truncation => {
                 self.0.insert(format!("{unclear_key}/{index}"), mark);
             }
             Side::Unclear => {
                 let is_repeat = position == last && last.time_ms > 0;
-                if is_repeat && self.partition_marks(&unclear_key).all(|(_, other)| *other != mark) {
-                    self.0.extend(arrival.clock.map(|clock| (format!("{topic}/clock"), clock)));
-                    self.0.insert(format!("{topic}/origin"), arrival.origin());
+                if is_repeat && self.partition_marks(&unclear_key).all(|(_, other)| *other != mark)
+                {
+                    self.0.extend(sequenced.clock.map(|clock| (format!("{topic}/clock"), clock)));
+                    self.0.insert(format!("{topic}/origin"), sequenced.origin());
                     return false;
                 }
             }
@@ -434,16 +455,20 @@ impl Truncations {
         })
     }
 
-    fn is_obsolete_by_clock(&self, topic: &str, arrival: &Arrival<'_>) -> Result<bool, String> {
-        let Some((mark, last)) = arrival.clock.zip(self.get(&format!("{topic}/clock"))) else {
+    fn is_obsolete_by_clock(
+        &self,
+        topic: &str,
+        sequenced: &SequencedRecord<'_>,
+    ) -> Result<bool, String> {
+        let Some((mark, last)) = sequenced.clock.zip(self.get(&format!("{topic}/clock"))) else {
             return Ok(false);
         };
-        let (partition, offset) = arrival.origin();
+        let (partition, offset) = sequenced.origin();
         match self.get(&format!("{topic}/origin")) {
             // The offsets start again if the topic is created again.
             Some(origin) if origin.0 == partition => Ok(offset < origin.1 && mark.0 <= last.0),
             _ if mark.0 > last.0 => Ok(false),
-            _ if is_surely_before(mark, last) || (arrival.is_truncation && mark == last) => {
+            _ if is_surely_before(mark, last) || (sequenced.is_truncation && mark == last) => {
                 Ok(true)
             }
             _ => Err(format!(
@@ -506,9 +531,9 @@ mod tests {
         Record { value: (op != "x").then(|| "{}".into()), ..record }
     }
 
-    fn arrival(record: &Record) -> Arrival<'_> {
+    fn sequenced(record: &Record) -> SequencedRecord<'_> {
         let value = Object::parse(record.value.as_deref().unwrap_or(b"{}")).expect("an object");
-        Arrival::new(record, Event::of(&value).expect("valid").as_ref())
+        SequencedRecord::new(record, Event::of(&value).expect("valid").as_ref())
     }
 
     #[test]
@@ -554,7 +579,7 @@ mod tests {
             ("1 c @ 3 3, 0 t + 5 5, 1 c @ 4 4, 1 c @ 8 8, 0 t + 7 7, 0 t + 9 9", "++-+!+"),
         ] {
             let mut state = Truncations::default();
-            let classify = |text| match state.admit(&arrival(&record(text))) {
+            let classify = |text| match state.admit(&sequenced(&record(text))) {
                 Ok(true) => '+',
                 Ok(false) => '-',
                 Err(_) => '!',
@@ -574,13 +599,13 @@ mod tests {
             cases.into_iter().flat_map(|case| [(case, "-"), (case, "@")])
         {
             let records = ["1 c - 4 4", "1 c - 6 6", "0 t - 5 5"];
-            let records =
-                records.map(|text| Record { has_other_partitions, ..record(&text.replace('-', kind)) });
-            let mut arrivals = records.each_ref().map(arrival);
+            let records = records
+                .map(|text| Record { has_other_partitions, ..record(&text.replace('-', kind)) });
+            let mut arrivals = records.each_ref().map(sequenced);
             let mut state = Truncations::default();
-            advance_truncations(&mut arrivals, |arrival| (0, arrival));
-            assert!(arrivals.iter().all(|arrival| state.admit(arrival) == Ok(true)));
-            assert_eq!(arrivals.map(|arrival| arrival.record.timestamp_ms), expected.map(Some));
+            advance_truncations(&mut arrivals, |sequenced| (0, sequenced));
+            assert!(arrivals.iter().all(|sequenced| state.admit(sequenced) == Ok(true)));
+            assert_eq!(arrivals.map(|sequenced| sequenced.record.timestamp_ms), expected.map(Some));
         }
     }
 
@@ -591,17 +616,17 @@ mod tests {
             let partition = record.origin.partition().expect("a partition").1;
             record.origin = Origin::Topic { topic: "t".into(), partition, offset };
         }
-        let mut arrivals = records.each_ref().map(arrival);
+        let mut arrivals = records.each_ref().map(sequenced);
         let mut state = Truncations::default();
-        advance_truncations(&mut arrivals, |arrival| (0, arrival));
+        advance_truncations(&mut arrivals, |sequenced| (0, sequenced));
         let applied =
-            arrivals.iter().filter(|arrival| state.admit(arrival).expect("no bad record"));
-        assert!(applied.map(|arrival| arrival.origin().1).eq([2, 0, 3]));
+            arrivals.iter().filter(|sequenced| state.admit(sequenced).expect("no bad record"));
+        assert!(applied.map(|sequenced| sequenced.origin().1).eq([2, 0, 3]));
     }
 
     #[test]
     fn a_truncation_needs_no_order_in_the_only_partition() {
         let record = Record { has_other_partitions: false, ..record("0 t ? 0 0") };
-        assert_eq!(Truncations::default().admit(&arrival(&record)), Ok(true));
+        assert_eq!(Truncations::default().admit(&sequenced(&record)), Ok(true));
     }
 }

@@ -85,6 +85,10 @@ impl Archive {
         }
         file.set_modified(self.metadata.modified()?)?;
         let handle = Handle { file: Arc::new(file), entry: self.entry.clone(), was_match: false };
-        Ok(DiscoveredFile { archive: Some(self.key()), is_unpacked: true, ..DiscoveredFile::new(handle)? })
+        Ok(DiscoveredFile {
+            archive: Some(self.key()),
+            is_unpacked: true,
+            ..DiscoveredFile::new(handle)?
+        })
     }
 }

@@ -97,7 +97,9 @@ impl Listing {
     fn add_predecessors(&mut self, link: &Path, target: &Path, names: &[String]) {
         let target_name = target.file_name().unwrap_or_default().to_string_lossy();
         let later = &names[names.partition_point(|name| **name <= *target_name)..];
-        for (name, rest) in later.iter().map_while(|name| Some((name, name.strip_prefix(&*target_name)?))) {
+        for (name, rest) in
+            later.iter().map_while(|name| Some((name, name.strip_prefix(&*target_name)?)))
+        {
             let suffix = rest.strip_suffix(".gz").unwrap_or(rest);
             if is_suffix(suffix) {
                 let mut path = link.as_os_str().to_owned();

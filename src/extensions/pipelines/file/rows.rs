@@ -126,7 +126,8 @@ impl Rows {
         end_state: EndState,
     ) -> Result<(Vec<Record>, usize), String> {
         self.remainder = Remainder::Nothing;
-        let (records, count) = self.read(buffer, position, options, end_state == EndState::Final)?;
+        let (records, count) =
+            self.read(buffer, position, options, end_state == EndState::Final)?;
         if count > 0 || matches!(end_state, EndState::Unknown | EndState::Final) {
             self.warn(position);
             return Ok((records, count));
@@ -171,7 +172,8 @@ impl Rows {
         self.reader.take_if(|_| offset == 0);
         let is_continued =
             self.reader.as_ref().is_some_and(|reader| !reader.is_between_lines(before, new));
-        let resent_bytes = if is_continued { position.open_bytes.min(self.open_row.len()) } else { 0 };
+        let resent_bytes =
+            if is_continued { position.open_bytes.min(self.open_row.len()) } else { 0 };
         let raw = if resent_bytes > 0 {
             [&self.open_row[..resent_bytes], new].concat().into()
         } else {

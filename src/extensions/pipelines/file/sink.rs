@@ -117,9 +117,9 @@ impl SinkConnector for FileSink {
             let _lock = sink.lock()?;
             // A file that has been changed since is left as it is.
             let _ = sink.truncate(&sink.path, &state);
-            ["offsets", "lock"].into_iter().map(|kind| sink.sidecar_path(kind)).try_for_each(|path| {
-                fs::remove_file(&path).map_err(|error| failure("remove", &path, &error))
-            })
+            ["offsets", "lock"].into_iter().map(|kind| sink.sidecar_path(kind)).try_for_each(
+                |path| fs::remove_file(&path).map_err(|error| failure("remove", &path, &error)),
+            )
         }))
     }
 }

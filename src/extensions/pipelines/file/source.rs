@@ -108,7 +108,8 @@ impl SourceConnector for FileSource {
                 }
             }
             let follower = Follower::open(options, report, committed, open_files)?;
-            let source = OpenFileSource { follower: Arc::new(Mutex::new(follower)), idle_until: None };
+            let source =
+                OpenFileSource { follower: Arc::new(Mutex::new(follower)), idle_until: None };
             Ok(Box::new(source) as Box<dyn Source>)
         }))
     }

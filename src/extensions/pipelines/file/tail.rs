@@ -179,7 +179,8 @@ impl Tail {
         // two.
         let start = mark.offset - mark.window() as u64;
         let buffer = position::read(&self.file, start, mark.window() + count)?;
-        let is_valid = !self.was_empty_at_listing() && mark.is_continued_by(&buffer) && self.is_intact()?;
+        let is_valid =
+            !self.was_empty_at_listing() && mark.is_continued_by(&buffer) && self.is_intact()?;
         Ok(is_valid.then(|| buffer.into()))
     }
 
@@ -218,7 +219,8 @@ impl Tail {
             self.written_at = Instant::now();
         }
         // The writer may have finished the row and left, since `rest` was read.
-        Ok(!self.awaits_writer && (!is_open_row || FileStamp::of(&self.file.metadata()?) == self.stamp))
+        Ok(!self.awaits_writer
+            && (!is_open_row || FileStamp::of(&self.file.metadata()?) == self.stamp))
     }
 
     /// Whether a change has not been compared with what was read.
@@ -269,7 +271,8 @@ impl Tail {
                         true => EndState::Stable,
                     };
                     let resumed = self.rows.resume(&self.file, &before, options)?;
-                    match resumed.and_then(|()| self.rows.split(&buffer, &before, options, end_state))
+                    match resumed
+                        .and_then(|()| self.rows.split(&buffer, &before, options, end_state))
                     {
                         // The rest of the file cannot be read, because the end of such a row is
                         // unknown.

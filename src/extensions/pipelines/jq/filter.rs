@@ -4,7 +4,7 @@ use super::Program;
 use bytes::Bytes;
 use jaq_json::{Num, Val};
 use purlin_base::encoding::without_bom;
-use purlin_records::jq::numbers::{self, Reading, Subject};
+use purlin_records::jq::numbers::{self, Subject, TextOptions};
 use purlin_records::jq::program::{self, Compiled, evaluate};
 use std::io::Write as _;
 
@@ -68,7 +68,7 @@ impl Filters {
             None => input.key.clone().map(Val::utf8_str),
         };
         let Some(parsed) = parsed else { return Ok(0) };
-        let reading = Reading {
+        let reading = TextOptions {
             has_declared: !input.numbers.is_empty(),
             has_cells: self.has_cells,
             wants_warning: warning.is_none(),

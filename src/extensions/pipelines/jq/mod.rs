@@ -16,7 +16,7 @@ use super::settings::Settings;
 use crate::limits::connect as limits;
 use columns::NamedColumns;
 use purlin_records::jq::frame;
-use purlin_records::jq::process::{Ended, Process};
+use purlin_records::jq::process::{ExitCause, Process};
 use purlin_records::jq::program::member_names;
 use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
@@ -140,12 +140,12 @@ impl Transform {
                 self.process = Some(process);
                 response
             }
-            Err(Ended::ByFilter(cause)) if is_isolating => {
+            Err(ExitCause::FilterLimit(cause)) if is_isolating => {
                 self.records_to_isolate = 0;
                 let bad = input.pop_front().map(|bad| Record { fault: Some(cause.into()), ..bad });
                 return Ok(Vec::from_iter(bad));
             }
-            Err(Ended::Otherwise(cause)) if is_isolating => {
+            Err(ExitCause::Other(cause)) if is_isolating => {
                 return Err(Error::Outage(format!("the jq process ended: {cause}")));
             }
             Err(_) => {

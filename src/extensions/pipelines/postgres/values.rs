@@ -111,7 +111,9 @@ impl Format {
         documents: JsonColumnForm,
     ) -> Result<Option<Cow<'_, str>>, String> {
         let documents = match documents {
-            JsonColumnForm::Either if self.kind == Kind::Json && self.has_quoted_documents(json) => {
+            JsonColumnForm::Either
+                if self.kind == Kind::Json && self.has_quoted_documents(json) =>
+            {
                 JsonColumnForm::Quoted
             }
             JsonColumnForm::Either => JsonColumnForm::Inline,
@@ -327,7 +329,8 @@ mod tests {
 
             let array = serde_json::value::to_raw_value(&[Some(text()), None, Some(text())]);
             let array = array.expect("strings serialize");
-            let literal = format.text(&array, JsonColumnForm::Quoted).expect("valid").expect("not null");
+            let literal =
+                format.text(&array, JsonColumnForm::Quoted).expect("valid").expect("not null");
             assert_eq!(json(format, literal.as_bytes()), array.get());
         }
     }

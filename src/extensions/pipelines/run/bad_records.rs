@@ -47,7 +47,8 @@ impl Runner {
             let lengths = records.into_iter().map(|record| (runs.add(record), record));
             lengths.max_by_key(|(length, _)| *length)
         });
-        let Some((length, last)) = longest.filter(|(length, _)| *length >= limits::BAD_RUN_WARNING_LENGTH)
+        let Some((length, last)) =
+            longest.filter(|(length, _)| *length >= limits::BAD_RUN_WARNING_LENGTH)
         else {
             return;
         };

@@ -20,11 +20,11 @@ use crate::error::Error;
 use crate::limits::connect as limits;
 use crate::pipeline::TopicSource;
 use crate::record::Record;
-use crate::report::{Report, CommitStats};
-use purlin_client_core::admin::TopicPartition;
+use crate::report::{CommitStats, Report};
 use purlin_base::env::clock::{Clock as _, SystemClock};
 use purlin_base::types::{LeaderEpoch, Offset};
 use purlin_client_core::Cluster;
+use purlin_client_core::admin::TopicPartition;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -78,7 +78,8 @@ pub(super) async fn run(
         Reader::open(&attempt, source, Mode::Alone).await?;
         Box::pin(DeadLetters::probe(&attempt, sent)).await?;
     }
-    let mut sink = connector.open(&context).await.map_err(|error| report.mark_sink_failing(error))?;
+    let mut sink =
+        connector.open(&context).await.map_err(|error| report.mark_sink_failing(error))?;
     let dead_letters = DeadLetters::open(&attempt, sent).await?;
     let mode = if connector.is_shared() { Mode::Shared } else { Mode::Alone };
     let reader = Reader::open(&attempt, source, mode).await?;
@@ -259,7 +260,8 @@ impl Export<'_> {
     async fn gather(&mut self, input: &mut VecDeque<Record>, due: Instant) -> Result<(), Error> {
         let end = if self.sink.wants_commit() { due } else { due.min(Instant::now() + ROUND_MAX) };
         let mut free = limits::WRITE_BYTES;
-        let slice = if self.attempt.runner.options.exit_at_end { END_POLL_INTERVAL } else { POLL_INTERVAL };
+        let slice =
+            if self.attempt.runner.options.exit_at_end { END_POLL_INTERVAL } else { POLL_INTERVAL };
         while free > 0 {
             let slice_end = end.min(Instant::now() + slice);
             let known = input.len();
@@ -328,7 +330,9 @@ impl Export<'_> {
                 Some(basis) => basis.partitions,
                 None => self.initial_partition_count(&partition).await?,
             };
-            if partition.index < initial_partition_count && next.is_none_or(|next| next == Offset::ZERO) {
+            if partition.index < initial_partition_count
+                && next.is_none_or(|next| next == Offset::ZERO)
+            {
                 unread_partitions.push(topic_partition.clone());
             }
             let next = match next {
@@ -415,9 +419,13 @@ impl Export<'_> {
                 !topic_partition
                     .is_some_and(|(name, index)| **name == *topic && claimed.contains_key(&index))
             });
-            let validated = forks::validate_positions(&self.attempt, self.source, &topic, &claimed).await?;
+            let validated =
+                forks::validate_positions(&self.attempt, self.source, &topic, &claimed).await?;
             is_complete &= validated.len() == claimed.len();
-            if validated.iter().any(|(index, (position, _))| position.offset != claimed[index].offset) {
+            if validated
+                .iter()
+                .any(|(index, (position, _))| position.offset != claimed[index].offset)
+            {
                 self.commit().await?;
                 self.order.iter_mut().for_each(KeyOrder::reset);
             }
@@ -484,7 +492,8 @@ impl Export<'_> {
         positions: &Offsets,
         input_before: usize,
     ) -> Result<(), Error> {
-        let mut work = self.pending.as_ref().map_or_else(CommitStats::default, |pending| pending.work);
+        let mut work =
+            self.pending.as_ref().map_or_else(CommitStats::default, |pending| pending.work);
         let mut stop = None;
         let advances = loop {
             self.superseded.remove_from(&mut output);
@@ -570,7 +579,10 @@ impl Export<'_> {
         for Advance { partition, to, .. } in &advances {
             if let Some(claim) = self.claim_of(partition) {
                 (claim.stored, claim.committed, claim.is_dirty) = (Some(*to), *to, false);
-                claim.ancestor_partitions.iter_mut().for_each(|ancestor_partition| ancestor_partition.advanced(*to));
+                claim
+                    .ancestor_partitions
+                    .iter_mut()
+                    .for_each(|ancestor_partition| ancestor_partition.advanced(*to));
             }
         }
         let offsets: Offsets = self
@@ -606,7 +618,12 @@ impl Export<'_> {
                     to,
                     basis: claim.basis(),
                 });
-                advances.extend(claim.ancestor_partitions.iter().filter_map(|ancestor_partition| ancestor_partition.advance(to)));
+                advances.extend(
+                    claim
+                        .ancestor_partitions
+                        .iter()
+                        .filter_map(|ancestor_partition| ancestor_partition.advance(to)),
+                );
             }
         }
         advances

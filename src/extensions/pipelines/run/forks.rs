@@ -70,7 +70,9 @@ impl SinkPosition {
     fn epoch_to_validate(self, current: LeaderEpoch) -> Option<LeaderEpoch> {
         match self.evidence {
             OffsetEvidence::Epoch(epoch) if reader::needs_validation(epoch, current) => Some(epoch),
-            OffsetEvidence::Missing if current.0 >= EPOCH_GAP => Some(LeaderEpoch(current.0 - EPOCH_JUMP)),
+            OffsetEvidence::Missing if current.0 >= EPOCH_GAP => {
+                Some(LeaderEpoch(current.0 - EPOCH_JUMP))
+            }
             _ => None,
         }
     }
@@ -79,7 +81,11 @@ impl SinkPosition {
         let is_past_end = log.end.is_some_and(|end| self.offset > end);
         match log.fork {
             Some(NO_LIMIT) if is_past_end => ResumeAction::Wait,
-            Some(fork) if fork < self.offset && self.evidence == OffsetEvidence::Missing && !is_past_end => {
+            Some(fork)
+                if fork < self.offset
+                    && self.evidence == OffsetEvidence::Missing
+                    && !is_past_end =>
+            {
                 ResumeAction::Unverified(fork)
             }
             Some(fork) if fork < self.offset => ResumeAction::Rewind(fork),
@@ -94,7 +100,9 @@ impl SinkPosition {
     /// the last record would later show a false fork.
     fn next_epoch(self, current: LeaderEpoch) -> LeaderEpoch {
         match self.evidence {
-            OffsetEvidence::Epoch(epoch) if !reader::is_epoch_jump(current, epoch) => epoch.max(current),
+            OffsetEvidence::Epoch(epoch) if !reader::is_epoch_jump(current, epoch) => {
+                epoch.max(current)
+            }
             _ => current,
         }
     }
@@ -104,7 +112,9 @@ impl SinkPosition {
     pub(super) fn supersedes(self, old: Self) -> bool {
         match (self.evidence, old.evidence) {
             _ if self.offset != old.offset => true,
-            (OffsetEvidence::Epoch(new), OffsetEvidence::Epoch(old)) => new.0.abs_diff(old.0) > EPOCH_JUMP as u32,
+            (OffsetEvidence::Epoch(new), OffsetEvidence::Epoch(old)) => {
+                new.0.abs_diff(old.0) > EPOCH_JUMP as u32
+            }
             _ => true,
         }
     }
@@ -163,7 +173,8 @@ pub(super) async fn validate_positions(
                     published = Some(Admin::new(attempt.cluster.clone()).committed(&group).await?);
                 }
                 // A mirror copies the group's offsets only up to the fork.
-                let group_offset = published.as_ref().and_then(|all| all.get(&(topic.to_owned(), index)));
+                let group_offset =
+                    published.as_ref().and_then(|all| all.get(&(topic.to_owned(), index)));
                 if group_offset.is_none_or(|group_offset| group_offset.offset <= fork) {
                     let reason = format!(
                         "{topic}-{index} was cut over at offset {fork}, and the sink's offset has no \
@@ -197,7 +208,10 @@ pub(super) async fn validate_positions(
             );
             accept_unproven(source, &reason, "use the mirror until it has failed back")?;
         }
-        results.insert(index, (SinkPosition { offset, evidence: OffsetEvidence::Epoch(epoch) }, log.epoch));
+        results.insert(
+            index,
+            (SinkPosition { offset, evidence: OffsetEvidence::Epoch(epoch) }, log.epoch),
+        );
     }
     Ok(results)
 }
@@ -212,7 +226,9 @@ async fn describe_logs(
     let lookup =
         Lookup { cluster, topic, isolation: Isolation::ReadUncommitted, accepts_read_only: true };
     let led_partitions = lookup.by_leader(positions.keys().copied());
-    let requests = led_partitions.iter().map(|(node, led_partitions)| best_effort(query(lookup, *node, led_partitions, positions)));
+    let requests = led_partitions
+        .iter()
+        .map(|(node, led_partitions)| best_effort(query(lookup, *node, led_partitions, positions)));
     let mut logs = BTreeMap::new();
     for results in join_all(requests).await.into_iter().flatten() {
         logs.extend(unless_transient(results)?.into_iter().flatten());
@@ -235,7 +251,8 @@ async fn query(
         Some(reader::epoch_row(index, epoch, positions[&index].epoch_to_validate(epoch)?))
     });
     let forks = epoch_ends(lookup.cluster, node, lookup.topic, rows.collect()).await?;
-    let mut starts = BTreeMap::of(lookup.at_leader(node, led_partitions, OffsetQuery::Earliest).await?);
+    let mut starts =
+        BTreeMap::of(lookup.at_leader(node, led_partitions, OffsetQuery::Earliest).await?);
     let mut ends = BTreeMap::of(lookup.at_leader(node, led_partitions, OffsetQuery::Latest).await?);
     let mut logs = Vec::new();
     for &(index, epoch) in led_partitions {
@@ -292,7 +309,8 @@ mod tests {
     use super::*;
 
     fn at(offset: i64, epoch: Option<i32>) -> SinkPosition {
-        let evidence = epoch.map_or(OffsetEvidence::Missing, |epoch| OffsetEvidence::Epoch(LeaderEpoch(epoch)));
+        let evidence = epoch
+            .map_or(OffsetEvidence::Missing, |epoch| OffsetEvidence::Epoch(LeaderEpoch(epoch)));
         SinkPosition { offset: Offset(offset), evidence }
     }
 

@@ -112,7 +112,11 @@ mod tests {
             end: Some(Offset(end)),
         });
         let period = PartitionAdditions::of("5;8,4", 3).period(&all_bounds);
-        (period.count, period.ends.map(|ends| ends.iter().map(|end| end.0).collect()), period.is_mixed)
+        (
+            period.count,
+            period.ends.map(|ends| ends.iter().map(|end| end.0).collect()),
+            period.is_mixed,
+        )
     }
 
     #[test]

@@ -8,9 +8,9 @@ use super::reader::{Offsets, Reader};
 use crate::error::Error;
 use crate::pipeline::TopicSource;
 use crate::store::{self, Entry, OFFSET_PREFIX, View};
-use purlin_client_core::admin::TopicPartition;
 use purlin_base::types::Offset;
 use purlin_base::types::version::Feature;
+use purlin_client_core::admin::TopicPartition;
 use purlin_client_core::{Admin, ProducerRecord};
 use serde::{Deserialize, Serialize};
 

@@ -19,15 +19,15 @@ use crate::limits::connect as limits;
 use crate::origin::Origin;
 use crate::pipeline::TopicSource;
 use crate::record::Record;
-use crate::report::{State, Stuck, StuckRecord, CommitStats};
+use crate::report::{CommitStats, State, Stuck, StuckRecord};
 use crate::store;
 use crate::webhook::{Endpoint, PostOutcome, Schedule, Webhook, Window};
 use futures::future::BoxFuture;
 use futures::stream::{FuturesUnordered, StreamExt as _};
-use purlin_client_core::consumer::AssignedPartition;
 use purlin_base::env::spawn;
 use purlin_base::types::Offset;
 use purlin_client_core::Producer;
+use purlin_client_core::consumer::AssignedPartition;
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
@@ -201,14 +201,20 @@ impl WebhookSender<'_> {
             let is_revoking = if is_stalled || Instant::now() >= due {
                 self.commit().await?;
                 is_at_end = self.reader.do_periodic_work().await?;
-                if is_at_end && self.uncommitted.window.is_empty() && self.uncommitted.input.is_empty() {
+                if is_at_end
+                    && self.uncommitted.window.is_empty()
+                    && self.uncommitted.input.is_empty()
+                {
                     return Ok(());
                 }
                 due = Instant::now() + runner.pipeline.commit_interval;
                 self.reader.idle()?
             } else {
-                let wake =
-                    self.uncommitted.schedule.next_wake().map_or(due, |at| due.min(self.began + at));
+                let wake = self
+                    .uncommitted
+                    .schedule
+                    .next_wake()
+                    .map_or(due, |at| due.min(self.began + at));
                 tokio::select! {
                     biased;
                     () = shutdown.wait() => false,
@@ -270,7 +276,8 @@ impl WebhookSender<'_> {
             let now = self.began.elapsed();
             while stop.is_ok()
                 && (bad.is_empty() || self.dead_letters.is_some())
-                && let Some(number) = self.uncommitted.schedule.start(&mut self.uncommitted.window, now)
+                && let Some(number) =
+                    self.uncommitted.schedule.start(&mut self.uncommitted.window, now)
             {
                 if self.uncommitted.window.record(number).fault.is_none() {
                     self.request(number);
@@ -328,8 +335,10 @@ impl WebhookSender<'_> {
             }
             PostOutcome::Bad { cause, quote } => (cause.clone(), cause + &quote, true),
             PostOutcome::Outage(cause, wait) | PostOutcome::Throttled(cause, wait) => {
-                let attempts_used = schedule.failed(number, shorten(&cause), wait, is_throttled, now);
-                let Some(attempts) = self.webhook.attempts.filter(|attempts| attempts_used >= *attempts)
+                let attempts_used =
+                    schedule.failed(number, shorten(&cause), wait, is_throttled, now);
+                let Some(attempts) =
+                    self.webhook.attempts.filter(|attempts| attempts_used >= *attempts)
                 else {
                     self.report_failure(number, &cause);
                     return Ok(());
@@ -386,7 +395,10 @@ impl WebhookSender<'_> {
         let cause = format!("{}: {cause}", self.uncommitted.window.record(number).origin);
         self.attempt.runner.context.report.failed(State::Retrying, &cause);
         if Instant::now() >= self.warning_due {
-            purlin_base::warn!("{cause}; records to retry: {}", self.uncommitted.schedule.failing().len());
+            purlin_base::warn!(
+                "{cause}; records to retry: {}",
+                self.uncommitted.schedule.failing().len()
+            );
             self.warning_due = Instant::now() + WARNING_INTERVAL;
         }
     }
@@ -442,8 +454,10 @@ impl WebhookSender<'_> {
     }
 
     fn forget(&mut self) {
-        let UncommittedRecords { suspended, .. } =
-            std::mem::replace(&mut self.uncommitted, UncommittedRecords::new(self.webhook, self.partitions));
+        let UncommittedRecords { suspended, .. } = std::mem::replace(
+            &mut self.uncommitted,
+            UncommittedRecords::new(self.webhook, self.partitions),
+        );
         suspended.iter().for_each(|topic_partition| self.reader.resume(topic_partition));
         self.attempt.runner.context.report.update(|status| status.stuck = Some(Stuck::default()));
         self.reader.rewind();

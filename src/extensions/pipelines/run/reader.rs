@@ -10,9 +10,9 @@ use crate::origin::Origin;
 use crate::pipeline::TopicSource;
 use crate::record::Record;
 use crate::store;
+use purlin_base::types::{Offset, TopicId};
 use purlin_client_core::admin::TopicPartition;
 use purlin_client_core::consumer::AssignedPartition;
-use purlin_base::types::{Offset, TopicId};
 use purlin_client_core::consumer::{Batch, Isolation, Lookup, OffsetQuery, list_offsets};
 use purlin_client_core::group::Next;
 use purlin_client_core::{
@@ -87,7 +87,8 @@ impl Reader {
             if exit_at_end {
                 let log_starts = attempt.log_starts(name).await?;
                 ends.extend(ends_after(&cluster, name, &log_starts).await?);
-                starts.extend(log_starts.into_iter().map(|(index, at)| ((name.clone(), index), at)));
+                starts
+                    .extend(log_starts.into_iter().map(|(index, at)| ((name.clone(), index), at)));
             }
         }
         let mut consumer = ConsumerOptions {
@@ -154,7 +155,8 @@ impl Reader {
                     let known = into.len();
                     let count = self.partition_count(&batch.place().0);
                     bytes += append(into, batch)?;
-                    into.range_mut(known..).for_each(|record| record.has_other_partitions = count > 1);
+                    into.range_mut(known..)
+                        .for_each(|record| record.has_other_partitions = count > 1);
                 }
                 Next::Revoking => is_revoking = true,
                 Next::End => break,

@@ -112,7 +112,9 @@ async fn starts_near(
         }
     }
     for (partition, (start, end)) in bounds {
-        starts.entry(partition).and_modify(|at| *at = Offset((*at).min(end).0 - rewind_by).max(start));
+        starts
+            .entry(partition)
+            .and_modify(|at| *at = Offset((*at).min(end).0 - rewind_by).max(start));
     }
     Some(starts)
 }

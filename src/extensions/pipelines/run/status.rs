@@ -123,7 +123,8 @@ impl Shared {
         // letters again.
         let same_route =
             statuses.values().filter(|old| old.source == own.source && old.sink == own.sink);
-        if let Some(last) = same_route.max_by_key(|old| (old.instance == own.instance, old.updated_ms))
+        if let Some(last) =
+            same_route.max_by_key(|old| (old.instance == own.instance, old.updated_ms))
             && own.commits == 0
         {
             report.update(|status| status.bad_runs.clone_from(&last.bad_runs));

@@ -10,14 +10,14 @@ use super::reader::Offsets;
 use crate::error::Error;
 use crate::limits::connect as limits;
 use crate::record::Record;
-use purlin_client_core::admin::TopicPartition;
 use purlin_admin_api::tags::{HORIZON_TAG, TOMBSTONES_TAG};
 use purlin_base::protocol::ErrorCode;
 use purlin_base::types::bounds::Tombstones;
 use purlin_base::types::{NodeId, Offset};
 use purlin_client_core::Cluster;
+use purlin_client_core::admin::TopicPartition;
 use purlin_client_core::cluster::Retry;
-use purlin_client_core::requests::{self, Led};
+use purlin_client_core::requests::{self, PartitionWithEpoch};
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
@@ -69,7 +69,7 @@ async fn query_once(
     topic_partitions: &[TopicPartition],
 ) -> Result<BTreeMap<TopicPartition, Tombstones>, purlin_client_core::Error> {
     let what = "asking for removed tombstones";
-    let mut by_leader = BTreeMap::<NodeId, Vec<Led<'_>>>::new();
+    let mut by_leader = BTreeMap::<NodeId, Vec<PartitionWithEpoch<'_>>>::new();
     for (topic, index) in topic_partitions {
         let leaderless =
             || purlin_client_core::Error::refused(what, ErrorCode::LeaderNotAvailable, None);
@@ -78,7 +78,8 @@ async fn query_once(
     }
     let mut reports = BTreeMap::new();
     for (node, led_partitions) in by_leader {
-        let mut request = requests::list_offsets(&led_partitions, EARLIEST, limits::BEST_EFFORT_MS as i32);
+        let mut request =
+            requests::list_offsets(&led_partitions, EARLIEST, limits::BEST_EFFORT_MS as i32);
         request.unknown_tagged_fields.push(HORIZON_TAG, bytes::Bytes::new());
         for topic in cluster.broker(node).await?.call(&request).await?.topics {
             for row in topic.partitions {
@@ -105,7 +106,9 @@ pub(super) fn unneeded_below(
         |ends: &&Vec<Offset>| ends.iter().zip(starts).any(|(end, start)| start < end);
     match partition_additions.additions().iter().find(reads_before) {
         Some(ends) => reported.applied_below.min(ends.get(index).copied().unwrap_or_default()),
-        None if partition_additions.has_grown() && partition_additions.additions().is_empty() => Offset::ZERO,
+        None if partition_additions.has_grown() && partition_additions.additions().is_empty() => {
+            Offset::ZERO
+        }
         None => reported.applied_below,
     }
 }
@@ -143,7 +146,9 @@ mod tests {
         let reported = Tombstones { removed_below: Offset(20), applied_below: Offset(30) };
         let needless = |ends, starts: [i64; 3]| {
             let partition_additions = PartitionAdditions::of(ends, 3);
-            [0, 1, 2].map(|index| unneeded_below(reported, &partition_additions, &starts.map(Offset), index).0)
+            [0, 1, 2].map(|index| {
+                unneeded_below(reported, &partition_additions, &starts.map(Offset), index).0
+            })
         };
         assert_eq!(needless("", [0; 3]), [30; 3]);
         assert_eq!(needless("5;8,40", [0; 3]), [5, 0, 0]);

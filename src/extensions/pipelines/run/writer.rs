@@ -12,7 +12,7 @@ use crate::origin::Origin;
 use crate::pipeline::TopicSink;
 use crate::record::Record;
 use crate::report::Counts;
-use crate::retention::{TopicRetention, Sources};
+use crate::retention::{Sources, TopicRetention};
 use crate::topics::{self, Topic};
 use bytes::Bytes;
 use purlin_base::env::clock::{Clock as _, SystemClock};
@@ -97,7 +97,11 @@ async fn load_sources(attempt: &Attempt<'_>) -> Result<Sources, Error> {
 
 /// Returns the partitions that get an event about all keys, such as a truncation, or `None` for any
 /// other record. The event must precede the later events in each of them.
-fn broadcast_partitions(attempt: &Attempt<'_>, record: &Record, count: usize) -> Option<Range<i32>> {
+fn broadcast_partitions(
+    attempt: &Attempt<'_>,
+    record: &Record,
+    count: usize,
+) -> Option<Range<i32>> {
     let all = 0..count as i32;
     let transform = attempt.runner.pipeline.transform.as_ref();
     // A transform may have made a row of it, under the same key.
@@ -308,7 +312,8 @@ impl<'a> Targets<'a> {
             Some(topic) => Some(TopicRetention::load(attempt.cluster, topic).await?),
             None => None,
         };
-        let short_retention_topic = short_retention_topic.filter(|target| sources.retain_longer_than(target));
+        let short_retention_topic =
+            short_retention_topic.filter(|target| sources.retain_longer_than(target));
         Ok(Self {
             sink,
             sources,
@@ -321,7 +326,11 @@ impl<'a> Targets<'a> {
 
     /// See [`Sources::first_expired`]. Only the records of a topic have timestamps.
     fn first_expired(&self, records: &[Record]) -> Option<(usize, Error)> {
-        self.sources.first_expired(self.short_retention_topic.as_ref()?, records, SystemClock.now().0)
+        self.sources.first_expired(
+            self.short_retention_topic.as_ref()?,
+            records,
+            SystemClock.now().0,
+        )
     }
 
     /// Opens a table's topic before its first record.

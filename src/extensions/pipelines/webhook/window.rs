@@ -10,8 +10,8 @@
 use crate::origin::Origin;
 use crate::record::Record;
 use bytes::Bytes;
-use purlin_client_core::consumer::AssignedPartition;
 use purlin_base::types::Offset;
+use purlin_client_core::consumer::AssignedPartition;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// While all records together take less memory than this, any partition may add more.
@@ -236,8 +236,8 @@ fn copy_bytes(record: &mut Record) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::sync::Arc;
     use purlin_base::env::rng::Seeded;
+    use std::sync::Arc;
 
     fn record(key: u8, offset: u64, bytes: usize) -> Record {
         let origin =
@@ -309,6 +309,8 @@ mod tests {
         while let Some(number) = window.start() {
             window.finish(number);
         }
-        assert!(window.remove_finished(|_| ()).is_empty() && window.should_resume(&topic_partition(0)));
+        assert!(
+            window.remove_finished(|_| ()).is_empty() && window.should_resume(&topic_partition(0))
+        );
     }
 }

@@ -80,7 +80,11 @@ impl Rewriter {
     /// transaction.
     fn map_producer_id(&self, id: ProducerId) -> ProducerId {
         let original_id = ProducerId(id.0 & !RESTORED_PRODUCER_MIN.0);
-        if self.open.contains_key(&original_id) { original_id } else { ProducerId(id.0 | RESTORED_PRODUCER_MIN.0) }
+        if self.open.contains_key(&original_id) {
+            original_id
+        } else {
+            ProducerId(id.0 | RESTORED_PRODUCER_MIN.0)
+        }
     }
 
     /// Adds verified batches while the output stays within `bytes_max`, but always one if the
@@ -120,7 +124,7 @@ impl Rewriter {
             }
         } else if !is_key {
             header.attributes &= !BatchHeader::TRANSACTIONAL_BIT;
-            header.disown();
+            header.strip_producer_id();
         }
         self.emit(&header, &batch[BatchHeader::SIZE..]);
     }

@@ -117,7 +117,9 @@ impl KillOnDrop {
             format!("ran for more than {} s on it", record_ms_max / 1000)
         } else if stderr_output.contains("overflowed its stack") {
             "overflowed the stack: its recursion, or the record's nesting, is too deep".to_owned()
-        } else if stderr_output.contains("memory allocation of") || stderr_output.contains("capacity overflow") {
+        } else if stderr_output.contains("memory allocation of")
+            || stderr_output.contains("capacity overflow")
+        {
             "ran out of memory on it".to_owned()
         } else if stderr_output.contains("panicked") {
             format!("crashed on it: {}", stderr_output.trim())

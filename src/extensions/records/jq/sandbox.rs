@@ -96,7 +96,8 @@ fn cpu_ms() -> u64 {
 /// Whether a record has used up its time. On a busy machine the process may hardly have run, so the
 /// record then gets more time, up to a bound.
 fn is_overdue(limit_ms: u64, elapsed_ms: u64, cpu_ms: u64) -> bool {
-    elapsed_ms >= limit_ms * TIME_EXTENSION_FACTOR_MAX || (elapsed_ms >= limit_ms && cpu_ms >= limit_ms / 2)
+    elapsed_ms >= limit_ms * TIME_EXTENSION_FACTOR_MAX
+        || (elapsed_ms >= limit_ms && cpu_ms >= limit_ms / 2)
 }
 
 #[cfg(test)]

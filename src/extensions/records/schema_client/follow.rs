@@ -82,7 +82,9 @@ struct ReplacementFacts {
 fn is_replaced(id: i32, is_deleted: bool, facts: ReplacementFacts) -> bool {
     match facts.source_version {
         // Only a new registration ends a soft deletion.
-        Some((source_id, is_deleted_at_source)) if source_id == id => is_deleted && !is_deleted_at_source,
+        Some((source_id, is_deleted_at_source)) if source_id == id => {
+            is_deleted && !is_deleted_at_source
+        }
         Some(_) => facts.is_shared,
         None => facts.is_shared && facts.is_purged_at_source,
     }
@@ -115,13 +117,16 @@ pub(super) fn replaced(
     let must_delete = |(subject_version, target_version): &(&SubjectVersion, &Version)| {
         let id = id_of(target_version);
         let facts = ReplacementFacts {
-            source_version: source.get(*subject_version).map(|version| (version.id, version.is_deleted)),
+            source_version: source
+                .get(*subject_version)
+                .map(|version| (version.id, version.is_deleted)),
             is_shared: copies.contains(&target_version.subject)
                 && source_ids
                     .guids
                     .get(&id)
                     .is_some_and(|guid| target_ids.guids.get(&id) == Some(guid)),
-            is_purged_at_source: source_ids.retired.contains(&id) && subjects.contains(&target_version.subject),
+            is_purged_at_source: source_ids.retired.contains(&id)
+                && subjects.contains(&target_version.subject),
         };
         is_replaced(target_version.id, target_version.is_deleted, facts)
     };
@@ -150,13 +155,21 @@ mod tests {
     #[test]
     fn only_a_version_that_came_from_the_source_makes_way() {
         let must_delete = |source_version, is_shared, is_purged_at_source| {
-            is_replaced(1, false, ReplacementFacts { source_version, is_shared, is_purged_at_source })
+            is_replaced(
+                1,
+                false,
+                ReplacementFacts { source_version, is_shared, is_purged_at_source },
+            )
         };
         assert!(must_delete(Some((2, false)), true, true) && must_delete(None, true, true));
         assert!(!must_delete(Some((2, false)), false, true), "the target's own schema");
         assert!(!must_delete(None, true, false), "a missing version is no evidence");
         assert!(!must_delete(Some((1, true)), true, false), "a soft deletion is copied as such");
-        let revived = ReplacementFacts { source_version: Some((1, false)), is_shared: false, is_purged_at_source: false };
+        let revived = ReplacementFacts {
+            source_version: Some((1, false)),
+            is_shared: false,
+            is_purged_at_source: false,
+        };
         assert!(is_replaced(1, true, revived));
     }
 }

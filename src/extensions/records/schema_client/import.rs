@@ -6,7 +6,7 @@
 
 use super::error::optional;
 use super::follow::{self, Ids, UNKNOWN_GUID, id_of};
-use super::{Config, Error, Mode, Registry, Version, resolve_subject, context};
+use super::{Config, Error, Mode, Registry, Version, context, resolve_subject};
 use crate::limits::schema_client::READS_MAX;
 use futures::StreamExt as _;
 use futures::future::{join, try_join};
@@ -99,7 +99,9 @@ impl Contents {
         let mut subjects = futures::stream::iter(names).map(read).buffer_unordered(READS_MAX);
         let mut bytes = 0;
         while let Some((scope, versions, config)) = subjects.next().await {
-            for version in contents.record_if_refused(&scope, versions)?.flatten().unwrap_or_default() {
+            for version in
+                contents.record_if_refused(&scope, versions)?.flatten().unwrap_or_default()
+            {
                 bytes += version.source.text.len();
                 contents
                     .versions
@@ -244,7 +246,8 @@ impl Plan {
     /// Plans a one-time import, which removes no version from the target permanently.
     pub async fn new(source: Contents, target: &Registry) -> Result<Self, Error> {
         let (target_side, ids) = try_join(Contents::read(target), Ids::read(target)).await?;
-        let used_ids = source.deleted_ids().await?.into_iter().map(|id| (id, UNKNOWN_GUID)).collect_tree();
+        let used_ids =
+            source.deleted_ids().await?.into_iter().map(|id| (id, UNKNOWN_GUID)).collect_tree();
         Self::between(source, target_side, &ids.unwrap_or_default(), used_ids).await
     }
 
@@ -262,7 +265,9 @@ impl Plan {
         let (mut target_side, ids) = try_join(Contents::read(target), Ids::read(target)).await?;
         let used_ids = match &source_ids {
             Some(at_source) => at_source.guids.clone(),
-            None => source.deleted_ids().await?.into_iter().map(|id| (id, UNKNOWN_GUID)).collect_tree(),
+            None => {
+                source.deleted_ids().await?.into_iter().map(|id| (id, UNKNOWN_GUID)).collect_tree()
+            }
         };
         let source_ids = source_ids.unwrap_or_default();
         let mut ids = ids.unwrap_or_default();
@@ -291,18 +296,25 @@ impl Plan {
         }));
 
         let has_extra_keys = |(scope, target_config): &(&Option<String>, &Config)| {
-            source
-                .configs
-                .get(*scope)
-                .is_some_and(|at_source| target_config.keys().any(|key| !at_source.contains_key(key)))
+            source.configs.get(*scope).is_some_and(|at_source| {
+                target_config.keys().any(|key| !at_source.contains_key(key))
+            })
         };
-        let resets: Vec<_> =
-            target_side.configs.iter().filter(has_extra_keys).filter_map(|(scope, _)| scope.clone()).collect();
+        let resets: Vec<_> = target_side
+            .configs
+            .iter()
+            .filter(has_extra_keys)
+            .filter_map(|(scope, _)| scope.clone())
+            .collect();
         target_side.configs.retain(|scope, _| {
             scope.as_ref().is_none_or(|subject| resets.binary_search(subject).is_err())
         });
-        let mut plan =
-            Self { copies, removals, resets, ..Self::between(source, target_side, &ids, used_ids).await? };
+        let mut plan = Self {
+            copies,
+            removals,
+            resets,
+            ..Self::between(source, target_side, &ids, used_ids).await?
+        };
         plan.conflicts.extend(reused);
         plan.exclude_conflicting_subjects();
         Ok(plan)
@@ -383,7 +395,10 @@ impl Plan {
         for version in in_dependency_order(source.versions) {
             let subject_version = (version.subject.clone(), version.version);
             if version.is_deleted
-                && target_side.versions.get(&subject_version).is_none_or(|existing| !existing.is_deleted)
+                && target_side
+                    .versions
+                    .get(&subject_version)
+                    .is_none_or(|existing| !existing.is_deleted)
             {
                 plan.deletions.push(version.clone());
             }
@@ -399,7 +414,9 @@ impl Plan {
             plan.skipped.extend(others.map(|(key, _)| format!("{key} of {}", owner(&scope))));
             config.retain(|key, value| is_copied(key, value));
             let in_target = target_side.configs.get(&scope);
-            config.retain(|key, value| in_target.and_then(|in_target| in_target.get(key)) != Some(&*value));
+            config.retain(|key, value| {
+                in_target.and_then(|in_target| in_target.get(key)) != Some(&*value)
+            });
             if !config.is_empty() {
                 plan.configs.push((scope, config));
             }
@@ -459,8 +476,9 @@ impl Plan {
             .map(|name| (name, false))
             .chain(self.versions.iter().map(|version| (&version.subject, true)));
         for (subject, gains_versions) in all.collect_tree::<BTreeMap<_, _>>() {
-            for scope in
-                [subject.clone(), resolve_subject(subject, "")].iter().filter(|scope| !scope.is_empty())
+            for scope in [subject.clone(), resolve_subject(subject, "")]
+                .iter()
+                .filter(|scope| !scope.is_empty())
             {
                 let Some(mode) = unless_refused(target.mode(Some(scope)).await)?.flatten() else {
                     continue;
@@ -572,7 +590,10 @@ async fn is_same(target: &Registry, new: &Version, target_side: &Version) -> Res
             Err(Error::Invalid(_)) => Ok(None),
             Err(error) => Err(error),
         };
-    Ok(normal(new).await?.zip(normal(target_side).await?).is_some_and(|(new, target_side)| new == target_side))
+    Ok(normal(new)
+        .await?
+        .zip(normal(target_side).await?)
+        .is_some_and(|(new, target_side)| new == target_side))
 }
 
 /// Sorts versions so that each follows its references and the earlier versions of its subject.
@@ -588,7 +609,8 @@ fn in_dependency_order(mut waiting: BTreeMap<SubjectVersion, Version>) -> Vec<Ve
         let earlier =
             waiting.range(earlier).next().map(|(subject_version, _)| subject_version.clone());
         let references = version.source.references.iter();
-        let references = references.map(|reference| (resolve_subject(subject, &reference.subject), reference.version));
+        let references = references
+            .map(|reference| (resolve_subject(subject, &reference.subject), reference.version));
         let needed = earlier
             .into_iter()
             .chain(references)

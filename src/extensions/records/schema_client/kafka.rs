@@ -69,7 +69,10 @@ impl Kafka {
                 Ok(opened) => Ok(slot.insert(opened).clone()),
                 // Repeating a rejected login would get this address throttled.
                 Err(error @ purlin_client_core::Error::Refused { .. }) => {
-                    Err(AttemptError::Final(Error::Refused { code: 40101, message: error.to_string() }))
+                    Err(AttemptError::Final(Error::Refused {
+                        code: 40101,
+                        message: error.to_string(),
+                    }))
                 }
                 Err(error) => Err(AttemptError::Unreachable(error.to_string())),
             },

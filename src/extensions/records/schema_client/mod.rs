@@ -116,7 +116,8 @@ impl Registry {
         loop {
             for reference in std::mem::take(&mut missing_references) {
                 let version = Selector::Number(reference.version);
-                let referenced = self.version(&resolve_subject(owner, &reference.subject), version, true).await;
+                let referenced =
+                    self.version(&resolve_subject(owner, &reference.subject), version, true).await;
                 let mut referenced = referenced.map_err(|error| match error.is_not_found() {
                     true => Error::Invalid(
                         purlin_schema::Error::MissingReference(reference.clone()).to_string(),

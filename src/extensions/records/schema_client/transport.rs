@@ -86,7 +86,9 @@ impl Transport {
                     }
                     Err(AttemptError::Final(Error::Absent)) => is_absent = true,
                     Err(AttemptError::Final(error)) => return Err(error),
-                    Err(AttemptError::Unreachable(cause)) => causes.push(format!("{node}: {cause}")),
+                    Err(AttemptError::Unreachable(cause)) => {
+                        causes.push(format!("{node}: {cause}"))
+                    }
                     Err(AttemptError::Dropped(cause)) => {
                         may_be_duplicate = true;
                         causes.push(format!("{node}: {cause}"));

@@ -14,7 +14,7 @@ use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use purlin_admin_api::registry::{Reply, Request};
 use purlin_base::env::descriptors::Shares;
-use purlin_base::env::turns::Turns;
+use purlin_base::env::turns::FairSemaphore;
 use purlin_broker::host_names;
 use purlin_http_server::{Guard, Limits, LoginError, Peer, ResponsePoolBusy, hosts};
 use purlin_security::access::Session;
@@ -42,7 +42,7 @@ struct Port {
     registry: Arc<Registry>,
     guard: Guard,
     bodies: Semaphore,
-    listings: Turns,
+    listings: FairSemaphore,
 }
 
 const LIMITS: Limits = Limits {
@@ -59,7 +59,7 @@ pub(super) fn serve(
     guard: Guard,
 ) -> BoxFuture<'static, ()> {
     let tls = guard.to_tls(USE_HTTPS);
-    let listings = Turns::new(COMPUTATIONS_MAX + 1, COMPUTATIONS_MAX);
+    let listings = FairSemaphore::new(COMPUTATIONS_MAX + 1, COMPUTATIONS_MAX);
     let port = Arc::new(Port { registry, guard, bodies: Semaphore::new(BODIES_MAX), listings });
     purlin_http_server::serve(socket, Router::new().fallback(handle).with_state(port), tls, LIMITS)
 }

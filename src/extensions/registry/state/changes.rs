@@ -225,7 +225,8 @@ fn check_unreferenced(
     permanent: bool,
 ) -> Result<(), Error> {
     let mut referrers = store.referrers(subject, version);
-    let is_deleted_too = |referrer: &VersionEntry| version.is_none() && referrer.subject == *subject;
+    let is_deleted_too =
+        |referrer: &VersionEntry| version.is_none() && referrer.subject == *subject;
     match referrers.find(|referrer| (permanent || !referrer.deleted) && !is_deleted_too(referrer)) {
         None => Ok(()),
         Some(referrer) => Err(Error::new(
@@ -343,7 +344,9 @@ fn import(store: &Store, entries: Vec<Entry>, is_dry_run: bool) -> Result<Plan, 
     for entry in entries {
         let current = |key: &Key| added.get(key).cloned().or_else(|| Some(store.get(key)?.entry));
         let is_new = match (&entry, current(&entry.key())) {
-            (Entry::Schema(new), Some(Entry::Schema(existing))) => is_new_schema(Some(&existing), new)?,
+            (Entry::Schema(new), Some(Entry::Schema(existing))) => {
+                is_new_schema(Some(&existing), new)?
+            }
             (Entry::Version(new), Some(Entry::Version(existing))) => {
                 check_version(Some(&existing), new).map(|()| false)?
             }

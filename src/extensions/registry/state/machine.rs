@@ -6,7 +6,7 @@ use super::record::{Entry, Key, SchemaEntry, StoredEntry};
 use super::store::Store;
 use purlin_coordinator::SCHEMAS_TOPIC;
 use purlin_coordinator::machine::{
-    self, Access, Encoded, Machine, Now, Output, ReplayError, Ticket, Topics,
+    self, Access, EncodedRecord, Machine, Now, Output, ReplayError, Ticket, Topics,
 };
 use std::convert::Infallible;
 
@@ -30,16 +30,20 @@ pub(super) enum Request {
 
 impl SchemaShard {
     /// Applies a change, and returns its records.
-    pub(super) fn change(&mut self, change: Change) -> Result<(Outcome, Vec<Encoded>), Error> {
+    pub(super) fn change(
+        &mut self,
+        change: Change,
+    ) -> Result<(Outcome, Vec<EncodedRecord>), Error> {
         let plan = changes::decide(&self.store, change)?;
         let records = plan.writes.into_iter().map(|(key, entry)| self.write(&key, entry));
         Ok((plan.outcome, records.collect()))
     }
 
-    fn write(&mut self, key: &Key, entry: Option<Entry>) -> Encoded {
+    fn write(&mut self, key: &Key, entry: Option<Entry>) -> EncodedRecord {
         // An id that an import revives gets a new serial, so that an export in progress lists it.
-        let is_retired =
-            |old: &StoredEntry| matches!(old.entry, Entry::Schema(SchemaEntry { content: None, .. }));
+        let is_retired = |old: &StoredEntry| {
+            matches!(old.entry, Entry::Schema(SchemaEntry { content: None, .. }))
+        };
         let kept = self.store.get(key).filter(|old| !is_retired(old));
         let serial = kept.map_or(self.store.last_serial + 1, |old| old.serial);
         let value = entry.map(|entry| StoredEntry { serial, entry });

@@ -18,8 +18,8 @@ pub mod subject;
 #[cfg(test)]
 mod tests;
 
-pub use changes::CheckedState;
 pub use changes::Change;
+pub use changes::CheckedState;
 pub use changes::Outcome;
 pub use changes::Registration;
 pub use changes::check_mode;
@@ -105,7 +105,7 @@ impl Schemas {
     }
 
     async fn run_unboxed(&self, shutdown: Shutdown) {
-        self.0.oversee(shutdown).await;
+        self.0.run_shards(shutdown).await;
     }
 
     /// Creates the topic unless it exists.

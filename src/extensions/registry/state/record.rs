@@ -5,7 +5,7 @@
 use super::subject::{self, Name};
 use super::{Error, code};
 use md5::{Digest as _, Md5};
-use purlin_coordinator::machine::Encoded;
+use purlin_coordinator::machine::EncodedRecord;
 use purlin_schema::{Format, Guid, Level, Policy, Reference, Source};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -214,9 +214,9 @@ impl Key {
         }))
     }
 
-    pub(super) fn encode(&self, value: Option<&StoredEntry>) -> Encoded {
+    pub(super) fn encode(&self, value: Option<&StoredEntry>) -> EncodedRecord {
         let json = |value: &StoredEntry| serde_json::to_vec(value).expect("invariant: plain data");
-        Encoded { key: self.text().into(), value: value.map(|value| json(value).into()) }
+        EncodedRecord { key: self.text().into(), value: value.map(|value| json(value).into()) }
     }
 }
 

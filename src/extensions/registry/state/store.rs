@@ -297,7 +297,11 @@ impl Store {
     }
 
     /// Resolves `references` transitively. A missing one is left out, for the parser to report.
-    pub fn referenced(&self, context: &str, references: &[Reference]) -> Result<ReferencedSchemas, Error> {
+    pub fn referenced(
+        &self,
+        context: &str,
+        references: &[Reference],
+    ) -> Result<ReferencedSchemas, Error> {
         let target = |context: &str, reference: &Reference| {
             (qualify(context, &reference.subject), reference.version)
         };

@@ -3,7 +3,7 @@
 use super::machine::SchemaShard;
 use super::*;
 use proptest::prelude::*;
-use purlin_coordinator::machine::{Encoded, Entry as LogEntry, Machine as _};
+use purlin_coordinator::machine::{EncodedRecord, Entry as LogEntry, Machine as _};
 use purlin_schema::{Format, Level, Reference};
 use std::collections::BTreeMap;
 
@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 #[derive(Default)]
 struct Logged {
     shard: SchemaShard,
-    log: Vec<Encoded>,
+    log: Vec<EncodedRecord>,
 }
 
 fn content(text: &str, references: Vec<Reference>) -> Arc<Content> {
@@ -31,7 +31,8 @@ impl Logged {
         let checked_state = CheckedState::new(&self.shard.store, subject, Vec::new());
         let subject = subject.into();
         let guid = content.guid();
-        let registration = Registration { subject, content, guid, id: None, version: None, checked_state };
+        let registration =
+            Registration { subject, content, guid, id: None, version: None, checked_state };
         Change::Register(Box::new(registration))
     }
 
@@ -55,7 +56,7 @@ impl Logged {
         let kept = old.filter(|(at, record)| last[&record.key] == *at && record.value.is_some());
         self.log = kept.map(|(_, record)| record).chain(rest).collect();
         self.shard = SchemaShard::default();
-        for Encoded { key, value } in self.log.clone() {
+        for EncodedRecord { key, value } in self.log.clone() {
             self.shard.replay(LogEntry::Record { transaction: None, key, value }).unwrap();
         }
     }

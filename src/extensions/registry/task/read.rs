@@ -239,7 +239,9 @@ impl Lister {
                             .uses(&schema.context, schema.id)
                             .any(|version| self.may_describe(&version.subject))
                     });
-                    Ok(visible_schemas.map(|schema| (Arc::clone(&schema.context), schema.id)).collect())
+                    Ok(visible_schemas
+                        .map(|schema| (Arc::clone(&schema.context), schema.id))
+                        .collect())
                 })?;
                 self.page(ids.iter().map(|(context, id)| {
                     let context: &str = if context.is_empty() { "." } else { context };

@@ -9,7 +9,7 @@ use crate::route::Op;
 use crate::state::limits::STORE_BYTES_MAX;
 use crate::state::subject::{Name, context_of, qualify};
 use crate::state::{
-    CheckedState, Change, Config, Content, Error, Mode, Outcome, Registration, Selector, Store,
+    Change, CheckedState, Config, Content, Error, Mode, Outcome, Registration, Selector, Store,
     VersionEntry, View, check_mode, code,
 };
 use purlin_schema::limits::{REFERENCES_MAX, TEXT_BYTES_MAX};
@@ -197,8 +197,8 @@ impl RequestHandler<'_> {
         })?;
         // An imported schema keeps its form, because records can name it by its GUID.
         let is_import = is_known && matches!(self.route.op, Op::Register(_));
-        let normalize =
-            self.route.flag("normalize") || (!is_import && checked_state.config.normalize == Some(true));
+        let normalize = self.route.flag("normalize")
+            || (!is_import && checked_state.config.normalize == Some(true));
         let view = self.view.clone();
         let subject = Arc::clone(subject);
         let deadline = self.deadline;
@@ -295,7 +295,11 @@ impl RequestHandler<'_> {
     }
 
     /// Makes one attempt to register. Returns `None` if the state changed during the checks.
-    async fn try_register(&self, subject: &Name, submitted: &SubmittedSchema) -> Result<Option<Item>, Error> {
+    async fn try_register(
+        &self,
+        subject: &Name,
+        submitted: &SubmittedSchema,
+    ) -> Result<Option<Item>, Error> {
         let mode = self.view.read(|store| Ok(store.mode(subject)))?;
         // Some clients write 0 for a missing id. Only an import can mean it.
         let id = submitted.id.filter(|id| *id > 0 || mode == Mode::Import);
@@ -311,13 +315,17 @@ impl RequestHandler<'_> {
                     && id.is_none_or(|id| id == entry.id)
                     && submitted.version.is_none_or(|version| version == entry.version)
             };
-            let existing =
-                candidate.existing(store, subject, mode != Mode::ReadWrite).into_iter().find(is_match);
+            let existing = candidate
+                .existing(store, subject, mode != Mode::ReadWrite)
+                .into_iter()
+                .find(is_match);
             // A schema that is stored in a legacy form needs no new compatibility check.
             let is_stored =
                 candidate.existing(store, subject, true).iter().any(|version| !version.deleted);
             let level = config.level.filter(|_| {
-                id.is_none() && existing.is_none() && (candidate.legacy_forms.is_empty() || !is_stored)
+                id.is_none()
+                    && existing.is_none()
+                    && (candidate.legacy_forms.is_empty() || !is_stored)
             });
             Ok((
                 existing.map(|version| Item::of_version(store, version)).transpose()?,

@@ -55,7 +55,9 @@ impl Cache {
     pub(super) fn insert(&self, lookup: Lookup, registered: Arc<RegisteredSchema>) {
         let mut entries = self.0.lock();
         entries.remove(&lookup);
-        if entries.registered.len() >= KNOWN_IDS_MAX || entries.bytes + registered.bytes() > KNOWN_BYTES_MAX {
+        if entries.registered.len() >= KNOWN_IDS_MAX
+            || entries.bytes + registered.bytes() > KNOWN_BYTES_MAX
+        {
             *entries = Entries::default();
         }
         entries.bytes += registered.bytes();
@@ -69,6 +71,7 @@ impl Cache {
 
 impl Entries {
     fn remove(&mut self, lookup: &Lookup) {
-        self.bytes -= self.registered.remove(lookup).map_or(0, |(registered, _)| registered.bytes());
+        self.bytes -=
+            self.registered.remove(lookup).map_or(0, |(registered, _)| registered.bytes());
     }
 }

@@ -10,7 +10,7 @@ use crate::body::timed_out;
 use crate::call::Call;
 use crate::forward::Forwarder;
 use crate::limits::DECOMPRESSED_BYTES_MAX;
-use crate::lookup::{LookupResponse, Lookup};
+use crate::lookup::{Lookup, LookupResponse};
 use crate::route::CallKind;
 use crate::state::Error;
 use crate::status::Status;
@@ -25,7 +25,7 @@ use purlin_broker::kafka::{Decoder, Rejection};
 use purlin_broker::limits::BATCH_CPU_MS_MAX;
 use purlin_metadata::state::configs::validation::Validation;
 use purlin_schema::{Exceeded, WorkBudget};
-use purlin_storage::Incoming;
+use purlin_storage::IncomingBatch;
 use scan::{PendingLookup, Scan};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -134,7 +134,8 @@ impl Validator {
         decoder: Decoder<'_>,
     ) -> Result<(), Rejection> {
         let is_heavy = rules.is_full
-            || BatchHeader::parse(batch).is_ok_and(|header| Incoming::is_slow_to_read(&header));
+            || BatchHeader::parse(batch)
+                .is_ok_and(|header| IncomingBatch::is_slow_to_read(&header));
         let mut scan = Scan::new(partition.topic.as_str(), rules, &self.cache);
         let mut deadline = None;
         loop {
@@ -194,7 +195,9 @@ impl Validator {
         ) {
             (Ok(response), _) => response,
             // The stale entry is used, so that producers keep working while the registry is down.
-            (Err(error), Some(registered)) if error.status() >= 500 => return Ok(Arc::clone(registered)),
+            (Err(error), Some(registered)) if error.status() >= 500 => {
+                return Ok(Arc::clone(registered));
+            }
             (Err(error), _) if error.status() >= 500 => {
                 self.status.note(Some(&error));
                 let until = Instant::now() + Duration::from_millis(VALIDATION_PAUSE_MS);
@@ -215,7 +218,8 @@ impl Validator {
             (None, Some(registered)) => (registered.schema.clone(), registered.text_bytes),
             (None, None) => (None, 0),
         };
-        let registered = Arc::new(RegisteredSchema { subjects: response.subjects, schema, text_bytes: bytes });
+        let registered =
+            Arc::new(RegisteredSchema { subjects: response.subjects, schema, text_bytes: bytes });
         cache.insert(lookup.clone(), Arc::clone(&registered));
         Ok(registered)
     }
@@ -231,6 +235,9 @@ impl Validator {
         if Instant::now() >= deadline {
             return Err(timed_out());
         }
-        self.forwarder.on_leader(Call::Lookup(lookup), CallKind::Lookup, deadline).await?.into_lookup_response()
+        self.forwarder
+            .on_leader(Call::Lookup(lookup), CallKind::Lookup, deadline)
+            .await?
+            .into_lookup_response()
     }
 }

@@ -81,7 +81,11 @@ impl<'a> Scan<'a> {
         }
     }
 
-    pub(super) fn record_lookup(&mut self, missing: &PendingLookup, response: Result<Arc<RegisteredSchema>, String>) {
+    pub(super) fn record_lookup(
+        &mut self,
+        missing: &PendingLookup,
+        response: Result<Arc<RegisteredSchema>, String>,
+    ) {
         if let Some(part) = &mut self.parts[missing.part] {
             // A stale response may stand in for the leader's, and must not reject a record.
             let lookup = match response {
@@ -139,7 +143,12 @@ impl FieldValidator {
         Lookup { id: id.into(), subjects: self.subjects.clone(), wants_schema }
     }
 
-    fn request(&mut self, id: SchemaId, stale: Option<Arc<RegisteredSchema>>, missing: &mut Vec<PendingLookup>) {
+    fn request(
+        &mut self,
+        id: SchemaId,
+        stale: Option<Arc<RegisteredSchema>>,
+        missing: &mut Vec<PendingLookup>,
+    ) {
         missing.push(PendingLookup { part: self.index, id, lookup: self.lookup(id), stale });
         self.ids.insert(id, SchemaLookup::Requested);
     }
@@ -157,7 +166,9 @@ impl FieldValidator {
         let id = framed.id;
         if !self.ids.contains_key(&id) {
             match cache.get(&self.lookup(id)) {
-                Some((registered, false)) => _ = self.ids.insert(id, SchemaLookup::Cached(registered)),
+                Some((registered, false)) => {
+                    _ = self.ids.insert(id, SchemaLookup::Cached(registered))
+                }
                 stale => self.request(id, stale.map(|(registered, _)| registered), missing),
             }
         }

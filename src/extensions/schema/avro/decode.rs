@@ -307,20 +307,26 @@ fn is_ambiguous(avro: &Avro, branches: &[TypeId], position: usize, bare: &str) -
     if let Some(members) = bare.strip_prefix('{') {
         // Encoding an object again would make nested unions quadratic, so its keys decide.
 
-        let other_branches =
-            if matches!(written_type, Type::Fixed { .. }) { branches } else { &branches[..position] };
+        let other_branches = if matches!(written_type, Type::Fixed { .. }) {
+            branches
+        } else {
+            &branches[..position]
+        };
         return names_branch(avro, branches, members)
-            || other_branches.iter().any(|other_branch| match (kind(other_branch), written_type) {
-                (Type::Record { index, .. }, Type::Record { fields, .. }) => {
-                    fields.iter().all(|field| index.contains_key(&field.name))
+            || other_branches.iter().any(|other_branch| {
+                match (kind(other_branch), written_type) {
+                    (Type::Record { index, .. }, Type::Record { fields, .. }) => {
+                        fields.iter().all(|field| index.contains_key(&field.name))
+                    }
+                    (Type::Fixed { meaning: Binary::Duration, name, .. }, Type::Fixed { .. }) => {
+                        name.full != written_type.label()
+                    }
+                    (other_branch, _) => matches!(other_branch, Type::Record { .. } | Type::Map(_)),
                 }
-                (Type::Fixed { meaning: Binary::Duration, name, .. }, Type::Fixed { .. }) => {
-                    name.full != written_type.label()
-                }
-                (other_branch, _) => matches!(other_branch, Type::Record { .. } | Type::Map(_)),
             });
     }
-    let is_only_branch = branches.iter().filter(|branch| !matches!(kind(branch), Type::Null)).count() == 1;
+    let is_only_branch =
+        branches.iter().filter(|branch| !matches!(kind(branch), Type::Null)).count() == 1;
     if is_only_branch || matches!(written_type, Type::Null | Type::Boolean | Type::Array(_)) {
         return false;
     }

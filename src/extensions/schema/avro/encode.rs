@@ -234,7 +234,10 @@ impl<'a> Encoder<'a> {
             write_zigzag(&mut self.out, at as i64);
             match self.value(branches[at], value, notation) {
                 Ok(())
-                    if has_several_records && rank > 0 && is_record(at) && self.filled_fields > filled_fields =>
+                    if has_several_records
+                        && rank > 0
+                        && is_record(at)
+                        && self.filled_fields > filled_fields =>
                 {
                     partial_matches.push((
                         at,
@@ -245,7 +248,8 @@ impl<'a> Encoder<'a> {
                 Ok(()) => return Ok(at),
                 Err(mismatch) if mismatch.fatal => return Err(mismatch),
                 Err(mismatch)
-                    if deepest_mismatch.as_ref().is_some_and(|c| c.depth() >= mismatch.depth()) => {}
+                    if deepest_mismatch.as_ref().is_some_and(|c| c.depth() >= mismatch.depth()) => {
+                }
                 Err(mismatch) => deepest_mismatch = Some(mismatch),
             }
             self.out.truncate(start);
@@ -253,22 +257,25 @@ impl<'a> Encoder<'a> {
             self.warning.take_if(|_| !had_warning);
         }
         if partial_matches.len() > 1 {
-            let labels = self
-                .avro
-                .labels(&partial_matches.iter().map(|candidate| branches[candidate.0]).collect::<Vec<_>>());
+            let labels = self.avro.labels(
+                &partial_matches.iter().map(|candidate| branches[candidate.0]).collect::<Vec<_>>(),
+            );
             return Err(Mismatch::limit(format!(
                 "the object is ambiguous: it fits each of {labels}; write {{\"TYPE\": value}}"
             )));
         }
         if let Some((at, bytes, warning)) = partial_matches.pop() {
             self.out.extend(bytes);
-            (self.filled_fields, self.warning) = (filled_fields + 1, self.warning.take().or(warning));
+            (self.filled_fields, self.warning) =
+                (filled_fields + 1, self.warning.take().or(warning));
             return Ok(at);
         }
-        Err(deepest_mismatch.filter(|c| candidates.len() == 1 || c.depth() > 0).unwrap_or_else(|| {
-            let labels = self.avro.labels(branches);
-            Mismatch::new(format!("{} fits no branch of the union {labels}", node.describe()))
-        }))
+        Err(deepest_mismatch.filter(|c| candidates.len() == 1 || c.depth() > 0).unwrap_or_else(
+            || {
+                let labels = self.avro.labels(branches);
+                Mismatch::new(format!("{} fits no branch of the union {labels}", node.describe()))
+            },
+        ))
     }
 
     /// Appends a value of a scalar type. The error says what was expected.

@@ -144,7 +144,8 @@ impl Temporal {
         match self {
             Temporal::Timestamp(digits) | Temporal::LocalTimestamp(digits) => {
                 let likely_digits = [0, 3, 6, 9].into_iter().find(|likely_digits| {
-                    *likely_digits != digits && USUAL_SECONDS.contains(&(value / 10i64.pow(*likely_digits)))
+                    *likely_digits != digits
+                        && USUAL_SECONDS.contains(&(value / 10i64.pow(*likely_digits)))
                 })?;
                 let read = self.format(value).unwrap_or_else(|| "far in the future".to_owned());
                 Some(format!(

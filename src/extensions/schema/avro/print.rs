@@ -137,7 +137,9 @@ impl Printer {
 /// The shortest spelling of a type's name within `namespace`.
 fn relative(name: &str, namespace: &str) -> String {
     match split_name(name, namespace) {
-        (declared, short) if declared == namespace && !PRIMITIVES.contains(&short) => short.to_owned(),
+        (declared, short) if declared == namespace && !PRIMITIVES.contains(&short) => {
+            short.to_owned()
+        }
         parts => full_name(parts),
     }
 }

@@ -9,7 +9,8 @@ use std::collections::BTreeMap;
 
 /// Whether the schemas are compatible. The reasons go to `comparison`.
 pub(super) fn can_read(reader: &Avro, writer: &Avro, comparison: &mut Comparison) -> bool {
-    Resolution { reader, writer, comparison, results: BTreeMap::new() }.compare_cached(reader.root, writer.root)
+    Resolution { reader, writer, comparison, results: BTreeMap::new() }
+        .compare_cached(reader.root, writer.root)
 }
 
 struct Resolution<'a> {
@@ -91,13 +92,14 @@ impl Resolution<'_> {
         {
             let [read_as, written] =
                 [reader, writer].map(|kind| meaning(kind).unwrap_or_else(|| describe(kind)));
-            self.comparison
-                .record_alteration(format_args!("{written} in {writer_name} is read as {read_as} in {reader_name}, {effect}"));
+            self.comparison.record_alteration(format_args!(
+                "{written} in {writer_name} is read as {read_as} in {reader_name}, {effect}"
+            ));
         }
         match (reader, writer) {
-            (_, Type::Union(branches)) => {
-                branches.iter().fold(true, |all, &branch| self.compare_cached(reader_id, branch) & all)
-            }
+            (_, Type::Union(branches)) => branches
+                .iter()
+                .fold(true, |all, &branch| self.compare_cached(reader_id, branch) & all),
             (Type::Union(branches), _) => self.any_branch(branches, writer_id),
             _ if !corresponds(reader, writer) => {
                 let renamed = reader.keyword() == writer.keyword();
@@ -111,13 +113,11 @@ impl Resolution<'_> {
             (Type::Array(reader), Type::Array(writer)) | (Type::Map(reader), Type::Map(writer)) => {
                 self.compare_at("[]", *reader, *writer)
             }
-            (Type::Fixed { name, size, .. }, Type::Fixed { size: written, .. }) => {
-                size == written
-                    || self.comparison.record_incompatible(format_args!(
-                        "fixed {} has {size} bytes in {reader_name}, but {written} in {writer_name}",
-                        name.full
-                    ))
-            }
+            (Type::Fixed { name, size, .. }, Type::Fixed { size: written, .. }) => size == written
+                || self.comparison.record_incompatible(format_args!(
+                    "fixed {} has {size} bytes in {reader_name}, but {written} in {writer_name}",
+                    name.full
+                )),
             (Type::Enum { name, index, has_default: false, .. }, Type::Enum { symbols, .. }) => {
                 self.comparison.spend(symbols.len());
                 let missing = symbols.iter().filter(|symbol| !index.contains_key(*symbol));

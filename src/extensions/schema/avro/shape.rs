@@ -2,7 +2,7 @@
 
 use super::logical::DURATION_PARTS;
 use super::model::{Avro, Binary, Temporal, Type, TypeId};
-use crate::shape::{ShapeBuilder, Shape};
+use crate::shape::{Shape, ShapeBuilder};
 
 impl Avro {
     pub(crate) fn shape(&self, builder: &mut ShapeBuilder) -> Shape {

@@ -114,7 +114,9 @@ impl Node {
     /// Whether it restricts values by other means than `allOf`, `anyOf` and `oneOf`.
     pub(super) fn has_own_keywords(&self) -> bool {
         let is_own_keyword = |keyword: &&str| !["allOf", "anyOf", "oneOf"].contains(keyword);
-        !self.constraints.is_empty() || !self.maps.is_empty() || self.lists.keys().any(is_own_keyword)
+        !self.constraints.is_empty()
+            || !self.maps.is_empty()
+            || self.lists.keys().any(is_own_keyword)
     }
 
     fn in_place(&self) -> impl Iterator<Item = NodeId> {

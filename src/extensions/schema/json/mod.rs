@@ -69,7 +69,8 @@ impl Retrieve for DeclaredReferences {
             let tail = name.trim_end_matches('#').trim_start_matches(['.', '/']);
             uri.strip_suffix(tail).is_some_and(|head| head.is_empty() || head.ends_with('/'))
         };
-        let best_match = self.0.iter().filter(|(name, _)| fits(name)).max_by_key(|(name, _)| name.len());
+        let best_match =
+            self.0.iter().filter(|(name, _)| fits(name)).max_by_key(|(name, _)| name.len());
         Ok(best_match.ok_or("no reference has this name")?.1.clone())
     }
 }

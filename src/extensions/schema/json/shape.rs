@@ -3,7 +3,7 @@
 
 use super::JsonSchema;
 use super::graph::{FALSE, Graph, Node, NodeId, TRUE};
-use crate::shape::{ShapeBuilder, Shape};
+use crate::shape::{Shape, ShapeBuilder};
 use serde_json::Value;
 use std::collections::BTreeMap;
 

@@ -58,7 +58,8 @@ impl Field {
     }
 
     fn named(message: &MessageDescriptor, name: &str) -> Option<Self> {
-        let declared_field = message.get_field_by_name(name).or_else(|| message.get_field_by_json_name(name));
+        let declared_field =
+            message.get_field_by_name(name).or_else(|| message.get_field_by_json_name(name));
         declared_field.as_ref().map(Self::of).or_else(|| {
             message.get_extension_by_json_name(name).map(|extension| field!(extension, None))
         })
@@ -68,7 +69,10 @@ impl Field {
     fn holds_null(&self) -> bool {
         !self.is_list
             && (is_null(&self.kind)
-                || matches!(self.kind.as_message().and_then(well_known_type), Some(WellKnownType::Value)))
+                || matches!(
+                    self.kind.as_message().and_then(well_known_type),
+                    Some(WellKnownType::Value)
+                ))
     }
 }
 
@@ -79,7 +83,9 @@ fn is_null(kind: &Kind) -> bool {
 impl cells::Fields for MessageDescriptor {
     fn column(&self, name: Option<&str>) -> Option<Column> {
         let mut field = Field::named(self, name?)?;
-        if let Some(WellKnownType::Wrapper(inner)) = field.kind.as_message().and_then(well_known_type) {
+        if let Some(WellKnownType::Wrapper(inner)) =
+            field.kind.as_message().and_then(well_known_type)
+        {
             field.kind = inner.kind();
         }
         let kind = match field.kind {
@@ -156,7 +162,9 @@ impl Encoder<'_> {
             None => return inner.fields(message, &mut members(node)?.iter()),
             Some(WellKnownType::Any) => return inner.any(message, node),
             Some(WellKnownType::Text) => return formatted(message, node),
-            Some(WellKnownType::Wrapper(field)) => inner.field(&mut out, &Field::of(&field), node)?,
+            Some(WellKnownType::Wrapper(field)) => {
+                inner.field(&mut out, &Field::of(&field), node)?
+            }
             Some(WellKnownType::Value) => {
                 let name = match node.value {
                     Value::Null => "null_value",

@@ -78,7 +78,10 @@ impl Protobuf {
         })
     }
 
-    fn new(CompiledFile { file, layout, .. }: CompiledFile, with_map_fields: Option<StoredTexts>) -> Self {
+    fn new(
+        CompiledFile { file, layout, .. }: CompiledFile,
+        with_map_fields: Option<StoredTexts>,
+    ) -> Self {
         Self {
             required: payload::required_fields(file.parent_pool()),
             file,

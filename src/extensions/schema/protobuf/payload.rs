@@ -43,7 +43,9 @@ impl Protobuf {
             return Ok(());
         }
         budget.reserve(summary.tree_bytes)?;
-        catch_panic(Error::Payload, || Ok(check_required(&read(&descriptor, body)?, &self.required)?))
+        catch_panic(Error::Payload, || {
+            Ok(check_required(&read(&descriptor, body)?, &self.required)?)
+        })
     }
 
     fn walk(

@@ -19,8 +19,9 @@ pub(super) fn can_read(
     if reader.package_name() != writer.package_name() {
         let reader_side = quoted(reader.package_name());
         let other = quoted(writer.package_name());
-        return comparison
-            .record_incompatible(format_args!("the package is {reader_side} in {reader_name}, but {other} in {writer_name}"));
+        return comparison.record_incompatible(format_args!(
+            "the package is {reader_side} in {reader_name}, but {other} in {writer_name}"
+        ));
     }
     let mut rules = Rules { comparison, queue: VecDeque::new(), seen: BTreeSet::new() };
     let mut compatible = true;
@@ -30,8 +31,9 @@ pub(super) fn can_read(
         {
             Some(message) => rules.enqueue(message, written),
             None => {
-                compatible =
-                    rules.comparison.record_incompatible(format_args!("{reader_name} lacks the message {name}"));
+                compatible = rules
+                    .comparison
+                    .record_incompatible(format_args!("{reader_name} lacks the message {name}"));
             }
         }
     }
@@ -223,7 +225,9 @@ impl Rules<'_> {
             (.., Encoding::Delimited) => true,
             // A list of numbers can be packed, and a singular field cannot read that.
             _ => match (label(field), label(written)) {
-                (Some(reader_side), Some(other)) if reader_side != other => differs(reader_side, other),
+                (Some(reader_side), Some(other)) if reader_side != other => {
+                    differs(reader_side, other)
+                }
                 _ => true,
             },
         }
@@ -246,7 +250,8 @@ impl Rules<'_> {
                 ));
             }
         }
-        let names: BTreeSet<String> = reader.oneofs().map(|reader_side| reader_side.name().to_owned()).collect();
+        let names: BTreeSet<String> =
+            reader.oneofs().map(|reader_side| reader_side.name().to_owned()).collect();
         for choice in writer.oneofs().filter(|choice| !choice.is_synthetic()) {
             let kept = |field: &FieldDescriptor| reader.get_field(field.number());
             let remains = names.contains(choice.name())

@@ -3,7 +3,7 @@
 use super::payload::{WellKnownType, well_known_type};
 use super::{Protobuf, catch_panic};
 use crate::error::Error;
-use crate::shape::{ShapeBuilder, Shape};
+use crate::shape::{Shape, ShapeBuilder};
 use prost_reflect::{FieldDescriptor, Kind, MessageDescriptor};
 
 impl Protobuf {

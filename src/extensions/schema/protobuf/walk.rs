@@ -35,8 +35,11 @@ pub(super) fn walk(
     required: &RequiredFields,
     budget: &WorkBudget<'_>,
 ) -> Result<WalkSummary, Mismatch> {
-    let mut walk =
-        Walk { required, budget, summary: WalkSummary { tree_bytes: payload.len(), ..WalkSummary::default() } };
+    let mut walk = Walk {
+        required,
+        budget,
+        summary: WalkSummary { tree_bytes: payload.len(), ..WalkSummary::default() },
+    };
     walk.message(descriptor, &mut payload, None, 0).map(|()| walk.summary)
 }
 

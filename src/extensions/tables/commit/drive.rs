@@ -59,7 +59,10 @@ pub(crate) enum Outcome {
 }
 
 /// Attempts the commit, and retries it until its outcome is known or a retry limit is reached.
-pub(crate) async fn drive(target: &mut dyn CommitTarget, proposal: &Proposal) -> Result<Outcome, Error> {
+pub(crate) async fn drive(
+    target: &mut dyn CommitTarget,
+    proposal: &Proposal,
+) -> Result<Outcome, Error> {
     let mut races = 0;
     let mut failures = 0;
     let mut refusals = 0;
@@ -123,7 +126,9 @@ async fn give_up(target: &mut dyn CommitTarget, cause: &str, is_in_doubt: bool) 
 pub(crate) fn stop_error(stop: StopReason) -> Error {
     match stop {
         StopReason::Fenced => Error::Fenced,
-        StopReason::Moved => Error::Outage("the stored position has moved; continuing from there".into()),
+        StopReason::Moved => {
+            Error::Outage("the stored position has moved; continuing from there".into())
+        }
         StopReason::Erased => Error::Fatal(
             "the pipeline's position was removed from the table's properties; put it back, or run \
              the pipeline again to add the whole topic once more"

@@ -98,7 +98,11 @@ impl WriterInstance {
 
     /// Remembers the id of the destination at `location`. Fails if this instance has seen another
     /// id there before.
-    pub(crate) fn check_destination_id(&self, location: &str, stored_id: Option<&str>) -> Result<(), Error> {
+    pub(crate) fn check_destination_id(
+        &self,
+        location: &str,
+        stored_id: Option<&str>,
+    ) -> Result<(), Error> {
         let known = &mut self.state.lock().destination;
         if known.is_some() && known.as_deref() != stored_id {
             return Err(dropped_error(location));

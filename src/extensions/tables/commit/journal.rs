@@ -4,8 +4,8 @@
 use super::home::JournalLocations;
 use super::instance::dropped_error;
 use super::{
-    Attempt, WriterInstance, CommitTarget, FileNames, Position, Proposal, CommitStamps, VERSIONS_KEPT, Versions, drive,
-    stop_error,
+    Attempt, CommitStamps, CommitTarget, FileNames, Position, Proposal, VERSIONS_KEPT, Versions,
+    WriterInstance, drive, stop_error,
 };
 use crate::store::Store;
 use bytes::Bytes;
@@ -52,7 +52,8 @@ impl Journal {
         let locations = JournalLocations::new(url, pipeline);
         let mut journal = Self::at(store, &locations.inside, pipeline, instance);
         let mut content = journal.versions.load().await?;
-        if let Some(beside) = locations.beside.as_ref().filter(|_| journal.is_marker(content.as_ref()))
+        if let Some(beside) =
+            locations.beside.as_ref().filter(|_| journal.is_marker(content.as_ref()))
         {
             journal = Self {
                 marker: Some(locations.marker()),
@@ -118,7 +119,9 @@ impl Journal {
                     return Ok(journal);
                 }
             }
-            Self::at(store, beside, pipeline, &instance.sibling()).initialize(url, pipeline).await?;
+            Self::at(store, beside, pipeline, &instance.sibling())
+                .initialize(url, pipeline)
+                .await?;
         }
         Err(Error::Outage(format!("other instances are starting to write to {url}")))
     }
@@ -139,7 +142,9 @@ impl Journal {
         // written again.
         let names = FileNames::new(pipeline, &self.id, 0, &self.instance);
         let is_pipeline_file = |file: &str| names.label(file).is_some();
-        if !self.position.topics().is_empty() && !self.store.list(url, &is_pipeline_file).await?.is_empty() {
+        if !self.position.topics().is_empty()
+            && !self.store.list(url, &is_pipeline_file).await?.is_empty()
+        {
             let stamp = CommitStamps::new(&self.store, &locations.inside, &self.id);
             return Err(Error::Fatal(format!(
                 "{marker} is missing, but {url} has files of this pipeline; to continue after them, create \

@@ -22,7 +22,12 @@ pub(crate) struct FileNames {
 impl FileNames {
     /// The scope is a hash of the pipeline's name and the destination's id. It includes the id
     /// because two tables can share a directory.
-    pub(crate) fn new(pipeline: &str, destination: &str, epoch: u64, instance: &WriterInstance) -> Self {
+    pub(crate) fn new(
+        pipeline: &str,
+        destination: &str,
+        epoch: u64,
+        instance: &WriterInstance,
+    ) -> Self {
         let hash = digest(&SHA256, format!("{destination}/{pipeline}").as_bytes());
         let scope = hash.as_ref()[..6].iter().fold(0, |scope, byte| scope << 8 | u64::from(*byte));
         // Readers of a directory skip names that start with a dot or an underscore.
@@ -88,8 +93,9 @@ mod tests {
 
     #[test]
     fn only_an_earlier_epoch_of_this_pipeline_and_table_counts() {
-        let names =
-            |pipeline, table, epoch| FileNames::new(pipeline, table, epoch, &WriterInstance::default());
+        let names = |pipeline, table, epoch| {
+            FileNames::new(pipeline, table, epoch, &WriterInstance::default())
+        };
         let own = names("a-1", "t", 9);
         assert_eq!(own.label(&own.file("x", "parquet")), Some("x"));
         for name in [own.file("", "parquet"), own.manifest(), own.manifest_list(1)] {

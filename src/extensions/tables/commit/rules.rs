@@ -205,10 +205,14 @@ impl Proposal {
             Self::Claim { commit, .. } | Self::Forget { commit, .. } if stored.commit == commit => {
                 Ok(Step::Done)
             }
-            Self::Claim { owner, seen_epoch, .. } if stored.epoch > seen_epoch && stored.owner != owner => {
+            Self::Claim { owner, seen_epoch, .. }
+                if stored.epoch > seen_epoch && stored.owner != owner =>
+            {
                 Err(StopReason::Fenced)
             }
-            Self::Claim { seen_epoch, .. } if stored.epoch == 0 && seen_epoch > 0 => Err(StopReason::Erased),
+            Self::Claim { seen_epoch, .. } if stored.epoch == 0 && seen_epoch > 0 => {
+                Err(StopReason::Erased)
+            }
             Self::Claim { owner, commit, .. } => Ok(Step::Write(next_epoch(owner, commit))),
             Self::Forget { .. } if stored.epoch == 0 => Ok(Step::Done),
             Self::Forget { owner, commit, keeps_state } => {
@@ -267,7 +271,10 @@ mod tests {
             Err(StopReason::Fenced)
         );
         // A claim whose response was lost does not fence its own instance.
-        assert_eq!(written(&Proposal::Claim { owner: 2, commit: 6, seen_epoch: 1 }, &taken).epoch, 3);
+        assert_eq!(
+            written(&Proposal::Claim { owner: 2, commit: 6, seen_epoch: 1 }, &taken).epoch,
+            3
+        );
 
         let gone = written(&Proposal::Forget { owner: 3, commit: 7, keeps_state: false }, &taken);
         assert_eq!((gone.epoch, gone.offset(&partition), gone.state), (3, None, Value::Null));

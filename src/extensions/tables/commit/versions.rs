@@ -93,7 +93,8 @@ impl Versions {
             return Ok(self.base.as_ref().map(|base| base.content.clone()));
         }
         for _ in 0..LISTINGS_MAX {
-            let fetched = if number == 0 { None } else { self.store.find(&self.url(number)).await? };
+            let fetched =
+                if number == 0 { None } else { self.store.find(&self.url(number)).await? };
             let highest = self.highest().await?;
             if highest == number && (number == 0 || fetched.is_some()) {
                 self.base = fetched.map(|(content, tag)| Base { number, content, tag });

@@ -202,7 +202,8 @@ impl Column {
             // A batch must end with a row.
             let mut end = definitions.len().min(start + BATCH);
             end += repetitions[end..].iter().take_while(|level| **level != 0).count();
-            let count = definitions[start..end].iter().filter(|level| **level == max_definition).count();
+            let count =
+                definitions[start..end].iter().filter(|level| **level == max_definition).count();
             let batch_values = (0..count).map(|_| &storage.take(&mut rest)[storage.prefix()..]);
             let shared = |value| ByteArray::from(values.slice_ref(value));
             macro_rules! write_as {
@@ -258,7 +259,8 @@ impl Column {
         let mut column = Self::new(storage, descriptor.max_def_level());
         let standalone_chunk =
             chunk.clone().into_builder().set_dictionary_page_offset(None).set_data_page_offset(0);
-        let pages = SerializedPageReader::new(Arc::new(bytes), &standalone_chunk.build()?, rows, None)?;
+        let pages =
+            SerializedPageReader::new(Arc::new(bytes), &standalone_chunk.build()?, rows, None)?;
         match get_column_reader(Arc::clone(&descriptor), Box::new(pages)) {
             ColumnReader::BoolColumnReader(reader) => column.fill(reader),
             ColumnReader::Int32ColumnReader(reader) => column.fill(reader),

@@ -121,7 +121,8 @@ impl Footer {
                 Physical::FIXED_LEN_BYTE_ARRAY => (chunk.column_descr().type_length().into(), 0),
                 _ => (8, 0),
             };
-            chunk.num_values().saturating_mul(4 + bytes_per_value).saturating_add(variable_bytes) as usize
+            chunk.num_values().saturating_mul(4 + bytes_per_value).saturating_add(variable_bytes)
+                as usize
         });
         sizes.fold(0, usize::saturating_add)
     }

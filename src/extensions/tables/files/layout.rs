@@ -2,7 +2,8 @@
 
 use super::{Codec, metrics};
 use crate::types::{
-    Field, IncompatibleSchema, ReservedColumn, Scalar, Schema, Type, decimal_bytes, decimal_from_bytes,
+    Field, IncompatibleSchema, ReservedColumn, Scalar, Schema, Type, decimal_bytes,
+    decimal_from_bytes,
 };
 use parquet::basic::{LogicalType, Repetition, TimeUnit, Type as Physical};
 use parquet::errors::ParquetError;
@@ -63,9 +64,12 @@ impl Layout {
             .and_then(|fields| Node::group_type_builder("table").with_fields(fields).build())
             .map_err(|error| IncompatibleSchema(format!("the table cannot be written: {error}")))?;
         if leaves.len() > LEAVES_MAX {
-            return Err(IncompatibleSchema(format!("the table has more than {LEAVES_MAX} columns")));
+            return Err(IncompatibleSchema(format!(
+                "the table has more than {LEAVES_MAX} columns"
+            )));
         }
-        let reserved = schema.fields.iter().filter(|field| ReservedColumn::named(&field.name).is_some());
+        let reserved =
+            schema.fields.iter().filter(|field| ReservedColumn::named(&field.name).is_some());
         let reserved: Vec<i32> = reserved.map(|field| field.id).collect();
         for (index, leaf) in leaves.iter_mut().filter(|leaf| !leaf.is_repeated).enumerate() {
             leaf.has_metrics = index < METRICS_LEAVES_MAX || reserved.contains(&leaf.id);
@@ -149,7 +153,14 @@ fn nodes(
                 let id = *id;
                 let storage = Storage::of(kind);
                 let kind = kind.clone();
-                leaves.push(Leaf { id, kind, storage, max_definition, is_repeated, has_metrics: false });
+                leaves.push(Leaf {
+                    id,
+                    kind,
+                    storage,
+                    max_definition,
+                    is_repeated,
+                    has_metrics: false,
+                });
                 primitive(field, repetition)?
             }
         }));

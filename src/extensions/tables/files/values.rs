@@ -32,8 +32,10 @@ impl Footer {
             leaves.push(self.column(group, leaf, chunks.get(index))?);
         }
         let cells: Vec<Vec<Cell<'_>>> = leaves.iter().map(|leaf| leaf.cells().collect()).collect();
-        let runs =
-            leaves.iter().zip(&cells).map(|(leaf, cells)| LeafCells { storage: leaf.storage(), cells });
+        let runs = leaves
+            .iter()
+            .zip(&cells)
+            .map(|(leaf, cells)| LeafCells { storage: leaf.storage(), cells });
         let all = split(&runs.collect::<Vec<_>>(), 0);
         let node = self.descriptor().get_column_root(first);
         let values = rows
@@ -101,7 +103,8 @@ fn json_of(
         for item in split(runs, depth + 1) {
             let mut texts = Vec::new();
             for ((child, runs), field) in children(entry, &item)?.into_iter().zip(kind.children()) {
-                let text = json_of(mapping, child, &field.kind, runs, definition_level + 1, depth + 1)?;
+                let text =
+                    json_of(mapping, child, &field.kind, runs, definition_level + 1, depth + 1)?;
                 texts.push(if field.name == "key" && !text.starts_with('"') {
                     string(&text)
                 } else {
@@ -116,7 +119,10 @@ fn json_of(
 }
 
 /// The fields of a group, each with the runs of its own leaves.
-fn children<'a>(node: &'a Node, mut runs: &'a [LeafCells<'a>]) -> Option<Vec<(&'a Node, &'a [LeafCells<'a>])>> {
+fn children<'a>(
+    node: &'a Node,
+    mut runs: &'a [LeafCells<'a>],
+) -> Option<Vec<(&'a Node, &'a [LeafCells<'a>])>> {
     fn leaves(node: &Node) -> usize {
         if node.is_group() { node.get_fields().iter().map(|child| leaves(child)).sum() } else { 1 }
     }

@@ -164,8 +164,12 @@ impl FileWriter {
         file.append_key_value_metadata(KeyValue::new(SCHEMA_KEY.to_owned(), schema));
         let footer = file.finish()?;
         float_order::declare_type_defined(file.inner_mut(), leaves)?;
-        let metrics =
-            metrics::of(&self.layout, footer.row_groups(), &self.exact_statistics, self.written_bytes());
+        let metrics = metrics::of(
+            &self.layout,
+            footer.row_groups(),
+            &self.exact_statistics,
+            self.written_bytes(),
+        );
         assert_eq!(metrics.rows, self.rows, "positions must be those in the file");
         Ok((self.drain(), metrics))
     }

@@ -1,6 +1,6 @@
 //! The manifests and live files of one snapshot.
 
-use super::manifest::{self, Format, ManifestGroup, ManifestListEntry, LiveFile, Manifest};
+use super::manifest::{self, Format, LiveFile, Manifest, ManifestGroup, ManifestListEntry};
 use super::metadata::Metadata;
 use crate::store::Store;
 use bytes::Bytes;
@@ -67,12 +67,17 @@ impl SnapshotContents {
         let Some(list) = metadata.current().map(|snapshot| snapshot.manifest_list.clone()) else {
             return Ok(Self::default());
         };
-        let cached: BTreeMap<&str, _> =
-            self.manifests.iter().map(|manifest| (manifest.list_entry.url(), manifest)).collect_tree();
+        let cached: BTreeMap<&str, _> = self
+            .manifests
+            .iter()
+            .map(|manifest| (manifest.list_entry.url(), manifest))
+            .collect_tree();
         let mut manifests = Vec::new();
         let mut unknown = Vec::new();
         let mut formats = Formats::default();
-        for list_entry in manifest::read_list(store.get(&list).await?).ok_or_else(|| corrupt(&list))? {
+        for list_entry in
+            manifest::read_list(store.get(&list).await?).ok_or_else(|| corrupt(&list))?
+        {
             match cached.get(list_entry.url()) {
                 Some(manifest) if manifest.list_entry.sequence() == list_entry.sequence() => {
                     manifests.push(Arc::clone(manifest))
@@ -118,8 +123,10 @@ impl SnapshotContents {
         {
             return Vec::new();
         }
-        let small =
-            self.manifests.iter().filter(|manifest| manifest.list_entry.bytes() < MANIFEST_BYTES / 2);
+        let small = self
+            .manifests
+            .iter()
+            .filter(|manifest| manifest.list_entry.bytes() < MANIFEST_BYTES / 2);
         let mut bins = bins(small.cloned().collect());
         bins.retain(|bin| bin.len() > 1);
         if bins.iter().map(Vec::len).sum::<usize>() < MERGED_MIN.min(count_max) {

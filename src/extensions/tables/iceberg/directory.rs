@@ -6,7 +6,7 @@
 use super::catalog::{Catalog, CommitOutcome, NewTable, PRUNE_PROPERTY};
 use super::metadata::{Metadata, Update};
 use super::view::POSITION_PREFIX;
-use crate::commit::{WriterInstance, VERSIONS_KEPT, Versions};
+use crate::commit::{VERSIONS_KEPT, Versions, WriterInstance};
 use crate::store::{Store, is_below};
 use purlin_pipelines::{Error, Reply};
 
@@ -77,7 +77,9 @@ impl Catalog for Directory {
             };
             // Two histories would share files, and the upkeep of each would delete those of the
             // other.
-            if let Some(name) = self.versions.other_files().iter().find(|name| is_named_by_catalog(name)) {
+            if let Some(name) =
+                self.versions.other_files().iter().find(|name| is_named_by_catalog(name))
+            {
                 return Err(self.fatal_error(&format!(
                     "was changed by a catalog, which wrote metadata/{}; set `catalog` and `table` instead of `url`, or remove such files if no catalog has the table any more",
                     name.escape_debug()
@@ -181,9 +183,9 @@ impl Catalog for Directory {
                 // Another engine has created the table, and nobody has asked to delete its
                 // versions.
                 (None, Some(first)) => first,
-                (None, None) => {
-                    *self.first_pipeline_version.insert(self.versions.first_matching(has_position).await?)
-                }
+                (None, None) => *self
+                    .first_pipeline_version
+                    .insert(self.versions.first_matching(has_position).await?),
             };
             self.versions.prune(first, versions_kept(current)).await
         })

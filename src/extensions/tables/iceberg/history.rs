@@ -71,8 +71,10 @@ impl HistoryOwnership {
         let pause_ms = snapshots.windows(2).rev().find_map(|pair| {
             let pause_ms = pair[1].timestamp_ms.saturating_sub(pair[0].timestamp_ms);
             let is_recent = (recent_from..=now_ms).contains(&pair[1].timestamp_ms);
-            (is_recent && pause_ms > USUAL_PAUSE_MS_MAX && self.is_written_by_pipeline(&pair[0].manifest_list))
-                .then_some(pause_ms)
+            (is_recent
+                && pause_ms > USUAL_PAUSE_MS_MAX
+                && self.is_written_by_pipeline(&pair[0].manifest_list))
+            .then_some(pause_ms)
         });
         now_ms.saturating_sub(pause_ms.unwrap_or(0))
     }
@@ -87,7 +89,10 @@ impl HistoryOwnership {
 }
 
 /// What `check` says about the snapshots of other engines, if there are any.
-pub(super) async fn describe_foreign_snapshots(view: &TableView, setting: Option<bool>) -> Option<String> {
+pub(super) async fn describe_foreign_snapshots(
+    view: &TableView,
+    setting: Option<bool>,
+) -> Option<String> {
     let ownership = HistoryOwnership::of(view, setting);
     let before = view.metadata();
     let foreign = ownership.foreign(before).count();
@@ -105,7 +110,8 @@ pub(super) async fn describe_foreign_snapshots(view: &TableView, setting: Option
     }
     let expired = foreign - ownership.foreign(&after).count();
     // A run works without the files of old snapshots, so `check` does too.
-    let files = match if expired > 0 { count_unreferenced_files(view, &after).await } else { Ok(0) } {
+    let files = match if expired > 0 { count_unreferenced_files(view, &after).await } else { Ok(0) }
+    {
         Ok(count) => format!("{count} data files"),
         Err(error) => format!("data files that cannot be counted ({error})"),
     };

@@ -79,7 +79,9 @@ impl Location {
         match &self.kind {
             LocationKind::Directory(_) => CatalogKind::Directory,
             LocationKind::Catalog(rest) if rest.is_s3_tables() => CatalogKind::S3Tables,
-            LocationKind::Catalog(_) => CatalogKind::Catalog { is_maintained_by_sink: policy.maintains },
+            LocationKind::Catalog(_) => {
+                CatalogKind::Catalog { is_maintained_by_sink: policy.maintains }
+            }
         }
     }
 
@@ -113,7 +115,11 @@ impl Location {
     /// in the future.
     fn describe_ineffective(&self, table: &Table, policy: &TablePolicy) -> Vec<String> {
         let metadata = table.metadata();
-        let mut lines = properties::describe_ineffective(metadata, &policy.properties, self.catalog_kind(policy));
+        let mut lines = properties::describe_ineffective(
+            metadata,
+            &policy.properties,
+            self.catalog_kind(policy),
+        );
         let location = metadata.string("location");
         if let LocationKind::Catalog(rest) = &self.kind
             && rest

@@ -139,7 +139,9 @@ impl Metadata {
     pub(super) fn parse(text: &str, known: Option<&Self>) -> Result<Self, String> {
         let mut cursor = Cursor::new(text);
         Self::check(
-            UncheckedMetadata::read(&mut cursor, known).filter(|_| cursor.is_at_end()).ok_or(CORRUPT)?,
+            UncheckedMetadata::read(&mut cursor, known)
+                .filter(|_| cursor.is_at_end())
+                .ok_or(CORRUPT)?,
         )
     }
 
@@ -337,8 +339,10 @@ impl Metadata {
         self.snapshots.retain(|snapshot| !ids.contains(&snapshot.id));
         // A gap in the log would make time travel return a snapshot that was not current then.
         let log = self.list("snapshot-log");
-        let log =
-            format!("[{}]", log[log.iter().rposition(is_removed).map_or(0, |at| at + 1)..].join(","));
+        let log = format!(
+            "[{}]",
+            log[log.iter().rposition(is_removed).map_or(0, |at| at + 1)..].join(",")
+        );
         self.set("snapshot-log", &log);
         for key in ["statistics", "partition-statistics"] {
             let mut files = self.list(key);

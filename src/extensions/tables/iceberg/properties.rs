@@ -11,7 +11,8 @@ const CODEC_PROPERTY: &str = "write.parquet.compression-codec";
 const LEVEL_PROPERTY: &str = "write.parquet.compression-level";
 
 /// S3 Tables expires no snapshots of a table that has one of these properties.
-const S3_TABLES_BLOCKING_PROPERTIES: [&str; 2] = [AGE_PROPERTY, "history.expire.min-snapshots-to-keep"];
+const S3_TABLES_BLOCKING_PROPERTIES: [&str; 2] =
+    [AGE_PROPERTY, "history.expire.min-snapshots-to-keep"];
 
 /// The prefixes of the write properties that the sink does not obey.
 const IGNORED_PROPERTY_PREFIXES: [&str; 5] = [
@@ -31,14 +32,19 @@ pub(super) enum CatalogKind {
 }
 
 /// The properties of a new table.
-pub(super) fn with_defaults(configured: &BTreeMap<String, String>, catalog_kind: CatalogKind) -> Value {
+pub(super) fn with_defaults(
+    configured: &BTreeMap<String, String>,
+    catalog_kind: CatalogKind,
+) -> Value {
     let mut all = json!({ PRUNE_PROPERTY: "true" });
     // A catalog has its own default, and Unity refuses some properties of Parquet.
     if catalog_kind == CatalogKind::Directory {
         all[CODEC_PROPERTY] = "zstd".into();
     }
-    let has_own_history =
-        matches!(catalog_kind, CatalogKind::Directory | CatalogKind::Catalog { is_maintained_by_sink: true });
+    let has_own_history = matches!(
+        catalog_kind,
+        CatalogKind::Directory | CatalogKind::Catalog { is_maintained_by_sink: true }
+    );
     // An age that the user has chosen is not cut short.
     if has_own_history && !configured.contains_key(AGE_PROPERTY) {
         all[AGE_PROPERTY] = DAY_MS.to_string().into();
@@ -90,7 +96,8 @@ pub(super) fn describe_ineffective(
     if !ignored.is_empty() {
         lines.push(format!("the sink's files do not follow the table's properties {ignored:?}"));
     }
-    let blocking = S3_TABLES_BLOCKING_PROPERTIES.into_iter().find(|key| metadata.property(key).is_some());
+    let blocking =
+        S3_TABLES_BLOCKING_PROPERTIES.into_iter().find(|key| metadata.property(key).is_some());
     match blocking.filter(|_| catalog_kind == CatalogKind::S3Tables) {
         Some(key) if has_default_history(metadata) => lines.push(format!(
             "S3 Tables expires no snapshots while the table has the property {key}, which a run removes"

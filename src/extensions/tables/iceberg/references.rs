@@ -65,7 +65,11 @@ impl References {
         Ok(unknown.len() <= STEP_LISTS)
     }
 
-    async fn read_manifests(&mut self, store: &Store, lists: &[Vec<ManifestListEntry>]) -> Result<(), Error> {
+    async fn read_manifests(
+        &mut self,
+        store: &Store,
+        lists: &[Vec<ManifestListEntry>],
+    ) -> Result<(), Error> {
         let mut seen = AHashSet::new();
         let unknown: Vec<&ManifestListEntry> = lists
             .iter()

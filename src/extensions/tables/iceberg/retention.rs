@@ -88,9 +88,11 @@ pub(super) fn expire(metadata: &Metadata, now_ms: i64, kept_from: Option<i64>) -
         } else if reference["type"] == "tag" {
             *is_kept_by_id.entry(head.id).or_insert(false) |= !Bug::ExpireTagged.is_planted();
         } else {
-            let count_min =
-                ref_setting("min-snapshots-to-keep", limit("history.expire.min-snapshots-to-keep", 1))
-                    .max(1);
+            let count_min = ref_setting(
+                "min-snapshots-to-keep",
+                limit("history.expire.min-snapshots-to-keep", 1),
+            )
+            .max(1);
             let age_ms_max = ref_setting("max-snapshot-age-ms", table_age_ms);
             let count_max = match metadata.property(COUNT_PROPERTY).filter(|_| name == MAIN) {
                 Some(COUNT_AUTO) if age_ms_max <= DAY_MS => AUTO_SNAPSHOTS_MAX,

@@ -20,7 +20,8 @@ fn history(metadata: &Metadata) -> Vec<Schema> {
 }
 
 fn pipeline_dropped_ids(metadata: &Metadata) -> BTreeSet<i32> {
-    serde_json::from_str(metadata.property(DROPPED_IDS_PROPERTY).unwrap_or("[]")).unwrap_or_default()
+    serde_json::from_str(metadata.property(DROPPED_IDS_PROPERTY).unwrap_or("[]"))
+        .unwrap_or_default()
 }
 
 /// The current schema, with the names that were renamed or dropped.

@@ -35,7 +35,12 @@ impl FileTotals {
     }
 }
 
-pub(super) fn summary(is_rewrite: bool, added: FileTotals, removed: FileTotals, total: FileTotals) -> Value {
+pub(super) fn summary(
+    is_rewrite: bool,
+    added: FileTotals,
+    removed: FileTotals,
+    total: FileTotals,
+) -> Value {
     let FileTotals([data_files, _, delete_files, ..]) = added;
     let operation = if is_rewrite {
         "replace"
@@ -48,7 +53,8 @@ pub(super) fn summary(is_rewrite: bool, added: FileTotals, removed: FileTotals, 
     };
     let mut summary = json!({ "operation": operation });
     for (at, (name, decrease)) in SUMMARY_METRICS.into_iter().enumerate() {
-        for (word, FileTotals(figures)) in [("added", added), (decrease, removed), ("total", total)] {
+        for (word, FileTotals(figures)) in [("added", added), (decrease, removed), ("total", total)]
+        {
             if figures[at] > 0 || word == "total" {
                 summary[format!("{word}-{name}")] = figures[at].to_string().into();
             }

@@ -128,7 +128,11 @@ impl Table {
     pub(crate) async fn files_of_pipelines(&mut self) -> Result<Vec<Arc<LiveFile>>, Error> {
         self.view.reload().await?;
         let ownership = HistoryOwnership::of(&self.view, None);
-        Ok(self.files().filter(|file| ownership.is_written_by_pipeline(&file.path)).cloned().collect())
+        Ok(self
+            .files()
+            .filter(|file| ownership.is_written_by_pipeline(&file.path))
+            .cloned()
+            .collect())
     }
 
     /// Removes the limits that release 0.1.3 gave to every new table. After a failure, the next
@@ -137,7 +141,11 @@ impl Table {
         if !properties::has_default_history(self.metadata()) {
             return Ok(());
         }
-        match self.view.commit_metadata(&[AGE_PROPERTY, COUNT_PROPERTY].map(Update::RemoveProperty)).await {
+        match self
+            .view
+            .commit_metadata(&[AGE_PROPERTY, COUNT_PROPERTY].map(Update::RemoveProperty))
+            .await
+        {
             Ok(true) => purlin_base::warn!(
                 "removed the property {AGE_PROPERTY}, so that the catalog expires snapshots"
             ),
@@ -272,7 +280,11 @@ impl Table {
     }
 
     /// Retries a commit until its outcome is known, and takes over the new position and schema.
-    fn commit_with_retries<'a>(&'a mut self, proposal: &'a Proposal, change: &'a Change) -> Reply<'a, Outcome> {
+    fn commit_with_retries<'a>(
+        &'a mut self,
+        proposal: &'a Proposal,
+        change: &'a Change,
+    ) -> Reply<'a, Outcome> {
         Box::pin(async {
             let mut transaction =
                 Transaction::new(&mut self.view, &mut self.formats, change, self.columns.version);
@@ -280,7 +292,8 @@ impl Table {
             if let (Outcome::Done, Some(attempted)) = (outcome, transaction.end(outcome).await) {
                 self.position = attempted.position;
                 if let Some(schema) = &change.schema {
-                    self.columns.schema = Schema { id: attempted.schema.id as i32, ..schema.clone() };
+                    self.columns.schema =
+                        Schema { id: attempted.schema.id as i32, ..schema.clone() };
                     (self.columns.version, self.formats) = (attempted.schema, Formats::default());
                 }
             }

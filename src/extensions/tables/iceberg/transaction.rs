@@ -1,7 +1,7 @@
 //! The attempts to commit one change: each writes a snapshot on the newest base.
 
-use super::contents::{SnapshotContents, Formats, READS_MAX, bins, corrupt, fetch};
-use super::manifest::{self, ManifestGroup, Manifest, Writer};
+use super::contents::{Formats, READS_MAX, SnapshotContents, bins, corrupt, fetch};
+use super::manifest::{self, Manifest, ManifestGroup, Writer};
 use super::metadata::{CLOCK_KEY, Metadata, Snapshot, Update};
 use super::summary::{FileTotals, summary};
 use super::view::TableView;
@@ -84,9 +84,10 @@ impl<'a> Transaction<'a> {
     pub(super) async fn end(mut self, outcome: Outcome) -> Option<AttemptedCommit> {
         let id = self.last_attempt.as_ref().map(|last_attempt| last_attempt.position.commit());
         let needed = match id.and_then(|id| self.view.metadata().snapshot(id)) {
-            Some(committed_snapshot) => {
-                self.attempts.into_iter().find(|attempt| attempt.contains(&committed_snapshot.manifest_list))
-            }
+            Some(committed_snapshot) => self
+                .attempts
+                .into_iter()
+                .find(|attempt| attempt.contains(&committed_snapshot.manifest_list)),
             None if outcome == Outcome::Conflict => {
                 self.stored.extend(self.change.derived().map(|file| file.path.clone()));
                 Some(Vec::new())
@@ -169,12 +170,16 @@ impl CommitTarget for Transaction<'_> {
                 Update::Property(access.property(), to.to_json().to_string()),
             ]);
             let result = Some((to.commit(), contents));
-            self.last_attempt = Some(AttemptedCommit { position: to, schema: SchemaVersion::of(&metadata) });
+            self.last_attempt =
+                Some(AttemptedCommit { position: to, schema: SchemaVersion::of(&metadata) });
             let attempt = self.view.commit(&updates, result).await?;
             // A commit to another branch takes the sequence number, which Java's catalogs call
             // invalid.
             let lost_sequence_number = matches!(attempt, Attempt::Refused(_))
-                && self.refused_sequence.replace(sequence).is_some_and(|earlier| earlier != sequence);
+                && self
+                    .refused_sequence
+                    .replace(sequence)
+                    .is_some_and(|earlier| earlier != sequence);
             Ok(if lost_sequence_number { Attempt::Raced } else { attempt })
         })
     }
@@ -224,8 +229,10 @@ impl SnapshotBuilder<'_> {
         let mut groups = BTreeMap::<_, Vec<_>>::new();
         let mut manifests = Vec::new();
         for file in files {
-            let group =
-                ManifestGroup { spec_id: file.spec_id, holds_deletes: file.content != Content::Data };
+            let group = ManifestGroup {
+                spec_id: file.spec_id,
+                holds_deletes: file.content != Content::Data,
+            };
             groups.entry(group).or_default().push(file);
         }
         for (group, files) in groups {

@@ -101,7 +101,8 @@ impl Upkeep {
         let may_delete = |view: &TableView| view.metadata().flag("gc.enabled") != Some(false);
         // A snapshot that cannot be read must still expire, so an error waits until after that.
         if may_delete(view)
-            && self.references.read_new_snapshots(&view.access.store, view.metadata()).await == Ok(false)
+            && self.references.read_new_snapshots(&view.access.store, view.metadata()).await
+                == Ok(false)
         {
             return Ok(true);
         }
@@ -138,8 +139,10 @@ impl Upkeep {
             }
             return Ok(());
         };
-        let foreign =
-            ownership.foreign(view.metadata()).filter(|snapshot| ids.contains(&snapshot.id)).count();
+        let foreign = ownership
+            .foreign(view.metadata())
+            .filter(|snapshot| ids.contains(&snapshot.id))
+            .count();
         let lists = view
             .metadata()
             .snapshots()
@@ -160,7 +163,9 @@ impl Upkeep {
 
     /// Warns once that the table's history grows without a limit.
     fn warn_of_unbounded_history(&mut self, view: &TableView, now_ms: i64) {
-        if !self.has_warned_of_history && !retention::expire(view.metadata(), now_ms, None).is_empty() {
+        if !self.has_warned_of_history
+            && !retention::expire(view.metadata(), now_ms, None).is_empty()
+        {
             self.has_warned_of_history = true;
             purlin_base::warn!(
                 "{} keeps all snapshots since the first of another engine, so its commits get slower; expire them \

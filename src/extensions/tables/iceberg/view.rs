@@ -3,7 +3,7 @@
 use super::catalog::{Catalog, CommitOutcome};
 use super::contents::SnapshotContents;
 use super::metadata::{Metadata, Update};
-use crate::commit::{Attempt, WriterInstance, FileNames, Position};
+use crate::commit::{Attempt, FileNames, Position, WriterInstance};
 use crate::store::Store;
 use purlin_pipelines::{Error, Reply};
 

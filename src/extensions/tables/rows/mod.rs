@@ -15,7 +15,9 @@ pub(crate) use batch::{Batch, Run};
 pub(crate) use proposal::propose_columns;
 
 use crate::files::{Cells, Key, KeyHasher, Layout};
-use crate::types::{IncompatibleSchema, Partition, PartitionField, PartitionSpec, Transform, WantedColumns};
+use crate::types::{
+    IncompatibleSchema, Partition, PartitionField, PartitionSpec, Transform, WantedColumns,
+};
 use plan::Plan;
 use purlin_base::protocol::records::Header;
 use shredder::{Scratch, Shredder};
@@ -97,7 +99,10 @@ impl Converter {
                 .position(&column.name, 0)
                 .filter(|_| column.names().any(|name| wanted.may_fill(name)));
             positions.push(position.ok_or_else(|| {
-                IncompatibleSchema(format!("the record's schema lacks the key column {:?}", column.name))
+                IncompatibleSchema(format!(
+                    "the record's schema lacks the key column {:?}",
+                    column.name
+                ))
             })?);
         }
         Ok(Self {
@@ -143,8 +148,10 @@ impl Converter {
                 let stored = &self.row.cells.bytes()[self.scratch.byte_range(index)?];
                 leaves[index].storage.scalar(&leaves[index].kind, stored)
             });
-            let out_of_range = || format!("the value for the partition {:?} is out of range", field.name);
-            let result = source.map(|source| field.transform.apply(source).ok_or_else(out_of_range));
+            let out_of_range =
+                || format!("the value for the partition {:?} is out of range", field.name);
+            let result =
+                source.map(|source| field.transform.apply(source).ok_or_else(out_of_range));
             self.row.partition.push(result.transpose()?);
         }
         if !self.key.is_empty() {

@@ -4,7 +4,9 @@
 //! A schema under which every record would be rejected is refused here.
 
 use super::primitive::ParseMode;
-use crate::types::{Field, IncompatibleSchema, ReservedColumn, Schema, Type, VALUE_COLUMN, path_of};
+use crate::types::{
+    Field, IncompatibleSchema, ReservedColumn, Schema, Type, VALUE_COLUMN, path_of,
+};
 use ahash::HashMap;
 use purlin_schema::Shape;
 use std::ops::Range;

@@ -76,7 +76,9 @@ pub(super) fn convert<'a>(
             let boolean = if is_string { parse_boolean(text) } else { text.parse().ok() };
             buffer.push(boolean.ok_or("a boolean")?.into());
         }
-        Type::Int => store_integer(integer(text), leaf.storage, buffer).ok_or("an int of 32 bits")?,
+        Type::Int => {
+            store_integer(integer(text), leaf.storage, buffer).ok_or("an int of 32 bits")?
+        }
         Type::Long => store_integer(integer(text), leaf.storage, buffer).ok_or("a long")?,
         Type::Float => buffer.extend_from_slice(&parse_float::<f32>(text)?.to_le_bytes()),
         Type::Double if parse_mode == ParseMode::Float => {
@@ -184,7 +186,11 @@ fn expected_time(temporal: Temporal, parse_mode: ParseMode, text: &str) -> Strin
 /// Appends `number` in its stored form. Returns `None` if there is no number, or if it is too
 /// large.
 #[inline]
-pub(super) fn store_integer(number: Option<i128>, storage: Storage, buffer: &mut Vec<u8>) -> Option<()> {
+pub(super) fn store_integer(
+    number: Option<i128>,
+    storage: Storage,
+    buffer: &mut Vec<u8>,
+) -> Option<()> {
     match storage {
         Storage::Int32 => buffer.extend_from_slice(&i32::try_from(number?).ok()?.to_le_bytes()),
         Storage::Fixed(size) => buffer.extend_from_slice(&number?.to_be_bytes()[16 - size..]),

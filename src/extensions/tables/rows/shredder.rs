@@ -1,7 +1,7 @@
 //! Splits a record into cells, and gives nested values their levels.
 
 use super::Envelope;
-use super::plan::{NodeKind, Members, Node, Plan, Root};
+use super::plan::{Members, Node, NodeKind, Plan, Root};
 use super::primitive::{ParseMode, convert, is_empty_cell, store_integer};
 use super::tokens::{Kind, Value};
 use crate::files::{Cells, Leaf, Levels};
@@ -162,7 +162,9 @@ impl<'a> Shredder<'a> {
             _ => return self.null(node, levels, path),
         };
         match node.node_kind {
-            NodeKind::Primitive(_) if is_empty_cell(&self.leaves[node.leaves.start].kind, value) => {
+            NodeKind::Primitive(_)
+                if is_empty_cell(&self.leaves[node.leaves.start].kind, value) =>
+            {
                 self.null(node, levels, path)
             }
             NodeKind::Primitive(parse_mode) => {
@@ -246,7 +248,10 @@ impl<'a> Shredder<'a> {
                             || (value.kind() != Kind::Null
                                 && members.nodes[position].name == key.text())
                     };
-                    if *slot == 0 || !members.has_former_names() || takes_precedence(object.at(*slot)) {
+                    if *slot == 0
+                        || !members.has_former_names()
+                        || takes_precedence(object.at(*slot))
+                    {
                         *slot = value.index();
                     }
                     expected_position = position + 1;
@@ -357,7 +362,9 @@ impl<'a> Shredder<'a> {
 
     fn check_size(&self, path: &Path<'_>) -> Result<(), String> {
         if self.cells.bytes().len() + self.scratch.rest.len() > self.bytes_max {
-            return Err(path.error_message(&format!("the row takes more than {} bytes", self.bytes_max)));
+            return Err(
+                path.error_message(&format!("the row takes more than {} bytes", self.bytes_max))
+            );
         }
         Ok(())
     }
@@ -398,8 +405,9 @@ impl<'a> Shredder<'a> {
         let index = node.leaves.start;
         let scratch = &mut *self.scratch;
         scratch.value.clear();
-        store_integer(number, self.leaves[index].storage, &mut scratch.value)
-            .ok_or_else(|| path.error_message("the record's timestamp is too large to be milliseconds"))?;
+        store_integer(number, self.leaves[index].storage, &mut scratch.value).ok_or_else(|| {
+            path.error_message("the record's timestamp is too large to be milliseconds")
+        })?;
         scratch.byte_ranges[index] =
             Some(self.cells.push(index, &self.leaves[index], 0, &scratch.value));
         Ok(())
@@ -411,8 +419,12 @@ impl<'a> Shredder<'a> {
         envelope: &Envelope<'_>,
         path: &Path<'_>,
     ) -> Result<(), String> {
-        let NodeKind::List(element) = &list.node_kind else { unreachable!("the plan checks the type") };
-        let NodeKind::Struct(parts) = &element.node_kind else { unreachable!("the plan checks the type") };
+        let NodeKind::List(element) = &list.node_kind else {
+            unreachable!("the plan checks the type")
+        };
+        let NodeKind::Struct(parts) = &element.node_kind else {
+            unreachable!("the plan checks the type")
+        };
         let levels = levels_inside(list, Levels::default());
         if envelope.headers.is_empty() {
             self.cells.push_absent(list.leaves.clone(), levels);

@@ -1,6 +1,6 @@
 //! What `purlin connect check` says about a table's columns.
 
-use super::mapper::{Format, Mapper, RowValidator, into_pipeline_error, has_own_schemas};
+use super::mapper::{Format, Mapper, RowValidator, has_own_schemas, into_pipeline_error};
 use super::{fatal, upsert};
 use crate::rows::propose_columns;
 use crate::types::{PartitionSpec, ReservedColumn, Transform};
@@ -99,7 +99,10 @@ fn proposal(mapper: &Mapper, sample: &[Record]) -> Option<String> {
         undeclared.retain(|(name, _)| !has_column(name));
         undeclared_objects.push(upsert::join(&undeclared));
     }
-    let line = propose_columns(&undeclared_objects.iter().map(Vec::as_slice).collect::<Vec<_>>(), is_text)?;
+    let line = propose_columns(
+        &undeclared_objects.iter().map(Vec::as_slice).collect::<Vec<_>>(),
+        is_text,
+    )?;
     Some(format!("members without a column go to _rest; review these types, and add them: {line}"))
 }
 

@@ -1,7 +1,7 @@
 //! Converts the records of one write to rows, on several threads.
 
 use super::fatal;
-use super::mapper::{Format, Source, RowValidator};
+use super::mapper::{Format, RowValidator, Source};
 use crate::rows::{Batch, Converter, Envelope};
 use purlin_base::env::spawn::in_parallel;
 use purlin_pipelines::{Origin, Record, WriteError};

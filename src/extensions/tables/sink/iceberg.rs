@@ -8,7 +8,7 @@ use super::options::{Options, parse_properties};
 use super::upsert::{self, Upserts};
 use super::{check, rewrite};
 use crate::files::{Codec, Content};
-use crate::iceberg::{Change, Location, Outcome, TablePolicy, Table};
+use crate::iceberg::{Change, Location, Outcome, Table, TablePolicy};
 use crate::store::Store;
 use futures::future::BoxFuture;
 use purlin_pipelines::events::Dialect;
@@ -222,7 +222,8 @@ impl Writer {
             self.create_for(records).await?;
         }
         let upserts = self.upserts.as_ref();
-        let is_obsolete = |record: &Record| upserts.is_some_and(|upserts| upserts.is_obsolete(record));
+        let is_obsolete =
+            |record: &Record| upserts.is_some_and(|upserts| upserts.is_obsolete(record));
         let is_shared =
             self.table.as_ref().is_some_and(|table| table.has_other_sources(&self.topics));
         self.mapper
@@ -310,7 +311,8 @@ impl Sink for Writer {
             let advances = if self.uncommitted_bookmarks.is_empty() {
                 advances.to_vec()
             } else {
-                let uncommitted_bookmarks = std::mem::take(&mut self.uncommitted_bookmarks).into_iter();
+                let uncommitted_bookmarks =
+                    std::mem::take(&mut self.uncommitted_bookmarks).into_iter();
                 uncommitted_bookmarks
                     .map(|(partition, at)| Advance {
                         partition,

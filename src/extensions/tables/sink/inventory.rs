@@ -62,7 +62,8 @@ impl FileInventory {
 
     /// The position delete files that apply to no data file but those in `replaced_paths`.
     pub(super) fn unneeded_delete_files(&self, replaced_paths: &BTreeSet<&str>) -> Vec<String> {
-        let others = self.data.iter().filter(|item| !replaced_paths.contains(item.file.path.as_str()));
+        let others =
+            self.data.iter().filter(|item| !replaced_paths.contains(item.file.path.as_str()));
         let needed: BTreeSet<&str> = others
             .flat_map(|item| &item.position_deletes)
             .map(|file| file.path.as_str())
@@ -108,7 +109,10 @@ mod tests {
             file("both", Content::PositionDeletes, 3, Some(("a", "b"))),
             file("any", Content::PositionDeletes, 3, None),
         ]);
-        assert_eq!(Vec::from_iter(inventory.data.iter().map(InventoryEntry::is_readable)), [false, true]);
+        assert_eq!(
+            Vec::from_iter(inventory.data.iter().map(InventoryEntry::is_readable)),
+            [false, true]
+        );
         assert!(inventory.unneeded_delete_files(&["b"].into()).is_empty());
         assert_eq!(inventory.unneeded_delete_files(&["a"].into()), ["only a"]);
         assert_eq!(inventory.unneeded_delete_files(&["a", "b"].into()), ["only a", "both", "any"]);

@@ -111,7 +111,10 @@ impl Mapper {
 
     /// Returns `result`, unless it is a rejection and `subject` has a newer version, which the
     /// records may fit. Then it returns an outage, so that the sink reopens and reads that version.
-    pub(super) async fn recheck_rejection<T>(&self, result: Result<T, WriteError>) -> Result<T, WriteError> {
+    pub(super) async fn recheck_rejection<T>(
+        &self,
+        result: Result<T, WriteError>,
+    ) -> Result<T, WriteError> {
         if matches!(result, Err(WriteError::Rejected(_)))
             && let Some(subject) = &self.options.subject
             && self.latest(subject).await? != self.subject
@@ -252,7 +255,11 @@ impl Mapper {
     }
 
     /// Fetches the columns of the source whose first record is at `index`.
-    async fn load_source_columns(&mut self, index: usize, source: &Source) -> Result<(), WriteError> {
+    async fn load_source_columns(
+        &mut self,
+        index: usize,
+        source: &Source,
+    ) -> Result<(), WriteError> {
         if !self.wanted.contains_key(source) {
             let wanted = self.columns_of(source).await?;
             let wanted = wanted.map_err(|cause| WriteError::Stopped(index, fatal(cause)))?;
@@ -262,11 +269,16 @@ impl Mapper {
     }
 
     /// The schema for the rows that follow a truncation, which has the columns of `wanted`.
-    fn schema_after_reload(&self, wanted: &WantedColumns, alteration: &Alteration) -> Result<Schema, IncompatibleSchema> {
+    fn schema_after_reload(
+        &self,
+        wanted: &WantedColumns,
+        alteration: &Alteration,
+    ) -> Result<Schema, IncompatibleSchema> {
         let Some(format) = self.format() else { return Ok(self.new_schema(wanted)) };
         let old = format.schema();
         let gone = alteration.gone_from(&alterations::value_column_names(&old.fields));
-        let cleared = old.without_replaced_columns(wanted, &Vec::from_iter(gone.keys().map(String::as_str)));
+        let cleared =
+            old.without_replaced_columns(wanted, &Vec::from_iter(gone.keys().map(String::as_str)));
         let mut partitions = format.spec.fields.iter().map(|field| field.source_id);
         if let Some(lost_column) =
             partitions.find(|id| cleared.field(*id).is_none()).and_then(|id| old.field(id))
@@ -308,11 +320,13 @@ impl Mapper {
         sources: &[(usize, &Source)],
         reload: Option<(&SourceReload<'_>, &Source)>,
     ) -> Result<(), WriteError> {
-        let stop = |index| move |cause: IncompatibleSchema| WriteError::Stopped(index, fatal(cause));
+        let stop =
+            |index| move |cause: IncompatibleSchema| WriteError::Stopped(index, fatal(cause));
         self.discard();
         let mut changed: Option<(usize, Schema)> = None;
         if let Some((SourceReload { index, alteration, .. }, source)) = reload {
-            let schema = self.schema_after_reload(&self.wanted[source], alteration).map_err(stop(*index))?;
+            let schema =
+                self.schema_after_reload(&self.wanted[source], alteration).map_err(stop(*index))?;
             changed = Some((*index, schema));
         }
         // A dropped column's id is not used again.
@@ -343,7 +357,10 @@ impl Mapper {
         Ok(())
     }
 
-    async fn columns_of(&self, source: &Source) -> Result<Result<WantedColumns, IncompatibleSchema>, Error> {
+    async fn columns_of(
+        &self,
+        source: &Source,
+    ) -> Result<Result<WantedColumns, IncompatibleSchema>, Error> {
         let Some(source) = source.as_ref().or(self.subject.as_ref()) else {
             return Ok(WantedColumns::new(&self.options.columns, None));
         };
@@ -430,7 +447,11 @@ impl Mapper {
     }
 
     /// The rows of prepared records, without tombstones. `validate_row` may find further faults.
-    pub(super) fn rows(&mut self, records: &[Record], validate_row: RowValidator) -> Result<Vec<Batch>, WriteError> {
+    pub(super) fn rows(
+        &mut self,
+        records: &[Record],
+        validate_row: RowValidator,
+    ) -> Result<Vec<Batch>, WriteError> {
         let Some(format) = self.format().cloned() else { return Ok(Vec::new()) };
         // A draft that was made after they were prepared has dropped their converters.
         for (index, source) in sources_of(records) {

@@ -177,7 +177,8 @@ impl OpenFiles {
         }
         file.flush().await?;
         self.memory_bytes = self.memory_bytes - before + file.memory_bytes();
-        if file.memory_bytes() < before && self.pushed_bytes - file.used_at < CLOSE_AFTER_IDLE_BYTES {
+        if file.memory_bytes() < before && self.pushed_bytes - file.used_at < CLOSE_AFTER_IDLE_BYTES
+        {
             return Ok(());
         }
         let partition = partition.clone();

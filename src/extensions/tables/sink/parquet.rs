@@ -8,7 +8,7 @@ use super::mapper::{Format, Mapper, has_own_schemas};
 use super::open_files::{Destination, OpenFiles};
 use super::options::Options;
 use super::{REQUESTS_MAX, check, fatal, rewrite};
-use crate::commit::{WriterInstance, Journal, Position, CommitStamps};
+use crate::commit::{CommitStamps, Journal, Position, WriterInstance};
 use crate::rows::Row;
 use crate::store::{self, Store, file_name};
 use crate::types::{PartitionSpec, Scalar, Schema};
@@ -74,7 +74,9 @@ impl Connector {
         };
         // A running instance may commit between the reads, so a mismatch must be seen twice.
         match find_mismatch().await? {
-            Some(cause) if find_mismatch().await?.as_ref() == Some(&cause) => Err(Error::Fatal(cause)),
+            Some(cause) if find_mismatch().await?.as_ref() == Some(&cause) => {
+                Err(Error::Fatal(cause))
+            }
             _ => Ok(()),
         }
     }
@@ -243,7 +245,12 @@ impl Directory {
 
     /// Returns an error message if the folder and the journal are from different times. `staged`
     /// must have been listed before the stamps in `stamp_counts`.
-    fn mismatch(&self, stamps: &CommitStamps, stamp_counts: &[u64], staged: &[String]) -> Option<String> {
+    fn mismatch(
+        &self,
+        stamps: &CommitStamps,
+        stamp_counts: &[u64],
+        staged: &[String],
+    ) -> Option<String> {
         let last = stamp_counts.last().copied().unwrap_or(0);
         let count = CommitStamps::count(self.journal.position());
         let files = self.committed();
@@ -341,8 +348,8 @@ impl Sink for Writer {
         Box::pin(async move {
             self.mapper.discard();
             let files = self.files.finish().await?;
-            let count =
-                CommitStamps::count(self.directory.journal.position()) + u64::from(!files.is_empty());
+            let count = CommitStamps::count(self.directory.journal.position())
+                + u64::from(!files.is_empty());
             let state = self.mapper.format().map(|format| {
                 let paths = files.iter().map(|file| {
                     let name = file_name(&file.path).trim_end_matches(STAGED).trim_end_matches('.');

@@ -9,7 +9,7 @@ use super::open_files::{Destination, OpenFile, OpenFiles};
 use super::stored_file::{StoredFile, unreadable};
 use super::{FILE_BYTES, REQUESTS_MAX, merge};
 use crate::files::{Content, FileWriter, Layout};
-use crate::iceberg::{LiveFile, Location, Outcome, TablePolicy, Table};
+use crate::iceberg::{LiveFile, Location, Outcome, Table, TablePolicy};
 use crate::store::{Store, file_name};
 use futures::future::try_join_all;
 use purlin_pipelines::{Error, Rewrite, Rewritten};
@@ -39,7 +39,8 @@ pub(super) async fn table(
     for batch in files.chunks(REQUESTS_MAX) {
         let opened =
             try_join_all(batch.iter().map(|file| StoredFile::open(table.store(), file))).await?;
-        let outdated_files = batch.iter().zip(opened).filter(|(_, stored)| stored.footer.has_total_order());
+        let outdated_files =
+            batch.iter().zip(opened).filter(|(_, stored)| stored.footer.has_total_order());
         outdated.extend(outdated_files.map(|(file, _)| file.path.clone()));
         summary.examined += batch.len() as u64;
         (request.progress)(&summary);

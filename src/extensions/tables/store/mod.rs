@@ -58,7 +58,9 @@ pub(crate) fn parse_url(text: &str) -> Result<String, String> {
             let parts = path.to_str().ok_or(EXPECTED_FORMS)?.split('/');
             let parts: Vec<&str> = parts.filter(|part| !matches!(*part, "" | ".")).collect();
             let is_forbidden = |letter: char| letter.is_control() || "?#".contains(letter);
-            if parts.is_empty() || parts.iter().any(|part| *part == ".." || part.contains(is_forbidden)) {
+            if parts.is_empty()
+                || parts.iter().any(|part| *part == ".." || part.contains(is_forbidden))
+            {
                 return Err(
                     "must name a directory, without `..`, `?`, `#` or control characters".into()
                 );

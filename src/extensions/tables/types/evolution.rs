@@ -72,7 +72,10 @@ impl Schema {
             if !live.contains(&id) && !pipeline_dropped_ids.contains(&id) {
                 self.record_dropped(parent, &name);
             }
-            names.entry(id).or_default().extend(ReservedColumn::named(&name).is_none().then_some(name));
+            names
+                .entry(id)
+                .or_default()
+                .extend(ReservedColumn::named(&name).is_none().then_some(name));
         }
         set_former_names(&mut self.fields, &mut names);
         self

@@ -147,7 +147,8 @@ impl Field {
 
     /// A copy in which `name`, one of its names, comes first.
     pub(crate) fn known_as(&self, name: &str) -> Self {
-        let former_names = self.names().filter(|known_name| *known_name != name).map(str::to_owned).collect();
+        let former_names =
+            self.names().filter(|known_name| *known_name != name).map(str::to_owned).collect();
         Self { name: name.to_owned(), former_names, ..self.clone() }
     }
 

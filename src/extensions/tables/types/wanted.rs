@@ -77,7 +77,10 @@ pub(crate) struct WantedColumns {
 impl WantedColumns {
     /// Combines the declared columns with those of a record schema. `shape` is `None` for JSON
     /// without a schema.
-    pub(crate) fn new(declared: &[Field], shape: Option<&Shape>) -> Result<Self, IncompatibleSchema> {
+    pub(crate) fn new(
+        declared: &[Field],
+        shape: Option<&Shape>,
+    ) -> Result<Self, IncompatibleSchema> {
         // Where a schema names no members, declared columns do.
         let declares_members = declared.iter().any(|field| field.name != VALUE_COLUMN);
         let shape = shape.filter(|shape| {
@@ -111,7 +114,10 @@ impl WantedColumns {
     }
 
     /// The columns for the events of a table that their source has described.
-    pub(crate) fn described(declared: &[Field], table: &Description) -> Result<Self, IncompatibleSchema> {
+    pub(crate) fn described(
+        declared: &[Field],
+        table: &Description,
+    ) -> Result<Self, IncompatibleSchema> {
         let mut fields = Vec::new();
         for column in &table.columns {
             let kind = column.kind.iceberg.parse().map_err(|cause| {

@@ -9,7 +9,7 @@ use purlin_metadata::state::State;
 use purlin_metadata::state::configs::share::{DEAD_LETTER_AUTHOR, DeadLetters};
 use purlin_metadata::state::configs::validation::Validation;
 use purlin_security::access::{
-    Enforced, Operation, Policy, Principal, Resource, Session, TokenGroups,
+    EnforcedRules, Operation, Policy, Principal, Resource, Session, TokenGroups,
 };
 use purlin_settings::group::DEAD_LETTER_TOPIC;
 use std::net::{IpAddr, Ipv4Addr};
@@ -85,7 +85,7 @@ impl Author {
         &self,
         policy: &Policy,
         image: &Image,
-        enforced: Enforced<'_>,
+        enforced: EnforcedRules<'_>,
         letters: &DeadLetters,
         sources: &[&str],
     ) -> Result<(), String> {

@@ -52,10 +52,13 @@ impl Read {
         let mut aborted_producers = BTreeSet::new();
         BatchIter::new(&self.bytes).map(move |batch| {
             let (header, bytes) = batch?;
-            while let Some((producer, _)) = upcoming.next_if(|transaction| transaction.1 <= header.last_offset()) {
+            while let Some((producer, _)) =
+                upcoming.next_if(|transaction| transaction.1 <= header.last_offset())
+            {
                 aborted_producers.insert(*producer);
             }
-            let is_aborted = header.is_transactional() && aborted_producers.contains(&header.producer_id);
+            let is_aborted =
+                header.is_transactional() && aborted_producers.contains(&header.producer_id);
             if header.is_control() {
                 aborted_producers.remove(&header.producer_id);
             }

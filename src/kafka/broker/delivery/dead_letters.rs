@@ -136,7 +136,15 @@ impl Queue {
     fn probe(&self, topic: TopicId, partition: PartitionIndex) -> AppendLettersRequest {
         let source = self.source();
         let owner = (self.key.clone(), self.token);
-        AppendLettersRequest { source, owner, topic, partition, from: None, is_last: false, batch: Bytes::new() }
+        AppendLettersRequest {
+            source,
+            owner,
+            topic,
+            partition,
+            from: None,
+            is_last: false,
+            batch: Bytes::new(),
+        }
     }
 
     fn set_mark(&self, mark: Option<Mark>) {
@@ -152,7 +160,8 @@ impl Queue {
         mark: Mark,
     ) -> Result<Progress, Failure> {
         let due = self.lock().state.dead_letters().take(DEAD_LETTERS_PER_CALL_MAX).collect();
-        let mut builder = LetterBatchBuilder::new(self.source(), self.key.topic, due, target.batch_bytes_max);
+        let mut builder =
+            LetterBatchBuilder::new(self.source(), self.key.topic, due, target.batch_bytes_max);
         if config.copies_record {
             builder = self.copy_records(builder).await?;
         } else {
@@ -164,7 +173,10 @@ impl Queue {
     }
 
     /// Fills the batch with letters that have their records' contents.
-    async fn copy_records(&self, mut builder: LetterBatchBuilder) -> Result<LetterBatchBuilder, Error> {
+    async fn copy_records(
+        &self,
+        mut builder: LetterBatchBuilder,
+    ) -> Result<LetterBatchBuilder, Error> {
         for _ in 0..READS_PER_TURN_MAX {
             let offsets = self.check_leader()?;
             // Retention has deleted the records below the log start, so their letters get no copy.
@@ -195,7 +207,8 @@ impl Queue {
     ) -> Result<AppendLettersResponse, Failure> {
         let from = Some(mark.offset);
         let is_last = mark.is_sealed;
-        let request = AppendLettersRequest { from, is_last, batch, ..self.probe(mark.topic, mark.partition) };
+        let request =
+            AppendLettersRequest { from, is_last, batch, ..self.probe(mark.topic, mark.partition) };
         let result = Box::pin(delivery.append_letters(request)).await?;
         let mut inner = self.lock();
         inner.state.archive(&result.finished);
@@ -219,7 +232,11 @@ impl Delivery {
             let why =
                 format!("{name} does not exist: create it with {DEAD_LETTER_TOPIC_FLAG}=true");
             let will_be_created = config.auto_create;
-            return Err(if will_be_created { Failure::Transient(why) } else { Failure::Refused(why) });
+            return Err(if will_be_created {
+                Failure::Transient(why)
+            } else {
+                Failure::Refused(why)
+            });
         };
         if !accepts_dead_letters(image.state(), &topic.name) {
             return Err(Failure::Refused(format!("{name} needs {DEAD_LETTER_TOPIC_FLAG}=true")));

@@ -40,7 +40,8 @@ impl DelayWatch {
     }
 
     pub(super) fn record_delay_free(&mut self, offsets: Range<Offset>) {
-        let is_adjacent = offsets.start <= self.delay_free.end && self.delay_free.start <= offsets.end;
+        let is_adjacent =
+            offsets.start <= self.delay_free.end && self.delay_free.start <= offsets.end;
         self.delay_free = if is_adjacent {
             self.delay_free.start.min(offsets.start)..self.delay_free.end.max(offsets.end)
         } else {

@@ -90,8 +90,12 @@ impl From<BatchError> for Failure {
 }
 
 impl Delivery {
-    pub(super) async fn append_letters_locally(&self, request: AppendLettersRequest) -> Result<AppendLettersResponse, Failure> {
-        let AppendLettersRequest { source, owner, topic, partition, from, is_last, batch } = request;
+    pub(super) async fn append_letters_locally(
+        &self,
+        request: AppendLettersRequest,
+    ) -> Result<AppendLettersResponse, Failure> {
+        let AppendLettersRequest { source, owner, topic, partition, from, is_last, batch } =
+            request;
         let partition =
             self.handles.table.by_id(topic, partition).ok_or(partition::Error::NotLeader)?;
         let Some(from) = from else {
@@ -115,7 +119,8 @@ impl Delivery {
 
         let of = source.clone();
         let whole_batch = batch.clone();
-        let mut letters = BTreeSet::of(decode(&self.decoders, move || of.offsets_in(&whole_batch)).await?);
+        let mut letters =
+            BTreeSet::of(decode(&self.decoders, move || of.offsets_in(&whole_batch)).await?);
         let (Some(&first), Some(&last)) = (letters.first(), letters.last()) else {
             return Ok(result);
         };

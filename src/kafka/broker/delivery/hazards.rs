@@ -4,7 +4,7 @@
 use super::batches::DelayAnomalies;
 use purlin_admin_api::queues::Waits;
 use purlin_base::types::{Offset, TimestampMs};
-use purlin_coordinator::share::Expired;
+use purlin_coordinator::share::ExpiredCount;
 use purlin_metadata::state::configs::TopicConfig;
 
 /// How long health reports deleted records, and malformed delivery times.
@@ -26,14 +26,14 @@ pub(super) struct RiskTracker {
     longest_delay: Option<(i64, Offset)>,
     risk: Option<String>,
     /// The records that were deleted while unfinished, including those under earlier leaders.
-    expired: Expired,
+    expired: ExpiredCount,
     /// How many of this leader's expired records were counted. The next field has those logged.
     expired_counted: u64,
     expired_logged: u64,
 }
 
 impl RiskTracker {
-    pub(super) fn new(expired: Expired, longest_delay: Option<(i64, Offset)>) -> Self {
+    pub(super) fn new(expired: ExpiredCount, longest_delay: Option<(i64, Offset)>) -> Self {
         Self { expired, longest_delay, ..Self::default() }
     }
 
@@ -51,10 +51,11 @@ impl RiskTracker {
     }
 
     /// Adds this leader's `total` of expired records, and returns what to store.
-    pub(super) fn record_expired(&mut self, total: u64, now: TimestampMs) -> Expired {
+    pub(super) fn record_expired(&mut self, total: u64, now: TimestampMs) -> ExpiredCount {
         let new = total - std::mem::replace(&mut self.expired_counted, total);
         if new > 0 {
-            self.expired = Expired { count: self.expired.count.saturating_add(new), at_ms: now.0 };
+            self.expired =
+                ExpiredCount { count: self.expired.count.saturating_add(new), at_ms: now.0 };
         }
         self.expired
     }

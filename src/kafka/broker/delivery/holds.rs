@@ -55,7 +55,8 @@ impl<'a> DeadLetterTopics<'a> {
 impl Delivery {
     /// Periodically updates the offsets below which dead letters may be deleted. Never returns.
     pub(super) async fn update_holds_periodically(&self) {
-        let interval_ms = self.handles.config.retention_check_interval_ms().clamp(RETRY_MS, HOLDS_MS);
+        let interval_ms =
+            self.handles.config.retention_check_interval_ms().clamp(RETRY_MS, HOLDS_MS);
         loop {
             sleep(Duration::from_millis(interval_ms)).await;
             let limit = Duration::from_millis(HOLDS_CALL_MS);
@@ -109,7 +110,8 @@ impl Delivery {
         }
         let shards = self.handles.coordinators.shares().holds().await?;
         for (partition, end) in ends {
-            let partition_id = PartitionId::new(partition.topic_id(), partition.topic_partition().partition);
+            let partition_id =
+                PartitionId::new(partition.topic_id(), partition.topic_partition().partition);
             let marks = shards.iter().filter_map(|holds| holds.get(&partition_id).copied());
             partition.dead_letter_bound.set_offset(marks.fold(end, Offset::min));
         }

@@ -56,7 +56,9 @@ impl Source {
             (TOPIC_ID, topic_id.to_string()),
         ];
         copy.headers.retain(|header| !header.key.starts_with(PREFIX.as_bytes()));
-        let letter_headers = letter_headers.into_iter().chain(extra_header.map(|(key, value)| (key, value.to_owned())));
+        let letter_headers = letter_headers
+            .into_iter()
+            .chain(extra_header.map(|(key, value)| (key, value.to_owned())));
         copy.headers.extend(letter_headers.map(|(key, value)| Header {
             key: Bytes::from_static(key.as_bytes()),
             value: Some(value.into()),

@@ -59,7 +59,7 @@ use futures::FutureExt as _;
 use purlin_base::env::shutdown::Shutdown;
 use purlin_base::env::spawn;
 use purlin_base::env::sync::Mutex;
-use purlin_base::env::turns::Turns;
+use purlin_base::env::turns::FairSemaphore;
 use purlin_base::types::memory::Pool;
 use purlin_base::types::{PartitionIndex, TopicId};
 use purlin_coordinator::roles::{Role, Roles};
@@ -91,7 +91,7 @@ pub struct Delivery {
     queues: Mutex<BTreeMap<Key, Slot>>,
     /// Shares the last quarter of the queue slots among users, each of whom gets at most a fifth of
     /// it. It is `None` without ACLs.
-    per_user_slots: Option<Turns>,
+    per_user_slots: Option<FairSemaphore>,
     sessions: Mutex<sessions::Sessions>,
     client_shutdown: OnceLock<Shutdown>,
     /// The totals of closed queues. They are kept while another queue of the same group and topic
@@ -130,7 +130,7 @@ impl Delivery {
             handles,
             peer_slots: Semaphore::new(PEER_CALLS_MAX),
             per_user_slots: has_tenants
-                .then(|| Turns::new(SHARE_PARTITIONS_MAX / 4, SHARE_PARTITIONS_MAX / 20)),
+                .then(|| FairSemaphore::new(SHARE_PARTITIONS_MAX / 4, SHARE_PARTITIONS_MAX / 20)),
             queues: Mutex::default(),
             sessions: Mutex::default(),
             client_shutdown: OnceLock::new(),
@@ -209,7 +209,7 @@ impl Delivery {
     }
 
     /// The per-user limit on queue slots, once three quarters of the slots are taken.
-    fn per_user_slot_limit(&self, queues: usize) -> Option<&Turns> {
+    fn per_user_slot_limit(&self, queues: usize) -> Option<&FairSemaphore> {
         self.per_user_slots.as_ref().filter(|_| queues >= SHARE_PARTITIONS_MAX / 4 * 3)
     }
 
@@ -250,7 +250,9 @@ impl Delivery {
         // The connections close because this node stops, so the members still work on their
         // records.
         if !self.client_shutdown.get().is_some_and(Shutdown::has_begun) {
-            self.queues_of_group(group, usize::MAX).iter().for_each(|queue| queue.release_all(owner));
+            self.queues_of_group(group, usize::MAX)
+                .iter()
+                .for_each(|queue| queue.release_all(owner));
         }
     }
 
@@ -258,7 +260,8 @@ impl Delivery {
     pub(crate) fn lock_duration_ms(&self, group: &Arc<str>) -> i64 {
         // A queue has the settings resolved already.
         let queue = self.queues_of_group(group, 1).pop();
-        let known = queue.and_then(|queue| Some(queue.lock_refreshed().ok()?.settings.lock_duration_ms));
+        let known =
+            queue.and_then(|queue| Some(queue.lock_refreshed().ok()?.settings.lock_duration_ms));
         known.unwrap_or_else(|| self.handles.coordinators.shares().settings(group).lock_duration_ms)
     }
 }

@@ -157,7 +157,8 @@ impl Delivery {
 
     fn prune_closed_totals(&self) {
         if !self.closed_totals.lock().is_empty() {
-            let open: BTreeSet<_> = self.loaded_queues().iter().map(|queue| queue.labels()).collect_tree();
+            let open: BTreeSet<_> =
+                self.loaded_queues().iter().map(|queue| queue.labels()).collect_tree();
             self.closed_totals.lock().retain(|labels, _| open.contains(labels));
         }
     }
@@ -167,7 +168,8 @@ impl Delivery {
         let closed_totals = self.closed_totals.lock().clone();
         let mut all = BTreeMap::new();
         for queue in self.loaded_queues() {
-            let before = |labels: &[String; 2]| closed_totals.get(labels).copied().unwrap_or_default();
+            let before =
+                |labels: &[String; 2]| closed_totals.get(labels).copied().unwrap_or_default();
             all.entry(queue.labels()).or_insert_with_key(before).add(queue.lock().state.totals());
         }
         all

@@ -1,7 +1,7 @@
 //! Encodes and decodes a page of the job index. FORMAT.md has the layout.
 
 use super::batches::KeySeed;
-use super::state::{PageContents, KeyHash, PAGE_JOBS_MAX, Page, ScannedRecord};
+use super::state::{KeyHash, PAGE_JOBS_MAX, Page, PageContents, ScannedRecord};
 use purlin_base::types::{LeaderEpoch, Offset, TimestampMs};
 use purlin_coordinator::share::IndexPage;
 
@@ -133,7 +133,9 @@ pub(super) fn decode(
     epoch_end: impl FnOnce(LeaderEpoch) -> Offset,
 ) -> Page {
     parse(stored)
-        .filter(|(page, page_metadata)| page_metadata.seed == seed && page.end() <= epoch_end(page_metadata.leader_epoch))
+        .filter(|(page, page_metadata)| {
+            page_metadata.seed == seed && page.end() <= epoch_end(page_metadata.leader_epoch)
+        })
         .map_or_else(|| Page::empty(stored.first), |(page, _)| page)
 }
 
@@ -163,7 +165,9 @@ mod tests {
         assert_eq!(decode(&stored, [2; 16], |_| Offset(901)).jobs, []);
         while !stored.bytes.is_empty() {
             stored.bytes.truncate(stored.bytes.len() - 1);
-            assert!(jobs[..2].starts_with(&decode(&stored, page_metadata.seed, |_| Offset(901)).jobs));
+            assert!(
+                jobs[..2].starts_with(&decode(&stored, page_metadata.seed, |_| Offset(901)).jobs)
+            );
         }
     }
 }

@@ -47,7 +47,9 @@ impl Delivery {
         let this = Arc::clone(self);
         let respond = async move |call| {
             Some(match call {
-                Call::AppendLetters(request, reply) => reply.with(&this.append_letters_locally(request).await),
+                Call::AppendLetters(request, reply) => {
+                    reply.with(&this.append_letters_locally(request).await)
+                }
                 Call::Figures(_) => return None,
                 Call::FiguresWithWaits(reply) => reply.with(&Vec::from_iter(
                     this.figures().into_iter().map(|figures| (figures.waits.clone(), figures)),
@@ -62,14 +64,19 @@ impl Delivery {
     }
 
     /// Appends dead letters on the leader of their partition.
-    pub(super) async fn append_letters(&self, request: AppendLettersRequest) -> Result<AppendLettersResponse, Failure> {
+    pub(super) async fn append_letters(
+        &self,
+        request: AppendLettersRequest,
+    ) -> Result<AppendLettersResponse, Failure> {
         let image = self.handles.metadata.image();
         let topic = image.topic_by_id(request.topic);
         let topic = topic.ok_or_else(|| Failure::Transient("the topic was deleted".to_owned()))?;
         let name = format!("{}-{}", topic.name, request.partition.0);
         let result = match topic.partition(request.partition).and_then(|state| state.leader) {
             None => Err(Failure::Transient("it has no leader".to_owned())),
-            Some(leader) if leader == self.handles.node => self.append_letters_locally(request).await,
+            Some(leader) if leader == self.handles.node => {
+                self.append_letters_locally(request).await
+            }
             Some(leader) => self.append_letters_on(leader, request).await,
         };
         result.map_err(|failure| match failure {
@@ -78,12 +85,19 @@ impl Delivery {
         })
     }
 
-    async fn append_letters_on(&self, node: NodeId, request: AppendLettersRequest) -> Result<AppendLettersResponse, Failure> {
+    async fn append_letters_on(
+        &self,
+        node: NodeId,
+        request: AppendLettersRequest,
+    ) -> Result<AppendLettersResponse, Failure> {
         let failed = |why: &str| Failure::Transient(format!("node {node} did not respond: {why}"));
         let slot = timeout(APPEND_LETTERS_TIMEOUT, self.peer_slots.acquire()).await;
         let _slot = slot.map_err(|_| failed("too many calls are in flight"))?;
-        let response =
-            self.handles.peers.call(node, Request::new(|reply| Call::AppendLetters(request, reply))).await;
+        let response = self
+            .handles
+            .peers
+            .call(node, Request::new(|reply| Call::AppendLetters(request, reply)))
+            .await;
         response.map_err(|error| failed(&error.to_string()))?
     }
 

@@ -8,7 +8,7 @@ use super::read_ahead::ReadAhead;
 use super::state::{Ack, Owner, Policy, ReceiptAck, ReceiptAckResult, SharePartition, Stored};
 use super::unpacked::UnpackedCache;
 use super::waiters::{Waiters, Waiting};
-use super::{Delivery, Error, ClosedTotals, pages, read, stored};
+use super::{ClosedTotals, Delivery, Error, pages, read, stored};
 use purlin_base::env::clock::Clock;
 use purlin_base::env::sync::Mutex;
 use purlin_base::env::{rng, spawn};
@@ -224,7 +224,8 @@ impl Queue {
         let token = claimed.token;
         if claimed.start.is_none() {
             let stored = Stored { start, ranges: Vec::new(), mark: None };
-            handles.coordinators
+            handles
+                .coordinators
                 .shares()
                 .write(stored::to_write(&stored, key.clone(), token, 1), expired, Vec::new())
                 .await?;
@@ -237,7 +238,9 @@ impl Queue {
         // Loads that run side by side must not count on the same free memory.
         memory.set(policy.tracked_max.min(index.iter().map(pages::jobs_max).sum()));
         let all_page_metadata = || index.iter().filter_map(pages::metadata_of);
-        let seed = all_page_metadata().next().map_or_else(rng::id_bytes, |page_metadata| page_metadata.seed);
+        let seed = all_page_metadata()
+            .next()
+            .map_or_else(rng::id_bytes, |page_metadata| page_metadata.seed);
         let delays = all_page_metadata().filter_map(|page_metadata| page_metadata.longest_delay);
         let longest_delay = delays.filter(|(_, offset)| settings.delays && *offset >= start).max();
         let is_copy = is_read_only(&handles.metadata.image(), &partition);
@@ -418,7 +421,8 @@ impl Queue {
                 let (open, slots): (Vec<_>, Vec<_>) =
                     all.filter(|(_, result)| **result == ReceiptAckResult::Undecided).unzip();
                 let mut inner = self.lock_refreshed()?;
-                let resolved = inner.state.acknowledge_receipts(&open, self.clock.monotonic_ms())?;
+                let resolved =
+                    inner.state.acknowledge_receipts(&open, self.clock.monotonic_ms())?;
                 slots.into_iter().zip(resolved).for_each(|(slot, result)| *slot = result);
                 inner.ticket()
             };

@@ -4,7 +4,7 @@ use super::batches::{ParsedBatches, Read};
 use super::queue::{Inner, Queue};
 use super::read_ahead::ReadAhead;
 use super::state::{Acquired, Acquisition, Batch, Owner, Scan};
-use super::unpacked::{self, UnpackedCache, UnpackedBatch};
+use super::unpacked::{self, UnpackedBatch, UnpackedCache};
 use super::{Error, decode};
 use crate::limits::delivery::{
     CHECK_MS, FIRST_READ_BYTES, READ_BYTES_MAX, READS_PER_TURN_MAX, STORE_WAIT_MS,
@@ -288,7 +288,8 @@ impl Queue {
         fetched: &mut FetchedRecords,
     ) -> Result<(), Error> {
         let Some(ticket) = fetched.locks_stored.take() else { return Ok(()) };
-        let result = timeout(Duration::from_millis(STORE_WAIT_MS), self.wait_for_store_call(ticket)).await;
+        let result =
+            timeout(Duration::from_millis(STORE_WAIT_MS), self.wait_for_store_call(ticket)).await;
         result.unwrap_or(Err(Error::Unavailable)).inspect_err(|_| {
             self.lock().state.revoke(owner, &fetched.acquired);
             self.store_wakeup.notify_one();

@@ -101,15 +101,17 @@ impl Connection {
     pub(crate) fn has_locks(&self) -> bool {
         let Some((delivery, id)) = self.0.get() else { return false };
         let sessions = delivery.sessions.lock();
-        let of_connection = sessions.by_name.iter().filter(|(_, session)| session.connection == *id);
-        let members =
-            Vec::from_iter(of_connection.map(|((group, _), session)| (Arc::clone(group), session.owner)));
+        let of_connection =
+            sessions.by_name.iter().filter(|(_, session)| session.connection == *id);
+        let members = Vec::from_iter(
+            of_connection.map(|((group, _), session)| (Arc::clone(group), session.owner)),
+        );
         drop(sessions);
         members.iter().any(|(group, owner)| {
             let queues = delivery.queues_of_group(group, usize::MAX);
-            queues
-                .iter()
-                .any(|queue| queue.lock_refreshed().is_ok_and(|current| current.state.has_lock_of(*owner)))
+            queues.iter().any(|queue| {
+                queue.lock_refreshed().is_ok_and(|current| current.state.has_lock_of(*owner))
+            })
         })
     }
 }
@@ -141,7 +143,12 @@ impl Sessions {
         self.last_id
     }
 
-    fn open(&mut self, name: &SessionKey, connection: u64, limit: usize) -> Result<(), SessionError> {
+    fn open(
+        &mut self,
+        name: &SessionKey,
+        connection: u64,
+        limit: usize,
+    ) -> Result<(), SessionError> {
         let id = self.next_id();
         let owner = match self.by_name.get(name) {
             Some(replaced) => replaced.owner,
@@ -187,7 +194,8 @@ impl Delivery {
         request: &SessionRequest<'_>,
     ) -> Result<Member, SessionError> {
         let name: SessionKey = (request.group.into(), request.member.into());
-        let limit = (request.epoch == OPEN).then(|| self.handles.coordinators.shares().sessions_max());
+        let limit =
+            (request.epoch == OPEN).then(|| self.handles.coordinators.shares().sessions_max());
         let mut sessions = self.sessions.lock();
         if let Some(limit) = limit {
             request.fetch.as_ref().ok_or(SessionError::Epoch)?;

@@ -8,14 +8,14 @@ use super::queue::{Queue, Ticket};
 use super::state::{Page, Stored};
 use super::{Delivery, Error, stored};
 use crate::limits::delivery::{CHECK_MS, RETRY_MS};
-use purlin_coordinator::share::Expired;
+use purlin_coordinator::share::ExpiredCount;
 use std::time::{Duration, Instant};
 use tokio::time::{sleep, timeout};
 
 /// What one write sends to the store.
 struct Changes {
     stored: Stored,
-    expired: Expired,
+    expired: ExpiredCount,
     pages: Vec<Page>,
     page_metadata: PageMetadata,
 }
@@ -52,7 +52,10 @@ impl Queue {
                     sequence += 1;
                     let write = stored::to_write(&changes.stored, key, self.token, sequence);
                     let pages = Vec::from_iter(
-                        changes.pages.iter().map(|page| pages::encode(page, &changes.page_metadata)),
+                        changes
+                            .pages
+                            .iter()
+                            .map(|page| pages::encode(page, &changes.page_metadata)),
                     );
                     let had_space = self.shares.write(write, changes.expired, pages).await;
                     if had_space == Ok(false) {

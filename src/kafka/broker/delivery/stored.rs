@@ -3,10 +3,12 @@
 use super::state::{Mark, Stored, StoredRange, StoredState};
 use purlin_admin_api::receipts::Holder;
 use purlin_base::types::Offset;
-use purlin_coordinator::share::{Claimed, DeadLetterMark, Key, Range, RecordState, Token, Write};
+use purlin_coordinator::share::{
+    ClaimedState, DeadLetterMark, Key, Range, RecordState, Token, Write,
+};
 
 pub(super) fn from_claim(
-    claimed: &Claimed,
+    claimed: &ClaimedState,
     start: Offset,
 ) -> Stored<impl Iterator<Item = StoredRange>> {
     let range = |range: Range| StoredRange {

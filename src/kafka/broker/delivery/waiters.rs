@@ -56,7 +56,13 @@ impl Waiting {
     /// miss a wake-up.
     pub(super) fn new(waiters: Arc<Waiters>, partition: Arc<Partition>, wake: Arc<Notify>) -> Self {
         waiters.fetches.lock().push_back(Arc::clone(&wake));
-        Self { seen_changes: partition.changes.count(), waiters, partition, wake, wakes_next: false }
+        Self {
+            seen_changes: partition.changes.count(),
+            waiters,
+            partition,
+            wake,
+            wakes_next: false,
+        }
     }
 
     /// Rejoins the waiting fetches if the fetch was woken. Call this before each further look for

@@ -10,7 +10,7 @@ use purlin_base::protocol::{ApiKey, ErrorCode};
 use purlin_base::types::{NodeId, TopicId, TopicName};
 use purlin_coordinator::group::Viewer;
 use purlin_metadata::Image;
-use purlin_security::access::{Enforced, Operation, Policy, Resource, ResourceType, Session};
+use purlin_security::access::{EnforcedRules, Operation, Policy, Resource, ResourceType, Session};
 use purlin_settings::config::BrokerConfig;
 
 /// Checks for one request. The default allows everything.
@@ -54,7 +54,7 @@ impl Restrictions {
         })
     }
 
-    fn enforced<'a>(&self, image: &'a Image) -> Enforced<'a> {
+    fn enforced<'a>(&self, image: &'a Image) -> EnforcedRules<'a> {
         image.enforced(self.node, &self.config)
     }
 }
@@ -180,7 +180,7 @@ impl Access {
         let policy = Arc::clone(&this.policy);
         let session = Arc::clone(&this.session);
         Some(Viewer::new(enforced.revision().wrapping_add(token_revision), move |topic| {
-            let enforced = Enforced { rules: &rules, applies_groups };
+            let enforced = EnforcedRules { rules: &rules, applies_groups };
             policy.allows(enforced, &session, Operation::Describe, Resource::topic(topic))
         }))
     }

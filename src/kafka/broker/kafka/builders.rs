@@ -5,7 +5,7 @@
 
 use futures::future::BoxFuture;
 use purlin_base::env::spawn;
-use purlin_base::env::turns::Turns;
+use purlin_base::env::turns::FairSemaphore;
 use std::future::poll_fn;
 use std::task::Poll;
 
@@ -13,12 +13,12 @@ use std::task::Poll;
 #[derive(Debug)]
 pub(super) struct ResponseBuilders {
     /// Turns are shared by kind of work, so that many requests of one kind leave turns for others.
-    turns: Turns,
+    turns: FairSemaphore,
 }
 
 impl ResponseBuilders {
     pub(super) fn new(threads: usize) -> Self {
-        Self { turns: Turns::new(threads, threads.div_ceil(2)) }
+        Self { turns: FairSemaphore::new(threads, threads.div_ceil(2)) }
     }
 
     pub(super) async fn run<T>(&self, kind: &str, work: impl FnOnce() -> T) -> T {

@@ -93,7 +93,9 @@ impl Call {
     ) -> ResponseFrame {
         let mut writer = Writer::framed();
         if !remaining_parts.is_empty() {
-            writer.defer(remaining_parts.iter().map(|parts| parts.iter().map(Part::bytes).sum()).collect());
+            writer.defer(
+                remaining_parts.iter().map(|parts| parts.iter().map(Part::bytes).sum()).collect(),
+            );
         }
         ResponseHeader::new(self.correlation_id).encode(&mut writer, R::KEY, self.version);
         response.encode(&mut writer, self.version);

@@ -153,7 +153,9 @@ impl Queue {
         let Some(waiting) = &mut self.waiting else { return self.receiver.poll_recv(context) };
         while waiting.len() < CONNECTION_REQUESTS_IN_FLIGHT_MAX {
             match self.receiver.poll_recv(context) {
-                Poll::Ready(Some(queued @ QueuedResponse { outcome: QueuedOutcome::Later(_), .. })) => {
+                Poll::Ready(Some(
+                    queued @ QueuedResponse { outcome: QueuedOutcome::Later(_), .. },
+                )) => {
                     waiting.push(queued.resolved().boxed());
                 }
                 Poll::Pending | Poll::Ready(None) if !waiting.is_empty() => break,
@@ -349,7 +351,8 @@ async fn write_responses(
             write_buffer.push(response, queued);
         }
         let left = AtomicUsize::new(write_buffer.output.bytes());
-        let watch = options.pools.responses.watch(write_buffer.in_flight.iter().flat_map(|entry| &entry.1));
+        let watch =
+            options.pools.responses.watch(write_buffer.in_flight.iter().flat_map(|entry| &entry.1));
         // No request is read while a large batch is written, so the connection holds no others.
         let holds_requests = !watch.has_large_batch()
             || write_buffer.in_flight.iter().any(|(queued, _)| queued.request.1.bytes() > 0);

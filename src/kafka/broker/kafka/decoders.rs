@@ -6,7 +6,7 @@
 //! so that a few huge batches delay only each other.
 
 use purlin_base::env::spawn;
-use purlin_base::env::turns::{Turn, Turns};
+use purlin_base::env::turns::{FairPermit, FairSemaphore};
 
 const SMALL_BYTES_MIN: usize = 8 * 1024 * 1024;
 const LARGE_BYTES_MAX: usize = 256 * 1024 * 1024;
@@ -35,7 +35,7 @@ pub(super) struct Decoders {
 
 #[derive(Debug)]
 struct DecoderPool {
-    turns: Turns,
+    turns: FairSemaphore,
     /// The memory budget of one turn.
     bytes: usize,
 }
@@ -43,7 +43,7 @@ struct DecoderPool {
 impl DecoderPool {
     fn new(bytes: usize, count: usize) -> Self {
         Self {
-            turns: Turns::new(count, count.div_ceil(2)),
+            turns: FairSemaphore::new(count, count.div_ceil(2)),
             bytes: (bytes / count).min(LARGE_BYTES_MAX),
         }
     }
@@ -86,7 +86,7 @@ impl Decoder<'_> {
     }
 
     /// A turn for work that reads a batch as a stream.
-    pub(super) async fn turn(self) -> Turn {
+    pub(super) async fn turn(self) -> FairPermit {
         self.pools.small.turns.take(self.owner).await
     }
 

@@ -22,13 +22,13 @@ impl UserDeletions {
             let applied_count = {
                 let image = metadata.image();
                 let rules = image.state().access();
-                if !rules.has_kept_all_users(&earlier) {
+                if !rules.has_no_deleted_users_since(&earlier) {
                     self.0.send_replace(());
                 }
                 earlier = Arc::clone(rules);
                 image.applied_count()
             };
-            metadata.wait_beyond(applied_count, Duration::MAX).await;
+            metadata.wait_applied_beyond(applied_count, Duration::MAX).await;
         }
     }
 }

@@ -141,7 +141,8 @@ impl Requests {
     /// Runs the handler of one frame. An error is the reason to close the connection.
     async fn dispatch(&self, frame: Bytes) -> Result<Outcome, String> {
         let frame_bytes = frame.len();
-        let (header, reader) = decode_header(frame).map_err(|error| format!("request header: {error}"))?;
+        let (header, reader) =
+            decode_header(frame).map_err(|error| format!("request header: {error}"))?;
         let key = header.api_key;
         let call = self.build_call(header, frame_bytes);
         let api = served(key).ok_or_else(|| format!("API {key} is not served"))?;

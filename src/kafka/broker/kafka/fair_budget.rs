@@ -3,7 +3,7 @@
 //! Each size class has one waiter in the budget's queue, and within a class the owners take turns.
 
 use purlin_base::env::budget::{Budget, Lease};
-use purlin_base::env::turns::Turns;
+use purlin_base::env::turns::FairSemaphore;
 use std::sync::Arc;
 
 const SIZE_CLASSES: usize = 16;
@@ -17,12 +17,12 @@ pub(super) fn size_class(bytes: usize) -> usize {
 #[derive(Debug, Clone)]
 pub(super) struct FairBudget {
     budget: Budget,
-    classes: Arc<[Turns; SIZE_CLASSES]>,
+    classes: Arc<[FairSemaphore; SIZE_CLASSES]>,
 }
 
 impl FairBudget {
     pub(super) fn new(bytes: usize) -> Self {
-        let classes = Arc::new(std::array::from_fn(|_| Turns::new(1, 1)));
+        let classes = Arc::new(std::array::from_fn(|_| FairSemaphore::new(1, 1)));
         Self { budget: Budget::new(bytes), classes }
     }
 

@@ -122,7 +122,10 @@ pub(super) struct FetchPlan {
 }
 
 impl FetchPlan {
-    fn with_all_partitions(wanted: Vec<(PartitionKey, PartitionRequest)>, kind: FetchPlanKind) -> Self {
+    fn with_all_partitions(
+        wanted: Vec<(PartitionKey, PartitionRequest)>,
+        kind: FetchPlanKind,
+    ) -> Self {
         let wanted = deduplicate_keeping_last(wanted);
         Self { partition_count: wanted.len(), wanted, watch: Arc::default(), kind }
     }
@@ -291,7 +294,11 @@ impl SessionCache {
 
     /// The due partitions of an incremental fetch. It is empty for other fetches, whose plan lists
     /// all.
-    pub(super) fn select(&self, plan: &FetchPlan, due: &DuePartitions) -> Vec<(PartitionKey, PartitionRequest)> {
+    pub(super) fn select(
+        &self,
+        plan: &FetchPlan,
+        due: &DuePartitions,
+    ) -> Vec<(PartitionKey, PartitionRequest)> {
         let FetchPlanKind::Incremental { id, .. } = plan.kind else { return Vec::new() };
         self.inner
             .lock()
@@ -331,13 +338,16 @@ impl SessionCache {
             }
             FetchPlanKind::Incremental { id, epoch } => {
                 let mut inner = self.inner.lock();
-                let session = inner.sessions.get_mut(&id).filter(|existing| existing.epoch == epoch);
+                let session =
+                    inner.sessions.get_mut(&id).filter(|existing| existing.epoch == epoch);
                 let Some(session) = session else {
                     // The session was closed, or used by another request, in the meantime.
                     let error = Some(SessionError::Epoch);
                     return SessionResponse { session_id: id, error, partitions: Vec::new() };
                 };
-                responses.retain(|(key, response)| session.partitions.record_response(key, &summary(response)));
+                responses.retain(|(key, response)| {
+                    session.partitions.record_response(key, &summary(response))
+                });
                 SessionResponse { session_id: id, error: None, partitions: responses }
             }
         }
@@ -394,7 +404,8 @@ impl Inner {
         partitions_max: usize,
     ) -> Result<FetchPlan, SessionError> {
         let id = request.session_id;
-        let session = self.sessions.get_mut(&id).filter(|existing| existing.principal == request.principal);
+        let session =
+            self.sessions.get_mut(&id).filter(|existing| existing.principal == request.principal);
         let session = session.ok_or(SessionError::NotFound)?;
         if session.epoch != request.session_epoch {
             return Err(SessionError::Epoch);

@@ -186,8 +186,11 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
         // The length itself is not part of the frame.
         self.buffer.advance(LENGTH_BYTES);
         let is_free = length <= limits::FRAME_BYTES_FREE;
-        let first =
-            if is_free { length } else { (length / UNRESERVED_FRACTION_DIVISOR).min(limits::FRAME_BYTES_FREE) };
+        let first = if is_free {
+            length
+        } else {
+            (length / UNRESERVED_FRACTION_DIVISOR).min(limits::FRAME_BYTES_FREE)
+        };
         self.fill(first, stalled_at).await?;
 
         let admission = match api {
@@ -255,7 +258,9 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
         let mut discard_bytes = 0;
         while unread > 0 {
             let step = FRAME_STEP_BYTES.min(if discard_bytes > 0 { discard_bytes } else { unread });
-            if discard_bytes == 0 && request_admission.admit(&mut partial_request, step * weight).await {
+            if discard_bytes == 0
+                && request_admission.admit(&mut partial_request, step * weight).await
+            {
                 lease.merge(node.take(step * weight).await);
             }
             let end = frame.len() + step;
@@ -289,7 +294,8 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
                 frame.truncate(end - step);
                 discard_bytes -= step;
             } else {
-                discard_bytes = skim::truncate_oversized(&mut frame, unread, *batch_sizes).unwrap_or(0);
+                discard_bytes =
+                    skim::truncate_oversized(&mut frame, unread, *batch_sizes).unwrap_or(0);
             }
         }
         if frame.len() < length.min(FRAME_CAPACITY_BYTES_MIN) {

@@ -13,7 +13,7 @@ use purlin_base::env::repoll::repolled;
 use purlin_base::env::shutdown::Shutdown;
 use purlin_base::metrics;
 use purlin_security::access::{Principal, TokenGroups, audit};
-use purlin_security::login::{Guesses, PendingLogins, TokenValidator};
+use purlin_security::login::{GuessLimiter, PendingLogins, TokenValidator};
 use purlin_security::tls::{self, Acceptor, Failure, MappingRules, Stream};
 use purlin_settings::config::SaslSettings;
 use std::net::SocketAddr;
@@ -52,7 +52,7 @@ pub struct Sasl {
 /// What the connections of all listeners share.
 #[derive(Debug)]
 pub(super) struct PortState {
-    pub(super) guesses: Guesses,
+    pub(super) guesses: GuessLimiter,
     /// Keeps password hashing from taking every core.
     pub(super) checks: Arc<Semaphore>,
     pub(super) deletions: UserDeletions,
@@ -64,7 +64,7 @@ pub(super) struct PortState {
 impl PortState {
     pub(super) fn new(options: ConnectionOptions, shutdown: Shutdown) -> Self {
         Self {
-            guesses: Guesses::new(LOGIN_REFUSALS_DELAYED_MAX),
+            guesses: GuessLimiter::new(LOGIN_REFUSALS_DELAYED_MAX),
             checks: Arc::new(Semaphore::new(LOGIN_CHECKS_MAX)),
             deletions: UserDeletions::default(),
             pending: PendingLogins::new(LOGINS_PENDING_MAX),
@@ -172,7 +172,8 @@ async fn handshake(
     uses_certificate_principal: bool,
 ) -> Result<(Stream, Principal), Failure> {
     let stream = Stream::accept(socket, tls.acceptor.config()).await?;
-    let Some(leaf) = stream.peer_certificates().first().filter(|_| uses_certificate_principal) else {
+    let Some(leaf) = stream.peer_certificates().first().filter(|_| uses_certificate_principal)
+    else {
         return Ok((stream, Principal::anonymous()));
     };
     let subject = tls::subject(leaf).unwrap_or_default();

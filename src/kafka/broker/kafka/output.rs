@@ -38,7 +38,11 @@ impl DeferredRecords {
     /// Pairs each non-empty entry of `remaining_parts` with the next of `positions`.
     pub(super) fn at(positions: &[usize], remaining_parts: Vec<Vec<Part>>) -> Vec<Self> {
         let remaining_parts = remaining_parts.into_iter().filter(|parts| !parts.is_empty());
-        positions.iter().zip(remaining_parts).map(|(&position, parts)| Self { position, parts }).collect()
+        positions
+            .iter()
+            .zip(remaining_parts)
+            .map(|(&position, parts)| Self { position, parts })
+            .collect()
     }
 }
 
@@ -176,7 +180,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_slow_reader_gets_shared_batches_in_order_and_does_not_keep_them() {
         let batch = Bytes::from(b"batch".to_vec());
-        let shared = |position| DeferredRecords { position, parts: vec![Part::Memory(batch.clone())] };
+        let shared =
+            |position| DeferredRecords { position, parts: vec![Part::Memory(batch.clone())] };
         let mut output = Output::default();
         let chunks = ["<", "a", "b", ">"].map(Bytes::from).to_vec();
         output.push(chunks, vec![shared(2), shared(3)]);

@@ -7,7 +7,7 @@ use super::request_admission::RequestAdmission;
 use super::responses::Responses;
 use crate::kafka::tiered_storage::LOOKUPS_MAX;
 use purlin_base::env::budget::Budget;
-use purlin_base::env::turns::Turns;
+use purlin_base::env::turns::FairSemaphore;
 use purlin_base::types::memory::{MemoryBudget, Pool};
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -30,9 +30,9 @@ pub struct Pools {
     pub(super) batch_sizes: BatchSizeLimits,
     pub(super) decoders: Decoders,
     /// Limits searches by timestamp in local partitions, which decompress on a blocking thread.
-    pub(super) local_lookups: Turns,
+    pub(super) local_lookups: FairSemaphore,
     /// Limits searches by timestamp in tiered partitions, which mostly wait for the bucket.
-    pub(super) tiered_lookups: Turns,
+    pub(super) tiered_lookups: FairSemaphore,
     pub(super) evictions: AtomicU64,
 }
 
@@ -59,8 +59,8 @@ impl Pools {
                 .unwrap_or(usize::MAX),
             batch_sizes: BatchSizeLimits::within(budget),
             decoders: Decoders::new(budget.share(Pool::DECODING)),
-            local_lookups: Turns::new(8, 2),
-            tiered_lookups: Turns::new(2 * LOOKUPS_MAX, LOOKUPS_MAX),
+            local_lookups: FairSemaphore::new(8, 2),
+            tiered_lookups: FairSemaphore::new(2 * LOOKUPS_MAX, LOOKUPS_MAX),
             evictions: AtomicU64::new(0),
         }
     }
@@ -81,7 +81,7 @@ impl Pools {
 
     /// Resolves once requests wait for memory that nobody gives back.
     pub(super) async fn wait_for_request_stall(&self, is_oversize: bool) {
-        self.request_admission.stagnation(&self.requests, is_oversize).await;
+        self.request_admission.wait_for_stall(&self.requests, is_oversize).await;
     }
 
     /// Notes that a connection is closed because its response got no memory, and returns the

@@ -60,7 +60,8 @@ pub struct ReadOnly {
 impl ReadOnly {
     pub fn set(&self, outage: Option<Outage>, is_outage_pending: bool) {
         let is_quorum_lost = matches!(outage, Some(Outage::NoQuorum { .. }));
-        self.is_quorum_lost.send_if_modified(|was| std::mem::replace(was, is_quorum_lost) != is_quorum_lost);
+        self.is_quorum_lost
+            .send_if_modified(|was| std::mem::replace(was, is_quorum_lost) != is_quorum_lost);
         *self.outage.write() = outage.map(Arc::new);
         self.is_outage_pending
             .send_if_modified(|was| std::mem::replace(was, is_outage_pending) != is_outage_pending);
@@ -112,7 +113,9 @@ pub(super) fn is_without_quorum(broker: &Broker) -> bool {
 pub(super) async fn quorum_lost(broker: &Broker) {
     let mut is_quorum_lost = broker.hooks.read_only.is_quorum_lost.subscribe();
     // The sender lives as long as the broker.
-    while is_quorum_lost.wait_for(|is_quorum_lost| *is_quorum_lost).await.is_ok() && !is_without_quorum(broker) {
+    while is_quorum_lost.wait_for(|is_quorum_lost| *is_quorum_lost).await.is_ok()
+        && !is_without_quorum(broker)
+    {
         tokio::time::sleep(Duration::from_millis(CHECK_MS)).await;
     }
 }
@@ -131,7 +134,9 @@ pub(super) fn check_write(
     image: &Image,
     name: &TopicPartition,
 ) -> Result<(), ErrorCode> {
-    let Some(mode) = ReadOnlyMode::of(broker, call).filter(ReadOnlyMode::is_without_quorum) else { return Ok(()) };
+    let Some(mode) = ReadOnlyMode::of(broker, call).filter(ReadOnlyMode::is_without_quorum) else {
+        return Ok(());
+    };
     let can_commit = image.partition(name).is_some_and(|state| {
         // Clients retry NOT_ENOUGH_REPLICAS here, without looking for another leader.
         state.leader == Some(broker.context.node_id)
@@ -183,12 +188,17 @@ impl<'a> ReadOnlyMode<'a> {
         client_epoch: LeaderEpoch,
     ) -> Result<(), ErrorCode> {
         let name = partition.topic_partition();
-        let local_epoch = image.partition(name).ok_or(ErrorCode::UnknownTopicOrPartition)?.leader_epoch;
+        let local_epoch =
+            image.partition(name).ok_or(ErrorCode::UnknownTopicOrPartition)?.leader_epoch;
         if client_epoch > local_epoch {
             self.refer(name);
             return Err(ErrorCode::NotLeaderOrFollower);
         }
-        if client_epoch.is_known() && client_epoch < local_epoch { Err(ErrorCode::FencedLeaderEpoch) } else { Ok(()) }
+        if client_epoch.is_known() && client_epoch < local_epoch {
+            Err(ErrorCode::FencedLeaderEpoch)
+        } else {
+            Ok(())
+        }
     }
 
     /// Every known broker, because any of them may be up.
@@ -198,7 +208,8 @@ impl<'a> ReadOnlyMode<'a> {
             if broker.id != view.local_node || view.is_by_id() {
                 return view.address(broker);
             }
-            let local_endpoint = endpoints.iter().find(|endpoint| endpoint.listener == view.listener)?;
+            let local_endpoint =
+                endpoints.iter().find(|endpoint| endpoint.listener == view.listener)?;
             Some(NodeAddress::new(broker, local_endpoint))
         };
         Some(view.image.brokers().filter_map(address).collect())
@@ -217,7 +228,8 @@ impl<'a> ReadOnlyMode<'a> {
         if !self.is_without_quorum() {
             return replica.filter(|replica| self.covers(replica)).map(|_| local_node);
         }
-        let referral = replica.and_then(|replica| self.connection.referral(replica.topic_partition()));
+        let referral =
+            replica.and_then(|replica| self.connection.referral(replica.topic_partition()));
         let reachable = |id: &NodeId| *id != local_node && self.reaches(*id);
         referral
             .and_then(|rotation| other_replica(state, local_node, rotation))
@@ -274,8 +286,13 @@ impl<'a> ReadOnlyMode<'a> {
 }
 
 /// The replicas other than `local_node` in rotation, starting with the last known leader.
-pub(super) fn other_replica(state: &state::Partition, local_node: NodeId, rotation: usize) -> Option<NodeId> {
-    let mut others: Vec<NodeId> = state.replicas.iter().copied().filter(|id| *id != local_node).collect();
+pub(super) fn other_replica(
+    state: &state::Partition,
+    local_node: NodeId,
+    rotation: usize,
+) -> Option<NodeId> {
+    let mut others: Vec<NodeId> =
+        state.replicas.iter().copied().filter(|id| *id != local_node).collect();
     others.sort_dyn_by_key(|id| Some(*id) != state.leader);
     others.get(rotation.checked_rem(others.len())?).copied()
 }
@@ -317,7 +334,8 @@ impl Referrals {
     pub(super) fn new(broker: &Broker) -> Self {
         Self {
             opened_without_quorum: is_without_quorum(broker),
-            opened_while_outage_pending: (*broker.hooks.read_only.is_outage_pending.borrow()).into(),
+            opened_while_outage_pending: (*broker.hooks.read_only.is_outage_pending.borrow())
+                .into(),
             ..Self::default()
         }
     }

@@ -18,7 +18,7 @@ use purlin_base::protocol::records::{
     BatchError, BatchHeader, Compression, RawRecords, codec, unpack_records,
 };
 use purlin_metadata::state::configs::ConfigLayers;
-use purlin_storage::Incoming;
+use purlin_storage::IncomingBatch;
 use std::io;
 
 /// The largest decompressed size of a batch.
@@ -59,7 +59,7 @@ impl StorageRules {
     }
 
     /// `None` if the batch is stored as it is.
-    pub(crate) fn job(self, batch: &Incoming) -> Option<Job> {
+    pub(crate) fn job(self, batch: &IncomingBatch) -> Option<Job> {
         let source = batch.header().ok()?.compression().ok()?;
         let target = self.0.target.filter(|(codec, _)| *codec != source);
         let record_bytes_max = self.0.record_bytes_max.filter(|_| source != Compression::None);

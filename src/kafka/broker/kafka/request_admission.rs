@@ -97,11 +97,11 @@ impl RequestAdmission {
     }
 
     /// Resolves once requests wait for memory that nobody gives back.
-    pub(super) async fn stagnation(&self, node: &Budget, is_oversize: bool) {
+    pub(super) async fn wait_for_stall(&self, node: &Budget, is_oversize: bool) {
         let period = Duration::from_millis(FRAME_STEP_MS_MAX);
         tokio::select! {
-            () = node.stagnation(period) => {}
-            () = self.oversize.stagnation(period), if is_oversize => {}
+            () = node.wait_for_stall(period) => {}
+            () = self.oversize.wait_for_stall(period), if is_oversize => {}
         }
     }
 

@@ -102,7 +102,9 @@ impl Responses {
             return Ok(None);
         }
         let charged_bytes = bytes.min(self.large.budget().bytes());
-        if let Some(mut reserved) = reserved.filter(|reserved| reserved.sub_pool.bytes() >= charged_bytes) {
+        if let Some(mut reserved) =
+            reserved.filter(|reserved| reserved.sub_pool.bytes() >= charged_bytes)
+        {
             reserved.pool.shrink_to(charged_bytes);
             reserved.sub_pool.shrink_to(charged_bytes);
             return Ok(Some(reserved.pool.join(reserved.sub_pool)));
@@ -115,8 +117,13 @@ impl Responses {
 
     /// Begins to watch a write that holds `leases`.
     pub(super) fn watch<'a>(&self, leases: impl Iterator<Item = &'a Lease>) -> Watch<'_> {
-        let mut watch =
-            Watch { responses: self, leased: 0, has_large: false, credit: 0, unleased_bytes_lease: None };
+        let mut watch = Watch {
+            responses: self,
+            leased: 0,
+            has_large: false,
+            credit: 0,
+            unleased_bytes_lease: None,
+        };
         for lease in leases {
             watch.leased += lease.bytes();
             watch.has_large |= lease.is_joint();
@@ -147,16 +154,17 @@ impl Watch<'_> {
         let Responses { pool, large, small, overdraft } = self.responses;
         let large = large.budget();
         self.unleased_bytes_lease = None;
-        self.unleased_bytes_lease = pool.try_take(left.max(queued).min(large.bytes()).saturating_sub(self.leased));
-        let is_needed = self.unleased_bytes_lease.is_none() || pool.has_waiters() || overdraft.held() > 0;
+        self.unleased_bytes_lease =
+            pool.try_take(left.max(queued).min(large.bytes()).saturating_sub(self.leased));
+        let is_needed =
+            self.unleased_bytes_lease.is_none() || pool.has_waiters() || overdraft.held() > 0;
         if self.has_large {
             // A large batch has no deadline, only a minimum rate. Its retry cannot be smaller, so
             // two readers with a deadline would evict each other for ever.
             let credit = (self.credit + sent).min(CREDIT_BYTES_MAX);
             self.credit = credit.saturating_sub(FRAME_STEP_BYTES);
             let is_slow = credit < FRAME_STEP_BYTES && left > sent * WRITE_STEPS_MAX;
-            let blocks_small =
-                self.responses.is_small(self.leased) && small.budget().has_waiters();
+            let blocks_small = self.responses.is_small(self.leased) && small.budget().has_waiters();
             return is_slow && (is_needed || large.has_waiters() || blocks_small);
         }
         let is_large = left.max(self.leased) > LARGE_RESPONSE_BYTES;

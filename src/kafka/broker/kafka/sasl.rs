@@ -202,7 +202,7 @@ impl<'a> LoginGate<'a> {
         let image = self.context.metadata.image();
         let state = self.state.lock();
         let Some(Session { user, rules: Some(then), .. }) = &state.session else { return false };
-        !image.state().access().has_kept_user(user, then)
+        !image.state().access().user_exists_since(user, then)
     }
 
     /// Whether this is an ordinary request of a connection that may send one.
@@ -291,7 +291,8 @@ impl<'a> LoginGate<'a> {
         };
         let (is_repeated, earlier) = {
             let state = self.state.lock();
-            let earlier = state.session.as_ref().map(|session| (session.mechanism, session.renewable));
+            let earlier =
+                state.session.as_ref().map(|session| (session.mechanism, session.renewable));
             (state.attempt.is_some(), earlier)
         };
         if is_repeated || earlier.is_some_and(|(used, _)| used != mechanism || version == 0) {
@@ -302,8 +303,11 @@ impl<'a> LoginGate<'a> {
         if let Some((_, renewable)) = earlier {
             sleep_until(renewable).await;
         }
-        let attempt =
-            Attempt { mechanism, exchange: Exchange::Begun(mechanism), is_raw: version == 0 };
+        let attempt = Attempt {
+            mechanism,
+            exchange: Exchange::AwaitingFirstMessage(mechanism),
+            is_raw: version == 0,
+        };
         self.state.lock().attempt = Some(Box::new(attempt));
         ErrorCode::None
     }
@@ -336,7 +340,7 @@ impl<'a> LoginGate<'a> {
         let rejection = match step {
             Step::Challenge(bytes, exchange) => {
                 // Some clients leave instead of acknowledging the error.
-                if let Exchange::Doomed(rejection) = &exchange {
+                if let Exchange::AwaitingErrorAck(rejection) = &exchange {
                     self.report(Some(mechanism), rejection);
                 }
                 self.state.lock().attempt = Some(Box::new(Attempt { mechanism, exchange, is_raw }));
@@ -364,7 +368,7 @@ impl<'a> LoginGate<'a> {
         let port = Arc::clone(self.port);
         let peer = self.peer;
         let image = self.context.metadata.image();
-        if matches!(exchange, Exchange::Begun(_)) {
+        if matches!(exchange, Exchange::AwaitingFirstMessage(_)) {
             self.state.lock().rules_at_login_start = Some(Arc::clone(image.state().access()));
         }
         // Without a key there are no users to hide.
@@ -375,7 +379,7 @@ impl<'a> LoginGate<'a> {
         let is_proof = proving_user_name.is_some();
         let step = exchange.step(message, credential, &decoy_key.0);
         if let (Step::CheckToken { token, .. }, Some(tokens)) = (&step, &sasl.tokens) {
-            tokens.learn_key_of(token).await;
+            tokens.fetch_key_if_unknown(token).await;
         }
         let throttled_user = match &step {
             Step::CheckPassword { user, .. } => Some(user.clone()),
@@ -429,8 +433,10 @@ impl<'a> LoginGate<'a> {
     fn accept(&self, sasl: &Sasl, mechanism: Mechanism, login: Login) -> Result<u64, Rejection> {
         let image = self.context.metadata.image();
         let mut state = self.state.lock();
-        let rules = state.rules_at_login_start.take().filter(|_| mechanism != Mechanism::OAuthBearer);
-        let is_kept = |then: &Arc<Rules>| image.state().access().has_kept_user(&login.user, then);
+        let rules =
+            state.rules_at_login_start.take().filter(|_| mechanism != Mechanism::OAuthBearer);
+        let is_kept =
+            |then: &Arc<Rules>| image.state().access().user_exists_since(&login.user, then);
         if !rules.as_ref().is_none_or(is_kept) {
             return Err(Rejection::bad_credentials(&login.user));
         }

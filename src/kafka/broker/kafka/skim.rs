@@ -35,7 +35,8 @@ pub(super) fn truncate_oversized(
     let mut fields = FieldCursor { rest: frame, is_flexible: false, left: FIELDS_MAX };
     let PartialBatch { from_end, bytes, earlier_bytes, can_retry } = fields.find_partial_batch()?;
     let FieldCursor { rest, is_flexible, .. } = fields;
-    let exceeds_request_total = can_retry && earlier_bytes > 0 && earlier_bytes + bytes > sizes.replicated;
+    let exceeds_request_total =
+        can_retry && earlier_bytes > 0 && earlier_bytes + bytes > sizes.replicated;
     let header = *rest.first_chunk::<{ BatchHeader::SIZE }>()?;
     let unread = bytes - rest.len();
     let is_consistent = original_bytes(&header) == Some(bytes) && unread <= missing;

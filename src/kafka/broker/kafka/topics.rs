@@ -171,7 +171,9 @@ pub(crate) async fn wait_until_served(context: &Context, names: &[String], deadl
     }
     let all_led = async {
         for id in led_locally {
-            if let Some(replica) = context.partitions.wait_for(id.topic_id, id.partition, deadline).await {
+            if let Some(replica) =
+                context.partitions.wait_for(id.topic_id, id.partition, deadline).await
+            {
                 wait_until_leader(&replica, deadline).await;
             }
         }
@@ -179,7 +181,11 @@ pub(crate) async fn wait_until_served(context: &Context, names: &[String], deadl
     // Once this node has applied the change, waiting cannot help a partition that did not open, or
     // was moved or deleted.
     let all_attempted = async {
-        while !context.metadata.wait_taken_up(context.node_id, applied_count, OPEN_PARTITIONS_WAIT).await {
+        while !context
+            .metadata
+            .wait_reconciled(context.node_id, applied_count, OPEN_PARTITIONS_WAIT)
+            .await
+        {
             tokio::time::sleep(UNWATCHED_POLL_INTERVAL).await;
         }
     };
@@ -192,7 +198,7 @@ pub(crate) async fn wait_until_served(context: &Context, names: &[String], deadl
     join_all(others.iter().map(|leader| {
         // The wait is short, because an unresponsive leader should not use up the request's whole
         // timeout.
-        context.metadata.wait_taken_up(*leader, applied_count, within.min(OPEN_PARTITIONS_WAIT))
+        context.metadata.wait_reconciled(*leader, applied_count, within.min(OPEN_PARTITIONS_WAIT))
     }))
     .await;
 }

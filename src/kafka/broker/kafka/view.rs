@@ -91,7 +91,12 @@ impl<'a> View<'a> {
         let alive: Vec<&Broker> =
             self.image.brokers().map(|broker| &**broker).filter(|b| self.is_alive(b.id)).collect();
         if alive.is_empty() {
-            return self.image.broker(self.local_node).map(|broker| &**broker).into_iter().collect();
+            return self
+                .image
+                .broker(self.local_node)
+                .map(|broker| &**broker)
+                .into_iter()
+                .collect();
         }
         alive
     }
@@ -102,7 +107,9 @@ impl<'a> View<'a> {
     pub(super) fn brokers_and_departed(&self) -> Vec<&'a Broker> {
         let mut named = self.brokers();
         let others = self.image.brokers().map(|broker| &**broker);
-        named.extend(others.filter(|b| !self.is_alive(b.id) && self.image.has_just_left(b.id)));
+        named.extend(
+            others.filter(|b| !self.is_alive(b.id) && self.image.was_recently_fenced(b.id)),
+        );
         named.sort_dyn_by_key(|broker| broker.id);
         named.dedup_by_key(|broker| broker.id);
         named

@@ -4,7 +4,7 @@
 mod configs;
 mod records;
 
-use super::health::name_some;
+use super::health::join_first_names;
 use super::{Admin, ConfigChange, Resource};
 use crate::Error;
 use configs::TopicConfigs;
@@ -139,15 +139,20 @@ impl<'a> Assessor<'a> {
                 for loss in &losses {
                     by_loss.entry(*loss).or_default().push(topic.name.clone());
                 }
-                losing_records.extend(losses.into_iter().any(Loss::destroys_records).then_some(topic));
+                losing_records
+                    .extend(losses.into_iter().any(Loss::destroys_records).then_some(topic));
             }
-            let mut assessment = Assessment { refusal: refusal(&losing_records), ..Assessment::default() };
+            let mut assessment =
+                Assessment { refusal: refusal(&losing_records), ..Assessment::default() };
             let deadline = Instant::now() + COUNT_TIMEOUT;
             for (loss, topics) in by_loss {
-                let counts = stream::iter(0..topics.len()).map(|index| self.count_lost(&topics[index], loss));
+                let counts = stream::iter(0..topics.len())
+                    .map(|index| self.count_lost(&topics[index], loss));
                 let counts = counts.buffer_unordered(CONCURRENT_TOPICS).collect::<Vec<_>>();
                 let records = timeout_at(deadline, counts).await.map_or(Count::Unknown, Count::sum);
-                assessment.effects.push(loss.risk().of(&records.to_string(), &topic_phrase(&topics)));
+                assessment
+                    .effects
+                    .push(loss.risk().of(&records.to_string(), &topic_phrase(&topics)));
             }
             if !losing_records.is_empty() {
                 assessment.undo = Some(self.undo(&losing_records).await);
@@ -246,6 +251,6 @@ fn topic_phrase(topics: &[impl AsRef<str>]) -> String {
     let names = Vec::from_iter(topics.iter().map(|name| name.as_ref().to_owned()));
     match &names[..] {
         [only] => format!("topic '{only}'"),
-        _ => format!("{} topics ({})", names.len(), name_some(&names)),
+        _ => format!("{} topics ({})", names.len(), join_first_names(&names)),
     }
 }

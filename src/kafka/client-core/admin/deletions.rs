@@ -96,9 +96,9 @@ impl<'a> Deletions<'a> {
                     }
                 }
             }
-            let calls = by_leader
-                .iter()
-                .map(|(leader, offsets)| self.delete_on_leader(*leader, topic, offsets, refuse_if_unsaved));
+            let calls = by_leader.iter().map(|(leader, offsets)| {
+                self.delete_on_leader(*leader, topic, offsets, refuse_if_unsaved)
+            });
             for (rows, unsaved_here) in futures::future::join_all(calls).await {
                 outcomes.extend(rows);
                 unsaved = unsaved.or(unsaved_here);

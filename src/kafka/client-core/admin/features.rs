@@ -50,8 +50,10 @@ impl<'a> Features<'a> {
             validate_only: dry_run,
             ..Default::default()
         };
-        let response =
-            controller::call(self.cluster, &request, |response| is_not_controller(response.error_code)).await?;
+        let response = controller::call(self.cluster, &request, |response| {
+            is_not_controller(response.error_code)
+        })
+        .await?;
         let what = || format!("finalising metadata version {version}");
         check(what(), response.error_code, response.error_message.as_deref())?;
         let mut results = response.results.iter();

@@ -333,7 +333,9 @@ fn classic_group(group: &DescribedGroup, coordinator: NodeId) -> GroupInfo {
         host: host(&member.client_host),
         // Other protocol types have assignment formats of their own.
         partitions: match &*group.protocol_type {
-            "consumer" => parse_classic_assignment(member.member_assignment.clone()).unwrap_or_default(),
+            "consumer" => {
+                parse_classic_assignment(member.member_assignment.clone()).unwrap_or_default()
+            }
             _ => Vec::new(),
         },
         target: None,
@@ -386,7 +388,11 @@ mod tests {
         assert_eq!(read, [("ab".to_owned(), 3), ("ab".to_owned(), 5)]);
         assert_eq!(parse_classic_assignment(Bytes::new()), Some(vec![]));
         for length in 1..bytes.len() - 4 {
-            assert_eq!(parse_classic_assignment(Bytes::copy_from_slice(&bytes[..length])), None, "{length}");
+            assert_eq!(
+                parse_classic_assignment(Bytes::copy_from_slice(&bytes[..length])),
+                None,
+                "{length}"
+            );
         }
         assert_eq!(parse_classic_assignment(Bytes::from_static(b"\0\0\x7f\xff\xff\xff")), None);
     }

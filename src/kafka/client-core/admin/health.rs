@@ -127,7 +127,7 @@ pub struct NodeFinding {
 
 /// A finding as a sentence about the cluster.
 pub fn sentence(node: NodeId, finding: &Finding) -> String {
-    if Code::named(&finding.code).is_some_and(|code| code.is_of_cluster) {
+    if Code::named(&finding.code).is_some_and(|code| code.is_cluster_wide) {
         return finding.message.clone();
     }
     format!("node {node}: {}", finding.message)
@@ -194,12 +194,14 @@ impl<'a> HealthCheck<'a> {
         // This comes first, because it moves the client from a read-only node to the majority.
         let (topics, moves) = self.admin.replicas().topics_and_moves().await?;
         let cluster = self.admin.describe_cluster().await?;
-        let requested = cluster.brokers.iter().filter(|broker| !is_superseded(broker, &cluster.brokers));
+        let requested =
+            cluster.brokers.iter().filter(|broker| !is_superseded(broker, &cluster.brokers));
         let reports = self.admin.nodes().reports(&requested.cloned().collect::<Vec<_>>()).await;
         let ids = cluster.brokers.iter().map(|broker| broker.id);
         let unreachable: BTreeSet<NodeId> =
             ids.filter(|id| !reports.contains_key(id)).collect_tree();
-        let reports = reports.into_iter().filter_map(|(id, report)| Some((id, report?))).collect_tree();
+        let reports =
+            reports.into_iter().filter_map(|(id, report)| Some((id, report?))).collect_tree();
         let min_isr = self.min_isr(&topics, &unreachable).await;
         let quorum = tokio::time::timeout(RESPONSE_TIMEOUT, self.admin.describe_quorum());
         let (quorum, healing) = tokio::join!(quorum, self.healing());
@@ -220,9 +222,11 @@ impl<'a> HealthCheck<'a> {
         unreachable: &BTreeSet<NodeId>,
     ) -> BTreeMap<String, usize> {
         let lacks_replicas = |partition: &PartitionInfo| {
-            partition.isr.len() < partition.replicas.len() || partition.isr.iter().any(|id| unreachable.contains(id))
+            partition.isr.len() < partition.replicas.len()
+                || partition.isr.iter().any(|id| unreachable.contains(id))
         };
-        let affected = topics.topics.values().filter(|topic| topic.partitions.iter().any(lacks_replicas));
+        let affected =
+            topics.topics.values().filter(|topic| topic.partitions.iter().any(lacks_replicas));
         let names: Vec<&str> = affected.map(|topic| topic.name.as_str()).collect();
         let mut minimums = BTreeMap::new();
         for names in names.chunks(TOPICS_PER_REQUEST) {
@@ -337,14 +341,19 @@ pub fn evaluate(facts: &Facts) -> Health {
             let needed = minimum.min(replication.insync_needed_max);
             let access = access(partition, needed, unreachable, &down_nodes, can_elect);
             let has_leader = !matches!(access, Access::Offline | Access::LeaderUnreachable);
-            if has_leader && !unreadable.is_empty() && unreadable.contains(&(partition.leader, &name())) {
+            if has_leader
+                && !unreadable.is_empty()
+                && unreadable.contains(&(partition.leader, &name()))
+            {
                 health.unreadable.push(name());
             }
             match access {
                 Access::All if partition.isr.iter().any(|id| unwritable.contains(id)) => {
                     health.disk_blocked.push(name());
                 }
-                Access::All if stalled_writes.is_empty() || !stalled_writes.contains(&(partition.leader, &name())) => {}
+                Access::All
+                    if stalled_writes.is_empty()
+                        || !stalled_writes.contains(&(partition.leader, &name())) => {}
                 Access::All | Access::Stalled => health.stalled.push(name()),
                 Access::BelowMinIsr => health.below_min_isr.push(name()),
                 Access::LeaderUnreachable => health.leader_unreachable.push(name()),
@@ -363,7 +372,9 @@ pub fn evaluate(facts: &Facts) -> Health {
     health.cures = cures::of(&health);
     health.works = works(&health);
     health.healthy = health.reasons.is_empty();
-    let impaired = !can_elect || !impaired_nodes.is_empty() || written(&health) < health.partitions;
+    let impaired = !can_elect
+        || !impaired_nodes.is_empty()
+        || writable_partitions(&health) < health.partitions;
     health.status = match (health.healthy, impaired) {
         (true, _) => "healthy",
         (false, false) => "degraded",
@@ -475,7 +486,11 @@ fn reasons(health: &Health, facts: &Facts, diverged: &BTreeSet<NodeId>) -> Vec<R
         let fenced = finding.code == FENCED.name && health.fenced.contains(&node.0);
         let counted = Code::named(&finding.code).is_some_and(|code| code.is_counted)
             && !health.under_replicated.is_empty();
-        if !fenced && !counted && finding.impact != Impact::Notice && seen_texts.insert(text.clone()) {
+        if !fenced
+            && !counted
+            && finding.impact != Impact::Notice
+            && seen_texts.insert(text.clone())
+        {
             add(Cause::Finding(*node, finding.clone()), text);
         }
     }
@@ -585,11 +600,11 @@ fn count_partitions(names: &[String], all: usize, what: &str) -> String {
     // Users' own topics come before the internal ones.
     let mut names = names.to_vec();
     names.sort_dyn_by_key(|name| name.starts_with('_'));
-    format!("{} of {all} partitions {what}: {}", names.len(), name_some(&names))
+    format!("{} of {all} partitions {what}: {}", names.len(), join_first_names(&names))
 }
 
 /// Joins the first few names, and says how many more there are.
-pub fn name_some(names: &[String]) -> String {
+pub fn join_first_names(names: &[String]) -> String {
     let shown: Vec<&str> = names.iter().take(NAMED_MAX).map(String::as_str).collect();
     let more = names.len().saturating_sub(NAMED_MAX);
     let rest = if more > 0 { format!(" and {more} more") } else { String::new() };
@@ -597,13 +612,13 @@ pub fn name_some(names: &[String]) -> String {
 }
 
 /// The number of partitions that can be read.
-pub fn read(health: &Health) -> usize {
+pub fn readable_partitions(health: &Health) -> usize {
     health.partitions - health.offline.len() - health.leader_unreachable.len()
 }
 
 /// The number of partitions that take writes with `acks=all`.
-pub fn written(health: &Health) -> usize {
-    read(health)
+pub fn writable_partitions(health: &Health) -> usize {
+    readable_partitions(health)
         - health.read_only.len()
         - health.below_min_isr.len()
         - health.stalled.len()
@@ -613,8 +628,8 @@ pub fn written(health: &Health) -> usize {
 /// What can be relied on now.
 fn works(health: &Health) -> Vec<String> {
     let all = health.partitions;
-    let read = read(health) - health.unreadable.len();
-    let written = written(health);
+    let read = readable_partitions(health) - health.unreadable.len();
+    let written = writable_partitions(health);
     let mut works = Vec::new();
     if all > 0 {
         works.push(format!("reads: {read} of {all} partitions"));

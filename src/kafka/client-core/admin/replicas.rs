@@ -238,9 +238,10 @@ impl Admin {
         if let Some(tag) = tag {
             request.unknown_tagged_fields.push(tag, bytes::Bytes::new());
         }
-        let response =
-            controller::call(&self.cluster, &request, |response| is_not_controller(response.error_code))
-                .await?;
+        let response = controller::call(&self.cluster, &request, |response| {
+            is_not_controller(response.error_code)
+        })
+        .await?;
         let what = "moving partitions".to_owned();
         check(what, response.error_code, response.error_message.as_deref())?;
         let mut outcomes: BTreeMap<TopicPartition, Result<(), Error>> = BTreeMap::new();
@@ -255,9 +256,7 @@ impl Admin {
             .iter()
             .map(|Move { topic, partition, .. }| {
                 let outcome = outcomes.remove(&(topic.clone(), *partition));
-                outcome.unwrap_or_else(|| {
-                    Err(omitted_error(format!("moving {topic}-{partition}")))
-                })
+                outcome.unwrap_or_else(|| Err(omitted_error(format!("moving {topic}-{partition}"))))
             })
             .collect())
     }
@@ -309,16 +308,17 @@ impl Admin {
     /// [`Error::Refused`] with the broker's reason, and those of reaching it.
     pub async fn unregister(&self, node: NodeId) -> Result<(), Error> {
         let request = UnregisterBrokerRequest { broker_id: node, ..Default::default() };
-        let response =
-            match controller::call(&self.cluster, &request, |response| is_not_controller(response.error_code))
-                .await
-            {
-                // A node that is asked to remove itself may stop before it responds.
-                Err(error) if error.is_outcome_unknown() && self.wait_for_removal(node).await => {
-                    return Ok(());
-                }
-                response => response?,
-            };
+        let response = match controller::call(&self.cluster, &request, |response| {
+            is_not_controller(response.error_code)
+        })
+        .await
+        {
+            // A node that is asked to remove itself may stop before it responds.
+            Err(error) if error.is_outcome_unknown() && self.wait_for_removal(node).await => {
+                return Ok(());
+            }
+            response => response?,
+        };
         let what = format!("removing node {node}");
         check(what, response.error_code, response.error_message.as_deref())
     }
@@ -429,9 +429,10 @@ impl<'a> Replicas<'a> {
             timeout_ms: controller::timeout_ms(&self.admin.cluster),
             ..ElectLeadersRequest::default()
         };
-        let response =
-            controller::call(&self.admin.cluster, &request, |response| is_not_controller(response.error_code))
-                .await?;
+        let response = controller::call(&self.admin.cluster, &request, |response| {
+            is_not_controller(response.error_code)
+        })
+        .await?;
         check(what.to_owned(), response.error_code, None)?;
         let mut outcomes = BTreeMap::new();
         for topic in &response.replica_election_results {

@@ -180,7 +180,9 @@ impl<'a> ShareState<'a> {
             })
             .await?;
         let what = format!("the start offsets of share group '{group}'");
-        let Some(described) = response.groups.into_iter().next() else { return Err(omitted_error(what)) };
+        let Some(described) = response.groups.into_iter().next() else {
+            return Err(omitted_error(what));
+        };
         check(what.clone(), described.error_code, described.error_message.as_deref())?;
         let mut offsets = BTreeMap::new();
         for topic in described.topics {

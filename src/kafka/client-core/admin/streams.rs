@@ -76,7 +76,10 @@ pub(super) async fn info(admin: &Admin, coordinator: &Coordinator) -> Result<Gro
     let group = describe(coordinator).await?;
     let mut inputs: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
     for subtopology in group.subtopologies() {
-        inputs.insert(&subtopology.subtopology_id, subtopology.inputs().map(|topic| topic.as_str()).collect());
+        inputs.insert(
+            &subtopology.subtopology_id,
+            subtopology.inputs().map(|topic| topic.as_str()).collect(),
+        );
     }
     let topics: Vec<&str> = inputs.values().flatten().copied().collect();
     admin.cluster.refresh(Some(&topics)).await?;

@@ -1,9 +1,9 @@
 //! Lists, describes and aborts transactions (KIP-664).
 
-use crate::admin::TopicPartition;
 use super::Admin;
 use super::errors::{check, omitted_error};
 use crate::Error;
+use crate::admin::TopicPartition;
 use crate::coordinator::Coordinator;
 use crate::group::offsets::{self, TopicIdPartition};
 use purlin_base::ordered::CollectTree as _;
@@ -137,7 +137,8 @@ impl Admin {
         let what = "describing the transaction";
         let response = coordinator.call(what, &request, 0..=0, code).await?;
         coordinator.check(what, code(&response))?;
-        let state = response.transaction_states.first().ok_or_else(|| omitted_error(what.to_owned()))?;
+        let state =
+            response.transaction_states.first().ok_or_else(|| omitted_error(what.to_owned()))?;
         let partitions = state.topics.iter().flat_map(|topic| {
             topic.partitions.iter().map(|partition| (topic.topic.to_string(), partition.0))
         });
@@ -165,7 +166,8 @@ impl Admin {
         };
         let coordinator = Coordinator::of_transaction(self.cluster.clone(), id);
         let what = "fencing the producer";
-        let response = coordinator.call(what, &request, 0..=5, |response| response.error_code).await?;
+        let response =
+            coordinator.call(what, &request, 0..=5, |response| response.error_code).await?;
         coordinator.check(what, response.error_code)
     }
 
@@ -192,12 +194,16 @@ impl Admin {
                     led_partitions.entry(&topic.name).or_default().push(PartitionIndex(number));
                 }
             }
-            let lists = by_leader.into_iter().map(|(node, led_partitions)| self.open_transactions_on(node, led_partitions));
+            let lists = by_leader
+                .into_iter()
+                .map(|(node, led_partitions)| self.open_transactions_on(node, led_partitions));
             futures::future::try_join_all(lists).await
         };
         let lists = self.cluster.retry().run(list).await?;
         let mut all: Vec<OpenTransaction> = lists.into_iter().flatten().collect();
-        all.sort_by_cached_key(|transaction| (transaction.topic.clone(), transaction.partition, transaction.start_offset));
+        all.sort_by_cached_key(|transaction| {
+            (transaction.topic.clone(), transaction.partition, transaction.start_offset)
+        });
         Ok(all)
     }
 
@@ -220,7 +226,8 @@ impl Admin {
                 let what = format!("describing the producers of {}-{partition}", topic.name);
                 check(what, row.error_code, row.error_message.as_deref())?;
                 let producers = row.active_producers.iter();
-                let producers = producers.filter(|producer| producer.current_txn_start_offset >= Offset::ZERO);
+                let producers =
+                    producers.filter(|producer| producer.current_txn_start_offset >= Offset::ZERO);
                 open.extend(producers.map(|producer| OpenTransaction {
                     topic: topic.name.to_string(),
                     partition,
@@ -260,8 +267,9 @@ impl Admin {
             });
         }
         // A transaction that completed meanwhile only looks untracked, so the list is read again.
-        let txn_start =
-            |transaction: &OpenTransaction| (transaction.topic.clone(), transaction.partition, transaction.start_offset);
+        let txn_start = |transaction: &OpenTransaction| {
+            (transaction.topic.clone(), transaction.partition, transaction.start_offset)
+        };
         let candidates: BTreeSet<_> = candidates.iter().map(txn_start).collect_tree();
         let mut still_open = self.open_transactions(topic).await?;
         still_open.retain(|transaction| candidates.contains(&txn_start(transaction)));

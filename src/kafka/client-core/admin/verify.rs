@@ -1,7 +1,7 @@
 //! Replica audits on demand: Purlin's own requests, in a tagged field of DescribeCluster.
 
-use crate::admin::TopicPartition;
 use super::errors::check;
+use crate::admin::TopicPartition;
 use crate::{Cluster, Error, requests};
 use purlin_admin_api::audit::{Outcome, Reply, Request, Status, Target, TierCheck};
 use purlin_admin_api::tags::VERIFY_TAG;

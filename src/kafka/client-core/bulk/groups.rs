@@ -139,11 +139,13 @@ impl Bulk {
         let is_final = |error: &Error| error.code() == Some(ErrorCode::GroupAuthorizationFailed);
         all.retain(|_, outcome| outcome.as_ref().err().is_none_or(is_final));
 
-        let read_again =
-            async |name: &&str| match self.retrying(Some(&[]), async || read_single(name).await).await {
-                Err(error) if error.is_retriable() => Err(error),
-                outcome => Ok((name.to_string(), outcome)),
-            };
+        let read_again = async |name: &&str| match self
+            .retrying(Some(&[]), async || read_single(name).await)
+            .await
+        {
+            Err(error) if error.is_retriable() => Err(error),
+            outcome => Ok((name.to_string(), outcome)),
+        };
         let missing = by_node.values().flatten().filter(|name| !all.contains_key(**name));
         let rest = concurrently(missing.map(read_again)).await?;
         all.extend(rest);

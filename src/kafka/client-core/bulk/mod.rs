@@ -10,10 +10,10 @@ pub use configs::{Change, Configs, Described, Resource, ResourceConfigs, describ
 pub use groups::{Group, GroupOffset};
 pub use shares::{ShareGroup, SharePartition, is_share_group};
 
-use crate::admin::TopicPartition;
 use super::cluster::{Purpose, Retry, Snapshot};
-use super::requests::{self, Led};
+use super::requests::{self, PartitionWithEpoch};
 use super::{Admin, Cluster, Error, admin};
+use crate::admin::TopicPartition;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use purlin_admin_api::tags::HORIZON_TAG;
 use purlin_base::env::rng;
@@ -195,7 +195,7 @@ impl Bulk {
         partitions: impl IntoIterator<Item = (&'t str, i32)>,
         bound: Bound,
     ) -> Result<OffsetRows, Error> {
-        let mut by_leader: BTreeMap<NodeId, Vec<Led<'_>>> = BTreeMap::new();
+        let mut by_leader: BTreeMap<NodeId, Vec<PartitionWithEpoch<'_>>> = BTreeMap::new();
         for (topic, partition) in partitions {
             let (node, epoch) = self.leader(topic, partition)?;
             by_leader.entry(node).or_default().push((topic, partition, epoch));
@@ -207,7 +207,7 @@ impl Bulk {
     async fn offsets_at(
         &self,
         node: NodeId,
-        rows: &[Led<'_>],
+        rows: &[PartitionWithEpoch<'_>],
         bound: Bound,
     ) -> Result<OffsetRows, Error> {
         let mut offsets = OffsetRows::new();

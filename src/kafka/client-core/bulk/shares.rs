@@ -117,8 +117,10 @@ impl Bulk {
             )
         };
         let share_groups = listed.iter().filter(|listing| is_share_group(listing));
-        self.read_each(share_groups, true, batch, async |name| self.try_read_share_group(name).await)
-            .await
+        self.read_each(share_groups, true, batch, async |name| {
+            self.try_read_share_group(name).await
+        })
+        .await
     }
 
     /// Reads one share group's progress. Fails on a cluster without share groups.
@@ -136,7 +138,8 @@ impl Bulk {
         let topic_partition = (saved.topic.as_str(), saved.partition);
         let alter = async || {
             self.admin
-                .share_state().set_progress(group, topic_partition, saved.start, &saved.finished, false)
+                .share_state()
+                .set_progress(group, topic_partition, saved.start, &saved.finished, false)
                 .await
         };
         self.retrying(Some(&[]), alter).await

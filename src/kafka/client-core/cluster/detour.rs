@@ -33,10 +33,9 @@ impl State {
     fn alternative(&self, address: &Address) -> Option<(Address, ApiVersionsRequest)> {
         let node_id =
             self.snapshot.node_at(address).filter(|_| self.snapshot.brokers.len() == 1)?;
-        let other = self
-            .any
-            .as_ref()
-            .filter(|connection| connection.address() != address && can_verify_identity(connection))?;
+        let other = self.any.as_ref().filter(|connection| {
+            connection.address() != address && can_verify_identity(connection)
+        })?;
         let identity_check = ApiVersionsRequest {
             client_software_name: "purlin".into(),
             client_software_version: env!("CARGO_PKG_VERSION").into(),
@@ -63,7 +62,9 @@ pub(super) async fn open(cluster: &Cluster, address: &Address) -> Result<Connect
     let identity_check = &identity_check;
     let verified = |address: Address| async move {
         let connection = Connection::open(&address, options, &cluster.security).await?;
-        if can_verify_identity(&connection) && connection.call(identity_check).await?.error_code == ErrorCode::None {
+        if can_verify_identity(&connection)
+            && connection.call(identity_check).await?.error_code == ErrorCode::None
+        {
             return Ok(connection);
         }
         Err(wrong_broker_error(address))

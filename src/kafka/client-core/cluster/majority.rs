@@ -48,7 +48,9 @@ impl Cluster {
         response: MetadataResponse,
     ) -> MetadataResponse {
         let pause = Duration::from_millis(CLIENT_SEARCH_PAUSE_MS);
-        if !is_read_only(&response) || self.lock().quorum_search_failed_at.is_some_and(|at| at.elapsed() < pause) {
+        if !is_read_only(&response)
+            || self.lock().quorum_search_failed_at.is_some_and(|at| at.elapsed() < pause)
+        {
             return response;
         }
         let listed = response.brokers.iter().filter_map(|broker| {

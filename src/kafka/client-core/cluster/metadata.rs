@@ -92,7 +92,8 @@ impl Snapshot {
 
     fn replicas_without_leader(&self, topic: &str) -> BTreeSet<NodeId> {
         let partitions = self.topics.get(topic).into_iter().flat_map(|info| &info.partitions);
-        let leaderless = partitions.filter(|partition| partition.leader.is_none() || partition.is_read_only());
+        let leaderless =
+            partitions.filter(|partition| partition.leader.is_none() || partition.is_read_only());
         leaderless.flat_map(|partition| partition.replicas.iter().copied()).collect_tree()
     }
 
@@ -104,7 +105,11 @@ impl Snapshot {
 
     /// Merges a response into the snapshot. `requested` are the topics of the request, and `None`
     /// means all.
-    pub(super) fn merge_response(&mut self, response: &MetadataResponse, requested: Option<&[&str]>) {
+    pub(super) fn merge_response(
+        &mut self,
+        response: &MetadataResponse,
+        requested: Option<&[&str]>,
+    ) {
         if let Some(id) = &response.cluster_id {
             self.cluster_id = Some(id.to_string());
         }
@@ -310,8 +315,10 @@ mod tests {
         snapshot.merge_response(&response(1, 5, ErrorCode::UnknownTopicOrPartition), Some(&["t"]));
         assert_eq!(leader(&snapshot), None);
         snapshot.merge_response(&response(1, 5, ErrorCode::None), Some(&["t"]));
-        snapshot
-            .merge_response(&MetadataResponse { topics: vec![], ..response(1, 5, ErrorCode::None) }, None);
+        snapshot.merge_response(
+            &MetadataResponse { topics: vec![], ..response(1, 5, ErrorCode::None) },
+            None,
+        );
         assert_eq!(leader(&snapshot), None);
     }
 }

@@ -353,7 +353,9 @@ impl Cluster {
     pub async fn connection(&self, node: NodeId, purpose: Purpose) -> Result<Connection, Error> {
         let (slot, address) = {
             let mut state = self.lock();
-            let Some(address) = state.snapshot.brokers.get(&node).map(|broker| broker.address.clone()) else {
+            let Some(address) =
+                state.snapshot.brokers.get(&node).map(|broker| broker.address.clone())
+            else {
                 return Err(Error::Refused {
                     what: format!("broker {node}"),
                     code: ErrorCode::BrokerNotAvailable,

@@ -48,7 +48,9 @@ impl Cluster {
                 let remaining = limit.saturating_sub(started.elapsed());
                 let is_first = attempts.is_empty() && pending.is_empty();
                 if let Some(address) = untried.next().filter(|_| is_first || !remaining.is_zero()) {
-                    pending.push(async move { (self.try_address(&address, remaining).await, address) });
+                    pending.push(
+                        async move { (self.try_address(&address, remaining).await, address) },
+                    );
                 }
                 let Ok(done) = tokio::time::timeout(HEAD_START, pending.next()).await else {
                     continue;
@@ -175,7 +177,11 @@ impl Cluster {
         })
     }
 
-    async fn try_address(&self, address: &Address, remaining: Duration) -> Result<Connection, Error> {
+    async fn try_address(
+        &self,
+        address: &Address,
+        remaining: Duration,
+    ) -> Result<Connection, Error> {
         let mut options = self.connection_options();
         let remaining_ms = remaining.as_millis() as u64;
         options.connect_timeout_ms = options.connect_timeout_ms.min(remaining_ms.max(1));

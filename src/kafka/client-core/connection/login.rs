@@ -2,7 +2,7 @@
 //!
 //! The writer task does both, so that no other request comes between the messages of a login.
 
-use super::{Error, Shared, parse_response, describe_io_error};
+use super::{Error, Shared, describe_io_error, parse_response};
 use bytes::Bytes;
 use purlin_base::limits::login::LOGIN_REQUESTS_MAX;
 use purlin_base::protocol::header::encode_request;
@@ -56,7 +56,8 @@ impl Session {
             let lifetime_ms = Box::pin(self.log_in(config, shared, socket)).await?;
             self.reader_guard = None;
             let lifetime = u64::try_from(lifetime_ms).ok().filter(|ms| *ms > 0);
-            self.due = lifetime.and_then(|ms| started.checked_add(Duration::from_millis(ms / 3 * 2)));
+            self.due =
+                lifetime.and_then(|ms| started.checked_add(Duration::from_millis(ms / 3 * 2)));
         }
         Ok(())
     }
@@ -120,8 +121,10 @@ impl Session {
     ) -> Result<R::Response, Error> {
         let frame =
             encode_request(request, version, CORRELATION_ID, Some(&config.client_id)).concat();
-        let broken =
-            |error| Error::Disconnected { address: shared.address.clone(), cause: describe_io_error(&error) };
+        let broken = |error| Error::Disconnected {
+            address: shared.address.clone(),
+            cause: describe_io_error(&error),
+        };
         self.reader_guard = None;
         socket.write_all(&frame).await.map_err(broken)?;
         socket.flush().await.map_err(broken)?;

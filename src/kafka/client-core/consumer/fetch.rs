@@ -97,7 +97,9 @@ fn parts(
     options: &ConsumerOptions,
 ) -> FetchResult {
     let throttle = response.throttle();
-    let keys = requested.iter().map(|request| (&*request.topic, request.topic_id, request.partition, request));
+    let keys = requested
+        .iter()
+        .map(|request| (&*request.topic, request.topic_id, request.partition, request));
     let parts = response.into_partitions(keys).into_iter().map(|(request, data)| PartitionResult {
         topic: request.topic.clone(),
         partition: request.partition,
@@ -116,7 +118,10 @@ pub(super) fn fetched(
         PartitionStatus::Batches => None,
         PartitionStatus::Diverged(end) => (end >= Offset::ZERO).then_some(end),
         PartitionStatus::OutOfRange | PartitionStatus::Failed(_) => {
-            let what = format!("reading {}-{} at offset {}", request.topic, request.partition, request.offset);
+            let what = format!(
+                "reading {}-{} at offset {}",
+                request.topic, request.partition, request.offset
+            );
             return Err(Error::refused(what, data.error_code, None));
         }
     };

@@ -27,7 +27,7 @@ use futures::{FutureExt as _, StreamExt as _};
 use partition::Position;
 use purlin_base::protocol::records::{BatchHeader, Header, Record, Records, TimestampKind};
 use purlin_base::types::{LeaderEpoch, NodeId, Offset, TimestampMs, TopicId};
-use reset::{ResetOutcome, Reset};
+use reset::{Reset, ResetOutcome};
 use std::collections::{BTreeMap, HashSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
@@ -352,8 +352,9 @@ impl Consumer {
     }
 
     fn drop_fetched(&mut self, topic: &Arc<str>, partition: i32) {
-        self.resets
-            .retain(|reset| reset.topic_partition.0 != *topic || reset.topic_partition.1 != partition);
+        self.resets.retain(|reset| {
+            reset.topic_partition.0 != *topic || reset.topic_partition.1 != partition
+        });
         self.ready.retain(|fetched| fetched.topic != *topic || fetched.partition != partition);
         self.ready_bytes = self.ready.iter().map(|fetched| fetched.bytes).sum();
     }
@@ -512,7 +513,9 @@ impl Consumer {
         }
         for (node, requested) in by_leader {
             for request in &requested {
-                if let Some(position) = self.positions.get_mut(&(request.topic.clone(), request.partition)) {
+                if let Some(position) =
+                    self.positions.get_mut(&(request.topic.clone(), request.partition))
+                {
                     position.fetching = true;
                 }
             }
@@ -551,7 +554,9 @@ impl Consumer {
             Event::Fetched { node, requested, response } => {
                 self.fetching.remove(&node);
                 for request in &requested {
-                    if let Some(position) = self.positions.get_mut(&(request.topic.clone(), request.partition)) {
+                    if let Some(position) =
+                        self.positions.get_mut(&(request.topic.clone(), request.partition))
+                    {
                         position.fetching = false;
                     }
                 }
@@ -579,7 +584,10 @@ impl Consumer {
             return Err(error.clone());
         }
         let requested = requested.unwrap_or_default().iter();
-        self.schedule_retry(requested.map(|request| (request.topic.clone(), request.partition)), error)
+        self.schedule_retry(
+            requested.map(|request| (request.topic.clone(), request.partition)),
+            error,
+        )
     }
 
     /// Retries these partitions after a while, with fresh metadata. Fails once one has been failing

@@ -4,7 +4,7 @@ use super::{ConsumerOptions, Isolation, PartitionRequest, StartAt, fetch, tail};
 use crate::Error;
 use crate::cluster::{Cluster, Purpose};
 use crate::reader::is_transient;
-use crate::requests::{self, Led};
+use crate::requests::{self, PartitionWithEpoch};
 use futures::future::join_all;
 use purlin_base::ordered::CollectTree as _;
 use purlin_base::protocol::ErrorCode;
@@ -82,7 +82,7 @@ impl Lookup<'_> {
         let mut retry = cluster.retry();
         loop {
             let mut last_error = None;
-            let mut by_leader: BTreeMap<NodeId, Vec<Led<'_>>> = BTreeMap::new();
+            let mut by_leader: BTreeMap<NodeId, Vec<PartitionWithEpoch<'_>>> = BTreeMap::new();
             for partition in partitions.iter().filter(|index| !offsets.contains_key(*index)) {
                 match cluster.leader(topic, *partition) {
                     Some((node, epoch)) => {
@@ -90,7 +90,8 @@ impl Lookup<'_> {
                     }
                     None => {
                         let what = format!("partition {topic}-{partition}");
-                        last_error = Some(Error::refused(what, ErrorCode::LeaderNotAvailable, None));
+                        last_error =
+                            Some(Error::refused(what, ErrorCode::LeaderNotAvailable, None));
                     }
                 }
             }
@@ -117,8 +118,8 @@ impl Lookup<'_> {
                 return Ok(offsets);
             }
             let what = format!("looking up offsets of '{topic}'");
-            let error =
-                last_error.unwrap_or_else(|| Error::refused(what, ErrorCode::UnknownServerError, None));
+            let error = last_error
+                .unwrap_or_else(|| Error::refused(what, ErrorCode::UnknownServerError, None));
             if !is_transient(&error) || !retry.wait().await {
                 return Err(error);
             }
@@ -243,7 +244,8 @@ impl Lookup<'_> {
                 let log_range = |(partition, End { offset: end, .. })| {
                     (partition, earliest.get(&partition).copied().unwrap_or(Offset::ZERO)..end)
                 };
-                let log_ranges = self.ends(partitions).await?.into_iter().map(log_range).collect_tree();
+                let log_ranges =
+                    self.ends(partitions).await?.into_iter().map(log_range).collect_tree();
                 tail::find(self, log_ranges, count).await
             }
             StartAt::Offset(asked) => {
@@ -272,7 +274,7 @@ async fn query_leader(
     cluster: &Cluster,
     node: NodeId,
     topic: &str,
-    wanted: &[Led<'_>],
+    wanted: &[PartitionWithEpoch<'_>],
     query: OffsetQuery,
     isolation: Isolation,
 ) -> Result<Vec<(i32, Result<Offset, Error>)>, Error> {
@@ -312,7 +314,8 @@ pub(super) async fn out_of_range(
 ) -> Error {
     let partitions = [partition];
     let isolation = Isolation::ReadUncommitted;
-    let earliest = list_offsets(cluster, topic, &partitions, OffsetQuery::Earliest, isolation).await;
+    let earliest =
+        list_offsets(cluster, topic, &partitions, OffsetQuery::Earliest, isolation).await;
     let latest = list_offsets(cluster, topic, &partitions, OffsetQuery::Latest, isolation).await;
     let value = |result: Result<BTreeMap<i32, Offset>, Error>| {
         result.ok().and_then(|offsets| offsets.get(&partition).copied()).unwrap_or(Offset::NONE)

@@ -32,7 +32,8 @@ impl Reset {
         topic_partition: AssignedPartition,
         refused_offset: Offset,
     ) -> Self {
-        let lookup = Box::pin(look_up(cluster, options.clone(), topic_partition.clone(), refused_offset));
+        let lookup =
+            Box::pin(look_up(cluster, options.clone(), topic_partition.clone(), refused_offset));
         Self { topic_partition, refused_offset, lookup }
     }
 }

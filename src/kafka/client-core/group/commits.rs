@@ -147,7 +147,11 @@ mod tests {
     const P: PartitionId = PartitionId::new(TopicId([1; 16]), PartitionIndex(0));
 
     fn mark(offset: i64) -> ProcessedOffset {
-        ProcessedOffset { topic: Arc::from("t"), offset: Offset(offset), leader_epoch: LeaderEpoch(0) }
+        ProcessedOffset {
+            topic: Arc::from("t"),
+            offset: Offset(offset),
+            leader_epoch: LeaderEpoch(0),
+        }
     }
 
     #[test]

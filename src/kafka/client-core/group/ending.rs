@@ -4,9 +4,9 @@
 //! waits until it gets those partitions or others commit them, and otherwise reports what is
 //! unread.
 
-use crate::consumer::AssignedPartition;
 use super::GroupOptions;
 use super::offsets::{self, TopicIdPartition};
+use crate::consumer::AssignedPartition;
 use crate::consumer::{Consumer, OffsetQuery, list_offsets};
 use crate::coordinator::Coordinator;
 use crate::error::Unread;
@@ -72,7 +72,8 @@ impl EndTracker {
 
     /// The offset at which to stop in a partition. It is zero for one that was created since.
     pub(super) fn end_of(&self, topic_partition: &TopicIdPartition) -> Option<Offset> {
-        let progress = self.partitions.get(&(topic_partition.topic.clone(), topic_partition.partition));
+        let progress =
+            self.partitions.get(&(topic_partition.topic.clone(), topic_partition.partition));
         Some(progress.map_or(Offset::ZERO, |progress| progress.end))
     }
 
@@ -121,7 +122,11 @@ impl EndTracker {
             offsets::fetch(coordinator, None, Some(&topic_partitions)).await?
         {
             if let Ok(Some(committed)) = committed {
-                self.record_read(&topic_partition.topic, topic_partition.partition, committed.offset);
+                self.record_read(
+                    &topic_partition.topic,
+                    topic_partition.partition,
+                    committed.offset,
+                );
             }
         }
         if self.unread().next().is_none() {
@@ -131,12 +136,13 @@ impl EndTracker {
         if waited < Duration::from_millis(CLIENT_OTHERS_IDLE_MS_MAX) {
             return Ok(false);
         }
-        let partition = |((topic, partition), progress): (&AssignedPartition, &ReadProgress)| Unread {
-            topic: topic.to_string(),
-            partition: *partition,
-            read: progress.read,
-            end: progress.end,
-        };
+        let partition =
+            |((topic, partition), progress): (&AssignedPartition, &ReadProgress)| Unread {
+                topic: topic.to_string(),
+                partition: *partition,
+                read: progress.read,
+                end: progress.end,
+            };
         Err(Error::Unread {
             group: coordinator.group.to_string(),
             partitions: self.unread().map(partition).collect(),

@@ -190,7 +190,9 @@ impl Member {
             Stage::Leaving { .. } => Some(self.not_before_ms),
             Stage::Joining if self.lost => None,
             Stage::Joining => Some(self.not_before_ms.min(poll_deadline)),
-            Stage::Joined if self.has_unreported_assignment() => Some(self.not_before_ms.min(poll_deadline)),
+            Stage::Joined if self.has_unreported_assignment() => {
+                Some(self.not_before_ms.min(poll_deadline))
+            }
             Stage::Joined => Some(self.next_ms.max(self.not_before_ms).min(poll_deadline)),
         }
     }
@@ -237,7 +239,8 @@ impl Member {
                 request.topic_partitions = Some(to_wire(&self.held));
             }
         }
-        self.in_flight = Some(InFlightHeartbeat { reported_partitions: self.held.clone(), is_leave });
+        self.in_flight =
+            Some(InFlightHeartbeat { reported_partitions: self.held.clone(), is_leave });
         Some(request)
     }
 
@@ -264,7 +267,9 @@ impl Member {
             (Stage::Leaving { is_permanent: false }, _) => self.join_again(),
             // A join creates the group, unless the name belongs to one of another kind.
             (Stage::Joining, ErrorCode::GroupIdNotFound) => self.stage = Stage::Refused(error),
-            (_, ErrorCode::None) => self.on_accepted(now_ms, in_flight.reported_partitions, response),
+            (_, ErrorCode::None) => {
+                self.on_accepted(now_ms, in_flight.reported_partitions, response)
+            }
             (
                 _,
                 ErrorCode::FencedMemberEpoch
@@ -328,7 +333,10 @@ impl Member {
         if let Some(assignment) = &response.assignment {
             let all = assignment.topic_partitions.iter();
             let each = all.flat_map(|topic| {
-                topic.partitions.iter().map(|partition| PartitionId::new(topic.topic_id, *partition))
+                topic
+                    .partitions
+                    .iter()
+                    .map(|partition| PartitionId::new(topic.topic_id, *partition))
             });
             self.target = Some(each.collect_tree());
         }

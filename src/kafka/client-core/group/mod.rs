@@ -22,11 +22,11 @@ mod tasks;
 pub use assignee::Assignee;
 pub use offsets::{Committed, commit_request, first_error};
 
-use crate::admin::TopicPartition;
-use crate::consumer::AssignedPartition;
 use super::cluster::Cluster;
 use super::consumer::{Batch, Consumer, ConsumerOptions};
 use super::{Error, GroupOffsets, StartAt};
+use crate::admin::TopicPartition;
+use crate::consumer::AssignedPartition;
 use crate::coordinator::Coordinator;
 use crate::limits;
 use commits::ProcessedOffset;
@@ -38,7 +38,7 @@ use purlin_base::env::{rng, spawn};
 use purlin_base::ordered::CollectTree as _;
 use purlin_base::protocol::{ErrorCode, Str};
 use purlin_base::types::{LeaderEpoch, Offset, PartitionId, TopicId};
-use start::{PartitionCounts, StartPolicy, StartOffset};
+use start::{PartitionCounts, StartOffset, StartPolicy};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -371,7 +371,9 @@ impl GroupConsumer {
         if revoked.is_empty() {
             self.has_announced_revocation = false;
         } else if self.revocation.is_none() {
-            if !self.has_announced_revocation && revoked.iter().any(|partition| self.is_unfinished(*partition)) {
+            if !self.has_announced_revocation
+                && revoked.iter().any(|partition| self.is_unfinished(*partition))
+            {
                 self.has_announced_revocation = true;
                 return Ok(true);
             }
@@ -494,8 +496,7 @@ impl GroupConsumer {
             self.start_lookup = Some(Box::pin(std::future::ready(Ok(starts))));
             return Ok(());
         }
-        let partition =
-            |start: &StartOffset| start.topic_partition.id();
+        let partition = |start: &StartOffset| start.topic_partition.id();
         starts.retain(|start| {
             wanted.contains(&partition(start)) && !self.held.contains_key(&partition(start))
         });
@@ -555,7 +556,8 @@ impl GroupConsumer {
         if options.pattern.is_some() {
             cluster.refresh(None).await?;
             let all = cluster.snapshot();
-            partition_counts.extend(all.topics.values().map(|topic| (topic.id, topic.partitions.len())));
+            partition_counts
+                .extend(all.topics.values().map(|topic| (topic.id, topic.partitions.len())));
         }
         for topic in &options.topics {
             let info = cluster.require_topic(topic).await?;

@@ -69,8 +69,9 @@ pub(crate) async fn fetch_as(
     topic_partitions: Option<&[TopicIdPartition]>,
     require_stable: bool,
 ) -> Result<Vec<FetchedOffset>, Error> {
-    let by_id = topic_partitions
-        .is_some_and(|topic_partitions| topic_partitions.iter().all(|requested| !requested.topic_id.is_zero()));
+    let by_id = topic_partitions.is_some_and(|topic_partitions| {
+        topic_partitions.iter().all(|requested| !requested.topic_id.is_zero())
+    });
     let mut request = requests::offset_fetch(&[&coordinator.group]);
     request.require_stable = require_stable;
     let group = &mut request.groups[0];
@@ -219,10 +220,11 @@ pub(crate) async fn commit(
     let mut codes = Vec::new();
     for topic in &response.topics {
         for row in &topic.partitions {
-            let matches_row = |(topic_partition, _, _): &&(TopicIdPartition, Offset, LeaderEpoch)| {
-                topic_partition.partition == row.partition_index.0
-                    && is_topic(topic_partition, &topic.name, topic.topic_id)
-            };
+            let matches_row =
+                |(topic_partition, _, _): &&(TopicIdPartition, Offset, LeaderEpoch)| {
+                    topic_partition.partition == row.partition_index.0
+                        && is_topic(topic_partition, &topic.name, topic.topic_id)
+                };
             if let Some((topic_partition, _, _)) = offsets.iter().find(matches_row) {
                 codes.push((topic_partition.clone(), row.error_code));
             }

@@ -39,7 +39,11 @@ pub(super) struct StartPolicy {
 pub(super) type PartitionCounts = Arc<BTreeMap<TopicId, usize>>;
 
 /// Where to begin in a partition without a committed offset.
-fn effective_reset(topic_partition: &TopicIdPartition, reset: StartAt, partition_counts: &PartitionCounts) -> StartAt {
+fn effective_reset(
+    topic_partition: &TopicIdPartition,
+    reset: StartAt,
+    partition_counts: &PartitionCounts,
+) -> StartAt {
     let count = partition_counts.get(&topic_partition.topic_id).copied().unwrap_or(0);
     let is_new =
         usize::try_from(topic_partition.partition).is_ok_and(|partition| partition >= count);
@@ -68,7 +72,11 @@ pub(super) async fn find(
     for (topic_partition, committed) in fetched {
         match committed {
             Ok(Some(committed)) => {
-                starts.push(StartOffset { topic_partition, offset: committed.offset, committed: true });
+                starts.push(StartOffset {
+                    topic_partition,
+                    offset: committed.offset,
+                    committed: true,
+                });
             }
             Ok(None) => uncommitted.push(topic_partition),
             // The coordinator does not know the topic yet, or any more.

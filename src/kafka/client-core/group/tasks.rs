@@ -162,7 +162,8 @@ async fn commit(shared: &Shared, coordinator: &Coordinator) -> Result<(), Error>
         let (member, offsets, is_partial) = {
             let state = shared.lock();
             let in_flight = state.commits.in_flight().iter();
-            let offsets: Vec<_> = in_flight.map(|(partition, mark)| to_wire(*partition, mark)).collect();
+            let offsets: Vec<_> =
+                in_flight.map(|(partition, mark)| to_wire(*partition, mark)).collect();
             (state.member.identity(), offsets, state.commits.is_partial())
         };
         if offsets.is_empty() {
@@ -195,7 +196,11 @@ fn to_wire(
     id: PartitionId,
     mark: &ProcessedOffset,
 ) -> (TopicIdPartition, purlin_base::types::Offset, purlin_base::types::LeaderEpoch) {
-    let topic_partition = TopicIdPartition { topic: mark.topic.clone(), topic_id: id.topic_id, partition: id.partition.0 };
+    let topic_partition = TopicIdPartition {
+        topic: mark.topic.clone(),
+        topic_id: id.topic_id,
+        partition: id.partition.0,
+    };
     (topic_partition, mark.offset, mark.leader_epoch)
 }
 
@@ -208,8 +213,9 @@ async fn handle_commit_results(
 ) -> Option<ErrorCode> {
     let mut last_error = None;
     for (topic_partition, code) in responses {
-        let is_deleted = matches!(code, ErrorCode::UnknownTopicOrPartition | ErrorCode::UnknownTopicId)
-            && is_topic_deleted(coordinator, &topic_partition).await;
+        let is_deleted =
+            matches!(code, ErrorCode::UnknownTopicOrPartition | ErrorCode::UnknownTopicId)
+                && is_topic_deleted(coordinator, &topic_partition).await;
         if code.is_ok() || is_deleted {
             shared.lock().commits.on_accepted(topic_partition.id());
         } else {

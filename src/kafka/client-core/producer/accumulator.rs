@@ -154,7 +154,8 @@ impl Accumulator {
             return Err(Error::Closed);
         };
         let partitioner = self.options.partitioner;
-        let partition = topic.choose_partition(&record, partitioner, memory, self.options.batch_bytes)?;
+        let partition =
+            topic.choose_partition(&record, partitioner, memory, self.options.batch_bytes)?;
         let queue = &mut topic.partitions[partition];
         let fits = |batch: &Batch| batch.is_open() && batch.fits(memory, self.options.batch_bytes);
         let needs_new_batch = !queue.waiting.back().is_some_and(fits);
@@ -288,9 +289,9 @@ impl TopicQueue {
     ) -> Result<usize, Error> {
         let count = self.partitions.len();
         if let Some(partition) = record.partition {
-            return usize::try_from(partition).ok().filter(|index| *index < count).ok_or_else(|| {
-                Error::UnknownPartition { topic: record.topic.to_string(), partition, count }
-            });
+            return usize::try_from(partition).ok().filter(|index| *index < count).ok_or_else(
+                || Error::UnknownPartition { topic: record.topic.to_string(), partition, count },
+            );
         }
         if let Some(partition) = partitioner.by_key(record.key.as_deref(), count) {
             return Ok(partition.0 as usize);

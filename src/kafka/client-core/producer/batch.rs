@@ -178,8 +178,9 @@ impl Batch {
                 &record.headers,
             );
         }
-        let stamp =
-            self.stamp.map(|stamp| ProducerSequence { sequence: stamp.sequence.plus(skip as i32), ..stamp });
+        let stamp = self
+            .stamp
+            .map(|stamp| ProducerSequence { sequence: stamp.sequence.plus(skip as i32), ..stamp });
         Self {
             number: self.number,
             first_index: self.first_index + skip,

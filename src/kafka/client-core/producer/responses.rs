@@ -4,7 +4,7 @@
 use super::accumulator::State;
 use super::batch::Batch;
 use super::outcome::Acknowledged;
-use super::sender::{Sender, InFlightBatch, partition_queue};
+use super::sender::{InFlightBatch, Sender, partition_queue};
 use crate::Error;
 use crate::coordinator::BUSY_BACKOFF_MS;
 use crate::writer::{self, Acks, BatchResult, WriteOutcome};

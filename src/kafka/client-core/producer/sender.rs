@@ -253,7 +253,11 @@ impl Sender {
         // The request is created only now, because an empty one would count as progress.
         let request = plan.requests.entry(node).or_default();
         request.bytes += batch.bytes();
-        request.sent.push(InFlightBatch { topic: topic.clone(), partition: partition as i32, batch });
+        request.sent.push(InFlightBatch {
+            topic: topic.clone(),
+            partition: partition as i32,
+            batch,
+        });
     }
 
     /// Whether the partition's first batch has to wait, for a timer or for the batches in flight.
@@ -335,8 +339,9 @@ impl Sender {
         if plan.identity_wanted && !self.awaits_producer_id {
             self.awaits_producer_id = true;
             let cluster = self.cluster.clone();
-            self.events
-                .push(Box::pin(async move { Event::ProducerIdReceived(init_producer_id(cluster).await) }));
+            self.events.push(Box::pin(async move {
+                Event::ProducerIdReceived(init_producer_id(cluster).await)
+            }));
         }
         if !plan.register.is_empty() && !self.registering {
             self.register(plan.register);

@@ -37,7 +37,7 @@ struct ThrottleState {
 
 impl Quota {
     /// Whether any broker has throttled this reader.
-    pub fn is_felt(&self) -> bool {
+    pub fn was_throttled(&self) -> bool {
         !self.0.lock().is_empty()
     }
 
@@ -81,7 +81,10 @@ impl Quota {
                 return Err(Error::refused(what(), ErrorCode::PolicyViolation, Some(cause)));
             }
             Some(state) => {
-                *state = ThrottleState { empty_responses: state.empty_responses + 1, total_delay: state.total_delay + delay }
+                *state = ThrottleState {
+                    empty_responses: state.empty_responses + 1,
+                    total_delay: state.total_delay + delay,
+                }
             }
             None => {}
         }

@@ -122,7 +122,10 @@ async fn produce(
         WriteOutcome::TooLarge | WriteOutcome::InvalidRecords | WriteOutcome::SequenceError
             if result.code() != ErrorCode::UnknownProducerId =>
         {
-            Ok(Some(Refusal { cause: result.error(name), invalid_records: result.invalid_records() }))
+            Ok(Some(Refusal {
+                cause: result.error(name),
+                invalid_records: result.invalid_records(),
+            }))
         }
         _ => Err(result.error(name)),
     }

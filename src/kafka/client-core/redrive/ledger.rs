@@ -65,7 +65,10 @@ impl Ledger {
         Ok(Self {
             admin: Admin::new(Arc::clone(cluster)),
             name,
-            intent_group: Coordinator::new(Arc::clone(cluster), &format!("{RUNNING_PREFIX}{group}")),
+            intent_group: Coordinator::new(
+                Arc::clone(cluster),
+                &format!("{RUNNING_PREFIX}{group}"),
+            ),
             topic: topic.to_owned(),
             producer,
         })
@@ -92,7 +95,9 @@ impl Ledger {
         let intents = self.committed(self.producer.is_some()).await?;
         let share_state = or_no_group(self.admin.share_state().partitions(&self.name, true).await)?;
         let mut all = BTreeMap::<i32, PartitionProgress>::new();
-        for ((_, partition), committed) in intents.into_iter().filter(|entry| entry.0.0 == self.topic) {
+        for ((_, partition), committed) in
+            intents.into_iter().filter(|entry| entry.0.0 == self.topic)
+        {
             let entry = all.entry(partition).or_default();
             entry.intent = committed.metadata.as_deref().and_then(Intent::parse);
             // Release 0.1.1 kept its position here.
@@ -100,7 +105,8 @@ impl Ledger {
                 entry.done.add(Offset::ZERO..committed.offset);
             }
         }
-        for ((_, partition), row) in share_state.into_iter().filter(|entry| entry.0.0 == self.topic) {
+        for ((_, partition), row) in share_state.into_iter().filter(|entry| entry.0.0 == self.topic)
+        {
             let done = &mut all.entry(partition).or_default().done;
             done.add(Offset::ZERO..row.start_offset);
             row.finished
@@ -163,12 +169,19 @@ impl Ledger {
         }
         let topic_partition = (self.topic.as_str(), partition);
         let start = done.next_open(Offset::ZERO);
-        self.admin.share_state().set_progress(&self.name, topic_partition, start, &done.later(), true).await
+        self.admin
+            .share_state()
+            .set_progress(&self.name, topic_partition, start, &done.later(), true)
+            .await
     }
 
     /// Saves the progress after a partition is finished. Kafka stores only a start offset, so there
     /// it moves past the letters that were skipped.
-    pub(super) async fn finish_partition(&self, partition: i32, mut done: Done) -> Result<(), Error> {
+    pub(super) async fn finish_partition(
+        &self,
+        partition: i32,
+        mut done: Done,
+    ) -> Result<(), Error> {
         self.save(partition, &done).await?;
         if let Some(&[_, last]) = done.later().last()
             && !self.admin.features().is_purlin().await?

@@ -35,7 +35,8 @@ impl Letter {
         let dlq_headers: Vec<_> =
             record.headers.extract_if(.., |header| header.key.starts_with(PREFIX)).collect();
         let header = |name: &str| {
-            let matching = dlq_headers.iter().rfind(|header| header.key[PREFIX.len()..] == *name.as_bytes());
+            let matching =
+                dlq_headers.iter().rfind(|header| header.key[PREFIX.len()..] == *name.as_bytes());
             std::str::from_utf8(matching?.value.as_deref()?).ok()
         };
         header("group").filter(|value| *value == group)?;

@@ -31,7 +31,9 @@ impl Log {
     ) -> Result<Self, Error> {
         let mut bounds = [Offset::ZERO; 2];
         for (bound, query) in bounds.iter_mut().zip([OffsetQuery::Earliest, OffsetQuery::Latest]) {
-            let offsets = list_offsets(cluster, &topic_partition.0, &[topic_partition.1], query, isolation).await?;
+            let offsets =
+                list_offsets(cluster, &topic_partition.0, &[topic_partition.1], query, isolation)
+                    .await?;
             *bound = offsets.into_values().next().unwrap_or(Offset::ZERO);
         }
         Ok(Self {

@@ -1,7 +1,7 @@
 //! Performs one redrive, taking the partitions of the dead-letter topic one at a time.
 
 use super::batch::{self, Refusal};
-use super::ledger::{PartitionProgress, Ledger};
+use super::ledger::{Ledger, PartitionProgress};
 use super::letters::{Letter, Pending};
 use super::log::{Log, StoredRecord};
 use super::source::Sources;
@@ -62,7 +62,13 @@ pub(super) async fn run(
     options: Options,
     progress: &(dyn Fn(&Report) + Sync),
 ) -> Result<Report, Stopped> {
-    let ledger = Ledger::open(&dead_letters.cluster, &dead_letters.group, &dead_letters.topic, !options.is_dry_run).await?;
+    let ledger = Ledger::open(
+        &dead_letters.cluster,
+        &dead_letters.group,
+        &dead_letters.topic,
+        !options.is_dry_run,
+    )
+    .await?;
     let mut entries = ledger.read().await?;
     let mut logs = Vec::new();
     for partition in (0..).take(dead_letters.partitions) {
@@ -70,8 +76,16 @@ pub(super) async fn run(
     }
     let sources = || Sources::new(Arc::clone(&dead_letters.cluster), options.forces);
     let (report, done) = Default::default();
-    let mut state =
-        Run { dead_letters, options, ledger, report, first: None, sources: sources(), partition: 0, done };
+    let mut state = Run {
+        dead_letters,
+        options,
+        ledger,
+        report,
+        first: None,
+        sources: sources(),
+        partition: 0,
+        done,
+    };
     // Open intents come first, since a new batch's epoch makes the target forget earlier batches.
     for (partition, log) in &logs {
         if let Some(PartitionProgress { done, intent: Some(intent) }) = entries.get_mut(partition)
@@ -142,8 +156,10 @@ impl Run<'_> {
             true => Vec::new(),
             false => self.sources.resolve(&attempt.intent().target, &letters).await?,
         };
-        let valid =
-            letters.iter().zip(resolved).filter_map(|(letter, record)| Some((letter, record.ok()?)));
+        let valid = letters
+            .iter()
+            .zip(resolved)
+            .filter_map(|(letter, record)| Some((letter, record.ok()?)));
         let valid = Vec::from_iter(valid);
         attempt.validated(|offset| valid.iter().any(|(letter, _)| letter.record.offset == offset));
         self.advance(&mut attempt, &valid).await.map(drop)
@@ -294,13 +310,15 @@ impl Run<'_> {
             if batch.len() == 1
                 || batch.iter().map(|letter| bytes(&letter.1.0)).sum::<usize>() <= BATCH_BYTES_MAX
             {
-                let Some(Refusal { cause, invalid_records }) = self.write(target, &batch).await? else {
+                let Some(Refusal { cause, invalid_records }) = self.write(target, &batch).await?
+                else {
                     continue;
                 };
                 let count = batch.len();
                 let mut indexes = 0..;
                 for (letter, _) in batch.extract_if(.., |_| {
-                    count == 1 || indexes.next().is_some_and(|index| invalid_records.contains(&index))
+                    count == 1
+                        || indexes.next().is_some_and(|index| invalid_records.contains(&index))
                 }) {
                     self.count(letter, Err(SkipReason::Refused));
                 }
@@ -320,7 +338,8 @@ impl Run<'_> {
     ) -> Result<Option<Refusal>, Stopped> {
         let letters = batch.iter().map(|(letter, _)| letter.record.offset).collect();
         let producer = self.ledger.next_producer().await?;
-        let intent = batch::build_intent(&self.dead_letters.cluster, target, producer, letters).await?;
+        let intent =
+            batch::build_intent(&self.dead_letters.cluster, target, producer, letters).await?;
         match self.advance(&mut Attempt::begin(intent), batch).await? {
             Some(refusal) if refusal.is_superseded_by_later_run() => Err(refusal.cause.into()),
             refusal => Ok(refusal),

@@ -104,7 +104,9 @@ impl Sources {
         let mut committed = log.records(wanted.clone(), true).await?;
         // Another producer's open transaction hides the records after it.
         committed.extend(
-            uncommitted_log.records(wanted.range(log.offsets().end..).copied().collect_tree(), false).await?,
+            uncommitted_log
+                .records(wanted.range(log.offsets().end..).copied().collect_tree(), false)
+                .await?,
         );
         wanted.retain(|offset| !committed.contains_key(offset));
         let uncommitted = uncommitted_log.records(wanted, true).await?;
@@ -117,7 +119,8 @@ impl Sources {
                     (&original.key, &original.value) == (&letter.record.key, &letter.record.value);
                 letter.source == *target && if letter.has_copy() { is_copy } else { is_same_topic }
             };
-            let original = committed.get(&offset).or(uncommitted.get(&offset)).filter(is_source_record);
+            let original =
+                committed.get(&offset).or(uncommitted.get(&offset)).filter(is_source_record);
             let skip_reason = match original {
                 Some(_) if committed.contains_key(&offset) => None,
                 Some(_) if offset >= log.offsets().end => Some(SkipReason::Undecided),

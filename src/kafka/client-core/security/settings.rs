@@ -98,8 +98,12 @@ impl Settings {
             }
             _ if IGNORED.contains(&key) => {}
             _ => {
-                let alias = ALIASES.iter().find(|(alias_key, _)| *alias_key == key).map(|(_, stored_key)| *stored_key);
-                let stored_key = alias.or_else(|| KEYS.into_iter().find(|stored_key| *stored_key == key));
+                let alias = ALIASES
+                    .iter()
+                    .find(|(alias_key, _)| *alias_key == key)
+                    .map(|(_, stored_key)| *stored_key);
+                let stored_key =
+                    alias.or_else(|| KEYS.into_iter().find(|stored_key| *stored_key == key));
                 self.store(stored_key.ok_or_else(|| unknown(key))?, value);
             }
         }
@@ -155,7 +159,8 @@ impl Settings {
 
 fn unknown(key: &str) -> String {
     let shown: String = key.escape_debug().take(100).collect();
-    let names = KEYS.into_iter().chain(ALIASES.map(|(alias_key, _)| alias_key)).chain(["sasl.jaas.config"]);
+    let names =
+        KEYS.into_iter().chain(ALIASES.map(|(alias_key, _)| alias_key)).chain(["sasl.jaas.config"]);
     match names.map(|name| (strsim::osa_distance(&shown, name), name)).min() {
         Some((0..=3, name)) => format!("unknown client setting '{shown}'; did you mean '{name}'?"),
         _ => format!("the client setting '{shown}' is not supported; remove it"),

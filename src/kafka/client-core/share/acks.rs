@@ -223,10 +223,9 @@ mod tests {
         pending.add(partition(1), Offset(7), AckKind::Release);
         pending.add_missing(&partition(1), (8, 9), true);
         let mut outcomes = Outcomes::default();
-        outcomes.record_results(
-            pending,
-            |partition| if partition.index == 0 { Ok(()) } else { Err(Error::Closed) },
-        );
+        outcomes.record_results(pending, |partition| {
+            if partition.index == 0 { Ok(()) } else { Err(Error::Closed) }
+        });
         let commit = outcomes.take();
         assert_eq!((commit.confirmed.len(), commit.omitted), (OUTCOMES_MAX - 1, 1));
         assert_eq!((commit.failed.len(), commit.failed[0].0.offset), (1, Offset(7)));

@@ -174,7 +174,10 @@ impl Heartbeats {
         }
         if let Some(assignment) = &response.assignment {
             let all = assignment.topic_partitions.iter().flat_map(|topic| {
-                topic.partitions.iter().map(|partition| PartitionId::new(topic.topic_id, *partition))
+                topic
+                    .partitions
+                    .iter()
+                    .map(|partition| PartitionId::new(topic.topic_id, *partition))
             });
             self.shared.status().assignment = Arc::new(all.collect_tree());
         }

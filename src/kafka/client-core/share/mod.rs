@@ -32,7 +32,7 @@ use purlin_base::env::spawn;
 use purlin_base::ordered::{CollectTree as _, SortDyn as _};
 use purlin_base::protocol::ErrorCode;
 use purlin_base::types::{NodeId, PartitionId, PartitionIndex, TopicId};
-use requests::{Requester, Purpose, Request, Response};
+use requests::{Purpose, Request, Requester, Response};
 use session::Session;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -213,7 +213,8 @@ impl ShareConsumer {
     #[must_use]
     pub fn assignment(&self) -> Vec<TopicPartition> {
         let known = self.assigned().into_iter().filter_map(Result::ok);
-        let mut all: Vec<_> = known.map(|(partition, _)| (partition.topic.to_string(), partition.index)).collect();
+        let mut all: Vec<_> =
+            known.map(|(partition, _)| (partition.topic.to_string(), partition.index)).collect();
         all.sort_dyn();
         all
     }
@@ -343,7 +344,8 @@ impl ShareConsumer {
 
     /// Each assigned partition with its leader; or its id, if the metadata lacks it.
     fn assigned(&self) -> Vec<Result<(Partition, Option<NodeId>), PartitionId>> {
-        let infos = self.options.topics.iter().filter_map(|name| self.requester.cluster.topic(name));
+        let infos =
+            self.options.topics.iter().filter_map(|name| self.requester.cluster.topic(name));
         let topics: BTreeMap<_, _> = infos
             .map(|info| (info.id, (Arc::<str>::from(info.name.as_str()), info)))
             .collect_tree();

@@ -119,9 +119,7 @@ impl Request {
     }
 
     fn by_id(&self) -> BTreeMap<PartitionId, &Partition> {
-        self.partitions()
-            .map(|partition| (partition.id(), partition))
-            .collect_tree()
+        self.partitions().map(|partition| (partition.id(), partition)).collect_tree()
     }
 
     /// The named partitions by topic, each as `entry` makes it.
@@ -188,7 +186,9 @@ impl Request {
         let mut partitions = BTreeMap::new();
         for topic in response.responses {
             for row in topic.partitions {
-                let Some(&partition) = requested.get(&PartitionId::new(topic.topic_id, row.partition_index)) else {
+                let Some(&partition) =
+                    requested.get(&PartitionId::new(topic.topic_id, row.partition_index))
+                else {
                     continue;
                 };
                 requester.learn_leader_hint(partition, &row.current_leader);
@@ -252,7 +252,9 @@ impl Request {
         let mut partitions = BTreeMap::new();
         for topic in &response.responses {
             for row in &topic.partitions {
-                let Some(&partition) = requested.get(&PartitionId::new(topic.topic_id, row.partition_index)) else {
+                let Some(&partition) =
+                    requested.get(&PartitionId::new(topic.topic_id, row.partition_index))
+                else {
                     continue;
                 };
                 requester.learn_leader_hint(partition, &row.current_leader);
@@ -271,7 +273,12 @@ impl Request {
         })
     }
 
-    fn check(&self, requester: &Requester, code: ErrorCode, message: Option<&str>) -> Result<(), Error> {
+    fn check(
+        &self,
+        requester: &Requester,
+        code: ErrorCode,
+        message: Option<&str>,
+    ) -> Result<(), Error> {
         bulk::check(code, message, || {
             format!("the session of share group '{}' on broker {}", requester.group, self.node)
         })

@@ -107,7 +107,11 @@ impl Session {
         Request { node, connection, epoch, purpose, listed_partitions, forgotten, renews }
     }
 
-    pub(super) fn finish(&mut self, connection: Connection, not_before: Instant) -> InFlightRequest {
+    pub(super) fn finish(
+        &mut self,
+        connection: Connection,
+        not_before: Instant,
+    ) -> InFlightRequest {
         self.connection = (self.epoch != EPOCH_CLOSE).then_some(connection);
         self.epoch = self.epoch.checked_add(1).unwrap_or(1);
         self.not_before = self.not_before.max(not_before);

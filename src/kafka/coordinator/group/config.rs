@@ -2,7 +2,7 @@
 
 use super::Topics;
 use purlin_settings::group::{CONSUMER_HEARTBEAT_INTERVAL_MS, CONSUMER_SESSION_TIMEOUT_MS};
-use purlin_settings::{Only, ReadOnly, Source, broker};
+use purlin_settings::{ReadOnly, SingleLayer, Source, broker};
 
 /// Settings of all groups of a node. Times in milliseconds.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -96,6 +96,6 @@ impl GroupConfig {
 impl Default for GroupConfig {
     /// Kafka's defaults.
     fn default() -> Self {
-        Self::of(&Only(None))
+        Self::of(&SingleLayer(None))
     }
 }

@@ -18,8 +18,8 @@ use purlin_base::protocol::messages::heartbeat::HeartbeatResponse;
 use purlin_base::protocol::messages::join_group::{JoinGroupRequest, JoinGroupResponse};
 use purlin_base::protocol::messages::sync_group::SyncGroupResponse;
 use purlin_base::protocol::{ErrorCode, Str};
-use purlin_base::types::hash::fnv1a;
 use purlin_base::types::PartitionId;
+use purlin_base::types::hash::fnv1a;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A handover ends this long after the last request of a member from the source cluster. It is the
@@ -77,7 +77,8 @@ impl Handover {
     }
 
     fn record_source_request(&mut self, now_ms: i64, topics: &dyn Topics, request: &Request) {
-        let latest_ms = (self.started_ms + PROLONGED_MS_MAX).max(self.expires_at_ms + IDLE_TIMEOUT_MS);
+        let latest_ms =
+            (self.started_ms + PROLONGED_MS_MAX).max(self.expires_at_ms + IDLE_TIMEOUT_MS);
         self.idle_at_ms = (now_ms + IDLE_TIMEOUT_MS).min(latest_ms);
         let id_of = |name: &str| topics.by_name(name).map(|topic| topic.id);
         let mut claim = |id, index| {
@@ -155,7 +156,9 @@ impl Handovers {
                 (&join.group_id, &join.member_id, false)
             }
             Request::JoinGroup(join)
-                if still_owned_partitions(join).iter().any(|topic| !topic.partitions.is_empty()) =>
+                if still_owned_partitions(join)
+                    .iter()
+                    .any(|topic| !topic.partitions.is_empty()) =>
             {
                 (&join.group_id, &join.member_id, true)
             }
@@ -237,14 +240,16 @@ impl Handovers {
                 error_code: ErrorCode::RebalanceInProgress,
                 ..Default::default()
             }),
-            Request::JoinGroup(join) if is_from_source_member => Response::JoinGroup(JoinGroupResponse {
-                generation_id: 1,
-                protocol_type: Some(join.protocol_type.clone()),
-                protocol_name: Some(COOPERATIVE.into()),
-                leader: "handover".into(),
-                member_id: join.member_id.clone(),
-                ..Default::default()
-            }),
+            Request::JoinGroup(join) if is_from_source_member => {
+                Response::JoinGroup(JoinGroupResponse {
+                    generation_id: 1,
+                    protocol_type: Some(join.protocol_type.clone()),
+                    protocol_name: Some(COOPERATIVE.into()),
+                    leader: "handover".into(),
+                    member_id: join.member_id.clone(),
+                    ..Default::default()
+                })
+            }
             Request::SyncGroup(sync)
                 if sync.protocol_name.as_deref().is_none_or(|name| name == COOPERATIVE) =>
             {
@@ -268,7 +273,6 @@ impl Handovers {
 
 #[cfg(test)]
 mod tests {
-    use purlin_base::types::PartitionIndex;
     use super::super::CopyMode;
     use super::super::testing::Script;
     use super::*;
@@ -278,6 +282,7 @@ mod tests {
         OffsetCommitPartition, OffsetCommitRequest, OffsetCommitTopic,
     };
     use purlin_base::types::Offset;
+    use purlin_base::types::PartitionIndex;
 
     fn mirrored(is_cut_over: bool) -> Script {
         let mut script = Script::default();

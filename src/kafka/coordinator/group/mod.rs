@@ -140,7 +140,9 @@ impl Groups {
         let has_members =
             self.table.groups.get(group).is_some_and(|group| !group.is_empty_and_convertible());
         let bytes = match addition {
-            Addition::Member(bytes) if self.table.members_bytes + bytes > UNCOUNTED_MEMBERS_BYTES => {
+            Addition::Member(bytes)
+                if self.table.members_bytes + bytes > UNCOUNTED_MEMBERS_BYTES =>
+            {
                 bytes
             }
             Addition::Member(_) => 0,

@@ -1,7 +1,7 @@
 //! One step of a shard's state machine: its inputs, and the records and responses that it produces.
 
 use super::api::Response;
-use super::record::Encoded;
+use super::record::EncodedRecord;
 use crate::limits::{GROUP_COMMIT_BYTES_MAX, GROUP_STEP_BYTES};
 use crate::machine::{Now, Ticket, Topics};
 
@@ -10,7 +10,7 @@ use crate::machine::{Now, Ticket, Topics};
 #[must_use]
 pub struct Effects {
     /// The records, which must be written atomically, as one batch. They are replayed already.
-    pub records: Vec<Encoded>,
+    pub records: Vec<EncodedRecord>,
     /// The responses, which are sent once the records, and all before them, are committed.
     pub responses: Vec<(Ticket, Response)>,
 }
@@ -29,7 +29,14 @@ pub(super) struct Step<'a> {
 
 impl<'a> Step<'a> {
     pub(super) fn new(now: Now, topics: &'a dyn Topics) -> Self {
-        Self { now, topics, viewer: None, effects: Effects::default(), bytes: 0, has_done_slow_work: false }
+        Self {
+            now,
+            topics,
+            viewer: None,
+            effects: Effects::default(),
+            bytes: 0,
+            has_done_slow_work: false,
+        }
     }
 
     /// Responds to a call: this one, or one that has waited.
@@ -38,7 +45,7 @@ impl<'a> Step<'a> {
     }
 
     /// Adds a record, after it was replayed.
-    pub(super) fn record(&mut self, record: Encoded) {
+    pub(super) fn record(&mut self, record: EncodedRecord) {
         self.bytes += record.key.len() + record.value.as_ref().map_or(0, bytes::Bytes::len);
         self.effects.records.push(record);
     }

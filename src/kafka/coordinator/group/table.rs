@@ -50,7 +50,8 @@ impl GroupTable {
     /// Handles ListGroups for this shard. States and types are compared without regard to case.
     pub(super) fn list_groups(&self, request: &ListGroupsRequest) -> Response {
         let matches_filter = |filter: &[Str], value: &str| {
-            filter.is_empty() || filter.iter().any(|wanted| wanted.trim().eq_ignore_ascii_case(value))
+            filter.is_empty()
+                || filter.iter().any(|wanted| wanted.trim().eq_ignore_ascii_case(value))
         };
         let listed = self.groups.iter().map(|(name, group)| group.list(name));
         let listed = listed.filter(|group| {

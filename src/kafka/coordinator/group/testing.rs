@@ -15,7 +15,7 @@
 //! was compacted. For that, `ClassicGroup::stored` and `ConsumerGroup::stored` give as text all that
 //! has to survive; a group of which nothing is stored gives nothing.
 
-use super::record::{Encoded, Record};
+use super::record::{EncodedRecord, Record};
 use super::{
     Call, Caller, Effects, Group, GroupConfig, Groups, Now, Request, Response, Ticket, Topic,
     Topics, TopicsChange,
@@ -89,7 +89,7 @@ pub(super) struct Script {
     pub(super) groups: Groups,
     pub(super) topics: TestTopics,
     /// All records written so far, in order.
-    pub(super) log: Vec<Encoded>,
+    pub(super) log: Vec<EncodedRecord>,
     config: Arc<GroupConfig>,
     now: Now,
     calls: u64,
@@ -209,7 +209,7 @@ impl Script {
 
     fn carry_out(&mut self, effects: Effects) {
         let size =
-            |record: &Encoded| record.key.len() + record.value.as_ref().map_or(0, Bytes::len);
+            |record: &EncodedRecord| record.key.len() + record.value.as_ref().map_or(0, Bytes::len);
         let bytes: usize = effects.records.iter().map(size).sum();
         assert!(bytes < GROUP_BATCH_BYTES_MAX, "a step of {bytes} bytes");
         self.log.extend(effects.records);
@@ -224,7 +224,7 @@ impl Script {
         let before = self.groups.stored();
         let whole = self.log.clone();
         let compacted = compact(&whole);
-        let without_tombstones: Vec<Encoded> =
+        let without_tombstones: Vec<EncodedRecord> =
             compacted.iter().filter(|record| record.value.is_some()).cloned().collect();
         for (log, what) in [
             (whole, "the whole log"),
@@ -246,9 +246,9 @@ impl Script {
         self.load();
     }
 
-    fn replay(&mut self, log: Vec<Encoded>) {
+    fn replay(&mut self, log: Vec<EncodedRecord>) {
         self.groups = Groups::new(Arc::clone(&self.config));
-        for Encoded { key, value } in log.iter().cloned() {
+        for EncodedRecord { key, value } in log.iter().cloned() {
             match Record::decode(key.clone(), value.clone()).expect("a record that decodes") {
                 Some(record) => self.groups.replay(record),
                 None => self.groups.replay_streams(key, value).expect("a record that decodes"),
@@ -265,10 +265,10 @@ impl Script {
 }
 
 /// The last record of each key, in the order of the log.
-fn compact(log: &[Encoded]) -> Vec<Encoded> {
+fn compact(log: &[EncodedRecord]) -> Vec<EncodedRecord> {
     let last: BTreeMap<&Bytes, usize> =
         log.iter().enumerate().map(|(index, record)| (&record.key, index)).collect();
-    let is_last = |index: usize, record: &Encoded| last.get(&record.key) == Some(&index);
+    let is_last = |index: usize, record: &EncodedRecord| last.get(&record.key) == Some(&index);
     let kept = log.iter().enumerate().filter(|(index, record)| is_last(*index, record));
     kept.map(|(_, record)| record.clone()).collect()
 }

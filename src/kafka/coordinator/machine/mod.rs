@@ -72,7 +72,7 @@ pub struct Ticket(pub u64);
 
 /// A record as bytes.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Encoded {
+pub struct EncodedRecord {
     /// The key.
     pub key: Bytes,
     /// The value, or `None` for a tombstone.
@@ -117,7 +117,7 @@ pub enum Entry {
 #[must_use]
 pub struct Output<M: Machine> {
     /// The records, which are written as one batch. They are applied already.
-    pub records: Vec<Encoded>,
+    pub records: Vec<EncodedRecord>,
     /// The responses, which are sent once the records, and all before them, are committed.
     pub responses: Vec<(Ticket, M::Response)>,
     pub effects: Vec<M::Effect>,

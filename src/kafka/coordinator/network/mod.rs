@@ -4,13 +4,15 @@ pub(crate) mod attempts;
 
 use super::network::attempts::Attempt;
 use crate::limits::txn::{PEER_CALL_MS, PEER_CALLS_MAX};
-use crate::runtime::surroundings::Surroundings;
+use crate::runtime::surroundings::SimulatedEnvironment;
 use crate::share_state::api::{Key, ListedPartition, Operation};
 use crate::share_state::machine::Outcomes;
 use crate::txn::Producer;
 use purlin_admin_api::positions::{OffsetsCursor, OffsetsPage};
 use purlin_base::env::sync::Mutex;
-use purlin_base::types::{LeaderEpoch, NodeId, Offset, PartitionId, PartitionIndex, TopicPartition};
+use purlin_base::types::{
+    LeaderEpoch, NodeId, Offset, PartitionId, PartitionIndex, TopicPartition,
+};
 use purlin_replication::partition::Marker;
 use purlin_rpc::{Declined, Message, Payload, Peers, Reply, Request, Service};
 use serde::de::DeserializeOwned;
@@ -93,7 +95,7 @@ pub(crate) type Bounds = (Offset, Offset);
 #[derive(Debug)]
 pub enum Network {
     Rpc(Box<Connections>),
-    Simulated(Arc<Surroundings>),
+    Simulated(Arc<SimulatedEnvironment>),
 }
 
 #[derive(Debug)]
@@ -147,7 +149,9 @@ impl Network {
     ) -> Result<Payload, Declined> {
         match self {
             Self::Rpc(rpc) => rpc.peers.serve(LIMIT, handler).await,
-            Self::Simulated(_) => timeout(LIMIT, handler).await.ok().flatten().ok_or_else(not_completed_error),
+            Self::Simulated(_) => {
+                timeout(LIMIT, handler).await.ok().flatten().ok_or_else(not_completed_error)
+            }
         }
     }
 }

@@ -1,7 +1,7 @@
 //! Converts between a state machine's records and record batches.
 
 use crate::limits::GROUP_BATCH_BYTES_MAX;
-use crate::machine::{Encoded, Entry, ReplayError};
+use crate::machine::{EncodedRecord, Entry, ReplayError};
 use bytes::Bytes;
 use purlin_base::protocol::records::{
     BatchBuilder, BatchHeader, BatchIter, Compression, ControlKind, ControlRecord, decode_records,
@@ -15,7 +15,7 @@ const RECORD_OVERHEAD_BYTES: usize = 32;
 /// One batch with all records, so that all are stored or none. With a producer, the batch is part
 /// of that producer's transaction.
 pub(crate) fn pack(
-    records: &[Encoded],
+    records: &[EncodedRecord],
     time: TimestampMs,
     producer: Option<(ProducerId, ProducerEpoch)>,
 ) -> Bytes {

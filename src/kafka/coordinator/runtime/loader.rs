@@ -82,7 +82,10 @@ pub(crate) async fn load<M: Machine>(
 }
 
 /// Waits until the whole log is known to be committed, and returns its end offset.
-async fn wait_for_committed_end(partition: &Partition, epoch: LeaderEpoch) -> Result<Offset, Error> {
+async fn wait_for_committed_end(
+    partition: &Partition,
+    epoch: LeaderEpoch,
+) -> Result<Offset, Error> {
     let wake = Arc::new(Notify::new());
     let _watch = partition.watch(Arc::clone(&wake));
     loop {

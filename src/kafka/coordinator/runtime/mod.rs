@@ -13,7 +13,7 @@ pub mod topic;
 pub(crate) mod topics;
 
 use super::Error;
-use super::machine::{Encoded, Machine};
+use super::machine::{EncodedRecord, Machine};
 use super::roles::{Role, Roles};
 use super::runtime::shard::Shard;
 use super::runtime::source::Source;
@@ -55,7 +55,7 @@ pub trait Driver<M: Machine>: Debug + Send + Sync {
     fn create(&self) -> M;
 
     /// Learns of the records that a step appended, for logs and metrics.
-    fn appended(&self, _records: &[Encoded]) {}
+    fn appended(&self, _records: &[EncodedRecord]) {}
 
     /// Performs an effect of the shard that leads in `epoch`, and returns the request that reports
     /// its completion. The future is dropped when the shard ends.

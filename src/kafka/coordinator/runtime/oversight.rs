@@ -14,7 +14,7 @@ const LEADERSHIP_CHECK_MS: u64 = 500;
 impl<M: Machine> Runtime<M> {
     /// Starts and ends shards until the shutdown. A request starts its own shard, so this serves
     /// the timers and effects of shards that get no requests.
-    pub async fn oversee(&self, mut shutdown: Shutdown) {
+    pub async fn run_shards(&self, mut shutdown: Shutdown) {
         let Some(mut updates) = self.local.metadata.subscribe() else { return };
         let interval = Duration::from_millis(LEADERSHIP_CHECK_MS);
         loop {

@@ -1,6 +1,6 @@
 //! Where the coordinators read metadata: the quorum, or the deterministic simulation.
 
-use super::surroundings::Surroundings;
+use super::surroundings::SimulatedEnvironment;
 use purlin_metadata::{Command, Image, Response, Subscription};
 use std::sync::Arc;
 
@@ -8,7 +8,7 @@ use std::sync::Arc;
 #[derive(Debug, Clone)]
 pub(crate) enum Source {
     Quorum(purlin_metadata::Handle),
-    Simulated(Arc<Surroundings>),
+    Simulated(Arc<SimulatedEnvironment>),
 }
 
 impl Source {

@@ -20,7 +20,7 @@ pub struct PeerCall {
 
 /// The metadata, lease and network of one simulated process.
 #[derive(Debug)]
-pub struct Surroundings {
+pub struct SimulatedEnvironment {
     pub(crate) node_id: NodeId,
     state: Mutex<State>,
 }
@@ -33,7 +33,7 @@ struct State {
     calls: Vec<PeerCall>,
 }
 
-impl Surroundings {
+impl SimulatedEnvironment {
     pub fn new(node_id: NodeId, image: Arc<Image>) -> Arc<Self> {
         let state = Mutex::new(State { image, has_lease: false, calls: Vec::new() });
         Arc::new(Self { node_id, state })

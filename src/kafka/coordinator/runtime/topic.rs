@@ -6,7 +6,7 @@ use crate::machine::Machine;
 use purlin_base::env::rng;
 use purlin_base::types::{PartitionIndex, TopicId};
 use purlin_metadata::Image;
-use purlin_metadata::limits::GROUP_SHARDS_ALONE;
+use purlin_metadata::limits::GROUP_SHARDS_SINGLE_NODE;
 use purlin_metadata::state::plan::{Layout, plan_replication_factor};
 use purlin_metadata::state::{AlterReassignments, Broker, Command, CreateTopics, NewTopic};
 use purlin_settings::topic;
@@ -60,7 +60,8 @@ impl<M: Machine> Runtime<M> {
         }
         let wanted = &self.spec;
         let is_single_node = image.brokers().count() <= 1;
-        let partitions = if is_single_node { GROUP_SHARDS_ALONE } else { GROUP_SHARDS_DEFAULT };
+        let partitions =
+            if is_single_node { GROUP_SHARDS_SINGLE_NODE } else { GROUP_SHARDS_DEFAULT };
         let config = |name: &str, value: String| (name.to_owned(), Some(value));
         let mut configs = vec![
             config(topic::CLEANUP_POLICY.name, "compact".to_owned()),

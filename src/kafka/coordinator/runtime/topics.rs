@@ -6,7 +6,7 @@ use purlin_base::types::restore::{Ancestor, LINEAGE_CONFIG};
 use purlin_base::types::{LeaderEpoch, NodeId, Offset, PartitionIndex, TimestampMs, TopicId};
 use purlin_metadata::Image;
 use purlin_metadata::state::configs::ConfigResource;
-use purlin_metadata::state::configs::named::Named;
+use purlin_metadata::state::configs::named::NamedResource;
 use purlin_metadata::state::mirror::Phase;
 use purlin_metadata::state::{self, Delta, TopicChange};
 
@@ -105,7 +105,7 @@ impl Topics for ImageTopics<'_> {
     }
 
     fn group_config(&self, group: &str, key: &str) -> Option<i32> {
-        let configs = self.0.state().named_configs(&Named::Group(group.to_owned()))?;
+        let configs = self.0.state().named_configs(&NamedResource::Group(group.to_owned()))?;
         configs.get(key)?.trim().parse().ok()
     }
 }

@@ -192,7 +192,10 @@ impl Shares {
             let state =
                 image.topic_by_id(row.topic).and_then(|topic| topic.partition(row.partition));
             if let Some(leader) = state.and_then(|state| state.leader) {
-                by_leader.entry(leader).or_default().push(PartitionId::new(row.topic, row.partition));
+                by_leader
+                    .entry(leader)
+                    .or_default()
+                    .push(PartitionId::new(row.topic, row.partition));
             }
         }
         let calls = by_leader.iter().map(|(node, led)| self.bounds_from(*node, led.clone()));

@@ -31,7 +31,8 @@ impl Backlogs {
         let now = Instant::now();
         let first = Key { group: group.into(), topic: TopicId::ZERO, partition: PartitionIndex(0) };
         let of_group = all.range(first..).take_while(|(key, _)| *key.group == *group);
-        of_group.filter(|(_, until)| now < **until)
+        of_group
+            .filter(|(_, until)| now < **until)
             .map(|(key, _)| PartitionId::new(key.topic, key.partition))
             .take(SHARED_PARTITIONS_MAX)
             .collect_tree()

@@ -14,9 +14,9 @@ mod backlogs;
 mod calls;
 
 pub use crate::error::Refusal;
-pub use crate::share_state::api::Claimed;
+pub use crate::share_state::api::ClaimedState;
 pub use crate::share_state::api::DeadLetterMark;
-pub use crate::share_state::api::Expired;
+pub use crate::share_state::api::ExpiredCount;
 pub use crate::share_state::api::IndexPage;
 pub use crate::share_state::api::Key;
 pub use crate::share_state::api::Progress;
@@ -43,7 +43,7 @@ use purlin_base::types::{LeaderEpoch, NodeId, Offset, TopicId};
 use purlin_metadata::state::configs::StaticConfigs;
 use purlin_metadata::state::configs::share::ShareSettings;
 use purlin_settings::config::BrokerConfig;
-use purlin_settings::{Only, broker};
+use purlin_settings::{SingleLayer, broker};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -91,7 +91,7 @@ impl Shares {
 
     /// `group.share.max.share.sessions`.
     pub fn sessions_max(&self) -> usize {
-        broker::GROUP_SHARE_MAX_SHARE_SESSIONS.get(&Only(Some(&self.statics.0)))
+        broker::GROUP_SHARE_MAX_SHARE_SESSIONS.get(&SingleLayer(Some(&self.statics.0)))
     }
 
     /// Reads a share-partition, and becomes its only writer.
@@ -99,7 +99,7 @@ impl Shares {
         self: &Arc<Self>,
         key: Key,
         leader_epoch: LeaderEpoch,
-    ) -> Result<(Claimed, Expired), StateError> {
+    ) -> Result<(ClaimedState, ExpiredCount), StateError> {
         match self.run(Operation::Load { key, leader_epoch }).await? {
             Outcome::Loaded(claimed, expired) => Ok((claimed, expired)),
             _ => Err(StateError::Unavailable),
@@ -140,7 +140,7 @@ impl Shares {
     pub async fn write(
         self: &Arc<Self>,
         write: Write,
-        expired: Expired,
+        expired: ExpiredCount,
         pages: Vec<IndexPage>,
     ) -> Result<bool, StateError> {
         let operation = if !pages.is_empty() {

@@ -112,7 +112,7 @@ pub struct Token(pub(crate) i64);
 
 /// A share-partition's state, as its new owner receives it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Claimed {
+pub struct ClaimedState {
     pub token: Token,
     /// `None` until a leader has resolved `share.auto.offset.reset`.
     pub start: Option<Offset>,
@@ -123,7 +123,7 @@ pub struct Claimed {
 
 /// The unfinished offsets that retention, compaction or DeleteRecords has removed.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Expired {
+pub struct ExpiredCount {
     pub count: u64,
     /// When the count last rose, in epoch milliseconds.
     pub at_ms: i64,
@@ -260,9 +260,9 @@ pub enum Operation {
         finished: Vec<Range>,
     },
     /// A write that also replaces the count of expired records.
-    Expire(Write, Expired),
+    Expire(Write, ExpiredCount),
     /// Like `Expire`, and replaces pages too. [`Outcome::Unfinished`] means that some had no space.
-    WriteIndex(Write, Expired, Vec<IndexPage>),
+    WriteIndex(Write, ExpiredCount, Vec<IndexPage>),
     /// Reads some of the pages from an offset on.
     ReadIndex {
         key: Key,
@@ -281,14 +281,14 @@ pub enum Outcome {
     Done,
     Unfinished,
     /// No operation has this outcome. It keeps the indexes of the later ones.
-    Claimed,
+    ClaimedState,
     Described {
         rows: Vec<Progress>,
         is_last: bool,
     },
     DueLetters(Vec<Range>),
     Holds(Holds),
-    Loaded(Claimed, Expired),
+    Loaded(ClaimedState, ExpiredCount),
     Index {
         pages: Vec<IndexPage>,
         next: Option<Offset>,
@@ -353,7 +353,7 @@ impl Outcome {
     /// An upper bound of its encoded size.
     pub(crate) fn bytes(&self) -> usize {
         match self {
-            Self::Done | Self::Unfinished | Self::Claimed | Self::InitialEpoch(_) => 0,
+            Self::Done | Self::Unfinished | Self::ClaimedState | Self::InitialEpoch(_) => 0,
             Self::Loaded(claimed, _) => ROW_BYTES + claimed.ranges.packed_bytes(),
             Self::DueLetters(ranges) => ranges.len() * RANGE_BYTES,
             Self::Index { pages, .. } => pages.iter().map(IndexPage::size).sum(),

@@ -6,7 +6,7 @@
 use super::api::{IndexPage, Key, Outcome};
 use super::record::{self, KeyLayout, PageValue};
 use crate::limits::share::STEP_BYTES;
-use crate::machine::Encoded;
+use crate::machine::EncodedRecord;
 use bytes::Bytes;
 use purlin_base::types::{Offset, PartitionIndex};
 use std::collections::BTreeMap;
@@ -42,7 +42,7 @@ impl Indexes {
     }
 
     /// Applies a change, and returns its record; `None` if there is no space for it.
-    pub(crate) fn write(&mut self, key: &Key, page: IndexPage) -> Option<Encoded> {
+    pub(crate) fn write(&mut self, key: &Key, page: IndexPage) -> Option<EncodedRecord> {
         let replaced = self.pages.get(&(key.clone(), page.first)).map_or(0, IndexPage::size);
         if !page.bytes.is_empty() && self.bytes - replaced + page.size() > BYTES_MAX {
             return None;
@@ -70,7 +70,7 @@ impl Indexes {
     }
 
     /// Deletes one page of the group and topic of `key`, and returns its tombstone.
-    pub(crate) fn delete_one(&mut self, key: &Key) -> Option<Encoded> {
+    pub(crate) fn delete_one(&mut self, key: &Key) -> Option<EncodedRecord> {
         let lowest = (Key { partition: PartitionIndex(0), ..key.clone() }, Offset(i64::MIN));
         let (first_key, first) =
             self.pages.range(lowest..).next().map(|(page_key, _)| page_key.clone())?;

@@ -68,7 +68,9 @@ impl Machine for Store {
 
     fn topics_changed(&mut self, _: Now, _: &dyn Topics, change: &TopicsChange) -> Output<Self> {
         if !change.deleted.is_empty() {
-            self.mark_deleted_topics(&|id| change.deleted.iter().any(|(_, deleted)| *deleted == id));
+            self.mark_deleted_topics(&|id| {
+                change.deleted.iter().any(|(_, deleted)| *deleted == id)
+            });
         }
         Output::default()
     }

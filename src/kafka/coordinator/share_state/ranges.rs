@@ -155,7 +155,8 @@ impl Ranges {
                 let first = self
                     .block_index(change.first.plus(-1))
                     .min(self.blocks.len().saturating_sub(1));
-                let last_offset = self.blocks.get(first + 1).map_or(Offset(i64::MAX), |block| block.last);
+                let last_offset =
+                    self.blocks.get(first + 1).map_or(Offset(i64::MAX), |block| block.last);
                 let count = sorted.partition_point(|range| range.first <= last_offset).max(1);
                 let (chunk, rest) = sorted.split_at(count);
                 let last = self.block_index(chunk[count - 1].last.next());

@@ -3,7 +3,7 @@
 //! A key is its kind and a [`KeyLayout`]. A value is its version and the kind's layout.
 
 use super::api::{DeadLetterMark, Key, Range, RecordState};
-use crate::machine::{Encoded, versioned};
+use crate::machine::{EncodedRecord, versioned};
 use bytes::Bytes;
 use purlin_base::protocol::schema::{request, schema};
 use purlin_base::protocol::{DecodeError, Message, Reader, Str};
@@ -118,12 +118,12 @@ impl KeyLayout {
         Self { group, topic, partition, slot, ..Default::default() }
     }
 
-    pub(crate) fn with(&self, kind: i16, value: &impl Message) -> Encoded {
-        Encoded { key: versioned(kind, self), value: Some(versioned(0, value)) }
+    pub(crate) fn with(&self, kind: i16, value: &impl Message) -> EncodedRecord {
+        EncodedRecord { key: versioned(kind, self), value: Some(versioned(0, value)) }
     }
 
-    pub(crate) fn tombstone(&self, kind: i16) -> Encoded {
-        Encoded { key: versioned(kind, self), value: None }
+    pub(crate) fn tombstone(&self, kind: i16) -> EncodedRecord {
+        EncodedRecord { key: versioned(kind, self), value: None }
     }
 
     /// Decodes a key and its kind. Returns `None` for a kind that this release does not know.

@@ -2,8 +2,8 @@
 //! replay gives the same state, with or without compaction.
 
 use super::api::{
-    Claimed, DeadLetterMark, Expired, Holds, IndexPage, Key, ListedPartition, Operation, Outcome, Progress,
-    RANGE_BYTES, ROW_BYTES, Range, STORED_RANGE_BYTES, StateError, Token, Write,
+    ClaimedState, DeadLetterMark, ExpiredCount, Holds, IndexPage, Key, ListedPartition, Operation,
+    Outcome, Progress, RANGE_BYTES, ROW_BYTES, Range, STORED_RANGE_BYTES, StateError, Token, Write,
 };
 use super::index::Indexes;
 use super::ranges::Ranges;
@@ -11,7 +11,7 @@ use super::record::{
     self, Count, KeyLayout, Malformed, PageValue, RangeLayout, StateValue, read_value,
 };
 use crate::limits::share::{RANGES_MAX, SHARD_BYTES_MAX, STEP_BYTES};
-use crate::machine::{Encoded, Topics};
+use crate::machine::{EncodedRecord, Topics};
 use bytes::Bytes;
 use purlin_base::types::{LeaderEpoch, Offset, PartitionId, PartitionIndex, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
@@ -64,7 +64,7 @@ struct SharePartitionState {
     start: Option<Offset>,
     ranges: Ranges,
     mark: Option<DeadLetterMark>,
-    expired: Expired,
+    expired: ExpiredCount,
     /// Updates since the snapshot.
     updates: i16,
     /// Ranges in those updates.
@@ -76,12 +76,12 @@ struct SharePartitionState {
 /// The records of one step.
 #[derive(Debug, Default)]
 pub struct Batch {
-    pub records: Vec<Encoded>,
+    pub records: Vec<EncodedRecord>,
     bytes: usize,
 }
 
 impl Batch {
-    fn push(&mut self, record: Encoded) {
+    fn push(&mut self, record: EncodedRecord) {
         self.bytes += 32 + record.key.len() + record.value.as_ref().map_or(0, Bytes::len);
         self.records.push(record);
     }
@@ -103,7 +103,7 @@ impl TopicState {
             ranges: Ranges::default(),
             mark: None,
             updates: 0,
-            expired: Expired::default(),
+            expired: ExpiredCount::default(),
             updated_ranges: 0,
             slots: 0,
         }
@@ -125,13 +125,14 @@ impl SharePartitionState {
 
     /// Builds the record for `changes`, which are applied already. It is an update, or a snapshot
     /// once the updates since the last one have cost about as much as a snapshot.
-    fn record(&mut self, key: &Key, changes: &[Range]) -> Encoded {
+    fn record(&mut self, key: &Key, changes: &[Range]) -> EncodedRecord {
         let [updates_min, updates_max] = UPDATES_PER_SNAPSHOT;
         let len = self.ranges.len();
         self.updated_ranges += changes.len();
         if len <= SNAPSHOT_RANGES_SMALL.max(2 * changes.len()).max(self.updated_ranges / 2)
             || changes.len() > PLAIN_RANGES_MAX
-            || usize::from(self.updates.unsigned_abs()) >= (len / 16).clamp(updates_min, updates_max)
+            || usize::from(self.updates.unsigned_abs())
+                >= (len / 16).clamp(updates_min, updates_max)
         {
             return self.snapshot(key);
         }
@@ -145,7 +146,7 @@ impl SharePartitionState {
         layout.with(record::UPDATE, &value)
     }
 
-    fn snapshot(&mut self, key: &Key) -> Encoded {
+    fn snapshot(&mut self, key: &Key) -> EncodedRecord {
         (self.updates, self.updated_ranges) = (0, 0);
         let value = if self.ranges.len() > PLAIN_RANGES_MAX {
             self.packed_value(self.ranges.pack())
@@ -196,7 +197,10 @@ impl SharePartitionState {
             start: (value.start.0 >= 0).then_some(value.start),
             ranges: Ranges::unpack(&value.packed).ok_or(Malformed::Range)?,
             mark: value.mark.map(Into::into),
-            expired: Expired { count: value.expired.cast_unsigned(), at_ms: value.expired_at_ms },
+            expired: ExpiredCount {
+                count: value.expired.cast_unsigned(),
+                at_ms: value.expired_at_ms,
+            },
             updates: 0,
             updated_ranges: 0,
             slots: value.slots,
@@ -321,14 +325,14 @@ impl Store {
         key: &Key,
         leader_epoch: LeaderEpoch,
         batch: &mut Batch,
-    ) -> Result<Claimed, StateError> {
+    ) -> Result<ClaimedState, StateError> {
         let old = self.topics.get(&key.of_topic()).ok_or(StateError::Gone)?.get(key.partition);
         if leader_epoch < old.leader_epoch {
             return Err(StateError::Fenced);
         }
         let token = Token(self.last_token + 1);
         let claimed =
-            Claimed { token, start: old.start, ranges: old.ranges.clone(), mark: old.mark };
+            ClaimedState { token, start: old.start, ranges: old.ranges.clone(), mark: old.mark };
         let mut new = SharePartitionState { token, leader_epoch, sequence: 0, ..old };
         self.check_capacity(key, &new)?;
         // This may be an update, because deliveries wait for it and a snapshot may have megabytes.
@@ -367,7 +371,9 @@ impl Store {
         let mut holds = Holds::new();
         for stored in self.topics.values().flat_map(|topic| topic.partitions.values()) {
             if let Some(mark) = stored.mark.filter(|_| stored.has_archiving()) {
-                let lowest = holds.entry(PartitionId::new(mark.topic, mark.partition)).or_insert(mark.offset);
+                let lowest = holds
+                    .entry(PartitionId::new(mark.topic, mark.partition))
+                    .or_insert(mark.offset);
                 *lowest = mark.offset.min(*lowest);
             }
         }
@@ -383,7 +389,7 @@ impl Store {
     fn write(
         &mut self,
         write: &Write,
-        expired: Option<Expired>,
+        expired: Option<ExpiredCount>,
         pages: Vec<IndexPage>,
         batch: &mut Batch,
     ) -> Result<Outcome, StateError> {
@@ -431,7 +437,8 @@ impl Store {
     ) -> Result<Outcome, StateError> {
         let old = self.topic_entry(key).get(key.partition);
         let start = start.map(|start| ranges.overlay(finished, start));
-        let new = SharePartitionState { token: NO_OWNER, sequence: 0, start, ranges, mark: None, ..old };
+        let new =
+            SharePartitionState { token: NO_OWNER, sequence: 0, start, ranges, mark: None, ..old };
         self.snapshot(key, new, batch).map(|()| Outcome::Done)
     }
 
@@ -554,7 +561,9 @@ impl Store {
         for (topic, state) in self.of_group(group, after.map_or(TopicId::ZERO, |id| id.topic_id)) {
             let count = topics.by_id(topic).map_or(0, |known| known.partition_count);
             let partitions = (0..count).map(PartitionIndex);
-            for partition in partitions.filter(|partition| Some(PartitionId::new(topic, *partition)) > after) {
+            for partition in
+                partitions.filter(|partition| Some(PartitionId::new(topic, *partition)) > after)
+            {
                 if bytes >= STEP_BYTES {
                     return Outcome::Described { rows, is_last: false };
                 }
@@ -571,7 +580,10 @@ impl Store {
     }
 
     /// The share-partitions that have a start offset, of the partitions that `is_wanted` selects.
-    pub(crate) fn list(&self, is_wanted: &dyn Fn(TopicId, PartitionIndex) -> bool) -> Vec<ListedPartition> {
+    pub(crate) fn list(
+        &self,
+        is_wanted: &dyn Fn(TopicId, PartitionIndex) -> bool,
+    ) -> Vec<ListedPartition> {
         let mut listed = Vec::new();
         for ((group, topic), state) in &self.topics {
             for (partition, stored) in &state.partitions {
@@ -627,11 +639,16 @@ impl Store {
                 let (update, mut changes) = SharePartitionState::parse(read_value(value)?)?;
                 changes.extend(update.ranges.iter());
                 // Without a snapshot before it, the update is older than the one that follows.
-                if let Some(SharePartitionState { mut ranges, updated_ranges, .. }) = self.remove(&key) {
+                if let Some(SharePartitionState { mut ranges, updated_ranges, .. }) =
+                    self.remove(&key)
+                {
                     let start = Some(ranges.overlay(&changes, update.start.unwrap_or(Offset(0))));
                     let updates = layout.slot.saturating_add(1);
                     let updated_ranges = updated_ranges + changes.len();
-                    self.put(&key, SharePartitionState { start, ranges, updates, updated_ranges, ..update });
+                    self.put(
+                        &key,
+                        SharePartitionState { start, ranges, updates, updated_ranges, ..update },
+                    );
                 }
             }
             _ => {}

@@ -1,12 +1,12 @@
 //! The store against a model with one entry per offset, and against the replay of its own records.
 
 use super::api::{
-    Expired, IndexPage, Key, Operation, Outcome, Progress, Range, RecordState, StateError, Token,
-    Write,
+    ExpiredCount, IndexPage, Key, Operation, Outcome, Progress, Range, RecordState, StateError,
+    Token, Write,
 };
 use super::record::{self, Count, KeyLayout, RangeLayout, StateValue};
 use super::store::{Batch, Store};
-use crate::machine::{Encoded, Topic, Topics};
+use crate::machine::{EncodedRecord, Topic, Topics};
 use bytes::Bytes;
 use proptest::prelude::*;
 use purlin_base::types::{LeaderEpoch, Offset, PartitionIndex, TopicId};
@@ -40,7 +40,7 @@ impl Topics for OneTopic {
 #[derive(Default)]
 struct Shard {
     store: Store,
-    log: Vec<Encoded>,
+    log: Vec<EncodedRecord>,
 }
 
 fn key(partition: i32) -> Key {
@@ -63,7 +63,11 @@ impl Shard {
         self.apply(Operation::Initialize { group: key(0).group, topics: vec![TOPIC] }).unwrap();
     }
 
-    fn claim(&mut self, partition: i32, epoch: i32) -> Result<super::api::Claimed, StateError> {
+    fn claim(
+        &mut self,
+        partition: i32,
+        epoch: i32,
+    ) -> Result<super::api::ClaimedState, StateError> {
         let operation = Operation::Load { key: key(partition), leader_epoch: LeaderEpoch(epoch) };
         match self.apply(operation)? {
             Outcome::Loaded(claimed, _) => Ok(claimed),
@@ -77,10 +81,10 @@ impl Shard {
     }
 
     /// The log after a cleaner has passed its first `end` records.
-    fn compacted(&self, end: usize) -> Vec<Encoded> {
+    fn compacted(&self, end: usize) -> Vec<EncodedRecord> {
         let last: BTreeMap<&Bytes, usize> =
             self.log[..end].iter().map(|record| &record.key).zip(0..).collect();
-        let stays = |(at, record): &(usize, &Encoded)| {
+        let stays = |(at, record): &(usize, &EncodedRecord)| {
             *at >= end || (last[&record.key] == *at && record.value.is_some())
         };
         self.log.iter().enumerate().filter(stays).map(|(_, record)| record.clone()).collect()
@@ -89,7 +93,7 @@ impl Shard {
     fn assert_replays(&self) {
         for end in [0, self.log.len() / 2, self.log.len()] {
             let mut loaded = Store::default();
-            for Encoded { key, value } in self.compacted(end) {
+            for EncodedRecord { key, value } in self.compacted(end) {
                 loaded.replay(key, value).unwrap();
             }
             assert_eq!(loaded, self.store, "compacted up to {end}");
@@ -195,7 +199,7 @@ fn records_without_packed_ranges_epochs_or_an_index_load_whole_and_take_new_writ
         layout.with(record::UPDATE, &plain(2, 1, 1_000..1_100)),
     ];
     let mut store = Store::default();
-    for Encoded { key, value } in log.clone() {
+    for EncodedRecord { key, value } in log.clone() {
         store.replay(key, value).unwrap();
     }
     let mut shard = Shard { store, log };
@@ -275,7 +279,7 @@ fn pages_are_read_in_parts_never_fail_a_write_and_go_with_their_group() {
             ranges: vec![],
             mark: None,
         };
-        shard.apply(Operation::WriteIndex(write, Expired::default(), pages))
+        shard.apply(Operation::WriteIndex(write, ExpiredCount::default(), pages))
     };
     assert_eq!(write(1, vec![page(1, 9), page(2, 1 << 20), page(3, 9)]), Ok(Outcome::Done));
     assert_eq!(write(2, vec![page(1, 0), page(4, 128 << 20)]), Ok(Outcome::Unfinished));
@@ -391,7 +395,7 @@ let mut start = 0;
         shard.write(token, 1, (1..40).map(|at| accepted(2 * at, 2 * at)).collect()).unwrap();
         shard.write(token, 2, vec![accepted(3, 3)]).unwrap();
         for (at, byte) in corruption {
-            for Encoded { key, value } in shard.log.clone() {
+            for EncodedRecord { key, value } in shard.log.clone() {
                 let mut value = value.unwrap().to_vec();
                 let at = at % value.len();
                 value[at] = byte;

@@ -7,7 +7,7 @@ mod pause;
 pub use crate::network::Network;
 
 use super::group::record::Record;
-use super::group::{Groups, DELETED_TOPIC_ERROR};
+use super::group::{DELETED_TOPIC_ERROR, Groups};
 use super::groups::{GroupRequest, GroupResponse};
 use super::runtime::Runtime;
 use super::runtime::shard::{Shard, TxnWriteError, to_coordinator_error};
@@ -31,7 +31,7 @@ use purlin_base::types::{
     LeaderEpoch, NodeId, PartitionIndex, ProducerId, Sequence, TopicName, TopicPartition,
 };
 use purlin_metadata::limits::GROUP_NAME_BYTES_MAX;
-use purlin_replication::partition::late::{Connection, Late};
+use purlin_replication::partition::late::{Connection, LateRequest};
 use purlin_replication::partition::{Marker, Partition, TxnGuard};
 use purlin_rpc::{Declined, Payload};
 use purlin_settings::broker;
@@ -303,8 +303,10 @@ impl Transactions {
         writer.screen(shard.partition(), &mut guard, &|stored| repeats(&request, stored)).map_err(
             |why| match why {
                 // Clients abort after this code, where INVALID_TXN_STATE would be fatal.
-                Late::Contradicted => ErrorCode::IllegalGeneration,
-                Late::Superseded | Late::Unproven => ErrorCode::CoordinatorLoadInProgress,
+                LateRequest::Contradicted => ErrorCode::IllegalGeneration,
+                LateRequest::Superseded | LateRequest::Unproven => {
+                    ErrorCode::CoordinatorLoadInProgress
+                }
             },
         )?;
         let producer_id = writer.producer.id;
@@ -386,7 +388,7 @@ impl Writer {
         partition: &Partition,
         guard: &mut TxnGuard,
         repeats: &dyn Fn(&Bytes) -> bool,
-    ) -> Result<(), Late> {
+    ) -> Result<(), LateRequest> {
         let connection = self.connection.as_ref();
         connection.map_or(Ok(()), |connection| {
             partition.transactions().screen(guard, connection, repeats)

@@ -3,7 +3,7 @@
 use super::record::{State, Transaction};
 use purlin_base::protocol::{ErrorCode, Str};
 use purlin_base::types::{ProducerEpoch, ProducerId, TopicPartition};
-use purlin_replication::partition::late::{Late, Sender};
+use purlin_replication::partition::late::{LateRequest, Sender};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -69,7 +69,7 @@ pub enum Response {
     /// Nothing changed. Repeat the request with an unused producer id.
     NeedsProducerId,
     /// Nothing changed, because the request may belong to an earlier transaction.
-    Late(Late),
+    Late(LateRequest),
     Failed(ErrorCode),
 }
 

@@ -5,13 +5,15 @@
 
 use super::Operation;
 use super::record::{State, Transaction};
-use purlin_replication::partition::late::{Late, Moment, Newest, RetryChallenge, Sender};
+use purlin_replication::partition::late::{
+    LateRequest, Moment, NewestConnection, RetryChallenge, Sender,
+};
 
 /// What a coordinator has seen of an id's connections. None of it is stored.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Connections {
     /// The newest connection that has added to or ended a transaction in this epoch.
-    newest: Newest,
+    newest: NewestConnection,
     /// Guards against requests on a connection that the producer abandoned before a failover.
     failover: RetryChallenge,
     /// Guards against an InitProducerId on a connection that is older than that of the last one.
@@ -39,7 +41,7 @@ impl Connections {
         stored: &Transaction,
         operation: &Operation,
         Sender { opened, confirmed }: Sender,
-    ) -> Result<(), Late> {
+    ) -> Result<(), LateRequest> {
         // A client may send EndTxn behind AddPartitionsToTxn, without waiting.
         let (producer, changes_state, position) = match operation {
             // A connection that has served before belongs to a pool of producers, as in Flink.

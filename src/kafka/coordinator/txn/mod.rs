@@ -40,7 +40,7 @@ use purlin_metadata::state;
 use purlin_metadata::state::configs::defaults;
 use purlin_replication::partition::late::Moment;
 use purlin_settings::broker::{TRANSACTION_MAX_TIMEOUT_MS, TRANSACTIONAL_ID_EXPIRATION_MS};
-use purlin_settings::{Only, ReadOnly, Source};
+use purlin_settings::{ReadOnly, SingleLayer, Source};
 use record::{Record, State, Transaction};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -76,7 +76,7 @@ impl Config {
 
 impl Default for Config {
     fn default() -> Self {
-        Self::of(&Only(None))
+        Self::of(&SingleLayer(None))
     }
 }
 
@@ -177,7 +177,8 @@ impl TxnShard {
         let encoded = record.encode();
         step.bytes += encoded.key.len() + encoded.value.as_ref().map_or(0, |value| value.len());
         step.output.records.push(encoded);
-        let open = self.ids.get(id.as_str()).filter(|txn_entry| txn_entry.stored.state == State::Ongoing);
+        let open =
+            self.ids.get(id.as_str()).filter(|txn_entry| txn_entry.stored.state == State::Ongoing);
         let timeout_at_ms = open.and_then(|txn_entry| txn_entry.due_ms);
         self.apply(record);
         self.schedule(step, id, |stored, limit_ms| match timeout_at_ms {
@@ -217,9 +218,12 @@ impl TxnShard {
         self.timers.remove(&(due_ms, id.clone()));
         let Some(txn_entry) = self.ids.get_mut(&id) else { return };
         let Now { monotonic_ms, time } = step.now;
-        let unused_ms = time.since(txn_entry.stored.updated).0.max(monotonic_ms - txn_entry.touched_ms);
+        let unused_ms =
+            time.since(txn_entry.stored.updated).0.max(monotonic_ms - txn_entry.touched_ms);
         let local_expiration_ms = self.config.expiration_ms;
-        let left_ms = self.expiration_ms_min.map_or(local_expiration_ms, |ms| ms.max(local_expiration_ms) - unused_ms);
+        let left_ms = self
+            .expiration_ms_min
+            .map_or(local_expiration_ms, |ms| ms.max(local_expiration_ms) - unused_ms);
         if left_ms <= 0 {
             return self.write(step, &id, None);
         }
@@ -235,8 +239,9 @@ impl TxnShard {
                 && (producer_ids.is_empty() || producer_ids.contains(&stored.producer_id))
                 && older_than_ms.is_none_or(|ms| now.time.0.saturating_sub(stored.started.0) > ms)
         });
-        let row =
-            |(id, txn_entry): (&Str, &TxnEntry)| (id.clone(), txn_entry.stored.producer_id, txn_entry.stored.state);
+        let row = |(id, txn_entry): (&Str, &TxnEntry)| {
+            (id.clone(), txn_entry.stored.producer_id, txn_entry.stored.state)
+        };
         Response::Listed(matching.map(row).collect())
     }
 

@@ -4,7 +4,7 @@
 //! The key starts with its record type and the value with its version, two bytes each. A null value
 //! deletes the transactional id.
 
-use crate::machine::{Encoded, versioned};
+use crate::machine::{EncodedRecord, versioned};
 use bytes::Bytes;
 use layout::{Key, TopicPartitions, Value};
 use purlin_base::protocol::{DecodeError, Message, Reader, Str};
@@ -114,10 +114,10 @@ pub struct Record {
 impl Record {
     /// The key and value as stored.
     #[must_use]
-    pub fn encode(&self) -> Encoded {
+    pub fn encode(&self) -> EncodedRecord {
         let key = Key { transactional_id: self.id.clone(), ..Default::default() };
         let value = self.value.as_ref().map(|value| versioned(VALUE_VERSION, &value.to_layout()));
-        Encoded { key: versioned(RECORD_TYPE, &key), value }
+        EncodedRecord { key: versioned(RECORD_TYPE, &key), value }
     }
 
     /// Decodes a record; `None` for an unknown record type.

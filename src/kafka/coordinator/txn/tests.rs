@@ -1,13 +1,13 @@
 //! The state machine alone, with a clock that moves when told to.
 
 use super::*;
-use crate::machine::{Encoded, Topic};
+use crate::machine::{EncodedRecord, Topic};
 use bytes::Bytes;
 use purlin_base::protocol::ErrorCode as E;
 use purlin_base::types::{
     PartitionIndex, ProducerEpoch, ProducerId, TimestampMs, TopicId, TopicName, TopicPartition,
 };
-use purlin_replication::partition::late::{Connection, Late};
+use purlin_replication::partition::late::{Connection, LateRequest};
 
 const TIMEOUT_MS: i32 = 60_000;
 const LAST_EPOCH: i16 = i16::MAX - 1;
@@ -36,7 +36,7 @@ impl Topics for OneTopic {
 struct Script {
     shard: TxnShard,
     now: Now,
-    log: Vec<Encoded>,
+    log: Vec<EncodedRecord>,
     markers: Vec<Completion>,
     last_id: i64,
     id: Str,
@@ -80,7 +80,7 @@ impl Script {
 
     fn load(&self) -> TxnShard {
         let mut shard = TxnShard::new(self.shard.config, Moment::now());
-        for Encoded { key, value } in self.log.iter().cloned() {
+        for EncodedRecord { key, value } in self.log.iter().cloned() {
             shard.replay(Entry::Record { transaction: None, key, value }).expect("well-formed");
         }
         shard
@@ -349,7 +349,7 @@ fn records_have_kafkas_layout() {
     let key = Bytes::from_static(&[0, 0, 0, 2, b'i', b'd']);
     assert_eq!(
         script.log.last(),
-        Some(&Encoded { key: key.clone(), value: Some(flexible.into()) })
+        Some(&EncodedRecord { key: key.clone(), value: Some(flexible.into()) })
     );
 
     let topics = [0, 0, 0, 1, 0, 1, b't', 0, 0, 0, 1, 0, 0, 0, 0];
@@ -362,7 +362,7 @@ fn records_have_kafkas_layout() {
 
 impl Script {
     /// Why the operation is refused on this connection, if it is.
-    fn late(&mut self, connection: &Connection, operation: &Operation) -> Option<Late> {
+    fn late(&mut self, connection: &Connection, operation: &Operation) -> Option<LateRequest> {
         let id = self.id.clone();
         let operation = operation.clone();
         let sender = Some(connection.sender());
@@ -380,8 +380,8 @@ fn after_a_failover_an_old_connection_ends_a_transaction_only_by_asking_twice() 
     let old = Connection::default();
     let mut script = Script::open_at(0);
     script.fail_over();
-    assert_eq!(script.late(&old, &add), Some(Late::Unproven));
-    assert_eq!(script.late(&old, &end), Some(Late::Unproven), "pipelined, and no retry");
+    assert_eq!(script.late(&old, &add), Some(LateRequest::Unproven));
+    assert_eq!(script.late(&old, &end), Some(LateRequest::Unproven), "pipelined, and no retry");
     assert_eq!(script.stored().state, State::Ongoing);
     assert_eq!(script.late(&old, &end), None);
     assert_eq!(script.stored().state, State::PrepareAbort);
@@ -389,7 +389,7 @@ fn after_a_failover_an_old_connection_ends_a_transaction_only_by_asking_twice() 
     let mut script = Script::open_at(0);
     script.fail_over();
     assert_eq!(script.late(&Connection::default(), &add), None);
-    assert_eq!(script.late(&old, &end), Some(Late::Superseded));
+    assert_eq!(script.late(&old, &end), Some(LateRequest::Superseded));
 }
 
 #[test]

@@ -6,7 +6,7 @@ use futures::StreamExt as _;
 use futures::future::join_all;
 use purlin_base::env::spawn;
 use purlin_base::protocol::records::{BatchHeader, BatchIter, decode_records};
-use purlin_base::types::{PartitionId, LeaderEpoch, NodeId, Offset, ProducerId, TimestampMs};
+use purlin_base::types::{LeaderEpoch, NodeId, Offset, PartitionId, ProducerId, TimestampMs};
 use purlin_broker::handles::Handles;
 use purlin_broker::kafka::CommittedAt;
 use purlin_metadata::Image;
@@ -62,7 +62,8 @@ pub(super) struct Extent {
 
 impl Extent {
     /// The extent of a partition, or `None` if this node does not lead it.
-    fn of(node: &Handles, id: PartitionId) -> Option<Self> { let partition = node.table.by_id(id.topic_id, id.partition)?;
+    fn of(node: &Handles, id: PartitionId) -> Option<Self> {
+        let partition = node.table.by_id(id.topic_id, id.partition)?;
         let offsets = partition.in_epoch(LeaderEpoch::NONE).offsets().ok()?;
         let tier = node.metadata.image().topic_by_id(id.topic_id)?.bounds(id.partition).pointer();
         Some(Self {

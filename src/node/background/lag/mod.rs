@@ -44,7 +44,6 @@ const ACTIVE_MS: i64 = 25 * 3_600_000;
 /// How long health reports a loss.
 const LOSS_REPORT_MS: i64 = 3_600_000;
 
-
 type Extents = BTreeMap<PartitionId, Extent>;
 
 /// The measured lag of one group in one topic.
@@ -121,7 +120,9 @@ impl Lags {
         let inputs = LagInputs { image: &image, extents: &extents, next_records: &cache, now };
         let last_readings = self.readings();
         let mut earlier = BTreeMap::new();
-        earlier.extend(last_readings.iter().map(|reading| ((&reading.group, &reading.topic), reading)));
+        earlier.extend(
+            last_readings.iter().map(|reading| ((&reading.group, &reading.topic), reading)),
+        );
         let mut configs = BTreeMap::new();
         let reading = |offsets: &TopicOffsets| {
             let topic = image.topic_by_id(offsets.topic_id)?;
@@ -139,7 +140,10 @@ impl Lags {
 
 fn rows(group_offsets: &[TopicOffsets]) -> impl Iterator<Item = CommittedAt> {
     group_offsets.iter().flat_map(|offsets| {
-        offsets.partitions.iter().map(|(index, offset, _)| (PartitionId::new(offsets.topic_id, *index), *offset))
+        offsets
+            .partitions
+            .iter()
+            .map(|(index, offset, _)| (PartitionId::new(offsets.topic_id, *index), *offset))
     })
 }
 

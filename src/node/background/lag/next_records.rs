@@ -1,12 +1,12 @@
 //! Caches the next record after each committed offset, so that a group that stands still costs one
 //! read. This module does no I/O.
 
-use super::leader::{Extent, Next};
 use super::Extents;
+use super::leader::{Extent, Next};
 use crate::limits::GROUP_LAG_OFFSETS_MAX;
 use purlin_admin_api::lag;
 use purlin_base::ordered::SortDyn as _;
-use purlin_base::types::{PartitionId, Offset, TimestampMs};
+use purlin_base::types::{Offset, PartitionId, TimestampMs};
 use purlin_broker::kafka::CommittedAt;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;

@@ -48,7 +48,10 @@ impl RetentionRisk {
     }
 
     pub(super) fn sooner(first: Option<Self>, second: Option<Self>) -> Option<Self> {
-        first.into_iter().chain(second).min_by_key(|retention_risk| retention_risk.left_ms.unwrap_or(i64::MAX))
+        first
+            .into_iter()
+            .chain(second)
+            .min_by_key(|retention_risk| retention_risk.left_ms.unwrap_or(i64::MAX))
     }
 }
 
@@ -71,14 +74,18 @@ mod tests {
             bytes: 1_000,
         };
         let position = GroupPosition { lag: Some(lag), age_ms, deleted_unread: None };
-        RetentionRisk::within(limits, &extent, position).map(|retention_risk| (retention_risk.limit, retention_risk.left_ms))
+        RetentionRisk::within(limits, &extent, position)
+            .map(|retention_risk| (retention_risk.limit, retention_risk.left_ms))
     }
 
     #[test]
     fn the_sooner_limit_warns_with_the_time_that_is_left() {
         assert_eq!(retention_risk((1_000, -1), 5, Some(800)), Some(("retention.ms", Some(200))));
         assert_eq!(retention_risk((1_000, -1), 5, Some(9_000)), Some(("retention.ms", Some(0))));
-        assert_eq!(retention_risk((-1, 1_000), 80, Some(400)), Some(("retention.bytes", Some(100))));
+        assert_eq!(
+            retention_risk((-1, 1_000), 80, Some(400)),
+            Some(("retention.bytes", Some(100)))
+        );
         assert_eq!(retention_risk((500, 1_000), 80, Some(440)), Some(("retention.ms", Some(60))));
         assert_eq!(retention_risk((500, 1_000), 80, None), Some(("retention.bytes", None)));
     }

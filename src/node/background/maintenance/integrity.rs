@@ -118,7 +118,9 @@ fn repair_one(
     let name = partition.topic_partition();
     let image = metadata.image();
     let topic = image.topic_by_id(partition.topic_id());
-    let Some(partition_state) = topic.and_then(|topic| topic.partition(name.partition)) else { return };
+    let Some(partition_state) = topic.and_then(|topic| topic.partition(name.partition)) else {
+        return;
+    };
     let others = partition_state.replicas.iter().filter(|id| **id != reconciler.node);
     let mut peers: Vec<_> =
         others.filter_map(|id| image.broker(*id)).filter(|peer| !peer.fenced).collect();
@@ -191,7 +193,8 @@ async fn resume(
         let reconciler = Arc::clone(reconciler);
         let metadata = metadata.clone();
         spawn::blocking("resume", move || {
-            if round.is_multiple_of(UNUSED_COUNT_ROUNDS) || reconciler.shared.may_have_much_unused()
+            if round.is_multiple_of(UNUSED_COUNT_ROUNDS)
+                || reconciler.shared.may_exceed_unused_limit()
             {
                 reconciler.release_unused();
             }
@@ -222,13 +225,16 @@ async fn sync_evidence(
         let prunes = pruned_at != applied && round.is_multiple_of(rounds);
         let is_done = spawn::blocking("durable offsets", move || {
             let node = reconciler.node;
-            let is_current =
-                image.broker(node).is_some_and(|broker| broker.incarnation == reconciler.incarnation);
+            let is_current = image
+                .broker(node)
+                .is_some_and(|broker| broker.incarnation == reconciler.incarnation);
             let assigned = |topic: TopicId, index: PartitionIndex| {
-                let partition_state = || image.topic_by_id(topic).and_then(|topic| topic.partition(index));
+                let partition_state =
+                    || image.topic_by_id(topic).and_then(|topic| topic.partition(index));
                 !is_current
                     || reconciler.table.by_id(topic, index).is_some()
-                    || partition_state().is_some_and(|partition_state| partition_state.replicas.contains(&node))
+                    || partition_state()
+                        .is_some_and(|partition_state| partition_state.replicas.contains(&node))
             };
             let logs = &reconciler.shared;
             let refreshed = logs.refresh_quarantine();

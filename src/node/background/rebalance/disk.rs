@@ -38,8 +38,9 @@ fn changed_usage(reconciler: &Reconciler, image: &Image) -> Option<Disk> {
     let statics = reconciler.statics();
     let configs = image.config_layers(None, node, &statics);
     // The sum takes every partition's lock, so it is computed only when needed.
-    let log_bytes =
-        LazyCell::new(|| reconciler.table.all().iter().map(|partition| partition.size_bytes()).sum::<u64>());
+    let log_bytes = LazyCell::new(|| {
+        reconciler.table.all().iter().map(|partition| partition.size_bytes()).sum::<u64>()
+    });
     // The reserve does not count as available, because writes stop there.
     let measured = usage::disk(&reconciler.logs_dir)
         .map(|(used, available)| (used, available.saturating_sub(DISK_RESERVE_BYTES)));

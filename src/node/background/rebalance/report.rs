@@ -68,7 +68,7 @@ pub(crate) fn rack_findings(metadata: &purlin_metadata::Handle, vitals: &Vitals)
         return Vec::new();
     }
     // During a change of voters, the list has both the old voters and the new, so it is not used.
-    let voters = if status.voters_change { Vec::new() } else { status.voters };
+    let voters = if status.is_changing_voters { Vec::new() } else { status.voters };
     let image = metadata.image();
     rebalance::rack_findings(image.state(), &voters, &metadata.rebalance().healing_status())
 }

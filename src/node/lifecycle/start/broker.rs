@@ -19,9 +19,9 @@ use purlin_metadata::state::{RegisterBroker, features};
 use purlin_replication::partition::Table;
 use purlin_replication::partition::fetcher::{Manager, ManagerOptions};
 use purlin_rpc::{Peers, Pool};
-use purlin_settings::{Only, broker};
+use purlin_settings::{SingleLayer, broker};
 use purlin_storage::flush::Flusher;
-use purlin_storage::{Shared, SharedBounds, WalBounds, checkpoint};
+use purlin_storage::{SharedBounds, SharedResources, WalBounds, checkpoint};
 use std::sync::Arc;
 
 /// Threads that sync for all logs of the node.
@@ -88,7 +88,7 @@ pub(super) fn create_reconciler(
         let _runtime_guard = startup.data.enter();
         BatchWaker::install().map_err(|error| Error::System { what: "a pipe", error })?
     };
-    flusher.wake_through(batch_waker);
+    flusher.set_batch_waker(batch_waker);
     let node = startup.dir.identity().node_id;
     pool.limit_memory(startup.config.broker.memory_budget());
     let fetchers = {
@@ -101,7 +101,7 @@ pub(super) fn create_reconciler(
             clock: Arc::clone(&startup.clock),
             // This rate applies until the reconciler sets the one in the metadata.
             throttled_rate: broker::FOLLOWER_REPLICATION_THROTTLED_RATE
-                .get(&Only(Some(startup.config.broker.given())))
+                .get(&SingleLayer(Some(startup.config.broker.given())))
                 .max(1),
         })
     };
@@ -122,14 +122,19 @@ pub(super) fn create_reconciler(
     let reconciler = Arc::new(Reconciler {
         core: Arc::clone(core),
         incarnation: startup.incarnation,
-        shared: Shared::within(Arc::clone(&startup.disk), startup.dir.root(), bounds, budget)
-            .gated(startup.dir.version_gate())
-            .with_wal(
-                (Arc::clone(&startup.disk), Arc::clone(&startup.clock)),
-                (startup.dir.root(), &startup.dir.logs_dir()),
-                WalBounds::within(budget),
-            )
-            .with_direct_writes(broker::DIRECT_WRITES.get(&startup.config.broker)),
+        shared: SharedResources::within(
+            Arc::clone(&startup.disk),
+            startup.dir.root(),
+            bounds,
+            budget,
+        )
+        .gated(startup.dir.version_gate())
+        .with_wal(
+            (Arc::clone(&startup.disk), Arc::clone(&startup.clock)),
+            (startup.dir.root(), &startup.dir.logs_dir()),
+            WalBounds::within(budget),
+        )
+        .with_direct_writes(broker::DIRECT_WRITES.get(&startup.config.broker)),
         logs_dir: startup.dir.logs_dir(),
         disk: Arc::clone(&logs_disk),
         flusher,

@@ -3,9 +3,9 @@
 use super::startup::{Host, Outcome, Startup};
 use crate::Error;
 use crate::lifecycle::Signals;
-use crate::membership::join::{self, Candidate, Joiner, Seeding};
+use crate::membership::join::{self, Candidate, Joiner, SeedPolicy};
 use crate::membership::migration::{self, Guest, Migration};
-use crate::membership::ownership::{StartingProcess, Ownership};
+use crate::membership::ownership::{Ownership, StartingProcess};
 use crate::membership::peers::PoolPeers;
 use crate::secure;
 use purlin_metadata::{ControllerOptions, MetadataOptions, RaftTiming, SnapshotOptions, StartAs};
@@ -27,13 +27,13 @@ pub(super) struct Membership {
 pub(super) fn join_cluster(
     startup: &mut Startup,
     rpc: &TcpListener,
-    seeding: Seeding,
+    seed_policy: SeedPolicy,
 ) -> Result<Option<(Ownership, Membership)>, Error> {
     let is_joining = startup.dir.joining().is_some();
     let candidate = Candidate {
-        own: Newcomer { incarnation: startup.incarnation, would_found: false },
+        own: Newcomer { incarnation: startup.incarnation, would_create_cluster: false },
         seeds: startup.config.seeds.clone(),
-        is_patient: is_joining && seeding.is_patient,
+        waits_indefinitely: is_joining && seed_policy.waits_indefinitely,
         port: (!startup.dir.has_identity()).then_some(rpc),
     };
     match &startup.security {
@@ -46,7 +46,7 @@ pub(super) fn join_cluster(
     }
     let seed = is_joining.then(|| obtain_admission(startup, &candidate)).transpose()?;
     if let Some(security) = &startup.security {
-        security.admitted_as(startup.dir.identity().node_id)?;
+        security.switch_to_node_id(startup.dir.identity().node_id)?;
     }
     if let Some(seed) = seed {
         startup.control.block_on(migration::check_admission(

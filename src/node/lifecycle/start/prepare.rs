@@ -5,7 +5,7 @@ use crate::Error;
 use crate::data_dir::{self, DataDir};
 use crate::lifecycle::founding;
 use crate::membership::clock::CheckedClock;
-use crate::membership::join::Seeding;
+use crate::membership::join::SeedPolicy;
 use crate::membership::migration::{self, Guest};
 use crate::network::advertise;
 use crate::network::listeners::Listeners;
@@ -57,7 +57,7 @@ pub(super) struct Sockets {
 pub(super) fn prepare(
     mut config: NodeConfig,
     options: Options,
-    seeding: Seeding,
+    seed_policy: SeedPolicy,
     host: Host,
 ) -> Result<(Startup, Sockets), Error> {
     let bound: fn() = match host {
@@ -82,10 +82,15 @@ pub(super) fn prepare(
     let control = runtime("purlin-control", CONTROL_THREADS, CONTROL_BLOCKING_THREADS_MAX)?;
     let queries_seeds = config.mode == StartMode::Init && !config.seeds.is_empty();
     if queries_seeds && !data_dir::holds_node(&config.data_dir)? {
-        let founder_ports = founding::FounderPorts { guard: security.early_admin_guard()?, ports, bound };
+        let founder_ports =
+            founding::FounderPorts { guard: security.early_admin_guard()?, ports, bound };
         // Connections to the founder's ports end with this runtime.
         let waiting = runtime("purlin-founding", 1, CONTROL_BLOCKING_THREADS_MAX)?;
-        waiting.block_on(founding::await_majority(&config, seeding.uncounted, founder_ports))?;
+        waiting.block_on(founding::await_majority(
+            &config,
+            seed_policy.uncounted,
+            founder_ports,
+        ))?;
     }
     let mut source = None;
     if config.mode == StartMode::Join && !data_dir::holds_node(&config.data_dir)? {

@@ -207,7 +207,7 @@ async fn follow(
             purlin_base::error!("the partitions no longer follow the metadata; restart the node");
             return;
         }
-        broker.metadata.set_taken_up(applied_count);
+        broker.metadata.set_reconciled(applied_count);
         reconciled.send_replace(Some(Reconciled { alive }));
     }
 }

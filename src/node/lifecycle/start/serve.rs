@@ -85,8 +85,8 @@ impl PeriodicWork {
                     "group lags",
                     lag::watch(Arc::clone(lags), Arc::clone(handles), stop()),
                 ),
-                spawn::spawn("groups", Arc::clone(&handles.coordinators).oversee_boxed(stop())),
-                spawn::spawn("share-partitions", Arc::clone(delivery).oversee()),
+                spawn::spawn("groups", Arc::clone(&handles.coordinators).run_shards_boxed(stop())),
+                spawn::spawn("share-partitions", Arc::clone(delivery).run_background_tasks()),
             ]);
         }
         self.ready.send_replace(true);

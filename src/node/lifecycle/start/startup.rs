@@ -12,7 +12,7 @@ use purlin_base::env::disk_watch::Activity;
 use purlin_base::env::spawn;
 use purlin_base::types::IncarnationId;
 use purlin_broker::kafka;
-use purlin_rpc::Own;
+use purlin_rpc::LocalIdentity;
 use purlin_security::trust::Trust;
 use purlin_settings::config::NodeConfig;
 use std::net::SocketAddr;
@@ -79,9 +79,9 @@ impl Startup {
     }
 
     /// The identity that this process presents to other nodes.
-    pub(super) fn own(&self) -> Own {
+    pub(super) fn own(&self) -> LocalIdentity {
         let identity = self.dir.identity();
-        Own {
+        LocalIdentity {
             cluster_id: identity.cluster_id,
             node_id: identity.node_id,
             incarnation: self.incarnation,

@@ -98,7 +98,8 @@ mod tests {
     fn an_old_cluster_migrates_only_if_no_older_release_runs() {
         for reported in [None, Some(OLD)] {
             for has_whole_log in [false, true] {
-                let decide = |older| VersionFacts { reported, has_whole_log, ..old(older) }.decide();
+                let decide =
+                    |older| VersionFacts { reported, has_whole_log, ..old(older) }.decide();
                 assert_eq!(
                     [Absent, BeingQueried, Running].map(decide),
                     [Migrate, QueryAgain, Refuse]
@@ -120,7 +121,10 @@ mod tests {
     fn a_node_that_is_only_behind_catches_up_beside_any_release() {
         for version in [PREVIOUS, LATEST] {
             for older in [Absent, BeingQueried, Running] {
-                assert_eq!(VersionFacts { reported: Some(version), ..old(older) }.decide(), CatchUp);
+                assert_eq!(
+                    VersionFacts { reported: Some(version), ..old(older) }.decide(),
+                    CatchUp
+                );
                 assert_eq!(VersionFacts { recorded: version, ..old(older) }.decide(), CatchUp);
             }
         }
@@ -130,7 +134,10 @@ mod tests {
     fn an_entry_that_is_not_applied_counts_only_for_a_finalisation_that_nobody_contradicts() {
         let logged = |logged, older| VersionFacts { logged, ..old(older) };
         assert_eq!(logged(PREVIOUS, Running).decide(), CatchUp);
-        assert_eq!(VersionFacts { reported: Some(OLD), ..logged(PREVIOUS, Running) }.decide(), Refuse);
+        assert_eq!(
+            VersionFacts { reported: Some(OLD), ..logged(PREVIOUS, Running) }.decide(),
+            Refuse
+        );
         assert_eq!(logged(PREVIOUS, Absent).decide(), Migrate);
         assert_eq!(logged(LATEST, Running).decide(), Refuse);
     }

@@ -27,7 +27,7 @@ use purlin_base::types::version::MetadataVersion;
 use purlin_base::types::{ClusterId, IncarnationId, NodeId};
 use purlin_metadata::Survivor;
 use purlin_metadata::state::State;
-use purlin_rpc::Own;
+use purlin_rpc::LocalIdentity;
 use purlin_security::trust::{Issuance, Source, Trust};
 use purlin_settings::config::{HostPort, NodeConfig};
 use purlin_storage::checkpoint::MetaProperties;
@@ -62,7 +62,7 @@ pub(crate) async fn check_directory(
     let mut addresses = seed_addresses(&config.seeds);
     addresses.extend(log.iter().flat_map(|log| member_addresses(log.state())));
     let logged = log.map_or(recorded, |log| log.state().metadata_version());
-    let trust = Trust::of_stopped(root, identity.node_id).ok().flatten();
+    let trust = Trust::load_for_stopped_node(root, identity.node_id).ok().flatten();
     let mut poll = PeerPoll::new(caller(identity.cluster_id, identity.node_id), trust);
     poll.settle(&addresses, VersionFacts::of_directory(recorded, logged)).await
 }
@@ -113,7 +113,7 @@ impl Guest {
 /// As [`Guest::wait_and_check_seeds`], for a node that `seed` has admitted. The seed's controller may have been
 /// down during that check.
 pub(crate) async fn check_admission(
-    own: Own,
+    own: LocalIdentity,
     seed: HostPort,
     trust: Option<Arc<Trust>>,
 ) -> Result<(), Error> {
@@ -139,8 +139,13 @@ fn newcomer() -> VersionFacts {
 }
 
 /// A process that has no rpc port yet.
-fn caller(cluster_id: ClusterId, node_id: NodeId) -> Own {
-    Own { cluster_id, node_id, incarnation: IncarnationId(rng::id_bytes()), rpc: String::new() }
+fn caller(cluster_id: ClusterId, node_id: NodeId) -> LocalIdentity {
+    LocalIdentity {
+        cluster_id,
+        node_id,
+        incarnation: IncarnationId(rng::id_bytes()),
+        rpc: String::new(),
+    }
 }
 
 /// The metadata in the Raft log and the snapshots, if it can be read.

@@ -1,12 +1,12 @@
 //! Asks the other nodes for their release and their cluster's metadata version.
 
-use super::decision::{Decision, VersionFacts, OlderNodes};
+use super::decision::{Decision, OlderNodes, VersionFacts};
 use crate::Error;
 use crate::release::PREVIOUS_RELEASE;
 use futures::future::join_all;
 use purlin_base::types::ClusterId;
 use purlin_base::types::version::MetadataVersion;
-use purlin_rpc::{Own, Pool, Sighting, Stage};
+use purlin_rpc::{LocalIdentity, Pool, ProbedNode, Stage};
 use purlin_security::trust::Trust;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -22,14 +22,14 @@ const ELECTION_WAIT: Duration = Duration::from_secs(10);
 #[derive(Debug)]
 pub(super) struct Peer {
     pub(super) address: String,
-    pub(super) sighting: Sighting,
+    pub(super) sighting: ProbedNode,
 }
 
 /// What one process has found out about the others.
 #[derive(Debug)]
 pub(super) struct PeerPoll {
     /// The identity of the caller. With the cluster id zero, a node of any cluster counts.
-    own: Own,
+    own: LocalIdentity,
     trust: Option<Arc<Trust>>,
     /// The nodes of the latest round, of whatever cluster.
     peers: Vec<Peer>,
@@ -39,7 +39,7 @@ pub(super) struct PeerPoll {
 }
 
 impl PeerPoll {
-    pub(super) fn new(own: Own, trust: Option<Arc<Trust>>) -> Self {
+    pub(super) fn new(own: LocalIdentity, trust: Option<Arc<Trust>>) -> Self {
         Self { own, trust, peers: Vec::new(), reported: None, awaiting_since: None }
     }
 
@@ -64,7 +64,11 @@ impl PeerPoll {
     }
 
     /// Asks at each address once, and adds what it has learnt to `facts`.
-    pub(super) async fn round(&mut self, addresses: &BTreeSet<String>, facts: VersionFacts) -> VersionFacts {
+    pub(super) async fn round(
+        &mut self,
+        addresses: &BTreeSet<String>,
+        facts: VersionFacts,
+    ) -> VersionFacts {
         let peers = join_all(addresses.iter().map(|address| self.sight(address))).await;
         self.peers = peers.into_iter().flatten().collect();
         if self.members().any(|peer| peer.sighting.stage == Stage::Serving) {
@@ -127,11 +131,12 @@ impl PeerPoll {
     }
 
     async fn sight(&self, address: &str) -> Option<Peer> {
-        let mut sighting = purlin_rpc::sight(address, self.trust.as_deref()).await;
+        let mut sighting = purlin_rpc::probe_stage(address, self.trust.as_deref()).await;
         // A node that runs must not count as stopped because TLS fails. It names its release to anybody.
         if sighting.is_none() && self.trust.is_some() {
-            sighting =
-                purlin_rpc::sight(address, None).await.filter(|other| other.stage == Stage::Older);
+            sighting = purlin_rpc::probe_stage(address, None)
+                .await
+                .filter(|other| other.stage == Stage::Older);
         }
         Some(Peer { address: address.to_owned(), sighting: sighting? })
     }
@@ -140,7 +145,7 @@ impl PeerPoll {
     /// refuse to talk to older releases.
     async fn query_version(&self, peer: &Peer) -> Option<MetadataVersion> {
         let requested = &peer.sighting.identity;
-        let own = Own { cluster_id: requested.cluster_id, ..self.own.clone() };
+        let own = LocalIdentity { cluster_id: requested.cluster_id, ..self.own.clone() };
         let pool = Pool::with_trust(own, self.trust.clone());
         let version = purlin_metadata::query_version(&pool, requested.node_id, &peer.address).await;
         for node in pool.connected() {

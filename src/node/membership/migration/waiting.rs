@@ -16,7 +16,7 @@ use purlin_base::env::{shutdown, spawn};
 use purlin_base::types::NodeId;
 use purlin_base::types::version::MetadataVersion;
 use purlin_metadata::Survivor;
-use purlin_metadata::state::migration::kept_values;
+use purlin_metadata::state::migration::defaults_to_preserve;
 use purlin_replication::partition::Table;
 use purlin_replication::partition::serve::ReplicaServer;
 use purlin_rpc::{Pool, Protocol};
@@ -101,7 +101,11 @@ impl Migration<'_> {
             // The order matters: read after that check, the applied version is the cluster's.
             let has_whole_log = self.metadata.migration().leads_with_whole_log().await;
             let applied = self.applied();
-            let facts = VersionFacts { applied, has_whole_log, ..VersionFacts::of_directory(recorded, logged) };
+            let facts = VersionFacts {
+                applied,
+                has_whole_log,
+                ..VersionFacts::of_directory(recorded, logged)
+            };
             let mut targets = addresses.clone();
             targets.extend(member_addresses(self.metadata.image().state()));
             targets.extend(self.pool.older_caller());
@@ -136,7 +140,7 @@ impl Migration<'_> {
     async fn propose(&self, from: MetadataVersion) {
         let to = MetadataVersion::LATEST;
         purlin_base::info!(%from, %to, "migrating the cluster; there is no rollback");
-        for kept in kept_values(self.metadata.image().state()) {
+        for kept in defaults_to_preserve(self.metadata.image().state()) {
             purlin_base::info!("the migration stores {kept}");
         }
         if let Err(error) = self.metadata.migration().migrate().await {
@@ -150,7 +154,7 @@ impl Migration<'_> {
         let mut calls = Vec::new();
         for peer in poll.members() {
             let node = peer.sighting.identity.node_id;
-            self.metadata.found_at(node, &peer.address);
+            self.metadata.note_node_address(node, &peer.address);
             calls.extend(log.map(|log| log.compare(self.peers, node, &peer.address)));
         }
         join_all(calls).await;

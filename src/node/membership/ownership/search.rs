@@ -80,7 +80,9 @@ impl Search {
         for (address, response) in addresses.into_iter().zip(responses) {
             let is_seed = self.seeds.contains(address);
             round.has_silent_seed |= is_seed && response.is_none();
-            let Some(responder) = response.filter(|responder| responder.cluster_id == self.cluster_id) else {
+            let Some(responder) =
+                response.filter(|responder| responder.cluster_id == self.cluster_id)
+            else {
                 continue;
             };
             let responder = process(&responder);
@@ -92,8 +94,10 @@ impl Search {
     }
 
     fn evidence(&self, node: NodeId) -> String {
-        let others =
-            self.responses.iter().filter(|(_, responder)| responder.node == node && *responder != self.own);
+        let others = self
+            .responses
+            .iter()
+            .filter(|(_, responder)| responder.node == node && *responder != self.own);
         let addresses: Vec<&str> = others.map(|(address, _)| address.as_str()).collect();
         let also = if node == self.own.node { "also " } else { "" };
         format!("node {node} {also}ran at {}", addresses.join(" and at "))

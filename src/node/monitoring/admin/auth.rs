@@ -120,15 +120,16 @@ impl Logins {
             .filter(|sources| !sources.handles.metadata.has_outdated_access());
         let sources = sources.ok_or(Rejection::Unavailable("the node is starting\n"))?;
         let image = sources.handles.metadata.image();
-        let login = self.passwords.check(ip, image.state().access(), value).await.map_err(
-            |refusal| match refusal {
-                BasicRefusal::Wrong => Rejection::Unauthenticated,
-                BasicRefusal::Throttled => Rejection::Throttled,
-                BasicRefusal::Busy => {
-                    Rejection::Unavailable("too many logins are waiting; try again\n")
+        let login =
+            self.passwords.check(ip, image.state().access(), value).await.map_err(|refusal| {
+                match refusal {
+                    BasicRefusal::Wrong => Rejection::Unauthenticated,
+                    BasicRefusal::Throttled => Rejection::Throttled,
+                    BasicRefusal::Busy => {
+                        Rejection::Unavailable("too many logins are waiting; try again\n")
+                    }
                 }
-            },
-        )?;
+            })?;
         if MONITORING.contains(&path) {
             let session = Session::new(Principal::user(&login.user), ip, LISTENER.into());
             let policy = sources.handles.config.access_policy();

@@ -6,7 +6,7 @@ use axum::extract::{Extension, Request, State};
 use axum::middleware::Next;
 use axum::response::Response;
 use futures::FutureExt as _;
-use purlin_base::env::turns::Turns;
+use purlin_base::env::turns::FairSemaphore;
 use purlin_http::Error;
 use purlin_http_server::ResponsePoolBusy;
 use purlin_security::trust::AdminCaller;
@@ -25,20 +25,20 @@ const READS_PER_OWNER_MAX: usize = 6;
 #[derive(Clone)]
 pub(super) struct ResponseLimiter {
     probes: Arc<Probes>,
-    scrapes: Turns,
-    reads: Turns,
+    scrapes: FairSemaphore,
+    reads: FairSemaphore,
 }
 
 impl ResponseLimiter {
     pub(super) fn new(probes: Arc<Probes>) -> Self {
         Self {
             probes,
-            scrapes: Turns::new(SCRAPES_MAX, SCRAPES_MAX),
-            reads: Turns::new(READS_MAX, READS_PER_OWNER_MAX),
+            scrapes: FairSemaphore::new(SCRAPES_MAX, SCRAPES_MAX),
+            reads: FairSemaphore::new(READS_MAX, READS_PER_OWNER_MAX),
         }
     }
 
-    fn turns_of(&self, path: &str) -> Option<&Turns> {
+    fn turns_of(&self, path: &str) -> Option<&FairSemaphore> {
         match path {
             "/metrics" => Some(&self.scrapes),
             // Load balancers use `/healthz` as a probe, and its partition scans run one at a time

@@ -107,8 +107,12 @@ impl Monitor {
         };
         let now_ms = readiness.reconciler.clock.monotonic_ms().unsigned_abs();
         let fault = self.state.step(now_ms, observation);
-        let sync_ms =
-            self.speed.step(now_ms, sample.syncs.into(), ms(sample.sync_time), observation.timeout_ms);
+        let sync_ms = self.speed.step(
+            now_ms,
+            sample.syncs.into(),
+            ms(sample.sync_time),
+            observation.timeout_ms,
+        );
         let _ = self.requests.try_send(fault.is_some() || self.speed.needs_probe());
         if std::mem::replace(&mut readiness.vitals.conditions.lock().slow_sync_ms, sync_ms)
             != sync_ms
@@ -130,7 +134,8 @@ impl Monitor {
         // here would only time out.
         let status = readiness.broker.status().borrow().clone();
         let replaced = status.may_stop || !status.unfenced;
-        let has_stale_metadata = replaced && image.state().is_active(node) && !readiness.quorum.is_read_only();
+        let has_stale_metadata =
+            replaced && image.state().is_active(node) && !readiness.quorum.is_read_only();
         let blocked = fault == Some(DiskFault::Hung)
             && image.state().broker_count() > 1
             && (replaced || readiness.metadata.is_isolated());

@@ -41,7 +41,9 @@ impl DiskState {
         let (timeout_ms, needed_bytes) = match self.fault {
             None => (observation.timeout_ms, DISK_RESERVE_BYTES),
             Some(DiskFault::Hung) => (observation.timeout_ms / 2, DISK_RESERVE_BYTES),
-            Some(DiskFault::Full) => (observation.timeout_ms, DISK_RESERVE_BYTES + DISK_HEADROOM_BYTES),
+            Some(DiskFault::Full) => {
+                (observation.timeout_ms, DISK_RESERVE_BYTES + DISK_HEADROOM_BYTES)
+            }
         };
         let hung = (observation.slowest_ms >= timeout_ms).then_some(DiskFault::Hung);
         let full = observation.out_of_space || observation.available_bytes <= needed_bytes;

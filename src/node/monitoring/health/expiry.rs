@@ -22,7 +22,10 @@ pub(crate) fn findings<F: Fetchers>(
     clock: &CheckedClock,
 ) -> Vec<Finding> {
     let differences = defaults::differences(image.state(), reconciler.node, &reconciler.statics());
-    let advice = match differences.iter().any(|difference| difference.nodes.values().any(Vec::is_empty)) {
+    let advice = match differences
+        .iter()
+        .any(|difference| difference.nodes.values().any(Vec::is_empty))
+    {
         true => format!(
             "give all nodes the value that applies, or let it go with `purlin cluster config unset {}`, which may delete records",
             RETAINED_DEFAULTS
@@ -71,7 +74,11 @@ fn describe(Difference { name, nodes, kept }: &Difference) -> String {
         let ids: Vec<String> = ids.iter().map(NodeId::to_string).collect();
         format!("{} on {noun} {}", display(value), ids.join(","))
     };
-    format!("{name}={} ({})", display(kept), nodes.iter().map(describe_value).collect::<Vec<_>>().join("; "))
+    format!(
+        "{name}={} ({})",
+        display(kept),
+        nodes.iter().map(describe_value).collect::<Vec<_>>().join("; ")
+    )
 }
 
 /// Reports nodes whose settings name different object stores.

@@ -1,6 +1,6 @@
 //! Findings about the consumer groups that this node coordinates.
 
-use crate::background::lag::{Lags, GroupLag};
+use crate::background::lag::{GroupLag, Lags};
 use purlin_admin_api::findings::listing;
 use purlin_admin_api::health::Finding;
 use purlin_admin_api::{findings as codes, span};
@@ -10,7 +10,11 @@ pub(super) fn findings(lags: &Lags) -> Vec<Finding> {
     let of_groups = |code, what, reason_of: fn(&GroupLag) -> Option<String>, advice| {
         let item = |reading: &GroupLag| {
             let reason_of = reason_of(reading)?;
-            Some(format!("group {} on {} ({reason_of})", reading.group.escape_debug(), reading.topic))
+            Some(format!(
+                "group {} on {} ({reason_of})",
+                reading.group.escape_debug(),
+                reading.topic
+            ))
         };
         listing(code, what, readings.iter().filter_map(item).collect(), advice)
     };

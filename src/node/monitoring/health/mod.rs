@@ -134,7 +134,8 @@ impl Health {
         let image = self.handles.metadata.image();
         let state = image.state();
         let versions = state.nodes().filter(|node| !node.removed).map(|node| {
-            let (min, max) = features::supported_by(state, node.id).map(|range| range.into_inner()).unzip();
+            let (min, max) =
+                features::supported_by(state, node.id).map(|range| range.into_inner()).unzip();
             NodeVersions { node: node.id, min, max }
         });
         let unreadable = self.extensions.tiering.unreadable_partitions();
@@ -156,7 +157,7 @@ impl Health {
             bucket_prefix: Some(image.bucket_prefix().to_string()),
             diverged: state.diverged_nodes(),
             quorum: Some(quorum),
-            kept: migration::kept_values(state).iter().map(ToString::to_string).collect(),
+            kept: migration::defaults_to_preserve(state).iter().map(ToString::to_string).collect(),
             unreadable,
         }
     }

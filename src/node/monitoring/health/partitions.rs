@@ -132,7 +132,9 @@ fn replication(image: &Image, node: NodeId) -> impl Iterator<Item = Finding> + u
     let mut below_min = Vec::new();
     let mut under_replicated = Vec::new();
     for topic in image.topics() {
-        for (index, partition) in topic.partitions().filter(|(_, partition)| partition.replicas.contains(&node)) {
+        for (index, partition) in
+            topic.partitions().filter(|(_, partition)| partition.replicas.contains(&node))
+        {
             let list = match partition.isr.len() {
                 _ if partition.leader.is_none() => &mut offline,
                 _ if !partition.is_under_replicated() => continue,

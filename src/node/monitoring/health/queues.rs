@@ -106,7 +106,8 @@ fn unchecked(reconciler: &Reconciler, metadata: &purlin_metadata::Handle) -> Opt
         (is_writable && lacks_author(author, image.state().metadata_version()))
             .then(|| format!("{group} to {topic:?}"))
     });
-    let advice = format!("set {DEAD_LETTER_TOPIC} again as a user who may write there, or unset it");
+    let advice =
+        format!("set {DEAD_LETTER_TOPIC} again as a user who may write there, or unset it");
     listing(
         codes::DEAD_LETTERS_UNCHECKED,
         "dead letters have no user, so they wait unless anonymous clients may write them",

@@ -4,7 +4,7 @@ use crate::replicas::reconcile::Reconciler;
 use crate::replicas::reconcile::throttles::{CopyRate, RateOrigin};
 use purlin_admin_api::findings::{self as codes, listing};
 use purlin_admin_api::health::Finding;
-use purlin_base::types::{PartitionId, NodeId};
+use purlin_base::types::{NodeId, PartitionId};
 use purlin_metadata::state::Partition;
 use purlin_settings::broker::FOLLOWER_REPLICATION_THROTTLED_RATE as RATE;
 use purlin_settings::topic::MOVE_THROTTLES;

@@ -76,7 +76,8 @@ impl Peer {
         match self.relay {
             None => (self.consecutive_pongs >= STEADY_PINGS).then_some(0),
             Some(Relay { is_confirmed, silent_ticks, length, .. }) => {
-                (is_confirmed && silent_ticks < SUSPECT_PINGS && length < RELAYS_MAX).then_some(length)
+                (is_confirmed && silent_ticks < SUSPECT_PINGS && length < RELAYS_MAX)
+                    .then_some(length)
             }
         }
     }
@@ -84,7 +85,8 @@ impl Peer {
     fn note(&mut self, pong: &Pong) {
         self.unreachable_ticks = 0;
         self.relayed.clone_from(&pong.relayed);
-        self.unreachable_reports = if pong.reaches_sender { 0 } else { self.unreachable_reports.saturating_add(1) };
+        self.unreachable_reports =
+            if pong.reaches_sender { 0 } else { self.unreachable_reports.saturating_add(1) };
     }
 }
 
@@ -120,7 +122,8 @@ impl Routes {
         for (node, peer) in &mut self.peers {
             peer.relay.take_if(|relay| {
                 relay.silent_ticks += 1;
-                let has_failed = relay.silent_ticks >= RELAY_TRIAL_PINGS || broken.contains(&relay.via);
+                let has_failed =
+                    relay.silent_ticks >= RELAY_TRIAL_PINGS || broken.contains(&relay.via);
                 has_failed || peer.consecutive_pongs >= RETURN_PINGS
             });
             if peer.relay.is_some() || peer.silent_ticks >= BROKEN_PINGS {
@@ -163,7 +166,8 @@ impl Routes {
                     if peer.silent_ticks >= BROKEN_PINGS
                         && relay.is_none_or(|current| length < current.length) =>
                 {
-                    *relay = Some(Relay { via: from, length, silent_ticks: 0, is_confirmed: false });
+                    *relay =
+                        Some(Relay { via: from, length, silent_ticks: 0, is_confirmed: false });
                 }
                 _ => {}
             }

@@ -1,10 +1,10 @@
 //! Audits the partitions that this node leads, pass after pass, at the configured rate.
 
-use super::compare::Pace;
 use super::Auditor;
-use purlin_base::types::PartitionId;
+use super::compare::Pace;
 use purlin_base::env::shutdown::Shutdown;
 use purlin_base::env::{pulse, rng};
+use purlin_base::types::PartitionId;
 use purlin_settings::broker::{AUDIT_BYTES_PER_SECOND, AUDIT_INTERVAL_MS};
 use purlin_settings::{ClusterWide, Key};
 use std::sync::Arc;

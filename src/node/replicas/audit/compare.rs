@@ -9,7 +9,7 @@ use purlin_admin_api::audit::{Outcome, Status};
 use purlin_base::ordered::SortDyn as _;
 use purlin_base::types::{NodeId, Offset};
 use purlin_metadata::state::Partition;
-use purlin_replication::partition::inspect::{Obstacle, Position};
+use purlin_replication::partition::inspect::{AuditReadError, Position};
 use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
@@ -94,7 +94,9 @@ pub(super) async fn run(
     pacer: Pacer<'_>,
 ) -> Outcome {
     let own = auditor.reconciler.node;
-    let is_voter = |node: &&NodeId| partition_state.isr.contains(node) || !partition_state.adding.contains(node);
+    let is_voter = |node: &&NodeId| {
+        partition_state.isr.contains(node) || !partition_state.adding.contains(node)
+    };
     let voters: Vec<NodeId> = partition_state.replicas.iter().filter(is_voter).copied().collect();
     if voters.len() < 2 {
         return Outcome { compared: voters, ..Outcome::bare(Status::Unreplicated, None) };
@@ -284,9 +286,11 @@ impl Audit<'_> {
             for (node, result) in results {
                 match result {
                     Ok(response) => responses.push((node, response)),
-                    Err(Obstacle::Overtaken(start)) => return Err(RangeFailure::Overtaken(start)),
-                    Err(Obstacle::Busy(_)) if Instant::now() < deadline => {}
-                    Err(Obstacle::Busy(reason) | Obstacle::Unavailable(reason)) => {
+                    Err(AuditReadError::Overtaken(start)) => {
+                        return Err(RangeFailure::Overtaken(start));
+                    }
+                    Err(AuditReadError::Busy(_)) if Instant::now() < deadline => {}
+                    Err(AuditReadError::Busy(reason) | AuditReadError::Unavailable(reason)) => {
                         self.omissions.push(format!("node {node} {reason}"));
                         self.nodes.retain(|other| *other != node);
                         if node == self.auditor.reconciler.node || self.nodes.len() < 2 {
@@ -339,7 +343,8 @@ impl Audit<'_> {
                 (Status::Diverged, nodes, Some(difference))
             }
             Some(TallyResult::NoMajority(range)) => {
-                let difference = format!("replicas differ within {}, without a majority", within(range));
+                let difference =
+                    format!("replicas differ within {}, without a majority", within(range));
                 (Status::Disputed, BTreeSet::new(), Some(difference))
             }
         };

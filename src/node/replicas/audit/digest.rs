@@ -8,7 +8,7 @@ use aws_lc_rs::digest::{Context, SHA256, digest};
 use purlin_base::ordered::CollectTree as _;
 use purlin_base::protocol::records::{BatchHeader, BatchIter, RawRecords, unpack_records};
 use purlin_base::types::{Offset, ProducerId};
-use purlin_replication::partition::inspect::{Chunk, Obstacle};
+use purlin_replication::partition::inspect::{AuditReadError, Chunk};
 use purlin_storage::is_filler;
 use purlin_storage::limits::COMPACT_BATCH_BYTES_MAX;
 use serde::{Deserialize, Serialize};
@@ -20,7 +20,7 @@ use std::ops::Range;
 const RECORD_COST_BYTES: u64 = 1024;
 
 /// Reads batches from an offset on, up to about so many bytes.
-pub(super) type Read<'a> = &'a dyn Fn(Offset, usize) -> Result<Chunk, Obstacle>;
+pub(super) type Read<'a> = &'a dyn Fn(Offset, usize) -> Result<Chunk, AuditReadError>;
 
 /// The contents of a log from a given offset up to `next`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -51,7 +51,10 @@ fn batches(chunk: &Chunk) -> impl Iterator<Item = (BatchHeader, &[u8], bool)> {
 
 /// Hashes about [`STEP_BYTES`] of batches that compaction has not touched, and returns the digest
 /// and the bytes hashed. Equal logs stop at the same offset, wherever their segments end.
-pub(super) fn of_batches(read: Read<'_>, range: Range<Offset>) -> Result<(Digest, u64), Obstacle> {
+pub(super) fn of_batches(
+    read: Read<'_>,
+    range: Range<Offset>,
+) -> Result<(Digest, u64), AuditReadError> {
     let mut hash = Context::new(&SHA256);
     let mut next = range.start;
     let mut bytes = 0;
@@ -79,7 +82,7 @@ pub(super) fn of_batches(read: Read<'_>, range: Range<Offset>) -> Result<(Digest
 pub(super) fn shows_compaction(
     read: Read<'_>,
     range: Range<Offset>,
-) -> Result<(bool, u64), Obstacle> {
+) -> Result<(bool, u64), AuditReadError> {
     let mut next = range.start;
     let mut bytes = 0;
     let mut has_gap = false;
@@ -89,7 +92,8 @@ pub(super) fn shows_compaction(
         bytes += chunk.batches.len() as u64;
         has_gap = chunk.batches.is_empty();
         for (header, batch, _) in batches(&chunk) {
-            let has_removed_records = header.record_count <= header.last_offset_delta && !is_filler(&header);
+            let has_removed_records =
+                header.record_count <= header.last_offset_delta && !is_filler(&header);
             has_gap = header.base_offset > next || has_removed_records;
             has_keyless =
                 unpack_records(batch, COMPACT_BATCH_BYTES_MAX).is_ok_and(|(records, count)| {
@@ -135,7 +139,7 @@ impl KeyScan {
     }
 
     /// Does about [`STEP_BYTES`] of work. Returns the bytes that it read, and their cost.
-    pub(super) fn step(&mut self, read: Read<'_>) -> Result<(u64, u64), Obstacle> {
+    pub(super) fn step(&mut self, read: Read<'_>) -> Result<(u64, u64), AuditReadError> {
         let mut bytes = 0;
         let mut cost = 0;
         while let Some(pass_from) = self.pass_from
@@ -230,7 +234,7 @@ mod tests {
     }
 
     /// Reads `count` batches at a time.
-    fn chunk(log: &[Write], from: Offset, count: usize) -> Result<Chunk, Obstacle> {
+    fn chunk(log: &[Write], from: Offset, count: usize) -> Result<Chunk, AuditReadError> {
         let mut batches = Vec::new();
         let mut aborted = Vec::new();
         for write in log.iter().filter(|write| write.offset >= from.0).take(count) {

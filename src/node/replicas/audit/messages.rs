@@ -3,7 +3,7 @@
 use super::digest::Digest;
 use crate::limits::audit::CALL_MS;
 use purlin_base::types::{LeaderEpoch, Offset, PartitionIndex, TopicId};
-use purlin_replication::partition::inspect::{Obstacle, Position};
+use purlin_replication::partition::inspect::{AuditReadError, Position};
 use purlin_rpc::{Message, Reply, Service};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
@@ -97,4 +97,4 @@ pub(super) enum Response {
     },
 }
 
-pub(super) type CallResult = Result<Response, Obstacle>;
+pub(super) type CallResult = Result<Response, AuditReadError>;

@@ -30,7 +30,7 @@ use purlin_base::env::spawn;
 use purlin_base::env::sync::{Mutex, MutexGuard};
 use purlin_base::types::{NodeId, PartitionId, TopicPartition};
 use purlin_broker::handles::Handles;
-use purlin_replication::partition::inspect::Obstacle;
+use purlin_replication::partition::inspect::AuditReadError;
 use purlin_rpc::{Declined, Payload, Request};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -40,8 +40,6 @@ use tracing::Instrument as _;
 
 /// Milliseconds for which health names a replica that was outvoted.
 const OUTVOTED_NOTICE_MS: i64 = 24 * 3_600_000;
-
-
 
 /// This node's part in audits, as a leader and as a replica.
 #[derive(Debug)]
@@ -104,14 +102,17 @@ impl Auditor {
         let mut current = Vec::new();
         self.lock_issues().retain(|id, issue| {
             let Some(topic) = image.topic_by_id(id.topic_id) else { return false };
-            let replicas = topic.partition(id.partition).map_or(&[][..], |partition_state| &partition_state.replicas);
+            let replicas = topic
+                .partition(id.partition)
+                .map_or(&[][..], |partition_state| &partition_state.replicas);
             let applies = replicas.contains(&self.reconciler.node)
                 && match issue {
                     ReplicaIssue::Disputed => replicas.len() > 1,
                     ReplicaIssue::Outvoted { at_ms } => now_ms - *at_ms < OUTVOTED_NOTICE_MS,
                 };
-            current
-                .extend(applies.then(|| (TopicPartition::new(topic.name.clone(), id.partition), *issue)));
+            current.extend(
+                applies.then(|| (TopicPartition::new(topic.name.clone(), id.partition), *issue)),
+            );
             applies
         });
         current
@@ -134,7 +135,8 @@ impl Auditor {
             let topic = image.topic_by_id(topic)?;
             let partition_state = topic.partition(partition)?.clone();
             let name = TopicPartition::new(topic.name.clone(), partition);
-            (partition_state.leader == Some(self.reconciler.node)).then_some((name, partition_state))
+            (partition_state.leader == Some(self.reconciler.node))
+                .then_some((name, partition_state))
         };
         let (name, partition_state) = current_leadership()?;
         let number = self.last_number.fetch_add(1, Ordering::Relaxed);
@@ -163,7 +165,8 @@ impl Auditor {
 
     async fn call(self: &Arc<Self>, node: NodeId, id: AuditId, call: Call) -> CallResult {
         let deadline = Duration::from_millis(CALL_MS);
-        let no_response = |cause: String| Obstacle::Unavailable(format!("does not respond ({cause})"));
+        let no_response =
+            |cause: String| AuditReadError::Unavailable(format!("does not respond ({cause})"));
         if node == self.reconciler.node {
             let result = tokio::time::timeout(deadline, self.call_here(id, call)).await;
             return result.map_err(|error| no_response(error.to_string()))?;
@@ -177,6 +180,6 @@ impl Auditor {
         let this = Arc::clone(self);
         let step = spawn::blocking("audit step", move || this.respond(id, call));
         let result = spawn::run_on(self.host.peers.data(), "audit step", step).await.flatten();
-        result.unwrap_or_else(|| Err(Obstacle::Unavailable("is stopping".to_owned())))
+        result.unwrap_or_else(|| Err(AuditReadError::Unavailable("is stopping".to_owned())))
     }
 }

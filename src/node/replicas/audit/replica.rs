@@ -4,12 +4,13 @@ use super::messages::{AuditId, Call, CallResult, Conclusion, Method, Response, S
 use super::{Auditor, ReplicaIssue, digest};
 use purlin_base::types::Offset;
 use purlin_replication::partition::Partition;
-use purlin_replication::partition::inspect::Obstacle;
+use purlin_replication::partition::inspect::AuditReadError;
 
 impl Auditor {
     pub(super) fn respond(&self, id: AuditId, call: Call) -> CallResult {
         let partition = self.reconciler.table.by_id(id.topic, id.partition);
-        let partition = partition.ok_or_else(|| Obstacle::Unavailable("has no replica".into()));
+        let partition =
+            partition.ok_or_else(|| AuditReadError::Unavailable("has no replica".into()));
         match call {
             Call::Open => {
                 // The session is opened first, so that the position covers everything that the
@@ -33,7 +34,7 @@ impl Auditor {
         self.sessions.renew(id)?;
         let position = partition.audit(id.leader_epoch).position()?;
         if position.high_watermark < committed {
-            return Err(Obstacle::Busy("has not committed its latest records".to_owned()));
+            return Err(AuditReadError::Busy("has not committed its latest records".to_owned()));
         }
         let read = |from, bytes_max| partition.audit(id.leader_epoch).read(from, upto, bytes_max);
         let (digest, bytes, cost) = match method {
@@ -85,7 +86,7 @@ impl Auditor {
         partition: &Partition,
         id: AuditId,
         conclusion: Conclusion,
-    ) -> Result<(), Obstacle> {
+    ) -> Result<(), AuditReadError> {
         let partition_id = id.partition_id();
         match conclusion {
             Conclusion::Unknown => {}
@@ -95,7 +96,9 @@ impl Auditor {
                     issues.remove(&partition_id);
                 }
             }
-            Conclusion::Disputed => drop(self.lock_issues().insert(partition_id, ReplicaIssue::Disputed)),
+            Conclusion::Disputed => {
+                drop(self.lock_issues().insert(partition_id, ReplicaIssue::Disputed))
+            }
             Conclusion::Outvoted => {
                 // The leader epoch is checked, because under another leader the majority may be
                 // gone.

@@ -1,8 +1,8 @@
 //! Serves `purlin cluster verify`. An audit runs as a task for as long as the command polls it.
 
 use super::super::losses;
-use super::compare::{Pace, Pacer};
 use super::Auditor;
+use super::compare::{Pace, Pacer};
 use crate::limits::audit::{POLL_MS, REQUESTS_MAX};
 use purlin_admin_api::audit::{Outcome, Reply, Request, Target, TierCheck};
 use purlin_base::env::spawn;
@@ -51,8 +51,12 @@ impl Auditor {
             Request::Verify { topic, partition, token, bytes_per_second, tier } => {
                 let Some(topic) = image.topic_by_name(&topic) else { return Reply::NotLeader };
                 let pace = bytes_per_second.map_or(Pace::Unlimited, Pace::Limited);
-                self.poll((PartitionId::new(topic.id, PartitionIndex(partition)), token), pace, (tiering, tier))
-                    .await
+                self.poll(
+                    (PartitionId::new(topic.id, PartitionIndex(partition)), token),
+                    pace,
+                    (tiering, tier),
+                )
+                .await
             }
         }
     }

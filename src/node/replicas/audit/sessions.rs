@@ -4,15 +4,14 @@
 //! Invariant: between a successful [`Sessions::open`] and the end of the session, no round of
 //! compaction runs on that partition. While the cleaner waits, the audit ignores its rate.
 
-
 use super::digest::KeyScan;
 use super::messages::AuditId;
 use crate::limits::audit::{KEY_BYTES, KEYS_MIN, PAUSE_MS_MAX, SESSION_MS, SESSIONS_MAX};
 use purlin_base::env::clock::Clock;
 use purlin_base::env::rate::Limiter;
 use purlin_base::env::sync::{Mutex, MutexGuard};
-use purlin_base::types::{PartitionId, Offset};
-use purlin_replication::partition::inspect::Obstacle;
+use purlin_base::types::{Offset, PartitionId};
+use purlin_replication::partition::inspect::AuditReadError;
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
@@ -66,9 +65,10 @@ impl AuditId {
 }
 
 impl State {
-    fn renew(&mut self, id: AuditId, now_ms: i64) -> Result<&mut Session, Obstacle> {
+    fn renew(&mut self, id: AuditId, now_ms: i64) -> Result<&mut Session, AuditReadError> {
         let session = self.open.get_mut(&id.partition_id()).filter(|session| session.id == id);
-        let session = session.ok_or_else(|| Obstacle::Unavailable("has left the audit".into()))?;
+        let session =
+            session.ok_or_else(|| AuditReadError::Unavailable("has left the audit".into()))?;
         session.expires_at_ms = now_ms + SESSION_MS;
         Ok(session)
     }
@@ -125,8 +125,8 @@ impl Sessions {
 
     /// Begins or renews a session. While a round of compaction runs, the session exists already, so
     /// that no other round follows.
-    pub(super) fn open(&self, id: AuditId) -> Result<(), Obstacle> {
-        let busy = |why: &str| Err(Obstacle::Busy(why.to_owned()));
+    pub(super) fn open(&self, id: AuditId) -> Result<(), AuditReadError> {
+        let busy = |why: &str| Err(AuditReadError::Busy(why.to_owned()));
         let rank = |id: AuditId| (id.leader_epoch, id.is_requested);
         let mut state = self.state();
         match state.open.get(&id.partition_id()).map(|session| session.id) {
@@ -164,7 +164,7 @@ impl Sessions {
     }
 
     /// Extends a session, or fails if it has ended.
-    pub(super) fn renew(&self, id: AuditId) -> Result<(), Obstacle> {
+    pub(super) fn renew(&self, id: AuditId) -> Result<(), AuditReadError> {
         self.state().renew(id, self.clock.monotonic_ms()).map(drop)
     }
 
@@ -174,7 +174,7 @@ impl Sessions {
         id: AuditId,
         number: u32,
         range: Range<Offset>,
-    ) -> Result<KeyScan, Obstacle> {
+    ) -> Result<KeyScan, AuditReadError> {
         let mut state = self.state();
         let taken: usize = state.open.values().map(|session| session.keys_max).sum();
         let session = state.renew(id, self.clock.monotonic_ms())?;
@@ -229,7 +229,7 @@ mod tests {
         let clock = ManualClock::default();
         let sessions = Sessions::new(Arc::new(clock.clone()), 0);
         let round = sessions.begin_compaction(ID.partition_id(), COMPACTION_PAUSE_MS_MAX);
-        assert!(matches!(sessions.open(ID), Err(Obstacle::Busy(_))));
+        assert!(matches!(sessions.open(ID), Err(AuditReadError::Busy(_))));
         drop(round);
         assert!(
             sessions.begin_compaction(ID.partition_id(), COMPACTION_PAUSE_MS_MAX).is_none(),

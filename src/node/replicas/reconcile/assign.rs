@@ -4,7 +4,7 @@ use super::throttles::Throttles;
 use super::{Fetchers, Reconciler};
 use purlin_base::ordered::CollectTree as _;
 use purlin_base::protocol::records::TimestampKind;
-use purlin_base::types::{PartitionId, BrokerEpoch, NodeId, PartitionIndex};
+use purlin_base::types::{BrokerEpoch, NodeId, PartitionId, PartitionIndex};
 use purlin_metadata::state::configs::{ConfigResource, TopicConfig};
 use purlin_metadata::state::{LeaderRecoveryState, Topic, TopicChange};
 use purlin_metadata::{Delta, Image};
@@ -18,7 +18,8 @@ use std::sync::Arc;
 impl<F: Fetchers> Reconciler<F> {
     pub(super) fn configure_changed(&self, image: &Image, delta: &Delta) {
         // Another broker's defaults apply here too, if they retain more data.
-        let everywhere = delta.configs.iter().any(|resource| !matches!(resource, ConfigResource::Topic(_)));
+        let everywhere =
+            delta.configs.iter().any(|resource| !matches!(resource, ConfigResource::Topic(_)));
         let changed = |topic: &&Topic| {
             everywhere || delta.configs.contains(&ConfigResource::Topic(topic.name.clone()))
         };
@@ -92,17 +93,20 @@ impl<F: Fetchers> Reconciler<F> {
     pub(super) fn assign(&self, image: &Image, topic: &Topic, partition: &Arc<Partition>) {
         let index = partition.topic_partition().partition;
         let Some(partition_state) = topic.partition(index) else { return };
-        if partition_state.leader == Some(self.node) && partition_state.leader_epoch > partition.leader_epoch() {
+        if partition_state.leader == Some(self.node)
+            && partition_state.leader_epoch > partition.leader_epoch()
+        {
             self.controller_requests.counts.leaderships.add_one();
             if partition_state.recovery == LeaderRecoveryState::Recovering {
                 purlin_base::metrics::elected_uncleanly();
             }
         }
-        let registration =
-            |id: &NodeId| image.broker(*id).filter(|broker| !broker.fenced).map(|broker| broker.epoch);
+        let registration = |id: &NodeId| {
+            image.broker(*id).filter(|broker| !broker.fenced).map(|broker| broker.epoch)
+        };
         partition.history().set_bounds(topic.bounds(index));
         if let Some(link) = image.state().mirrors().link(topic.id) {
-            partition.history().follow_mirror(link.writers(), link.fork(index));
+            partition.history().apply_upstream_state(link.writers(), link.fork(index));
         }
         let is_replicated = partition_state.replicas.len() > 1;
         let was_absent =
@@ -115,7 +119,11 @@ impl<F: Fetchers> Reconciler<F> {
                 leader: partition_state.leader.unwrap_or(NodeId::NONE),
                 leader_epoch: partition_state.leader_epoch,
                 partition_epoch: partition_state.partition_epoch,
-                replicas: partition_state.replicas.iter().map(|id| (*id, registration(id))).collect(),
+                replicas: partition_state
+                    .replicas
+                    .iter()
+                    .map(|id| (*id, registration(id)))
+                    .collect(),
                 isr: partition_state.isr.iter().copied().collect_tree(),
                 elr: partition_state.elr.iter().copied().collect_tree(),
             },
@@ -125,7 +133,11 @@ impl<F: Fetchers> Reconciler<F> {
         partition.integrity().distrust_epochs_after(partition_state.leader_epoch);
         let electing = partition_state.leader.is_none() && partition_state.replicas.len() > 1;
         let in_sync = partition_state.isr.contains(&self.node);
-        self.controller_requests.evidence.assigned(PartitionId::new(topic.id, index), in_sync, electing);
+        self.controller_requests.evidence.assigned(
+            PartitionId::new(topic.id, index),
+            in_sync,
+            electing,
+        );
         if partition_state.offline.contains(&self.node) {
             // The loss is reported again, because a retried failure report can overtake the report
             // that the replica works again.
@@ -134,7 +146,12 @@ impl<F: Fetchers> Reconciler<F> {
         let leader = partition_state.leader.filter(|leader| *leader != self.node);
         match leader.and_then(|leader| image.broker(leader)) {
             Some(leader) => {
-                self.fetchers.assign(partition, leader.id, &leader.rpc, partition_state.leader_epoch);
+                self.fetchers.assign(
+                    partition,
+                    leader.id,
+                    &leader.rpc,
+                    partition_state.leader_epoch,
+                );
             }
             None => self.fetchers.remove(topic.id, index),
         }
@@ -159,7 +176,8 @@ impl<F: Fetchers> Reconciler<F> {
 
     fn review_departures(&self, image: &Image, topic: &Topic, partition: &Partition) {
         let index = partition.topic_partition().partition;
-        let is_in_minority = self.departures.lock().review(image.state(), self.node, topic, index);
+        let is_in_minority =
+            self.departures.lock().observe_partition(image.state(), self.node, topic, index);
         partition.handover().set_in_minority(is_in_minority);
     }
 
@@ -183,8 +201,8 @@ impl<F: Fetchers> Reconciler<F> {
 
     pub(super) fn log_config(&self, image: &Image, values: &TopicConfig) -> LogConfig {
         let statics = self.statics();
-        let producer_expiration_ms =
-            image.in_force(None, self.node, &statics, |layers| PRODUCER_ID_EXPIRATION_MS.get(layers));
+        let producer_expiration_ms = image
+            .in_force(None, self.node, &statics, |layers| PRODUCER_ID_EXPIRATION_MS.get(layers));
         // The settings' definitions keep these values above zero.
         let size = |value: i32| u32::try_from(value).unwrap_or(0);
         LogConfig {

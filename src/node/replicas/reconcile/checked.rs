@@ -75,7 +75,11 @@ mod tests {
 
     #[test]
     fn the_format_is_stable_and_every_flip_or_truncation_is_detected() {
-        let row = CheckpointRow { flushed: Some(Offset(5)), incomplete: true, ..CheckpointRow::default() };
+        let row = CheckpointRow {
+            flushed: Some(Offset(5)),
+            incomplete: true,
+            ..CheckpointRow::default()
+        };
         let rows = BTreeMap::from([(TopicPartition::parse("t-1").expect("valid"), row)]);
         let checked = ReplicaCheckpoint { broker_epoch: BrokerEpoch(7), rows };
         let bytes = encode(&checked);

@@ -1,10 +1,10 @@
 //! Writes the node's offset checkpoints.
 
-use super::checked::{ReplicaCheckpoint, CheckpointRow};
+use super::checked::{CheckpointRow, ReplicaCheckpoint};
 use super::{Fetchers, Reconciler};
 use purlin_base::env::sync::Mutex;
 use purlin_base::ordered::CollectTree as _;
-use purlin_base::types::{PartitionId, BrokerEpoch, ClusterId, Offset, TopicPartition};
+use purlin_base::types::{BrokerEpoch, ClusterId, Offset, PartitionId, TopicPartition};
 use purlin_metadata::Image;
 use purlin_replication::partition::{Checkpoint, Partition};
 use purlin_storage::checkpoint::{self, COMPACTED, HIGH_WATERMARK, LOG_START, RECOVERY_POINT};
@@ -46,7 +46,11 @@ impl<F: Fetchers> Reconciler<F> {
         }
     }
 
-    pub(super) fn checkpoint_row(&self, partition: &Partition, checkpoint: &Checkpoint) -> CheckpointRow {
+    pub(super) fn checkpoint_row(
+        &self,
+        partition: &Partition,
+        checkpoint: &Checkpoint,
+    ) -> CheckpointRow {
         let name = partition.topic_partition();
         let topic_id = partition.topic_id();
         CheckpointRow {
@@ -55,7 +59,10 @@ impl<F: Fetchers> Reconciler<F> {
             high_watermark: Some(checkpoint.high_watermark),
             log_start: Some(checkpoint.log_start),
             compacted: Some(checkpoint.compacted).filter(|offset| *offset > Offset::ZERO),
-            incomplete: self.controller_requests.evidence.is_incomplete(PartitionId::new(topic_id, name.partition)),
+            incomplete: self
+                .controller_requests
+                .evidence
+                .is_incomplete(PartitionId::new(topic_id, name.partition)),
         }
     }
 
@@ -97,9 +104,9 @@ impl<F: Fetchers> Reconciler<F> {
         }
         let is_written = !self.checkpoints.is_suspended();
         match self.save_checkpoints(&offsets) {
-            Ok(()) if is_written => {
-                capped.iter().for_each(|(partition, at)| partition.checkpoints().checkpointed_at(*at))
-            }
+            Ok(()) if is_written => capped
+                .iter()
+                .for_each(|(partition, at)| partition.checkpoints().checkpointed_at(*at)),
             Ok(()) => {}
             Err(error) => {
                 purlin_base::warn!(%error, "checkpoints not written; recovery takes longer")
@@ -115,15 +122,19 @@ impl<F: Fetchers> Reconciler<F> {
         if self.checkpoints.is_suspended() {
             return Ok(());
         }
-        let mut all_rows: BTreeMap<_, _> =
-            self.failed().values().map(|unopened| (unopened.name.clone(), unopened.checkpoint_row)).collect_tree();
+        let mut all_rows: BTreeMap<_, _> = self
+            .failed()
+            .values()
+            .map(|unopened| (unopened.name.clone(), unopened.checkpoint_row))
+            .collect_tree();
         for partition in self.table.all() {
             let name = partition.topic_partition();
             let Some(offsets) = offsets.get(name) else { continue };
             all_rows.insert(name.clone(), self.checkpoint_row(&partition, offsets));
         }
         if let Some((_, broker_epoch)) = self.checkpoints.run() {
-            ReplicaCheckpoint { broker_epoch, rows: all_rows.clone() }.write(&*self.disk, &self.logs_dir)?;
+            ReplicaCheckpoint { broker_epoch, rows: all_rows.clone() }
+                .write(&*self.disk, &self.logs_dir)?;
         }
         let write = |file: &str, column: fn(&CheckpointRow) -> Option<Offset>| {
             let rows = all_rows.iter().filter_map(|(name, row)| Some((name.clone(), column(row)?)));

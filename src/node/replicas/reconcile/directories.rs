@@ -2,7 +2,7 @@
 
 use super::{Fetchers, Reconciler};
 use crate::data_dir::rename_aside;
-use purlin_base::env::chores::Chores;
+use purlin_base::env::chores::BackgroundQueue;
 use purlin_base::env::disk::{Disk, OpenMode};
 use purlin_base::env::sync::Mutex;
 use purlin_base::types::mutant::Mutant;
@@ -28,7 +28,7 @@ const STRAY: &str = "stray";
 pub(crate) struct Removal {
     /// Removes directories in the background, so that later metadata changes need not wait. The
     /// next start removes what is left.
-    chores: Arc<Chores<PathBuf>>,
+    chores: Arc<BackgroundQueue<PathBuf>>,
     /// Whether [`Reconciler::remove_moved`] may find something.
     is_due: AtomicBool,
     /// The stray directories that `remove_moved` last found and kept.
@@ -36,7 +36,8 @@ pub(crate) struct Removal {
 }
 
 pub(crate) fn removal(disk: Arc<dyn Disk>) -> Removal {
-    let chores = Chores::new("remove partitions", move |dir: PathBuf| remove(&*disk, &dir));
+    let chores =
+        BackgroundQueue::new("remove partitions", move |dir: PathBuf| remove(&*disk, &dir));
     Removal { chores, is_due: AtomicBool::new(true), strays: Mutex::default() }
 }
 
@@ -80,7 +81,8 @@ fn is_deleted(image: &Image, id: TopicId) -> bool {
 fn disposition(image: &Image, name: &TopicPartition, id: TopicId, is_old: bool) -> Disposition {
     let state = image.state();
     let topic = state.topic_by_id(id).filter(|topic| topic.name == name.topic);
-    let Some((topic, partition)) = topic.and_then(|topic| Some((topic, topic.partition(name.partition)?)))
+    let Some((topic, partition)) =
+        topic.and_then(|topic| Some((topic, topic.partition(name.partition)?)))
     else {
         return if is_deleted(image, id) { Disposition::Deleted } else { Disposition::Stray };
     };
@@ -271,14 +273,17 @@ impl<F: Fetchers> Reconciler<F> {
             let dir = self.logs_dir.join(&entry.name);
             if dir.extension().is_some_and(|suffix| suffix == STRAY) {
                 match self.owner_of(&entry.name) {
-                    id if is_deleted(image, id) => to_remove.extend(self.mark_for_removal(&dir, id)),
+                    id if is_deleted(image, id) => {
+                        to_remove.extend(self.mark_for_removal(&dir, id))
+                    }
                     _ => strays.push(dir),
                 }
             } else if let Some((id, disposition)) = self.unassigned(image, &entry.name) {
                 match disposition {
                     Disposition::Deleted | Disposition::Redundant => {
                         moved.extend(
-                            TopicPartition::parse(&entry.name).map(|name| PartitionId::new(id, name.partition)),
+                            TopicPartition::parse(&entry.name)
+                                .map(|name| PartitionId::new(id, name.partition)),
                         );
                         to_remove.extend(self.mark_for_removal(&dir, id));
                     }
@@ -300,8 +305,9 @@ impl<F: Fetchers> Reconciler<F> {
             self.sync_logs_dir();
             // The flushed offsets are dropped first, or a replica without its directory would look
             // lost.
-            let is_kept =
-                |topic, index| !moved.contains(&PartitionId::new(topic, index)) && !is_deleted(image, topic);
+            let is_kept = |topic, index| {
+                !moved.contains(&PartitionId::new(topic, index)) && !is_deleted(image, topic)
+            };
             if let Err(error) = self.shared.sync_durable_offsets(is_kept) {
                 purlin_base::warn!(%error, "cannot drop the flushed offsets of removed replicas");
             }

@@ -38,14 +38,14 @@ use open::{OpenTime, UnopenedPartition};
 use purlin_base::env::disk::Disk;
 use purlin_base::env::sync::{Mutex, MutexGuard};
 use purlin_base::ordered::CollectTree as _;
-use purlin_base::types::{PartitionId, IncarnationId, PartitionIndex, TopicId};
+use purlin_base::types::{IncarnationId, PartitionId, PartitionIndex, TopicId};
 use purlin_broker::handles::Core;
 use purlin_metadata::state::recovery::Departures;
 use purlin_metadata::state::{Topic, TopicChange};
 use purlin_metadata::{Delta, Image};
 use purlin_replication::partition::fetcher::Manager;
 use purlin_replication::partition::{Notices, Partition};
-use purlin_storage::Shared;
+use purlin_storage::SharedResources;
 use purlin_storage::flush::Flusher;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Deref;
@@ -61,7 +61,7 @@ pub(crate) struct Reconciler<F = Manager> {
     pub(crate) logs_dir: PathBuf,
     pub(crate) disk: Arc<dyn Disk>,
     pub(crate) flusher: Flusher,
-    pub(crate) shared: Arc<Shared>,
+    pub(crate) shared: Arc<SharedResources>,
     pub(crate) notices: Arc<dyn Notices>,
     /// Removes the directories of deleted partitions.
     pub(crate) removal: directories::Removal,
@@ -176,7 +176,9 @@ impl<F: Fetchers> Reconciler<F> {
         for (topic_id, change) in &delta.topics {
             if matches!(change, TopicChange::Deleted(_)) {
                 let held = self.table.indexes_of(*topic_id);
-                to_remove.extend(held.into_iter().filter_map(|index| self.remove_from_table(*topic_id, index)));
+                to_remove.extend(
+                    held.into_iter().filter_map(|index| self.remove_from_table(*topic_id, index)),
+                );
                 self.failed().retain(|id, _| id.topic_id != *topic_id);
                 self.controller_requests.forget(*topic_id);
             }
@@ -186,7 +188,8 @@ impl<F: Fetchers> Reconciler<F> {
             let Some(topic) = image.topic_by_id(*topic_id) else { continue };
             if let TopicChange::Changed(changed) = change {
                 let left = changed.iter().filter(|index| !self.has_local_replica(topic, **index));
-                to_remove.extend(left.filter_map(|index| self.remove_from_table(*topic_id, *index)));
+                to_remove
+                    .extend(left.filter_map(|index| self.remove_from_table(*topic_id, *index)));
             }
             let missing = |index: &PartitionIndex| self.table.by_id(*topic_id, *index).is_none();
             let affected_partitions = self.affected_partitions(topic, change).into_iter();
@@ -194,7 +197,9 @@ impl<F: Fetchers> Reconciler<F> {
         }
         let removed: BTreeSet<_> = to_remove
             .iter()
-            .map(|partition| PartitionId::new(partition.topic_id(), partition.topic_partition().partition))
+            .map(|partition| {
+                PartitionId::new(partition.topic_id(), partition.topic_partition().partition)
+            })
             .collect_tree();
         // The directories are renamed before a new topic can take one of their names.
         let to_remove: Vec<PathBuf> =
@@ -232,7 +237,11 @@ impl<F: Fetchers> Reconciler<F> {
     /// The names of the partitions that [`Self::open_failures`] counts.
     pub(crate) fn unopened(&self) -> Vec<String> {
         let failed = self.failed();
-        failed.values().filter(|unopened| unopened.has_failed).map(|unopened| unopened.name.to_string()).collect()
+        failed
+            .values()
+            .filter(|unopened| unopened.has_failed)
+            .map(|unopened| unopened.name.to_string())
+            .collect()
     }
 
     /// How many partitions did not open.
@@ -250,7 +259,10 @@ impl<F: Fetchers> Reconciler<F> {
     }
 
     /// The partitions of a topic that have a replica here.
-    fn local_partitions<'a>(&self, topic: &'a Topic) -> impl Iterator<Item = PartitionIndex> + use<'a, F> {
+    fn local_partitions<'a>(
+        &self,
+        topic: &'a Topic,
+    ) -> impl Iterator<Item = PartitionIndex> + use<'a, F> {
         let node = self.node;
         topic
             .partitions()
@@ -265,15 +277,21 @@ impl<F: Fetchers> Reconciler<F> {
     /// The partitions with a replica here that a change of their topic concerns.
     fn affected_partitions(&self, topic: &Topic, change: &TopicChange) -> Vec<PartitionIndex> {
         match change {
-            TopicChange::Changed(changed) => {
-                changed.iter().copied().filter(|index| self.has_local_replica(topic, *index)).collect()
-            }
+            TopicChange::Changed(changed) => changed
+                .iter()
+                .copied()
+                .filter(|index| self.has_local_replica(topic, *index))
+                .collect(),
             _ => self.local_partitions(topic).collect(),
         }
     }
 
     /// Takes a partition out of the table, so that nobody finds it any more.
-    fn remove_from_table(&self, topic_id: TopicId, index: PartitionIndex) -> Option<Arc<Partition>> {
+    fn remove_from_table(
+        &self,
+        topic_id: TopicId,
+        index: PartitionIndex,
+    ) -> Option<Arc<Partition>> {
         let partition = self.table.by_id(topic_id, index)?;
         self.fetchers.remove(topic_id, index);
         self.table.remove(topic_id, index);

@@ -5,7 +5,7 @@ use super::remembered::StoredCheckpoints;
 use super::{Fetchers, Reconciler, watermarks};
 use crate::limits::PARTITION_OPENERS_MAX;
 use purlin_base::env::spawn;
-use purlin_base::types::{PartitionId, Offset, PartitionIndex, TopicPartition};
+use purlin_base::types::{Offset, PartitionId, PartitionIndex, TopicPartition};
 use purlin_metadata::Image;
 use purlin_metadata::state::Topic;
 use purlin_replication::partition::{OpenOptions, Partition};
@@ -117,7 +117,9 @@ impl<F: Fetchers> Reconciler<F> {
             let index = partition.topic_partition().partition;
             match image.topic_by_id(topic_id).filter(|topic| self.has_local_replica(topic, index)) {
                 None => drop(self.remove_from_table(topic_id, index)),
-                Some(topic) if rolled_back || evidence.is_incomplete(PartitionId::new(topic_id, index)) => {
+                Some(topic)
+                    if rolled_back || evidence.is_incomplete(PartitionId::new(topic_id, index)) =>
+                {
                     evidence.forget(PartitionId::new(topic_id, index));
                     self.report_loss(topic, index, open_time);
                 }
@@ -127,12 +129,15 @@ impl<F: Fetchers> Reconciler<F> {
     }
 
     fn assigned<'a>(&self, image: &'a Image) -> Vec<(&'a Topic, PartitionIndex)> {
-        let local_partitions = |topic| self.local_partitions(topic).map(move |index| (topic, index));
+        let local_partitions =
+            |topic| self.local_partitions(topic).map(move |index| (topic, index));
         image.topics().flat_map(local_partitions).collect()
     }
 
     fn restore_watermarks(&self) {
-        for (PartitionId { topic_id, partition: index }, watermark) in watermarks::read(&*self.disk, &self.logs_dir) {
+        for (PartitionId { topic_id, partition: index }, watermark) in
+            watermarks::read(&*self.disk, &self.logs_dir)
+        {
             if let Some(partition) = self.table.by_id(topic_id, index) {
                 partition.checkpoints().restore_watermark(watermark);
             }
@@ -167,7 +172,8 @@ impl<F: Fetchers> Reconciler<F> {
             .map(|(partition_id, unopened)| (*partition_id, unopened.checkpoint_row))
             .collect();
         for (PartitionId { topic_id, partition: index }, checkpoint_row) in failed {
-            let topic = image.topic_by_id(topic_id).filter(|topic| self.has_local_replica(topic, index));
+            let topic =
+                image.topic_by_id(topic_id).filter(|topic| self.has_local_replica(topic, index));
             let Some(topic) = topic else {
                 self.failed().remove(&PartitionId::new(topic_id, index));
                 continue;
@@ -182,7 +188,7 @@ impl<F: Fetchers> Reconciler<F> {
     /// Takes back the disk space that logs have set aside, if it is needed for records.
     pub(crate) fn release_unused(&self) {
         let all = self.table.all();
-        if self.shared.count_unused(
+        if self.shared.report_unused_bytes(
             all.iter()
                 .map(|partition| partition.inspect_log(|log| log.segments().unused_bytes()))
                 .sum(),
@@ -199,7 +205,9 @@ impl<F: Fetchers> Reconciler<F> {
             matches!(self.disk.exists(&self.logs_dir), Ok(true))
                 && matches!(self.disk.exists(&self.logs_dir.join(name.to_string())), Ok(false))
         };
-        let has_peers = || image.partition(name).is_some_and(|partition_state| partition_state.replicas.len() > 1);
+        let has_peers = || {
+            image.partition(name).is_some_and(|partition_state| partition_state.replicas.len() > 1)
+        };
         partition.health().can_reopen()
             || (partition.failure().is_some() && has_peers() && is_gone())
     }
@@ -212,15 +220,25 @@ impl<F: Fetchers> Reconciler<F> {
         let name = stopped.topic_partition();
         let index = name.partition;
         // It may have been deleted while this waited for the lock.
-        let current = self.table.by_id(topic_id, index).filter(|partition| std::ptr::eq(&**partition, stopped));
+        let current = self
+            .table
+            .by_id(topic_id, index)
+            .filter(|partition| std::ptr::eq(&**partition, stopped));
         let checkpoint = current.and_then(|partition| partition.checkpoints().checkpoint());
-        let (Some(topic), Some(checkpoint)) = (image.topic_by_id(topic_id), checkpoint) else { return };
-        if !topic.partition(index).is_some_and(|partition_state| partition_state.offline.contains(&self.node)) {
+        let (Some(topic), Some(checkpoint)) = (image.topic_by_id(topic_id), checkpoint) else {
+            return;
+        };
+        if !topic
+            .partition(index)
+            .is_some_and(|partition_state| partition_state.offline.contains(&self.node))
+        {
             return;
         }
         let checkpoint_row = self.checkpoint_row(stopped, &checkpoint);
-        self.failed()
-            .insert(PartitionId::new(topic_id, index), UnopenedPartition { name: name.clone(), checkpoint_row, has_failed: true });
+        self.failed().insert(
+            PartitionId::new(topic_id, index),
+            UnopenedPartition { name: name.clone(), checkpoint_row, has_failed: true },
+        );
         self.remove_from_table(topic_id, index);
         self.open(image, topic, index, checkpoint_row, OpenTime::Running);
         // It gets its role with the change that brings it back online.
@@ -238,7 +256,11 @@ impl<F: Fetchers> Reconciler<F> {
         // The partition is noted as failed first, so that it is retried even after a panic. A
         // second attempt keeps the checkpoints of the first.
         let unopened = UnopenedPartition { name: name.clone(), checkpoint_row, has_failed: false };
-        let checkpoint_row = self.failed().entry(PartitionId::new(topic.id, index)).or_insert(unopened).checkpoint_row;
+        let checkpoint_row = self
+            .failed()
+            .entry(PartitionId::new(topic.id, index))
+            .or_insert(unopened)
+            .checkpoint_row;
         match self.try_open(image, topic, &name, checkpoint_row, open_time) {
             Ok(partition) => {
                 self.failed().remove(&PartitionId::new(topic.id, index));
@@ -251,7 +273,9 @@ impl<F: Fetchers> Reconciler<F> {
             }
             Err(error) => {
                 purlin_base::error!(partition = %name, error, "the partition cannot be opened; it is tried again");
-                self.failed().entry(PartitionId::new(topic.id, index)).and_modify(|entry| entry.has_failed = true);
+                self.failed()
+                    .entry(PartitionId::new(topic.id, index))
+                    .and_modify(|entry| entry.has_failed = true);
                 self.removal.request_directory_scan();
                 // Others have to lead it meanwhile.
                 self.controller_requests.failed(PartitionId::new(topic.id, index));
@@ -290,8 +314,11 @@ impl<F: Fetchers> Reconciler<F> {
         let checkpoint_row = if applies { checkpoint_row } else { CheckpointRow::default() };
         // A replica that is being added has no copy to repair this one from.
         let is_sole = topic.partition(name.partition).is_some_and(|partition_state| {
-            let lacks_copy =
-                |id| partition_state.adding.contains(id) && !partition_state.isr.contains(id) && !partition_state.elr.contains(id);
+            let lacks_copy = |id| {
+                partition_state.adding.contains(id)
+                    && !partition_state.isr.contains(id)
+                    && !partition_state.elr.contains(id)
+            };
             partition_state.replicas.iter().all(|id| *id == self.node || lacks_copy(id))
         });
         let redundancy = if is_sole { Redundancy::Sole } else { Redundancy::Replicated };

@@ -6,11 +6,11 @@
 //!
 //! The throttle of `purlin partition reassign` is a further limit, and changes no other rate.
 
-use purlin_base::types::{PartitionId, NodeId, PartitionIndex, TopicId};
+use purlin_base::types::{NodeId, PartitionId, PartitionIndex, TopicId};
 use purlin_metadata::Image;
 use purlin_metadata::state::configs::{ConfigResource, StaticConfigs};
 use purlin_replication::partition::fetcher::ListedReplicas;
-use purlin_settings::Only;
+use purlin_settings::SingleLayer;
 use purlin_settings::broker::FOLLOWER_REPLICATION_THROTTLED_RATE as RATE;
 use purlin_settings::topic::{
     FOLLOWER_REPLICATION_THROTTLED_REPLICAS, LEADER_REPLICATION_THROTTLED_REPLICAS,
@@ -55,7 +55,7 @@ impl Throttles {
             (layers.broker_default, RateOrigin::Cluster),
             (Some(&statics.0), RateOrigin::NodeSettings),
         ];
-        let given = |(configs, origin)| Some(rate(RATE.given(&Only(configs))?, origin));
+        let given = |(configs, origin)| Some(rate(RATE.given(&SingleLayer(configs))?, origin));
         let configured = candidates.into_iter().find_map(given).unwrap_or(default);
         let rebalance =
             image.state().rebalancing().throttle().map(|bytes| rate(bytes, RateOrigin::Rebalance));
@@ -63,7 +63,8 @@ impl Throttles {
         let Some(partitions) = listed_partitions(image, node) else {
             return Self { general: rebalance.unwrap_or(configured), listed: None, moves };
         };
-        let CopyRate { bytes_per_second, origin } = rebalance.map_or(configured, |rebalance_rate| rebalance_rate.min(configured));
+        let CopyRate { bytes_per_second, origin } =
+            rebalance.map_or(configured, |rebalance_rate| rebalance_rate.min(configured));
         // A list must not slow the other replicas, where the rate was raised above the default.
         let general = rebalance.unwrap_or(default.max(configured));
         Self {
@@ -81,7 +82,8 @@ impl Throttles {
             }
             _ => self.general,
         };
-        let moves = self.moves.iter().filter(|replicas| replicas.contains(PartitionId::new(topic, index)));
+        let moves =
+            self.moves.iter().filter(|replicas| replicas.contains(PartitionId::new(topic, index)));
         moves
             .map(|replicas| CopyRate {
                 bytes_per_second: replicas.bytes_per_second,
@@ -115,7 +117,8 @@ fn listed_partitions(
 ) -> Option<BTreeSet<(TopicId, Option<PartitionIndex>)>> {
     let mut partitions = None;
     for topic in image.topics() {
-        let configs = Only(image.state().configs(&ConfigResource::Topic(topic.name.clone())));
+        let configs =
+            SingleLayer(image.state().configs(&ConfigResource::Topic(topic.name.clone())));
         let lists =
             [FOLLOWER_REPLICATION_THROTTLED_REPLICAS, LEADER_REPLICATION_THROTTLED_REPLICAS];
         for entry in lists.iter().filter_map(|list| list.given(&configs)).flatten() {
@@ -124,7 +127,8 @@ fn listed_partitions(
                 // The only valid entry without a colon is `*`.
                 None => listed.extend([(topic.id, None)]),
                 Some((index, broker)) if broker.parse() == Ok(node.0) => {
-                    listed.extend(index.parse().map(|index| (topic.id, Some(PartitionIndex(index)))));
+                    listed
+                        .extend(index.parse().map(|index| (topic.id, Some(PartitionIndex(index)))));
                 }
                 Some(_) => {}
             }

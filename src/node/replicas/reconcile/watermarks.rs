@@ -8,7 +8,7 @@ use super::{Fetchers, Reconciler};
 use bytes::{Buf as _, BufMut as _};
 use purlin_base::env::disk::{Disk, OpenMode};
 use purlin_base::ordered::CollectTree as _;
-use purlin_base::types::{PartitionId, LeaderEpoch, Offset, PartitionIndex, TopicId};
+use purlin_base::types::{LeaderEpoch, Offset, PartitionId, PartitionIndex, TopicId};
 use purlin_replication::partition::Watermark;
 use purlin_storage::read_small;
 use std::collections::BTreeMap;
@@ -40,7 +40,8 @@ impl WatermarkFile {
         let partitions = if self.rows.is_some() { node.table.active() } else { node.table.all() };
         let rows = self.rows.get_or_insert_default();
         for partition in partitions {
-            let partition_id = PartitionId::new(partition.topic_id(), partition.topic_partition().partition);
+            let partition_id =
+                PartitionId::new(partition.topic_id(), partition.topic_partition().partition);
             let current = partition.checkpoints().watermark();
             let previous = match current {
                 Some(watermark) => rows.insert(partition_id, watermark),

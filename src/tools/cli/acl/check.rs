@@ -5,7 +5,7 @@ use super::flags::{OperationFlags, ResourceFlags, principal};
 use crate::user::groups::{group_name, warn_unless_enforced};
 use purlin_client_core::{Admin, admin};
 use purlin_security::access::{
-    Acl, AclFilter, Change, Decision, Enforced, Operation, Policy, Principal, Resource,
+    Acl, AclFilter, Change, Decision, EnforcedRules, Operation, Policy, Principal, Resource,
     ResourceType, Rules, Session, TokenGroups, WILDCARD,
 };
 use purlin_settings::broker::ACL_GROUPS_ENABLE;
@@ -63,7 +63,7 @@ pub(super) async fn run(args: CheckArgs) -> Result<(), Failure> {
     let policy = policy(&admin).await?;
     let (rules, applies_groups) =
         if policy.is_enabled() { rules(&admin).await? } else { Default::default() };
-    let enforced = Enforced { rules: &rules, applies_groups };
+    let enforced = EnforcedRules { rules: &rules, applies_groups };
     let session = Session {
         principal: args.user.clone(),
         address: args.host.unwrap_or(Ipv4Addr::UNSPECIFIED.into()),
@@ -75,7 +75,9 @@ pub(super) async fn run(args: CheckArgs) -> Result<(), Failure> {
         Some(group) => applies_groups && enforced.is_member(&session, group),
         None => [args.user.as_str(), "User:*"].contains(&&*acl.principal),
     };
-    if args.host.is_none() && rules.acls().iter().any(|acl| acl.host != WILDCARD && applies_to_user(acl)) {
+    if args.host.is_none()
+        && rules.acls().iter().any(|acl| acl.host != WILDCARD && applies_to_user(acl))
+    {
         warn("some of this user's ACLs depend on the client's address; add --host");
     }
     let decisions = requests.into_iter().map(|(operation, resource)| {
@@ -131,7 +133,7 @@ async fn rules(admin: &Admin) -> Result<(Rules, bool), Failure> {
 /// Decides one request. Create or Delete on the cluster covers every topic.
 fn decide<'a>(
     policy: &Policy,
-    enforced: Enforced<'a>,
+    enforced: EnforcedRules<'a>,
     session: &Session,
     operation: Operation,
     resource: Resource<'_>,

@@ -113,7 +113,11 @@ impl OperationFlags {
     }
 
     /// The operations for one type of resource. A producer needs Create only for new topics.
-    pub(super) fn for_resource(&self, kind: ResourceType, includes_create: bool) -> Result<Vec<Operation>, String> {
+    pub(super) fn for_resource(
+        &self,
+        kind: ResourceType,
+        includes_create: bool,
+    ) -> Result<Vec<Operation>, String> {
         use Operation::{Create, Describe, Read, Write};
         let mut operations = self.operation.clone();
         if self.producer && matches!(kind, ResourceType::Topic | ResourceType::TransactionalId) {
@@ -206,7 +210,9 @@ impl AclFlags {
         let mut filters = Vec::new();
         for resource in or_any(&self.resources.all()) {
             let operations = match resource {
-                Some((kind, _)) if !self.operations.is_empty() => self.operations.for_resource(kind, true)?,
+                Some((kind, _)) if !self.operations.is_empty() => {
+                    self.operations.for_resource(kind, true)?
+                }
                 _ => self.operations.operation.clone(),
             };
             let base = AclFilter {

@@ -139,7 +139,8 @@ async fn warn_of_unenforced_acls(admin: &Admin, acls: &[Acl]) {
 
 /// Warns that a user whose ACLs are removed still has the rights of its groups.
 async fn warn_of_memberships(admin: &Admin, users: &[Principal]) {
-    let stored = admin.users().memberships().await.ok().flatten().filter(|stored| stored.is_enforced);
+    let stored =
+        admin.users().memberships().await.ok().flatten().filter(|stored| stored.is_enforced);
     if stored.is_some_and(|stored| {
         users.iter().any(|user| stored.groups_of(user.name()).next().is_some())
     }) {
@@ -157,8 +158,11 @@ async fn add(args: AddArgs) -> Result<(), Failure> {
         .first()
         .map(|acl| acl.principal.clone())
         .filter(|first| acls.iter().all(|acl| acl.principal == *first));
-    let existing =
-        admin.acls().list(&AclFilter { principal, ..AclFilter::default() }).await.unwrap_or_default();
+    let existing = admin
+        .acls()
+        .list(&AclFilter { principal, ..AclFilter::default() })
+        .await
+        .unwrap_or_default();
     show_risk_if_any(&acls, Permission::Deny, risks::ADD_DENY);
     admin.acls().create(&acls).await.map_err(|error| Failure::of_change(error, SHOW_COMMAND))?;
     warn_of_unenforced_acls(&admin, &acls).await;

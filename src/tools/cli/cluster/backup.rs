@@ -183,7 +183,9 @@ pub(super) async fn run(args: BackupArgs) -> Result<(), Failure> {
     if args.verify {
         store.open_for_reading().await?;
         let work = async |meter: &Meter<'_>| {
-            Ok(VerifyReport { snapshots: purlin_backup::verify(&store, args.snapshot, meter).await? })
+            Ok(VerifyReport {
+                snapshots: purlin_backup::verify(&store, args.snapshot, meter).await?,
+            })
         };
         return with_progress(output, work, VerifyReport::as_text).await;
     }

@@ -106,7 +106,9 @@ pub(super) async fn run(command: ConfigCommand) -> Result<(), Failure> {
 async fn nodes(admin: &Admin, named: Option<i32>) -> Result<Vec<NodeId>, Failure> {
     let brokers = admin.describe_cluster().await?.brokers;
     match named.map(NodeId) {
-        None => Ok(brokers.iter().filter(|broker| !broker.fenced).map(|broker| broker.id).collect()),
+        None => {
+            Ok(brokers.iter().filter(|broker| !broker.fenced).map(|broker| broker.id).collect())
+        }
         Some(node) if brokers.iter().any(|broker| broker.id == node) => Ok(vec![node]),
         Some(node) => {
             Err(Failure::new(format!("the cluster has no node {node}"), "purlin node list"))
@@ -115,7 +117,10 @@ async fn nodes(admin: &Admin, named: Option<i32>) -> Result<Vec<NodeId>, Failure
 }
 
 fn unknown<'a>(key: &str, known: impl Iterator<Item = &'a str>) -> Failure {
-    Failure::new(format!("brokers have no setting '{key}'{}", did_you_mean(key, known)), LIST_ALL_ADVICE)
+    Failure::new(
+        format!("brokers have no setting '{key}'{}", did_you_mean(key, known)),
+        LIST_ALL_ADVICE,
+    )
 }
 
 /// One value of a setting, and the nodes that have it.
@@ -194,22 +199,26 @@ async fn change(changes: Vec<ConfigChange>, args: ChangeArgs) -> Result<(), Fail
         args.confirm.review(&assessment)?;
     }
     if let Err(error) = admin.alter_configs(&resource, &changes, args.dry_run).await {
-        let advice =
-            changes.iter().find_map(|change| match purlin_settings::change_outcome(change.name())? {
+        let advice = changes.iter().find_map(|change| {
+            match purlin_settings::change_outcome(change.name())? {
                 ChangeOutcome::Refused(alternative) if matches!(change, ConfigChange::Set(..)) => {
                     Some((change.name(), alternative))
                 }
                 _ => None,
-            });
-        return Err(match (error.code(), advice) {
-            (Some(ErrorCode::InvalidConfig | ErrorCode::InvalidRequest), Some((key, alternative))) => {
-                Failure::new(format!("{key} cannot be changed while the node runs"), alternative)
             }
+        });
+        return Err(match (error.code(), advice) {
+            (
+                Some(ErrorCode::InvalidConfig | ErrorCode::InvalidRequest),
+                Some((key, alternative)),
+            ) => Failure::new(format!("{key} cannot be changed while the node runs"), alternative),
             (Some(ErrorCode::InvalidConfig), _) => {
                 let keys = changes.iter().map(ConfigChange::name);
                 let mut unknown = keys.filter(|key| definition(key).is_none());
-                let suggestion = unknown.find_map(|key| nearest(key, known().map(|row| row.name())));
-                let suggestion = suggestion.map(|suggestion| format!("; did you mean '{suggestion}'?"));
+                let suggestion =
+                    unknown.find_map(|key| nearest(key, known().map(|row| row.name())));
+                let suggestion =
+                    suggestion.map(|suggestion| format!("; did you mean '{suggestion}'?"));
                 Failure::new(format!("{error}{}", suggestion.unwrap_or_default()), LIST_ALL_ADVICE)
             }
             _ => Failure::of_change(error, "purlin cluster config get"),

@@ -80,8 +80,10 @@ pub(super) async fn assess(cluster: &Arc<Cluster>) -> Result<(Health, String), F
 fn next_steps(health: &Health) -> String {
     let mut steps = Vec::new();
     // A recovery throttle is only a warning, but it explains why replicas are out of sync.
-    let throttle = health.findings.iter().find(|reported| reported.finding.code == RECOVERY_THROTTLED.name);
-    let throttle = throttle.map(|reported| Cause::Finding(reported.node, reported.finding.clone()).advice());
+    let throttle =
+        health.findings.iter().find(|reported| reported.finding.code == RECOVERY_THROTTLED.name);
+    let throttle =
+        throttle.map(|reported| Cause::Finding(reported.node, reported.finding.clone()).advice());
     let remedies = health.reasons.iter().map(|reason| reason.cause.advice());
     for Advice { next, command, .. } in throttle.into_iter().chain(remedies) {
         for step in next.into_iter().chain(command.map(|command| format!("  {command}"))) {
@@ -107,8 +109,13 @@ pub(super) fn as_text(health: &Health) -> String {
     for warning in &health.warnings {
         text.push_str(&format!("  warning: {}\n", printable(&warning.text)));
     }
-    for reported in health.findings.iter().filter(|reported| reported.finding.impact == Impact::Notice) {
-        text.push_str(&format!("  warning: {}\n", printable(&sentence(reported.node, &reported.finding))));
+    for reported in
+        health.findings.iter().filter(|reported| reported.finding.impact == Impact::Notice)
+    {
+        text.push_str(&format!(
+            "  warning: {}\n",
+            printable(&sentence(reported.node, &reported.finding))
+        ));
     }
     if !health.works.is_empty() {
         text.push_str(if health.healthy { "works:\n" } else { "still works:\n" });

@@ -83,7 +83,9 @@ pub(super) async fn run(args: RebalanceArgs) -> Result<(), Failure> {
         });
     }
     if output.format == Format::Table {
-        note(&format!("rebalancing; it continues if this command is interrupted ({CANCEL_COMMAND})"));
+        note(&format!(
+            "rebalancing; it continues if this command is interrupted ({CANCEL_COMMAND})"
+        ));
     }
     finish(&admin, output, wait(&admin, status).await?).await
 }
@@ -97,9 +99,14 @@ async fn wait(admin: &Admin, mut status: Status) -> Result<Status, Failure> {
         tokio::time::sleep(POLL_INTERVAL).await;
         match admin.rebalancer().status().await {
             // A broker with older metadata may not know of this run yet.
-            Ok(latest) if latest.run >= status.run => (status, responded_at) = (latest, Instant::now()),
+            Ok(latest) if latest.run >= status.run => {
+                (status, responded_at) = (latest, Instant::now())
+            }
             Err(error) if !error.is_retriable() || responded_at.elapsed() > UNREACHABLE_MAX => {
-                return Err(Failure::new(format!("{error}; the rebalance continues"), STATUS_COMMAND));
+                return Err(Failure::new(
+                    format!("{error}; the rebalance continues"),
+                    STATUS_COMMAND,
+                ));
             }
             _ => {}
         }
@@ -279,7 +286,11 @@ fn move_table(moves: &[MoveRow]) -> Result<String, Failure> {
         partition: planned.partition,
         from: &planned.from,
         to: &planned.to,
-        copy: planned.to.iter().any(|id| !planned.from.contains(id)).then(|| bytes_for_people(planned.bytes)),
+        copy: planned
+            .to
+            .iter()
+            .any(|id| !planned.from.contains(id))
+            .then(|| bytes_for_people(planned.bytes)),
     });
     table(&["topic", "partition", "from", "to", "copy"], &rows.collect::<Vec<_>>())
 }

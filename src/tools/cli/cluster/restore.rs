@@ -202,7 +202,10 @@ fn tier_summary(report: &RestoreReport) -> Result<String, Failure> {
         });
         json!({"topic": topic[0].topic, "offsets_by_partition": Vec::from_iter(ranges).join(" ")})
     });
-    Ok(format!("{restore_point_text}:\n{}", table(&["topic", "offsets_by_partition"], &Vec::from_iter(rows))?))
+    Ok(format!(
+        "{restore_point_text}:\n{}",
+        table(&["topic", "offsets_by_partition"], &Vec::from_iter(rows))?
+    ))
 }
 
 fn as_text(report: &RestoreReport) -> Result<String, Failure> {

@@ -1,7 +1,7 @@
 //! `purlin cluster upgrade status|finalize`.
 
 use super::ClusterArgs;
-use crate::node::name_some;
+use crate::node::join_first_names;
 use purlin_admin_api::health::NodeVersions;
 use purlin_base::types::version::MetadataVersion;
 use purlin_client_core::Admin;
@@ -111,10 +111,16 @@ async fn finalize(args: FinalizeArgs) -> Result<(), Failure> {
     let text = if target == current {
         format!("the cluster is at metadata version {current} already\n")
     } else {
-        admin.features().finalize(target, args.dry_run).await.map_err(|e| Failure::of_change(e, STATUS_COMMAND))?;
+        admin
+            .features()
+            .finalize(target, args.dry_run)
+            .await
+            .map_err(|e| Failure::of_change(e, STATUS_COMMAND))?;
         if args.dry_run {
             let settings_to_store = setting_lines("finalising would store", &status.kept);
-            format!("every node supports metadata version {target}; nothing was changed\n{settings_to_store}")
+            format!(
+                "every node supports metadata version {target}; nothing was changed\n{settings_to_store}"
+            )
         } else {
             status.finalized = target;
             let settings_to_store = setting_lines("stored", &status.kept);
@@ -126,7 +132,8 @@ async fn finalize(args: FinalizeArgs) -> Result<(), Failure> {
 
 /// Formats a line for each setting, starting with `verb`.
 fn setting_lines(verb: &str, settings_to_store: &[String]) -> String {
-    let lines: Vec<String> = settings_to_store.iter().map(|setting| format!("{verb} {setting}\n")).collect();
+    let lines: Vec<String> =
+        settings_to_store.iter().map(|setting| format!("{verb} {setting}\n")).collect();
     lines.concat()
 }
 
@@ -140,8 +147,10 @@ fn as_text(status: &Status) -> Result<String, Failure> {
     } else if behind.is_empty() {
         "next: purlin cluster upgrade finalize (no rollback afterwards)".to_owned()
     } else {
-        format!("next: restart with the new binary: {}", name_some(&behind))
+        format!("next: restart with the new binary: {}", join_first_names(&behind))
     };
     let nodes = table(&["node", "min", "max", "reachable"], nodes)?;
-    Ok(format!("metadata version {finalized}, latest {latest}\n\n{nodes}\n{settings_to_store}{next}\n"))
+    Ok(format!(
+        "metadata version {finalized}, latest {latest}\n\n{nodes}\n{settings_to_store}{next}\n"
+    ))
 }

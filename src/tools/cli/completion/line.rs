@@ -49,7 +49,9 @@ fn split(line: &str) -> (Vec<String>, Word) {
                 word.quote = Some(character);
                 unquoted_prefix_len = std::mem::replace(&mut word.prefix_len, word.text.len());
             }
-            (Some(open), _) if open == character => (word.quote, word.prefix_len) = (None, unquoted_prefix_len),
+            (Some(open), _) if open == character => {
+                (word.quote, word.prefix_len) = (None, unquoted_prefix_len)
+            }
             (None | Some('"'), '\\') => match characters.next() {
                 Some('\n') | None => continue,
                 Some(escaped) => word.text.push(escaped),
@@ -101,7 +103,9 @@ impl PartialName {
     pub(super) fn at_end_of(line: &str, mut root: Command, connect: &Command) -> Option<Self> {
         root.build();
         let (words, word) = split(line);
-        let is_connection_flag = |arg: &Arg| connect.get_arguments().any(|connect_arg| connect_arg.get_id() == arg.get_id());
+        let is_connection_flag = |arg: &Arg| {
+            connect.get_arguments().any(|connect_arg| connect_arg.get_id() == arg.get_id())
+        };
         let mut command = &root;
         let mut path = Vec::new();
         let mut connection = Vec::new();
@@ -153,7 +157,13 @@ impl PartialName {
             }
         };
         let flag = word.text.strip_suffix(start)?.to_owned();
-        Some(Self { kind: NameKind::of(argument)?, flag, start: start.to_owned(), connection, word })
+        Some(Self {
+            kind: NameKind::of(argument)?,
+            flag,
+            start: start.to_owned(),
+            connection,
+            word,
+        })
     }
 
     /// What bash has to insert for a name, which it does not quote itself. `None` if the open quote
@@ -188,7 +198,11 @@ mod tests {
     use clap::CommandFactory as _;
 
     fn partial(line: &str) -> Option<PartialName> {
-        PartialName::at_end_of(&format!("purlin {line}"), Purlin::command(), &ConnectionFlags::command())
+        PartialName::at_end_of(
+            &format!("purlin {line}"),
+            Purlin::command(),
+            &ConnectionFlags::command(),
+        )
     }
 
     #[test]

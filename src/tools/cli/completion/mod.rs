@@ -127,6 +127,8 @@ async fn names(partial: &PartialName) -> Result<Vec<String>, Failure> {
     let admin = Admin::new(flags.connect.first_cluster().await?);
     Ok(match partial.kind {
         NameKind::Topic => admin.all_topics().await?.topics.into_keys().collect(),
-        NameKind::Group => admin.list_groups().await?.into_iter().map(|listing| listing.group).collect(),
+        NameKind::Group => {
+            admin.list_groups().await?.into_iter().map(|listing| listing.group).collect()
+        }
     })
 }

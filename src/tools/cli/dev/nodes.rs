@@ -3,7 +3,7 @@
 use super::DevArgs;
 use super::chaos::{CLIENT_ID, Event, FaultTracker};
 use super::secure::{self, Login};
-use super::serve::{self, Addresses, NodeSpec, StartResult, Report, Start, StartedNode};
+use super::serve::{self, Addresses, NodeSpec, Report, Start, StartResult, StartedNode};
 use super::settings::Settings;
 use purlin_base::env::disk::{Disk as _, RealDisk};
 use purlin_base::env::{rng, spawn};
@@ -254,7 +254,9 @@ async fn read_reports(
             Ok(Report::Seen(event)) => {
                 match event {
                     Event::Connected => open_connections += 1,
-                    Event::Disconnected { .. } => open_connections = open_connections.saturating_sub(1),
+                    Event::Disconnected { .. } => {
+                        open_connections = open_connections.saturating_sub(1)
+                    }
                     _ => {}
                 }
                 tracker.record(node, event);

@@ -53,7 +53,8 @@ impl Login {
         directory: &Path,
         bootstrap: &str,
     ) -> Result<Vec<(String, String)>, Failure> {
-        let librdkafka: String = self.0.iter().map(|(key, value)| format!("{key}={value}\n")).collect();
+        let librdkafka: String =
+            self.0.iter().map(|(key, value)| format!("{key}={value}\n")).collect();
         let java = self.security()?.to_java(&[]).map_err(Failure::plain)?;
         let write = |name: &str, lines: &str| {
             let path = directory.join(name);

@@ -47,7 +47,11 @@ impl Addresses {
     /// Replaces each wildcard address with the loopback address, so that a client can connect.
     pub(super) fn reachable(self) -> Self {
         let to_reachable = |address: SocketAddr| {
-            if address.ip().is_unspecified() { SocketAddr::new(LOOPBACK, address.port()) } else { address }
+            if address.ip().is_unspecified() {
+                SocketAddr::new(LOOPBACK, address.port())
+            } else {
+                address
+            }
         };
         Self {
             kafka: to_reachable(self.kafka),

@@ -68,7 +68,10 @@ impl Settings {
     /// Shortens the heartbeat interval of KIP-848 groups, unless the user has tuned them. A member
     /// learns of a rebalance from a heartbeat, and could otherwise miss a brief one.
     pub(super) fn shorten_heartbeat_interval(&mut self) {
-        if !self.node_settings.iter().any(|setting| setting.trim_start().starts_with("group.consumer."))
+        if !self
+            .node_settings
+            .iter()
+            .any(|setting| setting.trim_start().starts_with("group.consumer."))
         {
             self.node_settings.push("group.consumer.heartbeat.interval.ms=1000".to_owned());
         }

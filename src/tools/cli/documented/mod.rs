@@ -68,7 +68,8 @@ impl Findings {
         for (line, args) in parser::calls(text, first_line) {
             self.checked += 1;
             if let Some(parse_error) = parser::parse_error(&args, is_mention) {
-                self.errors.push(format!("{name}:{line}: `purlin {}`: {parse_error}", args.join(" ")));
+                self.errors
+                    .push(format!("{name}:{line}: `purlin {}`: {parse_error}", args.join(" ")));
             }
         }
     }
@@ -95,7 +96,10 @@ fn pages_below(folder: &Path, pages: &mut Vec<PathBuf>) {
 fn command_tree<'a>(name: &str, command: &'a Command) -> Vec<(String, &'a Command)> {
     let mut commands = vec![(name.to_owned(), command)];
     for subcommand in command.get_subcommands().filter(|subcommand| !subcommand.is_hide_set()) {
-        commands.extend(command_tree(format!("{name} {}", subcommand.get_name()).trim_start(), subcommand));
+        commands.extend(command_tree(
+            format!("{name} {}", subcommand.get_name()).trim_start(),
+            subcommand,
+        ));
     }
     commands
 }

@@ -26,10 +26,13 @@ fn calls_in(all: &[String], line: usize) -> Vec<(usize, Vec<String>)> {
     let words = shell::without_prefixes(all);
     // `purlin dev` and `kubectl exec` take another command after `--`.
     let dashes = words.iter().position(|word| word == "--");
-    let mut invocations = dashes.map(|index| calls_in(&words[index + 1..], line)).unwrap_or_default();
+    let mut invocations =
+        dashes.map(|index| calls_in(&words[index + 1..], line)).unwrap_or_default();
     match words {
         // The quoted command of `ssh` or `sh -c`.
-        [script] if all.len() > 1 && script.contains(' ') => invocations.extend(calls(script, line)),
+        [script] if all.len() > 1 && script.contains(' ') => {
+            invocations.extend(calls(script, line))
+        }
         // A line of a manifest, or the output of `--version`.
         [program, next, ..]
             if is_purlin(program) && (next == "=" || next.starts_with(char::is_numeric)) => {}

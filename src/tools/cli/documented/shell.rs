@@ -116,7 +116,8 @@ pub(super) fn without_prefixes(words: &[String]) -> &[String] {
         return without_prefixes(rest);
     }
     let has = |list: &str, word: &str| list.split(' ').any(|listed| listed == word);
-    let Some(&(_, value_flags, operands)) = PREFIXES.iter().find(|(names, ..)| has(names, first)) else {
+    let Some(&(_, value_flags, operands)) = PREFIXES.iter().find(|(names, ..)| has(names, first))
+    else {
         return words;
     };
     while let Some(flag) = rest.first().filter(|word| word.starts_with('-')) {

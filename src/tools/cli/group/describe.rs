@@ -158,7 +158,10 @@ async fn share_rows(
             client: None,
             host: None,
             member: None,
-            shared: Some(ShareFields { start_offset: share_offset.start.map(|start| start.0), members }),
+            shared: Some(ShareFields {
+                start_offset: share_offset.start.map(|start| start.0),
+                members,
+            }),
         });
     }
     Ok(partitions)
@@ -180,7 +183,8 @@ async fn describe(
         (committed_rows(positions, &info).await?, None)
     };
     let has_position = |row: &&PartitionRow| row.committed.or(row.position.lag).is_some();
-    let total = GroupPosition::total(partitions.iter().filter(has_position).map(|row| row.position));
+    let total =
+        GroupPosition::total(partitions.iter().filter(has_position).map(|row| row.position));
     if let Some(problem) = streams::problem(admin, &info).await {
         purlin_terminal::failure::warn(&problem);
     }

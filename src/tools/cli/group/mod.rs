@@ -120,7 +120,8 @@ async fn list(args: ClusterArgs) -> Result<(), Failure> {
             (shared.map(|all| all.len()), share_position(lag))
         } else {
             let committed = positions.of(&group.group).await.ok();
-            let total = GroupPosition::total(committed.iter().flatten().map(|(_, entry)| entry.position));
+            let total =
+                GroupPosition::total(committed.iter().flatten().map(|(_, entry)| entry.position));
             (committed.map(|all| all.len()), total)
         };
         GroupRow {
@@ -187,7 +188,9 @@ async fn delete_one(
     } else if admin.describe_share_group(group).await.is_ok() {
         if topics.iter().any(|selection| !selection.partitions.is_empty()) {
             return Err(Failure::new(
-                format!("'{printable_name}' is a share group, whose offsets are deleted by whole topics"),
+                format!(
+                    "'{printable_name}' is a share group, whose offsets are deleted by whole topics"
+                ),
                 format!("--topic TOPIC, or purlin group seek {}", shell_word(group)),
             ));
         }
@@ -223,9 +226,10 @@ async fn delete_one(
         Ok(()) if topics.is_empty() => {
             args.cluster.output.step(&format!("group '{printable_name}' is deleted"))
         }
-        Ok(()) => {
-            args.cluster.output.step(&format!("group '{printable_name}' has forgotten its offsets there"))
-        }
+        Ok(()) => args
+            .cluster
+            .output
+            .step(&format!("group '{printable_name}' has forgotten its offsets there")),
         Err(error) if if_exists && error.code() == Some(ErrorCode::GroupIdNotFound) => {
             existed = false
         }
@@ -251,12 +255,15 @@ async fn group_failure(
     match error.code() {
         Some(ErrorCode::GroupIdNotFound) => {
             let known = admin.list_groups().await.unwrap_or_default();
-            let suggestion = did_you_mean(group, known.iter().map(|listing| listing.group.as_str()));
+            let suggestion =
+                did_you_mean(group, known.iter().map(|listing| listing.group.as_str()));
             let group = printable(group);
             Failure::new(format!("group '{group}' does not exist{suggestion}"), "purlin group list")
         }
         // A commit from a non-member gets `UnknownMemberId` if the group has members.
-        Some(ErrorCode::NonEmptyGroup | ErrorCode::UnknownMemberId) => has_members_failure(group, None),
+        Some(ErrorCode::NonEmptyGroup | ErrorCode::UnknownMemberId) => {
+            has_members_failure(group, None)
+        }
         Some(ErrorCode::GroupSubscribedToTopic) => Failure::new(
             format!("group '{group}' has members that read this topic"),
             format!(

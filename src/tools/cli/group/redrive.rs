@@ -129,7 +129,11 @@ fn warn_of_skipped(group: &str, report: &Report, is_discarding: bool) {
         "--discard-skipped gives up such letters, and purlin group alter {group} -c \
          errors.deadletterqueue.copy.record.enable=true keeps copies of jobs that fail before their removal"
     );
-    warn_of(report.total(|row| row.missing), "whose record is gone from its topic", &missing_advice);
+    warn_of(
+        report.total(|row| row.missing),
+        "whose record is gone from its topic",
+        &missing_advice,
+    );
     let force_advice = "--force sends such records, and --discard-skipped gives them up";
     warn_of(
         report.total(|row| row.uncommitted),

@@ -141,7 +141,10 @@ async fn positions(admin: &Admin, group: &str, is_share: bool) -> Result<Positio
             .collect_tree());
     }
     let share_offsets = requests::or_no_group(admin.share_offsets(group).await)?;
-    Ok(share_offsets.into_iter().map(|(topic_partition, entry)| (topic_partition, entry.start)).collect_tree())
+    Ok(share_offsets
+        .into_iter()
+        .map(|(topic_partition, entry)| (topic_partition, entry.start))
+        .collect_tree())
 }
 
 /// The offsets `count` past the committed ones, but within the log.

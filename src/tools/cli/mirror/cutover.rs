@@ -2,7 +2,7 @@
 //! this command ends.
 
 use super::fence::{self, FenceFlags};
-use super::{Mirror, MirrorArgs, POLL, WAIT_MAX, show, pattern_strings};
+use super::{Mirror, MirrorArgs, POLL, WAIT_MAX, pattern_strings, show};
 use crate::confirm::Confirm;
 use purlin_mirror::api::{Command, Description, ItemState, Readiness, Scope, State, check_waiver};
 use purlin_terminal::failure::{Failure, warn};
@@ -36,12 +36,19 @@ pub(super) async fn promote(PromoteArgs { waive, args }: PromoteArgs) -> Result<
 }
 
 /// Describes the mirror as if it had only the topics that match `patterns`, if there are any.
-async fn describe_matching(mirror: &Mirror<'_>, patterns: &[glob::Pattern]) -> Result<Description, Failure> {
+async fn describe_matching(
+    mirror: &Mirror<'_>,
+    patterns: &[glob::Pattern],
+) -> Result<Description, Failure> {
     let mut description = mirror.describe().await?;
     if !patterns.is_empty() {
-        description.topics.retain(|topic| patterns.iter().any(|pattern| pattern.matches(&topic.topic)));
-        description.state = description.topics.iter().map(|topic| topic.state).max().unwrap_or(description.state);
-        description.lag = description.topics.iter().fold(Default::default(), |all, topic| topic.lag.and(all));
+        description
+            .topics
+            .retain(|topic| patterns.iter().any(|pattern| pattern.matches(&topic.topic)));
+        description.state =
+            description.topics.iter().map(|topic| topic.state).max().unwrap_or(description.state);
+        description.lag =
+            description.topics.iter().fold(Default::default(), |all, topic| topic.lag.and(all));
     }
     Ok(description)
 }
@@ -108,7 +115,11 @@ pub(super) async fn run(
     if is_planned && checklist.is_some() {
         // Unlike the description's list, this one has the values and the commands that set them.
         let scope = Scope { topics: pattern_strings(&args.topics), waivers: Vec::new() };
-        checklist = mirror.query::<Readiness>(|| Command::Readiness(scope.clone())).await.ok().or(checklist);
+        checklist = mirror
+            .query::<Readiness>(|| Command::Readiness(scope.clone()))
+            .await
+            .ok()
+            .or(checklist);
     }
     let noted = checklist.iter().flat_map(|readiness| readiness.with(ItemState::Noted));
     noted

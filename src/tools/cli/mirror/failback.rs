@@ -134,7 +134,8 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
         }
         new.change::<()>(Command::Delete).await?;
         let started_at = std::time::Instant::now();
-        while old.describe().await?.state == State::FailingBack && started_at.elapsed() < super::WAIT_MAX
+        while old.describe().await?.state == State::FailingBack
+            && started_at.elapsed() < super::WAIT_MAX
         {
             tokio::time::sleep(super::POLL).await;
         }
@@ -298,7 +299,14 @@ impl<'a> Failback<'a> {
                 settings.patterns.push(topic.topic.clone());
             }
         }
-        Ok(Self { args, mirror, old, new, cluster: snapshot.cluster_id.unwrap_or_default(), settings })
+        Ok(Self {
+            args,
+            mirror,
+            old,
+            new,
+            cluster: snapshot.cluster_id.unwrap_or_default(),
+            settings,
+        })
     }
 
     fn command(&self, Split { forks, starts }: Split, dry_run: bool) -> Command {

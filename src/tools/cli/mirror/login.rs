@@ -4,7 +4,7 @@
 use purlin_client_core::Security;
 use purlin_client_core::security::expanded;
 use purlin_mirror::api::Login;
-use purlin_records::schema_client::Outside;
+use purlin_records::schema_client::ExternalSettings;
 use purlin_security::tls;
 use purlin_settings::config::read_client_file;
 use purlin_terminal::failure::Failure;
@@ -33,7 +33,7 @@ fn resolve(path: &Path) -> Result<Login, String> {
             None => login.push((key.to_owned(), value.to_owned())),
         }
     }
-    for (key, value) in entries.iter().filter(|property| Outside::is_key(&property.0)) {
+    for (key, value) in entries.iter().filter(|property| ExternalSettings::is_key(&property.0)) {
         login.push((key.clone(), expanded(value)?.expose().to_owned()));
     }
     Ok(Login(login))

@@ -164,12 +164,12 @@ impl Mirror<'_> {
         &self,
         command: impl Fn() -> Command,
     ) -> Result<T, Failure> {
-        let send = || api::ask(&self.cluster, self.name, command());
+        let send = || api::send_command(&self.cluster, self.name, command());
         Retry::new(Backoff::every(POLL), WAIT_MAX).run(send).await.map_err(to_failure)
     }
 
     async fn change<T: DeserializeOwned>(&self, command: Command) -> Result<T, Failure> {
-        api::ask(&self.cluster, self.name, command).await.map_err(to_failure)
+        api::send_command(&self.cluster, self.name, command).await.map_err(to_failure)
     }
 
     async fn waive(&self, add: Vec<String>, remove: Vec<String>) -> Result<(), Failure> {
@@ -195,7 +195,7 @@ impl Mirror<'_> {
 /// The failure to report if a mirror keeps the topic read-only.
 pub(super) async fn refusal(cluster: &Cluster, topic: &str) -> Option<Failure> {
     let id = cluster.topic(topic)?.id;
-    let all = api::ask::<Vec<api::Lineage>>(cluster, "", Command::Lineages).await.ok()?;
+    let all = api::send_command::<Vec<api::Lineage>>(cluster, "", Command::Lineages).await.ok()?;
     Some(Failure::plain(printable(&all.into_iter().find(|lineage| lineage.topic == id)?.refusal?)))
 }
 

@@ -43,7 +43,8 @@ pub(super) fn other_problems(mirror: &Description) -> Vec<String> {
 }
 
 pub(super) fn accepted_gaps(mirror: &Description) -> String {
-    titled_list("missing at the failover", &mirror.failover_gaps) + &titled_list("waivers", &mirror.waivers)
+    titled_list("missing at the failover", &mirror.failover_gaps)
+        + &titled_list("waivers", &mirror.waivers)
 }
 
 fn readiness(args: &MirrorArgs, list: &Readiness) -> String {
@@ -60,8 +61,10 @@ fn readiness(args: &MirrorArgs, list: &Readiness) -> String {
     };
     let advice = api::how_to_waive(&args.name, list.with(ItemState::LeftOut))
         .map(|command| args.common.connect.suggest(&command));
-    text +=
-        &titled_list("left out", list.with(ItemState::LeftOut).map(ToString::to_string).chain(advice));
+    text += &titled_list(
+        "left out",
+        list.with(ItemState::LeftOut).map(ToString::to_string).chain(advice),
+    );
     for (title, state) in
         [("behind", ItemState::Behind), ("waived", ItemState::Waived), ("noted", ItemState::Noted)]
     {
@@ -188,14 +191,17 @@ fn as_text(mirror: &Description, args: &DescribeArgs) -> Result<String, Failure>
             ),
         ),
     ];
-    let fields = fields.into_iter().chain(mirror.fences.iter().map(|fence| ("fence", fence.clone())));
+    let fields =
+        fields.into_iter().chain(mirror.fences.iter().map(|fence| ("fence", fence.clone())));
     let head: String =
         fields.map(|(title, value)| format!("{title:8}{}\n", printable(&value))).collect();
     let list = mirror.readiness.as_ref().map(|list| match mirror.state.is_open() {
         true => {
             let is_unlisted = |name: &str| mirror.failover_gaps.iter().all(|gap| gap.name != name);
-            titled_list("left out", list.with(ItemState::LeftOut).filter(|check| is_unlisted(&check.name)))
-                + &titled_list("noted", list.with(ItemState::Noted))
+            titled_list(
+                "left out",
+                list.with(ItemState::LeftOut).filter(|check| is_unlisted(&check.name)),
+            ) + &titled_list("noted", list.with(ItemState::Noted))
         }
         false => readiness(&args.mirror, list),
     });
@@ -235,8 +241,8 @@ fn report_as_text(args: &MirrorArgs, report: &Report, dry_run: bool) -> Result<S
         .map_or(String::new(), |bytes| format!("; {} per replica", size_text(bytes, is_estimate)));
     let gaps = Vec::from_iter(report.gaps.iter().map(ToString::to_string));
     let others = report.not_copied.iter().filter(|omission| !gaps.contains(omission));
-    let omissions =
-        titled_list("to fix or waive before a cut-over", &gaps) + &titled_list("not carried over", others);
+    let omissions = titled_list("to fix or waive before a cut-over", &gaps)
+        + &titled_list("not carried over", others);
     if !dry_run {
         let next = args.common.connect.suggest(&format!("purlin mirror describe {name} --wait"));
         return Ok(format!(

@@ -49,9 +49,9 @@ async fn poll_readiness(
         let limit = |gap: &Item| if gap.name == "subjects" { REGISTRY_WAIT_MAX } else { WAIT_MAX };
         // While the registry is being read, the states of its subjects are those of an earlier round.
         let first = gaps(&list).find(|gap| gap.kind() != "subject").cloned();
-        match first
-            .filter(|gap| waits && gap.state == ItemState::Behind && started_at.elapsed() < limit(gap))
-        {
+        match first.filter(|gap| {
+            waits && gap.state == ItemState::Behind && started_at.elapsed() < limit(gap)
+        }) {
             Some(item) => line.show(&printable(&item.to_string())),
             None => return Ok(list),
         }
@@ -71,7 +71,8 @@ async fn compare(
     let id = purlin_base::env::rng::positive_i32();
     // An older cluster has no readiness list. With `--topic` or `--waive`, the newer request is
     // sent anyway, and that cluster refuses it.
-    let has_list = description.readiness.is_some() || !args.topics.is_empty() || !args.waive.is_empty();
+    let has_list =
+        description.readiness.is_some() || !args.topics.is_empty() || !args.waive.is_empty();
     description.topics.retain(|row| {
         args.topics.is_empty() || args.topics.iter().any(|pattern| pattern.matches(&row.topic))
     });

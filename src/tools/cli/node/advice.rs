@@ -3,10 +3,10 @@
 //! Invariant: the advice starts with a step that clears the named cause, and a command there runs
 //! as printed. Alternatives follow, after "or" or "if".
 
-use super::name_some;
+use super::join_first_names;
 use purlin_base::ordered::CollectTree as _;
 use purlin_base::types::NodeId;
-use purlin_metadata::state::plan::removal::Obstacle;
+use purlin_metadata::state::plan::removal::RemovalBlocker;
 use purlin_metadata::state::plan::{Layout, LayoutBroker};
 use purlin_terminal::text::counted;
 use std::collections::BTreeSet;
@@ -32,17 +32,20 @@ impl<'a> Adviser<'a> {
     }
 
     /// Returns the cause of a refused removal and the next step, for the first kind of blocker.
-    pub(super) fn on_removal(&self, blockers: &BTreeSet<Obstacle>) -> (String, String) {
-        use Obstacle::{Alone, NoSource, TooFewNodes, Unavailable, Unknown};
+    pub(super) fn on_removal(&self, blockers: &BTreeSet<RemovalBlocker>) -> (String, String) {
+        use RemovalBlocker::{Alone, NoSource, TooFewNodes, Unavailable, Unknown};
         let node = self.node;
         let first = blockers.first().unwrap_or(&Unknown);
         let topics = blockers.iter().filter_map(|blocker| match (first, blocker) {
             (NoSource(_), NoSource(topic)) | (TooFewNodes(_), TooFewNodes(topic)) => Some(topic),
-            (Unavailable(first_node, _), Unavailable(other, topic)) if first_node == other => Some(topic),
+            (Unavailable(first_node, _), Unavailable(other, topic)) if first_node == other => {
+                Some(topic)
+            }
             _ => None,
         });
         let topics: BTreeSet<&str> = topics.map(String::as_str).collect_tree();
-        let names = name_some(&Vec::from_iter(topics.iter().map(|topic| format!("'{topic}'"))));
+        let names =
+            join_first_names(&Vec::from_iter(topics.iter().map(|topic| format!("'{topic}'"))));
         match first {
             Unknown => ("the cluster has no such node".to_owned(), "purlin node list".to_owned()),
             Alone => ("no other node is active".to_owned(), self.another_node_advice()),
@@ -79,7 +82,8 @@ impl<'a> Adviser<'a> {
     /// The next step for a drained node that still leads.
     pub(super) fn on_drain(&self) -> String {
         let partitions = &self.layout.partitions;
-        let led_partitions = || partitions.iter().filter(|partition| partition.leader == Some(self.node));
+        let led_partitions =
+            || partitions.iter().filter(|partition| partition.leader == Some(self.node));
         let usable_nodes: Vec<NodeId> = self.usable_nodes().map(|broker| broker.id).collect();
         if usable_nodes.is_empty() {
             return self.another_node_advice();
@@ -96,13 +100,16 @@ impl<'a> Adviser<'a> {
             }
             return alter_commands(&single_replica_topics, factor).join("; ");
         }
-        if led_partitions().all(|partition| partition.isr.iter().any(|id| usable_nodes.contains(id))) {
+        if led_partitions()
+            .all(|partition| partition.isr.iter().any(|id| usable_nodes.contains(id)))
+        {
             let node = self.node;
             return format!(
                 "purlin node drain {node}, to wait again; the followers are behind, and take over once they have caught up"
             );
         }
-        let stuck = led_partitions().filter(|partition| !partition.replicas.iter().any(|id| usable_nodes.contains(id)));
+        let stuck = led_partitions()
+            .filter(|partition| !partition.replicas.iter().any(|id| usable_nodes.contains(id)));
         match stuck.flat_map(|partition| &partition.replicas).find(|id| **id != self.node) {
             Some(other) => self.reactivation_advice(*other).1,
             None => {
@@ -127,7 +134,8 @@ impl<'a> Adviser<'a> {
     /// The step that makes another node usable: bring one back, or add one.
     fn another_node_advice(&self) -> String {
         let nearest = self.other_nodes().min_by_key(|broker| !broker.active);
-        nearest.map_or_else(|| ADD_A_NODE.to_owned(), |broker| self.reactivation_advice(broker.id).1)
+        nearest
+            .map_or_else(|| ADD_A_NODE.to_owned(), |broker| self.reactivation_advice(broker.id).1)
     }
 
     /// The state of a node that is not usable, and the step that ends it.

@@ -55,7 +55,8 @@ pub(super) async fn run(args: CanStopArgs) -> Result<(), Failure> {
         let decision = response.decision(args.allow_unavoidable).ok()?;
         decision.reasons.first().filter(|_| decision.waiting_helps).cloned()
     };
-    let response = poll(&admin, &StopCheckRequest::new(target.clone()), timeout, &wait_reason).await?;
+    let response =
+        poll(&admin, &StopCheckRequest::new(target.clone()), timeout, &wait_reason).await?;
     let decision = response.decision(args.allow_unavoidable).map_err(Failure::Usage)?;
     let printed = args.cluster.output.one(&decision, |decision| Ok(text(&target, decision)));
     if decision.can_stop {

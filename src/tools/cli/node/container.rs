@@ -2,7 +2,7 @@
 
 use super::or_init::init_or_join;
 use super::{InitFlags, NewNode, with_seeds};
-use purlin_node::Seeding;
+use purlin_node::SeedPolicy;
 use purlin_node::image::{self, Plan, Role};
 use purlin_node::settings::{self, Launch};
 use purlin_settings::config::{NodeFlags, StartMode};
@@ -31,8 +31,8 @@ pub(crate) fn with_image_command(mut arguments: Vec<OsString>) -> Vec<OsString> 
 }
 
 pub(super) fn serve(seeds: &[String], new: NewNode) -> Result<(), Failure> {
-    let seeding = Seeding { is_patient: true, uncounted: 0 };
-    let launch = Launch { or_start: true, is_image: true, seeding, ..new.launch() };
+    let seed_policy = SeedPolicy { waits_indefinitely: true, uncounted: 0 };
+    let launch = Launch { or_start: true, is_image: true, seed_policy, ..new.launch() };
     let security = new.secure.options(false)?;
     let flags = with_seeds(new.node, seeds);
     let Plan { data_dir, warning, role } = Plan::of(&flags)?;

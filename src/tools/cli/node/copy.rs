@@ -1,10 +1,10 @@
 //! `purlin node separate` and `purlin node confirm-move`: make a copied data directory part of a
 //! new cluster, or let it replace its original.
 
-use super::recover::{DRY_RUN, ClusterMove, Outcome, address, partition_table, or_none};
+use super::recover::{ClusterMove, DRY_RUN, Outcome, address, or_none, partition_table};
 use purlin_base::types::NodeId;
 use purlin_base::types::text::shell_word;
-use purlin_node::recover::{Plan, Stopped, list};
+use purlin_node::recover::{Plan, StoppedNode, list};
 use purlin_record_commands::log::lock_stopped_data_dir;
 use purlin_settings::config::HostPort;
 use purlin_terminal::failure::Failure;
@@ -46,7 +46,7 @@ pub(crate) struct ConfirmMoveArgs {
 
 pub(super) fn confirm_move(args: &ConfirmMoveArgs) -> Result<(), Failure> {
     let _lock = lock_stopped_data_dir(&args.data_dir)?;
-    let node = Stopped::open(&args.data_dir)?;
+    let node = StoppedNode::open(&args.data_dir)?;
     let was_barred = node.confirm_move()?;
     let id = node.identity().node_id;
     let text = if was_barred {
@@ -59,7 +59,7 @@ pub(super) fn confirm_move(args: &ConfirmMoveArgs) -> Result<(), Failure> {
 
 pub(super) async fn separate(args: SeparateArgs) -> Result<(), Failure> {
     let _lock = lock_stopped_data_dir(&args.data_dir)?;
-    let node = Stopped::open(&args.data_dir)?;
+    let node = StoppedNode::open(&args.data_dir)?;
     if let Some(seed) = &args.seed {
         return join(&args, &node, seed).await;
     }
@@ -78,13 +78,14 @@ pub(super) async fn separate(args: SeparateArgs) -> Result<(), Failure> {
     })
 }
 
-async fn join(args: &SeparateArgs, node: &Stopped, seed: &HostPort) -> Result<(), Failure> {
+async fn join(args: &SeparateArgs, node: &StoppedNode, seed: &HostPort) -> Result<(), Failure> {
     let separated = node.find_separated(seed).await?;
     if args.yes {
         node.join_separated(seed, separated).await?;
     }
     let moved = ClusterMove::new(node, separated, args.yes);
-    args.output.one(&moved, |moved| Ok(moved.describe("This copy of node", "separated", START_ADVICE)))
+    args.output
+        .one(&moved, |moved| Ok(moved.describe("This copy of node", "separated", START_ADVICE)))
 }
 
 fn describe(plan: &Plan) -> Result<String, Failure> {

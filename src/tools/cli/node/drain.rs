@@ -2,7 +2,7 @@
 
 use super::advice::Adviser;
 use super::can_stop::{ForceFlag, StopGuard};
-use super::name_some;
+use super::join_first_names;
 use crate::layout::layout;
 use crate::moves::POLL_INTERVAL;
 use purlin_base::types::NodeId;
@@ -71,7 +71,7 @@ pub(super) async fn run(args: DrainArgs) -> Result<(), Failure> {
         format!(
             "node {node} goes on leading {}, which no other replica can take over: {}",
             counted(still_led.len(), "partition"),
-            name_some(&still_led)
+            join_first_names(&still_led)
         ),
         Adviser::new(&layout, &healing.maintenance, node).on_drain(),
     ))
@@ -92,18 +92,25 @@ pub(super) async fn require_node(admin: &Admin, node: NodeId) -> Result<(), Fail
 pub(super) async fn set_flag(admin: &Admin, node: NodeId, flag: &str) -> Result<(), Failure> {
     let change = [ConfigChange::Set(flag.to_owned(), "true".to_owned())];
     let resource = Resource::Broker(Some(node));
-    admin.alter_configs(&resource, &change, false).await.map_err(|error| change_failure(error, node))
+    admin
+        .alter_configs(&resource, &change, false)
+        .await
+        .map_err(|error| change_failure(error, node))
 }
 
 /// Clears the drain or maintenance flag, and returns whether the node may lead now.
 pub(super) async fn clear_flag(admin: &Admin, node: NodeId, flag: &str) -> Result<bool, Failure> {
     let resource = Resource::Broker(Some(node));
     let change = [ConfigChange::Delete(flag.to_owned())];
-    admin.alter_configs(&resource, &change, false).await.map_err(|error| change_failure(error, node))?;
+    admin
+        .alter_configs(&resource, &change, false)
+        .await
+        .map_err(|error| change_failure(error, node))?;
     // The node gets its preferred leaderships back now, and not at the controller's next check.
     admin.elect_preferred(None).await.map_err(|error| change_failure(error, node))?;
     // The node may be down. The flag is already cleared, so a failure only affects the message.
-    let configs = tokio::time::timeout(CONFIGS_TIMEOUT, admin.describe_configs(&resource, false)).await;
+    let configs =
+        tokio::time::timeout(CONFIGS_TIMEOUT, admin.describe_configs(&resource, false)).await;
     let configs = configs.ok().and_then(Result::ok).unwrap_or_default();
     let other = if flag == DRAIN { MAINTENANCE.name } else { DRAIN };
     Ok(!configs.iter().any(|entry| entry.name == other && entry.value.as_deref() == Some("true")))
@@ -116,7 +123,10 @@ fn change_failure(error: Error, node: NodeId) -> Failure {
 
 /// Waits, for at most `LEADER_MOVE_TIMEOUT`, until the node leads nothing that another could lead.
 /// Returns the partitions that it still leads.
-pub(super) async fn wait_for_leader_moves(admin: &Admin, node: NodeId) -> Result<Vec<String>, Failure> {
+pub(super) async fn wait_for_leader_moves(
+    admin: &Admin,
+    node: NodeId,
+) -> Result<Vec<String>, Failure> {
     let line = StatusLine::new();
     let started_at = Instant::now();
     loop {

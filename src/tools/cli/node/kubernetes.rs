@@ -89,7 +89,8 @@ impl Pod {
             name: text(&metadata["name"]),
             uid: text(&metadata["uid"]),
             revision: text(&metadata["labels"]["controller-revision-hash"]),
-            is_ready: conditions.any(|condition| condition["type"] == "Ready" && condition["status"] == "True"),
+            is_ready: conditions
+                .any(|condition| condition["type"] == "Ready" && condition["status"] == "True"),
             is_terminating: !metadata["deletionTimestamp"].is_null(),
         }
     }

@@ -94,7 +94,12 @@ fn healing_state(
     broker: &ClusterBroker,
     state: &'static str,
 ) -> &'static str {
-    match healing.down.iter().find(|down_node| down_node.node == broker.id).map(|down_node| down_node.state) {
+    match healing
+        .down
+        .iter()
+        .find(|down_node| down_node.node == broker.id)
+        .map(|down_node| down_node.state)
+    {
         _ if state == "read-only" => state,
         _ if healing.maintenance.contains(&broker.id) => "maintenance",
         Some(DownState::Replacing) => "replacing",

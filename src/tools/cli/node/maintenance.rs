@@ -1,7 +1,7 @@
 //! `purlin node maintenance`: drains a node, and keeps it from being replaced while it is down.
 
 use super::can_stop::{ForceFlag, StopGuard};
-use super::{drain, name_some};
+use super::{drain, join_first_names};
 use purlin_base::types::NodeId;
 use purlin_settings::broker::MAINTENANCE;
 use purlin_terminal::connect::ClusterArgs;
@@ -50,7 +50,7 @@ pub(super) async fn run(args: MaintenanceArgs) -> Result<(), Failure> {
         note(&format!(
             "node {node} still leads {} with no other replica in sync, offline while it is down: {}",
             counted(still_led.len(), "partition"),
-            name_some(&still_led)
+            join_first_names(&still_led)
         ));
     }
     let result = json!({ "node": node, "maintenance": true, "still_leads": still_led });

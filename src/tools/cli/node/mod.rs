@@ -20,9 +20,9 @@ mod trust;
 
 pub(super) use container::with_image_command;
 pub(super) use list::{NodeRow, rows as node_rows};
-pub(super) use purlin_client_core::admin::health::name_some;
+pub(super) use purlin_client_core::admin::health::join_first_names;
 
-use purlin_node::Seeding;
+use purlin_node::SeedPolicy;
 use purlin_node::settings::{self, Launch};
 use purlin_settings::config::{NodeFlags, StartMode};
 use purlin_terminal::connect::{ClusterArgs, block_on};
@@ -133,8 +133,8 @@ pub(super) struct NewNode {
 
 impl NewNode {
     fn launch(&self) -> Launch {
-        let seeding = Seeding { is_patient: self.or_start, uncounted: 0 };
-        Launch { or_start: self.or_start, is_image: false, only_checks: self.check, seeding }
+        let seed_policy = SeedPolicy { waits_indefinitely: self.or_start, uncounted: 0 };
+        Launch { or_start: self.or_start, is_image: false, only_checks: self.check, seed_policy }
     }
 }
 

@@ -3,7 +3,7 @@
 use super::{NewNode, with_seeds};
 use purlin_node::secure::Options;
 use purlin_node::settings::{self, Launch};
-use purlin_node::{Error, Seeding};
+use purlin_node::{Error, SeedPolicy};
 use purlin_settings::config::{HostPort, LATER_SEEDS_VARIABLE, NodeFlags, StartMode};
 use purlin_terminal::failure::Failure;
 
@@ -22,8 +22,9 @@ pub(super) fn serve(seeds: &[String], new: &NewNode) -> Result<(), Failure> {
     others.extend(
         later_seeds.split(',').filter(|seed| !seed.is_empty() && !is_own(seed)).map(str::to_owned),
     );
-    let seeding = Seeding { is_patient: true, uncounted: others.len() - configured_count };
-    let launch = Launch { seeding, ..new.launch() };
+    let seed_policy =
+        SeedPolicy { waits_indefinitely: true, uncounted: others.len() - configured_count };
+    let launch = Launch { seed_policy, ..new.launch() };
     let flags = with_seeds(new.node.clone(), &others);
     let security = new.secure.clone().options(false)?;
     Ok(init_or_join(seeds().next().is_some_and(is_own), flags, security, launch)?)
@@ -40,7 +41,10 @@ pub(super) fn init_or_join(
     if !is_first {
         return settings::serve(StartMode::Join, flags, security, launch);
     }
-    let without_waiting = Launch { seeding: Seeding { is_patient: false, ..launch.seeding }, ..launch };
+    let without_waiting = Launch {
+        seed_policy: SeedPolicy { waits_indefinitely: false, ..launch.seed_policy },
+        ..launch
+    };
     loop {
         match settings::serve(StartMode::Init, flags.clone(), security.clone(), launch) {
             // The failed attempt has not touched the data directory, so the node can still join.

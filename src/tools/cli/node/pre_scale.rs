@@ -12,7 +12,7 @@ use futures::future::join_all;
 use purlin_client_core::Admin;
 use purlin_client_core::admin::ClusterBroker;
 use purlin_security::tls::Secret;
-use purlin_security::trust::join::{ClusterSecret, Pass};
+use purlin_security::trust::join::{ClusterSecret, JoinCredential};
 use purlin_terminal::connect::ClusterArgs;
 use purlin_terminal::failure::{Failure, warn};
 use purlin_terminal::progress::note;
@@ -111,8 +111,12 @@ pub(super) async fn run(args: PreScaleArgs) -> Result<(), Failure> {
     }
     let have_all_restarted = wait_for_restarts(&admin, &surplus).await;
     let guard = StopGuard::ON.with_timeout(CATCH_UP_MAX);
-    let options =
-        RemovalOptions { cluster: &cluster, lower_replication_factor: false, dry_run: false, guard };
+    let options = RemovalOptions {
+        cluster: &cluster,
+        lower_replication_factor: false,
+        dry_run: false,
+        guard,
+    };
     let removed = remove::remove_hosts(&admin, options, &|host| surplus.has_host(host)).await;
     if let Err(failure) = &removed
         && all_are_down
@@ -138,7 +142,7 @@ fn report_and_continue(failure: &Failure) {
 async fn fetch_ca(secret_file: &Path, seeds: &[String]) -> Result<String, Failure> {
     let secret = Secret::read(secret_file).map_err(|error| Failure::plain(error.to_string()))?;
     let secret = ClusterSecret::new(secret.expose()).map_err(|error| Failure::plain(error.0))?;
-    let pass = Pass::Secret(secret);
+    let pass = JoinCredential::Secret(secret);
     let mut causes = Vec::new();
     for seed in seeds {
         match purlin_rpc::enrol(seed, &pass).await {
@@ -183,7 +187,9 @@ async fn running_pods(runs_node: impl AsyncFn(u32) -> bool) -> Vec<u32> {
         let ordinals = start..start + PODS_AT_ONCE;
         let responses = join_all(ordinals.clone().map(|ordinal| runs_node(ordinal))).await;
         let before = running_ordinals.len();
-        running_ordinals.extend(ordinals.zip(responses).filter_map(|(ordinal, runs_node)| runs_node.then_some(ordinal)));
+        running_ordinals.extend(
+            ordinals.zip(responses).filter_map(|(ordinal, runs_node)| runs_node.then_some(ordinal)),
+        );
         if running_ordinals.len() == before {
             break;
         }
@@ -214,7 +220,10 @@ mod tests {
                 fenced,
             };
             let brokers: Vec<_> = nodes.iter().map(broker).collect();
-            are_kept_pods_running(&brokers, &SurplusPods { set: "log", domain: "prod", replicas: 2 })
+            are_kept_pods_running(
+                &brokers,
+                &SurplusPods { set: "log", domain: "prod", replicas: 2 },
+            )
         };
         assert!(!are_kept_pods_running(&[(0, false), (1, true)]));
         assert!(are_kept_pods_running(&[(0, false), (1, true), (1, false)]));

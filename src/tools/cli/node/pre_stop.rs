@@ -127,8 +127,12 @@ async fn leave_if_surplus(args: &PreStopArgs, pod: &str, log: &mut Log<'_>) -> R
     // The stop check is off, since the pod stops anyway and a refusal would leave its replicas
     // behind.
     let guard = StopGuard::OFF;
-    let options =
-        RemovalOptions { cluster: &args.cluster, lower_replication_factor: false, dry_run: false, guard };
+    let options = RemovalOptions {
+        cluster: &args.cluster,
+        lower_replication_factor: false,
+        dry_run: false,
+        guard,
+    };
     while surplus.has_pod(pod) {
         let is_surplus = |host: &str| surplus.has_host(host);
         let size = tokio::select! {
@@ -149,7 +153,9 @@ async fn leave_if_surplus(args: &PreStopArgs, pod: &str, log: &mut Log<'_>) -> R
     log.write("the StatefulSet was scaled again, so this pod keeps its node", None);
     let host = format!("{pod}.{}", args.domain);
     let brokers = admin.describe_cluster().await?.brokers;
-    for own_broker in brokers.iter().filter(|broker| broker.address.host == host && surplus.replicas > 0) {
+    for own_broker in
+        brokers.iter().filter(|broker| broker.address.host == host && surplus.replicas > 0)
+    {
         drain::clear_flag(&admin, own_broker.id, DRAIN).await?;
     }
     Ok(())

@@ -3,7 +3,7 @@
 
 use purlin_base::types::text::shell_word;
 use purlin_base::types::{ClusterId, NodeId, TopicPartition};
-use purlin_node::recover::{Plan, Stopped, TopicPlan, list};
+use purlin_node::recover::{Plan, StoppedNode, TopicPlan, list};
 use purlin_record_commands::log::lock_stopped_data_dir;
 use purlin_settings::config::HostPort;
 use purlin_terminal::failure::Failure;
@@ -52,7 +52,7 @@ pub(super) struct Outcome {
 
 pub(super) async fn run(args: RecoverArgs) -> Result<(), Failure> {
     let _lock = lock_stopped_data_dir(&args.data_dir)?;
-    let node = Stopped::open(&args.data_dir)?;
+    let node = StoppedNode::open(&args.data_dir)?;
     if let Some(seed) = &args.seed {
         return rejoin(&args, &node, seed).await;
     }
@@ -71,7 +71,7 @@ pub(super) async fn run(args: RecoverArgs) -> Result<(), Failure> {
         .one(&outcome, |outcome| Ok(describe(&outcome.plan)? + "\n" + &next_steps(&args, outcome)))
 }
 
-async fn rejoin(args: &RecoverArgs, node: &Stopped, seed: &HostPort) -> Result<(), Failure> {
+async fn rejoin(args: &RecoverArgs, node: &StoppedNode, seed: &HostPort) -> Result<(), Failure> {
     let recovered = node.find_recovered(seed).await?;
     if args.yes {
         node.rejoin(seed, recovered).await?;
@@ -90,7 +90,7 @@ pub(super) struct ClusterMove {
 }
 
 impl ClusterMove {
-    pub(super) fn new(node: &Stopped, new_cluster: ClusterId, applied: bool) -> Self {
+    pub(super) fn new(node: &StoppedNode, new_cluster: ClusterId, applied: bool) -> Self {
         let cluster = node.identity().cluster_id.to_string();
         let new_cluster = new_cluster.to_string();
         Self { node: node.identity().node_id, cluster, new_cluster, applied }

@@ -2,7 +2,7 @@
 
 use super::advice::Adviser;
 use super::can_stop::{ForceFlag, StopGuard};
-use super::{drain, name_some};
+use super::{drain, join_first_names};
 use crate::layout::{execute_plan, layout};
 use crate::moves::POLL_INTERVAL;
 use purlin_admin_api::findings::NO_CONTROLLER;
@@ -77,7 +77,8 @@ struct Plan {
 pub(super) async fn run(args: RemoveArgs) -> Result<(), Failure> {
     let admin = args.cluster.admin_to_change().await?;
     let RemoveArgs { ref cluster, lower_replication_factor, dry_run, .. } = args;
-    let options = RemovalOptions { cluster, lower_replication_factor, dry_run, guard: args.force.into() };
+    let options =
+        RemovalOptions { cluster, lower_replication_factor, dry_run, guard: args.force.into() };
     let (result, text) = match args.node {
         Some(node) => remove(&admin, options, NodeId(node)).await?,
         None => {
@@ -100,8 +101,9 @@ type Outcome = (serde_json::Value, String);
 
 async fn require_hosts(admin: &Admin, hosts: &[String]) -> Result<(), Failure> {
     let brokers = admin.describe_cluster().await?.brokers;
-    let is_unknown =
-        |host: &&String| !brokers.iter().any(|broker| broker.address.host.eq_ignore_ascii_case(host));
+    let is_unknown = |host: &&String| {
+        !brokers.iter().any(|broker| broker.address.host.eq_ignore_ascii_case(host))
+    };
     hosts.iter().find(is_unknown).map_or(Ok(()), |host| {
         Err(Failure::new(
             format!("no node advertises the host {host} (nothing was changed)"),
@@ -145,7 +147,7 @@ pub(super) async fn remove_hosts(
             return Err(Failure::new(
                 format!(
                     "too few running nodes would remain for the replication factor of {} (nothing was changed)",
-                    name_some(&names)
+                    join_first_names(&names)
                 ),
                 "start the nodes that are down; or lower the factor, with purlin topic alter or --lower-replication-factor",
             ));
@@ -158,7 +160,11 @@ pub(super) async fn remove_hosts(
             drain::set_flag(admin, broker.id, DRAIN).await?;
         }
         for broker in leaving {
-            note(&remove(admin, RemovalOptions { guard: StopGuard::OFF, ..args }, broker.id).await?.1);
+            note(
+                &remove(admin, RemovalOptions { guard: StopGuard::OFF, ..args }, broker.id)
+                    .await?
+                    .1,
+            );
             removed.push(broker.id);
         }
     }
@@ -214,7 +220,7 @@ async fn remove(admin: &Admin, args: RemovalOptions<'_>, node: NodeId) -> Result
     if !lowered.is_empty() {
         let mut names = Vec::from_iter(lowered);
         names.sort_dyn_by_key(|name| name.starts_with('_'));
-        note(&format!("one replica fewer without node {node}: {}", name_some(&names)));
+        note(&format!("one replica fewer without node {node}: {}", join_first_names(&names)));
     }
     if args.dry_run {
         let mut text = String::new();
@@ -281,7 +287,9 @@ async fn require_controller(
     node: NodeId,
 ) -> Result<(), Failure> {
     let mut findings = reports.iter().flat_map(|report| &report.findings);
-    if !findings.any(|finding| finding.code == NO_CONTROLLER.name) || quorum(admin, None).await.is_some() {
+    if !findings.any(|finding| finding.code == NO_CONTROLLER.name)
+        || quorum(admin, None).await.is_some()
+    {
         return Ok(());
     }
     Err(Failure::new(
@@ -299,7 +307,9 @@ pub(super) async fn quorum(admin: &Admin, former_leader: Option<NodeId>) -> Opti
     let elected = async {
         loop {
             match admin.describe_quorum().await {
-                Ok(quorum) if quorum.leader.is_some() && quorum.leader != former_leader => return quorum,
+                Ok(quorum) if quorum.leader.is_some() && quorum.leader != former_leader => {
+                    return quorum;
+                }
                 _ => tokio::time::sleep(POLL_INTERVAL).await,
             }
         }
@@ -309,7 +319,11 @@ pub(super) async fn quorum(admin: &Admin, former_leader: Option<NodeId>) -> Opti
 
 /// Drains the node, and moves every replica off it. The drain also keeps the controller from adding
 /// replicas of the internal topics to it again.
-async fn move_replicas_off(admin: &Admin, args: RemovalOptions<'_>, node: NodeId) -> Result<(), Failure> {
+async fn move_replicas_off(
+    admin: &Admin,
+    args: RemovalOptions<'_>,
+    node: NodeId,
+) -> Result<(), Failure> {
     // From here on the node gets no new replicas, and leads only what no other node can.
     drain::set_flag(admin, node, DRAIN).await?;
     let changes_made = format!(
@@ -362,13 +376,16 @@ async fn plan(
     let healing = admin.health().healing().await;
     let topics = admin.all_topics().await?.topics;
     let may_lower = |name: &str| args.lower_replication_factor || is_internal(&topics, name);
-    let moves =
-        removal::plan(&layout, &healing.weights, node, &may_lower).map_err(|blockers| {
-            let (cause, next) =
-                Adviser::new(&layout, &healing.maintenance, node).on_removal(&blockers);
-            Failure::new(format!("node {node} cannot be removed: {cause} ({changes_made})"), next)
-        })?;
-    let on_every_node =
-        layout.partitions.iter().filter(|partition| partition.replicas.len() >= layout.brokers.len());
-    Ok(Plan { moves, lowered: on_every_node.map(|partition| partition.topic.clone()).collect_tree() })
+    let moves = removal::plan(&layout, &healing.weights, node, &may_lower).map_err(|blockers| {
+        let (cause, next) = Adviser::new(&layout, &healing.maintenance, node).on_removal(&blockers);
+        Failure::new(format!("node {node} cannot be removed: {cause} ({changes_made})"), next)
+    })?;
+    let on_every_node = layout
+        .partitions
+        .iter()
+        .filter(|partition| partition.replicas.len() >= layout.brokers.len());
+    Ok(Plan {
+        moves,
+        lowered: on_every_node.map(|partition| partition.topic.clone()).collect_tree(),
+    })
 }

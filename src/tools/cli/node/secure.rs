@@ -69,7 +69,9 @@ fn usage_error(source: &str, problem: impl std::fmt::Display) -> Failure {
 
 fn variable(name: &str) -> Result<Option<String>, Failure> {
     let value = std::env::var_os(name).filter(|value| !value.is_empty());
-    value.map(|value| value.into_string().map_err(|_| usage_error(name, "it is not UTF-8"))).transpose()
+    value
+        .map(|value| value.into_string().map_err(|_| usage_error(name, "it is not UTF-8")))
+        .transpose()
 }
 
 fn boolean_setting(flag: bool, name: &str) -> Result<bool, Failure> {
@@ -130,7 +132,9 @@ fn names(flags: Vec<String>) -> Result<Vec<String>, Failure> {
     let names = lists.iter().flat_map(|list| list.split(',')).map(str::trim);
     let check = |name: &str| match ServerName::try_from(name.strip_prefix("*.").unwrap_or(name)) {
         Ok(_) => Ok(name.to_owned()),
-        Err(_) => Err(usage_error("--cert-name", format!("'{name}' is not a host name or IP address"))),
+        Err(_) => {
+            Err(usage_error("--cert-name", format!("'{name}' is not a host name or IP address")))
+        }
     };
     names.filter(|name| !name.is_empty()).map(check).collect()
 }
@@ -171,7 +175,9 @@ impl SecureFlags {
             admin_password: password.map(checked_password).transpose()?,
             admin_password_file,
             names: names(self.cert_name)?,
-            lifetime_s: lifetime_s.transpose().map_err(|why| usage_error("--cert-lifetime", why))?,
+            lifetime_s: lifetime_s
+                .transpose()
+                .map_err(|why| usage_error("--cert-lifetime", why))?,
             files,
             allows_plaintext: boolean_setting(self.allow_plaintext, "PURLIN_ALLOW_PLAINTEXT")?,
             creates_ca,

@@ -57,7 +57,8 @@ fn unsupported() -> Failure {
 
 pub(super) async fn token(args: TokenArgs) -> Result<(), Failure> {
     let request = Request::Token { lifetime_s: args.ttl.unwrap_or(TOKEN_LIFETIME_S) };
-    let response = args.cluster.admin().await?.operations().trust("creating a token", request).await?;
+    let response =
+        args.cluster.admin().await?.operations().trust("creating a token", request).await?;
     let Some(Response::Token(issued)) = response else { return Err(unsupported()) };
     args.cluster.output.one(&issued, |issued| Ok(format!("{}\n", issued.token)))?;
     if args.cluster.output.format == Format::Table && std::io::stdout().is_terminal() {

@@ -59,7 +59,8 @@ fn parse(bytes: &[u8]) -> Result<Vec<Move>, String> {
         return Err("the plan names no partition".to_owned());
     }
     let mut seen = BTreeSet::new();
-    if let Some(entry) = plan.partitions.iter().find(|entry| !seen.insert((&entry.topic, entry.partition)))
+    if let Some(entry) =
+        plan.partitions.iter().find(|entry| !seen.insert((&entry.topic, entry.partition)))
     {
         return Err(format!("{}-{} is listed twice", entry.topic, entry.partition));
     }

@@ -117,7 +117,10 @@ pub(super) async fn run(args: ReassignArgs) -> Result<(), Failure> {
         rows => table(&["topic", "partition", "from", "to", "state"], rows),
     })?;
     if rows.iter().any(|row| row.state == "superseded") {
-        failure.get_or_insert(Failure::new("a move was cancelled or replaced meanwhile", SHOW_COMMAND));
+        failure.get_or_insert(Failure::new(
+            "a move was cancelled or replaced meanwhile",
+            SHOW_COMMAND,
+        ));
     }
     failure.map_or(Ok(()), Err)
 }
@@ -133,7 +136,10 @@ fn replica_reduction_question(rows: &[Row]) -> Option<String> {
         0 => String::new(),
         count => format!(", and lower {} too", counted(count, "other partition")),
     };
-    Some(format!("Lower {topic}-{partition} from {} replicas to {target_count}{others}?", original.len()))
+    Some(format!(
+        "Lower {topic}-{partition} from {} replicas to {target_count}{others}?",
+        original.len()
+    ))
 }
 
 /// Builds a throttle for the moves that add a replica. The others copy nothing.
@@ -151,7 +157,8 @@ async fn selected_moves(admin: &Admin, args: &ReassignArgs) -> Result<Vec<Move>,
     let replicas = (!args.cancel).then(|| args.to.clone());
     let mut moves = Vec::new();
     for (topic, partitions) in selection::resolve(admin, &args.topics).await? {
-        let to_move = |partition| Move { topic: topic.clone(), partition, replicas: replicas.clone() };
+        let to_move =
+            |partition| Move { topic: topic.clone(), partition, replicas: replicas.clone() };
         moves.extend(partitions.into_iter().map(to_move));
     }
     if args.cancel {
@@ -341,7 +348,14 @@ mod tests {
 
     #[test]
     fn only_a_plan_with_fewer_replicas_is_questioned() {
-        assert_eq!(replica_reduction_question(&[row(Some(&[4, 5, 6])), row(Some(&[1, 2, 3, 4])), row(None)]), None);
+        assert_eq!(
+            replica_reduction_question(&[
+                row(Some(&[4, 5, 6])),
+                row(Some(&[1, 2, 3, 4])),
+                row(None)
+            ]),
+            None
+        );
         assert_eq!(
             replica_reduction_question(&[row(Some(&[4, 5, 6])), row(Some(&[6]))]).as_deref(),
             Some("Lower orders-3 from 3 replicas to 1?")

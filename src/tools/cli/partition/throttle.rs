@@ -41,8 +41,9 @@ impl Throttle {
         for (topic, partitions) in &self.topics {
             let resource = Resource::Topic(topic.clone());
             let list = read_rate_list(admin, &resource).await.map_err(throttle_failure)?;
-            for change in
-                [self.append_change(partitions)].into_iter().chain(self.remove_old_rates_change(&list, partitions))
+            for change in [self.append_change(partitions)]
+                .into_iter()
+                .chain(self.remove_old_rates_change(&list, partitions))
             {
                 admin.alter_configs(&resource, &[change], false).await.map_err(throttle_failure)?;
             }
@@ -55,7 +56,8 @@ impl Throttle {
         for (topic, partitions) in &self.topics {
             let resource = Resource::Topic(topic.clone());
             let removal = async {
-                let change = self.remove_change(&read_rate_list(admin, &resource).await?, partitions);
+                let change =
+                    self.remove_change(&read_rate_list(admin, &resource).await?, partitions);
                 admin.alter_configs(&resource, &[change], false).await
             };
             if let Err(error) = removal.await {
@@ -74,7 +76,11 @@ impl Throttle {
     }
 
     /// The change that deletes the other rates of these partitions, if `list` has any.
-    fn remove_old_rates_change(&self, list: &str, partitions: &BTreeSet<i32>) -> Option<ConfigChange> {
+    fn remove_old_rates_change(
+        &self,
+        list: &str,
+        partitions: &BTreeSet<i32>,
+    ) -> Option<ConfigChange> {
         let is_replaced = |entry: &&str| {
             partition_rate(entry).is_some_and(|(index, rate)| {
                 partitions.contains(&index.0) && rate != self.bytes_per_second
@@ -119,8 +125,14 @@ mod tests {
         let append = ConfigChange::Append(LIST.to_string(), "0:50,1:50".to_owned());
         assert_eq!(throttle.append_change(&own_entry), append);
         assert_eq!(throttle.remove_old_rates_change("", &own_entry), None);
-        assert_eq!(throttle.remove_old_rates_change("0:50,1:9,7:9", &own_entry), Some(subtract("1:9")));
+        assert_eq!(
+            throttle.remove_old_rates_change("0:50,1:9,7:9", &own_entry),
+            Some(subtract("1:9"))
+        );
         assert_eq!(throttle.remove_change("7:9,0:50,1:50", &own_entry), subtract("0:50,1:50"));
-        assert_eq!(throttle.remove_change("0:50,1:50", &own_entry), ConfigChange::Delete(LIST.to_string()));
+        assert_eq!(
+            throttle.remove_change("0:50,1:50", &own_entry),
+            ConfigChange::Delete(LIST.to_string())
+        );
     }
 }

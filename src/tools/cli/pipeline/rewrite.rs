@@ -39,7 +39,8 @@ pub(super) async fn run(args: RewriteArgs) -> Result<(), Failure> {
         )
     };
     let line = StatusLine::new();
-    let request = Rewrite { is_dry_run: args.dry_run, progress: &|report| line.show(&text(report)) };
+    let request =
+        Rewrite { is_dry_run: args.dry_run, progress: &|report| line.show(&text(report)) };
     let result = purlin_pipelines::rewrite(&cluster, &pipeline, args.force, request).await;
     line.finish();
     let report = result?;

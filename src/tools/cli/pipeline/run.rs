@@ -59,7 +59,7 @@ pub(super) async fn run(args: RunArgs) -> Result<(), Failure> {
     let security = args.connect.security()?;
     let mut interrupts = Interrupts::listen()?;
     let (trigger, shutdown) = shutdown::channel();
-    interrupts.at_first(move || trigger.begin());
+    interrupts.on_first_interrupt(move || trigger.begin());
     let options = purlin_pipelines::Options {
         instance: args.instance,
         exit_at_end: args.exit_at_end,

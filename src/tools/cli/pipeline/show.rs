@@ -96,7 +96,8 @@ fn instance(status: &Status) -> serde_json::Value {
 }
 
 fn time(ms: i64) -> String {
-    jiff::Timestamp::from_second(ms / 1000).map_or_else(|_| ms.to_string(), |timestamp| timestamp.to_string())
+    jiff::Timestamp::from_second(ms / 1000)
+        .map_or_else(|_| ms.to_string(), |timestamp| timestamp.to_string())
 }
 
 pub(super) fn deleted(deleted: &Deleted) -> String {

@@ -1,6 +1,6 @@
 //! `purlin schema delete`: deletes a subject or a version, softly or permanently.
 
-use super::{CommonFlags, with_subject_advice, subject_name};
+use super::{CommonFlags, subject_name, with_subject_advice};
 use crate::confirm::Confirm;
 use purlin_base::types::text::shell_word;
 use purlin_records::schema_client::Selector;
@@ -66,7 +66,9 @@ pub(super) async fn run(args: DeleteArgs) -> Result<(), Failure> {
         }
     }
     args.confirm.prompt(&match args.permanent {
-        true => format!("Delete {target} for good? {}", purlin_admin_api::risks::DELETE_SCHEMA.text),
+        true => {
+            format!("Delete {target} for good? {}", purlin_admin_api::risks::DELETE_SCHEMA.text)
+        }
         false => format!("Delete {target}? Records that use it stay readable."),
     })?;
     match registry.delete(subject, number, false).await {
@@ -74,9 +76,11 @@ pub(super) async fn run(args: DeleteArgs) -> Result<(), Failure> {
         result => with_subject_advice(&registry, subject, result).await?,
     }
     if args.permanent {
-        with_subject_advice(&registry, subject, registry.delete(subject, number, true).await).await?;
+        with_subject_advice(&registry, subject, registry.delete(subject, number, true).await)
+            .await?;
     }
-    let versions = selected.map(|all| all.into_iter().map(|(version, _)| version).collect::<Vec<_>>());
+    let versions =
+        selected.map(|all| all.into_iter().map(|(version, _)| version).collect::<Vec<_>>());
     let result = json!({ "subject": subject, "versions": versions, "permanent": args.permanent });
     let suffix = if args.permanent { " permanently" } else { "" };
     args.common.output.done(&result, &format!("deleted {target}{suffix}"))

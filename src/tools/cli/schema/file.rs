@@ -2,7 +2,7 @@
 
 use super::with_subject_advice;
 use purlin_base::types::text::shell_word;
-use purlin_records::schema_client::{Error, Registry, Selector, beside, optional};
+use purlin_records::schema_client::{Error, Registry, Selector, optional, resolve_subject};
 use purlin_schema::limits::TEXT_BYTES_MAX;
 use purlin_schema::{Format, Reference, Source};
 use purlin_terminal::failure::Failure;
@@ -135,7 +135,7 @@ impl SchemaFile {
     ) -> Result<Source, Failure> {
         let mut references = Vec::new();
         for ReferenceArg { name, subject: given, version } in &self.references {
-            let other = beside(subject, given);
+            let other = resolve_subject(subject, given);
             let result = registry.version(&other, *version, false).await;
             let version = with_subject_advice(registry, &other, result).await?.version;
             references.push(Reference { name: name.clone(), subject: given.clone(), version });
@@ -161,7 +161,7 @@ impl SchemaFile {
         imports.retain(|name| references.iter().all(|given| given.name != *name));
         let previous = current.map(|current| current.references).unwrap_or_default();
         for name in imports {
-            let other = beside(subject, &name);
+            let other = resolve_subject(subject, &name);
             let reference = match previous.iter().find(|previous| previous.name == name) {
                 Some(previous) => Some(previous.clone()),
                 None if other == subject => None,
@@ -191,8 +191,9 @@ impl SchemaFile {
                  subject with --reference {name}=SUBJECT"
             )
         });
-        let is_implied =
-            |candidate: &&Reference| self.references.iter().all(|reference| reference.name != candidate.name);
+        let is_implied = |candidate: &&Reference| {
+            self.references.iter().all(|reference| reference.name != candidate.name)
+        };
         let reference = reference.or_else(|| {
             let implied = source.references.iter().find(is_implied)?;
             Some(format!(

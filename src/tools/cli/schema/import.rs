@@ -2,7 +2,7 @@
 
 use super::CommonFlags;
 use purlin_records::schema_client::import::{Contents, Plan};
-use purlin_records::schema_client::{Error, Mode, Outside, Registry};
+use purlin_records::schema_client::{Error, ExternalSettings, Mode, Registry};
 use purlin_settings::config::read_client_file;
 use purlin_terminal::failure::{Failure, warn};
 use purlin_terminal::progress::StatusLine;
@@ -47,7 +47,7 @@ impl std::fmt::Debug for ImportArgs {
 
 impl ImportArgs {
     fn source(&self) -> Result<Registry, Failure> {
-        let mut settings = Outside::default();
+        let mut settings = ExternalSettings::default();
         if let Some(path) = &self.source_config {
             let entries = read_client_file(path)
                 .map_err(|why| Failure::Usage(format!("cannot use {}: {why}", path.display())))?;
@@ -63,7 +63,8 @@ impl ImportArgs {
 fn problem_lines(problems: &[impl ToString]) -> String {
     let mut problems = Vec::from_iter(problems.iter().map(ToString::to_string));
     problems.dedup();
-    let mut text: String = problems.iter().take(LISTED_MAX).map(|problem| format!("\n{problem}")).collect();
+    let mut text: String =
+        problems.iter().take(LISTED_MAX).map(|problem| format!("\n{problem}")).collect();
     if problems.len() > LISTED_MAX {
         text.push_str(&format!("\nand {} more", problems.len() - LISTED_MAX));
     }

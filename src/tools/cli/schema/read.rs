@@ -1,7 +1,7 @@
 //! `purlin schema list`, `show` and `diff`.
 
 use super::file::{FileFlags, describe};
-use super::{CommonFlags, with_subject_advice, subject_name};
+use super::{CommonFlags, subject_name, with_subject_advice};
 use futures::{StreamExt as _, TryStreamExt as _};
 use purlin_records::json_record::id_value;
 use purlin_records::limits::schema_client::READS_MAX;
@@ -122,9 +122,11 @@ pub(super) async fn list(args: ListArgs) -> Result<(), Failure> {
     let rows: Vec<Value> = match &args.subject {
         Some(subject) => {
             if !args.deleted {
-                with_subject_advice(&registry, subject, registry.versions(subject, false).await).await?;
+                with_subject_advice(&registry, subject, registry.versions(subject, false).await)
+                    .await?;
             }
-            let all = with_subject_advice(&registry, subject, registry.history(subject).await).await?;
+            let all =
+                with_subject_advice(&registry, subject, registry.history(subject).await).await?;
             all.iter().filter(|version| args.deleted || !version.is_deleted).map(row).collect()
         }
         None => {
@@ -154,8 +156,9 @@ pub(super) async fn show(args: ShowArgs) -> Result<(), Failure> {
                 .iter()
                 .map(|(name, number)| format!(", '{name}' version {number}"));
             let heading = format!("{id}{}", uses.collect::<String>());
-            let versions =
-                subject_versions.iter().map(|(name, number)| json!({ "subject": name, "version": number }));
+            let versions = subject_versions
+                .iter()
+                .map(|(name, number)| json!({ "subject": name, "version": number }));
             let result = json!({
                 "id": id_value(id),
                 "format": source.format,

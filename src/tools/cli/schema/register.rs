@@ -1,7 +1,7 @@
 //! `purlin schema register` and `purlin schema check`.
 
 use super::file::{FileFlags, describe};
-use super::{CommonFlags, with_subject_advice, subject_name};
+use super::{CommonFlags, subject_name, with_subject_advice};
 use purlin_base::types::text::shell_word;
 use purlin_records::schema_client::{Error, Registry, Selector};
 use purlin_schema::{Level, Source};
@@ -95,7 +95,8 @@ pub(super) async fn register(args: RegisterArgs) -> Result<(), Failure> {
     let id = id.map_err(|error| file.failure(&source, error))?;
     warnings.iter().for_each(|warning| warn(&format!("{}: {warning}", file.name)));
     let created = before.is_none();
-    let version = if created { look_up().await } else { before }.map(|registered| registered.version);
+    let version =
+        if created { look_up().await } else { before }.map(|registered| registered.version);
     source.references.iter().for_each(|reference| output.step(&describe(reference)));
     let version_text = version.map(|number| format!(" version {number}")).unwrap_or_default();
     let verb = if created { "registered" } else { "already registered as" };

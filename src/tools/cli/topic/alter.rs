@@ -125,7 +125,11 @@ pub(super) async fn run(args: AlterArgs) -> Result<(), Failure> {
     }
     if args.pin || args.unpin {
         let request = Order::Pin { topic: topic.clone(), pinned: args.pin };
-        admin.rebalancer().submit(&request).await.map_err(|error| Failure::of_change(error, &show_command))?;
+        admin
+            .rebalancer()
+            .submit(&request)
+            .await
+            .map_err(|error| Failure::of_change(error, &show_command))?;
     }
     altered.reassigned = set_replication_factor(&admin, Some(topic), &args).await?;
     args.cluster.output.done(&altered, &format!("topic '{topic}' is altered"))
@@ -143,7 +147,8 @@ async fn set_replication_factor(
         // The plan is checked first, so that a refused factor does not stop the topic's factor from
         // growing as nodes join.
         plan(admin, topic, factor).await?;
-        let submitted = admin.rebalancer().submit(&Order::KeepFactor { topic: topic.cloned() }).await;
+        let submitted =
+            admin.rebalancer().submit(&Order::KeepFactor { topic: topic.cloned() }).await;
         submitted.map_err(|error| Failure::of_change(error, "purlin topic describe"))?;
     }
     let mut changed = std::collections::BTreeSet::new();

@@ -84,7 +84,9 @@ pub(super) async fn run(args: DeleteRecordsArgs) -> Result<(), Failure> {
         let outcomes = if args.dry_run {
             offsets.into_iter().map(|(partition, offset)| (partition, Ok(offset))).collect_tree()
         } else {
-            let delete = async |keeps_unsaved| admin.deletions().delete_saved_records(&topic, &offsets, keeps_unsaved).await;
+            let delete = async |keeps_unsaved| {
+                admin.deletions().delete_saved_records(&topic, &offsets, keeps_unsaved).await
+            };
             super::delete_checking_unsaved(&args.confirm, assessment, delete).await
         };
         for (partition, outcome) in outcomes {

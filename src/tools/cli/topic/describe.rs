@@ -112,7 +112,9 @@ async fn partition_rows(
     let mut tiers: BTreeMap<i32, TierUsage> = BTreeMap::new();
     for node in cluster.snapshot().brokers.keys() {
         // Sizes are optional, so a broker that does not report them only leaves its cells empty.
-        for (partition, bytes, usage) in admin.replicas().topic_usage(*node, topic).await.unwrap_or_default() {
+        for (partition, bytes, usage) in
+            admin.replicas().topic_usage(*node, topic).await.unwrap_or_default()
+        {
             *sizes.entry((partition, node.0)).or_default() += bytes;
             if let Some(usage) = usage {
                 tiers.entry(partition).or_default().merge(usage);
@@ -140,7 +142,8 @@ async fn partition_rows(
             elr: state.map_or_else(Vec::new, |state| ids(&state.elr)),
             offline: ids(&partition.offline),
             adding: reassignment.map_or_else(Vec::new, |reassignment| ids(&reassignment.adding)),
-            removing: reassignment.map_or_else(Vec::new, |reassignment| ids(&reassignment.removing)),
+            removing: reassignment
+                .map_or_else(Vec::new, |reassignment| ids(&reassignment.removing)),
             pinned: pins.binary_search(&index).is_ok(),
             soft_pin: soft_pins.binary_search(&index).is_ok(),
             log_start_offset: range.map(|(start, _)| start.0),

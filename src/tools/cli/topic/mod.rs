@@ -15,7 +15,7 @@ use purlin_client_core::cluster::TopicInfo;
 use purlin_client_core::{Admin, Error};
 use purlin_records::spelling::did_you_mean;
 use purlin_records::spelling::nearest;
-use purlin_settings::Listed;
+use purlin_settings::Visibility;
 use purlin_terminal::connect::{ClusterArgs, block_on};
 use purlin_terminal::failure::Failure;
 use purlin_terminal::output::{Output, table};
@@ -158,7 +158,10 @@ async fn create(args: CreateArgs) -> Result<(), Failure> {
         let name = &topic.name;
         let row = |created: Option<CreatedTopic>| CreatedRow {
             topic: name.clone(),
-            id: created.as_ref().filter(|created| !created.id.is_zero()).map(|created| created.id.to_string()),
+            id: created
+                .as_ref()
+                .filter(|created| !created.id.is_zero())
+                .map(|created| created.id.to_string()),
             partitions: created.as_ref().and_then(|created| created.partitions),
             replication_factor: created.as_ref().and_then(|created| created.replication_factor),
             created: created.is_some() && !args.dry_run,
@@ -221,7 +224,8 @@ async fn refuse_unknown(admin: &Admin, keys: &[String]) -> Result<(), Failure> {
         return Ok(());
     }
     let known = known_keys(admin).await;
-    let Some(unknown_key) = keys.iter().find(|key| !known.is_empty() && !known.contains(key)) else {
+    let Some(unknown_key) = keys.iter().find(|key| !known.is_empty() && !known.contains(key))
+    else {
         return Ok(());
     };
     let suggestion = did_you_mean(unknown_key, known.iter().map(String::as_str));
@@ -235,7 +239,12 @@ async fn refuse_unknown(admin: &Admin, keys: &[String]) -> Result<(), Failure> {
 async fn known_keys(admin: &Admin) -> Vec<String> {
     let Ok(snapshot) = admin.all_topics().await else { return Vec::new() };
     let Some(any_topic) = snapshot.topics.keys().next() else { return Vec::new() };
-    all_configs(admin, any_topic).await.unwrap_or_default().into_iter().map(|entry| entry.name).collect()
+    all_configs(admin, any_topic)
+        .await
+        .unwrap_or_default()
+        .into_iter()
+        .map(|entry| entry.name)
+        .collect()
 }
 
 /// A topic's configs, plus the defaults of those that Purlin lists only where they are set.
@@ -244,7 +253,7 @@ async fn all_configs(admin: &Admin, topic: &str) -> Result<Vec<ConfigEntry>, Fai
     if admin.features().is_purlin().await? {
         let unlisted = purlin_settings::TOPIC
             .iter()
-            .filter(|definition| definition.listed == Listed::WhereSet);
+            .filter(|definition| definition.listed == Visibility::WhereSet);
         entries.extend(unlisted.map(|definition| ConfigEntry {
             name: definition.name().to_owned(),
             value: definition.default.map(str::to_owned),
@@ -283,8 +292,15 @@ impl TopicRow {
             replication_factor: replicas().min().unwrap_or(0),
             replication_factor_max: replicas().max().unwrap_or(0),
             internal: topic.internal,
-            under_replicated: replication.iter().filter(|partition| partition.is_under_replicated).count(),
-            leaderless: topic.partitions.iter().filter(|partition| partition.leader.is_none()).count(),
+            under_replicated: replication
+                .iter()
+                .filter(|partition| partition.is_under_replicated)
+                .count(),
+            leaderless: topic
+                .partitions
+                .iter()
+                .filter(|partition| partition.leader.is_none())
+                .count(),
         }
     }
 
@@ -321,7 +337,8 @@ struct DeletedRow<'a> {
 
 async fn delete(args: DeleteArgs) -> Result<(), Failure> {
     let admin = args.cluster.admin_to_change().await?;
-    let known = if is_stderr_terminal() { admin.all_topics().await?.topics } else { Default::default() };
+    let known =
+        if is_stderr_terminal() { admin.all_topics().await?.topics } else { Default::default() };
     let mut assessments = Vec::new();
     for name in &args.topics {
         if let Some(contents) = internal_contents(name) {
@@ -400,7 +417,8 @@ async fn delete_one(
     assessment: &Assessment,
     args: &DeleteArgs,
 ) -> Result<bool, Failure> {
-    let delete = async |keeps_unsaved| admin.deletions().delete_saved_topic(name, keeps_unsaved).await;
+    let delete =
+        async |keeps_unsaved| admin.deletions().delete_saved_topic(name, keeps_unsaved).await;
     match delete_checking_unsaved(&args.confirm, assessment, delete).await {
         Ok(()) => Ok(true),
         Err(error) if error.code() != Some(ErrorCode::UnknownTopicOrPartition) => {

@@ -107,7 +107,8 @@ impl MemberArgs {
     fn memberships(&self) -> Vec<Membership> {
         let mut users = BTreeSet::new();
         users.extend(&self.users);
-        let to_membership = |user: &String| Membership { user: user.clone(), group: self.name.clone() };
+        let to_membership =
+            |user: &String| Membership { user: user.clone(), group: self.name.clone() };
         users.into_iter().map(to_membership).collect()
     }
 
@@ -126,13 +127,22 @@ async fn add(args: MemberArgs) -> Result<(), Failure> {
         warn(&format!("'{}' is taken as one user; separate several by spaces", printable(list)));
     }
     confirm::show_risk(risks::ADD_MEMBER);
-    admin.users().add_memberships(&additions).await.map_err(|error| Failure::of_change(error, SHOW_COMMAND))?;
+    admin
+        .users()
+        .add_memberships(&additions)
+        .await
+        .map_err(|error| Failure::of_change(error, SHOW_COMMAND))?;
     warn_unless_enforced(Some(&existing));
-    let verb =
-        match additions.iter().filter(|membership| existing.memberships.binary_search(membership).is_ok()).count() {
-            0 => "added".to_owned(),
-            duplicates => format!("{duplicates} existed already; added {} of", additions.len() - duplicates),
-        };
+    let verb = match additions
+        .iter()
+        .filter(|membership| existing.memberships.binary_search(membership).is_ok())
+        .count()
+    {
+        0 => "added".to_owned(),
+        duplicates => {
+            format!("{duplicates} existed already; added {} of", additions.len() - duplicates)
+        }
+    };
     args.print(&verb, &additions)
 }
 
@@ -145,7 +155,10 @@ async fn remove(args: MemberArgs) -> Result<(), Failure> {
     if let Some(Membership { user, group }) =
         removals.iter().find(|membership| existing.binary_search(membership).is_err())
     {
-        let members = existing.iter().filter(|membership| membership.group == *group).map(|membership| &*membership.user);
+        let members = existing
+            .iter()
+            .filter(|membership| membership.group == *group)
+            .map(|membership| &*membership.user);
         let hint = did_you_mean(user, members);
         let user = printable(user);
         let group = printable(group);
@@ -155,7 +168,11 @@ async fn remove(args: MemberArgs) -> Result<(), Failure> {
         return Err(Failure::new(cause, SHOW_COMMAND));
     }
     confirm::show_risk(risks::REMOVE_MEMBER);
-    admin.users().remove_memberships(&removals).await.map_err(|error| Failure::of_change(error, SHOW_COMMAND))?;
+    admin
+        .users()
+        .remove_memberships(&removals)
+        .await
+        .map_err(|error| Failure::of_change(error, SHOW_COMMAND))?;
     args.print("removed", &removals)
 }
 

@@ -276,7 +276,7 @@ async fn consume(
     };
     let cluster = args.connect.cluster().await?;
     let registry = match args.decode {
-        true => Some(args.registry.open_beside(&args.connect, &cluster).await?),
+        true => Some(args.registry.open_outside_or_own(&args.connect, &cluster).await?),
         false => None,
     };
     let decoding = Decoding::new(registry, args.formats.get());

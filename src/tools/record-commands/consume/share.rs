@@ -75,8 +75,9 @@ async fn init_start_offsets(
         lookup.assign(topic, &[], start).await?;
     }
     let progress = lookup.progress().into_iter();
-    let mut offsets: Offsets =
-        progress.map(|entry| ((entry.topic.to_string(), entry.partition), entry.position)).collect_tree();
+    let mut offsets: Offsets = progress
+        .map(|entry| ((entry.topic.to_string(), entry.partition), entry.position))
+        .collect_tree();
     let retain_unstarted = async |offsets: &mut Offsets| {
         let known = or_no_group(admin.share_offsets(group).await)?;
         offsets.retain(|topic_partition, _| {
@@ -90,7 +91,9 @@ async fn init_start_offsets(
     match admin.seek_share_group(group, &offsets).await {
         Err(error) if error.code() == Some(ErrorCode::NonEmptyGroup) => {
             // Another member that started at the same time may have set the offsets.
-            if !retain_unstarted(&mut offsets).await? || reset_config_matches(cluster, group, start).await {
+            if !retain_unstarted(&mut offsets).await?
+                || reset_config_matches(cluster, group, start).await
+            {
                 return Ok(());
             }
             Err(Failure::new(
@@ -137,13 +140,18 @@ impl Queue {
                 let isolation = Isolation::ReadCommitted;
                 let lookup = Lookup { cluster, topic, isolation, accepts_read_only: false };
                 let end_offsets = lookup.ends(&(0..).take(count).collect::<Vec<_>>()).await?;
-                ends.extend(end_offsets.into_iter().map(|(partition, end)| ((topic.clone(), partition), end.offset)));
+                ends.extend(
+                    end_offsets
+                        .into_iter()
+                        .map(|(partition, end)| ((topic.clone(), partition), end.offset)),
+                );
             }
         }
         match start {
             Some(start) => init_start_offsets(cluster, args, group, start).await?,
             None if !args.quiet
-                && or_no_group(admin.share_offsets(group).await).is_ok_and(|offsets| offsets.is_empty()) =>
+                && or_no_group(admin.share_offsets(group).await)
+                    .is_ok_and(|offsets| offsets.is_empty()) =>
             {
                 note(&format!(
                     "share group '{group}' is new, and starts where its share.auto.offset.reset \
@@ -205,8 +213,10 @@ impl Queue {
                 if sink.is_full() {
                     return Ok(());
                 }
-                let is_expiring =
-                    self.consumer.lock_duration().is_some_and(|lock| locked_at.elapsed() > lock / 3);
+                let is_expiring = self
+                    .consumer
+                    .lock_duration()
+                    .is_some_and(|lock| locked_at.elapsed() > lock / 3);
                 if is_expiring {
                     records[index + 1..].iter().for_each(|later| self.consumer.renew(later));
                     locked_at = Instant::now();
@@ -233,7 +243,9 @@ impl Queue {
     async fn is_at_end(&self) -> Result<bool, Failure> {
         let Some(ends) = &self.ends else { return Ok(false) };
         let known = or_no_group(self.admin.share_offsets(&self.group).await)?;
-        let is_done = |share_offset: &ShareOffset, end| share_offset.lag == Some(0) || share_offset.start >= Some(end);
+        let is_done = |share_offset: &ShareOffset, end| {
+            share_offset.lag == Some(0) || share_offset.start >= Some(end)
+        };
         Ok(ends.iter().all(|(topic_partition, end)| {
             known.get(topic_partition).is_some_and(|share_offset| is_done(share_offset, *end))
         }))

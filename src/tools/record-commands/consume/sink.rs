@@ -100,7 +100,9 @@ impl Sink {
 
     /// Where to resume after [`Self::print`] failed, was cancelled or reached the count.
     pub(super) fn unfinished(&self) -> Option<(Arc<str>, i32, Offset)> {
-        self.topic_partition.clone().map(|(topic, partition)| (topic, partition, self.resume_offset))
+        self.topic_partition
+            .clone()
+            .map(|(topic, partition)| (topic, partition, self.resume_offset))
     }
 
     /// Prints a batch, up to as many records as are left.

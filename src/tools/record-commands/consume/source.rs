@@ -2,7 +2,7 @@
 
 use super::{CommitWhen, ConsumeArgs};
 use purlin_base::types::Offset;
-use purlin_client_core::admin::health::name_some;
+use purlin_client_core::admin::health::join_first_names;
 use purlin_client_core::consumer::{Isolation, Lookup};
 use purlin_client_core::group::Next;
 use purlin_client_core::{
@@ -69,11 +69,16 @@ impl Source {
         let mut read_only = Vec::new();
         for topic in &args.topics {
             let all = consumer.progress();
-            let selected: Vec<i32> =
-                all.iter().filter(|progress| *progress.topic == **topic).map(|progress| progress.partition).collect();
+            let selected: Vec<i32> = all
+                .iter()
+                .filter(|progress| *progress.topic == **topic)
+                .map(|progress| progress.partition)
+                .collect();
             let name = |partition| format!("{topic}-{partition}");
             if !args.exit_at_end {
-                let read_only_partitions = selected.into_iter().filter(|partition| cluster.is_read_only(topic, *partition));
+                let read_only_partitions = selected
+                    .into_iter()
+                    .filter(|partition| cluster.is_read_only(topic, *partition));
                 read_only.extend(read_only_partitions.map(name));
                 continue;
             }
@@ -89,7 +94,7 @@ impl Source {
                 std::io::stderr(),
                 "warning: reading {} from a read-only replica, because no leader with a quorum \
                  is available; newer records may exist",
-                name_some(&read_only)
+                join_first_names(&read_only)
             );
         }
         if read_only.is_empty() {
@@ -100,7 +105,9 @@ impl Source {
 
     pub(super) async fn next(&mut self) -> Result<Next, Failure> {
         match self {
-            Self::Standalone(consumer) => Ok(consumer.next().await?.map_or(Next::End, Next::Records)),
+            Self::Standalone(consumer) => {
+                Ok(consumer.next().await?.map_or(Next::End, Next::Records))
+            }
             Self::Group(consumer, _) => Ok(consumer.next().await?),
         }
     }
@@ -138,7 +145,11 @@ impl Source {
 
     /// Commits what was printed, and leaves the group. With `--commit end`, it commits only if the
     /// command succeeded.
-    pub(super) async fn close(self, has_succeeded: bool, mut interrupts: Interrupts) -> Result<(), Failure> {
+    pub(super) async fn close(
+        self,
+        has_succeeded: bool,
+        mut interrupts: Interrupts,
+    ) -> Result<(), Failure> {
         let Self::Group(mut consumer, when) = self else { return Ok(()) };
         let closing = async {
             let committed = match when {
@@ -195,16 +206,16 @@ async fn warn_if_held_back(
     // does not seem hidden by a transaction.
     let high_watermarks = ends(Isolation::ReadUncommitted).await.ok()?;
     let stable_offsets = ends(Isolation::ReadCommitted).await.ok()?;
-    let held_back = stable_offsets
-        .iter()
-        .filter(|(index, end)| high_watermarks.get(index).is_some_and(|all| end.offset < all.offset));
+    let held_back = stable_offsets.iter().filter(|(index, end)| {
+        high_watermarks.get(index).is_some_and(|all| end.offset < all.offset)
+    });
     let held_back = Vec::from_iter(
         held_back.map(|(index, end)| format!("{topic}-{index} at offset {}", end.offset)),
     );
     (!held_back.is_empty()).then(|| {
         warn(&format!(
             "an open transaction hides the later records of {}; see purlin txn list",
-            name_some(&held_back)
+            join_first_names(&held_back)
         ));
     })
 }

@@ -163,7 +163,7 @@ pub struct Held {
 
 impl Drop for Held {
     fn drop(&mut self) {
-        if let Err(error) = owner::give_back(&self.dir) {
+        if let Err(error) = owner::restore_owner(&self.dir) {
             let dir = shell_word(self.dir.join("").display());
             warn(&format!(
                 "some files may belong to root: {error}; run chown -R --reference={dir} {dir}"
@@ -187,9 +187,10 @@ pub fn lock_stopped_data_dir(dir: &Path) -> Result<Held, Failure> {
             format!("{display_path} is in use by {holder}"),
             "stop the node first; `purlin cluster health` shows what a running node has found",
         )),
-        Err(error) => {
-            Err(Failure::new(format!("cannot lock {display_path}: {error}"), "check its permissions"))
-        }
+        Err(error) => Err(Failure::new(
+            format!("cannot lock {display_path}: {error}"),
+            "check its permissions",
+        )),
     }
 }
 

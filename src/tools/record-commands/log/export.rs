@@ -10,7 +10,7 @@ use purlin_base::types::{Offset, TopicPartition};
 use purlin_client_core::consumer::ConsumerRecord;
 use purlin_records::json_record::{self, Schemas};
 use purlin_storage::checkpoint::META_PROPERTIES;
-use purlin_storage::{Quarantined, list_quarantine, list_strays};
+use purlin_storage::{QuarantinedFile, list_quarantine, list_strays};
 use purlin_terminal::connect::{Connect, block_on};
 use purlin_terminal::failure::Failure;
 use purlin_terminal::limits::CLI_WRITE_BUFFER_BYTES;
@@ -113,7 +113,7 @@ pub(super) fn records(
 
 /// Prints the batches of a file that begin at `from` or later.
 pub(super) fn export(
-    file: &Quarantined,
+    file: &QuarantinedFile,
     name: &TopicPartition,
     from: Offset,
     out: &mut impl Write,

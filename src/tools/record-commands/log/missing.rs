@@ -15,7 +15,7 @@ use purlin_client_core::cluster::Cluster;
 use purlin_client_core::consumer::{
     Consumer, ConsumerOptions, ConsumerRecord, Isolation, OffsetQuery, StartAt, list_offsets,
 };
-use purlin_storage::{OfflineLogs, Quarantined, list_segments};
+use purlin_storage::{OfflineLogs, QuarantinedFile, list_segments};
 use purlin_terminal::connect::Connect;
 use purlin_terminal::failure::Failure;
 use purlin_terminal::limits::CLI_WRITE_BUFFER_BYTES;
@@ -110,7 +110,10 @@ impl<'a> Remote<'a> {
 
     /// Finds the last batch that the cluster also has. Returns the index of its segment, and an
     /// offset at or after which only the later batches begin.
-    async fn first_missing(&self, segments: &[Quarantined]) -> Result<(usize, Offset), Failure> {
+    async fn first_missing(
+        &self,
+        segments: &[QuarantinedFile],
+    ) -> Result<(usize, Offset), Failure> {
         for (index, segment) in segments.iter().enumerate().rev() {
             let samples = self.samples(segment)?;
             let mut shared = 0;
@@ -130,7 +133,7 @@ impl<'a> Remote<'a> {
     }
 
     /// Samples the segment's batches that begin within the cluster's range of offsets.
-    fn samples(&self, segment: &Quarantined) -> io::Result<Vec<Sample>> {
+    fn samples(&self, segment: &QuarantinedFile) -> io::Result<Vec<Sample>> {
         let mut samples = Vec::new();
         segment.read_batches(&RealDisk, &mut |header, batch| {
             let first = records(self.name, header, batch)?.next().transpose()?;

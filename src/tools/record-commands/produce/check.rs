@@ -11,7 +11,7 @@ use purlin_client_core::limits::CLIENT_RECORD_BYTES_MAX;
 use purlin_client_core::{Admin, Error, ProducerOptions, ProducerRecord};
 use purlin_schema::WorkBudget;
 use purlin_terminal::failure::{Failure, warn};
-use purlin_terminal::limits::{CLI_HANDOVERS_MAX, CLI_LARGE_RECORD_BYTES};
+use purlin_terminal::limits::{CLI_LARGE_RECORD_BYTES, CLI_QUEUED_CHUNKS_MAX};
 use std::sync::atomic::{AtomicBool, AtomicI32, Ordering::Relaxed};
 use std::sync::mpsc::sync_channel;
 
@@ -156,7 +156,7 @@ pub(super) fn files(
     settings: &RecordSettings,
     record_limits: &RecordLimits,
 ) -> Result<(), Failure> {
-    let (sender, receiver) = sync_channel::<(usize, Chunk)>(CLI_HANDOVERS_MAX);
+    let (sender, receiver) = sync_channel::<(usize, Chunk)>(CLI_QUEUED_CHUNKS_MAX);
     let receiver = Mutex::new(receiver);
     let first = Mutex::new(None::<(usize, Failure)>);
     let first_failure = || first.lock();
@@ -188,11 +188,16 @@ pub(super) fn files(
     // The reader stops at its own error, so any that a worker found comes before it.
     let worker_failure = first_failure().take();
     // A single record cannot leave a partial load, so it is left to the cluster's own validation.
-    let worker_failure = worker_failure.filter(|_| !(matches!(read, Ok(1)) && inputs.iter().all(Input::is_regular)));
+    let worker_failure =
+        worker_failure.filter(|_| !(matches!(read, Ok(1)) && inputs.iter().all(Input::is_regular)));
     worker_failure.map(|(_, failure)| failure).or(read.err().flatten()).map_or(Ok(()), Err)
 }
 
-fn check_chunk(chunk: Chunk, settings: &RecordSettings, record_limits: &RecordLimits) -> Result<(), Failure> {
+fn check_chunk(
+    chunk: Chunk,
+    settings: &RecordSettings,
+    record_limits: &RecordLimits,
+) -> Result<(), Failure> {
     chunk.records.into_iter().try_for_each(|(origin, mut record)| {
         let encoded = settings
             .encoders

@@ -85,7 +85,7 @@ impl SchemaArgs {
         if !self.is_used() {
             return Ok(Encoders { key, value });
         }
-        let registry = self.registry.open_beside(connect, cluster).await?;
+        let registry = self.registry.open_outside_or_own(connect, cluster).await?;
         let load = async |subject: &Option<String>, version: Option<Selector>, message| {
             let Some(subject) = subject else { return Ok(None) };
             let version = version.unwrap_or(Selector::Latest);

@@ -43,7 +43,10 @@ impl Expiry {
             result => result?,
         };
         if !configs.contains_key(RETENTION_MS.name) {
-            return Ok(Some(Self { retention: DEFAULT_RETENTION, source: RetentionSource::Assumed }));
+            return Ok(Some(Self {
+                retention: DEFAULT_RETENTION,
+                source: RetentionSource::Assumed,
+            }));
         }
         let kind = configs.get(MESSAGE_TIMESTAMP_TYPE.name);
         let keeps_timestamps = kind.is_none_or(|kind| kind != "LogAppendTime");
@@ -91,7 +94,10 @@ pub(super) fn retention(configs: &Configs) -> Option<RetentionTime> {
 }
 
 /// The configs that the topic has, or that it would get.
-pub(super) async fn configs(admin: &Admin, topic: &str) -> Result<(Configs, RetentionSource), Error> {
+pub(super) async fn configs(
+    admin: &Admin,
+    topic: &str,
+) -> Result<(Configs, RetentionSource), Error> {
     match admin.describe_configs(&Resource::Topic(topic.to_owned()), false).await {
         Err(error) if error.code() == Some(ErrorCode::UnknownTopicOrPartition) => {
             match admin.configs_if_created(topic).await {

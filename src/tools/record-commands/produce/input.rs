@@ -210,8 +210,11 @@ impl<'a> Pass<'a> {
     fn read(&mut self, input: &mut Input) -> Result<(), StopReason> {
         let settings = self.settings;
         // A regular file is read twice, and its warnings were printed in the checking pass.
-        let lines =
-            Lines::new(settings, input.name.clone(), self.record_limits.is_none() && input.is_regular());
+        let lines = Lines::new(
+            settings,
+            input.name.clone(),
+            self.record_limits.is_none() && input.is_regular(),
+        );
         let Some(options) = settings.csv.clone() else { return self.read_frames(input, lines) };
         let reader = match self.record_limits {
             Some(record_limits) if !settings.encoders.has_any() && settings.headers.is_empty() => {
@@ -275,7 +278,8 @@ impl<'a> Pass<'a> {
             return self.deliver_chunk().and(Err(Some(origin.locate(failure))));
         }
         // The size of a row is that of its value.
-        let row_bytes = record.value.as_ref().filter(|_| self.settings.csv.is_some()).map(Bytes::len);
+        let row_bytes =
+            record.value.as_ref().filter(|_| self.settings.csv.is_some()).map(Bytes::len);
         self.chunk.bytes += row_bytes.unwrap_or(bytes) as u64;
         self.chunk.records.push((origin, record));
         if self.chunk.is_full() { self.deliver_chunk() } else { Ok(()) }
@@ -306,8 +310,11 @@ impl<'a> Pass<'a> {
         lines.check_timestamp(number, &record);
         lines.check_quotes(number, &record);
         if self.record_limits.is_none()
-            && let Some(warning) =
-                settings.encoders.apply(&mut record, settings.csv.as_ref(), &WorkBudget::unlimited())?
+            && let Some(warning) = settings.encoders.apply(
+                &mut record,
+                settings.csv.as_ref(),
+                &WorkBudget::unlimited(),
+            )?
         {
             lines.warn_of_field(number, &warning);
         }
@@ -400,7 +407,8 @@ impl RecordSettings {
 }
 
 fn position(bytes: &[u8], delimiter: &[u8], from: usize) -> Option<usize> {
-    let relative = bytes.get(from..)?.windows(delimiter.len()).position(|window| window == delimiter);
+    let relative =
+        bytes.get(from..)?.windows(delimiter.len()).position(|window| window == delimiter);
     relative.map(|at| from + at)
 }
 

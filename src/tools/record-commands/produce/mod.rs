@@ -314,7 +314,8 @@ async fn produce(
         cluster.refresh(Some(&[&args.topic])).await?;
         if has_files && cluster.topic(&args.topic).is_none_or(|topic| topic.partitions.is_empty()) {
             let mut record_limits = RecordLimits::of_new_topic(&args.options());
-            (inputs, settings, record_limits) = check_files(inputs, settings, record_limits).await?;
+            (inputs, settings, record_limits) =
+                check_files(inputs, settings, record_limits).await?;
             checked_limits = Some(record_limits);
         }
         partitions = Some(cluster.require_or_create_topic(&args.topic).await?.partitions.len());
@@ -324,7 +325,8 @@ async fn produce(
         let mut record_limits =
             RecordLimits::of(&admin, &args.topic, partitions, &args.options()).await?;
         if !checked_limits.is_some_and(|checked_limits| checked_limits.implies(&record_limits)) {
-            (inputs, settings, record_limits) = check_files(inputs, settings, record_limits).await?;
+            (inputs, settings, record_limits) =
+                check_files(inputs, settings, record_limits).await?;
             record_limits.warn_of_unchecked(&args.topic);
         }
     }
@@ -366,7 +368,7 @@ async fn send(
     plain_json: oneshot::Sender<()>,
 ) -> Result<(), Failure> {
     let is_finite = inputs.iter().all(Input::is_regular);
-    let (sender, chunks) = mpsc::channel(limits::CLI_HANDOVERS_MAX);
+    let (sender, chunks) = mpsc::channel(limits::CLI_QUEUED_CHUNKS_MAX);
     let read = || {
         spawn::thread("read-input", move || input::read_all(inputs, &settings, &sender, plain_json))
     };

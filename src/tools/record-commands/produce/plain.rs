@@ -24,7 +24,8 @@ pub(super) async fn produce(
     let mut interrupts = Interrupts::listen()?;
     let first_interrupt = interrupts.clone();
     let sending = async {
-        let send_result = send_chunks(args, admin, producer, &mut chunks, &mut progress, first_interrupt).await;
+        let send_result =
+            send_chunks(args, admin, producer, &mut chunks, &mut progress, first_interrupt).await;
         producer.flush().await;
         send_result
     };
@@ -76,7 +77,8 @@ async fn send_chunks(
             if record_limits.is_none() && record.bytes_max() > CLI_LARGE_RECORD_BYTES {
                 // A failed lookup is ignored and repeated for the next large record, so that the
                 // producer's timeout governs an outage.
-                record_limits = RecordLimits::of(admin, &args.topic, None, &args.options()).await.ok();
+                record_limits =
+                    RecordLimits::of(admin, &args.topic, None, &args.options()).await.ok();
             }
             record_limits
                 .iter()
@@ -111,7 +113,8 @@ fn report_outcome(
         );
         return Err(Failure::Failed { cause, next: join_advice(next, unordered) });
     }
-    let interrupted = send_result.map_err(|failure| with_sent_count(failure, totals.acknowledged, args.skip))?;
+    let interrupted =
+        send_result.map_err(|failure| with_sent_count(failure, totals.acknowledged, args.skip))?;
     if !args.quiet {
         let interrupted = if interrupted { "interrupted; " } else { "" };
         let mut text = format!("{interrupted}{} to '{}'", progress.text(), args.topic);
@@ -131,7 +134,10 @@ pub(super) fn with_sent_count(failure: Failure, sent: u64, skipped: u64) -> Fail
         1 => "1 record was sent".to_owned(),
         _ => format!("{} were sent", counted(sent as usize, "record")),
     };
-    Failure::Failed { cause: format!("{cause} ({count})"), next: with_resume_advice(next, sent, skipped) }
+    Failure::Failed {
+        cause: format!("{cause} ({count})"),
+        next: with_resume_advice(next, sent, skipped),
+    }
 }
 
 /// Appends the advice to resume with `--skip`, if any records were `sent`.

@@ -63,7 +63,9 @@ impl Schedule {
                 format!("leave out the delay; to only set its header, use -H {DELIVER_AT}=TIME"),
             ));
         }
-        if wait_ms > 0 && !admin.features().metadata_version().await?.supports(Feature::DelaysByDefault) {
+        if wait_ms > 0
+            && !admin.features().metadata_version().await?.supports(Feature::DelaysByDefault)
+        {
             warn(&format!(
                 "until its upgrade is finalised, this cluster may deliver these records at once \
                  unless their share group has {}=true",
@@ -72,15 +74,17 @@ impl Schedule {
         }
         let configs = expiry::configs(admin, topic).await.ok();
         match configs.and_then(|(configs, _)| expiry::retention(&configs)) {
-            Some(retention @ RetentionTime { ms }) if retention.ends_within(wait_ms) => Err(Failure::new(
-                format!(
-                    "topic '{topic}' has retention.ms={ms}, and would delete the records before their time"
-                ),
-                format!(
-                    "purlin topic alter {topic} -c retention.ms={}d",
-                    wait_ms / 3 / 21_600_000 + 1
-                ),
-            )),
+            Some(retention @ RetentionTime { ms }) if retention.ends_within(wait_ms) => {
+                Err(Failure::new(
+                    format!(
+                        "topic '{topic}' has retention.ms={ms}, and would delete the records before their time"
+                    ),
+                    format!(
+                        "purlin topic alter {topic} -c retention.ms={}d",
+                        wait_ms / 3 / 21_600_000 + 1
+                    ),
+                ))
+            }
             _ => Ok(()),
         }
     }

@@ -107,8 +107,11 @@ pub(super) async fn produce(
     let pending = writer.pending;
     let cause = format!("{cause} ({committed} records committed, {pending} {outcome})");
     let is_certain = aborted || !writer.is_in_doubt;
-    let next =
-        if is_certain { super::plain::with_resume_advice(next, committed, args.skip) } else { next };
+    let next = if is_certain {
+        super::plain::with_resume_advice(next, committed, args.skip)
+    } else {
+        next
+    };
     Err(Failure::Failed { cause, next })
 }
 

@@ -4,7 +4,9 @@ mod select;
 mod store;
 
 use super::client_file;
-use super::command_config::{BOOTSTRAP, ClientSettings, CommandConfig, UnmergedSettings, bootstrap_of};
+use super::command_config::{
+    BOOTSTRAP, ClientSettings, CommandConfig, UnmergedSettings, bootstrap_of,
+};
 use super::failure::{Failure, warn};
 use super::output::Output;
 use purlin_base::types::text::shell_word;
@@ -165,7 +167,9 @@ fn select(store: &Store, args: &UseArgs) -> Result<(), Failure> {
 /// that the user can find and delete it.
 fn row(store: &Store, name: &str, is_current: bool) -> Value {
     let settings = store.read(name).unwrap_or_default();
-    let value = |key: &str| settings.iter().rfind(|(entry_key, _)| entry_key == key).map(|(_, value)| value);
+    let value = |key: &str| {
+        settings.iter().rfind(|(entry_key, _)| entry_key == key).map(|(_, value)| value)
+    };
     json!({
         "name": name,
         "current": is_current,

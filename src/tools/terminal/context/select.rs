@@ -42,13 +42,12 @@ impl ContextFlag {
     ) -> Result<Selection, Failure> {
         let named = bootstrap.cloned().or(unmerged.bootstrap());
         let mut selection = Selection::default();
-        let mut overrides = |source: &Sourced<String>, what: String| {
-            selection.overrides.extend(
-                source.variable
-                    .iter()
-                    .map(|name| format!("{name} overrides {what} with {}", printable(&source.value))),
-            );
-        };
+        let mut overrides =
+            |source: &Sourced<String>, what: String| {
+                selection.overrides.extend(source.variable.iter().map(|name| {
+                    format!("{name} overrides {what} with {}", printable(&source.value))
+                }));
+            };
         if let Some((source, configured)) = bootstrap.zip(unmerged.bootstrap())
             && configured.variable.is_none()
             && !overlap(&configured.value, &source.value)
@@ -113,8 +112,9 @@ fn requested(
 ) -> Result<Context, Failure> {
     let name = store::name(name).map_err(|why| Failure::Usage(format!("--context: {why}")))?;
     let settings = Store::require()?.read(&name)?;
-    let in_file =
-        unmerged.file_from_variable().and_then(|(variable, file)| Some((variable, bootstrap_of(file)?)));
+    let in_file = unmerged
+        .file_from_variable()
+        .and_then(|(variable, file)| Some((variable, bootstrap_of(file)?)));
     for (variable, list) in named
         .and_then(|named| Some((named.variable.as_deref()?, named.value.as_str())))
         .into_iter()
@@ -156,7 +156,8 @@ pub(super) fn overlap(first: &str, second: &str) -> bool {
 }
 
 fn has_addresses(settings: &[(String, String)], list: &str) -> bool {
-    let configured = bootstrap_of(settings).and_then(|configured| Address::parse_list(configured).ok());
+    let configured =
+        bootstrap_of(settings).and_then(|configured| Address::parse_list(configured).ok());
     let both = configured.zip(Address::parse_list(list).ok());
     both.is_some_and(|(configured, named)| named.iter().all(|address| configured.contains(address)))
 }

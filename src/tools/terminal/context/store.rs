@@ -104,10 +104,14 @@ impl Store {
         if !self.current_context_file().exists() {
             return Ok(None);
         }
-        let text = fs::read_to_string(self.current_context_file()).map_err(|e| failed(&self.current_context_file(), &e))?;
+        let text = fs::read_to_string(self.current_context_file())
+            .map_err(|e| failed(&self.current_context_file(), &e))?;
         let text = Some(text.trim()).filter(|text| !text.is_empty());
         text.map(name).transpose().map_err(|why| {
-            Failure::new(format!("{}: {why}", self.current_context_file().display()), "purlin context use NAME")
+            Failure::new(
+                format!("{}: {why}", self.current_context_file().display()),
+                "purlin context use NAME",
+            )
         })
     }
 

@@ -128,7 +128,11 @@ fn check_false_alarms(
                 format!("cluster health reported key {key} unwritable while it accepted writes");
             let wait = OverdueWait::between(from, to, CLIENT_LAG + REPORT_LAG);
             if !starvation.explains(&wait, &what, results) {
-                results.add_finding(Anomaly::Unavailable, &[from.index, ack.index, to.index], || what);
+                results.add_finding(
+                    Anomaly::Unavailable,
+                    &[from.index, ack.index, to.index],
+                    || what,
+                );
             }
         }
     }

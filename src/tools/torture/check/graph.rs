@@ -51,7 +51,8 @@ fn cycle_of(graph: &Graph, component: &[usize], count: usize) -> Vec<usize> {
     let Some((last, first)) = edge else { return component.to_vec() };
     let within = NodeFiltered::from_fn(&graph.0, |node| members.contains(&node.index()));
     let return_path = astar(&within, first.into(), |node| node.index() == last, |_| 1, |_| 0);
-    return_path.map_or_else(|| component.to_vec(), |(_, path)| path.iter().map(|at| at.index()).collect())
+    return_path
+        .map_or_else(|| component.to_vec(), |(_, path)| path.iter().map(|at| at.index()).collect())
 }
 
 /// The strongly connected components with more than one node.

@@ -4,7 +4,7 @@
 use super::records::Records;
 use super::results::{Anomaly, CheckResults};
 use super::rising::IncreasingAttempts;
-use crate::history::{Action, Key, Kind, LogOffset, Offsets, Op, Own, Process, Value};
+use crate::history::{Action, Key, Kind, LogOffset, Offsets, Op, Ownership, Process, Value};
 use purlin_base::ordered::CollectTree as _;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -28,7 +28,7 @@ fn check_owners(ops: &[Op], results: &mut CheckResults) {
     let mut committing: BTreeMap<Process, (Key, u64)> = BTreeMap::new();
     for op in ops {
         match (&op.action, op.kind) {
-            (Action::Own(ownership), _) => {
+            (Action::Ownership(ownership), _) => {
                 for key in ownership.from.keys() {
                     let latest_known = (ownership.epoch, op.process, op.index);
                     let last = latest.entry((&ownership.group, *key)).or_insert(latest_known);
@@ -40,7 +40,7 @@ fn check_owners(ops: &[Op], results: &mut CheckResults) {
                         *owners.entry(ownership_key).or_insert((&ownership.member, op.index));
                     if owner != ownership.member {
                         results.add_finding(Anomaly::OwnedTwice, &[evidence_entry, op.index], || {
-                            let Own { group, epoch, member, .. } = ownership;
+                            let Ownership { group, epoch, member, .. } = ownership;
                             format!("in epoch {epoch} of group {group}, {owner} and {member} both have key {key}")
                         });
                     }
@@ -55,7 +55,9 @@ fn check_owners(ops: &[Op], results: &mut CheckResults) {
                 committing.extend(foreign.map(|foreign| (op.process, foreign)));
             }
             (Action::Commit(of), kind) => {
-                if let (Some((key, evidence_entry)), Kind::Ok) = (committing.remove(&op.process), kind) {
+                if let (Some((key, evidence_entry)), Kind::Ok) =
+                    (committing.remove(&op.process), kind)
+                {
                     results.add_finding(Anomaly::OwnedTwice, &[evidence_entry, op.index], || {
                         format!(
                             "a member of group {} committed key {key}, which another had by then",
@@ -112,7 +114,7 @@ impl Commits {
     }
 
     /// Records a commit by the key's owner in an epoch. It precedes the owners of later epochs.
-    fn raise_in_epoch(&mut self, of: &Offsets, owned: &Own, op: u64) {
+    fn raise_in_epoch(&mut self, of: &Offsets, owned: &Ownership, op: u64) {
         for (group_partition, offset) in partition_offsets(of)
             .filter(|(group_partition, _)| owned.from.contains_key(&group_partition.1))
         {
@@ -138,12 +140,14 @@ impl Commits {
             self.unknown.contains(&key) || self.open.values().any(|open| open.contains(&key));
         let attempted = self.attempted.get(group_partition);
         is_unknown
-            && attempted.is_none_or(|attempted| !attempted.was_observed_before_greater(offset, self.observed.get(&key).copied()))
+            && attempted.is_none_or(|attempted| {
+                !attempted.was_observed_before_greater(offset, self.observed.get(&key).copied())
+            })
     }
 }
 
 /// A member's last assignment, and the commits that were known at that time.
-type LastAssignment<'a> = (Option<&'a Own>, KnownCommits);
+type LastAssignment<'a> = (Option<&'a Ownership>, KnownCommits);
 
 /// Checks that an offset fetch returns at least what was acknowledged or fetched before it began. A
 /// key's new owner must start at or after that and the commits of earlier owners, and not beyond
@@ -197,7 +201,7 @@ fn check_commits(ops: &[Op], records: &Records, results: &mut CheckResults) -> K
             (Action::Subscribe(_), Kind::Invoke) => {
                 members.insert(op.process, (None, commits.known.clone()));
             }
-            (Action::Own(ownership), _) => {
+            (Action::Ownership(ownership), _) => {
                 let (last, before) = members.remove(&op.process).unwrap_or_default();
                 let is_new = |key: &Key| last.is_none_or(|last| !last.from.contains_key(key));
                 for (key, from) in ownership.from.iter().filter(|(key, _)| is_new(key)) {
@@ -205,7 +209,9 @@ fn check_commits(ops: &[Op], records: &Records, results: &mut CheckResults) -> K
                     check_start(op, ownership, (*key, *from), &commits, records, results);
                     let earlier = commits.before_epoch(&group_partition, ownership.epoch);
                     let known = before.get(&group_partition).copied().max(earlier);
-                    let Some((lower_bound, evidence_entry)) = known.filter(|(lower_bound, _)| from < lower_bound) else {
+                    let Some((lower_bound, evidence_entry)) =
+                        known.filter(|(lower_bound, _)| from < lower_bound)
+                    else {
                         continue;
                     };
                     if !commits.may_be_late(&group_partition, *from) {
@@ -229,13 +235,16 @@ fn check_commits(ops: &[Op], records: &Records, results: &mut CheckResults) -> K
 /// Checks that a key's new owner skips no record after the highest attempted commit.
 fn check_start(
     op: &Op,
-    ownership: &Own,
+    ownership: &Ownership,
     (key, from): (Key, LogOffset),
     commits: &Commits,
     records: &Records,
     results: &mut CheckResults,
 ) {
-    let attempted = commits.attempted.get(&(ownership.group.clone(), key)).and_then(IncreasingAttempts::highest);
+    let attempted = commits
+        .attempted
+        .get(&(ownership.group.clone(), key))
+        .and_then(IncreasingAttempts::highest);
     let highest = attempted.unwrap_or_default();
     let Some(versions) = records.versions.get(&key).filter(|_| highest < from) else { return };
     let mut skipped = versions.at.range((highest, Value::MIN)..(from, Value::MIN));
@@ -253,7 +262,7 @@ fn check_start(
 fn check_handled(ops: &[Op], records: &Records, known: &KnownCommits, results: &mut CheckResults) {
     let mut members: BTreeMap<&str, BTreeSet<Process>> = BTreeMap::new();
     for op in ops {
-        if let Action::Own(ownership) = &op.action {
+        if let Action::Ownership(ownership) = &op.action {
             members.entry(&ownership.group).or_default().insert(op.process);
         }
     }
@@ -261,7 +270,9 @@ fn check_handled(ops: &[Op], records: &Records, known: &KnownCommits, results: &
         let seen = records.seen.iter().filter(|seen| members.contains(&seen.process));
         let handled: BTreeSet<(Key, Value)> =
             seen.map(|seen| (seen.key, seen.value)).collect_tree();
-        for ((_, key), (committed, evidence_entry)) in known.iter().filter(|((of, _), _)| of == group) {
+        for ((_, key), (committed, evidence_entry)) in
+            known.iter().filter(|((of, _), _)| of == group)
+        {
             let Some(versions) = records.versions.get(key) else { continue };
             let skipped = versions.at.range(..(*committed, Value::MIN));
             for ((offset, value), op) in

@@ -32,7 +32,8 @@ pub(super) fn check(records: &Records, was_all_read: bool, results: &mut CheckRe
             }
             (Kind::Ok, None) => {
                 let rank = sent.offset.map(|offset| records.versions[key].rank(offset));
-                let read_beyond = rank.zip(bounds.get(key)).filter(|(rank, (bound, _))| rank <= bound);
+                let read_beyond =
+                    rank.zip(bounds.get(key)).filter(|(rank, (bound, _))| rank <= bound);
                 let at =
                     sent.offset.map_or_else(String::new, |offset| format!(" at offset {offset}"));
                 if let Some((_, (_, reader))) = read_beyond {
@@ -67,7 +68,8 @@ pub(super) fn check(records: &Records, was_all_read: bool, results: &mut CheckRe
 pub(super) fn check_final_read(records: &Records, last: &Op, results: &mut CheckResults) {
     let Action::Assign(assign) = &last.action else { return };
     let seen = records.seen.iter().filter(|seen| seen.process == last.process);
-    let finally_read: BTreeSet<(Key, Value)> = seen.map(|seen| (seen.key, seen.value)).collect_tree();
+    let finally_read: BTreeSet<(Key, Value)> =
+        seen.map(|seen| (seen.key, seen.value)).collect_tree();
     for ((key, value), reader) in &records.readers {
         if assign.keys.contains(key) && !finally_read.contains(&(*key, *value)) {
             results.add_finding(Anomaly::LostWrite, &[*reader, last.index], || {

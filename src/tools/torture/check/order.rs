@@ -1,6 +1,6 @@
 //! Checks that records are read and stored in order, within an operation and between operations.
 
-use super::records::{Records, KeyLog};
+use super::records::{KeyLog, Records};
 use super::results::{Anomaly, CheckResults};
 use crate::history::{Action, Key, Kind, LogOffset, Op, Process, Step, Value};
 use purlin_base::ordered::CollectTree as _;
@@ -26,13 +26,13 @@ pub(super) fn check(ops: &[Op], records: &Records, results: &mut CheckResults) {
                     next.extend(first);
                 }
             }
-            Action::Crash | Action::Subscribe(_) | Action::Own(_) => {
+            Action::Crash | Action::Subscribe(_) | Action::Ownership(_) => {
                 next.retain(|(process, _), _| *process != op.process);
                 match &op.action {
                     Action::Subscribe(_) => unknown_assignment.insert(op.process),
                     _ => unknown_assignment.remove(&op.process),
                 };
-                let Action::Own(own) = &op.action else { continue };
+                let Action::Ownership(own) = &op.action else { continue };
                 for (key, from) in &own.from {
                     let rank = records.versions.get(key).map_or(0, |versions| versions.rank(*from));
                     next.insert((op.process, *key), (rank, op.index));
@@ -48,12 +48,22 @@ pub(super) fn check(ops: &[Op], records: &Records, results: &mut CheckResults) {
                         let Some(versions) = records.versions.get(key) else { continue };
                         let before = next.get(&(op.process, *key)).copied();
                         let before = before.filter(|_| !unknown_assignment.contains(&op.process));
-                        check_rows(op, *key, rows, versions, before, &mut expected_within_op, results);
+                        check_rows(
+                            op,
+                            *key,
+                            rows,
+                            versions,
+                            before,
+                            &mut expected_within_op,
+                            results,
+                        );
                     }
                 }
                 // After a failed or indeterminate read, the reader fetches the same records again.
                 if op.kind == Kind::Ok {
-                    next.extend(expected_within_op.into_iter().map(|(key, at)| ((op.process, key), at)));
+                    next.extend(
+                        expected_within_op.into_iter().map(|(key, at)| ((op.process, key), at)),
+                    );
                 }
             }
             _ => {}

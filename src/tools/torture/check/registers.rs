@@ -124,12 +124,13 @@ impl ValueOrder {
                 .copied()
                 .collect();
             results.add_finding(Anomaly::StaleRead, &ops, || {
-                let value_names = graph_nodes.iter().take(VALUES_SHOWN).map(|graph_node| {
-                    match self.values[*graph_node] {
-                        Some(value) => value.to_string(),
-                        None => "nothing".to_owned(),
-                    }
-                });
+                let value_names =
+                    graph_nodes.iter().take(VALUES_SHOWN).map(|graph_node| {
+                        match self.values[*graph_node] {
+                            Some(value) => value.to_string(),
+                            None => "nothing".to_owned(),
+                        }
+                    });
                 match value_names.collect::<Vec<_>>().as_slice() {
                     [last, other] => {
                         format!("{name} was read as {last}, though {other} had followed")
@@ -212,7 +213,8 @@ fn check_watermarks(ops: &[Op], results: &mut CheckResults) {
             (Kind::Ok, Some((epoch, offset))) => {
                 let before = requested.remove(&op.process).unwrap_or_default();
                 let highest = before.range(..=epoch).map(|(_, at)| *at).max();
-                if let Some((before, predecessor)) = highest.filter(|(before, _)| *before > offset) {
+                if let Some((before, predecessor)) = highest.filter(|(before, _)| *before > offset)
+                {
                     results.add_finding(Anomaly::WatermarkBack, &[predecessor, op.index], || {
                         format!(
                             "the high watermark of key {} went back from {before} to {offset}",

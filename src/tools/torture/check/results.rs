@@ -169,7 +169,12 @@ impl CheckResults {
         faults.map(|(_, count)| count).sum()
     }
 
-    pub(super) fn add_finding(&mut self, anomaly: Anomaly, ops: &[u64], what: impl FnOnce() -> String) {
+    pub(super) fn add_finding(
+        &mut self,
+        anomaly: Anomaly,
+        ops: &[u64],
+        what: impl FnOnce() -> String,
+    ) {
         let count = self.counts.entry(anomaly).or_default();
         *count += 1;
         if *count <= FINDINGS_KEPT {

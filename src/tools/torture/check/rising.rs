@@ -23,7 +23,9 @@ impl<T: Ord + Copy> IncreasingAttempts<T> {
     pub(super) fn was_observed_before_greater(&self, value: T, observed_in: Option<u64>) -> bool {
         let next_greater = self.0.partition_point(|(attempted, _)| *attempted <= value);
         let next_greater = self.0.get(next_greater).map(|(_, op)| *op);
-        observed_in.is_some_and(|observed_in| next_greater.is_none_or(|next_greater| observed_in < next_greater))
+        observed_in.is_some_and(|observed_in| {
+            next_greater.is_none_or(|next_greater| observed_in < next_greater)
+        })
     }
 }
 

@@ -236,8 +236,9 @@ impl<'a> RoutineChecker<'a> {
             }
             Event::Factor { topic, is_chosen, found, due } => {
                 let subject = if is_chosen { "the operator" } else { "nobody" };
-                let text =
-                    format!("{topic}, whose factor {subject} chose, has {found} replicas, not {due}");
+                let text = format!(
+                    "{topic}, whose factor {subject} chose, has {found} replicas, not {due}"
+                );
                 self.report("factor", &topic, ops, &text);
             }
             Event::Stuck(text) => self.report("stuck", &text, ops, &text),
@@ -260,7 +261,8 @@ pub(super) fn check(ops: &[Op], starvation: &Starvation, results: &mut CheckResu
             }
         } else if !checker.latest.is_empty() || !checker.required_writes.is_empty() {
             for flow in Flow::advanced_by(op) {
-                if let Some(latest) = checker.latest.get_mut(&flow).or(checker.required_writes.get_mut(&flow))
+                if let Some(latest) =
+                    checker.latest.get_mut(&flow).or(checker.required_writes.get_mut(&flow))
                 {
                     let from = std::mem::replace(latest, op);
                     checker.check_gap(flow, from, op);
@@ -361,9 +363,14 @@ mod tests {
 
     #[test]
     fn a_key_stalls_only_while_it_is_owed() {
-        let required_writes = |keys: &[u32]| mark(&Event::Owed { keys: keys.to_vec(), stall_ms_max: 10_000 });
+        let required_writes =
+            |keys: &[u32]| mark(&Event::Owed { keys: keys.to_vec(), stall_ms_max: 10_000 });
         let stalls = |mut entries: Vec<(u64, Action)>| {
-            entries.extend([(0, required_writes(&[8])), (20, action(Flow::Writes(Key(8)))), (21, required_writes(&[]))]);
+            entries.extend([
+                (0, required_writes(&[8])),
+                (20, action(Flow::Writes(Key(8)))),
+                (21, required_writes(&[])),
+            ]);
             !findings(entries).is_empty()
         };
         assert!(stalls(Vec::new()));

@@ -39,7 +39,7 @@ impl HistoryContents {
                     scope.has_polls |= has_reads && !scope.is_healed;
                     scope.has_transactions |= matches!(op.action, Action::Txn(_));
                 }
-                Action::Own(_) => scope.has_owners = true,
+                Action::Ownership(_) => scope.has_owners = true,
                 Action::Commit(_) => scope.has_commits |= op.kind == Kind::Ok,
                 Action::Read(..) => scope.has_registers |= op.kind == Kind::Ok,
                 Action::Watermark(_) => scope.has_watermarks |= op.kind == Kind::Ok,

@@ -94,7 +94,12 @@ impl Starvation {
     }
 
     /// Whether starvation explains the wait. If it does, `results` gets a caveat that says `what`.
-    pub(super) fn explains(&self, wait: &OverdueWait, what: &str, results: &mut CheckResults) -> bool {
+    pub(super) fn explains(
+        &self,
+        wait: &OverdueWait,
+        what: &str,
+        results: &mut CheckResults,
+    ) -> bool {
         let length = Duration::from_nanos(wait.span_ns.end.saturating_sub(wait.span_ns.start));
         let starved = self.within(&wait.span_ns);
         let unstarved = length.saturating_sub(starved);

@@ -102,7 +102,11 @@ pub(super) fn marks<'a>(ops: &'a [Op], name: &'a str) -> impl Iterator<Item = (&
 }
 
 fn partition(topic_partition: &PartitionIncarnation) -> Partition {
-    Partition { topic: topic_partition.topic.clone(), incarnation: topic_partition.incarnation, index: topic_partition.index }
+    Partition {
+        topic: topic_partition.topic.clone(),
+        incarnation: topic_partition.incarnation,
+        index: topic_partition.index,
+    }
 }
 
 /// The facts about a write that the totals and the check for torn transactions need.
@@ -153,7 +157,11 @@ impl Replay {
         let now = i64::try_from(op.time_ns / 1_000_000).unwrap_or(i64::MAX);
         let model = &mut self.model;
         match event {
-            Event::Created { place: topic_partition, delete_retention_ms: compaction, retention_ms: retention } => {
+            Event::Created {
+                place: topic_partition,
+                delete_retention_ms: compaction,
+                retention_ms: retention,
+            } => {
                 let policy = Policy { compaction, retention, ..Policy::default() };
                 model.create(&partition(&topic_partition), policy);
             }
@@ -369,7 +377,16 @@ mod tests {
         let observer = "reader".to_owned();
         let topic_partition = topic_partition(index);
         let records = records.to_vec();
-        Reading { observer, source, place: topic_partition, began: 9_000, ended: 9_000, start: 0, end, records }
+        Reading {
+            observer,
+            source,
+            place: topic_partition,
+            began: 9_000,
+            ended: 9_000,
+            start: 0,
+            end,
+            records,
+        }
     }
 
     /// The findings in a history that was saved and loaded.
@@ -393,8 +410,11 @@ mod tests {
         let history = |records: &[Row]| {
             let delete_retention_ms = Some(100);
             let retention_ms = None;
-            let mut events =
-                vec![Event::Created { place: topic_partition(0), delete_retention_ms, retention_ms }];
+            let mut events = vec![Event::Created {
+                place: topic_partition(0),
+                delete_retention_ms,
+                retention_ms,
+            }];
             events.extend(written(1, (0, 0), false, None));
             events.extend(written(2, (0, 1), true, None));
             events.extend(vec![Event::Read(reading(Source::Follower, 0, 2, records)); 2]);

@@ -77,7 +77,8 @@ fn run(command: &mut Command) -> io::Result<()> {
 impl LoopFileSystem {
     /// Creates the file system's image in `image_dir`, and mounts it at `mount_point`.
     pub(super) fn make(kind: FileSystem, image_dir: &Path, mount_point: &Path) -> io::Result<Self> {
-        let above = Self { kind, image: image_dir.join("image"), mount_point: mount_point.to_owned() };
+        let above =
+            Self { kind, image: image_dir.join("image"), mount_point: mount_point.to_owned() };
         File::create_new(&above.image)?.set_len(DEVICE_BYTES)?;
         let (program, args) = kind.mkfs_command();
         run(Command::new(program).args(args).arg(&above.image)).map_err(|error| {

@@ -93,7 +93,8 @@ impl Content {
             .expect("invariant: what a test writes fits in memory");
         let truncated_bytes = self.read(length, cut)?;
         self.resize(length)?;
-        self.unsynced.push((Change::Length { length_before, truncated_bytes }, ChangeOutcome::Unsynced));
+        self.unsynced
+            .push((Change::Length { length_before, truncated_bytes }, ChangeOutcome::Unsynced));
         Ok(())
     }
 
@@ -108,14 +109,18 @@ impl Content {
         if self.unsynced.iter().all(|(_, outcome)| *outcome != ChangeOutcome::SyncFailed) {
             self.unsynced.clear();
         }
-        for (_, outcome) in self.unsynced.iter_mut().filter(|(_, outcome)| *outcome == ChangeOutcome::Unsynced) {
+        for (_, outcome) in
+            self.unsynced.iter_mut().filter(|(_, outcome)| *outcome == ChangeOutcome::Unsynced)
+        {
             *outcome = ChangeOutcome::Synced;
         }
     }
 
     /// Records a failed sync. Its changes are lost at the next power cut, even after a later sync.
     pub(super) fn fail_sync(&mut self) {
-        for (_, outcome) in self.unsynced.iter_mut().filter(|(_, outcome)| *outcome == ChangeOutcome::Unsynced) {
+        for (_, outcome) in
+            self.unsynced.iter_mut().filter(|(_, outcome)| *outcome == ChangeOutcome::Unsynced)
+        {
             *outcome = ChangeOutcome::SyncFailed;
         }
     }
@@ -127,9 +132,11 @@ impl Content {
     /// # Errors
     /// When I/O on the backing file fails.
     pub(super) fn crash(&mut self, rng: Option<&mut Seeded>, sector: u64) -> io::Result<u64> {
-        let outcomes: Vec<ChangeOutcome> = self.unsynced.iter().map(|(_, outcome)| *outcome).collect();
+        let outcomes: Vec<ChangeOutcome> =
+            self.unsynced.iter().map(|(_, outcome)| *outcome).collect();
         let redos = self.undo()?;
-        let unsynced_count = outcomes.iter().filter(|outcome| **outcome == ChangeOutcome::Unsynced).count();
+        let unsynced_count =
+            outcomes.iter().filter(|outcome| **outcome == ChangeOutcome::Unsynced).count();
         let mut survival = SurvivalPicker::new(rng, unsynced_count);
         let mut lost = 0;
         for (change, outcome) in redos.into_iter().zip(outcomes) {
@@ -251,8 +258,7 @@ impl<'a> SurvivalPicker<'a> {
             None | Some((0, _)) => (0, false),
             Some((1, _)) => (count, false),
             Some((2, rng)) => (
-                usize::try_from(rng.below(count as u64 + 1))
-                    .expect("invariant: at most a count"),
+                usize::try_from(rng.below(count as u64 + 1)).expect("invariant: at most a count"),
                 false,
             ),
             Some(_) => (0, true),
@@ -272,6 +278,10 @@ impl<'a> SurvivalPicker<'a> {
     /// The random source for tearing the current change, or `None` if it must stay whole.
     pub(super) fn tearing_rng(&mut self) -> Option<&mut Seeded> {
         // Any change of a random subset may be torn, but only the last change of a prefix.
-        if self.is_random_subset || self.decided_count == self.prefix_len { self.rng.as_deref_mut() } else { None }
+        if self.is_random_subset || self.decided_count == self.prefix_len {
+            self.rng.as_deref_mut()
+        } else {
+            None
+        }
     }
 }

@@ -36,11 +36,11 @@ use std::time::{Duration, Instant};
 use volume::Volume;
 
 pub use above::FileSystem;
-pub use volume::{Fault, Losses, On};
+pub use volume::{Fault, Losses, RequestKind};
 
 /// How much unsynced data a power cut loses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Cut {
+pub enum PowerCut {
     /// All that was not synced.
     Everything,
     /// A random part, which the seed selects.
@@ -129,7 +129,7 @@ impl PowerDisk {
     ///
     /// # Errors
     /// When it is still in use, or cannot be mounted.
-    pub fn power_cycle(&mut self, cut: Cut) -> io::Result<Losses> {
+    pub fn power_cycle(&mut self, cut: PowerCut) -> io::Result<Losses> {
         self.power_off();
         self.unmount()?;
         let losses = lock(&self.volume).boot(cut)?;

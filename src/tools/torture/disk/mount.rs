@@ -68,8 +68,8 @@ impl FuseAdapter {
 }
 
 fn attributes(inode_attributes: &Attributes) -> FileAttr {
-    let changed =
-        UNIX_EPOCH + Duration::from_millis(u64::try_from(inode_attributes.changed_ms).unwrap_or_default());
+    let changed = UNIX_EPOCH
+        + Duration::from_millis(u64::try_from(inode_attributes.changed_ms).unwrap_or_default());
     FileAttr {
         ino: INodeNo(inode_attributes.ino),
         size: inode_attributes.length,
@@ -107,7 +107,9 @@ fn reply_empty(result: io::Result<()>, reply: ReplyEmpty) {
 
 fn reply_entry(result: io::Result<Attributes>, reply: ReplyEntry) {
     match result {
-        Ok(inode_attributes) => reply.entry(&CACHE_TTL, &attributes(&inode_attributes), Generation(0)),
+        Ok(inode_attributes) => {
+            reply.entry(&CACHE_TTL, &attributes(&inode_attributes), Generation(0))
+        }
         Err(error) => reply.error(to_errno(error)),
     }
 }
@@ -203,7 +205,9 @@ impl Filesystem for FuseAdapter {
     ) {
         let mut volume = lock(&self.volume);
         let created = volume.make(parent.0, name, (mode - umask).bits(), false);
-        let opened = created.and_then(|inode_attributes| volume.open(inode_attributes.ino).map(|()| inode_attributes));
+        let opened = created.and_then(|inode_attributes| {
+            volume.open(inode_attributes.ino).map(|()| inode_attributes)
+        });
         match opened {
             Ok(inode_attributes) => reply.created(
                 &CACHE_TTL,

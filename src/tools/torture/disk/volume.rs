@@ -4,7 +4,7 @@
 //! restores, with the changes that lead from the second to the first. A file or directory lives as
 //! long as one of the two lists, or an open handle, leads to it.
 
-use super::Cut;
+use super::PowerCut;
 use super::content::{Content, SurvivalPicker};
 use purlin_base::env::clock::{Clock as _, SystemClock};
 use purlin_base::env::rng::Seeded;
@@ -42,7 +42,7 @@ pub(super) const ROOT: Ino = 1;
 
 /// What kind of request a fault is for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum On {
+pub enum RequestKind {
     /// Writing to a file, and changing its length.
     Write,
     /// Reading from a file.
@@ -59,7 +59,7 @@ pub enum On {
 #[derive(Debug, Clone)]
 pub struct Fault {
     /// The kind of request that fails.
-    pub on: On,
+    pub on: RequestKind,
     /// Part of the path below the mount; empty for every path.
     pub path_part: String,
     /// How many matching requests succeed before the first one fails.
@@ -76,11 +76,11 @@ pub struct Losses {
     /// Unsynced writes and changes of length that were lost, whole or in part.
     pub writes: u64,
     /// All writes and changes of length that were unsynced at the cut.
-    pub writes_open: u64,
+    pub unsynced_writes: u64,
     /// Unsynced names that were lost.
     pub names: u64,
     /// All changes of names that were unsynced at the cut.
-    pub names_open: u64,
+    pub unsynced_names: u64,
 }
 
 /// A change of names that is not synced.
@@ -257,7 +257,7 @@ impl Volume {
     }
 
     /// Fails if an injected fault matches this request.
-    fn check_injected_fault(&mut self, on: On, ino: Ino) -> io::Result<()> {
+    fn check_injected_fault(&mut self, on: RequestKind, ino: Ino) -> io::Result<()> {
         if self.faults.is_empty() {
             return Ok(());
         }
@@ -329,7 +329,7 @@ impl Volume {
         if self.dir(parent)?.current_names.contains_key(name) {
             return failed(errno::ALREADY_EXISTS);
         }
-        self.check_injected_fault(On::Name, parent)?;
+        self.check_injected_fault(RequestKind::Name, parent)?;
         let kind = if is_dir {
             Kind::Dir(Dir::default())
         } else {
@@ -365,7 +365,7 @@ impl Volume {
             Kind::Dir(dir) if !dir.current_names.is_empty() => return failed(errno::NOT_EMPTY),
             _ => {}
         }
-        self.check_injected_fault(On::Name, ino)?;
+        self.check_injected_fault(RequestKind::Name, ino)?;
         let dir = self.dir(parent)?;
         dir.current_names.remove(name);
         dir.unsynced.push(Change::Remove { name: name.to_owned(), ino });
@@ -382,11 +382,12 @@ impl Volume {
             if target == ino {
                 return Ok(());
             }
-            if matches!(&self.inode(target)?.kind, Kind::Dir(dir) if !dir.current_names.is_empty()) {
+            if matches!(&self.inode(target)?.kind, Kind::Dir(dir) if !dir.current_names.is_empty())
+            {
                 return failed(errno::NOT_EMPTY);
             }
         }
-        self.check_injected_fault(On::Name, ino)?;
+        self.check_injected_fault(RequestKind::Name, ino)?;
         let name_from = from.1.to_owned();
         let name_to = to.1.to_owned();
         if from.0 == to.0 {
@@ -429,7 +430,7 @@ impl Volume {
     /// # Errors
     /// Faults, and as above.
     pub(super) fn read(&mut self, ino: Ino, position: u64, count: usize) -> io::Result<Vec<u8>> {
-        self.check_injected_fault(On::Read, ino)?;
+        self.check_injected_fault(RequestKind::Read, ino)?;
         self.content(ino)?.read(position, count)
     }
 
@@ -440,7 +441,7 @@ impl Volume {
     pub(super) fn write(&mut self, ino: Ino, position: u64, bytes: &[u8]) -> io::Result<()> {
         let end = position + bytes.len() as u64;
         let is_reserved = end <= self.inode(ino)?.reserved;
-        match self.check_injected_fault(On::Write, ino) {
+        match self.check_injected_fault(RequestKind::Write, ino) {
             Err(error) if is_reserved && error.kind() == io::ErrorKind::StorageFull => {}
             result => result?,
         }
@@ -455,7 +456,7 @@ impl Volume {
     /// # Errors
     /// Faults, `ENOSPC`, and as above.
     pub(super) fn set_len(&mut self, ino: Ino, length: u64) -> io::Result<()> {
-        self.check_injected_fault(On::Write, ino)?;
+        self.check_injected_fault(RequestKind::Write, ino)?;
         self.reserve_space(ino, length)?;
         self.content(ino)?.set_len(length)?;
         self.inode(ino)?.reserved = 0;
@@ -468,7 +469,7 @@ impl Volume {
     /// # Errors
     /// Faults, `ENOSPC`, and as above.
     pub(super) fn reserve(&mut self, ino: Ino, end: u64) -> io::Result<()> {
-        self.check_injected_fault(On::Write, ino)?;
+        self.check_injected_fault(RequestKind::Write, ino)?;
         self.reserve_space(ino, end)?;
         let inode = self.inode(ino)?;
         inode.reserved = inode.reserved.max(end);
@@ -487,7 +488,11 @@ impl Volume {
     fn reserve_space(&mut self, ino: Ino, end: u64) -> io::Result<()> {
         let Some(bytes_max) = self.bytes_max else { return Ok(()) };
         let more = end.saturating_sub(self.content(ino)?.len().max(self.inode(ino)?.reserved));
-        if more > 0 && self.bytes_used() + more > bytes_max { failed(errno::NO_SPACE) } else { Ok(()) }
+        if more > 0 && self.bytes_used() + more > bytes_max {
+            failed(errno::NO_SPACE)
+        } else {
+            Ok(())
+        }
     }
 
     /// Bytes in all files together.
@@ -505,7 +510,7 @@ impl Volume {
     /// Faults, which lose the bytes, and as above.
     pub(super) fn sync(&mut self, ino: Ino) -> io::Result<()> {
         self.content(ino)?;
-        if let Err(error) = self.check_injected_fault(On::Sync, ino) {
+        if let Err(error) = self.check_injected_fault(RequestKind::Sync, ino) {
             self.content(ino)?.fail_sync();
             return Err(error);
         }
@@ -522,7 +527,7 @@ impl Volume {
     /// Faults, and as above.
     pub(super) fn sync_dir(&mut self, ino: Ino) -> io::Result<()> {
         self.dir(ino)?;
-        self.check_injected_fault(On::SyncDir, ino)?;
+        self.check_injected_fault(RequestKind::SyncDir, ino)?;
         self.syncs += 1;
         if self.ignore_syncs {
             return Ok(());
@@ -552,11 +557,11 @@ impl Volume {
     ///
     /// # Errors
     /// When I/O on the backing files fails.
-    pub(super) fn boot(&mut self, cut: Cut) -> io::Result<Losses> {
+    pub(super) fn boot(&mut self, cut: PowerCut) -> io::Result<Losses> {
         self.is_powered_off = false;
         let mut rng = match cut {
-            Cut::Everything => None,
-            Cut::Seeded(seed) => Some(Seeded::new(seed)),
+            PowerCut::Everything => None,
+            PowerCut::Seeded(seed) => Some(Seeded::new(seed)),
         };
         let mut losses = Losses::default();
         let mut moves: BTreeMap<u64, bool> = BTreeMap::new();
@@ -564,11 +569,11 @@ impl Volume {
             inode.open = 0;
             match &mut inode.kind {
                 Kind::File(content) => {
-                    losses.writes_open += content.unsynced() as u64;
+                    losses.unsynced_writes += content.unsynced() as u64;
                     losses.writes += content.crash(rng.as_mut(), self.sector_bytes)?;
                 }
                 Kind::Dir(dir) => {
-                    losses.names_open += dir.unsynced.len() as u64;
+                    losses.unsynced_names += dir.unsynced.len() as u64;
                     losses.names += dir.crash(rng.as_mut(), &mut moves);
                 }
             }
@@ -588,7 +593,9 @@ impl Volume {
             match self.inodes.get(&ino).map(|inode| &inode.kind) {
                 Some(Kind::Dir(dir)) => {
                     std::fs::create_dir_all(&path)?;
-                    open.extend(dir.current_names.iter().map(|(name, ino)| (*ino, path.join(name))));
+                    open.extend(
+                        dir.current_names.iter().map(|(name, ino)| (*ino, path.join(name))),
+                    );
                 }
                 Some(Kind::File(_)) => std::fs::rename(self.store.join(ino.to_string()), path)?,
                 None => {}
@@ -612,7 +619,9 @@ impl Volume {
             };
             // An inode that an unsynced change refers to may come back, so it stays too.
             let pending = dir.unsynced.iter().map(Change::ino);
-            for child in dir.current_names.values().chain(dir.durable.values()).copied().chain(pending) {
+            for child in
+                dir.current_names.values().chain(dir.durable.values()).copied().chain(pending)
+            {
                 if found.insert(child) {
                     open.push(child);
                 }
@@ -633,7 +642,9 @@ impl Volume {
         let mut links = Vec::new();
         for (parent, inode) in &self.inodes {
             if let Kind::Dir(dir) = &inode.kind {
-                links.extend(dir.current_names.iter().map(|(name, ino)| (*ino, *parent, name.clone())));
+                links.extend(
+                    dir.current_names.iter().map(|(name, ino)| (*ino, *parent, name.clone())),
+                );
             }
         }
         for (ino, parent, name) in links {

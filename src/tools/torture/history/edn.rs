@@ -87,7 +87,7 @@ impl<Out: Write> Writer<'_, Out> {
             Action::Subscribe(keys) => vector(keys.iter().map(Key::to_string)),
             Action::Crash => "nil".to_owned(),
             Action::Fault(fault) => quoted(&fault.what),
-            Action::Own(own) => {
+            Action::Ownership(own) => {
                 let now: BTreeSet<Key> = own.from.keys().copied().collect_tree();
                 let (epoch, before) =
                     self.owned.insert(op.process, (own.epoch, now.clone())).unwrap_or_default();
@@ -204,7 +204,7 @@ fn quoted(text: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::super::{Fault, Own};
+    use super::super::{Fault, Ownership};
     use super::*;
 
     #[test]
@@ -219,7 +219,7 @@ mod tests {
         };
         let client = Process::Client(2);
         let send = |value, offset| Step::Send { key: Key(1), value, offset };
-        let own = Own {
+        let own = Ownership {
             group: "g".to_owned(),
             member: "m".to_owned(),
             epoch: 1,
@@ -231,7 +231,7 @@ mod tests {
         let ops = [
             op(0, client, Kind::Invoke, Action::Steps(vec![send(5, None), send(6, None)])),
             op(1, client, Kind::Ok, Action::Steps(vec![send(5, Some(0))])),
-            op(2, client, Kind::Ok, Action::Own(own)),
+            op(2, client, Kind::Ok, Action::Ownership(own)),
             op(3, client, Kind::Ok, Action::Steps(vec![Step::Poll(seen)])),
             op(4, Process::Nemesis, Kind::Invoke, Action::Fault(fault)),
             op(5, client, Kind::Invoke, assign),

@@ -118,7 +118,7 @@ impl Action {
             Self::Assign(_) => "assign",
             Self::Subscribe(_) => "subscribe",
             Self::Crash => "crash",
-            Self::Own(_) => "own",
+            Self::Ownership(_) => "own",
             Self::Commit(_) => "commit",
             Self::Committed(_) => "committed",
             Self::Write(..) => "write",
@@ -132,7 +132,7 @@ impl Action {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::history::{Assign, Fault, Key, Offsets, Own, Process, Register, Watermark};
+    use crate::history::{Assign, Fault, Key, Offsets, Ownership, Process, Register, Watermark};
     use std::collections::BTreeMap;
 
     #[test]
@@ -152,7 +152,7 @@ mod tests {
             Action::Assign(Assign { keys: Vec::new(), from_start: false }),
             Action::Subscribe(vec![Key(1)]),
             Action::Crash,
-            Action::Own(Own {
+            Action::Ownership(Ownership {
                 group: group(),
                 member: "m".to_owned(),
                 epoch: 4,

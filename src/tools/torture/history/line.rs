@@ -1,8 +1,8 @@
 //! The JSON form of one operation, which follows Jepsen's.
 
 use super::{
-    Action, Assign, Fault, Key, Kind, LogOffset, Offsets, Op, Own, Process, Register, Step, Value,
-    Watermark,
+    Action, Assign, Fault, Key, Kind, LogOffset, Offsets, Op, Ownership, Process, Register, Step,
+    Value, Watermark,
 };
 use purlin_base::ordered::CollectTree as _;
 use serde::de::Error as _;
@@ -120,7 +120,7 @@ fn value_of(action: &Action) -> Json {
             keys.iter().map(|key| key.0).collect()
         }
         Action::Crash => Json::Null,
-        Action::Own(Own { group, member, epoch, from }) => {
+        Action::Ownership(Ownership { group, member, epoch, from }) => {
             json!(OwnRow { group, member, epoch, from: by_key(&from) })
         }
         Action::Commit(of) | Action::Committed(of) => {
@@ -207,7 +207,7 @@ fn client_action(line: &Line) -> Result<Action, Error> {
         "crash" => Action::Crash,
         "own" => {
             let OwnRow { group, member, epoch, from } = Deserialize::deserialize(value)?;
-            Action::Own(Own { group, member, epoch, from: by_key(from) })
+            Action::Ownership(Ownership { group, member, epoch, from: by_key(from) })
         }
         "commit" => Action::Commit(offsets()?),
         "committed" => Action::Committed(offsets()?),

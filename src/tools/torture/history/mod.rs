@@ -91,7 +91,7 @@ pub enum Action {
     /// The client ends, and its process does nothing more.
     Crash,
     /// A group member received a new assignment.
-    Own(Own),
+    Ownership(Ownership),
     /// Offsets are committed.
     Commit(Offsets),
     /// Committed offsets are asked for.
@@ -117,7 +117,7 @@ pub struct Assign {
 
 /// The assignment of a group member.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Own {
+pub struct Ownership {
     /// The group.
     pub group: String,
     /// The member's name in it.

@@ -34,7 +34,7 @@ pub(crate) fn words(action: &Action) -> String {
         Action::Assign(assign) => format!("assign {}", keys(&assign.keys)),
         Action::Subscribe(all) => format!("subscribe {}", keys(all)),
         Action::Crash => "crash".to_owned(),
-        Action::Own(own) => {
+        Action::Ownership(own) => {
             let group = &own.group;
             let member = &own.member;
             let epoch = own.epoch;

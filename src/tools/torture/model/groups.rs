@@ -12,7 +12,10 @@ impl Model {
             let is_unique_offset =
                 commits.iter().filter(|(other, _)| other.offset == commit.offset).count() == 1;
             let acknowledged = self.applied_by(commit, *outcome);
-            acknowledged.into_iter().chain(self.first_read(commit).filter(|_| is_unique_offset)).min()
+            acknowledged
+                .into_iter()
+                .chain(self.first_read(commit).filter(|_| is_unique_offset))
+                .min()
         };
         // Whatever was applied before this commit was sent is overwritten.
         let newest = (commits.iter().copied())

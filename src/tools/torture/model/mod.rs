@@ -90,7 +90,8 @@ impl Model {
     pub fn acknowledged(&mut self, id: u64, offset: i64, at: Time) {
         let Some(partition_facts) = self.facts_of_write(id) else { return };
         let Some(entry) = partition_facts.writes.get_mut(&id) else { return };
-        if let Some(other) = partition_facts.offsets.insert(offset, id).filter(|other| *other != id) {
+        if let Some(other) = partition_facts.offsets.insert(offset, id).filter(|other| *other != id)
+        {
             let conflict = format!("write {id} was acknowledged at offset {offset} of {other}");
             partition_facts.conflicts.push(conflict);
         }
@@ -102,7 +103,9 @@ impl Model {
 
     /// Every attempt at the write failed with an error that rules out an append.
     pub fn rejected(&mut self, id: u64) {
-        if let Some(entry) = self.facts_of_write(id).and_then(|partition_facts| partition_facts.writes.get_mut(&id)) {
+        if let Some(entry) =
+            self.facts_of_write(id).and_then(|partition_facts| partition_facts.writes.get_mut(&id))
+        {
             entry.outcome = Outcome::Rejected;
         }
     }
@@ -192,11 +195,13 @@ impl Model {
     pub fn lacks_a_tombstone(&self, view: &View) -> bool {
         let Some(partition_facts) = self.partitions.get(&view.partition) else { return false };
         let spanned = partition_facts.offsets.range(view.start..view.end.max(view.start));
-        spanned.filter_map(|(_, id)| partition_facts.writes.get(id)).any(|Entry { write, .. }| {
-            write.tombstone
-                && self.committed_since(write.transaction).is_some()
-                && view.records.iter().all(|seen| seen.key != write.key)
-        })
+        spanned.filter_map(|(_, id)| partition_facts.writes.get(id)).any(
+            |Entry { write, .. }| {
+                write.tombstone
+                    && self.committed_since(write.transaction).is_some()
+                    && view.records.iter().all(|seen| seen.key != write.key)
+            },
+        )
     }
 
     /// Resolves the indeterminate writes and transactions that the view shows.

@@ -100,7 +100,8 @@ fn uncommitted_violation(partition_facts: &PartitionFacts, view: &View) -> Optio
     let mut shown = BTreeMap::new();
     for seen in &view.records {
         let fault = |kind| Some((kind, format!("write {} is at offset {}", seen.id, seen.offset)));
-        let Some(entry) = partition_facts.writes.get(&seen.id).filter(|entry| entry.write.key == seen.key)
+        let Some(entry) =
+            partition_facts.writes.get(&seen.id).filter(|entry| entry.write.key == seen.key)
         else {
             return fault(Kind::Phantom);
         };

@@ -29,7 +29,8 @@ impl Model {
             || views.iter().filter_map(|view| Some((view, self.partitions.get(&view.partition)?)));
         let shown: BTreeSet<u64> = views_with_facts()
             .flat_map(|(view, partition_facts)| {
-                let entries = view.records.iter().filter_map(|seen| partition_facts.writes.get(&seen.id));
+                let entries =
+                    view.records.iter().filter_map(|seen| partition_facts.writes.get(&seen.id));
                 entries.filter_map(|entry| entry.write.transaction)
             })
             .collect_tree();
@@ -54,7 +55,8 @@ impl Model {
             if !ordered {
                 return Some((Kind::Disordered, format!("in {}..{}", view.start, view.end)));
             }
-            let Some(Entry { write, outcome, offset }) = partition_facts.writes.get(&seen.id) else {
+            let Some(Entry { write, outcome, offset }) = partition_facts.writes.get(&seen.id)
+            else {
                 let facts_of_write = self.write_partitions.get(&seen.id);
                 return Some((Kind::Phantom, format!("was written to {facts_of_write:?}")));
             };
@@ -85,7 +87,11 @@ impl Model {
         findings.collect()
     }
 
-    fn missing_records(&self, partition_facts: &PartitionFacts, view: &View) -> Vec<(Kind, String)> {
+    fn missing_records(
+        &self,
+        partition_facts: &PartitionFacts,
+        view: &View,
+    ) -> Vec<(Kind, String)> {
         let present: BTreeSet<i64> = view.records.iter().map(|seen| seen.offset).collect_tree();
         let latest = latest_by_key(&view.records);
         let superseding = self.compactable(partition_facts, view);
@@ -95,7 +101,8 @@ impl Model {
             let aged_from =
                 write.timestamp.max(partition_facts.policy.paused_until.unwrap_or(write.timestamp));
             let age = view.ended.saturating_sub(aged_from);
-            let expired = partition_facts.policy.retention.is_some_and(|retention| age >= retention);
+            let expired =
+                partition_facts.policy.retention.is_some_and(|retention| age >= retention);
             if offset < view.start && (offset < deleted || expired || view.reach == Reach::Local) {
                 return None;
             }
@@ -117,7 +124,8 @@ impl Model {
                 return (!overtaken).then_some(kind);
             }
             let removable = superseding.get(&write.key).is_some_and(|by| {
-                by.expired_tombstone >= offset || (by.beyond_end > offset && !must_hold_all_live_keys(view))
+                by.expired_tombstone >= offset
+                    || (by.beyond_end > offset && !must_hold_all_live_keys(view))
             });
             (!removable).then_some(kind)
         };
@@ -143,7 +151,11 @@ impl Model {
     }
 
     /// For each key, the writes that could have made compaction remove records from the view.
-    fn compactable(&self, partition_facts: &PartitionFacts, view: &View) -> BTreeMap<u64, SupersedingOffsets> {
+    fn compactable(
+        &self,
+        partition_facts: &PartitionFacts,
+        view: &View,
+    ) -> BTreeMap<u64, SupersedingOffsets> {
         let mut keys = BTreeMap::new();
         let Some(tombstone_life) = partition_facts.policy.compaction else { return keys };
         for Entry { write, outcome, offset } in partition_facts.writes.values() {
@@ -159,7 +171,8 @@ impl Model {
                 key.beyond_end = key.beyond_end.max(offset);
             }
             let expired = view.ended.saturating_sub(write.sent) >= tombstone_life;
-            let in_reach = offset < view.end || offset == i64::MAX || !must_hold_all_live_keys(view);
+            let in_reach =
+                offset < view.end || offset == i64::MAX || !must_hold_all_live_keys(view);
             if write.tombstone && expired && in_reach {
                 key.expired_tombstone = key.expired_tombstone.max(offset);
             }
@@ -214,7 +227,11 @@ fn regressed_start(partition_facts: &PartitionFacts, view: &View) -> Option<(Kin
 /// Two whole views with the same end have the same live keys, however far each is compacted.
 fn disagreement(view: &View, other: &View) -> Option<(Kind, String)> {
     let comparable = view.partition == other.partition && view.end == other.end;
-    if !comparable || !must_hold_all_live_keys(view) || !must_hold_all_live_keys(other) || view.records == other.records {
+    if !comparable
+        || !must_hold_all_live_keys(view)
+        || !must_hold_all_live_keys(other)
+        || view.records == other.records
+    {
         return None;
     }
     let start = view.start.max(other.start);

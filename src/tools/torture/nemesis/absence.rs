@@ -12,7 +12,7 @@ use super::victim::Victim;
 use super::{corrupt, rollback};
 use crate::chance::remove_random;
 use crate::check::STALL_MAX;
-use crate::disk::Cut;
+use crate::disk::PowerCut;
 use crate::site::Error;
 use crate::workload;
 use crate::workload::canary::Canary;
@@ -95,7 +95,7 @@ impl AbsenceScenarios {
         }
         testbed.restart_exited_nodes().await?;
         match victim_fault {
-            WalTail => testbed.test_cluster.cut_power(&all, |_| Cut::Everything).await?,
+            WalTail => testbed.test_cluster.cut_power(&all, |_| PowerCut::Everything).await?,
             _ => testbed.crash(&all).await?,
         }
         let what = match victim_fault {
@@ -120,8 +120,7 @@ impl AbsenceScenarios {
         testbed: &mut Testbed,
         until: Instant,
     ) -> Result<(), Error> {
-        let drawn =
-            LATE_SECONDS_MIN + testbed.rng.below(LATE_SECONDS_MAX - LATE_SECONDS_MIN + 1);
+        let drawn = LATE_SECONDS_MIN + testbed.rng.below(LATE_SECONDS_MAX - LATE_SECONDS_MIN + 1);
         let left = until.saturating_duration_since(Instant::now()).as_secs();
         testbed
             .follow_advice_for(Duration::from_secs(drawn.min(left).max(LATE_SECONDS_MIN)))

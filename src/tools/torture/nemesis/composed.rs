@@ -9,7 +9,7 @@
 use super::absence::AbsenceScenarios;
 use super::links::{self, LinkFaults};
 use super::minority::IsolatedMinority;
-use super::testbed::{FULL_DISK_BYTES, FAULT_DURATION_MIN, SYNC_MAX, Testbed};
+use super::testbed::{FAULT_DURATION_MIN, FULL_DISK_BYTES, SYNC_MAX, Testbed};
 use super::victim::Victim;
 use super::{FaultKind, Scenario, corrupt};
 use crate::check::UNHEALTHY;
@@ -220,7 +220,10 @@ impl Scenarios {
             }
             Scenario::NodeLoss => self.lose_node(testbed).await?,
             Scenario::IsolatedMinority => {
-                format!("nodes {:?}", isolated.insert(IsolatedMinority::start(testbed).await?).nodes)
+                format!(
+                    "nodes {:?}",
+                    isolated.insert(IsolatedMinority::start(testbed).await?).nodes
+                )
             }
             Scenario::Links => {
                 let (what, pattern) = self.links.cut_links(testbed).await?;

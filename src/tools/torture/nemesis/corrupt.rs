@@ -54,7 +54,11 @@ pub(super) fn inject_any(data: &Path, rng: &mut Seeded) -> io::Result<String> {
         ]
     };
     if rng.chance(40) {
-        let corruption = if rng.chance(50) { Corruption::BitFlip } else { remove_random(&mut all_corruptions(), rng) };
+        let corruption = if rng.chance(50) {
+            Corruption::BitFlip
+        } else {
+            remove_random(&mut all_corruptions(), rng)
+        };
         let segments = segments(data)?;
         for segment in &segments {
             apply(corruption, &data.join(segment), rng)?;
@@ -193,7 +197,8 @@ fn files(data: &Path, folder: &Path) -> io::Result<Vec<PathBuf>> {
         let path = folder.join(entry.file_name());
         if metadata.is_dir() {
             paths.extend(files(data, &path)?);
-        } else if metadata.len() > 0 && !NEVER_CORRUPTED.iter().any(|name| path == Path::new(name)) {
+        } else if metadata.len() > 0 && !NEVER_CORRUPTED.iter().any(|name| path == Path::new(name))
+        {
             paths.push(path);
         }
     }

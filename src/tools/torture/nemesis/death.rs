@@ -96,7 +96,9 @@ impl Testbed {
         let Some(admin) = self.admin().await else { return false };
         let quorum = admin.describe_quorum().await;
         quorum.is_ok_and(|quorum| quorum.voters.iter().all(|voter| voter.id != id))
-            && self.every_partition(|partition: &PartitionInfo| !partition.replicas.contains(&id)).await
+            && self
+                .every_partition(|partition: &PartitionInfo| !partition.replicas.contains(&id))
+                .await
     }
 
     /// Unpins all topics. The fault `moves` pins partitions, and those would not be rebuilt.
@@ -108,7 +110,10 @@ impl Testbed {
         let Ok(topics) = admin.all_topics().await else { return };
         for topic in topics.topics.keys() {
             // A topic may have been deleted meanwhile.
-            let _ = admin.rebalancer().submit(&Order::Pin { topic: topic.clone(), pinned: false }).await;
+            let _ = admin
+                .rebalancer()
+                .submit(&Order::Pin { topic: topic.clone(), pinned: false })
+                .await;
         }
     }
 

@@ -1,9 +1,9 @@
 //! The kinds of single faults, and what each requires.
 
-use super::Who;
+use super::FaultTarget;
 use crate::disk::FileSystem;
 use crate::network;
-use crate::site::{Own, clock_library};
+use crate::site::{LocalCluster, clock_library};
 use std::path::Path;
 
 /// Something that goes wrong.
@@ -201,18 +201,20 @@ impl FaultKind {
 
     /// Whether it may target the nodes that `who` selects.
     #[must_use]
-    pub fn can_hit(self, who: Who) -> bool {
+    pub fn can_hit(self, who: FaultTarget) -> bool {
         let max_targets = self.max_targets();
         match who {
-            Who::One | Who::Leader | Who::Controller => max_targets >= MaxTargets::One,
-            Who::Minority => max_targets >= MaxTargets::Minority,
-            Who::Majority | Who::All => max_targets >= MaxTargets::All,
+            FaultTarget::One | FaultTarget::Leader | FaultTarget::Controller => {
+                max_targets >= MaxTargets::One
+            }
+            FaultTarget::Minority => max_targets >= MaxTargets::Minority,
+            FaultTarget::Majority | FaultTarget::All => max_targets >= MaxTargets::All,
         }
     }
 
     /// The requirement that this cluster does not meet, if any.
     #[must_use]
-    pub fn lacks(self, local_cluster: &Own) -> Option<String> {
+    pub fn lacks(self, local_cluster: &LocalCluster) -> Option<String> {
         let nodes = match self {
             Self::PartitionMinority => 5,
             Self::PartitionRing => 4,
@@ -230,10 +232,14 @@ impl FaultKind {
                 let needs_namespaces = || "a run without --unprivileged".to_owned();
                 Some(network::missing().unwrap_or_else(needs_namespaces))
             }
-            Requirement::Disks if !Path::new(FUSE).exists() => Some(format!("{FUSE} (modprobe fuse)")),
+            Requirement::Disks if !Path::new(FUSE).exists() => {
+                Some(format!("{FUSE} (modprobe fuse)"))
+            }
             // A real file system that runs out of blocks or cannot flush fails as a whole,
             // including the node's metadata.
-            Requirement::Disks if !works_under_file_system => local_cluster.file_system.map(FileSystem::requirement_text),
+            Requirement::Disks if !works_under_file_system => {
+                local_cluster.file_system.map(FileSystem::requirement_text)
+            }
             Requirement::Clock if clock_library().is_none() => {
                 Some("a clock that can be set (apt-get install libfaketime)".to_owned())
             }
@@ -251,7 +257,7 @@ mod tests {
 
     #[test]
     fn what_cannot_happen_says_what_it_lacks() {
-        let local_cluster = |nodes| Own {
+        let local_cluster = |nodes| LocalCluster {
             nodes,
             settings: Vec::new(),
             mutant: None,

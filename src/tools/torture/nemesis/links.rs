@@ -26,7 +26,9 @@ pub(super) type Pattern = Vec<(usize, usize)>;
 fn patterns(count: usize, rng: &mut Seeded) -> Vec<Pattern> {
     let mut links = Vec::new();
     for first_node in 0..count {
-        links.extend((0..count).filter(|other| count <= 3 || first_node < *other).map(|to| (first_node, to)));
+        links.extend(
+            (0..count).filter(|other| count <= 3 || first_node < *other).map(|to| (first_node, to)),
+        );
     }
     links.retain(|(first_node, other)| first_node != other);
     let subset = |bits: u32| -> Pattern {
@@ -121,11 +123,14 @@ impl LinkFaults {
         }
         let pattern = remove_random(&mut self.patterns, &mut testbed.rng);
         let majority = majority(count, &testbed.voters().await, &pattern);
-        let lost = testbed.test_cluster.nodes.iter().filter(|node| !majority.contains(&node.number));
+        let lost =
+            testbed.test_cluster.nodes.iter().filter(|node| !majority.contains(&node.number));
         let lost: Vec<NodeId> = lost.map(|node| NodeId(node.id)).collect();
         let keys = writable_keys(&testbed.world, &lost).await.unwrap_or_default();
         let epochs = testbed.leader_epochs().await;
-        pattern.iter().try_for_each(|(from, to)| testbed.test_cluster.links.drop_packets(*from, *to))?;
+        pattern
+            .iter()
+            .try_for_each(|(from, to)| testbed.test_cluster.links.drop_packets(*from, *to))?;
         let names: Vec<String> = pattern.iter().map(|(from, to)| format!("{from}>{to}")).collect();
         let what = format!("{}; {} patterns to go", names.join(" "), self.patterns.len());
         Ok((what, ActivePattern { pattern, majority, keys, epochs }))
@@ -155,7 +160,9 @@ impl ActivePattern {
         }
         let mut changes_max = 0;
         for (name, epoch) in testbed.leader_epochs().await {
-            let since = |earlier_epochs: &BTreeMap<String, i32>| earlier_epochs.get(&name).map_or(0, |earlier_epoch| epoch - earlier_epoch);
+            let since = |earlier_epochs: &BTreeMap<String, i32>| {
+                earlier_epochs.get(&name).map_or(0, |earlier_epoch| epoch - earlier_epoch)
+            };
             let changes = since(&self.epochs);
             let late = since(&settled);
             changes_max = changes_max.max(changes);

@@ -5,7 +5,7 @@ use super::testbed::Testbed;
 use crate::chance::remove_random;
 use crate::check::CAVEAT;
 use crate::site::Error;
-use crate::workload::minority::{REACH_MAJORITY_MAX, ClientGoal, PinnedClient, Probe, join_late};
+use crate::workload::minority::{ClientGoal, PinnedClient, Probe, REACH_MAJORITY_MAX, join_late};
 use futures::future::join_all;
 use purlin_base::types::NodeId;
 use purlin_client_core::Address;
@@ -36,14 +36,18 @@ impl IsolatedMinority {
         let voters = testbed.voters().await;
         let mut learners = majority.clone();
         learners.retain(|node| !voters.is_empty() && !voters.contains(node));
-        let mut candidates =
-            if voters.len() == testbed.test_cluster.nodes.len() { majority.clone() } else { learners };
+        let mut candidates = if voters.len() == testbed.test_cluster.nodes.len() {
+            majority.clone()
+        } else {
+            learners
+        };
         while nodes.len() < count && !candidates.is_empty() {
             nodes.push(remove_random(&mut candidates, &mut testbed.rng));
         }
         majority.retain(|node| !nodes.contains(node));
 
-        let isolated = testbed.test_cluster.nodes.iter().filter(|node| nodes.contains(&node.number));
+        let isolated =
+            testbed.test_cluster.nodes.iter().filter(|node| nodes.contains(&node.number));
         let addresses: Vec<Address> =
             isolated.clone().filter_map(|node| Address::parse(node.kafka()).ok()).collect();
         let ids: Vec<NodeId> = isolated.map(|node| NodeId(node.id)).collect();
@@ -58,7 +62,8 @@ impl IsolatedMinority {
                 }
             }
         }
-        let probes = addresses.iter().map(|address| Probe::new(&testbed.world, address.clone())).collect();
+        let probes =
+            addresses.iter().map(|address| Probe::new(&testbed.world, address.clone())).collect();
         for node in &nodes {
             majority.iter().try_for_each(|other| testbed.test_cluster.links.cut(*node, *other))?;
         }
@@ -79,7 +84,8 @@ impl IsolatedMinority {
             join_all(addresses.iter().map(move |address| join_late(world, address, goal, until)))
         };
         let watching = async {
-            let early = join_all(clients.into_iter().map(|client| client.reach_majority(&world, until)));
+            let early =
+                join_all(clients.into_iter().map(|client| client.reach_majority(&world, until)));
             tokio::join!(early, async {
                 sleep(READ_ONLY_AFTER).await;
                 late_clients().await

@@ -36,7 +36,7 @@ mod victim;
 
 pub use kinds::FaultKind;
 pub use scenario::Scenario;
-pub use targets::Who;
+pub use targets::FaultTarget;
 pub(super) use testbed::Plan;
 pub(super) use victim::victim_index;
 
@@ -159,8 +159,7 @@ impl Nemesis {
     /// The scenario of this round, if it has one. Each is drawn once before any is repeated.
     fn pick_scenario(&mut self, undrawn: &mut Vec<Scenario>) -> Option<Scenario> {
         let scenarios = self.testbed.plan.scenarios.len() as u64;
-        if self.testbed.rng.below(scenarios + self.testbed.plan.kinds.len() as u64) >= scenarios
-        {
+        if self.testbed.rng.below(scenarios + self.testbed.plan.kinds.len() as u64) >= scenarios {
             return None;
         }
         if undrawn.is_empty() {

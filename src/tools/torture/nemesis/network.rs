@@ -1,7 +1,7 @@
 //! Injects the different forms of network partition.
 
 use super::testbed::Testbed;
-use super::{FaultKind, Who};
+use super::{FaultKind, FaultTarget};
 use crate::site::{Error, Links};
 use purlin_base::env::rng::Seeded;
 use std::io;
@@ -34,12 +34,19 @@ impl Testbed {
             kind => kind,
         };
         if partition_kind != FaultKind::PartitionController {
-            return Ok(Some(split(&self.test_cluster.links, count, target_node, partition_kind, &mut self.rng)?));
+            return Ok(Some(split(
+                &self.test_cluster.links,
+                count,
+                target_node,
+                partition_kind,
+                &mut self.rng,
+            )?));
         }
-        let controller = self.find(Who::Controller).await;
+        let controller = self.find(FaultTarget::Controller).await;
         for _ in 0..LEADERS_TRIED {
-            let leader = self.find(Who::Leader).await;
-            let distinct_nodes = leader.zip(controller).filter(|(leader, controller)| leader != controller);
+            let leader = self.find(FaultTarget::Leader).await;
+            let distinct_nodes =
+                leader.zip(controller).filter(|(leader, controller)| leader != controller);
             if let Some((leader, controller)) = distinct_nodes {
                 self.test_cluster.links.cut(leader, controller)?;
                 let what =

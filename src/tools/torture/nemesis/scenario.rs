@@ -1,7 +1,7 @@
 //! The composed faults, and what each requires.
 
 use super::FaultKind;
-use crate::site::Own;
+use crate::site::LocalCluster;
 
 /// Several faults in a fixed order, with checks of availability and health while they last.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
@@ -151,7 +151,7 @@ impl Scenario {
     }
 
     /// The requirement that this cluster does not meet, if any.
-    pub fn lacks(self, local_cluster: &Own) -> Option<String> {
+    pub fn lacks(self, local_cluster: &LocalCluster) -> Option<String> {
         if local_cluster.nodes < 4 && self == Self::ReplacedVoter {
             return Some("4 nodes".to_owned());
         }

@@ -2,7 +2,7 @@
 
 use super::testbed::{FULL_DISK_BYTES, IO_ERROR, Testbed};
 use super::{FaultKind, corrupt};
-use crate::disk::{Cut, Fault as DiskFault, On};
+use crate::disk::{Fault as DiskFault, PowerCut, RequestKind};
 use crate::note::State;
 use crate::site::Error;
 use crate::workload;
@@ -79,7 +79,8 @@ impl SingleFaults {
             _ => format!("{who}: {}", names(&nodes)),
         };
         // These may be refused or reduced to a kill, so they are recorded only afterwards.
-        let cannot_be_refused = !matches!(kind, FaultKind::Corrupt | FaultKind::Drain | FaultKind::Wipe);
+        let cannot_be_refused =
+            !matches!(kind, FaultKind::Corrupt | FaultKind::Drain | FaultKind::Wipe);
         if cannot_be_refused {
             testbed.recorder.fault(kind.name(), &what, true);
         }
@@ -112,18 +113,22 @@ impl SingleFaults {
                 }
             }
             FaultKind::Slow => {
-                nodes.iter().try_for_each(|node| testbed.test_cluster.links.slow_down(*node, 200))?;
+                nodes
+                    .iter()
+                    .try_for_each(|node| testbed.test_cluster.links.slow_down(*node, 200))?;
             }
             FaultKind::Lossy => {
-                nodes.iter().try_for_each(|node| testbed.test_cluster.links.lose_packets(*node, 20))?;
+                nodes
+                    .iter()
+                    .try_for_each(|node| testbed.test_cluster.links.lose_packets(*node, 20))?;
             }
-            FaultKind::DiskFull => {
-                testbed.test_cluster.on_disks(nodes, |disk| disk.set_capacity(Some(FULL_DISK_BYTES)))
-            }
+            FaultKind::DiskFull => testbed
+                .test_cluster
+                .on_disks(nodes, |disk| disk.set_capacity(Some(FULL_DISK_BYTES))),
             FaultKind::DiskSlow => testbed.slow_disks(nodes, SLOW_SYNC),
             FaultKind::SyncError => {
                 // Only partition data fails, because a node exits if it cannot sync its metadata.
-                let on = On::Sync;
+                let on = RequestKind::Sync;
                 let skip = 0;
                 let times = u64::MAX;
                 let errno = IO_ERROR;
@@ -137,15 +142,16 @@ impl SingleFaults {
                 // Slow syncs leave more unsynced data at the cut, on some disks more than on
                 // others.
                 let slows_one_disk = testbed.rng.chance(60);
-                let is_slow =
-                    |number: &usize| if slows_one_disk { *number == target_node } else { testbed.rng.chance(50) };
+                let is_slow = |number: &usize| {
+                    if slows_one_disk { *number == target_node } else { testbed.rng.chance(50) }
+                };
                 let slow: Vec<usize> = nodes.iter().copied().filter(is_slow).collect();
                 testbed.slow_disks(&slow, SLOW_SYNC);
                 tokio::time::sleep(4 * SLOW_SYNC).await;
                 let seed = testbed.rng.next_u64();
                 let cut = |number: usize| match seed % 3 {
-                    0 => Cut::Everything,
-                    _ => Cut::Seeded(seed.wrapping_add(number as u64)),
+                    0 => PowerCut::Everything,
+                    _ => PowerCut::Seeded(seed.wrapping_add(number as u64)),
                 };
                 testbed.test_cluster.cut_power(nodes, cut).await?;
                 testbed.slow_disks(nodes, Duration::ZERO);
@@ -164,10 +170,16 @@ impl SingleFaults {
             }
             FaultKind::Clock => {
                 let skew_seconds_max = 3_600;
-                let seconds = i64::try_from(testbed.rng.below(2 * skew_seconds_max)).unwrap_or_default();
-                testbed.test_cluster.set_clock(target_node, seconds - i64::try_from(skew_seconds_max).unwrap_or_default())?;
+                let seconds =
+                    i64::try_from(testbed.rng.below(2 * skew_seconds_max)).unwrap_or_default();
+                testbed.test_cluster.set_clock(
+                    target_node,
+                    seconds - i64::try_from(skew_seconds_max).unwrap_or_default(),
+                )?;
             }
-            FaultKind::Membership => testbed.test_cluster.add(testbed.test_cluster.nodes.len() + 1).await?,
+            FaultKind::Membership => {
+                testbed.test_cluster.add(testbed.test_cluster.nodes.len() + 1).await?
+            }
             FaultKind::Drain => {
                 self.drained.push(target_node);
                 if !testbed.run_forced(&["node", "drain", &testbed.id_of(target_node)]).await? {
@@ -206,10 +218,12 @@ impl SingleFaults {
             })?,
             FaultKind::SyncError => {
                 // What was never synced is gone with the page cache, as after a real failure.
-                testbed.test_cluster.cut_power(nodes, |_| Cut::Everything).await?;
+                testbed.test_cluster.cut_power(nodes, |_| PowerCut::Everything).await?;
                 testbed.launch(nodes).await?;
             }
-            FaultKind::DiskFull => testbed.test_cluster.on_disks(nodes, |disk| disk.set_capacity(None)),
+            FaultKind::DiskFull => {
+                testbed.test_cluster.on_disks(nodes, |disk| disk.set_capacity(None))
+            }
             FaultKind::DiskSlow => testbed.slow_disks(nodes, Duration::ZERO),
             FaultKind::Clock => {
                 for number in nodes {
@@ -245,7 +259,8 @@ impl SingleFaults {
     async fn move_replicas(&self, testbed: &mut Testbed) {
         let Some(admin) = testbed.admin().await else { return };
         let Ok(topics) = admin.all_topics().await else { return };
-        let ids: Vec<NodeId> = testbed.test_cluster.nodes.iter().map(|node| NodeId(node.id)).collect();
+        let ids: Vec<NodeId> =
+            testbed.test_cluster.nodes.iter().map(|node| NodeId(node.id)).collect();
         let mut moves = Vec::new();
         for (name, topic) in topics.topics.iter().filter(|(name, _)| name.starts_with("torture-")) {
             for (number, partition) in (0..).zip(&topic.partitions) {

@@ -8,7 +8,7 @@ use purlin_base::types::NodeId;
 
 /// Some of the nodes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, clap::ValueEnum)]
-pub enum Who {
+pub enum FaultTarget {
     /// Any one
     One,
     /// One that leads a partition
@@ -23,7 +23,7 @@ pub enum Who {
     All,
 }
 
-impl Who {
+impl FaultTarget {
     /// Every kind of target.
     pub const ALL: [Self; 6] =
         [Self::One, Self::Leader, Self::Controller, Self::Minority, Self::Majority, Self::All];
@@ -41,20 +41,20 @@ impl Who {
 }
 
 /// Picks the target of a fault. A power cut hits all nodes at least half of the time, if allowed.
-fn pick(whom: &[Who], kind: FaultKind, rng: &mut Seeded) -> Who {
-    if kind == FaultKind::Power && whom.contains(&Who::All) && rng.chance(50) {
-        return Who::All;
+fn pick(fault_targets: &[FaultTarget], kind: FaultKind, rng: &mut Seeded) -> FaultTarget {
+    if kind == FaultKind::Power && fault_targets.contains(&FaultTarget::All) && rng.chance(50) {
+        return FaultTarget::All;
     }
-    let candidates = whom.iter().filter(|who| kind.can_hit(**who));
-    let candidates: Vec<Who> = candidates.copied().collect();
+    let candidates = fault_targets.iter().filter(|who| kind.can_hit(**who));
+    let candidates: Vec<FaultTarget> = candidates.copied().collect();
     let index = usize::try_from(rng.below(candidates.len() as u64)).unwrap_or_default();
-    candidates.get(index).copied().unwrap_or(Who::One)
+    candidates.get(index).copied().unwrap_or(FaultTarget::One)
 }
 
 impl Testbed {
     /// Picks running nodes for the fault. Returns their numbers and a description.
     pub(super) async fn targets(&mut self, kind: FaultKind) -> (Vec<usize>, &'static str) {
-        let who = pick(&self.plan.whom, kind, &mut self.rng);
+        let who = pick(&self.plan.fault_targets, kind, &mut self.rng);
         let up = self.test_cluster.nodes.iter().filter(|node| node.state == State::Up);
         let mut up: Vec<usize> = up.map(|node| node.number).collect();
         for index in (1..up.len()).rev() {
@@ -64,16 +64,16 @@ impl Testbed {
         let nodes = self.test_cluster.nodes.len();
         let minority = ((nodes - 1) / 2).max(1);
         let count = match who {
-            Who::One => 1,
-            Who::Minority => minority,
-            Who::Majority => nodes - minority.min(nodes - 1),
-            Who::All => nodes,
-            Who::Leader | Who::Controller => match self.find(who).await {
+            FaultTarget::One => 1,
+            FaultTarget::Minority => minority,
+            FaultTarget::Majority => nodes - minority.min(nodes - 1),
+            FaultTarget::All => nodes,
+            FaultTarget::Leader | FaultTarget::Controller => match self.find(who).await {
                 Some(number) => return (vec![number], who.name()),
                 // No such node is known at the moment, so any running node is picked.
                 None => {
                     up.truncate(1);
-                    return (up, Who::One.name());
+                    return (up, FaultTarget::One.name());
                 }
             },
         };
@@ -82,9 +82,9 @@ impl Testbed {
     }
 
     /// The controller, or a node that leads a partition, if it runs.
-    pub(super) async fn find(&mut self, who: Who) -> Option<usize> {
+    pub(super) async fn find(&mut self, who: FaultTarget) -> Option<usize> {
         let admin = self.admin().await?;
-        let id = if who == Who::Controller {
+        let id = if who == FaultTarget::Controller {
             admin.describe_cluster().await.ok()?.controller?
         } else {
             let topics = admin.all_topics().await.ok()?;
@@ -106,12 +106,12 @@ mod tests {
     fn most_nodes_are_hit_only_by_what_they_come_back_from() {
         let mut rng = Seeded::new(1);
         for _ in 0..100 {
-            let who = pick(&Who::ALL, FaultKind::Corrupt, &mut rng);
-            assert!(!matches!(who, Who::Majority | Who::All));
-            assert_eq!(pick(&[Who::All], FaultKind::Power, &mut rng), Who::All);
+            let who = pick(&FaultTarget::ALL, FaultKind::Corrupt, &mut rng);
+            assert!(!matches!(who, FaultTarget::Majority | FaultTarget::All));
+            assert_eq!(pick(&[FaultTarget::All], FaultKind::Power, &mut rng), FaultTarget::All);
         }
-        assert_eq!(pick(&[Who::All], FaultKind::Wipe, &mut rng), Who::One);
-        let seen = (0..100).map(|_| pick(&Who::ALL, FaultKind::Kill, &mut rng));
-        assert_eq!(seen.collect::<std::collections::BTreeSet<_>>().len(), Who::ALL.len());
+        assert_eq!(pick(&[FaultTarget::All], FaultKind::Wipe, &mut rng), FaultTarget::One);
+        let seen = (0..100).map(|_| pick(&FaultTarget::ALL, FaultKind::Kill, &mut rng));
+        assert_eq!(seen.collect::<std::collections::BTreeSet<_>>().len(), FaultTarget::ALL.len());
     }
 }

@@ -1,10 +1,10 @@
 //! The cluster under test, with the operations and queries that all families of faults build on.
 
 use super::bucket::BucketFaults;
-use super::{FaultKind, Scenario, Who};
+use super::{FaultKind, FaultTarget, Scenario};
 use crate::check::DOWN;
 use crate::child::ChildGuard;
-use crate::disk::Cut;
+use crate::disk::PowerCut;
 use crate::note::State;
 use crate::recorder::Recorder;
 use crate::routine::Routine;
@@ -44,7 +44,7 @@ pub(crate) struct Plan {
     pub(crate) scenarios: Vec<Scenario>,
     /// Planned work instead of faults, and the runner for its commands.
     pub(crate) routine: Option<(Routine, CommandRunner)>,
-    pub(crate) whom: Vec<Who>,
+    pub(crate) fault_targets: Vec<FaultTarget>,
     /// How long a fault lasts, about.
     pub(crate) interval: Duration,
     /// Ends the faults early when it begins.
@@ -113,7 +113,9 @@ impl Testbed {
             return self.test_cluster.kill(nodes).await;
         }
         let seed = self.rng.next_u64();
-        self.test_cluster.cut_power(nodes, |node| Cut::Seeded(seed.wrapping_add(node as u64))).await
+        self.test_cluster
+            .cut_power(nodes, |node| PowerCut::Seeded(seed.wrapping_add(node as u64)))
+            .await
     }
 
     /// Crashes all nodes at a moment when every replica is in sync. Returns false if no such moment
@@ -139,7 +141,9 @@ impl Testbed {
                 disk.hang_syncs(false);
                 disk.lift_faults();
             }
-            if let Some(node) = self.test_cluster.node(*number).filter(|node| node.state == State::Paused) {
+            if let Some(node) =
+                self.test_cluster.node(*number).filter(|node| node.state == State::Paused)
+            {
                 node.resume()?;
             }
         }
@@ -210,7 +214,8 @@ impl Testbed {
     ) -> Result<bool, Error> {
         let mut command = Command::new(self.test_cluster.binary());
         command.args(words).args(["-b", &self.test_cluster.addresses().join(",")]);
-        command.envs(self.test_cluster.command_config().map(|path| ("PURLIN_COMMAND_CONFIG", path)));
+        command
+            .envs(self.test_cluster.command_config().map(|path| ("PURLIN_COMMAND_CONFIG", path)));
         command.stdin(Stdio::null()).stdout(stdout).stderr(Stdio::null());
         let mut running = ChildGuard(command.spawn()?);
         let begun = Instant::now();
@@ -254,8 +259,9 @@ impl Testbed {
     pub(super) async fn wait_in_sync(&self) -> bool {
         let until = Instant::now() + SYNC_MAX;
         while Instant::now() < until {
-            let is_fully_in_sync =
-                |partition: &PartitionInfo| partition.leader.is_some() && partition.isr.len() == partition.replicas.len();
+            let is_fully_in_sync = |partition: &PartitionInfo| {
+                partition.leader.is_some() && partition.isr.len() == partition.replicas.len()
+            };
             if self.every_partition(is_fully_in_sync).await {
                 return true;
             }
@@ -273,7 +279,8 @@ impl Testbed {
             .filter(|node| numbers.contains(&node.number))
             .map(|node| NodeId(node.id))
             .collect();
-        self.every_partition(|partition| partition.isr.iter().any(|node| !down_ids.contains(node))).await
+        self.every_partition(|partition| partition.isr.iter().any(|node| !down_ids.contains(node)))
+            .await
     }
 
     /// Whether a majority of the metadata voters still runs if this node never returns. A node that

@@ -7,7 +7,7 @@ use super::testbed::{FAULT_DURATION_MIN, IO_ERROR, SYNC_MAX, Testbed};
 use super::{FaultKind, corrupt, rollback};
 use crate::chance::remove_random;
 use crate::check::REACHED;
-use crate::disk::{Fault, On, PowerDisk};
+use crate::disk::{Fault, PowerDisk, RequestKind};
 use crate::site::Error;
 use crate::workload::World;
 use crate::workload::state::StateWorkload;
@@ -44,7 +44,8 @@ impl Victim {
 
     /// The node with faulty storage, and its data directory.
     pub(super) fn locate(&self, testbed: &Testbed) -> (usize, PathBuf) {
-        let node = &testbed.test_cluster.nodes[victim_index(self.seed, testbed.test_cluster.nodes.len())];
+        let node =
+            &testbed.test_cluster.nodes[victim_index(self.seed, testbed.test_cluster.nodes.len())];
         (node.number, node.data.clone())
     }
 
@@ -97,7 +98,13 @@ impl Victim {
         let names: Vec<String> = files.iter().map(|file| file.display().to_string()).collect();
         if let Some(disk) = testbed.test_cluster.disk(victim) {
             for path_part in names.clone() {
-                disk.inject(Fault { on: On::Read, path_part, skip: 0, times, errno: IO_ERROR });
+                disk.inject(Fault {
+                    on: RequestKind::Read,
+                    path_part,
+                    skip: 0,
+                    times,
+                    errno: IO_ERROR,
+                });
             }
         }
         Ok(format!("node {victim}: {times} reads each of {}", names.join(", ")))
@@ -215,7 +222,9 @@ impl Victim {
 
     pub(super) fn on_disk(&self, testbed: &mut Testbed, fault: impl FnOnce(&PowerDisk)) -> String {
         let (victim, _) = self.locate(testbed);
-        fault(testbed.test_cluster.disk(victim).expect("invariant: a run with disk faults has disks"));
+        fault(
+            testbed.test_cluster.disk(victim).expect("invariant: a run with disk faults has disks"),
+        );
         format!("node {victim}")
     }
 

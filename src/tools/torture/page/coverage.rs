@@ -41,8 +41,9 @@ pub(super) fn faults_not_run(setup: Option<&Setup>, results: &CheckResults) -> S
         return card(TITLE, "", note);
     }
     let was_injected = |value: &PossibleValue| results.injected.contains_key(value.get_name());
-    let is_selected =
-        |name: &str| setup.is_some_and(|setup| setup.selected.iter().any(|selected_name| selected_name == name));
+    let is_selected = |name: &str| {
+        setup.is_some_and(|setup| setup.selected.iter().any(|selected_name| selected_name == name))
+    };
     let chores: Vec<PossibleValue> = values(Chore::value_variants()).collect();
     // `drain` and `moves` are both faults and chores.
     let is_only_chore = |name: &str| FaultKind::from_str(name, false).is_err();
@@ -90,7 +91,10 @@ fn group(reason: &Reason, flag: &str, faults: &[PossibleValue]) -> String {
         tags += &format!(" <span class=\"tag plain\">{name}</span>");
         rows += &format!("<tr><td>{name}</td><td class=\"wrap\">{}</td></tr>", text(&help(fault)));
     }
-    details_element(&format!("<strong>{reason}</strong>{tags}"), &table(&["Fault", "What it does"], &rows))
+    details_element(
+        &format!("<strong>{reason}</strong>{tags}"),
+        &table(&["Fault", "What it does"], &rows),
+    )
 }
 
 /// Every anomaly, with its meaning and what the run found of it.

@@ -269,8 +269,10 @@ fn run_details(ops: &[Op], setup: Option<&Setup>) -> String {
     };
     let mut html = format!("<table>{}</table>", facts.iter().map(row).collect::<String>());
     if let Some((_, states)) = check::rare_states(ops).split_once('\n') {
-        html +=
-            &details_element("Rare states that the run reached", &format!("<pre>{}</pre>", text(states)));
+        html += &details_element(
+            "Rare states that the run reached",
+            &format!("<pre>{}</pre>", text(states)),
+        );
     }
     card("This run", "", &html)
 }

@@ -1,7 +1,7 @@
 //! Checks and restores replication factors. A default factor follows the size of the cluster, and
 //! an explicit one changes only when the operator changes it.
 
-use super::{HEALTHY_MAX, POLL_EVERY, Operator, StopReason};
+use super::{HEALTHY_MAX, Operator, POLL_EVERY, StopReason};
 use crate::check::routine::Event;
 use crate::workload::pairs::PairPartition;
 use crate::workload::{REPLICAS, retry_until};

@@ -71,7 +71,8 @@ impl Operator<'_> {
     }
 
     fn slow_until(&self, numbers: &[usize], until: Instant) -> io::Result<()> {
-        let slow = |number: &usize| self.test_cluster.links.slow_peers(*number, BYTES_PER_SECOND, until);
+        let slow =
+            |number: &usize| self.test_cluster.links.slow_peers(*number, BYTES_PER_SECOND, until);
         numbers.iter().try_for_each(slow)
     }
 

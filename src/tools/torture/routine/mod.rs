@@ -229,7 +229,9 @@ impl<'a> Operator<'a> {
         let begun = Instant::now();
         let from = recorder.with_ops(<[Op]>::len);
         let required_keys = self.required_keys();
-        let is_served = |ops: &[Op]| are_all_flows_served(ops, self.keys()) && are_all_keys_written(ops, &required_keys);
+        let is_served = |ops: &[Op]| {
+            are_all_flows_served(ops, self.keys()) && are_all_keys_written(ops, &required_keys)
+        };
         while begun.elapsed() <= self.routine.stall_max + REBALANCE_MAX
             && !recorder.with_ops(|ops| is_served(&ops[from..]))
         {
@@ -319,14 +321,16 @@ impl<'a> Operator<'a> {
         self.availability.stop(&ids);
         self.record_required_keys();
         (self.progress)(&format!("  stop {numbers:?}"));
-        for node in self.test_cluster.nodes.iter_mut().filter(|node| numbers.contains(&node.number)) {
+        for node in self.test_cluster.nodes.iter_mut().filter(|node| numbers.contains(&node.number))
+        {
             node.terminate()?;
         }
         Ok(self.wait_ended(numbers, NOT_STOPPED).await?)
     }
 
     async fn wait_ended(&mut self, numbers: &[usize], failure_text: &str) -> Result<(), Error> {
-        for node in self.test_cluster.nodes.iter_mut().filter(|node| numbers.contains(&node.number)) {
+        for node in self.test_cluster.nodes.iter_mut().filter(|node| numbers.contains(&node.number))
+        {
             if !node.wait().await? {
                 self.world.recorder.fault(DOWN, node.describe_exit(failure_text), true);
             }

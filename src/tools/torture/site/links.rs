@@ -23,9 +23,11 @@ impl Links {
     ) -> (String, [u16; 4], Option<String>) {
         match self {
             Self::Namespaces(_) => (Network::address(node), [9092, 9192, 9644, 8082], None),
-            Self::Relayed(relays) => {
-                (relays.listen_host(node), relays.ports(), (!is_direct).then(|| relays.address(node)))
-            }
+            Self::Relayed(relays) => (
+                relays.listen_host(node),
+                relays.ports(),
+                (!is_direct).then(|| relays.address(node)),
+            ),
         }
     }
 

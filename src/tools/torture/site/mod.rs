@@ -16,14 +16,14 @@ mod secure;
 
 pub(super) use bucket::access_key;
 pub(super) use links::Links;
-pub use own::Own;
+pub use own::LocalCluster;
 pub(super) use own::clock_library;
 pub(super) use process::Node;
 pub use proxy::ProxyKind;
 pub(super) use secure::Secrets;
 
 use super::check::NOT_STOPPED;
-use super::disk::{Cut, FileSystem, PowerDisk};
+use super::disk::{FileSystem, PowerCut, PowerDisk};
 use super::network::{self, Network};
 use super::note::State;
 use super::recorder::Recorder;
@@ -120,9 +120,12 @@ impl TestCluster {
             test_cluster.add(number).await?;
         }
         if let Some(kind) = test_cluster.plan.proxy {
-            let nodes = Vec::from_iter((1..=test_cluster.plan.nodes).map(|at| test_cluster.http_address(at)));
+            let nodes = Vec::from_iter(
+                (1..=test_cluster.plan.nodes).map(|at| test_cluster.http_address(at)),
+            );
             let has_tls = test_cluster.plan.secrets.is_some();
-            test_cluster.proxy = Some(Proxy::start(kind, &test_cluster.plan.folder, &nodes, has_tls).await?);
+            test_cluster.proxy =
+                Some(Proxy::start(kind, &test_cluster.plan.folder, &nodes, has_tls).await?);
         }
         Ok(test_cluster)
     }
@@ -326,7 +329,7 @@ impl TestCluster {
     pub(super) async fn cut_power(
         &mut self,
         numbers: &[usize],
-        cut: impl Fn(usize) -> Cut,
+        cut: impl Fn(usize) -> PowerCut,
     ) -> Result<(), Error> {
         self.send_kill(numbers)?;
         // A killed process finishes its current sync. With the power off, that sync saves nothing.
@@ -386,7 +389,10 @@ pub(super) fn clear(folder: &Path) -> io::Result<()> {
             fs::remove_dir_all(entry.path())?;
             continue;
         }
-        match (suffix_after_number(&entry.file_name().to_string_lossy()), entry.file_type()?.is_dir()) {
+        match (
+            suffix_after_number(&entry.file_name().to_string_lossy()),
+            entry.file_type()?.is_dir(),
+        ) {
             (Some("" | "-mount" | "-copy"), true) => fs::remove_dir_all(entry.path())?,
             (Some(".clock" | ".out" | ".log"), false) => fs::remove_file(entry.path())?,
             _ => {}

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 /// A cluster that a run starts.
 #[derive(Debug, Clone)]
-pub struct Own {
+pub struct LocalCluster {
     /// How many nodes.
     pub nodes: usize,
     /// Broker settings, as `KEY=VALUE`.

@@ -167,7 +167,8 @@ impl Node {
         let begun = Instant::now();
         loop {
             let stdout_text = fs::read_to_string(self.stdout_file())?;
-            if let Some(line) = stdout_text.lines().next().filter(|line| line.starts_with("ready ")) {
+            if let Some(line) = stdout_text.lines().next().filter(|line| line.starts_with("ready "))
+            {
                 return self.parse_ready_line(line);
             }
             if !self.runs()? {

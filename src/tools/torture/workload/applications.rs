@@ -197,7 +197,8 @@ pub(crate) async fn burst(world: &World, bytes: u64) {
             return world.recorder.fault(CAVEAT, what, true);
         }
     };
-    let writer = &Writer::NoRetry(Sender { cluster, acks: Acks::Leader, width: BURST_RECORD_BYTES });
+    let writer =
+        &Writer::NoRetry(Sender { cluster, acks: Acks::Leader, width: BURST_RECORD_BYTES });
     let mut writing = Vec::new();
     for key in leader_acks_keys(world) {
         writing.push(async move {

@@ -2,7 +2,7 @@
 
 use super::driver::Sender;
 use super::options::{CLIENT_TIMEOUT_MS, RETRY_BACKOFF, producer_options};
-use super::queue::{consumer_options, send, append_records};
+use super::queue::{append_records, consumer_options, send};
 use super::{Workload, World, compact, metadata, retry_until, state, topics};
 use crate::history::{Action, Assign, Key, Kind, Process, Step};
 use purlin_client_core::consumer::{Isolation, OffsetQuery, list_offsets};

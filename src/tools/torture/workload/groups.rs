@@ -5,7 +5,7 @@ use super::options::RETRY_BACKOFF;
 use super::queue::append_records;
 use super::world::by_key;
 use super::{Workload, World, zombie};
-use crate::history::{Action, Key, Kind, LogOffset, Offsets, Own, Process, Step};
+use crate::history::{Action, Key, Kind, LogOffset, Offsets, Ownership, Process, Step};
 use purlin_base::env::shutdown::Shutdown;
 use purlin_client_core::group::{Membership, Next};
 use purlin_client_core::{Cluster, Error, GroupConsumer, GroupOptions, StartAt};
@@ -157,7 +157,11 @@ impl Member {
             Ok(Ok(next)) => next,
             Ok(Err(error)) => {
                 self.record_entry(Kind::Invoke, empty.clone(), None);
-                self.record_entry(Kind::Info, empty, Some(Role::Member.record_error(&self.world, &error)));
+                self.record_entry(
+                    Kind::Info,
+                    empty,
+                    Some(Role::Member.record_error(&self.world, &error)),
+                );
                 return false;
             }
             Err(_) => return true,
@@ -192,8 +196,10 @@ impl Member {
     }
 
     fn report(&mut self, membership_state: Membership, from: Option<(Key, LogOffset)>) {
-        let partition_offsets =
-            membership_state.positions.into_iter().map(|(topic_partition, offset)| (topic_partition, offset.0));
+        let partition_offsets = membership_state
+            .positions
+            .into_iter()
+            .map(|(topic_partition, offset)| (topic_partition, offset.0));
         let mut positions = by_key(&self.world, partition_offsets);
         positions.extend(from);
         let now = (membership_state.epoch, positions.keys().copied().collect());
@@ -202,13 +208,13 @@ impl Member {
         }
         self.reported = Some(now);
         self.committed.clone_from(&positions);
-        let ownership = Own {
+        let ownership = Ownership {
             group: self.world.group(),
             member: membership_state.member,
             epoch: membership_state.epoch,
             from: positions,
         };
-        self.record_entry(Kind::Ok, Action::Own(ownership), None);
+        self.record_entry(Kind::Ok, Action::Ownership(ownership), None);
     }
 
     /// Commits all that was read.
@@ -216,8 +222,10 @@ impl Member {
         // The history must show the current owner before the commit.
         self.report_owned(None);
         let Some(membership_state) = self.consumer.membership() else { return };
-        let partition_offsets =
-            membership_state.positions.into_iter().map(|(topic_partition, offset)| (topic_partition, offset.0));
+        let partition_offsets = membership_state
+            .positions
+            .into_iter()
+            .map(|(topic_partition, offset)| (topic_partition, offset.0));
         let offsets = by_key(&self.world, partition_offsets);
         // With nothing new the client sends no request, so its success would prove nothing.
         if offsets == self.committed {

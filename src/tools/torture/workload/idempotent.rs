@@ -181,7 +181,11 @@ impl Client {
                     is_certainly_unstored &= code.is_some_and(proves_not_stored);
                     if Instant::now() >= until {
                         let kind = if is_certainly_unstored { Kind::Fail } else { Kind::Info };
-                        self.record_entry(kind, sends(None), Some("never stored in time".to_owned()));
+                        self.record_entry(
+                            kind,
+                            sends(None),
+                            Some("never stored in time".to_owned()),
+                        );
                         return false;
                     }
                     tokio::time::sleep(RETRY_BACKOFF).await;
@@ -199,18 +203,24 @@ impl Client {
     /// Resends a stored batch. The response must have the same offset, and the final read must not
     /// show its values twice.
     async fn repeat(&mut self, key: Key, index: usize) {
-        let Some(batch) =
-            self.stored.get(&key).and_then(|all| all.get(index)).map(|stored_batch| stored_batch.batch.clone())
+        let Some(batch) = self
+            .stored
+            .get(&key)
+            .and_then(|all| all.get(index))
+            .map(|stored_batch| stored_batch.batch.clone())
         else {
             return;
         };
         let SendResult::Stored(repeated_base) = self.produce(key, batch).await else { return };
         self.world.mark_succeeded(Workload::Idempotent);
-        let Some(stored_batch) = self.stored.get_mut(&key).and_then(|all| all.get_mut(index)) else {
+        let Some(stored_batch) = self.stored.get_mut(&key).and_then(|all| all.get_mut(index))
+        else {
             return;
         };
         let was_repeated = std::mem::replace(&mut stored_batch.was_repeated, true);
-        if let (Some((register, base)), Some(repeated_base)) = (stored_batch.base_register.clone(), repeated_base) {
+        if let (Some((register, base)), Some(repeated_base)) =
+            (stored_batch.base_register.clone(), repeated_base)
+        {
             if !was_repeated {
                 let write = Action::Write(register.clone(), base.unsigned_abs());
                 self.world.recorder.record_completed(self.process, write);

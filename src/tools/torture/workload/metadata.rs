@@ -110,8 +110,8 @@ pub(crate) async fn check_settings_propagated(world: &World) {
 pub(super) async fn read_back(world: &World, process: Process) -> Result<(), Error> {
     let cluster = world.cluster("torture-end").await?;
     let nodes: Vec<NodeId> = cluster.snapshot().brokers.keys().copied().collect();
-    let mut newest_value =
-        Some(world.write_gate.acknowledged.load(Ordering::SeqCst)).filter(|newest_value| *newest_value > 0);
+    let mut newest_value = Some(world.write_gate.acknowledged.load(Ordering::SeqCst))
+        .filter(|newest_value| *newest_value > 0);
     for node in &nodes {
         newest_value = newest_value.max(query(world, &cluster, *node).await?);
     }

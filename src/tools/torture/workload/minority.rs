@@ -6,7 +6,7 @@
 
 use super::driver::{DELIVERY_MS_MAX, Seen, Sender};
 use super::options::{CLIENT_TIMEOUT_MS, RETRY_BACKOFF, producer_options};
-use super::queue::{consumer_options, send, append_records, value_of};
+use super::queue::{append_records, consumer_options, send, value_of};
 use super::{World, retry_until};
 use crate::check::{RESET, STRANDED};
 use crate::history::{Action, Assign, Key, Kind, LogOffset, Op, Process, Step, Value};

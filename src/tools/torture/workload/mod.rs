@@ -55,7 +55,7 @@ mod world;
 mod write_gate;
 mod zombie;
 
-pub(super) use end::{read_last_values, read_all, write_all};
+pub(super) use end::{read_all, read_last_values, write_all};
 pub(super) use metadata::check_settings_propagated;
 pub(super) use options::retry_until;
 pub(super) use probe::{probe, unwritable};
@@ -122,7 +122,9 @@ impl World {
             let min_isr = self.min_isr(number).to_string();
             let mut configs = RETAIN_ALL_CONFIGS.to_vec();
             configs.extend(self.tier_configs());
-            configs.extend(self.tolerates_replica_loss().then_some(("min.insync.replicas", min_isr.as_str())));
+            configs.extend(
+                self.tolerates_replica_loss().then_some(("min.insync.replicas", min_isr.as_str())),
+            );
             if self.load.is_routine {
                 configs.clear();
             }
@@ -215,7 +217,8 @@ pub(super) fn idle(world: &Arc<World>) -> Vec<String> {
         |workload: &&Workload| world.has_succeeded[**workload as usize].load(Ordering::Relaxed);
     let idle = world.load.workloads.iter().filter(|workload| !has_worked(workload));
     let is_txn_idle = world.load.has_txn && !world.has_committed.load(Ordering::Relaxed);
-    let names = idle.map(|workload| format!("{workload:?}")).chain(is_txn_idle.then(|| "Txn".to_owned()));
+    let names =
+        idle.map(|workload| format!("{workload:?}")).chain(is_txn_idle.then(|| "Txn".to_owned()));
     let is_pipelined_idle =
         world.load.has_pipelined && !world.has_delivered_burst.load(Ordering::Relaxed);
     let names = names.chain(is_pipelined_idle.then(|| "Pipelined".to_owned()));

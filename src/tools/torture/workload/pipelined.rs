@@ -7,7 +7,7 @@
 //! A burst is one operation, so the usual checks find its duplicated, lost and reordered records.
 
 use super::World;
-use super::idempotent::{DELIVERY_MAX, DEDUPLICATION_WINDOW, new_producer, outcome, request};
+use super::idempotent::{DEDUPLICATION_WINDOW, DELIVERY_MAX, new_producer, outcome, request};
 use super::options::{CLIENT_TIMEOUT_MS, RETRY_BACKOFF};
 use crate::chance::remove_random;
 use crate::history::{Action, Key, Kind, LogOffset, Step, Value};
@@ -69,7 +69,12 @@ async fn produce(world: &World) -> Result<(), Error> {
         let mut burst: Vec<Batch> = (0..count).map(|_| (world.next_value(key), None)).collect();
         world.recorder.record_entry(process, Kind::Invoke, sends(key, &burst), None);
         if let Err(code) = producer.deliver(&mut burst).await {
-            world.recorder.record_entry(process, Kind::Info, sends(key, &burst), Some(code.to_string()));
+            world.recorder.record_entry(
+                process,
+                Kind::Info,
+                sends(key, &burst),
+                Some(code.to_string()),
+            );
             return Ok(());
         }
         world.recorder.record_entry(process, Kind::Ok, sends(key, &burst), None);

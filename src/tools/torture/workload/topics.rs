@@ -98,7 +98,8 @@ pub(super) async fn read(world: Arc<World>) {
         let nodes: Vec<NodeId> = cluster.snapshot().brokers.keys().copied().collect();
         let newest = world.topics_created.load(Ordering::Relaxed);
         let numbers = newest.saturating_sub(2 * LIVE_TOPICS as u64) + 1..=newest;
-        for (node, number) in nodes.iter().flat_map(|node| numbers.clone().map(|number| (*node, number)))
+        for (node, number) in
+            nodes.iter().flat_map(|node| numbers.clone().map(|number| (*node, number)))
         {
             let querying = async {
                 if query(&world, &cluster, node, number).await? {
@@ -125,7 +126,10 @@ async fn query(world: &World, cluster: &Cluster, node: NodeId, number: u64) -> R
     // A node without a quorum has to list the topics of its last metadata, and marks them.
     let is_read_only = response.topics.iter().any(|topic| {
         (topic.error_code == ErrorCode::LeaderNotAvailable && topic.partitions.is_empty())
-            || topic.partitions.iter().any(|partition| partition.offline_replicas.contains(&partition.leader_id))
+            || topic
+                .partitions
+                .iter()
+                .any(|partition| partition.offline_replicas.contains(&partition.leader_id))
     });
     match response.topics.first().map(|topic| topic.error_code) {
         _ if is_read_only => {
@@ -154,7 +158,9 @@ pub(super) async fn read_back(world: &World, process: Process) -> Result<(), Err
         let until = Instant::now() + PROPAGATION_MAX;
         let mut existing = all(world, &cluster, node).await?;
         let is_wrong = |existing: &BTreeSet<u64>| {
-            last_changes.iter().any(|(number, last_change)| existing.contains(number) != (*last_change == CREATED))
+            last_changes
+                .iter()
+                .any(|(number, last_change)| existing.contains(number) != (*last_change == CREATED))
         };
         while is_wrong(&existing) && Instant::now() < until {
             tokio::time::sleep(RETRY_BACKOFF).await;

@@ -186,7 +186,9 @@ impl World {
     /// The minimum ISR of a topic. With 1 (Kafka's default) more can go wrong, but nothing that was
     /// acknowledged depends on the node that fails first, as long as it returns with its disk.
     pub(super) fn min_isr(&self, topic: u32) -> usize {
-        if self.tolerates_replica_loss() && (topic.is_multiple_of(2) || self.load.corrupts_last_replica) {
+        if self.tolerates_replica_loss()
+            && (topic.is_multiple_of(2) || self.load.corrupts_last_replica)
+        {
             2
         } else {
             1

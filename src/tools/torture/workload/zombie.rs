@@ -29,8 +29,10 @@ pub(super) async fn commit(world: &World, process: Process, membership_state: Me
         }
         tokio::time::sleep(POLL_EVERY).await;
     }
-    let partition_offsets =
-        membership_state.positions.iter().map(|(topic_partition, offset)| (topic_partition.clone(), offset.0));
+    let partition_offsets = membership_state
+        .positions
+        .iter()
+        .map(|(topic_partition, offset)| (topic_partition.clone(), offset.0));
     let offsets: BTreeMap<Key, LogOffset> = by_key(world, partition_offsets);
     let Ok(cluster) = world.cluster("torture-zombie").await else { return };
     let action = Action::Commit(Offsets { group: world.group(), offsets });
@@ -43,10 +45,18 @@ pub(super) async fn commit(world: &World, process: Process, membership_state: Me
     world.recorder.record_entry(process, kind, action, error);
 }
 
-async fn send_commit(world: &World, cluster: &Cluster, membership_state: &Membership) -> Result<ErrorCode, Error> {
+async fn send_commit(
+    world: &World,
+    cluster: &Cluster,
+    membership_state: &Membership,
+) -> Result<ErrorCode, Error> {
     let group = Str::from(world.group());
-    let coordinator_response = cluster.call_any(&requests::find_coordinator(&group, requests::GROUP_KEY)).await?;
-    let node = coordinator_response.coordinators.first().map_or(coordinator_response.node_id, |coordinator| coordinator.node_id);
+    let coordinator_response =
+        cluster.call_any(&requests::find_coordinator(&group, requests::GROUP_KEY)).await?;
+    let node = coordinator_response
+        .coordinators
+        .first()
+        .map_or(coordinator_response.node_id, |coordinator| coordinator.node_id);
     let mut topics: Vec<OffsetCommitTopic> = Vec::new();
     for ((topic, partition), offset) in &membership_state.positions {
         let partition = OffsetCommitPartition {
@@ -73,5 +83,7 @@ async fn send_commit(world: &World, cluster: &Cluster, membership_state: &Member
     };
     let response = cluster.broker(node).await?.call(&request).await?;
     let mut codes = response.topics.iter().flat_map(|topic| &topic.partitions);
-    Ok(codes.find(|partition_result| partition_result.error_code.is_err()).map_or(ErrorCode::None, |partition_result| partition_result.error_code))
+    Ok(codes
+        .find(|partition_result| partition_result.error_code.is_err())
+        .map_or(ErrorCode::None, |partition_result| partition_result.error_code))
 }

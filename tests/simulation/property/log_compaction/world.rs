@@ -11,7 +11,8 @@ use purlin_base::types::{
 };
 use purlin_storage::compact::{CompactTarget, CompactionLimits, Expiry, compact};
 use purlin_storage::{
-    AppendError, Error, Log, LogConfig, OpenHints, Origin, RecoveryReport, Shared, SharedBounds,
+    AppendError, Error, Log, LogConfig, OpenHints, Origin, RecoveryReport, SharedBounds,
+    SharedResources,
 };
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -137,7 +138,11 @@ impl World {
             flushed_checkpoint: self.flushed_checkpoint,
             log_start_checkpoint: self.log_start_checkpoint,
             clean_shutdown: clean,
-            shared: Some(Shared::with_bounds(Arc::clone(&disk), Path::new("/data"), bounds)),
+            shared: Some(SharedResources::with_bounds(
+                Arc::clone(&disk),
+                Path::new("/data"),
+                bounds,
+            )),
             ..OpenHints::default()
         };
         let dir = Path::new("/data/t-0");

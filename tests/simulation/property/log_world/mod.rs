@@ -15,7 +15,8 @@ use purlin_base::types::{
     LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence, TimestampMs, TopicId,
 };
 use purlin_storage::{
-    AppendError, Error, Log, LogConfig, OpenHints, Origin, RecoveryReport, Shared, SharedBounds,
+    AppendError, Error, Log, LogConfig, OpenHints, Origin, RecoveryReport, SharedBounds,
+    SharedResources,
 };
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -140,7 +141,11 @@ impl World {
             flushed_checkpoint: self.flushed_checkpoint.filter(|_| !self.scan_all),
             log_start_checkpoint: self.log_start_checkpoint,
             clean_shutdown: clean,
-            shared: Some(Shared::with_bounds(Arc::clone(&disk), Path::new("/data"), bounds)),
+            shared: Some(SharedResources::with_bounds(
+                Arc::clone(&disk),
+                Path::new("/data"),
+                bounds,
+            )),
             ..OpenHints::default()
         };
         let (log, report) = Log::open(disk, &dir(), self.config.clone(), clock, hints)?;

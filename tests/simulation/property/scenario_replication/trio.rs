@@ -10,7 +10,7 @@ use purlin_base::types::{
     BrokerEpoch, LeaderEpoch, NodeId, Offset, PartitionEpoch, PartitionIndex, ProducerEpoch,
     ProducerId, Sequence, TimestampMs, TopicId, TopicName, TopicPartition,
 };
-use purlin_replication::partition::fetcher::{Core, Options, Sent, Throttle};
+use purlin_replication::partition::fetcher::{Core, InFlightFetch, Options, Throttle};
 use purlin_replication::partition::serve::ReplicaServer;
 use purlin_replication::partition::{
     Acks, Appended, Assignment, Checkpoint, Error, Isolation, Notices, Offsets, OpenOptions,
@@ -19,7 +19,7 @@ use purlin_replication::partition::{
 use purlin_replication::replica::{FlushReport, IsrProposal, Settings};
 use purlin_rpc::replica::FetchResponse;
 use purlin_storage::flush::Flusher;
-use purlin_storage::{LogConfig, OpenHints, RecoveryReport, Shared};
+use purlin_storage::{LogConfig, OpenHints, RecoveryReport, SharedResources};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::{Arc, Mutex};
@@ -65,7 +65,7 @@ pub struct Running {
     pub flusher: Flusher,
     pub server: Arc<ReplicaServer>,
     pub ears: Arc<Ears>,
-    pub logs: Arc<Shared>,
+    pub logs: Arc<SharedResources>,
     pub report: RecoveryReport,
     core: Option<(NodeId, LeaderEpoch, Core)>,
 }
@@ -147,7 +147,7 @@ impl Trio {
         let node = self.node(id);
         let disk = Arc::new(node.disk.clone()) as Arc<dyn Disk>;
         let flusher = Flusher::manual();
-        let logs = Shared::new(Arc::clone(&disk), Path::new("/d")).gated(gate);
+        let logs = SharedResources::new(Arc::clone(&disk), Path::new("/d")).gated(gate);
         let ears = Arc::new(Ears::default());
         let checkpoint = node.checkpoint;
         let options = OpenOptions {
@@ -266,14 +266,19 @@ impl Trio {
     }
 
     /// The next request of a follower, if it has one.
-    pub fn send_request(&mut self, follower: NodeId) -> Option<Sent> {
+    pub fn send_request(&mut self, follower: NodeId) -> Option<InFlightFetch> {
         let now_ms = self.clock.monotonic_ms();
         let (_, _, core) = self.running(follower).core.as_mut()?;
         core.next_request(now_ms)
     }
 
     /// The leader's answer, without waiting for news.
-    pub fn response(&mut self, follower: NodeId, leader: NodeId, sent: &Sent) -> FetchResponse {
+    pub fn response(
+        &mut self,
+        follower: NodeId,
+        leader: NodeId,
+        sent: &InFlightFetch,
+    ) -> FetchResponse {
         let server = Arc::clone(&self.running(leader).server);
         let mut request = sent.request.clone();
         request.wait_ms_max = 0;
@@ -283,7 +288,7 @@ impl Trio {
         }
     }
 
-    pub fn take(&mut self, follower: NodeId, sent: &Sent, response: FetchResponse) {
+    pub fn take(&mut self, follower: NodeId, sent: &InFlightFetch, response: FetchResponse) {
         let now_ms = self.clock.monotonic_ms();
         if let Some((_, _, core)) = self.running(follower).core.as_mut() {
             core.on_response(now_ms, sent.id, response);

@@ -14,7 +14,7 @@
 //! ```
 
 use purlin_torture::history::{
-    Action, Assign, Fault, Key, Kind, Offsets, Op, Own, Process, Register, Step, Watermark,
+    Action, Assign, Fault, Key, Kind, Offsets, Op, Ownership, Process, Register, Step, Watermark,
 };
 use std::collections::BTreeMap;
 
@@ -76,7 +76,7 @@ fn action(words: &[&str]) -> Action {
         ["assign", list @ ..] => Action::Assign(Assign { keys: keys(list), from_start: false }),
         ["subscribe", list @ ..] => Action::Subscribe(keys(list)),
         ["crash"] => Action::Crash,
-        ["own", group, member, epoch, from @ ..] => Action::Own(Own {
+        ["own", group, member, epoch, from @ ..] => Action::Ownership(Ownership {
             group: (*group).to_owned(),
             member: (*member).to_owned(),
             epoch: number(epoch),

@@ -2,7 +2,7 @@
 //! Slow, and of another mind than the judge.
 
 use purlin_torture::Anomaly;
-use purlin_torture::history::{Action, Key, Kind, Op, Own, Process, Step};
+use purlin_torture::history::{Action, Key, Kind, Op, Ownership, Process, Step};
 use std::collections::BTreeSet;
 
 #[derive(Debug, Clone, Copy)]
@@ -285,7 +285,9 @@ impl World<'_> {
                 (Action::Assign(_), _) => {}
                 (Action::Crash, _) => (at, is_vague) = (None, false),
                 (Action::Subscribe(_), _) => (at, is_vague) = (None, true),
-                (Action::Own(own), _) => (at, is_vague) = (own.from.get(&key).copied(), false),
+                (Action::Ownership(own), _) => {
+                    (at, is_vague) = (own.from.get(&key).copied(), false)
+                }
                 (_, Kind::Ok) => {
                     let mut own =
                         self.reads.iter().rev().filter(|one| one.op == index && one.key == key);
@@ -430,9 +432,9 @@ impl World<'_> {
     }
 
     /// What an entry says that a member has, if it says so.
-    fn own(&self, index: usize) -> Option<&Own> {
+    fn own(&self, index: usize) -> Option<&Ownership> {
         match &self.ops[index].action {
-            Action::Own(own) => Some(own),
+            Action::Ownership(own) => Some(own),
             _ => None,
         }
     }
@@ -443,7 +445,7 @@ impl World<'_> {
         let mut before = (0..index).rev().filter(|one| self.ops[*one].process == process);
         before.find(|one| match self.ops[*one].action {
             Action::Subscribe(_) => self.ops[*one].kind == Kind::Invoke,
-            Action::Own(_) => true,
+            Action::Ownership(_) => true,
             _ => false,
         })
     }
@@ -554,9 +556,9 @@ impl World<'_> {
         let mut found = BTreeSet::new();
         for (index, op) in self.ops.iter().enumerate() {
             match &op.action {
-                Action::Own(own) => {
+                Action::Ownership(own) => {
                     for other in self.ops {
-                        let Action::Own(other) = &other.action else { continue };
+                        let Action::Ownership(other) = &other.action else { continue };
                         let shares = own.from.keys().any(|key| other.from.contains_key(key));
                         let is_same = (&own.group, own.epoch) == (&other.group, other.epoch);
                         if is_same && shares && own.member != other.member {
@@ -600,7 +602,7 @@ impl World<'_> {
             }
             let is_member = |process: Process| {
                 let mut ops = self.ops.iter().filter(|op| op.process == process);
-                ops.any(|op| matches!(&op.action, Action::Own(own) if own.group == of.group))
+                ops.any(|op| matches!(&op.action, Action::Ownership(own) if own.group == of.group))
             };
             // A group of which nobody told who is in it cannot be held to anything.
             let has_members = self.ops.iter().any(|op| is_member(op.process));

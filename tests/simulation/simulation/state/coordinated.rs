@@ -18,7 +18,7 @@ use purlin_base::protocol::messages::offset_fetch::{OffsetFetchGroup, OffsetFetc
 use purlin_base::types::{Offset, ProducerId, Sequence, TopicName, TopicPartition};
 use purlin_broker::kafka::partition_code;
 use purlin_coordinator::{Caller, FetchOffsets, Request, Response};
-use purlin_node::simulated::{Refusal, Transactor};
+use purlin_node::simulated::{Refusal, TransactionalProducer};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
@@ -37,7 +37,7 @@ pub const GROUPS: [&str; 2] = ["g", "h"];
 pub fn of_run(world: &Rc<World>) -> Vec<super::Client> {
     let mut all: Vec<super::Client> = Vec::new();
     for number in 0..world.swarm.transactors {
-        let transactor = Transactor::new(format!("txn-{number}"), world.chance(50));
+        let transactor = TransactionalProducer::new(format!("txn-{number}"), world.chance(50));
         let connections = Connections::new(Rc::clone(world));
         let (world, sequences) = (Rc::clone(world), BTreeMap::new());
         all.push(Box::pin(
@@ -66,7 +66,7 @@ enum Written {
 
 struct Producer {
     world: Rc<World>,
-    transactor: Transactor,
+    transactor: TransactionalProducer,
     connections: Connections,
     sequences: BTreeMap<SimPartitionId, i32>,
     /// When the current transaction began.
@@ -113,8 +113,10 @@ impl Producer {
     async fn call(
         &self,
         label: &str,
-        request: impl AsyncFn(Server, Transactor) -> Result<Transactor, ErrorCode> + Clone + 'static,
-    ) -> Option<Transactor> {
+        request: impl AsyncFn(Server, TransactionalProducer) -> Result<TransactionalProducer, ErrorCode>
+        + Clone
+        + 'static,
+    ) -> Option<TransactionalProducer> {
         let route = Route::Leader(self.world.internal(TRANSACTIONS_TOPIC));
         let _waiting = self.world.waiting("a transactional producer", Need::Everything);
         for _ in 0..self.limits().1 {
@@ -136,7 +138,7 @@ impl Producer {
         None
     }
 
-    fn adopt(&mut self, next: Transactor) {
+    fn adopt(&mut self, next: TransactionalProducer) {
         if (next.producer_id, next.epoch) != (self.transactor.producer_id, self.transactor.epoch) {
             self.sequences.clear();
         }
@@ -150,7 +152,7 @@ impl Producer {
         self.began_ms = self.world.now();
         loop {
             let fresh = ProducerId(self.world.fresh_id() as i64);
-            let init = async move |server: Server, transactor: Transactor| {
+            let init = async move |server: Server, transactor: TransactionalProducer| {
                 server.services.init(&transactor, timeout_ms, fresh).await
             };
             match self.call("init", init).await {
@@ -210,7 +212,7 @@ impl Producer {
         if commit {
             world.model.borrow_mut().commit_sent(id, world.now());
         }
-        let end = async move |server: Server, transactor: Transactor| {
+        let end = async move |server: Server, transactor: TransactionalProducer| {
             server.services.end(&transactor, commit).await
         };
         let Some(next) = self.call(&format!("end {id} commit={commit}"), end).await else {
@@ -232,7 +234,7 @@ impl Producer {
             return Some(());
         }
         let name = name_of(&self.world, partition_id);
-        let add = async move |server: Server, transactor: Transactor| {
+        let add = async move |server: Server, transactor: TransactionalProducer| {
             server.services.add(&transactor, name.clone()).await
         };
         self.call("add", add).await.map(drop)
@@ -245,12 +247,12 @@ impl Producer {
         let next = self.sequences.entry(partition_id).or_default();
         let sequence = Sequence(*next);
         *next += writes.len() as i32;
-        let Transactor { producer_id, epoch, .. } = self.transactor;
+        let TransactionalProducer { producer_id, epoch, .. } = self.transactor;
         let batch = encode(&writes, Some((producer_id, epoch, sequence)));
         let _waiting = self.world.waiting("a transactional producer", Need::Everything);
         for attempt in 0..self.limits().1 {
             let (transactor, batch) = (self.transactor.clone(), batch.clone());
-            let handle = async move |server: Server, transactor: Transactor| {
+            let handle = async move |server: Server, transactor: TransactionalProducer| {
                 let partition = server.partition(partition_id)?;
                 let appended = server.services.append(&transactor, &partition, batch, sequence);
                 Some(match appended.await {
@@ -292,7 +294,7 @@ impl Producer {
         let (world, offsets) = (&self.world, self.world.internal(OFFSETS_TOPIC));
         self.add(offsets).await?;
         let (id, request) = draw_commit(world, partition_id, Some(transaction));
-        let handle = async move |server: Server, transactor: Transactor| {
+        let handle = async move |server: Server, transactor: TransactionalProducer| {
             let response = server.services.commit_offsets(&transactor, request).await;
             response.map_or_else(|code| code, |it| code_of(&it))
         };

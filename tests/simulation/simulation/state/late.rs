@@ -7,7 +7,7 @@ use super::port::{Route, World};
 use super::process::Server;
 use super::rare::Rare;
 use super::swarm::Feature;
-use purlin_node::simulated::Transactor;
+use purlin_node::simulated::TransactionalProducer;
 use purlin_replication::partition::late::Connection;
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -58,8 +58,8 @@ impl Connections {
         &self,
         (kind, route): (ConnectionKind, Route),
         label: String,
-        mut transactor: Transactor,
-        handle: impl AsyncFnOnce(Server, Transactor) -> T + 'static,
+        mut transactor: TransactionalProducer,
+        handle: impl AsyncFnOnce(Server, TransactionalProducer) -> T + 'static,
     ) -> Option<T> {
         let (world, open) = (&self.world, &self.open[kind as usize]);
         if self.are_modelled() {

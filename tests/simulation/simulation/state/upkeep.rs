@@ -10,7 +10,7 @@ use super::rare::Rare;
 use super::swarm::Work;
 use purlin_base::types::NodeId;
 use purlin_base::types::invariant::Invariant;
-use purlin_node::simulated::{Symptom, Upkeep};
+use purlin_node::simulated::{HealthFinding, Upkeep};
 use purlin_replication::partition::Partition;
 use std::path::Path;
 
@@ -19,7 +19,7 @@ const OVERLAP_MS: i64 = 10;
 /// Clocks that differ by less count as equal.
 const CLOCK_TOLERANCE_MS: i64 = 10_000;
 
-fn is_about_storage(symptom: &Symptom) -> bool {
+fn is_about_storage(symptom: &HealthFinding) -> bool {
     !symptom.is_notice && !symptom.code.starts_with("clock_")
 }
 
@@ -97,7 +97,7 @@ impl Sim {
     }
 
     /// The node's findings about its replicas, defaults and clock.
-    pub fn symptoms(&self, id: NodeId) -> Vec<Symptom> {
+    pub fn symptoms(&self, id: NodeId) -> Vec<HealthFinding> {
         self.node(id).host.iter().flat_map(|host| host.upkeep().symptoms()).collect()
     }
 

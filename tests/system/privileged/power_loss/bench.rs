@@ -2,7 +2,7 @@
 
 use crate::common::cluster::Cluster;
 use crate::common::{Node, NodeLocation, scratch, setting};
-use purlin_torture::disk::{Cut, Losses, PowerDisk};
+use purlin_torture::disk::{Losses, PowerCut, PowerDisk};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -69,7 +69,7 @@ impl Bench {
     }
 
     /// Kills all nodes at the same time, drops what the cut takes, and starts them again.
-    pub(crate) fn power_cycle(&mut self, cut: impl Fn(u64) -> Cut) -> Losses {
+    pub(crate) fn power_cycle(&mut self, cut: impl Fn(u64) -> PowerCut) -> Losses {
         let nodes = self.cluster.nodes_mut();
         nodes.iter_mut().for_each(Node::kill_soon);
         nodes.iter_mut().for_each(Node::kill_nine);
@@ -77,9 +77,9 @@ impl Bench {
         for (disk, number) in self.disks.iter_mut().zip(0..) {
             let losses = disk.power_cycle(cut(number)).expect("cut and mounted again");
             all.writes += losses.writes;
-            all.writes_open += losses.writes_open;
+            all.unsynced_writes += losses.unsynced_writes;
             all.names += losses.names;
-            all.names_open += losses.names_open;
+            all.unsynced_names += losses.unsynced_names;
         }
         self.cluster.restart_all();
         all

@@ -2,7 +2,7 @@
 //! it is told to.
 
 use purlin_base::env::disk::{Disk as _, OpenMode, RealDisk};
-use purlin_torture::disk::{Cut, Fault, On, PowerDisk};
+use purlin_torture::disk::{Fault, PowerCut, PowerDisk, RequestKind};
 use std::fs::{self, File};
 use std::io::{self, Write as _};
 use std::os::unix::fs::FileExt as _;
@@ -45,7 +45,7 @@ impl Bench {
         file
     }
 
-    fn cut(&mut self, cut: Cut) -> purlin_torture::disk::Losses {
+    fn cut(&mut self, cut: PowerCut) -> purlin_torture::disk::Losses {
         self.disk.power_cycle(cut).expect("cut and mounted again")
     }
 }
@@ -60,11 +60,11 @@ fn what_was_synced_survives_and_the_rest_goes() {
     let unsynced = File::create(bench.path("no-name")).expect("made");
     unsynced.sync_all().expect("synced");
     drop((file, unsynced));
-    let losses = bench.cut(Cut::Everything);
+    let losses = bench.cut(PowerCut::Everything);
     assert_eq!((losses.writes, losses.names), (2, 1), "{losses:?}");
     assert_eq!(bench.names(""), ["kept"], "a synced file without a synced name is gone");
     assert_eq!(fs::read(bench.path("kept")).expect("read"), b"synced");
-    let losses = bench.cut(Cut::Everything);
+    let losses = bench.cut(PowerCut::Everything);
     assert_eq!(losses, purlin_torture::disk::Losses::default(), "what is left is durable");
 }
 
@@ -76,13 +76,13 @@ fn cutting_and_growing_a_file_comes_back_too() {
     file.write_all_at(b"xy", 8).expect("written over a hole");
     assert_eq!(fs::read(bench.path("file")).expect("read"), b"0123\0\0\0\0xy");
     drop(file);
-    bench.cut(Cut::Everything);
+    bench.cut(PowerCut::Everything);
     assert_eq!(fs::read(bench.path("file")).expect("read"), b"0123456789");
     let file = File::options().write(true).open(bench.path("file")).expect("opened");
     file.set_len(4).expect("cut");
     file.sync_data().expect("synced");
     drop(file);
-    bench.cut(Cut::Everything);
+    bench.cut(PowerCut::Everything);
     assert_eq!(fs::read(bench.path("file")).expect("read"), b"0123");
 }
 
@@ -97,7 +97,7 @@ fn names_come_and_go_with_their_directory() {
     fs::create_dir(bench.path("folder")).expect("made");
     bench.durable("folder/inside", b"in a folder without a durable name");
     assert_eq!(bench.names(""), ["folder", "target"]);
-    bench.cut(Cut::Everything);
+    bench.cut(PowerCut::Everything);
     assert_eq!(bench.names(""), ["removed", "renamed", "target"]);
     assert_eq!(fs::read(bench.path("target")).expect("read"), b"target");
 
@@ -106,7 +106,7 @@ fn names_come_and_go_with_their_directory() {
     fs::create_dir(bench.path("folder")).expect("made");
     bench.durable("folder/inside", b"kept");
     RealDisk.sync_dir(bench.disk.path()).expect("synced");
-    bench.cut(Cut::Everything);
+    bench.cut(PowerCut::Everything);
     assert_eq!(bench.names(""), ["folder", "target"]);
     assert_eq!(fs::read(bench.path("target")).expect("read"), b"renamed");
     assert_eq!(fs::read(bench.path("folder/inside")).expect("read"), b"kept");
@@ -125,7 +125,7 @@ fn a_move_between_directories_is_one_step() {
         if !sync.is_empty() {
             RealDisk.sync_dir(&bench.path(sync)).expect("synced");
         }
-        bench.cut(Cut::Everything);
+        bench.cut(PowerCut::Everything);
         let counts = (bench.names("from").len(), bench.names("to").len());
         assert_eq!(counts, if sync.is_empty() { (1, 0) } else { (0, 1) }, "synced: {sync:?}");
     }
@@ -170,7 +170,7 @@ fn a_cut_by_seed_may_leave_any_part_of_what_was_not_synced() {
             file.write_all_at(&[letter; 1024], position).expect("written");
         }
         drop(file);
-        bench.cut(Cut::Seeded(seed));
+        bench.cut(PowerCut::Seeded(seed));
         let bytes = fs::read(bench.path("file")).expect("read");
         assert!(bytes.len() >= 4096, "what was synced is there");
         let count = |letter: u8| bytes.iter().filter(|byte| **byte == letter).count();
@@ -199,7 +199,7 @@ fn the_same_seed_gives_the_same_bytes() {
             File::create(bench.path(&format!("name-{number}"))).expect("made");
         }
         drop(file);
-        bench.cut(Cut::Seeded(seed));
+        bench.cut(PowerCut::Seeded(seed));
         (bench.names(""), fs::read(bench.path("file")).expect("read"))
     };
     let lives: Vec<_> = (0..8).map(life).collect();
@@ -213,14 +213,14 @@ fn a_failed_sync_loses_its_bytes_for_good() {
     let file = bench.durable("file", b"first ");
     file.write_all_at(b"second ", 6).expect("written");
     let fault = |on| Fault { on, path_part: "file".to_owned(), skip: 0, times: 1, errno: 5 };
-    bench.disk.inject(fault(On::Sync));
+    bench.disk.inject(fault(RequestKind::Sync));
     let failed = file.sync_data().expect_err("the sync fails");
     assert_eq!(failed.raw_os_error(), Some(5));
     file.write_all_at(b"third", 13).expect("written");
     file.sync_data().expect("a later sync succeeds");
     assert_eq!(fs::read(bench.path("file")).expect("read"), b"first second third");
     drop(file);
-    bench.cut(Cut::Everything);
+    bench.cut(PowerCut::Everything);
     assert_eq!(fs::read(bench.path("file")).expect("read"), b"first \0\0\0\0\0\0\0third");
 }
 
@@ -229,16 +229,16 @@ fn writes_and_names_fail_where_they_are_told_to() {
     let bench = Bench::new();
     let fault = |on, skip, errno| Fault { on, path_part: String::new(), skip, times: 1, errno };
     let file = bench.durable("file", b"x");
-    bench.disk.inject(fault(On::Write, 1, 28));
+    bench.disk.inject(fault(RequestKind::Write, 1, 28));
     file.write_all_at(b"a", 1).expect("the first one passes");
     let full = file.write_all_at(b"b", 2).expect_err("the second fails");
     assert_eq!(full.kind(), io::ErrorKind::StorageFull);
     file.write_all_at(b"b", 2).expect("the third passes");
-    bench.disk.inject(fault(On::Name, 0, 5));
+    bench.disk.inject(fault(RequestKind::Name, 0, 5));
     File::create(bench.path("other")).expect_err("fails");
-    bench.disk.inject(fault(On::SyncDir, 0, 5));
+    bench.disk.inject(fault(RequestKind::SyncDir, 0, 5));
     RealDisk.sync_dir(bench.disk.path()).expect_err("fails");
-    bench.disk.inject(fault(On::Read, 0, 5));
+    bench.disk.inject(fault(RequestKind::Read, 0, 5));
     bench.disk.lift_faults();
     assert_eq!(fs::read(bench.path("file")).expect("read"), b"xab");
 }
@@ -262,7 +262,7 @@ fn a_device_that_lies_about_syncs_loses_everything() {
     let mut bench = Bench::new();
     bench.disk.ignore_syncs(true);
     drop(bench.durable("file", b"said to be synced"));
-    bench.cut(Cut::Everything);
+    bench.cut(PowerCut::Everything);
     assert!(bench.names("").is_empty());
 }
 
@@ -274,7 +274,7 @@ fn without_power_every_request_fails() {
     file.write_all_at(b"y", 0).expect_err("no power");
     file.sync_data().expect_err("no power");
     drop(file);
-    bench.cut(Cut::Everything);
+    bench.cut(PowerCut::Everything);
     assert_eq!(fs::read(bench.path("file")).expect("read"), b"x");
 }
 

@@ -3,7 +3,7 @@
 use super::bench::{Bench, TIMEOUT};
 use crate::common::cluster::View;
 use crate::common::load::{Plan, Run};
-use purlin_torture::disk::{Cut, Fault, On};
+use purlin_torture::disk::{Fault, PowerCut, RequestKind};
 
 const TOPIC: &str = "ledger";
 
@@ -21,7 +21,7 @@ fn scenario_33_a_leader_whose_disk_fails_hands_over() {
     let view = bench.cluster.view().expect("answers");
     let victim = view.values().find_map(|partition| partition.leader).expect("a leader");
     for path_part in [format!("logs/{TOPIC}-"), ".wal".to_owned()] {
-        let fault = Fault { on: On::Sync, path_part, skip: 0, times: u64::MAX, errno: 5 };
+        let fault = Fault { on: RequestKind::Sync, path_part, skip: 0, times: u64::MAX, errno: 5 };
         bench.disk_of(victim).inject(fault);
     }
     let from_us = run.start.us();
@@ -35,7 +35,7 @@ fn scenario_33_a_leader_whose_disk_fails_hands_over() {
     bench.cluster.node(victim).kill_nine();
     let disk = bench.disk_of(victim);
     disk.lift_faults();
-    disk.power_cycle(Cut::Everything).expect("cut and mounted again");
+    disk.power_cycle(PowerCut::Everything).expect("cut and mounted again");
     bench.cluster.restart(victim);
     bench.cluster.wait_in_sync(TIMEOUT);
     run.load.wait_for_more(500, TIMEOUT);

@@ -5,7 +5,7 @@ use crate::common::Node;
 use crate::common::cluster::Cluster;
 use crate::common::commands::purlin_at;
 use crate::common::shell::Guard;
-use purlin_torture::disk::{Cut, Fault, On};
+use purlin_torture::disk::{Fault, PowerCut, RequestKind};
 use std::process::Stdio;
 
 /// Starts a command that the disk keeps from finishing.
@@ -15,7 +15,7 @@ fn begin(bench: &Bench, line: &str) -> Guard {
     Guard(command.spawn().expect("the binary starts"))
 }
 
-fn failing(on: On, path_part: &str) -> Fault {
+fn failing(on: RequestKind, path_part: &str) -> Fault {
     Fault { on, path_part: path_part.to_owned(), skip: 0, times: u64::MAX, errno: 5 }
 }
 
@@ -53,7 +53,7 @@ fn syncs_that_block_are_reported_before_the_disk_counts_as_hung() {
 fn a_failed_metadata_sync_and_a_failed_read_are_reported_until_a_restart() {
     let mut bench = Bench::start(1, &[]);
     bench.cluster.fill("t", &[1]);
-    bench.disks[0].inject(failing(On::Sync, "metadata/raft/log"));
+    bench.disks[0].inject(failing(RequestKind::Sync, "metadata/raft/log"));
     let command = begin(&bench, "topic create u");
     bench.cluster.node(1).wait_for_code("metadata_failed");
     drop(command);
@@ -61,13 +61,13 @@ fn a_failed_metadata_sync_and_a_failed_read_are_reported_until_a_restart() {
     bench.cluster.node(1).kill_nine();
     bench.disks[0].lift_faults();
     // The new mount has no cached pages.
-    bench.disks[0].power_cycle(Cut::Everything).expect("mounted again");
-    bench.disks[0].inject(failing(On::Read, "logs/t-0/00000000000000000000.log"));
+    bench.disks[0].power_cycle(PowerCut::Everything).expect("mounted again");
+    bench.disks[0].inject(failing(RequestKind::Read, "logs/t-0/00000000000000000000.log"));
     bench.cluster.restart(1);
     bench.cluster.node(1).wait_for_no_code("metadata_failed");
     bench.cluster.node(1).wait_for_code("read_errors");
 
     bench.disks[0].lift_faults();
-    bench.power_cycle(|_| Cut::Everything);
+    bench.power_cycle(|_| PowerCut::Everything);
     bench.cluster.node(1).wait_for_no_code("read_errors");
 }

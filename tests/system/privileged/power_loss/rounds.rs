@@ -5,7 +5,7 @@ use crate::common::data::Chance;
 use crate::common::load::librdkafka::read_all;
 use crate::common::load::{History, Load, Plan, Run, Start};
 use crate::common::setting;
-use purlin_torture::disk::{Cut, PowerDisk};
+use purlin_torture::disk::{PowerCut, PowerDisk};
 use std::time::Instant;
 
 const PARTITIONS: i32 = 12;
@@ -29,8 +29,8 @@ fn nothing_acknowledged_is_lost_when_all_nodes_lose_power_at_once() {
         let seed = chance.next();
         let acknowledged = run.load.acknowledged();
         let cut = |disk: u64| match round % 2 {
-            1 => Cut::Everything,
-            _ => Cut::Seeded(seed.wrapping_add(disk)),
+            1 => PowerCut::Everything,
+            _ => PowerCut::Seeded(seed.wrapping_add(disk)),
         };
         let begin = Instant::now();
         let losses = bench.power_cycle(cut);
@@ -39,9 +39,9 @@ fn nothing_acknowledged_is_lost_when_all_nodes_lose_power_at_once() {
         println!(
             "{round:5} | {acknowledged:12} | {:5}/{:5} | {:4}/{:5} | {:8} | {:10}",
             losses.writes,
-            losses.writes_open,
+            losses.unsynced_writes,
             losses.names,
-            losses.names_open,
+            losses.unsynced_names,
             ready.as_millis(),
             begin.elapsed().as_millis(),
         );
@@ -60,7 +60,7 @@ fn one_cut(bench: &mut Bench, topic: &str, before: impl Fn(&PowerDisk)) -> Histo
     let load = Load::start(&bootstrap, Plan::new(topic, PARTITIONS), Start::now());
     load.wait_for_more(300, TIMEOUT);
     let sent = load.stop();
-    bench.power_cycle(|_| Cut::Everything);
+    bench.power_cycle(|_| PowerCut::Everything);
     bench.cluster.wait_until("a leader for each", TIMEOUT, |view| {
         view.values().all(|partition| partition.leader.is_some())
     });

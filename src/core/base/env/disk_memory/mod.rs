@@ -156,10 +156,10 @@ impl MemoryDisk {
         self.state().released.clone()
     }
 
-    /// The ranges that were passed to [`DiskFile::set_aside`], in the order of the calls.
+    /// The ranges that were passed to [`DiskFile::preallocate`], in the order of the calls.
     #[must_use]
-    pub fn set_aside(&self) -> Vec<Range<u64>> {
-        self.state().set_aside.clone()
+    pub fn preallocate(&self) -> Vec<Range<u64>> {
+        self.state().preallocate.clone()
     }
 
     /// The ranges that [`DiskFile::write_direct_at`] wrote, in the order of the calls.
@@ -239,7 +239,8 @@ impl DiskFile for MemoryFile {
     fn read_resident_at(&self, buffer: &mut [u8], position: u64) -> Option<usize> {
         let mut state = self.disk.0.lock();
         let end = position.saturating_add(buffer.len() as u64);
-        let is_released = state.released.iter().any(|released| released.start < end && position < released.end);
+        let is_released =
+            state.released.iter().any(|released| released.start < end && position < released.end);
         if is_released || state.boot != self.boot {
             return None;
         }
@@ -262,9 +263,9 @@ impl DiskFile for MemoryFile {
         self.state()?.set_len(self.inode, &self.path, length)
     }
 
-    fn set_aside(&self, bytes: Range<u64>) {
+    fn preallocate(&self, bytes: Range<u64>) {
         if let Ok(mut state) = self.state() {
-            state.set_aside.push(bytes);
+            state.preallocate.push(bytes);
         }
     }
 

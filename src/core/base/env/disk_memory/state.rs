@@ -108,8 +108,8 @@ pub(super) struct State {
     /// Opens that succeed before descriptors run out.
     pub(super) opens_left: Option<u64>,
     pub(super) capacity: Option<u64>,
-    /// The ranges that `set_aside` was called with.
-    pub(super) set_aside: Vec<Range<u64>>,
+    /// The ranges that `preallocate` was called with.
+    pub(super) preallocate: Vec<Range<u64>>,
     /// By inode: the position up to which `reserve` has taken space.
     reserved: BTreeMap<u64, u64>,
     /// The ranges that `write_direct_at` wrote.
@@ -132,7 +132,7 @@ impl Default for State {
             unreadable: BTreeSet::new(),
             opens_left: None,
             capacity: None,
-            set_aside: Vec::new(),
+            preallocate: Vec::new(),
             reserved: BTreeMap::new(),
             direct_writes: Vec::new(),
             released: Vec::new(),
@@ -487,13 +487,14 @@ impl State {
             FaultOutcome::Proceed => {}
         }
         if let Some(capacity) = self.capacity {
-            let growth_bytes = (position + bytes.len() as u64).saturating_sub(self.allocated_bytes(inode));
+            let growth_bytes =
+                (position + bytes.len() as u64).saturating_sub(self.allocated_bytes(inode));
             let free_bytes = capacity.saturating_sub(self.used_bytes());
             if growth_bytes > free_bytes {
                 // Nothing fits if the write begins beyond the remaining capacity.
-                let fits = bytes
-                    .len()
-                    .saturating_sub(usize::try_from(growth_bytes - free_bytes).unwrap_or(usize::MAX));
+                let fits = bytes.len().saturating_sub(
+                    usize::try_from(growth_bytes - free_bytes).unwrap_or(usize::MAX),
+                );
                 if fits > 0 {
                     self.inode(inode).write(at, &bytes[..fits]);
                 }

@@ -280,9 +280,9 @@ impl DiskFile for Handle {
         self.with(|file| file.identity())
     }
 
-    fn set_aside(&self, bytes: Range<u64>) {
+    fn preallocate(&self, bytes: Range<u64>) {
         let _ = self.with(|file| {
-            file.set_aside(bytes);
+            file.preallocate(bytes);
             Ok(())
         });
     }

@@ -140,9 +140,9 @@ fn has_legacy_zstd_frame(mut frames: &[u8]) -> bool {
 impl Compression {
     /// Refuses a new batch that Kafka's clients could not decompress. Purlin still decompresses
     /// such batches, because a log may hold some already.
-    pub fn check_arriving(self, packed: &[u8]) -> Result<(), BatchError> {
+    pub fn check_client_readable(self, packed: &[u8]) -> Result<(), BatchError> {
         match self {
-            Self::Lz4 => lz4::check_arriving(packed),
+            Self::Lz4 => lz4::check_client_readable(packed),
             Self::Snappy => Snappy::new(packed).check_joined_headers(),
             Self::None | Self::Gzip | Self::Zstd => Ok(()),
         }
@@ -380,8 +380,8 @@ pub(super) mod tests {
         // xxHash32 of descriptor bytes 0x60 0x40, second byte, as the frame format asks.
         assert_eq!((frame[4], frame[5], frame[6]), (0x60, 0x40, 0x82));
         assert_eq!(compress(Compression::Lz4, b"one block")[..7], frame[..7]);
-        assert_eq!(Compression::Lz4.check_arriving(&frame), Ok(()));
-        assert!(Compression::Lz4.check_arriving(&frame[..frame.len() - 4]).is_err());
+        assert_eq!(Compression::Lz4.check_client_readable(&frame), Ok(()));
+        assert!(Compression::Lz4.check_client_readable(&frame[..frame.len() - 4]).is_err());
     }
 
     #[test]
@@ -391,10 +391,10 @@ pub(super) mod tests {
         zero[8..12].fill(0);
         let raw = snap::raw::Encoder::new().compress_vec(b"a").expect("small");
         for packed in [raw, zero.clone(), usual.repeat(2)] {
-            assert_eq!(Compression::Snappy.check_arriving(&packed), Ok(()));
+            assert_eq!(Compression::Snappy.check_client_readable(&packed), Ok(()));
         }
         let joined = [usual, zero].concat();
-        assert!(Compression::Snappy.check_arriving(&joined).is_err());
+        assert!(Compression::Snappy.check_client_readable(&joined).is_err());
         assert_eq!(decompress(Compression::Snappy, &joined, 2), Ok(b"aa".to_vec()));
     }
 

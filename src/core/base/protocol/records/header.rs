@@ -340,7 +340,7 @@ impl BatchHeader {
     /// Removes the producer id from a non-transactional batch that is copied to another cluster.
     /// The first batch of a producer epoch above 0 keeps the id's low bits as its base sequence. A
     /// redrive of dead letters recognises its own batches by this *trace*.
-    pub fn disown(&mut self) {
+    pub fn strip_producer_id(&mut self) {
         let is_epoch_bumped = self.producer_epoch.0 > 0;
         if is_epoch_bumped && self.has_producer() && self.base_sequence.0 == 0 {
             self.base_sequence = Self::producer_trace(self.producer_id);
@@ -350,7 +350,7 @@ impl BatchHeader {
         self.producer_id = ProducerId::NONE;
     }
 
-    /// Whether the batch has records of this producer epoch, or [their trace](Self::disown).
+    /// Whether the batch has records of this producer epoch, or [their trace](Self::strip_producer_id).
     pub fn is_from(&self, (id, epoch): (ProducerId, ProducerEpoch)) -> bool {
         let is_copy = !self.has_producer() && self.base_sequence == Self::producer_trace(id);
         self.producer_epoch == epoch && !self.is_control() && (self.producer_id == id || is_copy)

@@ -1,7 +1,7 @@
 //! Opens LZ4 frames. The decoder clears a buffer of the frame's declared block size, and Go clients
 //! declare 4 MiB for every batch. So a frame of one block is first tried with smaller sizes.
 //!
-//! The decoder accepts frames that Java's clients cannot read, so [`check_arriving`] keeps those
+//! The decoder accepts frames that Java's clients cannot read, so [`check_client_readable`] keeps those
 //! out of the log.
 
 use super::BatchError;
@@ -36,7 +36,7 @@ const MATCH_BYTES_MIN: usize = 4;
 
 /// Refuses a frame that the decoder reads and Java's clients do not. Corruption is left for the
 /// decoder to report.
-pub(super) fn check_arriving(frame: &[u8]) -> Result<(), BatchError> {
+pub(super) fn check_client_readable(frame: &[u8]) -> Result<(), BatchError> {
     let refuse = |cause| Err(BatchError::Malformed(cause));
     if frame.starts_with(&LEGACY_MAGIC) {
         return refuse("the LZ4 frame has the legacy format; use the standard one");
@@ -116,7 +116,8 @@ fn without_end_mark(frame: &[u8]) -> Option<&[u8]> {
 /// format needs no end mark.
 fn legacy_without_end_mark(frame: &[u8]) -> Option<&[u8]> {
     frame.strip_prefix(&LEGACY_MAGIC)?;
-    blocks_without_end_mark(frame, LEGACY_MAGIC.len(), 0).filter(|blocks| blocks.len() < frame.len())
+    blocks_without_end_mark(frame, LEGACY_MAGIC.len(), 0)
+        .filter(|blocks| blocks.len() < frame.len())
 }
 
 /// Follows the blocks from `at` on, and returns the frame up to the last one if no end mark
@@ -174,7 +175,8 @@ fn smaller_headers(frame: &[u8]) -> Option<impl Iterator<Item = Vec<u8>>> {
     let (length, rest) =
         frame.strip_prefix(&header(flags, BLOCK_4_MIB)[..])?.split_first_chunk()?;
     let length = u32::from_le_bytes(*length);
-    let guesses = BLOCK_SIZE_GUESSES.into_iter().filter(move |(length_max, _)| length <= *length_max);
+    let guesses =
+        BLOCK_SIZE_GUESSES.into_iter().filter(move |(length_max, _)| length <= *length_max);
     let is_only_block = rest.get(length as usize..)?.starts_with(&[0; 4]);
     is_only_block.then(|| guesses.map(move |(_, guess)| header(flags, guess)))
 }
@@ -205,11 +207,11 @@ mod tests {
             let mut encoder = FrameEncoder::with_frame_info(info, Vec::new());
             encoder.write_all(&plain).expect("in memory");
             let frame = encoder.finish().expect("in memory");
-            assert_eq!(check_arriving(&frame), Ok(()));
+            assert_eq!(check_client_readable(&frame), Ok(()));
             let blocks = &frame[..frame.len() - if has_extras { 8 } else { 4 }];
             for rest in [&[][..], &[0], &[7, 0, 0], &[0, 0, 0, 0x80], &[0, 0, 0, 0x80, 9]] {
                 let stored = [blocks, rest].concat();
-                assert!(check_arriving(&stored).is_err(), "{rest:?}");
+                assert!(check_client_readable(&stored).is_err(), "{rest:?}");
                 assert_eq!(unpack(&stored).as_ref(), Some(&plain), "{rest:?}");
             }
             assert_eq!(unpack(&blocks[..blocks.len() - 1]), None);
@@ -250,7 +252,7 @@ mod tests {
             (ending(100, b"\x401234"), 104, "too close"),
             (ending(65_525, b"\x00\x01\x00\x701234567"), 65_536, "too close"),
         ] {
-            let refusal = check_arriving(&frame).expect_err(cause).to_string();
+            let refusal = check_client_readable(&frame).expect_err(cause).to_string();
             assert!(refusal.contains(cause), "{refusal}");
             assert_eq!(unpacked_bytes(&frame), Some(bytes), "{cause}");
         }
@@ -261,7 +263,10 @@ mod tests {
             (ending(100, b"\x00\x01\x00\x60123456"), 110),
             (ending(65_524, b"\x00\x01\x00\x8012345678"), 65_536),
         ] {
-            assert_eq!((check_arriving(&frame), unpacked_bytes(&frame)), (Ok(()), Some(bytes)));
+            assert_eq!(
+                (check_client_readable(&frame), unpacked_bytes(&frame)),
+                (Ok(()), Some(bytes))
+            );
         }
     }
 
@@ -271,7 +276,11 @@ mod tests {
             for period in [1, 7, 23, 251] {
                 let plain = Vec::from_iter((0..length).map(|at: usize| (at % period) as u8));
                 let frame = crate::protocol::records::codec::compress(Compression::Lz4, &plain);
-                assert_eq!(check_arriving(&frame), Ok(()), "{length} bytes, period {period}");
+                assert_eq!(
+                    check_client_readable(&frame),
+                    Ok(()),
+                    "{length} bytes, period {period}"
+                );
             }
         }
     }

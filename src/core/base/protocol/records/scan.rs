@@ -101,8 +101,10 @@ trait Source: ByteSource {
     fn take_overlong_number(&mut self) -> bool;
 }
 
-const LENGTH_TOO_SHORT: BatchError = BatchError::Malformed("a record is longer than its length says");
-const LENGTH_TOO_LONG: BatchError = BatchError::Malformed("a record is shorter than its length says");
+const LENGTH_TOO_SHORT: BatchError =
+    BatchError::Malformed("a record is longer than its length says");
+const LENGTH_TOO_LONG: BatchError =
+    BatchError::Malformed("a record is shorter than its length says");
 const TRAILING_BYTES: BatchError = BatchError::Malformed("bytes follow the last record");
 
 fn scan(

@@ -68,14 +68,21 @@ pub(crate) fn choose(
         |id: &u64| (view.is_draining(*id), view.members.get(id).and_then(|member| member.lag), *id);
     let successor = match criteria {
         SuccessorCriteria::Node(id) => check(id)?,
-        _ if voters.iter().eq([&view.local_id]) => return Err(MoveRefusal::OnlyVoter(view.local_id)),
+        _ if voters.iter().eq([&view.local_id]) => {
+            return Err(MoveRefusal::OnlyVoter(view.local_id));
+        }
         _ => {
             let others = voters.iter().copied().filter(|id| *id != view.local_id);
-            others.filter(|id| check(*id).is_ok()).min_by_key(rank).ok_or(MoveRefusal::NoSuccessor)?
+            others
+                .filter(|id| check(*id).is_ok())
+                .min_by_key(rank)
+                .ok_or(MoveRefusal::NoSuccessor)?
         }
     };
     let counts = |id: u64| match criteria {
-        SuccessorCriteria::Survivor => id != view.local_id && supports(id) && view.is_promotable(id),
+        SuccessorCriteria::Survivor => {
+            id != view.local_id && supports(id) && view.is_promotable(id)
+        }
         _ => id == view.local_id || supports(id),
     };
     let has_quorum = 2 * voters.iter().filter(|id| counts(**id)).count() > voters.len();
@@ -95,12 +102,20 @@ pub(crate) struct Succession {
 }
 
 impl Succession {
-    pub(crate) fn new(proposer: Arc<Proposer>, voter: Arc<Voter>, configured_voters: usize) -> Self {
+    pub(crate) fn new(
+        proposer: Arc<Proposer>,
+        voter: Arc<Voter>,
+        configured_voters: usize,
+    ) -> Self {
         Self { proposer, voter, configured_voters, last_resigned_at: Mutex::default() }
     }
 
     pub(super) fn view(&self) -> View {
-        cluster_view(&self.proposer, self.proposer.publisher.image().state(), self.configured_voters)
+        cluster_view(
+            &self.proposer,
+            self.proposer.publisher.image().state(),
+            self.configured_voters,
+        )
     }
 
     /// Takes the membership lock for an operator's request, and returns the view to validate it
@@ -163,7 +178,8 @@ impl Succession {
 
     /// Gives up the role if a voter can take it. Returns whether another node has it now.
     pub(crate) async fn transfer_leadership(&self, criteria: SuccessorCriteria) -> bool {
-        let Ok(_membership_guard) = timeout(CALL_MAX, self.proposer.membership_lock.lock()).await else {
+        let Ok(_membership_guard) = timeout(CALL_MAX, self.proposer.membership_lock.lock()).await
+        else {
             return false;
         };
         let view = self.view();
@@ -188,8 +204,10 @@ impl Succession {
             Ok(successor) => successor,
             Err(refusal) => return Ok(ControllerOutcome::Failed(refusal.to_string())),
         };
-        let next = if is_dry_run { Some(successor) } else { self.transfer_role_to(successor).await };
-        let is_done = |to: &NodeId| *to != from && order.to.is_none_or(|requested| requested == *to);
+        let next =
+            if is_dry_run { Some(successor) } else { self.transfer_role_to(successor).await };
+        let is_done =
+            |to: &NodeId| *to != from && order.to.is_none_or(|requested| requested == *to);
         Ok(match next.map(node_id).filter(is_done) {
             Some(to) => ControllerOutcome::Moved { from, to },
             None => ControllerOutcome::Failed(MoveRefusal::NoTakeover(successor).to_string()),
@@ -243,9 +261,15 @@ mod tests {
         assert_eq!(behind, Some(MoveRefusal::Behind(2)));
 
         let six = view(6, &[1, 2, 3, 4, 5], 5);
-        assert_eq!(choose(&six, SuccessorCriteria::Node(9), |_| true), Err(MoveRefusal::Unknown(9)));
+        assert_eq!(
+            choose(&six, SuccessorCriteria::Node(9), |_| true),
+            Err(MoveRefusal::Unknown(9))
+        );
         assert_eq!(choose(&six, SuccessorCriteria::Node(6), |_| true), Err(MoveRefusal::NoVote(6)));
-        assert_eq!(choose(&six, SuccessorCriteria::Node(2), |id| id != 2), Err(MoveRefusal::Down(2)));
+        assert_eq!(
+            choose(&six, SuccessorCriteria::Node(2), |id| id != 2),
+            Err(MoveRefusal::Down(2))
+        );
         assert_eq!(
             choose(&six, SuccessorCriteria::Node(2), |id| id == 2),
             Err(MoveRefusal::NoQuorum)
@@ -262,7 +286,10 @@ mod tests {
         assert_eq!(choose(&three, SuccessorCriteria::Any, |_| true), Err(MoveRefusal::NoSuccessor));
         assert_eq!(choose(&three, SuccessorCriteria::Survivor, |_| true), Ok(2));
         node(&mut three, 3).alive = false;
-        assert_eq!(choose(&three, SuccessorCriteria::Survivor, |_| true), Err(MoveRefusal::NoQuorum));
+        assert_eq!(
+            choose(&three, SuccessorCriteria::Survivor, |_| true),
+            Err(MoveRefusal::NoQuorum)
+        );
     }
 
     #[test]

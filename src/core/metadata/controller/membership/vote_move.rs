@@ -75,8 +75,9 @@ pub(crate) fn plan(view: &View, from: u64, to: u64) -> Result<BTreeSet<u64>, Mov
         _ if successor.draining => Err(MoveRefusal::Drained(to)),
         _ if !view.is_promotable(to) => Err(MoveRefusal::Behind(to)),
         _ if would_be_reverted(view, voters, from, to) => {
-            let is_better =
-                |id: &u64| view.is_spare(voters, *id) && !would_be_reverted(view, voters, from, *id);
+            let is_better = |id: &u64| {
+                view.is_spare(voters, *id) && !would_be_reverted(view, voters, from, *id)
+            };
             let better = view.members.keys().copied().find(is_better);
             Err(better.map_or(MoveRefusal::LastOfRack(from), MoveRefusal::BetterRack))
         }

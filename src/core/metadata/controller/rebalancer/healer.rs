@@ -7,7 +7,7 @@ use purlin_admin_api::rebalance::{DownNode, DownState, HealingStatus};
 use purlin_base::env::running::RunningInstant;
 use purlin_base::env::{pulse, spawn};
 use purlin_base::types::NodeId;
-use purlin_settings::Only;
+use purlin_settings::SingleLayer;
 use purlin_settings::broker::REBALANCE_NODE_TIMEOUT_MS;
 use std::sync::Arc;
 use std::time::Duration;
@@ -151,13 +151,14 @@ impl Rebalancer {
     }
 
     fn timeout_setting(&self) -> Option<i64> {
-        REBALANCE_NODE_TIMEOUT_MS.given(&Only(Some(&self.statics().0)))
+        REBALANCE_NODE_TIMEOUT_MS.given(&SingleLayer(Some(&self.statics().0)))
     }
 
     /// The state of self-healing. Only the controller knows the nodes that are down, the crowded
     /// disks and the shared racks.
     pub(crate) fn healing_status(&self) -> HealingStatus {
-        let stored_status = self.proposer.publisher.image().state().healing_status(self.timeout_setting());
+        let stored_status =
+            self.proposer.publisher.image().state().healing_status(self.timeout_setting());
         if !self.proposer.leads() {
             return stored_status;
         }

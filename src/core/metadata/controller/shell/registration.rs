@@ -7,7 +7,7 @@ use crate::limits::CONTROLLER_QUEUE_MAX;
 use crate::ownership::{Decision, Holder, Presence, Probe, Process};
 use crate::state::{Broker, Command, Refusal, RefusalKind, RegisterBroker, Response};
 use purlin_base::types::NodeId;
-use purlin_rpc::Alive;
+use purlin_rpc::ProbeResponse;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -83,11 +83,13 @@ impl TermState {
         let holder = broker.incarnation;
         self.jobs.push(Box::pin(async move {
             let found = match probing.await {
-                Alive::Responds(found) if (found.cluster_id, found.node_id) == registered => {
+                ProbeResponse::Responds(found)
+                    if (found.cluster_id, found.node_id) == registered =>
+                {
                     Presence::Responds(found.incarnation)
                 }
-                Alive::Responds(_) | Alive::Refused => Presence::Absent,
-                Alive::Unknown => Presence::Unknown,
+                ProbeResponse::Responds(_) | ProbeResponse::Refused => Presence::Absent,
+                ProbeResponse::Unknown => Presence::Unknown,
             };
             JobResult::Undecided(request, Some(Probe { holder, found }))
         }));

@@ -426,10 +426,10 @@ fn a_snapshot_tells_a_running_node_which_users_were_created_again() {
         group.agree().await;
         assert!(group.mesh.pieces() > 0, "no snapshot was sent");
         assert_eq!(
-            ["ann", "bob"].map(|user| rules().has_kept_user(user, &at_login)),
+            ["ann", "bob"].map(|user| rules().user_exists_since(user, &at_login)),
             [true, false]
         );
-        assert!(!rules().has_kept_all_users(&at_login));
+        assert!(!rules().has_no_deleted_users_since(&at_login));
         group.stop().await;
     });
 }

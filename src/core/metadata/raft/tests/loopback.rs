@@ -7,7 +7,7 @@ use super::mesh::{Node, wait};
 use super::*;
 use purlin_base::env::{shutdown, spawn};
 use purlin_rpc::replica::{FetchRequest, FetchResponse, Report, ReportResponse};
-use purlin_rpc::{Caller, Handlers, Own, Pool, ReplicaHandler, Server};
+use purlin_rpc::{Caller, Handlers, LocalIdentity, Pool, ReplicaHandler, Server};
 use std::time::{Duration, Instant};
 use tokio::net::TcpListener;
 
@@ -39,7 +39,7 @@ impl Running {
 
     async fn start(mut node: Node, listener: TcpListener) -> Self {
         node.lives += 1;
-        let pool = Pool::new(Own {
+        let pool = Pool::new(LocalIdentity {
             cluster_id: CLUSTER,
             node_id: node.id,
             incarnation: node.incarnation(),

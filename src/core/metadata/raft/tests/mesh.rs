@@ -19,7 +19,7 @@ use purlin_base::env::spawn;
 use purlin_base::env::sync::Mutex;
 use purlin_base::types::version::MetadataVersion;
 use purlin_base::types::{DirectoryId, IncarnationId, NodeId, TimestampMs};
-use purlin_rpc::{Alive, Disconnected, Identity, Payload};
+use purlin_rpc::{Disconnected, Identity, Payload, ProbeResponse};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -303,15 +303,17 @@ impl Peers for Side {
         }))
     }
 
-    fn probe(&self, address: &str) -> BoxFuture<'static, Alive> {
+    fn probe(&self, address: &str) -> BoxFuture<'static, ProbeResponse> {
         let this = self.clone();
         let address = address.to_owned();
         Box::pin(async move {
             let state = this.mesh.0.lock();
             match state.running.get(&address) {
-                None => Alive::Refused,
-                Some((node, ..)) if state.cut.contains(&(this.own, *node)) => Alive::Unknown,
-                Some((node_id, incarnation, _)) => Alive::Responds(Identity {
+                None => ProbeResponse::Refused,
+                Some((node, ..)) if state.cut.contains(&(this.own, *node)) => {
+                    ProbeResponse::Unknown
+                }
+                Some((node_id, incarnation, _)) => ProbeResponse::Responds(Identity {
                     cluster_id: CLUSTER,
                     node_id: *node_id,
                     incarnation: *incarnation,

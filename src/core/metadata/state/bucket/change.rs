@@ -13,7 +13,9 @@ use crate::state::receipts::Receipts;
 use crate::state::{receipts, sweep};
 use purlin_base::types::bounds::LogBounds;
 use purlin_base::types::tier::{Effects, Head, Pointer, Tier};
-use purlin_base::types::{ClusterId, NodeId, Offset, PartitionId, PartitionIndex, TimestampMs, TopicId};
+use purlin_base::types::{
+    ClusterId, NodeId, Offset, PartitionId, PartitionIndex, TimestampMs, TopicId,
+};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -40,10 +42,7 @@ pub struct Adoption {
 pub enum Change {
     /// Announces that the claim `new` will replace `found` in the bucket. Until that write
     /// succeeds, both count as this cluster's.
-    Claim {
-        found: Option<u64>,
-        new: u64,
-    },
+    Claim { found: Option<u64>, new: u64 },
     /// Starts the grace period of these deleted topics at this time.
     BeginGrace(Vec<TopicId>, TimestampMs),
     /// The objects of these deleted topics are gone.
@@ -99,8 +98,9 @@ impl Comparison {
                     let name = &topic.name;
                     let end = pointer.end;
                     let bounds = topic.bounds(index);
-                    let from =
-                        bounds.pointer().map_or(bounds.start(), |pointer| pointer.end.max(bounds.start()));
+                    let from = bounds
+                        .pointer()
+                        .map_or(bounds.start(), |pointer| pointer.end.max(bounds.start()));
                     comparison
                         .effects
                         .replaced
@@ -162,7 +162,12 @@ pub fn catch_up(state: &mut State, adoptions: &[Adoption]) {
     }
 }
 
-fn adopt(state: &mut State, adoption: Adoption, local_start: Offset, delta: &mut Delta) -> Option<()> {
+fn adopt(
+    state: &mut State,
+    adoption: Adoption,
+    local_start: Offset,
+    delta: &mut Delta,
+) -> Option<()> {
     let (topic, mut partition) = sweep::by_id(state, adoption.topic, adoption.index).ok()?;
     let before = topic.bounds(adoption.index);
     let pointer = adoption.pointer;

@@ -19,7 +19,7 @@ use purlin_settings::broker::{
 };
 use purlin_settings::topic::{CLEANUP_POLICY, MAX_COMPACTION_LAG_MS, MIN_COMPACTION_LAG_MS};
 use purlin_settings::{
-    ChangeOutcome, ConfigKind, Dynamic, Listed, Only, Owner, Setting, address_limits,
+    ChangeOutcome, ConfigKind, Owner, Setting, SingleLayer, UpdateMode, Visibility, address_limits,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -286,7 +286,7 @@ fn setting(resource: &ConfigResource, name: &str) -> Result<&'static Setting, Re
         ConfigResource::Broker(_) => (purlin_settings::broker(name), "broker"),
         ConfigResource::BrokerDefault => {
             let is_shared =
-                |row: &&Setting| row.listed != Listed::Never || row.owner == Owner::Cluster;
+                |row: &&Setting| row.listed != Visibility::Never || row.owner == Owner::Cluster;
             (purlin_settings::broker(name).filter(is_shared), "broker")
         }
     };
@@ -321,7 +321,7 @@ fn check_value(resource: &ConfigResource, name: &str, text: &str) -> Result<(), 
     let refuse = |message: String| Err(Refusal::new(RefusalKind::InvalidRequest, message));
     check_changeable(resource, name)?;
     match (resource, definition.dynamic) {
-        (ConfigResource::BrokerDefault, Dynamic::PerBroker) => {
+        (ConfigResource::BrokerDefault, UpdateMode::PerBroker) => {
             return refuse(format!("{name} is set for each broker, not for all at once"));
         }
         (ConfigResource::Broker(_), _) if definition.owner == Owner::Cluster => {
@@ -361,7 +361,7 @@ fn check_consistency(resource: &ConfigResource, configs: &ConfigMap) -> Result<(
     if !matches!(resource, ConfigResource::Topic(_)) {
         return Ok(());
     }
-    let layer = &Only(Some(configs));
+    let layer = &SingleLayer(Some(configs));
     match (MIN_COMPACTION_LAG_MS.get(layer), MAX_COMPACTION_LAG_MS.get(layer)) {
         (min_lag, max_lag) if min_lag > max_lag => Err(Refusal::new(
             RefusalKind::InvalidConfig,

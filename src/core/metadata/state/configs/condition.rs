@@ -39,6 +39,7 @@ impl Condition {
             .find(|condition| condition.is_published(state, node))?;
         let count_with_condition =
             || state.brokers().filter(|broker| published.is_published(state, broker.id)).count();
-        (published == Self::Failed || 2 * count_with_condition() <= state.broker_count()).then_some(published)
+        (published == Self::Failed || 2 * count_with_condition() <= state.broker_count())
+            .then_some(published)
     }
 }

@@ -1,5 +1,5 @@
 //! Defaults that decide what is deleted. Each node publishes its own, and where they differ, the
-//! value that the table of settings calls [`Safer`] applies on every node.
+//! value that the table of settings calls [`SafeValueRule`] applies on every node.
 //!
 //! A publication is a hidden config of the node's broker resource, as `KEY=VALUE;…`. It therefore
 //! counts while the node is down, and goes when the node is removed. Values that applied only
@@ -17,19 +17,19 @@ use purlin_base::ordered::CollectTree as _;
 use purlin_base::types::NodeId;
 use purlin_base::types::mutant::Mutant;
 use purlin_settings::broker::{PUBLISHED_CONDITION, PUBLISHED_DEFAULTS, RETAINED_DEFAULTS};
-use purlin_settings::{Key, Listed, Only, ReadOnly, Safer, Setting};
+use purlin_settings::{Key, ReadOnly, SafeValueRule, Setting, SingleLayer, Visibility};
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
 /// Whether a broker config is hidden from clients.
 pub(crate) fn is_published(name: &str) -> bool {
-    purlin_settings::broker(name).is_some_and(|setting| setting.listed == Listed::Never)
+    purlin_settings::broker(name).is_some_and(|setting| setting.listed == Visibility::Never)
 }
 
 /// A broker config that decides what is deleted, and is therefore compared between nodes.
 struct ComparedSetting {
     name: &'static str,
-    safer: Safer,
+    safer: SafeValueRule,
     /// The topic config that it is the default of.
     topic: Option<&'static Setting>,
 }
@@ -47,7 +47,7 @@ impl ComparedSetting {
     /// and each node keeps its own value while any node runs a release that does not publish the
     /// setting.
     fn is_decided_by_majority(&self) -> bool {
-        matches!(self.safer, Safer::Majority { .. })
+        matches!(self.safer, SafeValueRule::Majority { .. })
     }
 
     fn value_in(&self, layers: &ConfigLayers<'_>) -> String {
@@ -58,12 +58,12 @@ impl ComparedSetting {
     /// Gives equal values the same spelling, so that they can be compared as text.
     fn normalised(&self, value: &str) -> String {
         match self.safer {
-            Safer::Largest { unlimited } => {
+            SafeValueRule::Largest { unlimited } => {
                 let count = value.trim().parse::<i64>().ok().filter(|count| *count >= 0);
                 count.unwrap_or(unlimited).to_string()
             }
-            Safer::Shared => policies(|policy| has_policy(value, policy)),
-            Safer::Majority { .. } => value.trim().to_owned(),
+            SafeValueRule::Shared => policies(|policy| has_policy(value, policy)),
+            SafeValueRule::Majority { .. } => value.trim().to_owned(),
         }
     }
 
@@ -73,15 +73,17 @@ impl ComparedSetting {
         values: impl Iterator<Item = (&'a String, usize)> + Clone,
     ) -> Option<String> {
         let safest = match self.safer {
-            Safer::Largest { .. } => {
+            SafeValueRule::Largest { .. } => {
                 values.max_by_key(|(value, _)| value.parse::<u64>().unwrap_or(u64::MAX))
             }
-            Safer::Shared => {
+            SafeValueRule::Shared => {
                 return Some(policies(|policy| {
                     values.clone().all(|vote| has_policy(vote.0, policy))
                 }));
             }
-            Safer::Majority { tie } => values.max_by_key(|(value, count)| (*count, *value == tie)),
+            SafeValueRule::Majority { tie } => {
+                values.max_by_key(|(value, count)| (*count, *value == tie))
+            }
         };
         safest.map(|(value, _)| value.clone())
     }
@@ -115,9 +117,9 @@ fn encode(statics: &StaticConfigs) -> String {
 /// The text that a node publishes. A majority setting is stated even at its default, to tell it
 /// from one that the node's release does not publish.
 fn publication_text(statics: &StaticConfigs) -> String {
-    let unset = COMPARED_SETTINGS
-        .iter()
-        .filter(|compared| compared.is_decided_by_majority() && !statics.0.contains_key(compared.name));
+    let unset = COMPARED_SETTINGS.iter().filter(|compared| {
+        compared.is_decided_by_majority() && !statics.0.contains_key(compared.name)
+    });
     let votes = unset
         .filter_map(|compared| Some(format!("{}={}", compared.name, compared.topic?.default?)));
     let given = Some(encode(statics)).filter(|text| !text.is_empty());
@@ -274,7 +276,8 @@ pub fn differences(state: &State, node: NodeId, statics: &StaticConfigs) -> Vec<
     let mut all: BTreeMap<_, _> = others().map(|(id, text)| (id, decode(text))).collect_tree();
     all.insert(node, decode(&local_text));
     let compare = |compared: &ComparedSetting| {
-        if compared.is_decided_by_majority() && all.values().any(|statics| !statics.0.contains_key(compared.name))
+        if compared.is_decided_by_majority()
+            && all.values().any(|statics| !statics.0.contains_key(compared.name))
         {
             return None;
         }
@@ -283,9 +286,9 @@ pub fn differences(state: &State, node: NodeId, statics: &StaticConfigs) -> Vec<
             nodes.entry(compared.value_in(&layers(state, *id, statics))).or_default().push(*id);
         }
         let retains_more = |old: &String| {
-            nodes
-                .keys()
-                .any(|new| compared.safest_value([(old, 0), (new, 0)].into_iter()).as_ref() != Some(new))
+            nodes.keys().any(|new| {
+                compared.safest_value([(old, 0), (new, 0)].into_iter()).as_ref() != Some(new)
+            })
         };
         if let Some(old) =
             retained.get(compared.name).map(|old| compared.normalised(old)).filter(retains_more)
@@ -310,7 +313,9 @@ pub(crate) fn broker_layer(
         return None;
     }
     let mut layer = dynamic(state, node).cloned().unwrap_or_default();
-    layer.extend(differing.into_iter().map(|difference| (difference.name.to_owned(), difference.kept)));
+    layer.extend(
+        differing.into_iter().map(|difference| (difference.name.to_owned(), difference.kept)),
+    );
     Some(layer)
 }
 
@@ -325,7 +330,11 @@ pub(super) fn in_cluster<T>(
     let (node, statics) = publisher.unwrap_or((NodeId(-1), StaticConfigs::default()));
     let node_layers = layers(state, node, &statics);
     let safest_layer = broker_layer(state, node, &statics);
-    read(&ConfigLayers { topic: Some(topic), broker: safest_layer.as_ref().or(node_layers.broker), ..node_layers })
+    read(&ConfigLayers {
+        topic: Some(topic),
+        broker: safest_layer.as_ref().or(node_layers.broker),
+        ..node_layers
+    })
 }
 
 /// The largest value that any node has published for a numeric broker config; 0 if none has.
@@ -334,7 +343,7 @@ pub fn largest(state: &State, key: Key<i64, ReadOnly>) -> i64 {
         return 0;
     }
     let value = |id| Some(key.get(&layers(state, id, &decode(published(state, id)?))));
-    let retained = key.given(&Only(Some(&retained(state))));
+    let retained = key.given(&SingleLayer(Some(&retained(state))));
     state.brokers().filter_map(|broker| value(broker.id)).chain(retained).max().unwrap_or(0)
 }
 
@@ -404,9 +413,9 @@ mod tests {
     fn a_node_that_lacks_any_deleting_setting_applies_the_same_value() {
         for ComparedSetting { name, safer, .. } in &*COMPARED_SETTINGS {
             let value = match safer {
-                Safer::Largest { .. } => "2000000000",
-                Safer::Shared => "compact",
-                Safer::Majority { tie } => tie,
+                SafeValueRule::Largest { .. } => "2000000000",
+                SafeValueRule::Shared => "compact",
+                SafeValueRule::Majority { tie } => tie,
             };
             let given = [&*format!("{name}={value}"), ""];
             let state = cluster(given).state;

@@ -13,7 +13,7 @@ use purlin_base::ordered::SortDyn as _;
 use purlin_settings::broker::{
     MAX_CONNECTIONS, MAX_CONNECTIONS_PER_IP, MAX_CONNECTIONS_PER_IP_OVERRIDES,
 };
-use purlin_settings::{ConfigKind, Dynamic, Listed, Owner, Setting, Source, Unset};
+use purlin_settings::{ConfigKind, Owner, Setting, Source, UnsetValue, UpdateMode, Visibility};
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
@@ -92,18 +92,21 @@ impl<'a> ConfigLayers<'a> {
     #[must_use]
     pub fn describe_topic(&self) -> Vec<ConfigEntry> {
         let describe = |row: &Setting| {
-            let topic_override = self.topic_override(row).map(|value| synonym(row, value, ConfigSource::Topic));
+            let topic_override =
+                self.topic_override(row).map(|value| synonym(row, value, ConfigSource::Topic));
             let broker_settings =
                 row.synonyms.iter().filter_map(|synonym| purlin_settings::broker(synonym.name));
             let mut synonyms = Vec::from_iter(topic_override);
-            synonyms
-                .extend(broker_settings.flat_map(|setting| self.broker_synonyms(setting, self.replicas)));
+            synonyms.extend(
+                broker_settings.flat_map(|setting| self.broker_synonyms(setting, self.replicas)),
+            );
             // A more specific layer wins, whichever synonym it sets. Within a layer the first
             // synonym wins, which the stable sort preserves.
             synonyms.sort_dyn_by_key(|synonym| synonym.source);
             entry(row, self.topic_value_and_source(row), synonyms)
         };
-        let is_shown = |row: &&Setting| row.listed == Listed::Always || self.topic_override(row).is_some();
+        let is_shown =
+            |row: &&Setting| row.listed == Visibility::Always || self.topic_override(row).is_some();
         purlin_settings::TOPIC.iter().filter(is_shown).map(describe).collect()
     }
 
@@ -123,8 +126,10 @@ impl<'a> ConfigLayers<'a> {
     /// is unknown.
     #[must_use]
     pub fn broker_value(&self, name: &str) -> Option<String> {
-        let row = purlin_settings::broker(name).filter(|row| row.listed == Listed::Always)?;
-        self.configured_broker_value(row).or_else(|| self.default_of(row, self.brokers)).map(Cow::into_owned)
+        let row = purlin_settings::broker(name).filter(|row| row.listed == Visibility::Always)?;
+        self.configured_broker_value(row)
+            .or_else(|| self.default_of(row, self.brokers))
+            .map(Cow::into_owned)
     }
 
     /// `max.connections` and `max.connections.per.ip`. Each is at least 1, so that an operator can
@@ -136,7 +141,8 @@ impl<'a> ConfigLayers<'a> {
     /// The connections that one address may have: its override, or else `max.connections.per.ip`.
     pub fn connection_limit_of(&self, address: IpAddr) -> usize {
         let overrides = self.configured_broker_value(MAX_CONNECTIONS_PER_IP_OVERRIDES.row);
-        let address_limit = overrides.and_then(|list| purlin_settings::address_limits::find(&list, address));
+        let address_limit =
+            overrides.and_then(|list| purlin_settings::address_limits::find(&list, address));
         address_limit.unwrap_or_else(|| self.connection_limits().1)
     }
 
@@ -168,10 +174,12 @@ impl<'a> ConfigLayers<'a> {
     fn default_of(&self, row: &Setting, replicas: usize) -> Option<Cow<'static, str>> {
         let is_single_node = self.brokers <= 1;
         Some(Cow::from(match row.unset {
-            Unset::InsyncMin => insync_min_of(None, replicas).to_string(),
-            Unset::Replicas => self.brokers.clamp(1, 3).to_string(),
-            Unset::ZeroAlone if is_single_node => "0".to_owned(),
-            Unset::Shards if is_single_node => limits::GROUP_SHARDS_ALONE.to_string(),
+            UnsetValue::InsyncMin => insync_min_of(None, replicas).to_string(),
+            UnsetValue::Replicas => self.brokers.clamp(1, 3).to_string(),
+            UnsetValue::ZeroOnSingleNode if is_single_node => "0".to_owned(),
+            UnsetValue::InternalTopicPartitions if is_single_node => {
+                limits::GROUP_SHARDS_SINGLE_NODE.to_string()
+            }
             _ => return row.fixed_default(),
         }))
     }
@@ -183,7 +191,9 @@ impl<'a> ConfigLayers<'a> {
     }
 
     fn configured_topic_value(&self, row: &Setting) -> Option<(Cow<'a, str>, ConfigSource)> {
-        self.topic_override(row).map(|topic_override| (topic_override.into(), ConfigSource::Topic)).or_else(|| self.inherited(row))
+        self.topic_override(row)
+            .map(|topic_override| (topic_override.into(), ConfigSource::Topic))
+            .or_else(|| self.inherited(row))
     }
 
     /// What the broker's configs set for a topic or group config.
@@ -265,7 +275,7 @@ fn entry(
         value: if sensitive { None } else { value },
         source,
         kind: definition.kind,
-        read_only: definition.dynamic == Dynamic::ReadOnly,
+        read_only: definition.dynamic == UpdateMode::ReadOnly,
         sensitive,
         doc: definition.doc,
         synonyms,

@@ -84,7 +84,8 @@ pub(super) fn check_caching(
         _ => shared_config(state, &topic.name),
     };
     for topic in state.topics() {
-        let turns_off = shared_config(state, &topic.name).write_caching && !next(topic).write_caching;
+        let turns_off =
+            shared_config(state, &topic.name).write_caching && !next(topic).write_caching;
         let awaits_election = |(_, partition): &(_, &Partition)| {
             partition.leader.is_none() && !partition.elr.is_empty()
         };
@@ -116,7 +117,8 @@ fn topic_changed(before: &State, state: &mut State, topic: &Topic, delta: &mut D
         |_| true,
         |election, new, partition| {
             let before = partition.clone();
-            let caching_turned_off = old.write_caching && !new.write_caching && partition.leader.is_some();
+            let caching_turned_off =
+                old.write_caching && !new.write_caching && partition.leader.is_some();
             let down = |id: &NodeId| caching_turned_off && !statuses.get(*id).unfenced;
             let old_min = insync_min(old.insync_replicas_min, partition);
             let new_min = insync_min(new.insync_replicas_min, partition);

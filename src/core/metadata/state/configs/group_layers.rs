@@ -5,7 +5,7 @@
 
 use super::super::{ConfigMap, State};
 use super::ConfigLayers;
-use super::resource::Named;
+use super::resource::NamedResource;
 use purlin_settings::{GROUP, Group, Key, Setting, Source};
 use std::borrow::Cow;
 
@@ -32,7 +32,7 @@ impl Source<Group> for GroupLayers<'_> {
 
 impl<'a> GroupLayers<'a> {
     pub(super) fn of(state: &'a State, broker: &'a ConfigLayers<'a>, group: &str) -> Self {
-        Self { group_configs: state.named_configs(&Named::Group(group.to_owned())), broker }
+        Self { group_configs: state.named_configs(&NamedResource::Group(group.to_owned())), broker }
     }
 
     fn text(&self, row: &Setting) -> Option<&String> {
@@ -70,7 +70,9 @@ impl<'a> GroupLayers<'a> {
     pub(super) fn check_bounds(&self, row: &Setting) -> Result<(), String> {
         let Some((value, [lower, upper])) = self.number(row).zip(row.bounds) else { return Ok(()) };
         match (row.name(), lower.get(self.broker), upper.get(self.broker)) {
-            (name, min, _) if value < min => Err(format!("{name} must be at least {min} ({lower})")),
+            (name, min, _) if value < min => {
+                Err(format!("{name} must be at least {min} ({lower})"))
+            }
             (name, _, max) if value > max => Err(format!("{name} must be at most {max} ({upper})")),
             _ => Ok(()),
         }

@@ -30,7 +30,7 @@ pub(super) use store::store;
 
 pub(crate) use change::ConfigUpdate;
 pub use effective::{ConfigEntry, ConfigLayers, ConfigSource, ConfigSynonymValue, StaticConfigs};
-pub use purlin_settings::{ConfigKind, Dynamic, Synonym, Valid, canonical};
+pub use purlin_settings::{ConfigKind, Synonym, UpdateMode, ValidValues, canonical};
 pub use resource::{ConfigMap, ConfigResource};
 pub use shared::{SharedConfig, belongs_to_cluster};
 pub use topic::TopicConfig;

@@ -3,7 +3,7 @@
 //! These resources exist only through their configs: a name is valid whether or not a group uses
 //! it. [`validate`] runs before proposing; `set` checks only for conflicts and capacity.
 
-pub use super::resource::Named;
+pub use super::resource::NamedResource;
 
 use super::super::command::ConfigChange;
 use super::super::response::{Refusal, RefusalKind, conflict};
@@ -25,7 +25,7 @@ pub const RESOURCES_MAX: usize = 10_000;
 /// A compare-and-set of all configs of one resource.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NamedUpdate {
-    resource: Named,
+    resource: NamedResource,
     before: ConfigMap,
     after: ConfigMap,
 }
@@ -38,7 +38,8 @@ impl NamedUpdate {
 
     /// A group's dead-letter settings before and after.
     pub fn dead_letters(&self, broker: &ConfigLayers<'_>) -> [Option<share::DeadLetters>; 2] {
-        [&self.before, &self.after].map(|group_configs| share::DeadLetters::of(group_configs, broker))
+        [&self.before, &self.after]
+            .map(|group_configs| share::DeadLetters::of(group_configs, broker))
     }
 
     /// Sets or removes the user whose rights the dead letters have.
@@ -50,12 +51,12 @@ impl NamedUpdate {
 
 impl State {
     /// The configs that are set for a resource.
-    pub fn named_configs(&self, resource: &Named) -> Option<&ConfigMap> {
+    pub fn named_configs(&self, resource: &NamedResource) -> Option<&ConfigMap> {
         self.named_configs.get(resource).map(Arc::as_ref)
     }
 
     /// The resources that have configs.
-    pub fn named_resources(&self) -> impl Iterator<Item = &Named> {
+    pub fn named_resources(&self) -> impl Iterator<Item = &NamedResource> {
         self.named_configs.keys()
     }
 }
@@ -68,7 +69,7 @@ fn invalid_config(message: String) -> Refusal {
 pub fn validate(
     state: &State,
     broker: &ConfigLayers<'_>,
-    resource: &Named,
+    resource: &NamedResource,
     change: &ConfigChange,
 ) -> Result<NamedUpdate, Refusal> {
     let invalid_request = |message| Refusal::new(RefusalKind::InvalidRequest, message);
@@ -84,7 +85,7 @@ pub fn validate(
     if after.get(share::DEAD_LETTER_AUTHOR) == before.get(share::DEAD_LETTER_AUTHOR) {
         after.remove(share::DEAD_LETTER_AUTHOR);
     }
-    let is_group = matches!(resource, Named::Group(_));
+    let is_group = matches!(resource, NamedResource::Group(_));
     let rejected =
         |message| if is_group { invalid_config(message) } else { invalid_request(message) };
     for (name, text) in &after {
@@ -170,7 +171,7 @@ mod tests {
 
     fn update(
         state: &State,
-        resource: &Named,
+        resource: &NamedResource,
         key: &str,
         text: &str,
     ) -> Result<NamedUpdate, Refusal> {
@@ -183,8 +184,8 @@ mod tests {
     #[test]
     fn updates_detect_conflicts_and_survive_as_records() {
         let before = upgraded().state;
-        let group = Named::Group("x".into());
-        let metrics = Named::ClientMetrics("x".into());
+        let group = NamedResource::Group("x".into());
+        let metrics = NamedResource::ClientMetrics("x".into());
         let updates = vec![
             update(&before, &group, SESSION_TIMEOUT, "50000").unwrap(),
             update(&before, &metrics, "interval.ms", "1000").unwrap(),

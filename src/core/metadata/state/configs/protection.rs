@@ -11,14 +11,14 @@ use purlin_base::types::TopicName;
 use purlin_base::types::pauses::Pauses;
 use purlin_base::types::restore::RESTORE_CONFIG;
 use purlin_base::types::version::Feature;
-use purlin_settings::Only;
+use purlin_settings::SingleLayer;
 use purlin_settings::broker::RETAINED_DEFAULTS;
 use purlin_settings::topic::DELETION_PROTECTION;
 
 /// A restore sets the log start and the retention of the topic that it fills, and one that has
 /// failed may need the topic deleted. So the protection begins when the restore ends.
 fn is_protected(configs: &ConfigMap) -> bool {
-    DELETION_PROTECTION.get(&Only(Some(configs)))
+    DELETION_PROTECTION.get(&SingleLayer(Some(configs)))
         && configs.get(RESTORE_CONFIG).is_none_or(String::is_empty)
 }
 
@@ -47,7 +47,8 @@ pub(super) fn check(
         ConfigResource::Topic(name) if is_protected(current) => {
             let topic = state.topic_by_name(name.as_str());
             let is_copy = topic.is_some_and(|topic| state.mirrors().is_mirrored(topic.id));
-            let follows_source = is_copy && !state.metadata_version().supports(Feature::ProtectedCopies);
+            let follows_source =
+                is_copy && !state.metadata_version().supports(Feature::ProtectedCopies);
             let mut losses = destructive_losses((state, current), (state, next)).into_iter();
             let loses_records = losses.any(|loss| !follows_source || loss == Loss::RemoteTier)
                 || !Pauses::of(next).includes(&Pauses::of(current));
@@ -59,7 +60,9 @@ pub(super) fn check(
             super::store(&mut after, resource, next.clone(), &mut Delta::default());
             state.all_configs().find_map(|(resource, topic_configs)| match resource {
                 ConfigResource::Topic(name) if is_protected(topic_configs) => {
-                    destructive_losses((state, topic_configs), (&after, topic_configs)).first().map(|_| name)
+                    destructive_losses((state, topic_configs), (&after, topic_configs))
+                        .first()
+                        .map(|_| name)
                 }
                 _ => None,
             })
@@ -157,9 +160,14 @@ mod tests {
         assert!(!is_refused(&mut script, topic("t"), "retention.ms=-1"));
         assert!(!is_refused(&mut script, cluster(), "log.retention.ms=5"));
 
-        let topic_configs = StaticConfigs([("log.retention.bytes".to_owned(), "5".to_owned())].into());
+        let topic_configs =
+            StaticConfigs([("log.retention.bytes".to_owned(), "5".to_owned())].into());
         script.apply(defaults::publication(&script.state, NodeId(1), &topic_configs).expect("new"));
-        assert_eq!(defaults::publication(&script.state, NodeId(1), &topic_configs), None, "it was stored");
+        assert_eq!(
+            defaults::publication(&script.state, NodeId(1), &topic_configs),
+            None,
+            "it was stored"
+        );
     }
 
     #[test]

@@ -37,7 +37,8 @@ pub fn configured(state: &State) -> NodesByUrl<'_> {
 
 /// The URL that applies on every node. In a tie, the lowest node id decides.
 pub fn in_force(state: &State) -> Option<&str> {
-    most_common(configured(state)).or_else(|| most_common(nodes_by_url(state, PUBLISHED_REMOTE_URL_INHERITED.name)))
+    most_common(configured(state))
+        .or_else(|| most_common(nodes_by_url(state, PUBLISHED_REMOTE_URL_INHERITED.name)))
 }
 
 /// A node's own setting. A trailing slash is ignored.

@@ -1,7 +1,7 @@
 //! The resources that can have configs. They are keys of stored records.
 
 use purlin_base::types::{NodeId, TopicName};
-use purlin_settings::{Listed, Setting, group};
+use purlin_settings::{Setting, Visibility, group};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
@@ -29,12 +29,12 @@ impl fmt::Display for ConfigResource {
 
 /// A resource that is neither a topic nor a broker. The order of variants is the stored format.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub enum Named {
+pub enum NamedResource {
     Group(String),
     ClientMetrics(String),
 }
 
-impl Named {
+impl NamedResource {
     pub fn name(&self) -> &str {
         let (Self::Group(name) | Self::ClientMetrics(name)) = self;
         name
@@ -43,7 +43,7 @@ impl Named {
     /// The configs to list, given those that are set.
     pub fn definitions(&self, set: &ConfigMap) -> impl Iterator<Item = &'static Setting> {
         let (listed, mut internal): (Vec<&Setting>, _) =
-            self.rows().iter().partition(|row| row.listed == Listed::Always);
+            self.rows().iter().partition(|row| row.listed == Visibility::Always);
         internal.retain(|row| set.contains_key(row.name()));
         listed.into_iter().chain(internal)
     }
@@ -77,7 +77,7 @@ impl Named {
     }
 }
 
-impl fmt::Display for Named {
+impl fmt::Display for NamedResource {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Group(name) => write!(f, "group {name:?}"),

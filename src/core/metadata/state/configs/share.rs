@@ -7,7 +7,7 @@ use super::resource::ConfigMap;
 use crate::state::model::State;
 use jiff::fmt::temporal::SpanParser;
 use purlin_base::types::TopicName;
-use purlin_settings::Only;
+use purlin_settings::SingleLayer;
 use purlin_settings::broker::{DEAD_LETTER_CREATE, DEAD_LETTER_PREFIX, GROUP_SHARE_MAX_SIZE};
 use purlin_settings::group::{self, DEAD_LETTER_TOPIC, SHARE_AUTO_OFFSET_RESET};
 use purlin_settings::topic::DEAD_LETTER_TOPIC_FLAG;
@@ -81,10 +81,12 @@ impl ShareSettings {
             backoff_ms_max: group::SHARE_RETRY_BACKOFF_MAX_MS.get(layers).max(backoff_ms),
             key_order: group::SHARE_ORDERING.has(layers, "key"),
             delays: group::SHARE_DELAY_ENABLE.get(layers),
-            has_delay_config: layers
+            has_delay_config: layers.group_configs.is_some_and(|group_configs| {
+                group_configs.contains_key(group::SHARE_DELAY_ENABLE.name)
+            }),
+            dead_letters: layers
                 .group_configs
-                .is_some_and(|group_configs| group_configs.contains_key(group::SHARE_DELAY_ENABLE.name)),
-            dead_letters: layers.group_configs.and_then(|group_configs| DeadLetters::of(group_configs, broker)),
+                .and_then(|group_configs| DeadLetters::of(group_configs, broker)),
             session_timeout_ms: group::SHARE_SESSION_TIMEOUT_MS.get(layers),
             heartbeat_interval_ms: group::SHARE_HEARTBEAT_INTERVAL_MS.get(layers),
             assignment_interval_ms: group::SHARE_ASSIGNMENT_INTERVAL_MS.get(layers),
@@ -152,7 +154,7 @@ pub fn accepts_dead_letters(state: &State, topic: &TopicName) -> bool {
 
 /// The topic's own value of [`DEAD_LETTER_TOPIC_FLAG`].
 pub fn dead_letter_flag(state: &State, topic: &TopicName) -> Option<bool> {
-    DEAD_LETTER_TOPIC_FLAG.given(&Only(state.configs(&ConfigResource::Topic(topic.clone()))))
+    DEAD_LETTER_TOPIC_FLAG.given(&SingleLayer(state.configs(&ConfigResource::Topic(topic.clone()))))
 }
 
 /// Checks the share configs that differ from `before`. The caller has checked their types.

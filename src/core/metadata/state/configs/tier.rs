@@ -15,7 +15,7 @@ use purlin_settings::topic::{
     REMOTE_LOG_COPY_DISABLE as COPY_DISABLE, REMOTE_LOG_DELETE_ON_DISABLE as DELETE_ON_DISABLE,
     REMOTE_SNAPSHOT_ENABLE as SNAPSHOT, REMOTE_STORAGE_ENABLE as ENABLE,
 };
-use purlin_settings::{Key, Only, Topic, topic};
+use purlin_settings::{Key, SingleLayer, Topic, topic};
 
 const UNLIMITED: i64 = -1;
 /// A local retention that follows the total one.
@@ -23,7 +23,7 @@ const AS_TOTAL: i64 = -2;
 
 /// Whether a topic with these configs is tiered.
 pub(super) fn is_enabled(configs: Option<&ConfigMap>) -> bool {
-    ENABLE.get(&Only(configs))
+    ENABLE.get(&SingleLayer(configs))
 }
 
 pub(crate) fn is_tiered(state: &State, topic: &TopicName) -> bool {
@@ -38,11 +38,11 @@ pub(crate) fn uses_bucket(state: &State, topic: &TopicName) -> bool {
 pub fn has_snapshots(state: &State, topic: &TopicName) -> bool {
     let configs = state.configs(&ConfigResource::Topic(topic.clone()));
     let by_default = topic.as_str() == PIPELINES_TOPIC;
-    SNAPSHOT.given(&Only(configs)).unwrap_or(by_default) && !is_enabled(configs)
+    SNAPSHOT.given(&SingleLayer(configs)).unwrap_or(by_default) && !is_enabled(configs)
 }
 
 pub(crate) fn deletes_attached(configs: Option<&ConfigMap>) -> bool {
-    topic::REMOTE_DELETE_ATTACHED.get(&Only(configs))
+    topic::REMOTE_DELETE_ATTACHED.get(&SingleLayer(configs))
 }
 
 /// The three limits by age, or the three by size.
@@ -68,7 +68,8 @@ impl RetentionLimits {
 }
 
 type LimitKeys = &'static [Key<i64, Topic>; 3];
-const BY_AGE: LimitKeys = &[topic::RETENTION_MS, topic::LOCAL_RETENTION_MS, topic::REMOTE_COPY_LAG_MS];
+const BY_AGE: LimitKeys =
+    &[topic::RETENTION_MS, topic::LOCAL_RETENTION_MS, topic::REMOTE_COPY_LAG_MS];
 const BY_SIZE: LimitKeys =
     &[topic::RETENTION_BYTES, topic::LOCAL_RETENTION_BYTES, topic::REMOTE_COPY_LAG_BYTES];
 
@@ -123,12 +124,15 @@ pub(super) fn check(
     let is_restored = [current, next]
         .iter()
         .any(|configs| configs.get(RESTORE_CONFIG).is_some_and(|value| !value.is_empty()));
-    let is_compacted = topic::CLEANUP_POLICY.has(&Only(Some(next)), "compact");
-    if SNAPSHOT.get(&Only(Some(next))) && !SNAPSHOT.get(&Only(Some(current))) && !is_restored {
+    let is_compacted = topic::CLEANUP_POLICY.has(&SingleLayer(Some(next)), "compact");
+    if SNAPSHOT.get(&SingleLayer(Some(next)))
+        && !SNAPSHOT.get(&SingleLayer(Some(current)))
+        && !is_restored
+    {
         upload_refusal(state, topic, SNAPSHOT.name).map(refusal).map_or(Ok(()), Err)?;
     }
     let problem = match (is_enabled(Some(current)), is_enabled(Some(next))) {
-        (true, false) if !DELETE_ON_DISABLE.get(&Only(Some(next))) => Some(format!(
+        (true, false) if !DELETE_ON_DISABLE.get(&SingleLayer(Some(next))) => Some(format!(
             "turning off {ENABLE} deletes the remote data: confirm with {DELETE_ON_DISABLE}=true, \
              or keep the data readable with {ENABLE}=true and {COPY_DISABLE}=true"
         )),
@@ -166,7 +170,7 @@ fn upload_refusal(state: &State, topic: &TopicName, config: &str) -> Option<Stri
 fn conflicts(layers: &ConfigLayers<'_>) -> Vec<String> {
     let mut problems = Vec::new();
     if topic::CLEANUP_POLICY.has(layers, "compact") {
-        let is_set_on_topic = topic::CLEANUP_POLICY.given(&Only(layers.topic)).is_some();
+        let is_set_on_topic = topic::CLEANUP_POLICY.given(&SingleLayer(layers.topic)).is_some();
         let whose = if is_set_on_topic { "" } else { "the default " };
         problems.push(format!(
             "a topic with {ENABLE}=true cannot be compacted, but {whose}cleanup.policy has \
@@ -182,8 +186,9 @@ fn conflicts(layers: &ConfigLayers<'_>) -> Vec<String> {
         }
         let local_limit = limits.resolved().local;
         if (0..lag).contains(&local_limit) {
-            problems
-                .push(format!("{lag_name} cannot be '{lag}': it is at most {local_name} ({local_limit})"));
+            problems.push(format!(
+                "{lag_name} cannot be '{lag}': it is at most {local_name} ({local_limit})"
+            ));
         }
         if COPY_DISABLE.get(layers) && ![AS_TOTAL, total].contains(&local) {
             problems.push(format!(

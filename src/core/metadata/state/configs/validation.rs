@@ -3,7 +3,7 @@
 use super::super::model::State;
 use super::ConfigResource;
 use purlin_base::types::TopicName;
-use purlin_settings::{Key, Only, Topic, topic};
+use purlin_settings::{Key, SingleLayer, Topic, topic};
 
 /// How the subject of a record's schema is named.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -30,10 +30,11 @@ pub struct Validation {
 impl Validation {
     /// The topic's validation, or `None` if it validates neither keys nor values.
     pub fn of(state: &State, topic: &TopicName) -> Option<Self> {
-        let configs = &Only(Some(state.configs(&ConfigResource::Topic(topic.clone()))?));
+        let configs = &SingleLayer(Some(state.configs(&ConfigResource::Topic(topic.clone()))?));
         let strategy_if_enabled = |flag: Key<bool, Topic>, strategy: Key<String, Topic>| {
             flag.get(configs).then(|| {
-                match topic::SUBJECT_STRATEGIES.iter().position(|name| strategy.has(configs, name)) {
+                match topic::SUBJECT_STRATEGIES.iter().position(|name| strategy.has(configs, name))
+                {
                     Some(3..=5) => SubjectStrategy::RecordName,
                     Some(6..) => SubjectStrategy::TopicRecordName,
                     _ => SubjectStrategy::TopicName,

@@ -9,18 +9,22 @@ use super::super::{Command, State};
 use super::{ConfigResource, defaults};
 use purlin_base::types::mutant::Mutant;
 use purlin_base::types::version::Feature;
-use purlin_settings::Only;
+use purlin_settings::SingleLayer;
 use purlin_settings::broker::METADATA_VOTERS_TARGET;
 
 /// The number that the cluster has stored, if it has one yet.
 pub fn stored(state: &State) -> Option<usize> {
-    METADATA_VOTERS_TARGET.get(&Only(state.configs(&ConfigResource::BrokerDefault)))
+    METADATA_VOTERS_TARGET.get(&SingleLayer(state.configs(&ConfigResource::BrokerDefault)))
 }
 
 /// The number that a controller aims at, if its own setting is `local_setting` and `voter_count`
 /// members vote.
 pub(crate) fn target(state: &State, local_setting: usize, voter_count: usize) -> usize {
-    let fallback = if Mutant::OwnSettingShrinksQuorum.is_active() { local_setting } else { local_setting.max(voter_count) };
+    let fallback = if Mutant::OwnSettingShrinksQuorum.is_active() {
+        local_setting
+    } else {
+        local_setting.max(voter_count)
+    };
     stored(state).filter(|_| !Mutant::StoredVotersIgnored.is_active()).unwrap_or(fallback)
 }
 

@@ -54,8 +54,9 @@ impl Election<'_> {
     }
 
     fn is_approved(&self, before: &Partition, successor: NodeId) -> bool {
-        let transfer =
-            self.partition_id.and_then(|id| Transfer::of(id.topic_id, id.partition, before, successor));
+        let transfer = self
+            .partition_id
+            .and_then(|id| Transfer::of(id.topic_id, id.partition, before, successor));
         let approved_transfers = self.statuses.approved_transfers.as_ref();
         approved_transfers
             .zip(transfer)

@@ -17,7 +17,7 @@ pub mod preparation;
 pub mod stop;
 
 pub use approved_transfers::{ApprovedTransfers, Transfer};
-pub use stop::towards;
+pub use stop::inheritable_transfers;
 
 use super::election::BrokerStatuses;
 use super::links::LeaderMove;
@@ -68,13 +68,16 @@ impl PlannedChange {
     /// successors.
     #[must_use]
     pub fn postponed(state: &State, attempt: usize) -> Option<Self> {
-        state.hands_over().then_some(())?;
+        state.can_hand_over().then_some(())?;
         let statuses = BrokerStatuses::of(state);
         let mut moves = Vec::new();
         for topic in state.topics() {
             for (index, current) in topic.partitions() {
                 let is_avoided = |id: NodeId| statuses.get(id).draining;
-                if !current.leader.is_some_and(|id| is_avoided(id) || current.removing.contains(&id)) {
+                if !current
+                    .leader
+                    .is_some_and(|id| is_avoided(id) || current.removing.contains(&id))
+                {
                     continue;
                 }
                 let mut next = current.clone();
@@ -98,7 +101,7 @@ impl PlannedChange {
     /// The moves that a stopping leader requests. It has drained them itself, so they are all
     /// approved.
     #[must_use]
-    pub fn passing_on(state: &State, transfers: &[Transfer]) -> (Self, ApprovedTransfers) {
+    pub fn for_stopping_leader(state: &State, transfers: &[Transfer]) -> (Self, ApprovedTransfers) {
         let moves = transfers.iter().filter_map(|transfer| {
             let Transfer { topic_id, partition, leader_epoch, successor, .. } = *transfer;
             let current = state.topic_by_id(topic_id)?.partition(partition)?;
@@ -112,7 +115,7 @@ impl PlannedChange {
     /// none, because a failed leader cannot drain.
     #[must_use]
     pub fn dry_run(&self, state: &State, index: u64) -> DueTransfers {
-        if !self.0.may_transfer() || !state.hands_over() {
+        if !self.0.may_transfer() || !state.can_hand_over() {
             return DueTransfers::default();
         }
         let mut after = state.clone();
@@ -131,13 +134,13 @@ impl PlannedChange {
         index: u64,
         delta: &mut Delta,
     ) -> Response {
-        self.0.cleared(state, approved_transfers).apply(state, index, delta)
+        self.0.with_approved_transfers(state, approved_transfers).apply(state, index, delta)
     }
 }
 
 impl State {
     /// Whether leaders have another broker to drain to. Entries then carry [`ApprovedTransfers`].
-    pub(crate) fn hands_over(&self) -> bool {
+    pub(crate) fn can_hand_over(&self) -> bool {
         self.broker_count() > 1
     }
 }
@@ -162,13 +165,17 @@ impl Proposal {
     /// The entry for this proposal. Registrations and replica failures carry approved transfers
     /// too, because the elections that follow them would otherwise make the moves that were
     /// postponed.
-    pub(crate) fn cleared(self, state: &State, approved_transfers: ApprovedTransfers) -> Self {
+    pub(crate) fn with_approved_transfers(
+        self,
+        state: &State,
+        approved_transfers: ApprovedTransfers,
+    ) -> Self {
         let elects = self.may_transfer()
             || matches!(
                 self,
                 Self::Command(Command::RegisterBroker(_) | Command::ReplicasFailed(_))
             );
-        if elects && state.hands_over() {
+        if elects && state.can_hand_over() {
             Extension::Cleared(approved_transfers, Box::new(self)).into()
         } else {
             self

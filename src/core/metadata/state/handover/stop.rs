@@ -53,10 +53,13 @@ impl Backlog {
 
     /// The transfer to the furthest follower that may lead, and how many offsets that one lacks.
     fn best_transfer(&self, state: &State, current: &Partition) -> Option<(Transfer, i64)> {
-        let (_, missing) = self.missing.as_ref().filter(|(epoch, _)| *epoch == current.leader_epoch)?;
+        let (_, missing) =
+            self.missing.as_ref().filter(|(epoch, _)| *epoch == current.leader_epoch)?;
         let candidates = current.isr.iter().filter(|id| state.is_active(**id));
-        let candidates = candidates.filter_map(|id| missing.iter().find(|(follower, _)| follower == id));
-        let (successor, count) = candidates.min_by_key(|(id, count)| (*count, state.is_avoided(*id)))?;
+        let candidates =
+            candidates.filter_map(|id| missing.iter().find(|(follower, _)| follower == id));
+        let (successor, count) =
+            candidates.min_by_key(|(id, count)| (*count, state.is_avoided(*id)))?;
         Some((Transfer::of(self.topic_id, self.partition, current, *successor)?, *count))
     }
 }
@@ -173,7 +176,9 @@ impl StopSequence {
                 }
                 _ => self.enter(Stage::Saving, now_ms, StopStep::Save),
             },
-            Stage::Saving if !facts.has_saved && facts.state.hands_over() && may_wait(SAVE_MS) => {
+            Stage::Saving
+                if !facts.has_saved && facts.state.can_hand_over() && may_wait(SAVE_MS) =>
+            {
                 StopStep::Wait
             }
             Stage::Saving => self.enter(Stage::RequestingStop, now_ms, StopStep::RequestStop),
@@ -206,8 +211,9 @@ impl StopSequence {
         self.without_quorum_ms =
             (!facts.has_quorum).then(|| self.without_quorum_ms.unwrap_or(now_ms));
         let has_elapsed = |since_ms: u64, span_ms: u64| now_ms >= since_ms + span_ms;
-        let is_abandoned = self.without_quorum_ms.is_some_and(|at| has_elapsed(at, WITHOUT_QUORUM_MS))
-            && self.progress_ms.is_none_or(|at| has_elapsed(at, PROGRESS_MS));
+        let is_abandoned =
+            self.without_quorum_ms.is_some_and(|at| has_elapsed(at, WITHOUT_QUORUM_MS))
+                && self.progress_ms.is_none_or(|at| has_elapsed(at, PROGRESS_MS));
         if is_abandoned || has_elapsed(self.deadline_ms, COMMIT_MS) {
             return None;
         }
@@ -236,14 +242,17 @@ impl StopSequence {
 
     /// The transfers that lose nothing, or when it is late, those that lose the least.
     fn transfers(&mut self, facts: &StopFacts<'_>, is_late: bool) -> Vec<Transfer> {
-        let can_transfer = facts.has_quorum && facts.state.hands_over();
+        let can_transfer = facts.has_quorum && facts.state.can_hand_over();
         if !can_transfer || Mutant::StopIgnoresFurthest.is_active() {
             return Vec::new();
         }
-        let best_transfer =
-            self.led_partitions(facts).filter_map(|(backlog, current)| backlog.best_transfer(facts.state, current));
+        let best_transfer = self
+            .led_partitions(facts)
+            .filter_map(|(backlog, current)| backlog.best_transfer(facts.state, current));
         let mut is_due = |transfer: &Transfer, missing: i64| {
-            let first = self.transferred_in_epoch.entry(PartitionId::new(transfer.topic_id, transfer.partition));
+            let first = self
+                .transferred_in_epoch
+                .entry(PartitionId::new(transfer.topic_id, transfer.partition));
             is_late
                 || (missing == 0
                     && *first.or_insert(transfer.leader_epoch) == transfer.leader_epoch)
@@ -259,9 +268,9 @@ impl StopSequence {
         let StopFacts { state, voters, .. } = *facts;
         let staying = voters.iter().filter(|id| **id != self.node && state.is_active(**id));
         let keeps_quorum = has_left && 2 * staying.count() > voters.len();
-        let mut transfers = towards(state, self.node);
+        let mut transfers = inheritable_transfers(state, self.node);
         transfers.retain(|transfer| {
-            state.hands_over()
+            state.can_hand_over()
                 && !Mutant::LastRecordsNotCollected.is_active()
                 && (!keeps_quorum
                     || state.is_left_in_minority(transfer.topic_id, transfer.partition))
@@ -269,14 +278,14 @@ impl StopSequence {
         StopStep::Collect(Collection {
             transfers,
             within_ms: self.deadline_ms.saturating_sub(now_ms).max(preparation::FORCED_MS),
-            must_announce: !has_left && state.hands_over(),
+            must_announce: !has_left && state.can_hand_over(),
         })
     }
 }
 
 /// The leaderships that `node` could inherit after a stop of the whole cluster.
 #[must_use]
-pub fn towards(state: &State, node: NodeId) -> Vec<Transfer> {
+pub fn inheritable_transfers(state: &State, node: NodeId) -> Vec<Transfer> {
     let all = state.topics().flat_map(|topic| {
         let eligible = (topic.partitions())
             .filter(move |(_, current)| current.isr.contains(&node) || current.elr.contains(&node));

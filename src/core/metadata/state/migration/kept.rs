@@ -16,7 +16,7 @@ use std::fmt;
 
 /// A config of the cluster that keeps an old default in force.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Kept {
+pub struct PreservedDefault {
     /// The setting.
     pub name: &'static str,
     /// Its old default.
@@ -25,32 +25,32 @@ pub struct Kept {
     pub reason: &'static str,
 }
 
-impl fmt::Display for Kept {
+impl fmt::Display for PreservedDefault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}={}, because {}", self.name, self.value, self.reason)
     }
 }
 
-const NATIVE_BYTES: Kept = Kept {
+const NATIVE_BYTES: PreservedDefault = PreservedDefault {
     name: names::HTTP_CONFLUENT_BYTES_ENABLE,
     value: "false",
     reason: "Confluent's bytes would send the keys of its HTTP routes to other partitions",
 };
 
 /// Turning rebalancing off also stops the repair of racks.
-const NO_REBALANCING: Kept = Kept {
+const NO_REBALANCING: PreservedDefault = PreservedDefault {
     name: names::REBALANCE_AUTO_ENABLE,
     value: "false",
     reason: "a rebalance would move manual assignments that are too old to be pinned",
 };
 
-const NO_SHEDDING: Kept = Kept {
+const NO_SHEDDING: PreservedDefault = PreservedDefault {
     name: names::REBALANCE_DISK_THRESHOLD_PERCENT,
     value: "-1",
     reason: "a full disk would shed manual assignments that are too old to be pinned",
 };
 
-const NO_REPLACEMENT: Kept = Kept {
+const NO_REPLACEMENT: PreservedDefault = PreservedDefault {
     name: names::REBALANCE_NODE_TIMEOUT_MS,
     value: "-1",
     reason: "replacing a node would move manual assignments that are too old to be pinned",
@@ -58,7 +58,7 @@ const NO_REPLACEMENT: Kept = Kept {
 
 /// What the migration or the finalising would store for this state. Afterwards it is empty.
 #[must_use]
-pub fn kept_values(state: &State) -> Vec<Kept> {
+pub fn defaults_to_preserve(state: &State) -> Vec<PreservedDefault> {
     if state.nodes.is_empty() {
         return Vec::new();
     }
@@ -76,9 +76,11 @@ pub fn kept_values(state: &State) -> Vec<Kept> {
 }
 
 pub(super) fn store(state: &mut State, delta: &mut Delta) {
-    let kept = kept_values(state);
+    let kept = defaults_to_preserve(state);
     let mut cluster = state.configs(&ConfigResource::BrokerDefault).cloned().unwrap_or_default();
-    cluster.extend(kept.iter().map(|preserved| (preserved.name.to_owned(), preserved.value.to_owned())));
+    cluster.extend(
+        kept.iter().map(|preserved| (preserved.name.to_owned(), preserved.value.to_owned())),
+    );
     let list = Vec::from_iter(kept.iter().map(|preserved| preserved.name)).join(",");
     if !list.is_empty() {
         cluster.insert(KEPT_SETTINGS.to_string(), list);

@@ -19,7 +19,7 @@ mod old_keys;
 mod old_rules;
 
 pub(super) use defaults::note_finalized;
-pub use kept::{Kept, kept_values};
+pub use kept::{PreservedDefault, defaults_to_preserve};
 pub(super) use kept::{note_chosen, outlasts_replacement, yields};
 pub(super) use old_rules::OldRule;
 

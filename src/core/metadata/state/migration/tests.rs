@@ -5,7 +5,7 @@ use super::super::proposal::{Extension, Proposal};
 use super::super::rebalance::Disk;
 use super::super::tests::{Script, versions::founded};
 use super::super::{Command, Delta, State, access, codec, features};
-use super::{entry, kept_values};
+use super::{defaults_to_preserve, entry};
 use crate::state::configs::defaults::layers;
 use crate::state::configs::{ConfigResource, StaticConfigs, tier};
 use purlin_base::types::version::MetadataVersion;
@@ -15,7 +15,7 @@ use purlin_settings::broker::{
     HTTP_CONFLUENT_BYTES_ENABLE, KEPT_SETTINGS, REBALANCE_AUTO_ENABLE,
     REBALANCE_DISK_THRESHOLD_PERCENT, REBALANCE_NODE_TIMEOUT_MS,
 };
-use purlin_settings::{BROKER, Only};
+use purlin_settings::{BROKER, SingleLayer};
 
 const NODE: NodeId = NodeId(1);
 const CLUSTER: ConfigResource = ConfigResource::BrokerDefault;
@@ -50,7 +50,7 @@ fn turned_on(state: &State, own: &[(&str, &str)]) -> Vec<&'static str> {
     let own = own.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
     let statics = StaticConfigs(own.collect());
     let layers = layers(state, NODE, &statics);
-    let timeout = REBALANCE_NODE_TIMEOUT_MS.given(&Only(Some(&statics.0)));
+    let timeout = REBALANCE_NODE_TIMEOUT_MS.given(&SingleLayer(Some(&statics.0)));
     let disk = |threshold| Disk::measured(state, NODE, 1, 1, threshold);
     let mut script = Script::default();
     script.state = state.clone();
@@ -93,7 +93,7 @@ fn a_default_differs_from_the_tables_only_until_finalising() {
 fn finalising_turns_on_every_default_on_which_no_data_depends() {
     for (level, on) in [(1, 3..5), (3, 3..5), (4, 0..5), (8, 0..5), (10, 0..5), (11, 0..6)] {
         let mut script = at_previous(level);
-        let kept = kept_values(&script.state);
+        let kept = defaults_to_preserve(&script.state);
         assert_eq!(kept.len(), ALL.len() - on.len(), "created at {level}");
         finalize(&mut script, MetadataVersion::LATEST);
         assert_eq!(turned_on(&script.state, &[]), ALL[on], "created at {level}");
@@ -117,7 +117,7 @@ fn a_new_cluster_has_every_default_and_stores_nothing() {
     assert_eq!(entry(&state), None);
 
     let mut empty = State::default();
-    assert_eq!(kept_values(&empty), []);
+    assert_eq!(defaults_to_preserve(&empty), []);
     migrate(&mut empty);
     let mut bootstrapped = Script::default();
     finalize(&mut bootstrapped, MetadataVersion::LATEST);
@@ -132,7 +132,7 @@ fn the_configs_of_the_cluster_and_of_a_broker_stay_in_force() {
         for (name, value) in OPTED_IN {
             script.set(resource.clone(), name, value);
         }
-        assert_eq!(kept_values(&script.state).is_empty(), resource == CLUSTER);
+        assert_eq!(defaults_to_preserve(&script.state).is_empty(), resource == CLUSTER);
         finalize(&mut script, MetadataVersion::LATEST);
         assert_eq!(turned_on(&script.state, &[]), ALL, "{resource}");
     }
@@ -141,7 +141,7 @@ fn the_configs_of_the_cluster_and_of_a_broker_stay_in_force() {
 #[test]
 fn a_nodes_own_setting_overrides_a_kept_value_until_a_user_sets_that() {
     let mut script = founded(MetadataVersion::INITIAL);
-    let kept = kept_values(&script.state);
+    let kept = defaults_to_preserve(&script.state);
     migrate(&mut script.state);
     script.set(CLUSTER, "log.retention.ms", "-1");
     assert_eq!(turned_on(&script.state, &OPTED_IN), ALL[..5]);

@@ -2,15 +2,13 @@
 //! outcome from the image.
 
 use super::truncation::truncated;
-use super::{
-    Checkpoint, Fence, Fork, Intake, Link, Login, Mirror, NoteKind, Phase, Settings,
-};
+use super::{Checkpoint, Fence, Fork, Intake, Link, Login, Mirror, NoteKind, Phase, Settings};
 use crate::state::configs::named::{self, NamedUpdate};
 use crate::state::migration::OldRule;
 use crate::state::{ConfigMap, Delta, State, Topic, sweep};
 use purlin_base::ordered::CollectTree as _;
 use purlin_base::types::bounds::{EPOCH_GAP, Rewind};
-use purlin_base::types::restore::stand_in_id;
+use purlin_base::types::restore::placeholder_topic_id;
 use purlin_base::types::tier::Pointer;
 use purlin_base::types::{LeaderEpoch, Offset, PartitionId, PartitionIndex, TimestampMs, TopicId};
 use purlin_security::access;
@@ -210,10 +208,9 @@ impl MirrorEditor<'_> {
             Step::Fork(rows) => {
                 for (partition_id, epoch, fork) in rows {
                     let end = fork.offset;
-                    if let Some(link) = self
-                        .link_in_epoch(partition_id, epoch)
-                        .filter(|link| link.phase == Ending && link.fork(partition_id.partition).is_none())
-                    {
+                    if let Some(link) = self.link_in_epoch(partition_id, epoch).filter(|link| {
+                        link.phase == Ending && link.fork(partition_id.partition).is_none()
+                    }) {
                         link.forks.insert(partition_id.partition, fork);
                         // A later leader may have more than was committed.
                         self.rewind(partition_id, end);
@@ -276,7 +273,11 @@ impl MirrorEditor<'_> {
     }
 
     /// The topic's link, if the partition is still in leader epoch `epoch`.
-    fn link_in_epoch(&mut self, PartitionId { topic_id: id, partition: index }: PartitionId, epoch: LeaderEpoch) -> Option<&mut Link> {
+    fn link_in_epoch(
+        &mut self,
+        PartitionId { topic_id: id, partition: index }: PartitionId,
+        epoch: LeaderEpoch,
+    ) -> Option<&mut Link> {
         self.state
             .topic_by_id(id)?
             .partition(index)
@@ -285,7 +286,12 @@ impl MirrorEditor<'_> {
     }
 
     /// Moves the topics that are in one of the phases `from` to the phase `to`, and returns them.
-    fn change_phase(&mut self, topics: Option<Vec<TopicId>>, from: &[Phase], to: Phase) -> Vec<TopicId> {
+    fn change_phase(
+        &mut self,
+        topics: Option<Vec<TopicId>>,
+        from: &[Phase],
+        to: Phase,
+    ) -> Vec<TopicId> {
         let mut topics = topics.unwrap_or_else(|| self.topic_ids());
         topics.retain(|id| {
             self.link_mut(*id)
@@ -297,14 +303,19 @@ impl MirrorEditor<'_> {
         {
             match to {
                 Phase::Ending => drop(self.bump_leader_epoch(partition_id)),
-                Phase::Open => self.delta.change_partitions(partition_id.topic_id, [partition_id.partition]),
+                Phase::Open => {
+                    self.delta.change_partitions(partition_id.topic_id, [partition_id.partition])
+                }
                 _ => {}
             }
         }
         topics
     }
 
-    fn bump_leader_epoch(&mut self, PartitionId { topic_id: id, partition: index }: PartitionId) -> Option<LeaderEpoch> {
+    fn bump_leader_epoch(
+        &mut self,
+        PartitionId { topic_id: id, partition: index }: PartitionId,
+    ) -> Option<LeaderEpoch> {
         let (topic, mut partition) = sweep::by_id(self.state, id, index).ok()?;
         let epoch = partition
             .leader_epoch
@@ -360,8 +371,10 @@ impl MirrorEditor<'_> {
         for Return { origin, ends } in returns {
             let id = origin.local_id;
             let has_moved_away = self.has_moved_away(id);
-            let Some(topic) =
-                self.state.topic_by_id(id).filter(|topic| has_moved_away && topic.can_rewind(&ends))
+            let Some(topic) = self
+                .state
+                .topic_by_id(id)
+                .filter(|topic| has_moved_away && topic.can_rewind(&ends))
             else {
                 continue;
             };
@@ -395,9 +408,14 @@ impl MirrorEditor<'_> {
         let mut truncated_bounds = Vec::new();
         for Return { origin, ends } in &returns {
             let topic = self.state.topic_by_id(origin.local_id)?;
-            (self.has_moved_away(topic.id) && ends.len() == topic.partition_count()).then_some(())?;
+            (self.has_moved_away(topic.id) && ends.len() == topic.partition_count())
+                .then_some(())?;
             for ((index, _), end) in topic.partitions().zip(ends) {
-                let bounds = truncated(topic.bounds(index), *end, tiers.get(&PartitionId::new(topic.id, index)))?;
+                let bounds = truncated(
+                    topic.bounds(index),
+                    *end,
+                    tiers.get(&PartitionId::new(topic.id, index)),
+                )?;
                 truncated_bounds.push((topic.name.clone(), index, bounds));
             }
         }
@@ -410,7 +428,8 @@ impl MirrorEditor<'_> {
 
     fn order_fences(&mut self, topics: Vec<TopicId>, fence: &Fence) {
         for id in topics {
-            if self.link_mut(id).is_some_and(|link| !link.is_source_fenced && link.moved.is_none()) {
+            if self.link_mut(id).is_some_and(|link| !link.is_source_fenced && link.moved.is_none())
+            {
                 self.state.mirrors.fences.insert_mut(id, fence.clone());
             }
         }
@@ -442,7 +461,9 @@ impl MirrorEditor<'_> {
 
     fn identify(&mut self, rows: Vec<(TopicId, TopicId)>) {
         for (id, source_id) in rows {
-            if let Some(link) = self.link_mut(id).filter(|link| link.source_id == Some(TopicId::ZERO)) {
+            if let Some(link) =
+                self.link_mut(id).filter(|link| link.source_id == Some(TopicId::ZERO))
+            {
                 link.source_id = Some(source_id);
             }
         }
@@ -450,7 +471,9 @@ impl MirrorEditor<'_> {
 
     fn link(&mut self, origin: Origin, now: TimestampMs) {
         let id = origin.local_id;
-        let Some(unused_epoch_number) = self.state.topic_by_id(id).map(|topic| topic.unused_epoch().0) else {
+        let Some(unused_epoch_number) =
+            self.state.topic_by_id(id).map(|topic| topic.unused_epoch().0)
+        else {
             let old = self.state.mirrors.link(id).filter(|link| link.was_deleted);
             let mut link = self.new_link(origin, now, 0);
             if let Some(old) = old {
@@ -462,8 +485,8 @@ impl MirrorEditor<'_> {
         let Some(link) = self.link_mut(id).filter(|link| link.phase.copies()) else { return };
         link.config_keys = origin.config_keys;
         if origin.leader_epoch.0 >= link.source_epochs.end {
-            link.source_epochs =
-                unused_epoch_number.min(origin.leader_epoch.0)..epoch_above(origin.leader_epoch.0.max(unused_epoch_number));
+            link.source_epochs = unused_epoch_number.min(origin.leader_epoch.0)
+                ..epoch_above(origin.leader_epoch.0.max(unused_epoch_number));
             self.bump_leader_epochs(id);
         }
     }
@@ -589,7 +612,7 @@ pub(crate) fn note_deleted(state: &mut State, topic: &Topic) {
     // The zero id would retire every topic of a source that has no ids.
     let uses_substitute_ids = !state.old_rules().has(OldRule::ZeroIdRetired);
     let retired_id = |id: TopicId| match id.is_zero() && uses_substitute_ids {
-        true => stand_in_id(topic.name.as_str()),
+        true => placeholder_topic_id(topic.name.as_str()),
         false => id,
     };
     if let Some(link) = state.mirrors.links.get_mut(&topic.id) {

@@ -25,7 +25,7 @@ pub use truncation::splits_tier;
 
 use super::{ConfigMap, State, Topic};
 use purlin_base::types::bounds::Writers;
-use purlin_base::types::restore::{may_be_same_topic, stand_in_id};
+use purlin_base::types::restore::{may_be_same_topic, placeholder_topic_id};
 use purlin_base::types::{LeaderEpoch, Offset, PartitionId, PartitionIndex, TimestampMs, TopicId};
 use purlin_security::access::Acl;
 use rpds::RedBlackTreeMapSync;
@@ -105,7 +105,8 @@ impl Mirror {
     /// Whether the copy of this topic of the source was deleted here after its cut-over.
     pub fn has_retired(&self, name: &str, id: TopicId) -> bool {
         // Old entries have stored the zero id too, which names no topic.
-        (!id.is_zero() && self.retired.contains(&id)) || self.retired.contains(&stand_in_id(name))
+        (!id.is_zero() && self.retired.contains(&id))
+            || self.retired.contains(&placeholder_topic_id(name))
     }
 }
 
@@ -187,7 +188,10 @@ pub struct Link {
 impl Link {
     /// When the partition last had all records of its source, or else when the copy began.
     pub fn synced_at(&self, index: PartitionIndex) -> TimestampMs {
-        self.checkpoints.get(&index).and_then(|checkpoint| checkpoint.synced_at).unwrap_or(self.since)
+        self.checkpoints
+            .get(&index)
+            .and_then(|checkpoint| checkpoint.synced_at)
+            .unwrap_or(self.since)
     }
 
     /// The earliest [`Self::synced_at`] of the topic's partitions.
@@ -196,7 +200,7 @@ impl Link {
     }
 
     /// Whether the source's topic of the same name, which has this id, can be the copied one.
-    pub fn is_of(&self, id: TopicId) -> bool {
+    pub fn is_copy_of(&self, id: TopicId) -> bool {
         self.source_id.is_some_and(|source_id| may_be_same_topic(source_id, id))
     }
 
@@ -205,7 +209,7 @@ impl Link {
         match (self.phase, &self.moved) {
             (Phase::Open, None) => Writers::All,
             (Phase::Open, Some(_)) => Writers::Coordinators,
-            _ => Writers::Mirror,
+            _ => Writers::Upstream,
         }
     }
 

@@ -5,7 +5,7 @@
 
 use super::super::command::Reassignment;
 use super::super::response::{Refusal, RefusalKind};
-use super::{Layout, LayoutBroker, LayoutPartition, ClusterLoad, rank};
+use super::{ClusterLoad, Layout, LayoutBroker, LayoutPartition, rank};
 use purlin_admin_api::rebalance::DiskWeight;
 use purlin_base::ordered::Tree;
 use purlin_base::types::NodeId;
@@ -13,7 +13,7 @@ use std::collections::BTreeSet;
 
 /// Why a node cannot give up its replicas. The variants sort in the order in which to resolve them.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Obstacle {
+pub enum RemovalBlocker {
     /// The layout has no such node.
     Unknown,
     /// No other node is active.
@@ -26,7 +26,7 @@ pub enum Obstacle {
     TooFewNodes(String),
 }
 
-impl Obstacle {
+impl RemovalBlocker {
     pub(super) fn refusal(&self, node: NodeId) -> Refusal {
         let (kind, message) = match self {
             Self::Unknown => {
@@ -65,15 +65,18 @@ pub fn plan(
     weights: &[DiskWeight],
     node: NodeId,
     may_lower: &dyn Fn(&str) -> bool,
-) -> Result<Vec<Reassignment>, BTreeSet<Obstacle>> {
-    let Some(leaving) = layout.broker(node) else { return Err(Tree::of([Obstacle::Unknown])) };
+) -> Result<Vec<Reassignment>, BTreeSet<RemovalBlocker>> {
+    let Some(leaving) = layout.broker(node) else {
+        return Err(Tree::of([RemovalBlocker::Unknown]));
+    };
     if !layout.brokers.iter().any(|broker| broker.id != node && broker.active) {
-        return Err(Tree::of([Obstacle::Alone]));
+        return Err(Tree::of([RemovalBlocker::Alone]));
     }
     let mut load = ClusterLoad::of(layout, weights);
     let mut plan = Vec::new();
     let mut blockers = BTreeSet::new();
-    for partition in layout.partitions.iter().filter(|partition| partition.replicas.contains(&node)) {
+    for partition in layout.partitions.iter().filter(|partition| partition.replicas.contains(&node))
+    {
         match target(layout, &load, partition, leaving, may_lower(&partition.topic)) {
             Ok(replicas) => {
                 load.subtract(&partition.topic, &partition.replicas);
@@ -97,24 +100,30 @@ fn target(
     partition: &LayoutPartition,
     leaving: &LayoutBroker,
     may_lower: bool,
-) -> Result<Vec<NodeId>, Obstacle> {
+) -> Result<Vec<NodeId>, RemovalBlocker> {
     let LayoutPartition { topic, replicas, isr, leader, .. } = partition;
     if leader.is_none_or(|leader| leader == leaving.id && !leaving.active) {
-        return Err(Obstacle::NoSource(topic.clone()));
+        return Err(RemovalBlocker::NoSource(topic.clone()));
     }
     let remaining: Vec<NodeId> = replicas.iter().copied().filter(|id| *id != leaving.id).collect();
     let free = layout.brokers.iter().filter(|broker| !replicas.contains(&broker.id));
     if let Some(best) = free.min_by_key(|broker| rank(broker, topic, &remaining, layout, load)) {
         if !best.active || best.draining {
-            return Err(Obstacle::Unavailable(best.id, topic.clone()));
+            return Err(RemovalBlocker::Unavailable(best.id, topic.clone()));
         }
-        return Ok(replicas.iter().map(|id| if *id == leaving.id { best.id } else { *id }).collect());
+        return Ok(replicas
+            .iter()
+            .map(|id| if *id == leaving.id { best.id } else { *id })
+            .collect());
     }
     // The controller gives up an in-sync replica only once all that stay are in sync.
-    let down = layout.brokers.iter().find(|broker| !broker.active && remaining.contains(&broker.id));
+    let down =
+        layout.brokers.iter().find(|broker| !broker.active && remaining.contains(&broker.id));
     match down {
-        Some(down) if isr.contains(&leaving.id) => Err(Obstacle::Unavailable(down.id, topic.clone())),
+        Some(down) if isr.contains(&leaving.id) => {
+            Err(RemovalBlocker::Unavailable(down.id, topic.clone()))
+        }
         _ if may_lower => Ok(remaining),
-        _ => Err(Obstacle::TooFewNodes(topic.clone())),
+        _ => Err(RemovalBlocker::TooFewNodes(topic.clone())),
     }
 }

@@ -117,7 +117,7 @@ fn a_node_is_emptied_onto_those_that_hold_least() {
 
 #[test]
 fn a_removal_lowers_only_factors_that_exceed_the_remaining_nodes() {
-    use removal::Obstacle::Unavailable;
+    use removal::RemovalBlocker::Unavailable;
     let mut layout =
         layout(3, vec![partition("full", 0, &[3, 1, 2]), partition("two", 0, &[1, 3])]);
     let plan = |layout: &Layout, node| removal::plan(layout, &[], NodeId(node), &|_| true);

@@ -128,12 +128,20 @@ impl Driver {
         if self.passes == 0 {
             return Action::Plan;
         }
-        let in_flight: Vec<&Move> = run.moving.iter().filter(|planned_move| planned_move.is_in_flight(state)).collect();
+        let in_flight: Vec<&Move> =
+            run.moving.iter().filter(|planned_move| planned_move.is_in_flight(state)).collect();
         let has_failed = |planned_move: &Move| {
             let partition = planned_move.find(state).map(|(_, partition)| partition);
-            partition.is_some_and(|partition| planned_move.added().any(|id| partition.offline.contains(&id)))
+            partition.is_some_and(|partition| {
+                planned_move.added().any(|id| partition.offline.contains(&id))
+            })
         };
-        let revert = in_flight.iter().copied().filter(|planned_move| has_failed(planned_move)).cloned().collect();
+        let revert = in_flight
+            .iter()
+            .copied()
+            .filter(|planned_move| has_failed(planned_move))
+            .cloned()
+            .collect();
         let start = self.take_next(&in_flight);
         let queued = self.queue.iter().map(Move::work).sum();
         let step =
@@ -160,7 +168,10 @@ impl Driver {
         }
         let fits = |planned_move: &mut Move| {
             let fits = planned_move.added().all(|id| copies.get(&id) < Some(&COPIES_PER_NODE_MAX));
-            planned_move.added().filter(|_| fits).for_each(|id| *copies.entry(id).or_default() += 1);
+            planned_move
+                .added()
+                .filter(|_| fits)
+                .for_each(|id| *copies.entry(id).or_default() += 1);
             fits
         };
         self.queue.extract_if(.., fits).take(MOVES_MAX.saturating_sub(in_flight.len())).collect()

@@ -9,7 +9,7 @@ use super::super::{AlterReassignments, Delta, State, Topic, reassignments, reple
 use super::stored::{Pin, PinMap};
 use crate::state::configs::ConfigResource;
 use purlin_base::types::{PartitionIndex, TopicId};
-use purlin_settings::Only;
+use purlin_settings::SingleLayer;
 use purlin_settings::broker::REBALANCE_SOFT_PINS_ENABLE;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -24,7 +24,7 @@ impl PinStrength {
     /// The pin that a manual assignment gets. It follows from replicated state alone, so that
     /// every node applies a command alike.
     fn of_assignments(state: &State) -> Self {
-        let cluster = Only(state.configs(&ConfigResource::BrokerDefault));
+        let cluster = SingleLayer(state.configs(&ConfigResource::BrokerDefault));
         let is_soft =
             REBALANCE_SOFT_PINS_ENABLE.given(&cluster).unwrap_or(state.has_defaults_of_version_11);
         if is_soft { Self::Soft } else { Self::Hard }
@@ -108,7 +108,9 @@ pub(super) fn assign(
     {
         replenish::note_assigned(state, &previous, request, delta);
         let index = request.partition;
-        let Ok((topic, before)) = sweep::by_name(&previous, &request.topic, index) else { continue };
+        let Ok((topic, before)) = sweep::by_name(&previous, &request.topic, index) else {
+            continue;
+        };
         for strength in [PinStrength::Soft, PinStrength::Hard] {
             let Some(pins) = pins_mut(state, topic.id, strength) else { continue };
             let stays = pins.get(&index).is_some_and(|pin| {

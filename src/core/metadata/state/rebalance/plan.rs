@@ -47,8 +47,9 @@ fn capacity(state: &State, sizes: &Sizes) -> Capacity {
     let spare = |id: NodeId| usage.spare_bytes(id);
     // Nodes that share one well-filled file system must still be able to even out.
     let all_nearly_full = usage.are_all_nearly_full(&nodes);
-    let free = known
-        .map(|(id, disk)| (id, if all_nearly_full { Some(disk.available_bytes / 4) } else { spare(id) }));
+    let free = known.map(|(id, disk)| {
+        (id, if all_nearly_full { Some(disk.available_bytes / 4) } else { spare(id) })
+    });
     let shares = disks::shares(nodes.iter().map(|id| (*id, state.healing.disk_size(*id))));
     Capacity { shares, free: free.collect_tree() }
 }
@@ -67,7 +68,8 @@ impl Plan {
         let layout =
             planner::balance(&LayoutBroker::all(state), &items, &capacity, !sizes.incomplete);
         let moves = partitions(state).zip(layout).filter_map(|((_, topic, index, current), to)| {
-            let elects = preferred_leader(state, current, &to).is_some_and(|id| current.leader != Some(id));
+            let elects =
+                preferred_leader(state, current, &to).is_some_and(|id| current.leader != Some(id));
             (is_available(current) && (elects || to != current.replicas)).then(|| Move {
                 topic: topic.id,
                 partition: index,
@@ -81,9 +83,10 @@ impl Plan {
     }
 
     /// Drops the plan's elections if the controller would undo one of them because of broken links.
-    pub(crate) fn around(mut self, links: &Links, state: &State) -> Self {
+    pub(crate) fn avoiding_broken_links(mut self, links: &Links, state: &State) -> Self {
         let is_undone = |planned_move: &Move| {
-            let (topic, partition) = planned_move.find(state).filter(|_| planned_move.added().next().is_none())?;
+            let (topic, partition) =
+                planned_move.find(state).filter(|_| planned_move.added().next().is_none())?;
             links.better_leader(state, topic, partition, *planned_move.to.first()?)
         };
         if self.moves.iter().any(|planned_move| is_undone(planned_move).is_some()) {
@@ -95,8 +98,13 @@ impl Plan {
 
     /// The plan as an operator sees it. Partitions that are moving count where they will be.
     pub(crate) fn preview(&self, state: &State, sizes: &Sizes) -> Preview {
-        let targets: BTreeMap<_, _> =
-            self.moves.iter().map(|planned_move| (PartitionId::new(planned_move.topic, planned_move.partition), &planned_move.to)).collect_tree();
+        let targets: BTreeMap<_, _> = self
+            .moves
+            .iter()
+            .map(|planned_move| {
+                (PartitionId::new(planned_move.topic, planned_move.partition), &planned_move.to)
+            })
+            .collect_tree();
         let mut before = BTreeMap::new();
         let mut after = BTreeMap::new();
         let mut pinned = 0;

@@ -49,13 +49,17 @@ impl<'a> Racks<'a> {
         &self,
         replicas: &[NodeId],
     ) -> impl Iterator<Item = (NodeId, NodeId)> {
-        let count_in_rack = replicas.iter().map(move |id| (*id, self.count_in_rack_of(replicas, *id)));
-        count_in_rack.filter(|(_, count_in_rack)| *count_in_rack > 1).flat_map(move |(from, count_in_rack)| {
-            let emptier =
-                self.members.iter().filter(move |(rack, _)| self.count_in_rack(replicas, rack) + 1 < count_in_rack);
-            let nodes = emptier.flat_map(|(_, nodes)| nodes.iter().copied());
-            nodes.filter(move |to| !replicas.contains(to)).map(move |to| (from, to))
-        })
+        let count_in_rack =
+            replicas.iter().map(move |id| (*id, self.count_in_rack_of(replicas, *id)));
+        count_in_rack.filter(|(_, count_in_rack)| *count_in_rack > 1).flat_map(
+            move |(from, count_in_rack)| {
+                let emptier = self.members.iter().filter(move |(rack, _)| {
+                    self.count_in_rack(replicas, rack) + 1 < count_in_rack
+                });
+                let nodes = emptier.flat_map(|(_, nodes)| nodes.iter().copied());
+                nodes.filter(move |to| !replicas.contains(to)).map(move |to| (from, to))
+            },
+        )
     }
 
     /// How many of the replicas are in the rack of `node`. Zero if it has none.

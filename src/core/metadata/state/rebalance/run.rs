@@ -242,16 +242,24 @@ fn reassign(
 /// runs to its end instead.
 fn revert(state: &mut State, moves: &[Move], delta: &mut Delta) {
     let in_flight = moves.iter().filter(|planned_move| planned_move.is_in_flight(state));
-    let partitions = in_flight.filter_map(|planned_move| planned_move.reassignment(state, None)).collect();
+    let partitions =
+        in_flight.filter_map(|planned_move| planned_move.reassignment(state, None)).collect();
     reassign(state, partitions, delta);
 }
 
 fn start(state: &mut State, run: &mut Run, mut moves: Vec<Move>, delta: &mut Delta) {
     moves.retain(|planned_move| planned_move.can_start(state));
-    let partitions =
-        moves.iter().filter_map(|planned_move| planned_move.reassignment(state, Some(&planned_move.to))).collect();
+    let partitions = moves
+        .iter()
+        .filter_map(|planned_move| planned_move.reassignment(state, Some(&planned_move.to)))
+        .collect();
     let results = reassign(state, partitions, delta);
-    run.moving.extend(moves.into_iter().zip(results).filter_map(|(planned_move, result)| result.ok().map(|()| planned_move)));
+    run.moving.extend(
+        moves
+            .into_iter()
+            .zip(results)
+            .filter_map(|(planned_move, result)| result.ok().map(|()| planned_move)),
+    );
 }
 
 /// Drops the moves that have ended, and elects the preferred leaders of those that arrived. A move
@@ -262,7 +270,8 @@ fn finish_ended_moves(state: &mut State, run: &mut Run, delta: &mut Delta) {
         (partition.replicas == planned_move.to && !partition.is_reassigning())
             .then(|| (topic.name.to_string(), planned_move.partition))
     };
-    let mut arrived: Vec<_> = run.moving.iter().filter_map(|planned_move| arrival(state, planned_move)).collect();
+    let mut arrived: Vec<_> =
+        run.moving.iter().filter_map(|planned_move| arrival(state, planned_move)).collect();
     let elect = ElectLeaders { kind: ElectionKind::Preferred, partitions: Some(arrived.clone()) };
     elections::elect(state, &elect, delta);
     state.retain_electable(&mut arrived);

@@ -362,8 +362,8 @@ fn a_rebalance_does_not_return_leaders_to_broken_links() {
     let moves = links.leader_moves(state);
     links::move_leaders(state, &moves, &mut Delta::default());
     let plan = || Plan::new(state, &Sizes::default());
-    assert_eq!(plan().around(&links::Links::default(), state).moves.len(), 2);
-    assert_eq!(plan().around(&links, state).moves, []);
+    assert_eq!(plan().avoiding_broken_links(&links::Links::default(), state).moves.len(), 2);
+    assert_eq!(plan().avoiding_broken_links(&links, state).moves, []);
     let mut pause = super::LinkPause::default();
     assert!(!pause.holds(0, state, &links::Links::default()));
     assert_eq!(

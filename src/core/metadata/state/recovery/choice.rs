@@ -74,7 +74,9 @@ pub(super) fn choose(
     let inputs = ElectionInputs { partition, commit, committed, policy, statuses, reported };
     let continuous = inputs
         .active()
-        .filter(|candidate| candidate.log.trust == Trust::Continuous && partition.elr.contains(&candidate.node))
+        .filter(|candidate| {
+            candidate.log.trust == Trust::Continuous && partition.elr.contains(&candidate.node)
+        })
         .filter(|candidate| candidate.log.corrupt == 0);
     if let Some(base) = most_complete(continuous) {
         // `base` may have led after losing records, which a replica that has returned still holds.
@@ -112,7 +114,8 @@ impl<'a> ElectionInputs<'a> {
     /// Replicas with working storage that cannot be elected yet.
     fn absent(&self) -> impl Iterator<Item = NodeId> {
         self.partition.replicas.iter().copied().filter(|id| {
-            !self.partition.offline.contains(id) && !self.active().any(|candidate| candidate.node == *id)
+            !self.partition.offline.contains(id)
+                && !self.active().any(|candidate| candidate.node == *id)
         })
     }
 
@@ -133,7 +136,9 @@ impl<'a> ElectionInputs<'a> {
     fn confirming_members(&self) -> Vec<NodeId> {
         let last = self.partition.leader_last_known;
         let ignores_retained = self.policy.insync_min == 1
-            && self.active().any(|candidate| Some(candidate.node) == last && self.is_trusted(&candidate))
+            && self
+                .active()
+                .any(|candidate| Some(candidate.node) == last && self.is_trusted(&candidate))
             && !Mutant::RetainedWitnessAwaited.is_active();
         let is_ignored = |id: &NodeId| ignores_retained && self.statuses.get(*id).stopping;
         self.partition.elr.iter().copied().filter(|id| !is_ignored(id)).collect()
@@ -189,9 +194,9 @@ impl<'a> ElectionInputs<'a> {
         let are_empty = intact.iter().all(|candidate| candidate.log.end == Offset::ZERO);
         let are_copies = self.committed == Offset::ZERO
             && !Mutant::LateCopiesIgnored.is_active()
-            && intact
-                .iter()
-                .all(|candidate| candidate.log.trust == Trust::Incomplete && faulty.log.covers(candidate.log));
+            && intact.iter().all(|candidate| {
+                candidate.log.trust == Trust::Incomplete && faulty.log.covers(candidate.log)
+            });
         let applies = intact.len() >= 2
             && intact.len() + 1 == self.partition.replicas.len()
             && self.commit.is_none()
@@ -207,7 +212,9 @@ impl<'a> ElectionInputs<'a> {
     fn longest_covering(&self, base: Candidate<'a>) -> Candidate<'a> {
         let covering = || {
             self.active()
-                .filter(|candidate| candidate.log.covers(base.log) && candidate.log.corrupt <= base.log.corrupt)
+                .filter(|candidate| {
+                    candidate.log.covers(base.log) && candidate.log.corrupt <= base.log.corrupt
+                })
                 // An emptied log has no epoch to compare, so any longer one seems to cover it.
                 .filter(|candidate| {
                     !base.log.epochs.is_empty()
@@ -215,11 +222,13 @@ impl<'a> ElectionInputs<'a> {
                         || self.is_trusted(candidate)
                 })
         };
-        let has_no_known_loss = |candidate: &Candidate<'_>| candidate.log.trust != Trust::Incomplete;
+        let has_no_known_loss =
+            |candidate: &Candidate<'_>| candidate.log.trust != Trust::Incomplete;
         let is_alone = covering().filter(has_no_known_loss).count() < 2;
         // A leader imposes its log start on the followers.
-        let fits =
-            |candidate: &Candidate<'_>| has_no_known_loss(candidate) || (is_alone && candidate.log.start <= base.log.start);
+        let fits = |candidate: &Candidate<'_>| {
+            has_no_known_loss(candidate) || (is_alone && candidate.log.start <= base.log.start)
+        };
         let longest = most_complete(covering().filter(fits));
         longest.filter(|_| !Mutant::LongerLogIgnored.is_active()).unwrap_or(base)
     }
@@ -229,22 +238,28 @@ impl<'a> ElectionInputs<'a> {
     fn choose_covering(&self, base: Candidate<'a>) -> Choice {
         let leader = self.longest_covering(base);
         let elr = self.confirming_members();
-        let compared =
-            || self.reported.iter().filter(|candidate| candidate.active || leader.log.covers(candidate.log));
+        let compared = || {
+            self.reported
+                .iter()
+                .filter(|candidate| candidate.active || leader.log.covers(candidate.log))
+        };
         let from_elr = compared().filter(|candidate| elr.contains(&candidate.node)).count();
         let needed = if Mutant::OneWitnessConfirms.is_active() { 1 } else { elr.len().clamp(1, 2) };
         let confirmed = from_elr >= needed && compared().count() >= 2;
-        let is_sole_elr_member = self.active().filter(|candidate| elr.contains(&candidate.node)).count() < 2
-            && self.absent().any(|id| elr.contains(&id))
-            && !Mutant::SoleWitnessLeads.is_active();
+        let is_sole_elr_member =
+            self.active().filter(|candidate| elr.contains(&candidate.node)).count() < 2
+                && self.absent().any(|id| elr.contains(&id))
+                && !Mutant::SoleWitnessLeads.is_active();
         // A report can confirm the end of a log, but only its replica can repair a corrupt range.
         let is_corrupt = leader.log.corrupt > 0
             || (!confirmed && (base.log.corrupt > 0 || base.log.trust == Trust::Suspect));
-        let is_proven =
-            self.is_proven_by_clean_stop(leader) && !(is_sole_elr_member && self.policy.insists_on_elr_member);
+        let is_proven = self.is_proven_by_clean_stop(leader)
+            && !(is_sole_elr_member && self.policy.insists_on_elr_member);
         let (wait, risk) = match self.absent().next() {
             None => (Wait::None, None),
-            Some(_) if is_sole_elr_member && is_corrupt => (Wait::ForOperator, Some(Risk::Unconfirmed)),
+            Some(_) if is_sole_elr_member && is_corrupt => {
+                (Wait::ForOperator, Some(Risk::Unconfirmed))
+            }
             Some(_) if confirmed || is_proven => (Wait::ForAll, None),
             Some(_) if is_sole_elr_member => (Wait::ForElrMember, Some(Risk::Unconfirmed)),
             Some(_) => (Wait::ForSecond, Some(Risk::Unconfirmed)),
@@ -283,8 +298,11 @@ impl<'a> ElectionInputs<'a> {
     /// Elects the replica that loses least, when no active one is known to be complete.
     fn choose_least_lossy(&self) -> Option<Choice> {
         let leader = most_complete(self.active())?;
-        let ruled_out =
-            |id: &NodeId| self.reported.iter().any(|candidate| candidate.node == *id && !self.is_trusted(candidate));
+        let ruled_out = |id: &NodeId| {
+            self.reported
+                .iter()
+                .any(|candidate| candidate.node == *id && !self.is_trusted(candidate))
+        };
         let wait = if !self.eligible().iter().all(ruled_out) {
             Wait::ForOperator
         } else if self.absent().next().is_none() {
@@ -315,8 +333,9 @@ impl<'a> ElectionInputs<'a> {
 fn most_complete<'a>(candidates: impl Iterator<Item = Candidate<'a>>) -> Option<Candidate<'a>> {
     let all: Vec<_> = candidates.collect();
     // A log that retention has emptied has no epoch, yet it extends an older copy.
-    let extended =
-        |log: &LogReport| all.iter().any(|candidate| candidate.log.end > log.end && candidate.log.covers(log));
+    let extended = |log: &LogReport| {
+        all.iter().any(|candidate| candidate.log.end > log.end && candidate.log.covers(log))
+    };
     all.iter().copied().filter(|candidate| !extended(candidate.log)).min_by_key(|candidate| {
         let log = candidate.log;
         let incomplete = log.trust == Trust::Incomplete;

@@ -62,7 +62,7 @@ impl Departures {
 
     /// Takes note of a partition's other replicas. Returns whether `local_node`, if it leads, must
     /// restrict its acknowledgements to committed records.
-    pub fn review(
+    pub fn observe_partition(
         &mut self,
         state: &State,
         local_node: NodeId,

@@ -18,7 +18,11 @@ pub struct Provenance {
 impl Provenance {
     /// What the replica's reports claim.
     pub fn trust(self) -> Trust {
-        self.established_trust.unwrap_or(if self.is_suspect { Trust::Suspect } else { Trust::Restarted })
+        self.established_trust.unwrap_or(if self.is_suspect {
+            Trust::Suspect
+        } else {
+            Trust::Restarted
+        })
     }
 
     /// Whether the node has to remember a discarded tail for its next start.
@@ -28,7 +32,7 @@ impl Provenance {
 
     /// Whether a clean stop would prove that the replica is complete. If it did for every replica,
     /// a restart would turn any old copy into a trusted one.
-    pub fn can_vouch(self) -> bool {
+    pub fn is_clean_stop_proof(self) -> bool {
         matches!(self.trust(), Trust::Continuous | Trust::Stopped)
             || Mutant::AnyStopTrusted.is_active()
     }

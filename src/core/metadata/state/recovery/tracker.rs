@@ -15,8 +15,10 @@ use crate::limits::recovery::{
 };
 use crate::state::configs::ConfigResource;
 use purlin_base::types::mutant::Mutant;
-use purlin_base::types::{BrokerEpoch, IncarnationId, LeaderEpoch, NodeId, PartitionId, PartitionIndex, TimestampMs};
-use purlin_settings::Only;
+use purlin_base::types::{
+    BrokerEpoch, IncarnationId, LeaderEpoch, NodeId, PartitionId, PartitionIndex, TimestampMs,
+};
+use purlin_settings::SingleLayer;
 use purlin_settings::broker::ELECTION_WAIT_MS;
 use std::collections::BTreeMap;
 
@@ -51,7 +53,8 @@ impl Recovery {
             });
             let leader_epoch = current.map_or(log.leader_epoch, |partition| partition.leader_epoch);
             let awaiting_leader = leaderless(state, partition_id, leader_epoch);
-            if !awaiting_leader.is_some_and(|(_, partition)| partition.replicas.contains(&node_id)) {
+            if !awaiting_leader.is_some_and(|(_, partition)| partition.replicas.contains(&node_id))
+            {
                 continue;
             }
             let fresh = || Round { leader_epoch, since_ms: now_ms, reports: BTreeMap::new() };
@@ -174,7 +177,7 @@ impl Round {
 }
 
 fn elr_wait_ms(state: &State) -> u64 {
-    let ms = ELECTION_WAIT_MS.get(&Only(state.configs(&ConfigResource::BrokerDefault)));
+    let ms = ELECTION_WAIT_MS.get(&SingleLayer(state.configs(&ConfigResource::BrokerDefault)));
     // -1 waits for ever.
     u64::try_from(ms).unwrap_or(u64::MAX)
 }

@@ -2,7 +2,7 @@
 //!
 //! [`StopCheckRequest`] and [`StopCheckResponse`] travel as JSON between the commands and a node.
 
-use super::{Absence, Cost, Harm, Roster, StopCost};
+use super::{Absence, Cost, NodeAvailability, StopCost, StopImpact};
 use purlin_base::ordered::CollectTree as _;
 use purlin_base::types::NodeId;
 use serde::{Deserialize, Serialize};
@@ -46,9 +46,10 @@ impl StopCheckRequest {
         match &self.target {
             Target::Nodes(ids) if ids.is_empty() => Err("name a node or a rack".to_owned()),
             Target::Nodes(ids) => match ids.iter().find(|id| !racks.contains_key(*id)) {
-                Some(id) => {
-                    Err(format!("the cluster has no node {id}; it has {}", comma_separated(racks.keys())))
-                }
+                Some(id) => Err(format!(
+                    "the cluster has no node {id}; it has {}",
+                    comma_separated(racks.keys())
+                )),
                 None => Ok(racks.keys().copied().filter(|id| ids.contains(id)).collect()),
             },
             Target::Rack(name) => {
@@ -58,9 +59,10 @@ impl StopCheckRequest {
                 match (members.is_empty(), known.is_empty()) {
                     (false, _) => Ok(members),
                     (true, true) => Err(format!("there is no rack '{name}'; no node has a rack")),
-                    (true, false) => {
-                        Err(format!("there is no rack '{name}'; the racks are {}", comma_separated(known)))
-                    }
+                    (true, false) => Err(format!(
+                        "there is no rack '{name}'; the racks are {}",
+                        comma_separated(known)
+                    )),
                 }
             }
         }
@@ -69,8 +71,12 @@ impl StopCheckRequest {
     /// Corrects the availability in the metadata by the nodes that the requester knows to be
     /// leaving, and by those that have just `responded` to the controller.
     #[must_use]
-    pub fn roster(&self, mut roster: Roster, responded: &[NodeId]) -> Roster {
-        for (id, absence) in &mut roster.0 {
+    pub fn availability(
+        &self,
+        mut availability: NodeAvailability,
+        responded: &[NodeId],
+    ) -> NodeAvailability {
+        for (id, absence) in &mut availability.0 {
             *absence = match (*absence, responded.contains(id)) {
                 // A fenced node that responds may be the voter that keeps the quorum.
                 (Some(Absence::Down), true) => Some(Absence::CatchingUp),
@@ -79,7 +85,7 @@ impl StopCheckRequest {
                 (known, _) => known,
             };
         }
-        roster
+        availability
     }
 }
 
@@ -139,7 +145,8 @@ impl StopCheckResponse {
                 reasons: vec![cause.clone()],
             }),
             Self::Known { nodes, cost } => {
-                let is_outage = |cost: &Cost| !cost.waiting_helps && cost.harm != Harm::OneCopy;
+                let is_outage =
+                    |cost: &Cost| !cost.waiting_helps && cost.harm != StopImpact::OneCopy;
                 let is_forbidden = !allows_unavoidable && cost.costs.iter().any(is_outage);
                 Ok(StopDecision {
                     can_stop: !is_forbidden && !cost.waiting_helps(),
@@ -170,10 +177,10 @@ impl StopCost {
     #[must_use]
     pub fn sentences(&self) -> Vec<String> {
         let is_implied = |cost: &Cost| {
-            cost.harm == Harm::Writes
+            cost.harm == StopImpact::Writes
                 && self.costs.iter().any(|other| {
-                    Cost { harm: Harm::Writes, ..other.clone() } == *cost
-                        && other.harm == Harm::Reads
+                    Cost { harm: StopImpact::Writes, ..other.clone() } == *cost
+                        && other.harm == StopImpact::Reads
                 })
         };
         self.costs.iter().filter(|cost| !is_implied(cost)).map(Cost::sentence).collect()
@@ -189,10 +196,10 @@ impl Cost {
         let plural = if self.partitions == 1 { "" } else { "s" };
         let partitions = format!("{} partition{plural} of {topics}", self.partitions);
         let harm = match self.harm {
-            Harm::Quorum => "the metadata quorum would lose its majority".to_owned(),
-            Harm::Reads => format!("{partitions} would have no leader"),
-            Harm::Writes => format!("{partitions} would refuse writes with acks=all"),
-            Harm::OneCopy => format!("{partitions} would have one copy"),
+            StopImpact::Quorum => "the metadata quorum would lose its majority".to_owned(),
+            StopImpact::Reads => format!("{partitions} would have no leader"),
+            StopImpact::Writes => format!("{partitions} would refuse writes with acks=all"),
+            StopImpact::OneCopy => format!("{partitions} would have one copy"),
         };
         if !self.waiting_helps {
             return format!("{harm}; waiting would not help");

@@ -1,6 +1,6 @@
 //! Forced recovery of the state.
 
-use super::super::forced::{Fate, fate, recover, separate};
+use super::super::forced::{SurvivingData, recover, separate, surviving_data};
 use super::super::record::{Loader, visit};
 use super::super::replenish::plan as replenish;
 use super::*;
@@ -27,8 +27,9 @@ fn the_survivor_leads_everything_in_epochs_that_the_majority_never_reached() {
     let mut script = Script::with_brokers(3);
     script.by_hand("t", &[&[1, 3], &[1, 2], &[2, 3]], &[("retention.ms", "5")]);
     script.isr("t", 2, &[2]);
-    let fates = [0, 1, 2].map(|index| fate(&script.partition("t", index), |id| id == NodeId(3)));
-    assert_eq!(fates, [Fate::Kept, Fate::Lost, Fate::Stale]);
+    let fates =
+        [0, 1, 2].map(|index| surviving_data(&script.partition("t", index), |id| id == NodeId(3)));
+    assert_eq!(fates, [SurvivingData::Complete, SurvivingData::Lost, SurvivingData::Stale]);
     let before = script.state.clone();
     force(&mut script, &[3]);
     script.start_broker(3, 2, false);

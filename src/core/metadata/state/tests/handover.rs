@@ -1,9 +1,10 @@
 //! Planned changes of leader: the clearance, the calls that precede it, and the stop.
 
 use super::super::handover::preparation::{
-    APPROACH_MS, DRAIN_MS, RESPONSE_VALID_MS, FORCED_MS, HandoverRequest, Next, Preparation, Readiness,
+    APPROACH_MS, DRAIN_MS, FORCED_MS, HandoverRequest, Next, Preparation, RESPONSE_VALID_MS,
+    Readiness,
 };
-use super::super::handover::stop::{Backlog, TRANSFER_AFTER_MS, StopFacts, StopSequence, StopStep};
+use super::super::handover::stop::{Backlog, StopFacts, StopSequence, StopStep, TRANSFER_AFTER_MS};
 use super::super::proposal::Proposal;
 use super::*;
 use crate::state::handover::{ApprovedTransfers, DueTransfers, PlannedChange, Transfer};
@@ -56,7 +57,7 @@ fn due(script: &Script, change: &PlannedChange) -> DueTransfers {
 
 /// Applies the entry from its stored bytes.
 fn write(script: &mut Script, change: PlannedChange, cleared: &[Transfer]) -> Response {
-    let entry = change.0.cleared(&script.state, cleared.iter().copied().collect());
+    let entry = change.0.with_approved_transfers(&script.state, cleared.iter().copied().collect());
     let entry: Proposal = codec::decode(1, &codec::encode(1, &entry)).unwrap();
     script.index += 1;
     entry.apply(&mut script.state, script.index, &mut Delta::default())
@@ -266,7 +267,7 @@ fn stop_step(
 
 fn pass_on(script: &mut Script, step: StopStep) {
     let StopStep::PassOn(transfers) = step else { panic!("{step:?}") };
-    let (change, _) = PlannedChange::passing_on(&script.state, &transfers);
+    let (change, _) = PlannedChange::for_stopping_leader(&script.state, &transfers);
     write(script, change, &transfers);
 }
 

@@ -1,11 +1,11 @@
 //! ISR changes that leaders ask for, and replicas without storage.
 
 use super::*;
-use purlin_base::types::PartitionId;
 use RefusalKind::{
     FencedLeaderEpoch, IneligibleReplica, InvalidRequest, InvalidUpdateVersion, StaleBrokerEpoch,
     UnknownTopic, UnknownTopicId,
 };
+use purlin_base::types::PartitionId;
 
 fn three() -> Script {
     let mut script = Script::with_brokers(3);
@@ -101,7 +101,10 @@ fn only_who_lives_stays_and_is_the_process_that_is_meant_can_join() {
     let command = ReplicasFailed {
         node_id: NodeId(2),
         broker_epoch: script.epoch(2),
-        partitions: vec![PartitionId::new(script.state.topic_by_name("t").expect("there").id, PartitionIndex(0))],
+        partitions: vec![PartitionId::new(
+            script.state.topic_by_name("t").expect("there").id,
+            PartitionIndex(0),
+        )],
         usable: false,
     };
     script.apply(Command::ReplicasFailed(command));
@@ -153,7 +156,10 @@ fn a_replica_that_says_what_it_lost_is_not_eligible_until_it_is_in_sync() {
     let command = ReplicasFailed {
         node_id: NodeId(2),
         broker_epoch: script.epoch(2),
-        partitions: vec![PartitionId::new(script.state.topic_by_name("t").expect("there").id, PartitionIndex(0))],
+        partitions: vec![PartitionId::new(
+            script.state.topic_by_name("t").expect("there").id,
+            PartitionIndex(0),
+        )],
         usable: true,
     };
     script.apply(Command::ReplicasFailed(command.clone()));
@@ -176,7 +182,10 @@ fn a_replica_that_opens_at_the_second_try_may_be_in_sync_again() {
     let command = ReplicasFailed {
         node_id: NodeId(2),
         broker_epoch: epoch,
-        partitions: vec![PartitionId::new(script.state.topic_by_name("t").expect("there").id, PartitionIndex(0))],
+        partitions: vec![PartitionId::new(
+            script.state.topic_by_name("t").expect("there").id,
+            PartitionIndex(0),
+        )],
         usable: true,
     };
     script.apply(Command::ReplicasFailed(command));

@@ -88,7 +88,10 @@ impl Outage {
     fn report(&mut self, id: i32, log: &LogReport) {
         let topic = self.script.state.topic_by_name("t").expect("there");
         let logs = topic.partitions().map(|(index, partition)| {
-            (PartitionId::new(topic.id, index), LogReport { leader_epoch: partition.leader_epoch, ..log.clone() })
+            (
+                PartitionId::new(topic.id, index),
+                LogReport { leader_epoch: partition.leader_epoch, ..log.clone() },
+            )
         });
         let broker_epoch = self.script.epoch(id);
         let reports = LogReports { node_id: NodeId(id), broker_epoch, logs: logs.collect() };
@@ -526,7 +529,10 @@ fn a_report_counts_only_in_its_leader_epoch() {
     outage.restart(2);
     let topic = outage.script.state.topic_by_name("t").expect("there").id;
     let earlier = LeaderEpoch(outage.script.partition("t", 0).leader_epoch.0 - 1);
-    let logs = vec![(PartitionId::new(topic, PartitionIndex(0)), LogReport { leader_epoch: earlier, ..upto(10) })];
+    let logs = vec![(
+        PartitionId::new(topic, PartitionIndex(0)),
+        LogReport { leader_epoch: earlier, ..upto(10) },
+    )];
     let reports = LogReports { node_id: NodeId(2), broker_epoch: outage.script.epoch(2), logs };
     outage.recovery.report(0, &outage.script.state, reports);
     assert_eq!(outage.after(WAIT_FOR_ABSENT_NODE_MS), None);
@@ -566,7 +572,10 @@ fn an_announced_stop_holds_back_acknowledgements_and_a_crash_does_not() {
             outage.script.fence(id);
             let state = &outage.script.state;
             let topic = state.topic_by_name("t").expect("there");
-            assert_eq!(departures.review(state, NodeId(1), topic, PartitionIndex(0)), is_announced);
+            assert_eq!(
+                departures.observe_partition(state, NodeId(1), topic, PartitionIndex(0)),
+                is_announced
+            );
         }
     }
 }

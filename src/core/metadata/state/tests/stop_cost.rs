@@ -1,7 +1,8 @@
 //! The stop check: its answers, and whether really stopping the nodes bears them out.
 
 use super::super::stop_cost::{
-    self, Absence, Harm, Roster, Stop, StopCheckRequest, StopCheckResponse, StopCost, Target,
+    self, Absence, NodeAvailability, StopCheckRequest, StopCheckResponse, StopCost,
+    StopCostBuilder, StopImpact, Target,
 };
 use super::*;
 use purlin_base::env::rng::Seeded;
@@ -70,14 +71,14 @@ fn an_outage_that_no_waiting_avoids_is_a_no_unless_it_is_allowed() {
     script.by_hand("pair", &[&[1, 2]], &[]);
     script.by_hand("single", &[&[4]], &[]);
     script.by_hand("strict", &[&[3, 5]], &[("min.insync.replicas", "2")]);
-    assert!(cost(&script, &[1]).lasting(Harm::OneCopy).is_some());
+    assert!(cost(&script, &[1]).unavoidable(StopImpact::OneCopy).is_some());
     assert_eq!(decision(&script, &[1], false), (true, false));
     assert_eq!(
         cost(&script, &[4]).sentences(),
         ["1 partition of single would have no leader; waiting would not help"]
     );
-    assert!(cost(&script, &[5]).lasting(Harm::Writes).is_some());
-    assert!(cost(&script, &[1, 3]).lasting(Harm::Quorum).is_some());
+    assert!(cost(&script, &[5]).unavoidable(StopImpact::Writes).is_some());
+    assert!(cost(&script, &[1, 3]).unavoidable(StopImpact::Quorum).is_some());
     for nodes in [&[4][..], &[5], &[1, 3]] {
         assert_eq!(decision(&script, nodes, false), (false, false), "{nodes:?}");
         assert_eq!(decision(&script, nodes, true), (true, false), "{nodes:?}");
@@ -95,8 +96,10 @@ fn the_roll_call_and_the_asker_correct_the_metadata() {
         let nodes = ids(&[2]);
         let request =
             StopCheckRequest { target: Target::Nodes(nodes.clone()), leaving: ids(leaving) };
-        let roster = request.roster(Roster::of(&script.state), &ids(responded));
-        let cost = Stop::new(&nodes, roster).cost_in(&script.state, &ids(&[1, 2, 3]));
+        let availability =
+            request.availability(NodeAvailability::of(&script.state), &ids(responded));
+        let cost =
+            StopCostBuilder::new(&nodes, availability).cost_in(&script.state, &ids(&[1, 2, 3]));
         cost.waits_for().collect::<Vec<_>>()
     };
     assert!(quorum_waits_for(&script, &[], &[1, 2, 3]).is_empty());
@@ -182,14 +185,14 @@ fn stop(script: &mut Script, nodes: &[NodeId], is_planned: bool) {
 }
 
 /// Whether the topic is harmed in this way, or worse.
-fn suffers(script: &Script, topic: &str, harm: Harm) -> bool {
+fn suffers(script: &Script, topic: &str, harm: StopImpact) -> bool {
     let now = script.partition(topic, 0);
     let name = &script.state.topic_by_name(topic).unwrap().name;
     match harm {
-        Harm::Reads => now.leader.is_none(),
-        Harm::Writes => now.isr.len() < script.state.insync_replicas_min(name, &now),
-        Harm::OneCopy => now.isr.len() <= 1,
-        Harm::Quorum => false,
+        StopImpact::Reads => now.leader.is_none(),
+        StopImpact::Writes => now.isr.len() < script.state.insync_replicas_min(name, &now),
+        StopImpact::OneCopy => now.isr.len() <= 1,
+        StopImpact::Quorum => false,
     }
 }
 
@@ -231,11 +234,16 @@ fn the_answer_is_what_really_stopping_the_nodes_costs_now_and_after_waiting() {
         stop(&mut now, &going, rng.below(2) == 0);
         stop(&mut later, &requested, false);
 
-        let mut real: BTreeMap<(Harm, bool), Vec<String>> = BTreeMap::new();
+        let mut real: BTreeMap<(StopImpact, bool), Vec<String>> = BTreeMap::new();
         for (topic, _) in &topics {
             // A partition without a leader has no copy in sync, which is not one copy.
-            let least = if suffers(&now, topic, Harm::Reads) { Harm::Reads } else { Harm::OneCopy };
-            for harm in [least, Harm::Writes].into_iter().filter(|harm| suffers(&now, topic, *harm))
+            let least = if suffers(&now, topic, StopImpact::Reads) {
+                StopImpact::Reads
+            } else {
+                StopImpact::OneCopy
+            };
+            for harm in
+                [least, StopImpact::Writes].into_iter().filter(|harm| suffers(&now, topic, *harm))
             {
                 real.entry((harm, !suffers(&later, topic, harm))).or_default().push(topic.clone());
             }

@@ -44,7 +44,9 @@ impl Backlog {
 
     /// Whether the next fetch is expected to bring no bytes that count.
     pub(super) fn is_unthrottled(&self) -> bool {
-        self.lowest_lag.is_none_or(|lowest_lag| lowest_lag == 0 || self.lag - lowest_lag >= self.last_advance.max(1))
+        self.lowest_lag.is_none_or(|lowest_lag| {
+            lowest_lag == 0 || self.lag - lowest_lag >= self.last_advance.max(1)
+        })
     }
 
     /// Fetching was interrupted. If the follower had caught up, what it missed is a new backlog.

@@ -11,7 +11,9 @@ use crate::partition::position::FollowerStatus;
 use crate::partition::{Applied, FollowError, LeaderResponse, Partition, pipeline};
 use crate::replica::FlushReport;
 use bytes::Bytes;
-use purlin_base::types::{BrokerEpoch, LeaderEpoch, NodeId, Offset, PartitionId, PartitionIndex, TopicId};
+use purlin_base::types::{
+    BrokerEpoch, LeaderEpoch, NodeId, Offset, PartitionId, PartitionIndex, TopicId,
+};
 use purlin_rpc::replica::{
     FetchPartition, FetchRequest, FetchResponse, Fetched, FetchedPartition, ReplicaError, Report,
     ReportPartition, ReportResponse,
@@ -66,7 +68,7 @@ impl Options {
 
 /// A request in flight. Its outcome goes to [`Core::on_response`] or [`Core::on_failure`].
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Sent {
+pub struct InFlightFetch {
     /// Identifies the request among those of the same fetcher.
     pub id: u64,
     /// What to send.
@@ -246,7 +248,7 @@ impl Core {
 
     /// The next request, if one is due: the pipeline has capacity, or there are changes that the
     /// requests in flight do not carry.
-    pub fn next_request(&mut self, now_ms: i64) -> Option<Sent> {
+    pub fn next_request(&mut self, now_ms: i64) -> Option<InFlightFetch> {
         if !self.changed.is_empty() {
             self.fetch_delay.shorten_delay();
         }
@@ -288,7 +290,7 @@ impl Core {
             partitions,
             forgotten,
         };
-        Some(Sent { id, request })
+        Some(InFlightFetch { id, request })
     }
 
     /// When [`Self::next_request`] may return a request without any other event; `None` if only a
@@ -314,7 +316,8 @@ impl Core {
             purlin_base::debug!(leader = %self.options.leader, %error, "a fetch was refused");
             self.restart_session();
             // A lost session is restarted at once, but repeated losses must not cause a busy loop.
-            let is_session_lost = matches!(error, ReplicaError::SessionNotFound | ReplicaError::SessionEpoch);
+            let is_session_lost =
+                matches!(error, ReplicaError::SessionNotFound | ReplicaError::SessionEpoch);
             if !is_session_lost || self.backoff_ms > 0 {
                 self.back_off_from_leader(now_ms);
             } else {
@@ -334,7 +337,8 @@ impl Core {
                 let mut awaited = self.fetch_delay.awaited();
                 let is_small = FetchDelay::delays(bytes);
                 for (partition, records) in partitions {
-                    let target = self.apply_partition_response(now_ms, id, &partition, records, is_small);
+                    let target =
+                        self.apply_partition_response(now_ms, id, &partition, records, is_small);
                     if let Some(end) = target {
                         let key = PartitionId::new(partition.topic_id, partition.partition);
                         awaited.insert(key, end);
@@ -401,11 +405,18 @@ impl Core {
     /// Handles the response to a report, or its absence. The next fetch repeats what the leader did
     /// not accept, or the high watermark would wait for the next record.
     pub fn on_report(&mut self, report: &Report, response: Option<&ReportResponse>) {
-        let all_reported = || report.partitions.iter().map(|entry| PartitionId::new(entry.topic_id, entry.partition)).collect();
+        let all_reported = || {
+            report
+                .partitions
+                .iter()
+                .map(|entry| PartitionId::new(entry.topic_id, entry.partition))
+                .collect()
+        };
         let to_resend: Vec<PartitionId> = match response {
-            Some(ReportResponse { error: None, failed }) => {
-                failed.iter().map(|(topic_id, partition, _)| PartitionId::new(*topic_id, *partition)).collect()
-            }
+            Some(ReportResponse { error: None, failed }) => failed
+                .iter()
+                .map(|(topic_id, partition, _)| PartitionId::new(*topic_id, *partition))
+                .collect(),
             _ => all_reported(),
         };
         let assigned = to_resend.into_iter().filter(|key| self.states.contains_key(key));
@@ -503,7 +514,9 @@ impl Core {
                         self.reports.remove(&key);
                     }
                     let was_requested = state.requested.replace(position.clone()).is_some();
-                    if !(was_requested && is_verified && state.flow == Flow::Streaming(position.end))
+                    if !(was_requested
+                        && is_verified
+                        && state.flow == Flow::Streaming(position.end))
                     {
                         (state.requested_in, state.flow) = (self.next_id, Flow::Requested);
                         // The partition is also listed as forgotten, or the leader would continue
@@ -544,7 +557,8 @@ impl Core {
 
     /// How long the leader may hold the next fetch: at most until the next back-off ends.
     fn wait_ms(&self, now_ms: i64) -> u32 {
-        let next = self.backing_off.first().map_or(i64::MAX, |(at_ms, _)| at_ms.saturating_sub(now_ms));
+        let next =
+            self.backing_off.first().map_or(i64::MAX, |(at_ms, _)| at_ms.saturating_sub(now_ms));
         let next = u32::try_from(next.max(1)).unwrap_or(u32::MAX);
         self.options.wait_ms_max.min(next)
     }
@@ -575,7 +589,8 @@ impl Core {
             return None;
         };
         requested.end = end;
-        let has_producer_snapshot = matches!(partition_response.outcome, Ok(Fetched { diverging: Some(_), .. }));
+        let has_producer_snapshot =
+            matches!(partition_response.outcome, Ok(Fetched { diverging: Some(_), .. }));
         let producer_snapshot = if has_producer_snapshot { records.clone() } else { Bytes::new() };
         let response = match partition_response.outcome {
             Ok(Fetched { diverging: Some((LeaderEpoch::NONE, end)), log_start, .. }) => {
@@ -584,16 +599,19 @@ impl Core {
             Ok(Fetched { diverging: Some((epoch, end)), log_start, .. }) => {
                 LeaderResponse::Diverging { epoch, end, log_start }
             }
-            Ok(Fetched { high_watermark, log_start, spared_above, .. }) => {
-                if let Some(offset) = spared_above {
-                    state.partition.integrity().truncate_if_unneeded(requested.leader_epoch, offset);
+            Ok(Fetched { high_watermark, log_start, unneeded_above, .. }) => {
+                if let Some(offset) = unneeded_above {
+                    state
+                        .partition
+                        .integrity()
+                        .truncate_if_unneeded(requested.leader_epoch, offset);
                 }
                 LeaderResponse::Records { high_watermark, log_start, records }
             }
             Err(ReplicaError::OffsetOutOfRange { start, end }) => {
                 LeaderResponse::OutOfRange { start, end }
             }
-            Err(ReplicaError::NameAgain) => {
+            Err(ReplicaError::ResendPosition) => {
                 self.changed.insert(key);
                 return None;
             }
@@ -618,7 +636,11 @@ impl Core {
                 state.backlog.advance(requested.end, position.end, fetched.high_watermark, *bytes);
             if charged_bytes > 0 {
                 let throttle = &self.options.throttle;
-                throttle.lock().unwrap_or_else(PoisonError::into_inner).charge(key, charged_bytes, now_ms);
+                throttle.lock().unwrap_or_else(PoisonError::into_inner).charge(
+                    key,
+                    charged_bytes,
+                    now_ms,
+                );
             }
         }
         match applied {
@@ -643,7 +665,10 @@ impl Core {
                 let has_new_log_start = follower_status.map(|status| status.position.log_start)
                     != Some(requested.log_start);
                 let is_listed_after_flush = streaming_status.is_some() && target.is_some();
-                if has_new_log_start || state.flow == Flow::Interrupted || !(is_idle || is_listed_after_flush) {
+                if has_new_log_start
+                    || state.flow == Flow::Interrupted
+                    || !(is_idle || is_listed_after_flush)
+                {
                     self.changed.insert(key);
                 }
                 return target;
@@ -678,7 +703,10 @@ impl Core {
 impl PartitionFetchState {
     /// The position to fetch from, and whether the log is confirmed and intact. `None` unless the
     /// replica follows in this slot's leader epoch.
-    fn position(&self, PartitionId { topic_id, partition }: PartitionId) -> Option<(FetchPartition, bool)> {
+    fn position(
+        &self,
+        PartitionId { topic_id, partition }: PartitionId,
+    ) -> Option<(FetchPartition, bool)> {
         let FollowerStatus { position, is_verified, .. } = self.partition.following().status()?;
         let listed = FetchPartition {
             topic_id,

@@ -43,5 +43,5 @@ impl Flow {
 
 /// Whether the logs agree, and the leader counts on this replica.
 pub(super) fn is_regular_response(partition_response: &FetchedPartition) -> bool {
-    matches!(partition_response.outcome, Ok(Fetched { diverging: None, spared_above: None, .. }))
+    matches!(partition_response.outcome, Ok(Fetched { diverging: None, unneeded_above: None, .. }))
 }

@@ -1,6 +1,6 @@
 //! The tasks that make the fetchers' calls, one per leader node.
 
-use super::{Core, ListedReplicas, Options, Sent, Throttle};
+use super::{Core, InFlightFetch, ListedReplicas, Options, Throttle};
 use crate::limits::REPLICA_CALL_MS_MAX;
 use crate::partition::Partition;
 use crate::partition::contact::LastResponse;
@@ -197,7 +197,8 @@ impl Manager {
     pub fn throttled(&self) -> Vec<PartitionId> {
         let workers: Vec<_> = lock(&self.inner).workers.values().cloned().collect();
         let now_ms = self.clock.monotonic_ms();
-        let throttled_by = |worker: &Arc<Worker>| Vec::from_iter(lock(&worker.state).core.throttled(now_ms));
+        let throttled_by =
+            |worker: &Arc<Worker>| Vec::from_iter(lock(&worker.state).core.throttled(now_ms));
         workers.iter().flat_map(throttled_by).collect()
     }
 
@@ -367,7 +368,7 @@ impl Worker {
         }
     }
 
-    fn fetch(&self, address: &str, sent: Sent) -> BoxFuture<'static, FinishedCall> {
+    fn fetch(&self, address: &str, sent: InFlightFetch) -> BoxFuture<'static, FinishedCall> {
         let peer = self.pool.bulk(self.leader, address);
         let wait_ms = u64::from(sent.request.wait_ms_max) + REPLICA_CALL_MS_MAX;
         Box::pin(async move {

@@ -19,7 +19,7 @@ mod manager;
 mod pairing;
 mod throttle;
 
-pub use self::core::{Core, Options, Sent};
+pub use self::core::{Core, InFlightFetch, Options};
 pub use manager::{Manager, ManagerOptions};
 pub use throttle::ListedReplicas;
 pub use throttle::Throttle;

@@ -56,7 +56,11 @@ impl FetchDelay {
         if !Self::delays(bytes) {
             self.groups.clear();
         } else if !awaited.is_empty() {
-            self.groups.push(CommitGroup { awaited, since_ms: now_ms, wait_ms: REPLICA_GROUP_MS_MAX });
+            self.groups.push(CommitGroup {
+                awaited,
+                since_ms: now_ms,
+                wait_ms: REPLICA_GROUP_MS_MAX,
+            });
         } else {
             self.spare_map = awaited;
         }

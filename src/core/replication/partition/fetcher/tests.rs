@@ -8,7 +8,10 @@ use crate::replica::{FlushReport, IsrProposal, Settings};
 use purlin_base::env::clock::ManualClock;
 use purlin_base::env::disk::Disk;
 use purlin_base::env::disk_memory::MemoryDisk;
-use purlin_base::types::{BrokerEpoch, LeaderEpoch, NodeId, Offset, PartitionEpoch, PartitionId, PartitionIndex, TimestampMs, TopicId, TopicName, TopicPartition};
+use purlin_base::types::{
+    BrokerEpoch, LeaderEpoch, NodeId, Offset, PartitionEpoch, PartitionId, PartitionIndex,
+    TimestampMs, TopicId, TopicName, TopicPartition,
+};
 use purlin_rpc::replica::{FetchResponse, Fetched, FetchedPartition, ReplicaError};
 use purlin_storage::flush::Flusher;
 use purlin_storage::{LogConfig, OpenHints};
@@ -67,7 +70,10 @@ fn core(partitions: i32) -> Core {
     core
 }
 
-fn response_to(sent: &Sent, outcomes: Vec<(i32, Result<Fetched, ReplicaError>)>) -> FetchResponse {
+fn response_to(
+    sent: &InFlightFetch,
+    outcomes: Vec<(i32, Result<Fetched, ReplicaError>)>,
+) -> FetchResponse {
     let partitions = outcomes.into_iter().map(|(index, outcome)| FetchedPartition {
         topic_id: TOPIC,
         partition: PartitionIndex(index),
@@ -85,10 +91,16 @@ fn response_to(sent: &Sent, outcomes: Vec<(i32, Result<Fetched, ReplicaError>)>)
 fn nothing(high_watermark: i64) -> Result<Fetched, ReplicaError> {
     let high_watermark = Offset(high_watermark);
     let log_start = Offset(0);
-    Ok(Fetched { high_watermark, log_start, record_bytes: 0, diverging: None, spared_above: None })
+    Ok(Fetched {
+        high_watermark,
+        log_start,
+        record_bytes: 0,
+        diverging: None,
+        unneeded_above: None,
+    })
 }
 
-fn named(sent: &Sent) -> Vec<i32> {
+fn named(sent: &InFlightFetch) -> Vec<i32> {
     sent.request.partitions.iter().map(|partition| partition.partition.0).collect()
 }
 
@@ -112,7 +124,10 @@ fn a_session_names_everything_once_and_then_only_what_changed() {
     core.add(follower(10), EPOCH);
     let fourth = core.next_request(3).expect("a third request");
     assert_eq!(named(&fourth), [10]);
-    assert_eq!(fourth.request.forgotten, [0, 10].map(|index| PartitionId::new(TOPIC, PartitionIndex(index))));
+    assert_eq!(
+        fourth.request.forgotten,
+        [0, 10].map(|index| PartitionId::new(TOPIC, PartitionIndex(index)))
+    );
     core.add(follower(11), EPOCH);
     assert_eq!(named(&core.next_request(3).expect("it ends the wait of the oldest")), [11]);
     core.add(follower(12), EPOCH);
@@ -211,7 +226,11 @@ fn what_is_refused_rests_and_leaves_the_session_meanwhile() {
     let third = core.next_request(REPLICA_BACKOFF_MS_MIN).expect("its rest is over");
     assert_eq!(named(&third), [0]);
     // Told to say it again, it does so at once.
-    core.on_response(11, third.id, response_to(&third, vec![(0, Err(ReplicaError::NameAgain))]));
+    core.on_response(
+        11,
+        third.id,
+        response_to(&third, vec![(0, Err(ReplicaError::ResendPosition))]),
+    );
     assert_eq!(named(&core.next_request(11).expect("at once")), [0]);
 }
 
@@ -333,7 +352,7 @@ fn the_fetch_after_a_small_response_carries_the_flush_report() {
             FlushReport { leader: LEADER, leader_epoch: EPOCH, end, flushed, agreed: true };
         core.flushed(TOPIC, PartitionIndex(0), report);
     };
-    let flushed = |sent: Option<Sent>| sent.map(|sent| sent.request.partitions[0].flushed);
+    let flushed = |sent: Option<InFlightFetch>| sent.map(|sent| sent.request.partitions[0].flushed);
 
     let (mut core, partition) = appended(100);
     assert_eq!(named(&core.next_request(10).expect("waits for more records")), [] as [i32; 0]);

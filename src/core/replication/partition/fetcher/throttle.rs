@@ -15,7 +15,9 @@ pub struct ListedReplicas {
 
 impl ListedReplicas {
     pub fn contains(&self, id: PartitionId) -> bool {
-        [None, Some(id.partition)].into_iter().any(|index| self.partitions.contains(&(id.topic_id, index)))
+        [None, Some(id.partition)]
+            .into_iter()
+            .any(|index| self.partitions.contains(&(id.topic_id, index)))
     }
 }
 

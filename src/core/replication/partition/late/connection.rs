@@ -1,7 +1,7 @@
 //! Orders the events that decide whether a request is late: accepted connections, new leaderships
 //! and aborts.
 
-use super::{Late, Sender};
+use super::{LateRequest, Sender};
 use std::fmt;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
 
@@ -44,8 +44,8 @@ impl Connection {
     }
 
     /// Notes why one of the connection's requests was rejected.
-    pub fn reject(&self, reason: Late) {
-        self.is_superseded.fetch_or(reason == Late::Superseded, SeqCst);
+    pub fn reject(&self, reason: LateRequest) {
+        self.is_superseded.fetch_or(reason == LateRequest::Superseded, SeqCst);
     }
 
     /// Whether the connection must be closed instead of getting a response.

@@ -4,11 +4,11 @@
 //! tells a late request from a new one. A client that gives up on a request leaves its connection
 //! for good, and never reads the response. Three rules follow:
 //!
-//! - Once the producer has used a newer connection, an older one is [`Late::Superseded`].
+//! - Once the producer has used a newer connection, an older one is [`LateRequest::Superseded`].
 //! - Where this node may have missed the newer connection, a request must be repeated. Until then
-//!   it is [`Late::Unproven`]. So is the first offset commit after an abort.
+//!   it is [`LateRequest::Unproven`]. So is the first offset commit after an abort.
 //! - If the first write after an abort was late all the same, the producer's own write contradicts
-//!   it. That one is [`Late::Contradicted`], so the transaction cannot commit.
+//!   it. That one is [`LateRequest::Contradicted`], so the transaction cannot commit.
 //!
 //! In version 2, the epoch fences earlier transactions, and sequences order the batches of one.
 //! Offset commits have no sequence, so the first two rules keep a late copy from undoing a later
@@ -27,13 +27,13 @@ mod writers;
 pub use connection::{Connection, Moment};
 pub(super) use contents::COMPARED_BYTES_MAX;
 pub use contents::have_same_records;
-pub(super) use writers::{LastTransaction, Write, TxnWriters};
+pub(super) use writers::{LastTransaction, TxnWriters, Write};
 
 use purlin_base::types::mutant::Mutant;
 
 /// Why a request must have no effect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Late {
+pub enum LateRequest {
     /// Close its connection. A live client reconnects, and is then the newest.
     Superseded,
     /// Respond with an error that clients retry.
@@ -66,26 +66,33 @@ impl RetryChallenge {
 
     /// Passes the request if its client is known to be alive: `alive` is recent enough, or the
     /// client has repeated an earlier request. Pipelined requests must have rising `position`s.
-    pub fn check(&mut self, opened: Moment, alive: Moment, position: i32) -> Result<(), Late> {
-        let is_repeat = self.requested.is_some_and(|(challenged, upto)| challenged == opened && position <= upto);
+    pub fn check(
+        &mut self,
+        opened: Moment,
+        alive: Moment,
+        position: i32,
+    ) -> Result<(), LateRequest> {
+        let is_repeat = self
+            .requested
+            .is_some_and(|(challenged, upto)| challenged == opened && position <= upto);
         if alive >= self.before || is_repeat || Mutant::LateRequestsTrusted.is_active() {
             *self = Self::default();
             return Ok(());
         }
         self.requested = Some((opened, position));
-        Err(Late::Unproven)
+        Err(LateRequest::Unproven)
     }
 }
 
 /// The newest connection that one producer has used at one partition or coordinator shard.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct Newest(Moment);
+pub struct NewestConnection(Moment);
 
-impl Newest {
+impl NewestConnection {
     /// Notes a request on the connection `opened`, and fails if a newer one has been used.
-    pub fn check(&mut self, opened: Moment) -> Result<(), Late> {
+    pub fn check(&mut self, opened: Moment) -> Result<(), LateRequest> {
         self.0 = self.0.max(opened);
-        if self.supersedes(opened) { Err(Late::Superseded) } else { Ok(()) }
+        if self.supersedes(opened) { Err(LateRequest::Superseded) } else { Ok(()) }
     }
 
     fn supersedes(self, opened: Moment) -> bool {

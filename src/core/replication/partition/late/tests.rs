@@ -1,6 +1,6 @@
 //! The rules for writes, with connections that are numbers.
 
-use super::Late::*;
+use super::LateRequest::*;
 use super::*;
 use crate::partition::late::writers::{TXN_WRITER_IDLE_MS, TXN_WRITERS_MAX};
 use purlin_base::types::{ProducerEpoch, ProducerId, Sequence};
@@ -19,11 +19,28 @@ fn write(opened: u64, sequence: Option<i32>) -> Write {
 }
 
 impl TxnWriters {
-    fn batch(&mut self, opened: u64, sequence: i32, contents: u64, last_transaction: LastTransaction) -> Result<(), Late> {
-        self.check(PRODUCER, write(opened, Some(sequence)), last_transaction, || contents != STORED, 0)
+    fn batch(
+        &mut self,
+        opened: u64,
+        sequence: i32,
+        contents: u64,
+        last_transaction: LastTransaction,
+    ) -> Result<(), LateRequest> {
+        self.check(
+            PRODUCER,
+            write(opened, Some(sequence)),
+            last_transaction,
+            || contents != STORED,
+            0,
+        )
     }
 
-    fn offsets(&mut self, opened: u64, contents: u64, last_transaction: LastTransaction) -> Result<(), Late> {
+    fn offsets(
+        &mut self,
+        opened: u64,
+        contents: u64,
+        last_transaction: LastTransaction,
+    ) -> Result<(), LateRequest> {
         self.check(PRODUCER, write(opened, None), last_transaction, || contents != STORED, 0)
     }
 }
@@ -36,7 +53,10 @@ fn a_newer_connection_supersedes_an_older_one_within_an_epoch() {
     assert!(writers.is_superseded(PRODUCER, write(1, None).sender));
     assert_eq!(writers.batch(2, 1, 0, OPEN), Ok(()));
     for other in [(ProducerId(8), PRODUCER.1), (PRODUCER.0, ProducerEpoch(2))] {
-        assert_eq!(writers.check(other, write(1, Some(0)), LastTransaction::Nothing, || true, 0), Ok(()));
+        assert_eq!(
+            writers.check(other, write(1, Some(0)), LastTransaction::Nothing, || true, 0),
+            Ok(())
+        );
     }
 }
 
@@ -113,7 +133,8 @@ fn producers_are_bounded_and_idle_ones_dropped() {
     let mut writers = TxnWriters::default();
     let mut add = |id: usize, now_ms| {
         let producer = (ProducerId(id as i64), PRODUCER.1);
-        let result = writers.check(producer, write(1, Some(0)), LastTransaction::Nothing, || true, now_ms);
+        let result =
+            writers.check(producer, write(1, Some(0)), LastTransaction::Nothing, || true, now_ms);
         assert_eq!(result, Ok(()));
         writers.count()
     };

@@ -1,6 +1,6 @@
 //! The rules for the writes to one partition, during one leadership.
 
-use super::{Late, Moment, Newest, RetryChallenge, Sender};
+use super::{LateRequest, Moment, NewestConnection, RetryChallenge, Sender};
 use purlin_base::types::mutant::Mutant;
 use purlin_base::types::{ProducerEpoch, ProducerId, Sequence};
 use std::collections::BTreeMap;
@@ -48,7 +48,7 @@ pub(in crate::partition) struct TxnWriters {
 #[derive(Debug)]
 struct Writer {
     epoch: ProducerEpoch,
-    newest: Newest,
+    newest: NewestConnection,
     challenge: RetryChallenge,
     /// The connection that opened the transaction, until the producer continues it on a newer one.
     /// A connection to an earlier leader counts as older than all.
@@ -72,12 +72,13 @@ impl TxnWriters {
         last_transaction: LastTransaction,
         differs: impl FnOnce() -> bool,
         now_ms: i64,
-    ) -> Result<(), Late> {
+    ) -> Result<(), LateRequest> {
         let Write { sender: Sender { opened, confirmed }, sequence } = write;
         let follows_abort = matches!(last_transaction, LastTransaction::Aborted { .. });
         // Sequences only reject a duplicate of a batch that another leader appended. They protect
         // neither a write after an abort nor an offset commit.
-        let may_have_missed = follows_abort || (sequence.is_none() && last_transaction != LastTransaction::Nothing);
+        let may_have_missed =
+            follows_abort || (sequence.is_none() && last_transaction != LastTransaction::Nothing);
         let before = if may_have_missed { self.since } else { Moment::default() };
         let writer = self.writer(producer, RetryChallenge::before(before), now_ms);
         writer.newest.check(opened)?;
@@ -94,11 +95,13 @@ impl TxnWriters {
             && !Mutant::LateRequestsTrusted.is_active()
             && differs()
         {
-            return Err(Late::Contradicted);
+            return Err(LateRequest::Contradicted);
         }
         // The log lets sequences restart after an abort, so it would take a copy of the first
         // batch.
-        if last_transaction == (LastTransaction::Aborted { has_batches: true }) && sequence == Some(Sequence(0)) {
+        if last_transaction == (LastTransaction::Aborted { has_batches: true })
+            && sequence == Some(Sequence(0))
+        {
             writer.challenge.before = Moment::NEVER;
         }
         writer.challenge.check(opened, confirmed, sequence.map_or(0, |sequence| sequence.0))?;
@@ -156,7 +159,7 @@ impl TxnWriters {
         let opener = Some(Moment::default());
         let new_writer = || Writer {
             epoch,
-            newest: Newest::default(),
+            newest: NewestConnection::default(),
             challenge,
             opener,
             aborted: None,

@@ -5,7 +5,7 @@
 
 use super::session::Part;
 use crate::limits::{REPLICA_FETCH_WAIT_MS, REPLICA_PARTITION_BYTES_MAX};
-use crate::partition::supply::{ResponseRecords, PartitionResponse};
+use crate::partition::supply::{PartitionResponse, ResponseRecords};
 use bytes::Bytes;
 use purlin_base::env::budget::Budget;
 use purlin_base::env::spawn;
@@ -32,7 +32,7 @@ impl ColdReads {
     }
 
     /// Reads the cold parts. Of those with a large batch, `next_turn` chooses one, and the others
-    /// get `NameAgain`. Returns `None` if the read was abandoned.
+    /// get `ResendPosition`. Returns `None` if the read was abandoned.
     pub(super) async fn load(
         &self,
         mut parts: Vec<Part>,
@@ -58,7 +58,7 @@ impl ColdReads {
             parts = read.await?;
         }
         for part in parts.iter_mut().filter(|part| part.is_cold()) {
-            part.outcome = Err(ReplicaError::NameAgain);
+            part.outcome = Err(ReplicaError::ResendPosition);
         }
         Some(parts)
     }
@@ -72,8 +72,11 @@ impl Part {
         allowed: usize,
         wrap: impl FnOnce(Bytes) -> Bytes,
     ) -> Result<(), usize> {
-        let Ok(PartitionResponse::Records { records, .. }) = &mut self.outcome else { return Ok(()) };
-        let (ResponseRecords::Cold(plan), Some(partition)) = (&mut *records, &self.partition) else {
+        let Ok(PartitionResponse::Records { records, .. }) = &mut self.outcome else {
+            return Ok(());
+        };
+        let (ResponseRecords::Cold(plan), Some(partition)) = (&mut *records, &self.partition)
+        else {
             return Ok(());
         };
         match plan.execute_within(allowed, |plan| partition.integrity().read_for_replica(plan))? {

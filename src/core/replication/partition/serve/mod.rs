@@ -25,7 +25,7 @@ use crate::limits::{
     REPLICA_SESSION_PARTITIONS_MAX,
 };
 use crate::partition::Table;
-use crate::partition::supply::{ResponseRecords, PartitionResponse};
+use crate::partition::supply::{PartitionResponse, ResponseRecords};
 use bytes::Bytes;
 use cold::ColdReads;
 use futures::future::{BoxFuture, OptionFuture};
@@ -66,7 +66,7 @@ struct Sessions {
 
 /// A fetch that has begun and awaits its response.
 #[derive(Debug)]
-pub struct Fetching {
+pub struct PendingFetch {
     session: Arc<Mutex<Session>>,
     ready: Arc<ReadyQueue>,
     session_epoch: i32,
@@ -82,7 +82,7 @@ struct UnsentResponse {
     parts: Vec<Part>,
 }
 
-impl Fetching {
+impl PendingFetch {
     /// The latest time for the response, on the server's monotonic clock.
     #[must_use]
     pub fn deadline_ms(&self) -> i64 {
@@ -120,7 +120,11 @@ impl ReplicaServer {
     ///
     /// # Errors
     /// Why the whole request is refused.
-    pub fn begin(&self, caller: NodeId, request: FetchRequest) -> Result<Fetching, ReplicaError> {
+    pub fn begin(
+        &self,
+        caller: NodeId,
+        request: FetchRequest,
+    ) -> Result<PendingFetch, ReplicaError> {
         if request.replica != caller {
             return Err(ReplicaError::NotReplica);
         }
@@ -141,7 +145,7 @@ impl ReplicaServer {
                 locked.len() <= REPLICA_SESSION_PARTITIONS_MAX
             })
         };
-        if !repoll::in_line(was_response_small, || wakeups::together(list_all)) {
+        if !repoll::wake_in_sequence(was_response_small, || wakeups::batched(list_all)) {
             locked.closed = true;
             return Err(ReplicaError::Busy);
         }
@@ -152,7 +156,7 @@ impl ReplicaServer {
         ready.notify.notify_waiters();
         self.request_accepted.notify_waiters();
         let wait_ms = request.wait_ms_max.min(REPLICA_FETCH_WAIT_MS_MAX);
-        Ok(Fetching {
+        Ok(PendingFetch {
             session,
             ready,
             session_epoch: request.session_epoch,
@@ -185,7 +189,9 @@ impl ReplicaServer {
             return Err(ReplicaError::SessionNotFound);
         };
         let locked = lock(&session);
-        if locked.id != request.session_id || locked.broker_epoch != request.broker_epoch || locked.closed
+        if locked.id != request.session_id
+            || locked.broker_epoch != request.broker_epoch
+            || locked.closed
         {
             return Err(ReplicaError::SessionNotFound);
         }
@@ -201,7 +207,7 @@ impl ReplicaServer {
 
     /// The response, if a partition has changed, the wait is over, or a later request has displaced
     /// this one. May wait for the disk.
-    pub fn poll(&self, fetching: &Fetching) -> Option<FetchResponse> {
+    pub fn poll(&self, fetching: &PendingFetch) -> Option<FetchResponse> {
         match self.gather(fetching)? {
             Ok(mut unsent) => {
                 for part in &mut unsent.parts {
@@ -213,7 +219,7 @@ impl ReplicaServer {
         }
     }
 
-    fn gather(&self, fetching: &Fetching) -> Option<Result<UnsentResponse, ReplicaError>> {
+    fn gather(&self, fetching: &PendingFetch) -> Option<Result<UnsentResponse, ReplicaError>> {
         let now_ms = self.clock.monotonic_ms();
         let mut session = lock(&fetching.session);
         if session.closed {
@@ -332,7 +338,8 @@ impl ReplicaServer {
             };
             Some((entry.topic_id, entry.partition, result.err()?))
         };
-        let failed = wakeups::together(|| report.partitions.iter().filter_map(apply_entry).collect());
+        let failed =
+            wakeups::batched(|| report.partitions.iter().filter_map(apply_entry).collect());
         ReportResponse { error: None, failed }
     }
 
@@ -403,16 +410,18 @@ impl Part {
     /// Builds the part's row of the response, and moves its bytes to the end of `raw`.
     fn finish(&mut self, raw: &mut Vec<Bytes>) -> Result<Fetched, ReplicaError> {
         let producer_snapshot = self.producer_snapshot.as_mut_slice();
-        let (high_watermark, log_start, diverging, spared_above, chunks) = match self.outcome {
+        let (high_watermark, log_start, diverging, unneeded_above, chunks) = match self.outcome {
             Ok(PartitionResponse::Records {
                 high_watermark,
                 log_start,
-                spared_above,
+                unneeded_above,
                 ref mut records,
                 ..
             }) => {
-                let ResponseRecords::Ready(chunks) = records else { return Err(ReplicaError::Busy) };
-                (high_watermark, log_start, None, spared_above, chunks.as_mut_slice())
+                let ResponseRecords::Ready(chunks) = records else {
+                    return Err(ReplicaError::Busy);
+                };
+                (high_watermark, log_start, None, unneeded_above, chunks.as_mut_slice())
             }
             Ok(PartitionResponse::Diverging { high_watermark, log_start, epoch, end }) => {
                 (high_watermark, log_start, Some((epoch, end)), None, producer_snapshot)
@@ -427,6 +436,6 @@ impl Part {
         let bytes: usize = chunks.iter().map(Bytes::len).sum();
         let record_bytes = u32::try_from(bytes).map_err(|_| ReplicaError::Busy)?;
         raw.extend(chunks.iter_mut().map(std::mem::take));
-        Ok(Fetched { high_watermark, log_start, record_bytes, diverging, spared_above })
+        Ok(Fetched { high_watermark, log_start, record_bytes, diverging, unneeded_above })
     }
 }

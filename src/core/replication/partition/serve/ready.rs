@@ -100,7 +100,11 @@ impl ReadyQueue {
         let first = {
             let mut queue = self.queue.lock();
             queue.has_response |= at_once;
-            if !queue.raise(index, if at_once { Urgency::Urgent } else { Urgency::Deferred }, update) {
+            if !queue.raise(
+                index,
+                if at_once { Urgency::Urgent } else { Urgency::Deferred },
+                update,
+            ) {
                 false
             } else if at_once {
                 queue.urgent.push_back(index);

@@ -6,7 +6,7 @@ use super::{Index, ReadyQueue, Update};
 use crate::limits::{
     REPLICA_CATCH_UP_BYTES_MAX, REPLICA_PARTITION_BYTES_MAX, REPLICA_PIPELINE_DEPTH,
 };
-use crate::partition::supply::{ResponseRecords, PartitionResponse};
+use crate::partition::supply::{PartitionResponse, ResponseRecords};
 use crate::partition::watch::WatchGuard;
 use crate::partition::{Partition, ReplicaFetch, Table, next_offset};
 use crate::replica::FetchClaim;
@@ -89,7 +89,7 @@ impl SessionPartition {
             high_watermark: update.high_watermark.max(self.reported.0),
             log_start: update.log_start,
             log_end,
-            spared_above: None,
+            unneeded_above: None,
             records: ResponseRecords::Ready(chunks),
         })
     }
@@ -242,7 +242,7 @@ impl Session {
                 if is_first
                     && partition.followers().has_seen_beyond(self.replica, requested.end) =>
             {
-                Err(ReplicaError::NameAgain)
+                Err(ReplicaError::ResendPosition)
             }
             Some(partition) => Ok(partition),
         };
@@ -250,7 +250,13 @@ impl Session {
             Ok(partition) => partition,
             Err(error) => {
                 let outcome = Err(error);
-                self.refused_parts.push(Part { key, index: None, partition: None, outcome, producer_snapshot: None });
+                self.refused_parts.push(Part {
+                    key,
+                    index: None,
+                    partition: None,
+                    outcome,
+                    producer_snapshot: None,
+                });
                 return;
             }
         };
@@ -272,12 +278,17 @@ impl Session {
 
     /// Collects the parts of a response of about `bytes_max`. Partitions whose producers may be
     /// waiting for this follower come first, and then those in which it lags.
-    pub(super) fn gather(&mut self, now_ms: i64, bytes_max: usize, include_deferred: bool) -> Vec<Part> {
+    pub(super) fn gather(
+        &mut self,
+        now_ms: i64,
+        bytes_max: usize,
+        include_deferred: bool,
+    ) -> Vec<Part> {
         let mut parts = std::mem::take(&mut self.refused_parts);
         self.ready.take(now_ms, include_deferred || !parts.is_empty(), &mut self.due);
         if !self.due.is_empty() {
             // The follower's flushed offsets may commit many partitions.
-            wakeups::together(|| self.plan_due_parts(now_ms, bytes_max, &mut parts));
+            wakeups::batched(|| self.plan_due_parts(now_ms, bytes_max, &mut parts));
         }
         parts
     }
@@ -321,7 +332,9 @@ impl Session {
 
     /// Lets a partition continue after `part`. Returns its index if it has more records already.
     fn move_cursor(&mut self, part: &Part) -> Option<Index> {
-        let Ok(PartitionResponse::Records { records: ResponseRecords::Ready(chunks), log_end, .. }) = &part.outcome
+        let Ok(PartitionResponse::Records {
+            records: ResponseRecords::Ready(chunks), log_end, ..
+        }) = &part.outcome
         else {
             return None;
         };
@@ -358,16 +371,20 @@ impl Session {
             fresh: !entry.counted,
         };
         let from = (!entry.responded).then(|| entry.cursor.unwrap_or(requested.end));
-        let outcome = match update.and_then(|update| entry.partition_response(update, partition_bytes_max)) {
-            Some(partition_response) => Ok(partition_response),
-            None => entry.partition.followers().fetch_from(&fetch, from, now_ms),
-        };
-        entry.is_needed = matches!(outcome, Ok(PartitionResponse::Records { spared_above: None, .. }));
+        let outcome =
+            match update.and_then(|update| entry.partition_response(update, partition_bytes_max)) {
+                Some(partition_response) => Ok(partition_response),
+                None => entry.partition.followers().fetch_from(&fetch, from, now_ms),
+            };
+        entry.is_needed =
+            matches!(outcome, Ok(PartitionResponse::Records { unneeded_above: None, .. }));
         if outcome.is_ok() {
             entry.counted = true;
         }
         let producer_snapshot = match outcome {
-            Ok(PartitionResponse::Diverging { log_start, .. }) => entry.partition.followers().producer_snapshot(log_start),
+            Ok(PartitionResponse::Diverging { log_start, .. }) => {
+                entry.partition.followers().producer_snapshot(log_start)
+            }
             Err(ReplicaError::OffsetOutOfRange { start, .. }) if fetch.claim.end < start => {
                 entry.partition.followers().producer_snapshot(start)
             }
@@ -379,7 +396,10 @@ impl Session {
             }
             budget.take(producer_snapshot.len(), is_behind);
         }
-        if let Ok(PartitionResponse::Records { high_watermark, log_start, log_end, records, .. }) = &outcome {
+        if let Ok(PartitionResponse::Records {
+            high_watermark, log_start, log_end, records, ..
+        }) = &outcome
+        {
             let Some(from) = from else { return PartPlan::Nothing };
             let bytes = records.bytes_max(partition_bytes_max);
             let reported = (*high_watermark, *log_start);

@@ -2,7 +2,7 @@
 
 use super::*;
 use purlin_base::protocol::records::{BatchHeader, pack_records};
-use purlin_storage::compact::{Compacted, Expiry};
+use purlin_storage::compact::{CompactionStats, Expiry};
 
 pub(super) fn compacted() -> LogConfig {
     LogConfig {
@@ -29,7 +29,7 @@ impl Fixture {
         self.flusher.flush_waiting();
     }
 
-    fn compact(&self, pace: &mut dyn FnMut(u64) -> bool) -> Result<Option<Compacted>, Error> {
+    fn compact(&self, pace: &mut dyn FnMut(u64) -> bool) -> Result<Option<CompactionStats>, Error> {
         self.partition.compaction().compact_below(None, 1 << 16, Expiry::Deferred, pace)
     }
 

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::partition::fetcher::{Core, Options, Throttle};
-use crate::partition::serve::{Fetching, ReplicaServer};
+use crate::partition::serve::{PendingFetch, ReplicaServer};
 use purlin_rpc::replica::{FetchPartition, FetchRequest, FetchResponse, ReplicaError};
 
 const FOLLOWER: NodeId = NodeId(2);
@@ -13,7 +13,7 @@ struct Pair {
     follower: Fixture,
     server: Arc<ReplicaServer>,
     core: Core,
-    waiting: Vec<(u64, Fetching)>,
+    waiting: Vec<(u64, PendingFetch)>,
     calls: usize,
 }
 
@@ -169,7 +169,7 @@ fn a_late_first_fetch_is_no_loss_but_a_repeated_step_back_is() {
     let is_counted = || pair.leader.partition.followers().has_seen_beyond(FOLLOWER, Offset::ZERO);
     let first = fetch(0, 1);
     assert!(first.session_id < 0, "or a follower of the previous release would not pipeline");
-    assert!(matches!(first.partitions[0].outcome, Err(ReplicaError::NameAgain)));
+    assert!(matches!(first.partitions[0].outcome, Err(ReplicaError::ResendPosition)));
     assert!(is_counted());
     assert!(fetch(first.session_id, 2).partitions[0].outcome.is_ok());
     assert!(!is_counted());

@@ -1,6 +1,6 @@
 //! Pipelined batches of an idempotent producer around a retriable error.
 
-use super::super::rejected::{RejectedBatches, Sent, Topic};
+use super::super::rejected::{ProducerBatch, RejectedBatches, Topic};
 use super::*;
 use purlin_base::protocol::ErrorCode;
 use purlin_base::protocol::ErrorCode::*;
@@ -8,9 +8,9 @@ use purlin_base::types::mutant::Mutant;
 
 struct Pipeline(Fixture, RejectedBatches);
 
-fn sent(sequence: i32) -> Sent {
+fn sent(sequence: i32) -> ProducerBatch {
     let batch = batch(Some((7, sequence)), &["v"]);
-    Sent::of(
+    ProducerBatch::of(
         &Topic::Id(TopicId([1; 16])),
         PartitionIndex(0),
         &purlin_base::protocol::records::BatchHeader::parse(&batch).unwrap(),

@@ -42,7 +42,7 @@ fn a_report_that_overtakes_the_fetch_after_a_truncation_has_to_be_repeated() {
 
     fetch(2);
     fetch(0);
-    assert_eq!(report(), Err(ReplicaError::NameAgain));
+    assert_eq!(report(), Err(ReplicaError::ResendPosition));
     fetch(2);
     assert_eq!(report(), Ok(()));
 }

@@ -4,7 +4,7 @@ use super::touches::Touches;
 use super::*;
 use crate::partition::fetcher::{Core, Options, Throttle};
 use crate::partition::serve::ready::REPLICA_WATERMARK_DELAY_MS;
-use crate::partition::serve::{Fetching, ReplicaServer};
+use crate::partition::serve::{PendingFetch, ReplicaServer};
 use purlin_base::protocol::records::BatchHeader;
 use purlin_storage::FlushJob;
 use std::task::Poll;
@@ -16,7 +16,7 @@ struct Follower {
     node: NodeId,
     fixture: Fixture,
     core: Core,
-    waiting: Vec<(u64, Fetching)>,
+    waiting: Vec<(u64, PendingFetch)>,
     touches: Touches,
 }
 

@@ -3,7 +3,7 @@
 
 use crate::broker::names::{ADVERTISED_LISTENERS as ADVERTISED, LISTENERS};
 use crate::config::layer::{Layer, Problems, Setting};
-use crate::config::{HostPort, Provisions};
+use crate::config::{ClusterProvisioning, HostPort};
 use crate::entries as items;
 use purlin_base::env::platform;
 use purlin_base::ordered::SortDyn as _;
@@ -53,7 +53,7 @@ fn with_value(source: &Setting, value: String) -> Setting {
 /// Leaves the clients' listeners in `layer`, and returns the settings of the rpc port.
 pub(super) fn translate(
     layer: &mut Layer,
-    provisions: &mut Provisions,
+    provisions: &mut ClusterProvisioning,
     problems: &mut Problems,
 ) -> Layer {
     check_roles(layer, problems);
@@ -78,8 +78,10 @@ pub(super) fn translate(
         bound = advertised.iter().map(Listener::on_all_interfaces).collect();
         layer.insert(LISTENERS.to_owned(), source);
     }
-    let controller =
-        bound.iter().find(|listener| listener.is_named_in(&controllers)).and_then(Listener::address);
+    let controller = bound
+        .iter()
+        .find(|listener| listener.is_named_in(&controllers))
+        .and_then(Listener::address);
     for (key, mut list) in [(LISTENERS, bound), (ADVERTISED, advertised)] {
         list.retain(|listener| !listener.is_named_in(&controllers));
         // The first listener gives its host to the other ports, so it must be one that the nodes reach.
@@ -106,7 +108,7 @@ pub(in crate::config) fn several_voters(layer: &Layer) -> Option<Setting> {
 
 /// Refuses `zookeeper.connect` if the broker seems to have peers, because each of them would create
 /// a cluster of its own.
-fn check_zookeeper(layer: &Layer, provisions: &Provisions, problems: &mut Problems) {
+fn check_zookeeper(layer: &Layer, provisions: &ClusterProvisioning, problems: &mut Problems) {
     let Some(zookeeper) = layer.get("zookeeper.connect") else { return };
     let mut factors =
         layer.iter().filter(|(key, _)| key.ends_with("replication.factor")).peekable();
@@ -162,22 +164,24 @@ impl Quorum {
         mut self,
         controller: Option<HostPort>,
         hosts: &[String],
-        provisions: &mut Provisions,
+        provisions: &mut ClusterProvisioning,
     ) -> Layer {
-        let is_this_node = |(id, address): &(Option<i32>, HostPort)| match id.zip(provisions.preferred_id)
-        {
-            Some((id, node_id)) => id == node_id.0,
-            None => {
-                controller.as_ref().is_none_or(|bound| bound.port == address.port)
-                    && (address.is_loopback()
-                        || hosts.iter().any(|host| host.eq_ignore_ascii_case(&address.host)))
-            }
-        };
+        let is_this_node =
+            |(id, address): &(Option<i32>, HostPort)| match id.zip(provisions.preferred_id) {
+                Some((id, node_id)) => id == node_id.0,
+                None => {
+                    controller.as_ref().is_none_or(|bound| bound.port == address.port)
+                        && (address.is_loopback()
+                            || hosts.iter().any(|host| host.eq_ignore_ascii_case(&address.host)))
+                }
+            };
         let is_sole_controller = self.voters.len() == 1 && controller.is_some();
-        let position = self.voters.iter().position(is_this_node).or(is_sole_controller.then_some(0));
+        let position =
+            self.voters.iter().position(is_this_node).or(is_sole_controller.then_some(0));
         let mut rpc_settings = Layer::new();
-        let mut set =
-            |key: &str, value: String| rpc_settings.insert(key.to_owned(), with_value(&self.source, value));
+        let mut set = |key: &str, value: String| {
+            rpc_settings.insert(key.to_owned(), with_value(&self.source, value))
+        };
         if let Some((_, address)) = position.map(|position| self.voters.remove(position)) {
             set(
                 "rpc",

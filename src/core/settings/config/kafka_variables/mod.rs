@@ -14,7 +14,7 @@ use super::environment::variable_of;
 use super::layer::{Layer, Origin, Problems, Setting, excerpt, is_known, misspelled, unknown};
 use super::listener_security::listener_key_of_variable;
 use super::sources::{add_missing, warn_of_overridden};
-use super::{Provisions, WantedTopic, kafka_names};
+use super::{ClusterProvisioning, TopicToCreate, kafka_names};
 use crate::entries as items;
 use purlin_base::types::{NodeId, TopicName};
 
@@ -72,14 +72,15 @@ impl KafkaVariables {
     ) {
         for (name, _) in &self.0 {
             let Some(unprefixed) = without_prefix(name) else { continue };
-            let renamed = || kafka_names::purlin_key_of(&unprefixed.to_lowercase().replace('_', "."));
+            let renamed =
+                || kafka_names::purlin_key_of(&unprefixed.to_lowercase().replace('_', "."));
             let key = known_key(unprefixed, names).or_else(|| renamed().map(str::to_owned));
             if let Some(key) = key.filter(|key| !overrides.contains_key(key)) {
                 let variable = excerpt(&variable_of(&key));
                 let name = excerpt(name);
-                problems
-                    .warnings
-                    .push(format!("ignoring variable {name}; to apply it, name it PURLIN_{variable}"));
+                problems.warnings.push(format!(
+                    "ignoring variable {name}; to apply it, name it PURLIN_{variable}"
+                ));
             }
         }
     }
@@ -90,14 +91,15 @@ impl KafkaVariables {
         &self,
         properties: Option<&Setting>,
         names: &[&str],
-        provisions: &mut Provisions,
+        provisions: &mut ClusterProvisioning,
         problems: &mut Problems,
     ) -> Layer {
         let mut layer = Layer::new();
         for (name, value) in &self.0 {
             let unprefixed = without_prefix(name).unwrap_or(name);
-            let dotted =
-                || unprefixed.to_lowercase().replace("___", "-").replace('_', ".").replace("..", "_");
+            let dotted = || {
+                unprefixed.to_lowercase().replace("___", "-").replace('_', ".").replace("..", "_")
+            };
             let key = known_key(unprefixed, names).unwrap_or_else(dotted);
             if name.starts_with(PREFIXES[0]) || !layer.contains_key(&key) {
                 layer.insert(
@@ -137,7 +139,7 @@ fn take_id(layer: &mut Layer, problems: &mut Problems) -> Option<NodeId> {
     id.filter(|id| *id >= 0).map(NodeId)
 }
 
-fn take_topics(layer: &mut Layer, problems: &mut Problems) -> Vec<WantedTopic> {
+fn take_topics(layer: &mut Layer, problems: &mut Problems) -> Vec<TopicToCreate> {
     let separator =
         layer.remove("create.topics.separator").map_or(",".to_owned(), |given| given.value);
     let Some(setting) = layer.remove("create.topics") else { return Vec::new() };
@@ -158,7 +160,7 @@ fn take_topics(layer: &mut Layer, problems: &mut Problems) -> Vec<WantedTopic> {
     topics
 }
 
-fn topic(entry: &str) -> Option<WantedTopic> {
+fn topic(entry: &str) -> Option<TopicToCreate> {
     let mut parts = entry.splitn(4, ':').map(str::trim);
     let name = TopicName::new(parts.next()?).ok()?.to_string();
     let partitions = parts.next()?.parse().ok().filter(|count| *count > 0)?;
@@ -168,7 +170,7 @@ fn topic(entry: &str) -> Option<WantedTopic> {
         .iter()
         .flat_map(|list| items(list))
         .all(|policy| ["compact", "delete"].contains(&policy));
-    is_valid.then_some(WantedTopic { name, partitions, replicas, cleanup_policy })
+    is_valid.then_some(TopicToCreate { name, partitions, replicas, cleanup_policy })
 }
 
 /// Removes unknown keys. Kafka ignores them, but here one is an error if ignoring it could lose or

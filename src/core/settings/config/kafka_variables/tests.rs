@@ -3,17 +3,17 @@
 use super::KafkaFiles;
 use crate::Owner;
 use crate::config::{
-    Image, KEPT_SETTINGS_FILE, KnownBrokerKeys, NodeFlags, Resolved, Sources, StartMode,
+    Image, KnownBrokerKeys, NodeFlags, ResolvedSettings, SAVED_SETTINGS_FILE, Sources, StartMode,
 };
 use std::path::Path;
 
 /// Starts as the image does, with `NAME=VALUE` words, and saves what a node would.
-fn start(dir: &Path, variables: &str) -> Resolved {
+fn start(dir: &Path, variables: &str) -> ResolvedSettings {
     start_beside(dir, variables, &[])
 }
 
 /// As [`start`], in a container that has these files of Kafka's settings.
-fn start_beside(dir: &Path, variables: &str, files: &[&Path]) -> Resolved {
+fn start_beside(dir: &Path, variables: &str, files: &[&Path]) -> ResolvedSettings {
     let files = KafkaFiles(files.iter().map(|path| path.to_path_buf()).collect());
     let rows = crate::BROKER.iter().filter(|row| row.owner != Owner::Derived);
     let names: Vec<&str> = rows.map(|row| row.name()).collect();
@@ -22,24 +22,27 @@ fn start_beside(dir: &Path, variables: &str, files: &[&Path]) -> Resolved {
     let variables = variables.split_whitespace().map(|pair| pair.split_once('=').unwrap());
     let variables = variables.map(|(name, value)| (name.to_owned(), value.to_owned()));
     let flags = NodeFlags { data_dir: Some(dir.to_owned()), ..NodeFlags::default() };
-    let file = dir.join(KEPT_SETTINGS_FILE);
+    let file = dir.join(SAVED_SETTINGS_FILE);
     let is_new = !file.exists();
     let mode = if is_new { StartMode::Init } else { StartMode::Start };
     let resolved = Sources::read(&flags, variables, known)
-        .within(Some(Image { is_new }))
-        .beside(files)
+        .with_image(Some(Image { is_new }))
+        .with_kafka_files(files)
         .merge(mode, known);
-    let saved =
-        if is_new { Some(resolved.config.kept_settings()) } else { resolved.to_save.clone() };
+    let saved = if is_new {
+        Some(resolved.config.render_saved_settings())
+    } else {
+        resolved.to_save.clone()
+    };
     saved.into_iter().for_each(|text| std::fs::write(&file, text).unwrap());
     resolved
 }
 
-fn first_start(variables: &str) -> Resolved {
+fn first_start(variables: &str) -> ResolvedSettings {
     start(tempfile::tempdir().unwrap().path(), variables)
 }
 
-fn assert_values(resolved: &Resolved, expected: &str) {
+fn assert_values(resolved: &ResolvedSettings, expected: &str) {
     assert!(resolved.problems.errors.is_empty(), "{:?}", resolved.problems.errors);
     let values = resolved.config.values();
     for (key, value) in expected.split_whitespace().map(|pair| pair.split_once('=').unwrap()) {
@@ -212,7 +215,7 @@ fn a_node_of_this_release_follows_the_variables_and_an_older_one_ignores_them() 
     let old = tempfile::tempdir().unwrap();
     let saved =
         "kafka = \"0.0.0.0:9092\" # from flag\nadvertise = \"localhost:9092\" # from flag\n";
-    std::fs::write(old.path().join(KEPT_SETTINGS_FILE), saved).unwrap();
+    std::fs::write(old.path().join(SAVED_SETTINGS_FILE), saved).unwrap();
     let resolved = start(old.path(), "KAFKA_LOG_RETENTION_MS=1 KAFKA_SSL_KEYSTORE_PASSWORD=x");
     assert_values(&resolved, "log.retention.ms= advertise=localhost:9092 admin=0.0.0.0:9644");
     assert!(resolved.problems.warnings[0].contains("PURLIN_LOG_RETENTION_MS"));

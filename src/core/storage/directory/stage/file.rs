@@ -159,7 +159,11 @@ impl StagedFile {
             return Ok(());
         }
         self.write_queue(true).map_err(|error| {
-            if is_full(&error) { io::Error::new(error.kind(), StagedWriteError(error)) } else { error }
+            if is_full(&error) {
+                io::Error::new(error.kind(), StagedWriteError(error))
+            } else {
+                error
+            }
         })
     }
 
@@ -348,8 +352,8 @@ impl DiskFile for StagedFile {
         self.file.set_len(length)
     }
 
-    fn set_aside(&self, bytes: Range<u64>) {
-        self.file.set_aside(bytes);
+    fn preallocate(&self, bytes: Range<u64>) {
+        self.file.preallocate(bytes);
     }
 
     fn reserve(&self, bytes: Range<u64>) -> io::Result<()> {
@@ -392,7 +396,11 @@ mod tests {
         let file = StagedFile::new(open(0).unwrap(), Some(Arc::clone(&stage)));
         file.queue.lock().reserved_end = 100;
         let request = Bytes::from(vec![7; 1_000]);
-        assert!(file.push(&request.slice(..100), 0, PushOptions { is_cached: true, is_deferred: false }));
+        assert!(file.push(
+            &request.slice(..100),
+            0,
+            PushOptions { is_cached: true, is_deferred: false }
+        ));
         let _others: Vec<_> = (1..9).map(|name| open(name).unwrap()).collect();
 
         file.write_in_background(&stage);

@@ -122,7 +122,8 @@ impl Stage {
         if !backlog.has_writer {
             let stage = Arc::clone(self);
             // After a failure, the next file tries again, and syncs write what they need.
-            backlog.has_writer = spawn::thread("segment-writer", move || stage.run_writer()).is_ok();
+            backlog.has_writer =
+                spawn::thread("segment-writer", move || stage.run_writer()).is_ok();
         }
     }
 

@@ -69,7 +69,8 @@ impl ReplayTarget<'_> {
         durable: Option<DurableOffsets>,
     ) -> io::Result<bool> {
         let (Some(first), Some(last)) = (entries.first(), entries.last()) else { return Ok(false) };
-        let end = End::Unknown { flushed: Some(first.location.from), offset_gaps: OffsetGaps::Possible };
+        let end =
+            End::Unknown { flushed: Some(first.location.from), offset_gaps: OffsetGaps::Possible };
         let mut walker = self.walk_to(first.location.position, end)?;
         while let Some((position, header)) = walker.next_batch()?
             && position < last.in_segment().end
@@ -163,7 +164,11 @@ impl ReplayTarget<'_> {
 
 /// Whether the batch that ends where `entry` begins is of a later history. Its epoch counts only
 /// if `durable-offsets` confirms it, or one flipped bit would discard acknowledged entries.
-fn cannot_precede(batch: &BatchHeader, entry: &StoredEntry, durable: Option<DurableOffsets>) -> bool {
+fn cannot_precede(
+    batch: &BatchHeader,
+    entry: &StoredEntry,
+    durable: Option<DurableOffsets>,
+) -> bool {
     let is_confirmed = durable.is_some_and(|durable| durable.last_epoch > entry.location.epoch);
     batch.next_offset() > entry.location.from
         || (is_confirmed && batch.leader_epoch > entry.location.epoch)

@@ -147,7 +147,8 @@ impl WalMember {
         let _guard = self.syncs.lock();
         let unsynced = self.state.lock().unsynced.clone();
         let segment = unsynced.as_ref().map(|unsynced| &unsynced.file);
-        let segment = segment.filter(|segment_file| !files.iter().any(|file| Arc::ptr_eq(file, segment_file)));
+        let segment = segment
+            .filter(|segment_file| !files.iter().any(|file| Arc::ptr_eq(file, segment_file)));
         self.check()?;
         let mut files = segment.into_iter().chain(files);
         if participant.is_some() && Mutant::StreamNotSynced.is_active() {

@@ -32,7 +32,7 @@ pub(crate) use member::WalMember;
 pub(crate) use overlay::{Overlay, overlaid};
 pub(crate) use scan::{Contents, DumpItem, describe, is_file};
 
-use super::shared::Shared;
+use super::shared::SharedResources;
 use super::stage::Stage;
 use crate::error::Error;
 use crate::limits::wal as limits;
@@ -125,7 +125,7 @@ pub(crate) struct Wal {
     data_dir: PathBuf,
     dir: PathBuf,
     logs_dir: PathBuf,
-    shared: Weak<Shared>,
+    shared: Weak<SharedResources>,
     pub(crate) bounds: WalBounds,
     pub(crate) stage: Arc<Stage>,
     writer: Mutex<writer::Writer>,
@@ -146,7 +146,7 @@ pub(crate) struct Wal {
 impl Wal {
     /// Creates the write-ahead log's state, without touching a file.
     pub(crate) fn new(
-        shared: &Arc<Shared>,
+        shared: &Arc<SharedResources>,
         (disk, clock): (Arc<dyn Disk>, Arc<dyn Clock>),
         (data_dir, logs_dir): (&Path, &Path),
         bounds: WalBounds,

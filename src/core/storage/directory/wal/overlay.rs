@@ -1,6 +1,6 @@
 //! A segment as it will be after replay, for tools that must not change a file.
 
-use super::scan::{StoredEntry, LogEntries};
+use super::scan::{LogEntries, StoredEntry};
 use crate::durability::offsets::DurableOffsets;
 use crate::error::Error;
 use crate::file::read_only::View;

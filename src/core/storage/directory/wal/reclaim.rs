@@ -79,7 +79,12 @@ impl Wal {
         Ok(())
     }
 
-    fn reclaim(&self, history: &mut ReclaimHistory, is_busy: bool, reuses: bool) -> Result<(), Error> {
+    fn reclaim(
+        &self,
+        history: &mut ReclaimHistory,
+        is_busy: bool,
+        reuses: bool,
+    ) -> Result<(), Error> {
         let result = self.release_sealed(history, is_busy, reuses);
         if let (Err(error), false) = (&result, history.is_failing) {
             purlin_base::error!(

@@ -2,13 +2,13 @@
 
 use super::entry::EntryLocation;
 use super::fit::ReplayTarget;
-use super::scan::{Contents, StoredEntry, LogEntries};
+use super::scan::{Contents, LogEntries, StoredEntry};
 use super::writer::{File, LiveLog};
 use super::{DIR, Wal};
 use crate::checkpoint::{read_topic_id, resembles, write_topic_id};
 use crate::directory::listing::{Listing, is_renamed_for_removal};
 use crate::directory::quarantine::Reason;
-use crate::directory::shared::Shared;
+use crate::directory::shared::SharedResources;
 use crate::durability::offsets::{DurableOffsets, partition_id_of};
 use crate::error::Error;
 use crate::file::access::{FileKind, copy_range, path_of};
@@ -92,10 +92,12 @@ impl LogEntries {
             inspect(disk, dir, base, fit)?
         };
         // A segment that lacks bytes before the first entry may be an older, divergent version.
-        let replayable_count = if (1..first.location.position).contains(&length) { 0 } else { proven_count };
+        let replayable_count =
+            if (1..first.location.position).contains(&length) { 0 } else { proven_count };
         let (accepted, rejected) = self.entries.split_at(replayable_count);
-        let flushed =
-            self.entries[..proven_count].last().map(|last| (last.location.upto, last.location.epoch));
+        let flushed = self.entries[..proven_count]
+            .last()
+            .map(|last| (last.location.upto, last.location.epoch));
         Ok(Some(Plan { segment, is_missing, accepted, rejected, flushed }))
     }
 
@@ -185,8 +187,8 @@ impl Wal {
         Err(failure.unwrap_or_else(|| Error::Failed("its replay panicked".to_owned())))
     }
 
-    fn shared(&self) -> Result<Arc<Shared>, Error> {
-        self.shared.upgrade().ok_or(Error::CalledOff)
+    fn shared(&self) -> Result<Arc<SharedResources>, Error> {
+        self.shared.upgrade().ok_or(Error::Cancelled)
     }
 
     /// Reads the files at the first call.
@@ -213,7 +215,8 @@ impl Wal {
             let cause = (self.clock.now(), Reason::Corrupt);
             self.shared()?.quarantine.store(DIR, offsets, cause, &[(&corruption.file, bytes)])?;
         }
-        let generation = entries_by_log.values().map(|log_entries| log_entries.generation).max().unwrap_or(0);
+        let generation =
+            entries_by_log.values().map(|log_entries| log_entries.generation).max().unwrap_or(0);
         self.next_generation.fetch_max(generation + 1, Ordering::Relaxed);
         entries_by_log.retain(|_, log_entries| !log_entries.entries.is_empty());
         let mut writer = self.writer.lock();
@@ -232,7 +235,8 @@ impl Wal {
         let shared = self.shared()?;
         let dir = self.logs_dir.join(name);
         let partition_id = partition_id_of(Some(log_entries.topic_id), &dir);
-        let Some(plan) = log_entries.plan(&self.disk, &dir, shared.durable.get(partition_id)?)? else {
+        let Some(plan) = log_entries.plan(&self.disk, &dir, shared.durable.get(partition_id)?)?
+        else {
             return Ok(());
         };
         if plan.is_missing {

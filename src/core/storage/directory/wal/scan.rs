@@ -197,13 +197,19 @@ fn corrupt_ranges(scanned: &[ScannedEntry], synced: u32, length: u64) -> Vec<Ran
         }
         (end, next) = (entry.bytes.end, entry.number.saturating_add(1));
     }
-    ranges
-        .extend(scanned.last().filter(|_| next < synced).map(|last| end..last.bytes.end.min(length)));
+    ranges.extend(
+        scanned.last().filter(|_| next < synced).map(|last| end..last.bytes.end.min(length)),
+    );
     ranges
 }
 
 /// Whether the last write is incomplete: an entry is bad or missing, or the remains of one follow.
-fn is_torn(file: &dyn DiskFile, scanned: &[ScannedEntry], length: u64, salt: u64) -> io::Result<bool> {
+fn is_torn(
+    file: &dyn DiskFile,
+    scanned: &[ScannedEntry],
+    length: u64,
+    salt: u64,
+) -> io::Result<bool> {
     if scanned.iter().zip(0..).any(|(entry, number)| !entry.is_intact || entry.number != number) {
         return Ok(true);
     }
@@ -217,7 +223,11 @@ fn is_torn(file: &dyn DiskFile, scanned: &[ScannedEntry], length: u64, salt: u64
 
 /// The entries with an intact header, and how many of the file's entries are known to have been
 /// durable.
-fn entries(file: &Arc<dyn DiskFile>, length: u64, salt: u64) -> io::Result<(Vec<ScannedEntry>, u32)> {
+fn entries(
+    file: &Arc<dyn DiskFile>,
+    length: u64,
+    salt: u64,
+) -> io::Result<(Vec<ScannedEntry>, u32)> {
     let mut source = Scanner::new(&**file, 0, length);
     let mut scanned = Vec::new();
     let mut synced = 0;
@@ -264,7 +274,11 @@ fn is_plausible(header: &Header<'_>) -> bool {
 }
 
 /// The first position in `range` at which the salt begins.
-fn find_salt(source: &mut Scanner<'_>, mut range: Range<u64>, salt: u64) -> io::Result<Option<u64>> {
+fn find_salt(
+    source: &mut Scanner<'_>,
+    mut range: Range<u64>,
+    salt: u64,
+) -> io::Result<Option<u64>> {
     let salt = salt.to_le_bytes();
     while !range.is_empty() {
         let window = source.bytes(range.start, SCAN_BUFFER_BYTES / 64)?;

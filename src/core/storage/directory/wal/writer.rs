@@ -115,7 +115,10 @@ impl Writer {
     }
 
     fn register(&mut self, wal_member: &Arc<WalMember>) {
-        let live = LiveLog { wal_member: Some(Arc::clone(wal_member)), last_file: self.last_opened_sequence };
+        let live = LiveLog {
+            wal_member: Some(Arc::clone(wal_member)),
+            last_file: self.last_opened_sequence,
+        };
         match self.live.get_mut(&wal_member.name) {
             Some(existing) => *existing = live,
             None => drop(self.live.insert(wal_member.name.clone(), live)),
@@ -248,7 +251,8 @@ impl Wal {
             && self.bounds.block_bytes.is_multiple_of(DIRECT_ALIGNMENT_BYTES as u64);
         match opened {
             Ok(handle) => {
-                writer.current = Some(CurrentFile { file, handle, position: 0, entries: 0, is_direct })
+                writer.current =
+                    Some(CurrentFile { file, handle, position: 0, entries: 0, is_direct })
             }
             Err(error) => {
                 if self.disk.exists(&path).unwrap_or(true) {

@@ -15,4 +15,4 @@ mod queue;
 mod waiters;
 
 pub(crate) use policy::WalSync;
-pub(crate) use queue::{StreamStep, StreamQueue, GroupFlush};
+pub(crate) use queue::{GroupFlush, StreamQueue, StreamStep};

@@ -54,7 +54,8 @@ const POOR_SHARE: f64 = 2.0 / 3.0;
 /// The pause after a lost trial, and the time after which streams that have won must win again.
 /// Each grows while the result stays the same. A first win may be luck.
 const BACKOFF: RangeInclusive<Duration> = Duration::from_secs(2)..=Duration::from_secs(128);
-const RETRIAL_INTERVAL: RangeInclusive<Duration> = Duration::from_secs(15)..=Duration::from_secs(1_920);
+const RETRIAL_INTERVAL: RangeInclusive<Duration> =
+    Duration::from_secs(15)..=Duration::from_secs(1_920);
 
 /// How long each route lasts when they alternate.
 const ALTERNATION_MS: u128 = 250;
@@ -77,14 +78,9 @@ enum Route {
     /// Streams have begun, but this many more groups count towards the write-ahead log's period.
     WarmingUp(u32),
     /// Streams are being measured, and must reach `rate_min` bytes per second.
-    Trial {
-        rate_min: f64,
-    },
+    Trial { rate_min: f64 },
     /// Streams have won their trial.
-    Streams {
-        rate_min: f64,
-        poor_periods: u32,
-    },
+    Streams { rate_min: f64, poor_periods: u32 },
 }
 
 /// The measurements of one observation period.
@@ -234,7 +230,8 @@ impl StreamPolicy {
             route if is_after_pause => route,
             _ if self.period.elapsed(now) < STREAM_PERIOD => return None,
             Route::Trial { rate_min } if rate >= rate_min => {
-                (self.retrial_interval, self.backoff) = (quadrupled(self.retrial_interval, RETRIAL_INTERVAL), Duration::ZERO);
+                (self.retrial_interval, self.backoff) =
+                    (quadrupled(self.retrial_interval, RETRIAL_INTERVAL), Duration::ZERO);
                 self.streams_end = now + self.retrial_interval;
                 Route::Streams { rate_min: rate_min * POOR_SHARE, poor_periods: 0 }
             }
@@ -254,7 +251,8 @@ impl StreamPolicy {
     }
 
     fn end_streams(&mut self, now: Duration) -> Route {
-        (self.streams_end, self.next_trial, self.retrial_interval) = (now, now + self.backoff, Duration::ZERO);
+        (self.streams_end, self.next_trial, self.retrial_interval) =
+            (now, now + self.backoff, Duration::ZERO);
         Route::Wal
     }
 }

@@ -1,6 +1,6 @@
 //! The policy in front of a simulated device. Times are seconds, and rates bytes per second.
 
-use super::policy::{WalSync, StreamPolicy};
+use super::policy::{StreamPolicy, WalSync};
 use crate::directory::wal::WAL_FILE_BYTES;
 use std::time::Duration;
 
@@ -86,7 +86,8 @@ impl Node {
         let is_reclaiming = self.reclaiming > 0.0 && !device.writes_back;
         let ahead = if device.is_fifo { self.reclaiming } else { self.reclaiming.min(bytes) };
         self.reclaiming -= ahead;
-        let duration = ((bytes + ahead) / device.bytes).max(device.trip).max(1.0 / device.operations);
+        let duration =
+            ((bytes + ahead) / device.bytes).max(device.trip).max(1.0 / device.operations);
         self.now += duration;
         self.deferred += bytes;
         if self.deferred >= WAL_FILE_BYTES as f64 && self.reclaiming == 0.0 {

@@ -1,7 +1,7 @@
 //! The flusher's queue for streams. It tells the threads that serve it what to do next.
 
 use super::gathering::GroupBuilder;
-use super::policy::{WalSync, StreamPolicy};
+use super::policy::{StreamPolicy, WalSync};
 use super::waiters::Waiters;
 use crate::durability::barrier::Participant;
 use crate::limits::wal::STREAMS_MAX;
@@ -47,7 +47,16 @@ pub(crate) struct StreamQueue<T> {
 impl<T> Default for StreamQueue<T> {
     fn default() -> Self {
         let (policy, next_group, ready_flushes, waiters) = Default::default();
-        Self { policy, next_group, ready_flushes, waiters, logs: 0, threads: 0, next_wake_up: None, unassigned_flushes: 0 }
+        Self {
+            policy,
+            next_group,
+            ready_flushes,
+            waiters,
+            logs: 0,
+            threads: 0,
+            next_wake_up: None,
+            unassigned_flushes: 0,
+        }
     }
 }
 
@@ -117,7 +126,9 @@ impl<T> StreamQueue<T> {
         if self.ready_flushes.is_empty() {
             match self.due() {
                 None => return StreamStep::Idle,
-                Some(due) if due > now => return StreamStep::WaitUntil(*self.next_wake_up.insert(due)),
+                Some(due) if due > now => {
+                    return StreamStep::WaitUntil(*self.next_wake_up.insert(due));
+                }
                 Some(_) => self.start_group(now),
             }
         }
@@ -143,7 +154,11 @@ impl<T> StreamQueue<T> {
         let barriers: Vec<_> =
             logs.chunks(free).map(|chunk| Participant::group(chunk.len())).collect();
         let paired = logs.into_iter().zip(barriers.into_iter().flatten());
-        self.ready_flushes.extend(paired.map(|(log, participant)| GroupFlush { log, group, participant }));
+        self.ready_flushes.extend(paired.map(|(log, participant)| GroupFlush {
+            log,
+            group,
+            participant,
+        }));
     }
 
     /// See [`GroupBuilder::finish`].
@@ -153,7 +168,12 @@ impl<T> StreamQueue<T> {
     }
 
     /// Ends a flush, and holds back its `wakers`. The caller asks for its next step at once.
-    pub(crate) fn finish_flush(&mut self, group: u64, wakers: impl Iterator<Item = Waker>, now: Duration) {
+    pub(crate) fn finish_flush(
+        &mut self,
+        group: u64,
+        wakers: impl Iterator<Item = Waker>,
+        now: Duration,
+    ) {
         self.logs -= 1;
         self.waiters.hold(group, wakers, now);
         self.next_wake_up = self.next_wake_up.into_iter().chain(self.waiters.due()).min();
@@ -161,7 +181,9 @@ impl<T> StreamQueue<T> {
 
     /// How many sleeping threads the caller has to wake.
     pub(crate) fn take_wake_ups(&mut self) -> usize {
-        let sooner = self.due().filter(|due| self.next_wake_up.is_none_or(|next_wake_up| *due < next_wake_up));
+        let sooner = self
+            .due()
+            .filter(|due| self.next_wake_up.is_none_or(|next_wake_up| *due < next_wake_up));
         self.next_wake_up = sooner.or(self.next_wake_up);
         std::mem::take(&mut self.unassigned_flushes) + usize::from(sooner.is_some())
     }

@@ -5,7 +5,7 @@
 //!
 //! Invariant: the result is a hint. The stream verifies every batch in it.
 
-use super::{ReadPlan, Source, SegmentView, ReadBuffer};
+use super::{ReadBuffer, ReadPlan, SegmentView, Source};
 use crate::directory::segment_files::SegmentFiles;
 use crate::file::access::FileKind;
 use crate::file::index::{PositionEntry, last_within};
@@ -84,8 +84,9 @@ impl ReadPlan {
     /// handles all other cases, and reports what is wrong.
     pub(super) fn locate(&self, cursors: &Cursors) -> Option<BatchRange<'_>> {
         let Source::Disk { views, is_compacted: false, .. } = &self.source else { return None };
-        let view =
-            views.first().filter(|view| view.files.is_streamable() && view.files.may_probe_page_cache())?;
+        let view = views
+            .first()
+            .filter(|view| view.files.is_streamable() && view.files.may_probe_page_cache())?;
         let log = PageCacheFile::of(view.files.if_open(FileKind::Log)?, Some(&view.files));
         let index = view.files.if_open(FileKind::Index).map(|file| PageCacheFile::of(file, None));
         let search = |entries: Range<u64>, fits: &dyn Fn(PositionEntry) -> bool| match &index {
@@ -95,8 +96,11 @@ impl ReadPlan {
         };
         let entries_max = view.extent.size / BatchHeader::SIZE as u64;
         let mut window = ReadBuffer::new(&log, view.extent.size);
-        let key =
-            CursorKey { segment: view.files.id(), rewrites: self.rewrites.seen(), offset: self.from };
+        let key = CursorKey {
+            segment: view.files.id(),
+            rewrites: self.rewrites.seen(),
+            offset: self.from,
+        };
 
         let (first_entry, start) = match cursors.take(key) {
             Some(cursor) => (cursor.entry, (cursor.position, self.from)),

@@ -11,7 +11,7 @@ const SHARED_BATCH_BYTES_MIN: usize = 4 * 1024;
 
 /// Whole batches on their way to a consumer.
 #[derive(Debug)]
-pub struct Outgoing {
+pub struct OutgoingRecords {
     /// The first batches, which are verified. It is empty only if there are no records.
     pub first: Bytes,
     /// What follows them.
@@ -39,7 +39,7 @@ impl Part {
     }
 }
 
-impl From<Bytes> for Outgoing {
+impl From<Bytes> for OutgoingRecords {
     fn from(batches: Bytes) -> Self {
         let last = BatchIter::new(&batches).map_while(Result::ok).last();
         let next = last.map(|(header, _)| header.next_offset());
@@ -64,11 +64,11 @@ impl ReadPlan {
 
     /// The batches, if the tail cache holds them. Only small ones are copied.
     #[must_use]
-    pub fn share(&self) -> Option<Outgoing> {
+    pub fn share(&self) -> Option<OutgoingRecords> {
         let Source::Cached(batches) = &self.source else { return None };
         let next = BatchHeader::parse(batches.last()?).ok().map(|header| header.next_offset());
         let is_small = |batch: &Bytes| batch.len() < SHARED_BATCH_BYTES_MIN;
         let mut runs = batches.chunk_by(|left, right| is_small(left) && is_small(right)).map(join);
-        Some(Outgoing { first: runs.next()?, rest: runs.map(Part::Memory).collect(), next })
+        Some(OutgoingRecords { first: runs.next()?, rest: runs.map(Part::Memory).collect(), next })
     }
 }

@@ -14,8 +14,8 @@
 //!   left to [`ReadPlan::execute`].
 //! - It keeps no file open between pieces, so a frozen consumer pins no deleted segment.
 
-use super::locate::{Cursors, BatchRange};
-use super::outgoing::{Outgoing, Part};
+use super::locate::{BatchRange, Cursors};
+use super::outgoing::{OutgoingRecords, Part};
 use super::{ReadPlan, Source};
 use crate::directory::segment_files::SegmentFiles;
 use crate::file::access::FileKind;
@@ -77,7 +77,7 @@ impl ReadPlan {
     /// Verifies the first batch, and leaves the others to a stream. It never waits for the device.
     /// After `None`, the batches have to come from [`Self::execute`].
     #[must_use]
-    pub fn stream(&self, cursors: &Cursors) -> Option<Outgoing> {
+    pub fn stream(&self, cursors: &Cursors) -> Option<OutgoingRecords> {
         let Source::Disk { epochs, .. } = &self.source else { return None };
         let BatchRange { view, bytes, first, next, cursor } = self.locate(cursors)?;
         let mut stream = RecordStream {
@@ -97,9 +97,9 @@ impl ReadPlan {
         let first = stream.read(wanted, wanted + BatchHeader::SIZE, false).ok()?;
         cursors.keep(cursor);
         Some(if is_short || stream.bytes.is_empty() {
-            Outgoing { first, rest: Vec::new(), next: Some(stream.offsets.start) }
+            OutgoingRecords { first, rest: Vec::new(), next: Some(stream.offsets.start) }
         } else {
-            Outgoing { first, rest: vec![Part::Stream(Box::new(stream))], next: Some(next) }
+            OutgoingRecords { first, rest: vec![Part::Stream(Box::new(stream))], next: Some(next) }
         })
     }
 

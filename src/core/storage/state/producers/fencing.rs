@@ -38,7 +38,8 @@ impl Producers {
     /// Whether the producer has an open transaction here, at this epoch.
     pub fn is_in_transaction(&self, id: ProducerId, epoch: ProducerEpoch) -> bool {
         let producer = self.by_id.get(&id);
-        producer.is_some_and(|producer| producer.epoch == epoch && producer.transaction_start.is_some())
+        producer
+            .is_some_and(|producer| producer.epoch == epoch && producer.transaction_start.is_some())
     }
 
     /// Whether the producer's last marker or batch here may be an abort; `None` if it has neither
@@ -125,7 +126,11 @@ impl Producers {
 
     /// Fails for a marker that should have bumped the epoch but carries that of the open
     /// transaction: it belongs to the one before (KIP-1228).
-    pub fn check_bumped(&self, id: ProducerId, epoch: ProducerEpoch) -> Result<(), AppendError> {
+    pub fn check_marker_bumps_epoch(
+        &self,
+        id: ProducerId,
+        epoch: ProducerEpoch,
+    ) -> Result<(), AppendError> {
         if self.is_in_transaction(id, epoch) && epoch.0 < i16::MAX {
             return Err(AppendError::InvalidProducerEpoch(format!(
                 "the marker of producer {id} has epoch {epoch}, as has its open transaction"
@@ -149,7 +154,9 @@ impl Producers {
         age_ms: i64,
     ) -> Vec<(ProducerId, Offset)> {
         let is_old = |id: &ProducerId| {
-            self.by_id.get(id).is_some_and(|producer| now.since(producer.transaction_opened).0 > age_ms)
+            self.by_id
+                .get(id)
+                .is_some_and(|producer| now.since(producer.transaction_opened).0 > age_ms)
         };
         let open = self.open.iter();
         open.filter(|(_, id)| is_old(id)).map(|(first, id)| (*id, *first)).collect()

@@ -165,9 +165,11 @@ impl KeyQueue {
     fn link(&mut self, position: usize) {
         let chain = self.chain_of(self.slot(position).id);
         let previous_end = std::mem::replace(&mut self.chains[chain], position + 1);
-        let previous_distance = if previous_end > self.start { position + 1 - previous_end } else { 0 };
+        let previous_distance =
+            if previous_end > self.start { position + 1 - previous_end } else { 0 };
         let block = self.block_index(position);
-        self.blocks[block].slots[position % BLOCK_ENTRIES].previous_distance = previous_distance as u32;
+        self.blocks[block].slots[position % BLOCK_ENTRIES].previous_distance =
+            previous_distance as u32;
     }
 
     fn rebuild_chains(&mut self) {
@@ -251,7 +253,11 @@ mod tests {
                     }
                     20 => {
                         queue.mark_newest_as_leader_append();
-                        model.iter_mut().rev().take(1).for_each(|entry| entry.is_leader_append = true);
+                        model
+                            .iter_mut()
+                            .rev()
+                            .take(1)
+                            .for_each(|entry| entry.is_leader_append = true);
                     }
                     21 => {
                         let count = random.below(model.len() as u64 + 1) as usize;

@@ -8,7 +8,7 @@
 
 use super::key_index::{KeyIndex, KeyIndexLink};
 use super::key_queue::{Entry, KeyQueue};
-use super::{Producer, BatchMetadata};
+use super::{BatchMetadata, Producer};
 use crate::error::AppendError;
 use purlin_base::protocol::records::BatchHeader;
 use purlin_base::types::idempotency::{CLOCK_SLACK_MS, KEY_PRODUCER_MIN, KEY_SEQUENCE_MIN};
@@ -142,7 +142,8 @@ impl Keys {
         if !is_dated {
             self.undated_count += 1;
         } else if self.undated_count > 0 {
-            self.entries.set_newest_timestamps(std::mem::take(&mut self.undated_count), batch.timestamp);
+            self.entries
+                .set_newest_timestamps(std::mem::take(&mut self.undated_count), batch.timestamp);
         }
         self.index_link.add(id);
         self.entries.push(&Entry {
@@ -172,7 +173,9 @@ impl Keys {
             .batches
             .back()
             .filter(|batch| is_key && batch.first_sequence.0 >= KEY_SEQUENCE_MIN);
-        batch.inspect(|batch| self.insert(id, producer.epoch, **batch, producer.last_seen)).is_some()
+        batch
+            .inspect(|batch| self.insert(id, producer.epoch, **batch, producer.last_seen))
+            .is_some()
     }
 
     /// The keys as files and compaction see them, oldest first.
@@ -180,7 +183,10 @@ impl Keys {
         self.entries.iter_from(0).map(|entry| {
             let timestamp = entry.timestamp;
             let batches = [entry.batch_metadata()].into();
-            (entry.id, Producer { timestamp, batches, ..Producer::new(entry.epoch, entry.last_seen) })
+            (
+                entry.id,
+                Producer { timestamp, batches, ..Producer::new(entry.epoch, entry.last_seen) },
+            )
         })
     }
 

@@ -280,7 +280,12 @@ impl Producers {
         None
     }
 
-    fn complete(&mut self, header: &BatchHeader, first: Offset, aborted: bool) -> CompletedTransaction {
+    fn complete(
+        &mut self,
+        header: &BatchHeader,
+        first: Offset,
+        aborted: bool,
+    ) -> CompletedTransaction {
         let marker = header.last_offset();
         self.open.remove(&first);
         self.ended.insert(marker, first);
@@ -449,9 +454,11 @@ impl Producers {
 
     /// The rows of a snapshot or a recovery checkpoint.
     fn rows(&self) -> impl Iterator<Item = (ProducerId, Cow<'_, Producer>)> {
-        static PLACEHOLDER_PRODUCER: Producer = Producer::new(ProducerEpoch::NONE, TimestampMs::NONE);
-        self.iter_with_keys()
-            .chain(self.had_markers.then_some((ProducerId::NONE, Cow::Borrowed(&PLACEHOLDER_PRODUCER))))
+        static PLACEHOLDER_PRODUCER: Producer =
+            Producer::new(ProducerEpoch::NONE, TimestampMs::NONE);
+        self.iter_with_keys().chain(
+            self.had_markers.then_some((ProducerId::NONE, Cow::Borrowed(&PLACEHOLDER_PRODUCER))),
+        )
     }
 
     /// Adds a producer that a snapshot remembers.

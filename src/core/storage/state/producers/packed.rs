@@ -1,7 +1,7 @@
 //! A producer in few bytes, for memory only. Each field is a zigzag varint of its difference from a
 //! value that is usually near.
 
-use super::{Producer, BatchMetadata};
+use super::{BatchMetadata, Producer};
 use purlin_base::types::{Offset, ProducerEpoch, Sequence, TimestampMs};
 
 /// Appends one field.

@@ -9,7 +9,7 @@
 //! A log's own snapshot keeps only the last batch of each producer; -1 stands for none. A leader's
 //! snapshot for a new replica may have several rows for one producer.
 
-use super::{Producers, BatchMetadata};
+use super::{BatchMetadata, Producers};
 use bytes::Buf as _;
 use purlin_base::limits::SEED_BATCHES_MAX;
 use purlin_base::types::{Offset, ProducerEpoch, ProducerId, Sequence, TimestampMs};

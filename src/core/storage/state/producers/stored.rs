@@ -1,7 +1,7 @@
 //! Producers in a recovery checkpoint. Unlike Kafka's snapshot, this keeps each producer's recent
 //! batches and last abort, and the ended transactions.
 
-use super::{Producer, Producers, BatchMetadata};
+use super::{BatchMetadata, Producer, Producers};
 use purlin_base::ordered::CollectTree as _;
 use purlin_base::types::{Offset, ProducerEpoch, ProducerId, Sequence, TimestampMs};
 use serde::{Deserialize, Serialize};
@@ -29,8 +29,13 @@ struct Row {
 impl Producers {
     pub(crate) fn to_stored(&self) -> StoredProducers {
         let batch = |metadata: &BatchMetadata| {
-            let BatchMetadata { first_sequence, last_sequence, first_offset, last_offset, timestamp } =
-                *metadata;
+            let BatchMetadata {
+                first_sequence,
+                last_sequence,
+                first_offset,
+                last_offset,
+                timestamp,
+            } = *metadata;
             (first_sequence, last_sequence, first_offset, last_offset, timestamp)
         };
         let rows = self.rows().map(|(id, producer)| Row {
@@ -42,17 +47,17 @@ impl Producers {
             aborted_upto: producer.aborted_upto,
             batches: producer.batches.iter().map(batch).collect(),
         });
-        StoredProducers { producers: rows.collect(), ended: self.ended.clone().into_iter().collect() }
+        StoredProducers {
+            producers: rows.collect(),
+            ended: self.ended.clone().into_iter().collect(),
+        }
     }
 
     pub(crate) fn from_stored(stored: StoredProducers, now: TimestampMs) -> Self {
-        let mut restored = Self { ended: stored.ended.into_iter().collect_tree(), ..Self::default() };
-        let batch = |(first_sequence, last_sequence, first_offset, last_offset, timestamp)| BatchMetadata {
-            first_sequence,
-            last_sequence,
-            first_offset,
-            last_offset,
-            timestamp,
+        let mut restored =
+            Self { ended: stored.ended.into_iter().collect_tree(), ..Self::default() };
+        let batch = |(first_sequence, last_sequence, first_offset, last_offset, timestamp)| {
+            BatchMetadata { first_sequence, last_sequence, first_offset, last_offset, timestamp }
         };
         for row in stored.producers {
             restored.open.extend(row.transaction_start.map(|first| (first, row.id)));

@@ -31,7 +31,12 @@ fn apply(producers: &mut Producers, header: &BatchHeader) {
     assert!(producers.apply(header, None, NOW).is_none());
 }
 
-fn end(producers: &mut Producers, id: i64, offset: i64, kind: ControlKind) -> Option<CompletedTransaction> {
+fn end(
+    producers: &mut Producers,
+    id: i64,
+    offset: i64,
+    kind: ControlKind,
+) -> Option<CompletedTransaction> {
     let mut header = transactional(header(id, 0, -1, 1, offset));
     header.attributes |= 1 << 5;
     let marker = ControlRecord { kind, coordinator_epoch: 3 };

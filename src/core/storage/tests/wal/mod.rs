@@ -26,7 +26,7 @@ struct Node {
     fixture: LogFixture,
     version: MetadataVersion,
     bounds: WalBounds,
-    shared: Arc<Shared>,
+    shared: Arc<SharedResources>,
 }
 
 impl Node {
@@ -43,7 +43,7 @@ impl Node {
         fixture.disk.sync_dir(Path::new(DATA)).expect("sync");
         fixture.config.segment_bytes = 1 << 20;
         fixture.hints.topic_id = Some(TopicId([7; 16]));
-        let shared = Shared::new(Arc::new(fixture.disk.clone()), Path::new(DATA));
+        let shared = SharedResources::new(Arc::new(fixture.disk.clone()), Path::new(DATA));
         let mut node = Self { fixture, version, bounds, shared };
         node.start();
         node
@@ -51,7 +51,7 @@ impl Node {
 
     fn start(&mut self) {
         let disk: Arc<dyn Disk> = Arc::new(self.fixture.disk.clone());
-        let shared = Shared::new(Arc::clone(&disk), Path::new(DATA));
+        let shared = SharedResources::new(Arc::clone(&disk), Path::new(DATA));
         let env = (disk, Arc::new(self.fixture.clock.clone()) as Arc<dyn Clock>);
         let dirs = (Path::new(DATA), Path::new(LOGS));
         self.shared = in_layout_of(self.version, shared).with_wal(env, dirs, self.bounds);
@@ -274,7 +274,10 @@ fn a_flush_syncs_its_segment_when_the_write_ahead_log_fails_or_has_no_space() {
         node.fixture.disk.set_capacity(1 << 40);
         assert!((0..10).all(|seed| node.recovered(seed).log_end_offset() == Offset(21)));
         produce(&mut log, 1);
-        assert!(log.wal_member.as_ref().is_some_and(|one| one.unsynced_from().is_some()), "used again");
+        assert!(
+            log.wal_member.as_ref().is_some_and(|one| one.unsynced_from().is_some()),
+            "used again"
+        );
     }
 }
 

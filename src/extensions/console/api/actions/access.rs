@@ -26,7 +26,11 @@ fn user(fields: Fields<'_>) -> Result<&str, Error> {
 
 async fn mechanisms(session: &Session, user: &str) -> Result<Vec<ScramMechanism>, Error> {
     let all = session.admin.users().list().await?;
-    Ok(all.iter().filter(|credential| credential.user == user).map(|credential| credential.mechanism).collect())
+    Ok(all
+        .iter()
+        .filter(|credential| credential.user == user)
+        .map(|credential| credential.mechanism)
+        .collect())
 }
 
 fn unknown(user: &str) -> Error {
@@ -58,7 +62,8 @@ pub(super) async fn set_password(
         (false, true) => return Err(unknown(user)),
         (false, false) => "set-password",
     };
-    let set = session.admin.users().set_password(user, password.expose(), *SCRAM_ITERATIONS.start());
+    let set =
+        session.admin.users().set_password(user, password.expose(), *SCRAM_ITERATIONS.start());
     audited(call, action, &[format!("user {user}")], set).await?;
     Ok(json!({ "password": given.is_none().then(|| password.expose()) }))
 }

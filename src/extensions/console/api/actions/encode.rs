@@ -91,7 +91,9 @@ impl<'a> PartEncoder<'a> {
         }
         let default_subject = format!("{}-{name}", fields.required("topic")?);
         let subject = subject.unwrap_or(&default_subject);
-        if !needs_schema && !self.call.permissions.allows(Operation::Describe, Resource::subject(subject)) {
+        if !needs_schema
+            && !self.call.permissions.allows(Operation::Describe, Resource::subject(subject))
+        {
             self.warnings.push(format!(
                 "the {name} was sent as text: you may not see whether the subject {subject} exists"
             ));

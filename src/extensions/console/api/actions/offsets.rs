@@ -74,7 +74,8 @@ pub(super) async fn preview(call: &Call<'_>, body: &Value) -> Result<Value, Erro
         }
         (None, []) => {
             let existing = session.topics().await?;
-            let visible = committed.keys().filter(|(topic, _)| call.permissions.can_see_topic(topic));
+            let visible =
+                committed.keys().filter(|(topic, _)| call.permissions.can_see_topic(topic));
             partitions_to_reset(&existing, visible)
         }
         (None, _) => return Err(Error::BadRequest("partitions need a topic".to_owned())),
@@ -82,17 +83,21 @@ pub(super) async fn preview(call: &Call<'_>, body: &Value) -> Result<Value, Erro
     if selected_partitions.is_empty() {
         return Err(Error::BadRequest("the group has no offsets yet; name a topic".to_owned()));
     }
-    let topic_partitions =
-        selected_partitions.iter().flat_map(|(topic, all)| all.iter().map(|number| (topic.as_str(), *number)));
+    let topic_partitions = selected_partitions
+        .iter()
+        .flat_map(|(topic, all)| all.iter().map(|number| (topic.as_str(), *number)));
     let bounds =
         fan_out::bounds(&session.cluster, &session.cluster.snapshot(), topic_partitions.collect())
             .await;
     let mut rows = Vec::new();
     for (topic, partitions) in &selected_partitions {
         let start = if let Target::At(start) = target { start } else { StartAt::Latest };
-        let target_offsets = session.admin.find_offsets(topic, partitions, start).await.map_err(failure)?;
+        let target_offsets =
+            session.admin.find_offsets(topic, partitions, start).await.map_err(failure)?;
         for (partition, Offset(mut offset)) in target_offsets {
-            let from = committed.get(&(topic.clone(), partition)).map(|committed_offset| committed_offset.offset.0);
+            let from = committed
+                .get(&(topic.clone(), partition))
+                .map(|committed_offset| committed_offset.offset.0);
             let bounds = bounds.get(topic, partition).copied().unwrap_or_default();
             if let Target::Skip(count) = target {
                 let no_offset_error =
@@ -131,7 +136,11 @@ pub(super) async fn reset(call: &Call<'_>, body: &Value) -> Result<Value, Error>
     if offsets.is_empty() {
         return Err(incomplete());
     }
-    call.permissions.require(Operation::Read, Resource::group(group), "reset this group's offsets")?;
+    call.permissions.require(
+        Operation::Read,
+        Resource::group(group),
+        "reset this group's offsets",
+    )?;
     for topic in by_topic.keys() {
         call.permissions.require(
             Operation::Read,
@@ -152,7 +161,8 @@ pub(super) async fn reset(call: &Call<'_>, body: &Value) -> Result<Value, Error>
     for ((topic, number), Offset(offset)) in &offsets {
         let end = bounds.get(topic, *number).and_then(|bounds| bounds.end);
         if let Some(end) = end.filter(|end| offset > end) {
-            let message = format!("offset {offset} is out of range: {topic}-{number} ends at {end}");
+            let message =
+                format!("offset {offset} is out of range: {topic}-{number} ends at {end}");
             return Err(Error::BadRequest(message));
         }
     }

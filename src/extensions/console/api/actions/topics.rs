@@ -70,7 +70,11 @@ pub(super) async fn alter(call: &Call<'_>, body: &Value) -> Result<Value, Error>
         )?;
     }
     if !changes.is_empty() {
-        call.permissions.require(Operation::AlterConfigs, Resource::topic(name), "configure this topic")?;
+        call.permissions.require(
+            Operation::AlterConfigs,
+            Resource::topic(name),
+            "configure this topic",
+        )?;
     }
     let session = call.session().await?;
     let resource = admin::Resource::Topic(name.to_owned());

@@ -106,7 +106,10 @@ impl<'a> RequestDecoder<'a> {
 
     /// Decodes the key and the value. Fails if the registry is unavailable, since a search would
     /// then miss records.
-    pub(super) async fn decode_or_fail(&self, record: &ConsumerRecord) -> Result<DecodedParts, Error> {
+    pub(super) async fn decode_or_fail(
+        &self,
+        record: &ConsumerRecord,
+    ) -> Result<DecodedParts, Error> {
         if !self.needs_decoding(record) {
             return Ok(DecodedParts::default());
         }
@@ -180,16 +183,19 @@ impl<'a> RequestDecoder<'a> {
             Err(error) if error.is_retriable() => return Err(error),
             Err(error) if error.is_forbidden() => (Vec::new(), false),
             Ok(mut subject_versions) if !subject_versions.is_empty() => {
-                subject_versions
-                    .retain(|(name, _)| self.permissions.allows(Operation::Read, Resource::subject(name)));
+                subject_versions.retain(|(name, _)| {
+                    self.permissions.allows(Operation::Read, Resource::subject(name))
+                });
                 let is_allowed = !subject_versions.is_empty();
                 (subject_versions, is_allowed)
             }
             _ => (Vec::new(), self.permissions.allows_any(Operation::Read, ResourceType::Subject)),
         };
         let default_subject = format!("{topic}-{}", part.name());
-        let subject_version =
-            subject_versions.iter().rfind(|(name, _)| *name == default_subject).or(subject_versions.first());
+        let subject_version = subject_versions
+            .iter()
+            .rfind(|(name, _)| *name == default_subject)
+            .or(subject_versions.first());
         let (number, guid) = match id {
             SchemaId::Id(number) => (Some(number), None),
             SchemaId::Guid(guid) => (None, Some(guid.to_string())),

@@ -11,10 +11,12 @@ pub(super) fn take(runs: &mut [PartitionRecords], limit: usize, from_back: bool)
     while page.len() < limit {
         let non_empty = runs.iter_mut().filter(|run| !run.records.is_empty());
         let record = if from_back {
-            let newest = non_empty.max_by_key(|run| run.records.back().map(|record| record.timestamp));
+            let newest =
+                non_empty.max_by_key(|run| run.records.back().map(|record| record.timestamp));
             newest.and_then(|run| run.records.pop_back())
         } else {
-            let oldest = non_empty.min_by_key(|run| run.records.front().map(|record| record.timestamp));
+            let oldest =
+                non_empty.min_by_key(|run| run.records.front().map(|record| record.timestamp));
             oldest.and_then(|run| run.records.pop_front())
         };
         let Some(record) = record else { break };

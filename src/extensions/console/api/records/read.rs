@@ -77,8 +77,10 @@ impl PageRead<'_> {
                 if partition_read.is_full || partition_read.run.from <= partition_read.min_offset {
                     reads.insert(partition, partition_read);
                 } else {
-                    let from = partition_read.run.to.saturating_sub(span).max(partition_read.min_offset);
-                    let run = PartitionRecords { from, records: VecDeque::new(), ..partition_read.run };
+                    let from =
+                        partition_read.run.to.saturating_sub(span).max(partition_read.min_offset);
+                    let run =
+                        PartitionRecords { from, records: VecDeque::new(), ..partition_read.run };
                     wider.insert(partition, PartitionRead { run, bytes: 0, ..partition_read });
                 }
             }
@@ -140,7 +142,11 @@ impl PageRead<'_> {
         start: StartAt,
     ) -> Result<Cursor, Error> {
         consumer.assign(self.topic, partitions, start).await?;
-        Ok(consumer.progress().iter().map(|assigned| (assigned.partition, assigned.position.0)).collect_tree())
+        Ok(consumer
+            .progress()
+            .iter()
+            .map(|assigned| (assigned.partition, assigned.position.0))
+            .collect_tree())
     }
 
     /// Reads `from..to` of each run, and narrows that range to the records that it keeps.
@@ -178,7 +184,8 @@ impl PageRead<'_> {
         let next = record.offset + 1;
         partition_read.bytes += record.held_bytes();
         run.records.push_back(record);
-        partition_read.is_full |= run.records.len() >= self.limit || partition_read.bytes > self.budget_bytes;
+        partition_read.is_full |=
+            run.records.len() >= self.limit || partition_read.bytes > self.budget_bytes;
         if !self.seek.is_backward() {
             run.to = if partition_read.is_full { next } else { run.to };
             return !partition_read.is_full;

@@ -19,7 +19,7 @@ use axum::body::Body;
 use axum::http::header;
 use axum::response::{IntoResponse as _, Response};
 use futures::{FutureExt as _, StreamExt as _};
-use purlin_base::env::turns::Turn;
+use purlin_base::env::turns::FairPermit;
 use purlin_records::schema_client::Registry;
 use purlin_security::access::{Operation, Resource};
 use purlin_security::trust::AdminCaller;
@@ -78,12 +78,13 @@ async fn run(
     caller: &AdminCaller,
     permissions: &Permissions,
     lines: &Lines,
-    turn: Turn,
+    turn: FairPermit,
     host: &dyn Host,
 ) {
     let open = async {
         let cluster = login::connect(local, caller).await?;
-        let decoding = RequestDecoder::new(local, &Registry::through(&cluster), permissions, query.formats);
+        let decoding =
+            RequestDecoder::new(local, &Registry::through(&cluster), permissions, query.formats);
         Ok::<_, Error>((Scan::open(query, cluster).await?, decoding))
     };
     let (mut scan, search_progress, decoding) = match open.await {

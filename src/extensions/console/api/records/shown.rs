@@ -1,6 +1,6 @@
 //! A record as the API shows it. Fields are copied and truncated, so that it holds no batch.
 
-use super::decode::{SchemaInfo, Outcome, DecodedParts};
+use super::decode::{DecodedParts, Outcome, SchemaInfo};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use purlin_client_core::consumer::ConsumerRecord;
@@ -104,7 +104,8 @@ impl Record {
     }
 
     pub(super) fn held_bytes(&self) -> usize {
-        let of_headers = self.headers.iter().flat_map(|header| [Some(&header.key), header.value.as_ref()]);
+        let of_headers =
+            self.headers.iter().flat_map(|header| [Some(&header.key), header.value.as_ref()]);
         let fields = [self.key.as_ref(), self.value.as_ref()].into_iter().chain(of_headers);
         fields.flatten().map(Field::held_bytes).sum()
     }

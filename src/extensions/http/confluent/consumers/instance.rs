@@ -60,11 +60,15 @@ fn subscription_conflict_error() -> Error {
 
 fn membership_error(error: ClientError) -> Error {
     match error.code() {
-        Some(ErrorCode::InvalidRegularExpression) => confluent_error(INVALID_BODY, error.to_string()),
+        Some(ErrorCode::InvalidRegularExpression) => {
+            confluent_error(INVALID_BODY, error.to_string())
+        }
         Some(ErrorCode::GroupIdNotFound | ErrorCode::GroupMaxSizeReached) => {
             confluent_error(ILLEGAL_STATE, error.to_string())
         }
-        _ if matches!(error, ClientError::Settings(_)) => confluent_error(ILLEGAL_STATE, error.to_string()),
+        _ if matches!(error, ClientError::Settings(_)) => {
+            confluent_error(ILLEGAL_STATE, error.to_string())
+        }
         _ => error.into(),
     }
 }
@@ -161,7 +165,8 @@ impl Instance {
     }
 
     async fn join(&mut self) -> Result<(), Error> {
-        let unjoined_subscription = self.subscription.as_ref().filter(|_| self.member.is_none()).cloned();
+        let unjoined_subscription =
+            self.subscription.as_ref().filter(|_| self.member.is_none()).cloned();
         let Some(Subscription { topics, pattern }) = unjoined_subscription else { return Ok(()) };
         let consumer = ConsumerOptions { reset: self.settings.reset, ..Default::default() };
         let options = GroupOptions {
@@ -265,7 +270,8 @@ impl Instance {
             return Err(confluent_error(ILLEGAL_STATE, message));
         }
         self.unconfirmed.retain(|pending| {
-            let posted = commits.binary_search_by(|commit| commit.partition.cmp(&pending.partition));
+            let posted =
+                commits.binary_search_by(|commit| commit.partition.cmp(&pending.partition));
             !commits_all && !posted.is_ok_and(|at| commits[at].offset >= pending.offset)
         });
         Ok(json(&offsets::to_json(&commits)))
@@ -329,7 +335,8 @@ impl Instance {
             // Pending offsets are not looked up by the reader, whose positions a failed or
             // abandoned poll discards. A second lookup of the latest offset would skip the records
             // in between.
-            let resolved_positions = self.positions.pending().resolve_any_pending(caller, reset).boxed();
+            let resolved_positions =
+                self.positions.pending().resolve_any_pending(caller, reset).boxed();
             let first = tokio::select! {
                 biased;
                 error = caller.ended(&rights) => return Err(error),

@@ -86,7 +86,10 @@ impl Instances {
         let mut instances = self.0.lock();
         instances.retain(|_, requests| !requests.is_closed());
         if instances.contains_key(&key) {
-            return Err(confluent_error(INSTANCE_EXISTS, "the group has a consumer instance with this name"));
+            return Err(confluent_error(
+                INSTANCE_EXISTS,
+                "the group has a consumer instance with this name",
+            ));
         }
         let user_count = instances.keys().filter(|other| other.user == key.user).count();
         if instances.len() >= INSTANCES_MAX || user_count >= INSTANCES_PER_USER_MAX {
@@ -98,8 +101,13 @@ impl Instances {
         let (sender, requests) = mpsc::channel(QUEUED_REQUESTS_MAX);
         let instance = Instance::new(Arc::clone(port), session, key.group.clone(), settings);
         instances.insert(key, sender);
-        let task =
-            Task { port: Arc::clone(port), instance, requests, superseding_request: None, in_flight: None };
+        let task = Task {
+            port: Arc::clone(port),
+            instance,
+            requests,
+            superseding_request: None,
+            in_flight: None,
+        };
         drop(spawn::spawn("http-consumer", task.run().boxed()));
         Ok(())
     }
@@ -186,7 +194,8 @@ impl Task {
                     _ = reply.send(Outcome::Served(served.boxed().await));
                 }
                 (Command::Delete, _) => {
-                    delete_result = Some((reply, self.instance.serve(&caller, command).boxed().await));
+                    delete_result =
+                        Some((reply, self.instance.serve(&caller, command).boxed().await));
                     break;
                 }
                 _ => {

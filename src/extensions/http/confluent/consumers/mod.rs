@@ -14,7 +14,7 @@ mod requests;
 use super::json;
 use crate::coordinator::{COORDINATOR_WAIT, coordinator};
 use crate::{Call, Error, Response};
-use instances::{Instances, InstanceKey};
+use instances::{InstanceKey, Instances};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use purlin_security::access::{Operation, Resource};
 use requests::{Command, Settings};
@@ -46,7 +46,8 @@ pub(crate) async fn serve(call: Call) -> Result<Response, Error> {
     }
     let (name, settings) = Settings::parse(&requests::object(&body)?)?;
     instances.create(key(&name), caller.port(), session, settings)?;
-    let [group, instance] = [group, &name].map(|text| utf8_percent_encode(text, PATH_SEGMENT_ESCAPES));
+    let [group, instance] =
+        [group, &name].map(|text| utf8_percent_encode(text, PATH_SEGMENT_ESCAPES));
     let uri = format!("{}/consumers/{group}/instances/{instance}", call.base_url());
     Ok(json(&json!({ "instance_id": name, "base_uri": uri })))
 }

@@ -45,7 +45,10 @@ pub(super) fn check_name(what: &str, name: &str) -> Result<(), Error> {
     if (1..=NAME_BYTES_MAX).contains(&name.len()) {
         return Ok(());
     }
-    Err(confluent_error(INVALID_BODY, format!("{what} must be a string of 1 to {NAME_BYTES_MAX} bytes")))
+    Err(confluent_error(
+        INVALID_BODY,
+        format!("{what} must be a string of 1 to {NAME_BYTES_MAX} bytes"),
+    ))
 }
 
 fn name<'a>(what: &str, value: &'a Value) -> Result<&'a str, Error> {
@@ -161,7 +164,10 @@ pub(super) enum Command {
 impl Command {
     /// Whether the command neither moves nor commits a position.
     pub(super) fn is_read_only(&self) -> bool {
-        matches!(self, Self::Subscription | Self::Assignment | Self::Committed(_) | Self::HeadRecords(_))
+        matches!(
+            self,
+            Self::Subscription | Self::Assignment | Self::Committed(_) | Self::HeadRecords(_)
+        )
     }
 
     pub(super) fn parse(call: &Call, body: &Object) -> Result<Self, Error> {
@@ -205,7 +211,9 @@ fn list<'a>(body: &'a Object, key: &str) -> Result<&'a Vec<Value>, Error> {
 
 fn number(row: &Value, key: &str, min: i64, max: i64) -> Result<i64, Error> {
     let number = text(&row[key]).parse().ok().filter(|number| (min..=max).contains(number));
-    number.ok_or_else(|| confluent_error(INVALID_BODY, format!("{key} must be a whole number from {min}")))
+    number.ok_or_else(|| {
+        confluent_error(INVALID_BODY, format!("{key} must be a whole number from {min}"))
+    })
 }
 
 fn partition(row: &Value) -> Result<AssignedPartition, Error> {
@@ -221,7 +229,10 @@ fn commit(row: &Value) -> Result<Commit, Error> {
     let offset = Offset(number(row, "offset", -1, i64::MAX - 1)? + 1);
     let metadata = row["metadata"].as_str().unwrap_or_default().to_owned();
     if metadata.len() > METADATA_BYTES_MAX {
-        return Err(confluent_error(INVALID_BODY, format!("metadata may have {METADATA_BYTES_MAX} bytes")));
+        return Err(confluent_error(
+            INVALID_BODY,
+            format!("metadata may have {METADATA_BYTES_MAX} bytes"),
+        ));
     }
     Ok(Commit { topic_id: TopicId::ZERO, partition: partition(row)?, offset, metadata })
 }
@@ -239,7 +250,9 @@ fn subscribe(body: &Object) -> Result<Command, Error> {
     topics.dedup();
     match (topics.is_empty(), pattern.map(str::to_owned)) {
         (true, None) => Ok(Command::Unsubscribe),
-        (false, Some(_)) => Err(confluent_error(ILLEGAL_STATE, "give topics or topic_pattern, not both")),
+        (false, Some(_)) => {
+            Err(confluent_error(ILLEGAL_STATE, "give topics or topic_pattern, not both"))
+        }
         (_, pattern) => Ok(Command::Subscribe(Subscription { topics, pattern })),
     }
 }

@@ -83,9 +83,11 @@ impl<'a> Field<'a> {
         part: Part,
     ) -> Result<Codec, Error> {
         let kind = self.kind.as_deref().map(str::to_ascii_uppercase);
-        let schema_selectors = [self.schema_id.is_some(), self.schema_version.is_some(), self.schema.is_some()];
-        let names_schema =
-            schema_selectors.contains(&true) || self.subject.is_some() || self.subject_name_strategy.is_some();
+        let schema_selectors =
+            [self.schema_id.is_some(), self.schema_version.is_some(), self.schema.is_some()];
+        let names_schema = schema_selectors.contains(&true)
+            || self.subject.is_some()
+            || self.subject_name_strategy.is_some();
         let encoder = match kind.as_deref() {
             _ if schema_selectors.iter().filter(|is_given| **is_given).count() > 1 => {
                 return Err(Error::bad_request(

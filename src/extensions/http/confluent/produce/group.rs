@@ -90,8 +90,9 @@ impl<'a> RecordParser<'a> {
         json_bytes: usize,
     ) -> Result<(Option<Bytes>, Value), Error> {
         let data = field.data();
-        let cached_index =
-            self.codecs.iter().position(|(cached_part, cached_field, _)| *cached_part == part && cached_field.has_same_codec(&field));
+        let cached_index = self.codecs.iter().position(|(cached_part, cached_field, _)| {
+            *cached_part == part && cached_field.has_same_codec(&field)
+        });
         if cached_index.is_none() {
             let codec = field.codec(self.registry, &self.target.rules().name, part).await;
             self.codecs.truncate(CODECS_MAX - 1);
@@ -139,7 +140,8 @@ pub(super) async fn write(
     for json in objects {
         tokio::task::consume_budget().await;
         let read = parser.read(json).await;
-        match read.and_then(|(record, report_fields)| records.push(record).map(|()| report_fields)) {
+        match read.and_then(|(record, report_fields)| records.push(record).map(|()| report_fields))
+        {
             Err(error) if matches!(scope, Scope::Request(_)) => {
                 return Err(error.at(&format!("record {}", results.len() + 1)));
             }

@@ -112,9 +112,14 @@ impl RecordParser<'_> {
             let name = part.name();
             let encoder = part.pick(&self.key, &self.value).as_ref().ok_or_else(|| {
                 let code = part.pick(error::KEY_SCHEMA_MISSING, error::VALUE_SCHEMA_MISSING);
-                error::confluent_error(code, format!("a {name} needs {name}_schema or {name}_schema_id"))
+                error::confluent_error(
+                    code,
+                    format!("a {name} needs {name}_schema or {name}_schema_id"),
+                )
             })?;
-            let format_error = |cause| error::confluent_error(error::CONVERSION_FAILED, format!("{name}: {cause}"));
+            let format_error = |cause| {
+                error::confluent_error(error::CONVERSION_FAILED, format!("{name}: {cause}"))
+            };
             encoder.encode(json.get(), self.dialect, budget).map_err(format_error)
         };
         Ok(ProducerRecord {

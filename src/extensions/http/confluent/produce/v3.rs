@@ -59,7 +59,8 @@ fn split(mut rest: Bytes) -> Result<Option<Vec<Bytes>>, Error> {
         if objects.len() == GROUP_MAX {
             return Ok(None);
         }
-        let end = Scanner::default().first_object_end(&rest).ok().flatten().ok_or_else(malformed)?;
+        let end =
+            Scanner::default().first_object_end(&rest).ok().flatten().ok_or_else(malformed)?;
         objects.push(rest.split_to(end));
     }
     Ok(Some(objects))
@@ -89,12 +90,22 @@ impl Upload {
         let body = call.body_stream()?;
         let buffer = BytesMut::new();
         let scanner = Scanner::default();
-        let mut upload = Self { call, body, end: None, buffer, scanner, reservation: BodyReservation::default() };
+        let mut upload = Self {
+            call,
+            body,
+            end: None,
+            buffer,
+            scanner,
+            reservation: BodyReservation::default(),
+        };
         if upload.call.header("expect").is_some() {
             // A final status in place of `100 Continue` would tell the client not to upload.
             upload.receive(Instant::now() + OBJECT_TIME_MAX).await?;
         }
-        if timeout(STREAM_DETECTION_WAIT, upload.try_read_whole_body()).await.unwrap_or(Ok(false))? {
+        if timeout(STREAM_DETECTION_WAIT, upload.try_read_whole_body())
+            .await
+            .unwrap_or(Ok(false))?
+        {
             let body = upload.buffer.split().freeze();
             if let Some(objects) = split(body.clone())? {
                 let scope = Scope::Request(None);
@@ -148,7 +159,8 @@ impl Upload {
         };
         // A copy frees the written objects' memory, before the client is waited for.
         if self.buffer.len() <= READ_AHEAD_BYTES_MAX {
-            (self.buffer, self.reservation) = (BytesMut::from(&*self.buffer), BodyReservation::default());
+            (self.buffer, self.reservation) =
+                (BytesMut::from(&*self.buffer), BodyReservation::default());
         }
         Ok(Some(text))
     }
@@ -160,7 +172,9 @@ impl Upload {
             match (self.scanner.first_object_end(&self.buffer), &self.end) {
                 (Ok(Some(end)), _) => objects.push(self.buffer.split_to(end).freeze()),
                 _ if !objects.is_empty() => break,
-                (Ok(None), None) if self.scanner.is_inside_object() => self.receive(deadline).await?,
+                (Ok(None), None) if self.scanner.is_inside_object() => {
+                    self.receive(deadline).await?
+                }
                 (Ok(None), None) => {
                     // White space between objects is not kept.
                     (self.buffer, self.scanner, self.reservation) = Default::default();
@@ -198,7 +212,11 @@ impl Upload {
             // The records are in memory a second time, in their batches.
             let bytes = 2 * self.buffer.len();
             let bytes_max = 2 * BODY_BYTES_MAX;
-            self.call.port().memory().grow(&mut self.reservation, bytes, bytes_max, deadline).await?;
+            self.call
+                .port()
+                .memory()
+                .grow(&mut self.reservation, bytes, bytes_max, deadline)
+                .await?;
         }
         Ok(())
     }

@@ -96,7 +96,9 @@ impl Follower {
         let discovered = archive.unpack()?;
         let end = Mark::at(discovered.file(), discovered.metadata.len())?.unwrap_or_default();
         // A writer may have appended to the original after its compression.
-        if end.offset > 0 && self.link_archive(&key, new, &|file| end.is_present_in(file).unwrap_or(false)) {
+        if end.offset > 0
+            && self.link_archive(&key, new, &|file| end.is_present_in(file).unwrap_or(false))
+        {
             return Ok(None);
         }
         let read = self.absent_positions.iter().map(|(id, (position, _))| (position.mark, *id));
@@ -134,7 +136,8 @@ impl Follower {
         has_content: &dyn Fn(&File) -> bool,
     ) -> bool {
         let followed = self.tails.values_mut().map(|tail| (&tail.file, &mut tail.archive));
-        let discovered = new.iter_mut().map(|discovered| (&discovered.handle.file, &mut discovered.archive));
+        let discovered =
+            new.iter_mut().map(|discovered| (&discovered.handle.file, &mut discovered.archive));
         let is_deleted = |file: &File| file.metadata().is_ok_and(|at| at.nlink() == 0);
         for (file, archive) in followed.chain(discovered) {
             if archive.is_none() && is_deleted(file) && has_content(file) {

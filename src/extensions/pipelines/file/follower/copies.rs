@@ -15,7 +15,11 @@ use std::time::Instant;
 
 impl Follower {
     /// Reads a truncated file from its start. After `copytruncate`, the copy inherits the position.
-    pub(super) fn restart(&mut self, id: FileId, new: &mut Vec<DiscoveredFile>) -> Result<(), Error> {
+    pub(super) fn restart(
+        &mut self,
+        id: FileId,
+        new: &mut Vec<DiscoveredFile>,
+    ) -> Result<(), Error> {
         let Some(tail) = self.tails.get_mut(&id) else { return Ok(()) };
         let old = tail.position.clone();
         let path = tail.path.clone();
@@ -26,8 +30,12 @@ impl Follower {
         self.report.raise_gauge("file_truncations", "Truncations since the instance started", 1);
         // The truncated file may have been renamed since.
         let log = names::log_of(&path);
-        let is_copy = |discovered: &DiscoveredFile| may_be_copy(discovered, &path) || may_be_copy(discovered, &log);
-        let fits = |discovered: &DiscoveredFile| is_copy(discovered) && old.mark.is_present_in(discovered.file()).unwrap_or(false);
+        let is_copy = |discovered: &DiscoveredFile| {
+            may_be_copy(discovered, &path) || may_be_copy(discovered, &log)
+        };
+        let fits = |discovered: &DiscoveredFile| {
+            is_copy(discovered) && old.mark.is_present_in(discovered.file()).unwrap_or(false)
+        };
         // A copy that was made before the last lines were read has nothing new.
         let is_behind = |discovered: &DiscoveredFile| {
             let FileStamp { size, modified_ns } = FileStamp::of(&discovered.metadata);
@@ -64,7 +72,8 @@ impl Follower {
                 && names::original_name(discovered.path()).is_some()
                 && self.history != SkippedHistory::All
         };
-        let (rotated, mut kept): (Vec<DiscoveredFile>, Vec<DiscoveredFile>) = new.into_iter().partition(is_rotated);
+        let (rotated, mut kept): (Vec<DiscoveredFile>, Vec<DiscoveredFile>) =
+            new.into_iter().partition(is_rotated);
         for discovered in rotated {
             let Ok(Some(end)) = Mark::at(discovered.file(), discovered.metadata.len()) else {
                 kept.push(discovered);
@@ -87,10 +96,15 @@ impl Follower {
                 Some((id, _)) => (Some(id), self.tails.remove(&id).map(|tail| tail.position)),
                 None => {
                     // Earlier copies of the same file fit too, and the last was read furthest.
-                    let gone = self.absent_positions.iter().filter(|(_, (at, _))| is_gone_original(at));
+                    let gone =
+                        self.absent_positions.iter().filter(|(_, (at, _))| is_gone_original(at));
                     let gone = gone.max_by_key(|(_, (at, _))| at.mark.offset);
                     let id = gone.map(|(id, _)| *id);
-                    (id, id.and_then(|id| self.absent_positions.remove(&id)).map(|(position, _)| position))
+                    (
+                        id,
+                        id.and_then(|id| self.absent_positions.remove(&id))
+                            .map(|(position, _)| position),
+                    )
                 }
             };
             kept.retain(|other| Some(other.id()) != id);
@@ -108,7 +122,10 @@ impl Follower {
 
     /// Leaves out the files that look like a copy by `copytruncate`, until the original is
     /// truncated.
-    pub(super) fn without_copies(&mut self, new: Vec<DiscoveredFile>) -> Result<Vec<DiscoveredFile>, Error> {
+    pub(super) fn without_copies(
+        &mut self,
+        new: Vec<DiscoveredFile>,
+    ) -> Result<Vec<DiscoveredFile>, Error> {
         self.copies.retain(|id, _| new.iter().any(|discovered| discovered.id() == *id));
         let mut accepted = Vec::new();
         for discovered in new {
@@ -138,7 +155,11 @@ impl Follower {
                 && (self.copies.contains_key(&discovered.id())
                     || position::born_ns(&discovered.metadata).is_some_and(is_older))
         });
-        if size == 0 || discovered.handle.was_match || discovered.handle.entry.is_match || discovered.is_unpacked {
+        if size == 0
+            || discovered.handle.was_match
+            || discovered.handle.entry.is_match
+            || discovered.is_unpacked
+        {
             return Ok(false);
         }
         let Some(end) = Mark::at(discovered.file(), size)? else { return Ok(false) };

@@ -38,8 +38,11 @@ impl Follower {
                 None => self.without_position.push(discovered),
             }
         }
-        let stored: BTreeMap<u64, Entry> =
-            self.absent_positions.iter().map(|(id, (position, _))| (id.inode, position.entry())).collect();
+        let stored: BTreeMap<u64, Entry> = self
+            .absent_positions
+            .iter()
+            .map(|(id, (position, _))| (id.inode, position.entry()))
+            .collect();
         let directories: BTreeSet<&Path> =
             stored.values().map(|entry| directory_of(entry.location())).collect();
         let files = directories.into_iter().flat_map(fs::read_dir).flatten().flatten();
@@ -77,8 +80,10 @@ impl Follower {
     /// Lists the files, follows those that have a position, and returns the others.
     pub(super) fn discover(&mut self) -> Result<Scan, Error> {
         let waiting = self.take_waiting()?.into_iter();
-        let mut new: BTreeMap<FileId, DiscoveredFile> =
-            waiting.chain(self.without_position.drain(..)).map(|discovered| (discovered.id(), discovered)).collect();
+        let mut new: BTreeMap<FileId, DiscoveredFile> = waiting
+            .chain(self.without_position.drain(..))
+            .map(|discovered| (discovered.id(), discovered))
+            .collect();
         let mut scan = Scan::default();
         for _ in 0..LISTINGS_MAX {
             let names::Listing { files, archives, unreadable } = names::list(&self.options.globs)?;
@@ -174,8 +179,11 @@ impl Follower {
                 && stored.mark.is_present_in(discovered.file()).ok()?)
             .then_some(*old)
         };
-        let old =
-            if self.absent_positions.contains_key(&id) { id } else { self.absent_positions.iter().find_map(moved)? };
+        let old = if self.absent_positions.contains_key(&id) {
+            id
+        } else {
+            self.absent_positions.iter().find_map(moved)?
+        };
         if !self.absent_positions.get(&old)?.0.has_birth_time_of(&discovered.metadata) {
             return None;
         }

@@ -18,7 +18,7 @@ use super::multiline::JoinedRecord;
 use super::names::{self, Entry, Glob};
 use super::position::{FileId, Mark, Position};
 use super::rows::Remainder;
-use super::tail::{Framing, Read, FileStamp, Tail};
+use super::tail::{FileStamp, Framing, Read, Tail};
 use super::{archive, failure};
 use crate::connector::Batch;
 use crate::error::Error;
@@ -180,7 +180,9 @@ impl Follower {
             match read.map_err(|error| failure("read", &tail.path, &error))? {
                 Read::Batch(batch) => return Ok(batch),
                 Read::End if tail.unreadable_cause.is_some() => {
-                    if let Some(unreadable_cause) = tail.unreadable_cause.as_ref().filter(|_| !was_unreadable) {
+                    if let Some(unreadable_cause) =
+                        tail.unreadable_cause.as_ref().filter(|_| !was_unreadable)
+                    {
                         purlin_base::warn!("{} {unreadable_cause}", tail.path.display());
                     }
                     self.round.pop_front();
@@ -280,7 +282,10 @@ impl Follower {
         let mut starts = Vec::new();
         for discovered in self.without_copies(new)? {
             let is_history = self.is_history(&discovered);
-            starts.push((if is_history { position_at_end(&discovered)? } else { Position::default() }, discovered));
+            starts.push((
+                if is_history { position_at_end(&discovered)? } else { Position::default() },
+                discovered,
+            ));
         }
         for (position, discovered) in starts {
             self.follow(discovered, position);
@@ -334,7 +339,9 @@ impl Follower {
                 let born_ns = super::position::born_ns(&discovered.metadata);
                 born_ns.zip(last_ns).is_none_or(|(born_ns, last_ns)| born_ns < last_ns)
             }
-            SkippedHistory::Unlisted => !is_match && !names::was_followed(&self.options.globs, path),
+            SkippedHistory::Unlisted => {
+                !is_match && !names::was_followed(&self.options.globs, path)
+            }
             SkippedHistory::None => false,
         }
     }
@@ -423,7 +430,8 @@ impl Follower {
 
     /// Warns once of each path that cannot be read, and again if it recovers and fails again.
     fn report_unreadable(&mut self, discovered: BTreeMap<PathBuf, String>) {
-        for (path, cause) in discovered.iter().filter(|(path, _)| !self.unreadable.contains(*path)) {
+        for (path, cause) in discovered.iter().filter(|(path, _)| !self.unreadable.contains(*path))
+        {
             purlin_base::warn!("cannot read {}: {cause}; the other files go on", path.display());
         }
         self.unreadable = discovered.into_keys().collect();
@@ -456,7 +464,9 @@ impl Follower {
                 reported.push(*id);
             }
         }
-        for (id, (position, _)) in self.absent_positions.iter_mut().filter(|(id, _)| reported.contains(id)) {
+        for (id, (position, _)) in
+            self.absent_positions.iter_mut().filter(|(id, _)| reported.contains(id))
+        {
             position.is_closed = true;
             self.changes.insert(id.key(), Some(position.to_json()));
         }
@@ -477,8 +487,9 @@ impl Follower {
             Some(_) => "its last record waits for the next one, a newline or multiline_wait",
             None => "its last line waits for a newline",
         };
-        let awaits_writer =
-            |tail: &&Tail| tail.is_waiting && tail.unreadable_cause.is_none() && tail.unread_bytes() > 0;
+        let awaits_writer = |tail: &&Tail| {
+            tail.is_waiting && tail.unreadable_cause.is_none() && tail.unread_bytes() > 0
+        };
         let held = self.tails.values().filter(awaits_writer).take(UNFINISHED_SHOWN_MAX);
         let note = |tail: &Tail| {
             format!("{} has {} unread bytes: {what}", tail.path.display(), tail.unread_bytes())

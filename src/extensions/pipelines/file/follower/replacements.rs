@@ -29,7 +29,10 @@ impl Follower {
         listed: &Listed,
     ) -> Result<Vec<DiscoveredFile>, Error> {
         // A copy may have the inode of another file's original, so all positions are taken first.
-        let inherited: Vec<_> = new.iter().map(|discovered| self.take_position_of_absent_original(discovered, listed)).collect();
+        let inherited: Vec<_> = new
+            .iter()
+            .map(|discovered| self.take_position_of_absent_original(discovered, listed))
+            .collect();
         let mut kept: Vec<DiscoveredFile> = Vec::new();
         for (discovered, position) in new.into_iter().zip(inherited) {
             let failed = |error| failure("read", discovered.path(), &error);
@@ -56,7 +59,11 @@ impl Follower {
 
     /// Takes the position of the original of `copy`, if that vanished while no instance had it
     /// open.
-    fn take_position_of_absent_original(&mut self, copy: &DiscoveredFile, listed: &Listed) -> Option<Position> {
+    fn take_position_of_absent_original(
+        &mut self,
+        copy: &DiscoveredFile,
+        listed: &Listed,
+    ) -> Option<Position> {
         let originals = self.absent_positions.iter().filter(|(_, (position, _))| {
             position.mark.offset > 0
                 && !position.is_closed
@@ -72,7 +79,11 @@ impl Follower {
 
     /// Returns the position of the open original of `copy`. The original then skips the lines that
     /// both files have.
-    fn take_position_of_open_original(&mut self, copy: &DiscoveredFile, listed: &Listed) -> io::Result<Option<Position>> {
+    fn take_position_of_open_original(
+        &mut self,
+        copy: &DiscoveredFile,
+        listed: &Listed,
+    ) -> io::Result<Option<Position>> {
         let originals = self.open_originals(copy, listed).filter(|tail| {
             // Without a line that was read, only the whole content is evidence.
             let read = tail.position.mark.offset;
@@ -170,7 +181,11 @@ fn shared_end(original: &File, copy: &File, start: u64) -> io::Result<u64> {
             return Ok(offset);
         }
         let other = position::read(copy, offset, from_original.len())?;
-        let same = from_original.iter().zip(&other).take_while(|(from_original, other)| from_original == other).count();
+        let same = from_original
+            .iter()
+            .zip(&other)
+            .take_while(|(from_original, other)| from_original == other)
+            .count();
         if let Some(newline) = memchr::memrchr(b'\n', &from_original[..same]) {
             line_end = offset + newline as u64 + 1;
         }

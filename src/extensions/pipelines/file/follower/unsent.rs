@@ -65,8 +65,8 @@ impl UnsentFiles {
                 Remainder::Broken(_) => still_changing.push(name()),
                 Remainder::Row => {
                     let waited = self.waiting_since.get_or_insert_with(Instant::now).elapsed();
-                    expects_more_soon |=
-                        waited + time_until_stable <= WAIT_MAX.min(framing.rotate_wait + WAIT_MARGIN);
+                    expects_more_soon |= waited + time_until_stable
+                        <= WAIT_MAX.min(framing.rotate_wait + WAIT_MARGIN);
                     still_changing.push(name());
                 }
             }
@@ -102,7 +102,10 @@ pub(super) fn unreadable(
     if names.is_empty() {
         return HeldBackInput::Nothing;
     }
-    HeldBackInput::Withheld(format!("not read: {}; a warning of this run has the cause", list(&names)))
+    HeldBackInput::Withheld(format!(
+        "not read: {}; a warning of this run has the cause",
+        list(&names)
+    ))
 }
 
 fn explain(files: &[String]) -> String {

@@ -81,7 +81,8 @@ impl Repair {
         let written = targets.iter().filter(|target| !target.is_generated);
         let gone = alteration.gone_from(&Vec::from_iter(written.map(|target| &*target.name)));
         for (old, new) in gone {
-            let index = targets.iter().position(|target| target.name == old && !target.is_generated);
+            let index =
+                targets.iter().position(|target| target.name == old && !target.is_generated);
             let Some(index) = index.filter(|_| row.is_none_or(|row| row.get(&old).is_none()))
             else {
                 continue;
@@ -132,7 +133,12 @@ impl Repair {
         }
     }
 
-    fn add_key_change(&mut self, alteration: &Alteration, key: &[String], constraint: Option<&str>) {
+    fn add_key_change(
+        &mut self,
+        alteration: &Alteration,
+        key: &[String],
+        constraint: Option<&str>,
+    ) {
         let Some(new) = alteration.table.as_ref().map(|table| &table.key) else { return };
         // A copy of a table without a key may have one of its own.
         if new.is_empty() || (new.len() == key.len() && new.iter().all(|part| key.contains(part))) {
@@ -170,7 +176,11 @@ impl SchemaMismatch<'_> {
 }
 
 /// Advice for a value that is too long or too large. The server's message does not name its column.
-pub(super) fn narrow_column_advice(table: &Table, change: &Change<'_>, code: &SqlState) -> Option<String> {
+pub(super) fn narrow_column_advice(
+    table: &Table,
+    change: &Change<'_>,
+    code: &SqlState,
+) -> Option<String> {
     if ![SqlState::STRING_DATA_RIGHT_TRUNCATION, SqlState::NUMERIC_VALUE_OUT_OF_RANGE]
         .contains(code)
     {

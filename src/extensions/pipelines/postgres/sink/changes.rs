@@ -4,7 +4,8 @@
 
 use super::debezium::Producer;
 use crate::events::{
-    self, Arrival, DELETED, Dialect, Event, Key, Name, Object, Scales, SourcePosition, StandIns,
+    self, DELETED, Dialect, Event, Key, Name, Object, Scales, SequencedRecord, SourcePosition,
+    StandIns,
 };
 use crate::origin::Origin;
 use crate::postgres::catalog::{Table, list};
@@ -67,7 +68,7 @@ pub(super) struct Change<'a> {
     /// The cells of the old row, or none.
     pub(super) before: Vec<Cell<'a>>,
     pub(super) source_position: Option<SourcePosition<'a>>,
-    pub(super) arrival: Arrival<'a>,
+    pub(super) sequenced: SequencedRecord<'a>,
     /// Whether a database has made this change, with its own triggers and foreign keys.
     pub(super) is_replicated: bool,
     /// Whether the change was an update in the source database.
@@ -197,7 +198,7 @@ impl Decoder {
             action,
             cells: vec![Cell::Absent; table.columns.len()],
             before: Vec::new(),
-            arrival: Arrival::new(record, event.as_ref()),
+            sequenced: SequencedRecord::new(record, event.as_ref()),
             source_position: event.as_mut().and_then(|event| event.source_position.take()),
             is_replicated: self.mode == Mode::Upsert
                 && (event.is_some() || has_header || flattened.is_some()),
@@ -223,7 +224,9 @@ impl Decoder {
             None if flattened.is_some() => {
                 (value.as_ref(), JsonColumnForm::Either, &StandIns::of_flattened(record))
             }
-            None if has_header => (value.as_ref(), JsonColumnForm::Either, &StandIns::of_row(record)),
+            None if has_header => {
+                (value.as_ref(), JsonColumnForm::Either, &StandIns::of_row(record))
+            }
             None => (value.as_ref(), JsonColumnForm::Inline, &StandIns::of_row(record)),
         };
         let producer = match &event {
@@ -312,7 +315,11 @@ impl Decoder {
 
     /// Returns the key cells of the row that a tombstone with this record's key would delete, or
     /// `None` if such a tombstone would be a bad record.
-    pub(super) fn row_for_key<'a>(&self, table: &Table, record: &'a Record) -> Option<Vec<Cell<'a>>> {
+    pub(super) fn row_for_key<'a>(
+        &self,
+        table: &Table,
+        record: &'a Record,
+    ) -> Option<Vec<Cell<'a>>> {
         let key = record.topic_key()?;
         let mut cells = vec![Cell::Absent; table.columns.len()];
         fill_from_key(table, Some(key), self.producer(record, true), &mut cells).ok()?;
@@ -331,7 +338,11 @@ impl Decoder {
     }
 
     /// The table that is, or is about to be, the copy of a record's source table.
-    pub(super) fn target_table_for(&self, record: &Record, sources: &[Option<String>]) -> Option<&Table> {
+    pub(super) fn target_table_for(
+        &self,
+        record: &Record,
+        sources: &[Option<String>],
+    ) -> Option<&Table> {
         let name = Name::in_header(record)?;
         let target = self.route(record, Some(&name), false).ok()?;
         sources[target].as_ref().is_none_or(|source| name.is(source)).then(|| &self.tables[target])
@@ -364,7 +375,9 @@ impl Decoder {
         let mut same_name = self.tables.iter().enumerate().filter(|(_, table)| table.name == name);
         let exact = same_name.clone().find(|(_, table)| table.schema == schema);
         let matched = exact.or_else(|| same_name.next().filter(|_| same_name.next().is_none()));
-        matched.map(|(index, _)| index).ok_or_else(|| format!("`tables` does not list table {name}"))
+        matched
+            .map(|(index, _)| index)
+            .ok_or_else(|| format!("`tables` does not list table {name}"))
     }
 }
 

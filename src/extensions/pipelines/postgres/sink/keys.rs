@@ -3,8 +3,8 @@
 //! Equal keys may be spelled differently, as `01` and `1` are, so the server compares those that
 //! differ.
 
-use super::is_data_error;
 use super::changes::{Action, Cell, Change, Decoder};
+use super::is_data_error;
 use crate::error::Error;
 use crate::postgres::catalog::{Table, list};
 use crate::postgres::database::OrCannot;
@@ -40,17 +40,20 @@ pub(super) async fn compare<'a>(
                 .any(|column| key_cells[*column] != change.cells[*column])
                 .then_some((index, key_cells))
         };
-        let differing = Vec::from_iter(of(Action::Upsert).filter_map(with_other_key).take(COMPARED_MAX));
+        let differing =
+            Vec::from_iter(of(Action::Upsert).filter_map(with_other_key).take(COMPARED_MAX));
         let is_mapped = |(_, change): (usize, &Change<'a>)| {
             records[change.record].key_history == KeyHistory::Mapped
         };
         if differing.is_empty() && !of(Action::Delete).any(is_mapped) {
             continue;
         }
-        let key_cells = Vec::from_iter(differing.iter().map(|(index, key_cells)| (*index, &key_cells[..])));
+        let key_cells =
+            Vec::from_iter(differing.iter().map(|(index, key_cells)| (*index, &key_cells[..])));
         let row_cells =
             Vec::from_iter(key_cells.iter().map(|(index, _)| (*index, &changes[*index].cells[..])));
-        let unequal = join(client, table, [&key_cells, &row_cells], "a.place = b.place AND a.key <> b.key");
+        let unequal =
+            join(client, table, [&key_cells, &row_cells], "a.place = b.place AND a.key <> b.key");
         let unequal = unequal.await?;
         let [deletions, rows] = [Action::Delete, Action::Upsert].map(|action| {
             Vec::from_iter(of(action).map(|(index, change)| (index, &change.cells[..])))

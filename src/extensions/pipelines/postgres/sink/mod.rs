@@ -25,9 +25,9 @@ use crate::settings::Settings;
 use changes::{Action, Change, Decoder, Mode};
 use futures::future::{BoxFuture, join_all, try_join_all};
 use plan::Conflict;
-use rules::{TriggerBypass, Rules};
-use state::State;
 use purlin_client_core::consumer::AssignedPartition;
+use rules::{Rules, TriggerBypass};
+use state::State;
 use std::collections::HashMap;
 use tokio_postgres::error::{DbError, SqlState};
 use tokio_postgres::{Client, Statement};
@@ -367,7 +367,8 @@ impl Writer {
             // Equal keys with different text, such as 1.0 and 1.00, hash to different partitions.
             // One can replace the other only after a deletion.
             let record = &records[change.record];
-            let checks_spelling = self.settings.deletes && !self.settings.dialect.accepts_respelled_keys;
+            let checks_spelling =
+                self.settings.deletes && !self.settings.dialect.accepts_respelled_keys;
             change.needs_spelling = checks_spelling
                 && change.is_replicated
                 && record.has_other_partitions
@@ -379,7 +380,8 @@ impl Writer {
                 change.scales = Scales::of(record, fixed);
             }
         }
-        let is_replicated_and_checked = |change: &Change<'_>| change.is_replicated && bypass.is_checked(change);
+        let is_replicated_and_checked =
+            |change: &Change<'_>| change.is_replicated && bypass.is_checked(change);
         if changes.iter().any(is_replicated_and_checked) {
             self.rules = Rules::load(&self.connection, tables).await?;
         }
@@ -396,7 +398,9 @@ impl Writer {
                 }
             }
             let table = &tables[change.table];
-            rejected.extend(self.rules.validate(change, table, bypass)?.map(|why| (change.record, why)));
+            rejected.extend(
+                self.rules.validate(change, table, bypass)?.map(|why| (change.record, why)),
+            );
         }
         Ok(rejected)
     }
@@ -471,7 +475,8 @@ impl Writer {
             None => format!("table {table} lacks the row that it changes"),
         };
         let may_be_bypassed = server_error.is_none_or(|server_error| {
-            [SqlState::FOREIGN_KEY_VIOLATION, SqlState::UNIQUE_VIOLATION].contains(server_error.code())
+            [SqlState::FOREIGN_KEY_VIOLATION, SqlState::UNIQUE_VIOLATION]
+                .contains(server_error.code())
         });
         match change.is_replicated && self.bypass == TriggerBypass::Denied && may_be_bypassed {
             true => format!("{cause}; {}", rules::GRANT),

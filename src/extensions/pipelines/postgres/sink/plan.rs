@@ -143,14 +143,18 @@ fn merged_steps<'a>(tables: &[Table], changes: &'a [Change<'a>], condition: &str
                 let effect = &mut effects[index];
                 effect.needs_spelling |= change.needs_spelling;
                 if change.action == Action::Delete {
-                    let operation =
-                        if effect.needs_spelling { Operation::DeleteSpelled } else { Operation::Delete };
+                    let operation = if effect.needs_spelling {
+                        Operation::DeleteSpelled
+                    } else {
+                        Operation::Delete
+                    };
                     (effect.deleted, effect.written) = (Some((operation, &cells[..])), None);
                 } else if let Some((_, row)) = &mut effect.written {
                     let given = row.iter_mut().zip(cells).filter(|(_, new)| **new != Cell::Absent);
                     given.for_each(|(old, new)| *old = new);
                 } else {
-                    let operation = if change.needs_row { Operation::Update } else { Operation::Upsert };
+                    let operation =
+                        if change.needs_row { Operation::Update } else { Operation::Upsert };
                     effect.written = Some((operation, cells.iter().collect()));
                 }
             }
@@ -195,7 +199,11 @@ fn truncate_step<'a>(tables: &[Table], truncated: &[usize], condition: &str) -> 
     let delete =
         |table: &usize| format!("t{table} AS ({})", truncate_sql(&tables[*table], condition));
     let sql = format!("WITH {} SELECT", list(truncated.iter().map(delete)));
-    (!truncated.is_empty()).then_some(Step { sql, parameters: Vec::new(), operation: Operation::Delete })
+    (!truncated.is_empty()).then_some(Step {
+        sql,
+        parameters: Vec::new(),
+        operation: Operation::Delete,
+    })
 }
 
 pub(super) fn truncate_sql(table: &Table, condition: &str) -> String {
@@ -212,7 +220,11 @@ fn move_step<'a>(table: &Table, change: &'a Change<'a>) -> Step<'a> {
     let sql =
         format!("UPDATE {only} SET ({columns}) = ROW{} WHERE ({columns}) = {}", given(1), given(2));
     // Like an upsert, the statement succeeds even if the row does not exist.
-    Step { sql, parameters: vec![key(&change.cells), key(&change.before)], operation: Operation::Upsert }
+    Step {
+        sql,
+        parameters: vec![key(&change.cells), key(&change.before)],
+        operation: Operation::Upsert,
+    }
 }
 
 /// Collects rows by statement, in the order of their first row.
@@ -288,7 +300,8 @@ fn statement(table: &Table, operation: Operation, columns: &[usize]) -> String {
         .all(|(index, column)| !column.is_required || columns.contains(&index));
     let set = list(updated.iter().map(|column| format!("{} = given.c{column}", name(column))));
     let same_spelling = || {
-        let spelled = table.key.iter().filter(|column| table.columns[**column].has_several_spellings());
+        let spelled =
+            table.key.iter().filter(|column| table.columns[**column].has_several_spellings());
         let is_same = |column: &usize| {
             format!("target.{}::text COLLATE \"C\" = given.c{column}::text", name(column))
         };

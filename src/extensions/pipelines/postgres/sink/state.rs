@@ -164,8 +164,9 @@ impl State {
             let offset = Offset(row.get(0));
             let stored_basis =
                 row.get::<_, Option<&str>>(1).and_then(|json| serde_json::from_str(json).ok());
-            let basis =
-                stored_basis.filter(|stored_basis: &StoredBasis| stored_basis.offset == offset.0).map(|stored_basis| stored_basis.basis);
+            let basis = stored_basis
+                .filter(|stored_basis: &StoredBasis| stored_basis.offset == offset.0)
+                .map(|stored_basis| stored_basis.basis);
             Bookmark { offset, basis }
         }))
     }
@@ -179,8 +180,8 @@ impl State {
             Some(from) => (&self.update_offset, &from.0),
             None => (&self.insert_offset, &topic),
         };
-        let stored_basis =
-            basis.and_then(|basis| serde_json::to_string(&StoredBasis { offset: to.0, basis }).ok());
+        let stored_basis = basis
+            .and_then(|basis| serde_json::to_string(&StoredBasis { offset: to.0, basis }).ok());
         let all: [&(dyn ToSql + Sync); 6] =
             [&self.pipeline, &topic_id, &partition.index, &to.0, last, &stored_basis];
         let changed = client.execute(statement, &all).await;
@@ -229,7 +230,11 @@ impl State {
     }
 
     /// Tells other pipelines that this one writes to the tables. Plain rows leave no other trace.
-    pub(super) async fn register_writer(&self, client: &Client, tables: &[Table]) -> Result<(), Error> {
+    pub(super) async fn register_writer(
+        &self,
+        client: &Client,
+        tables: &[Table],
+    ) -> Result<(), Error> {
         const INSERT: &str = "
             INSERT INTO purlin_truncations (pipeline, target, generation, commit_lsn, change)
             SELECT $1, target, '/writer', '0/0', 0 FROM unnest($2::text[]) target ORDER BY target
@@ -327,7 +332,7 @@ impl State {
             DO UPDATE SET commit_lsn = excluded.commit_lsn, change = excluded.change";
         let mut rejected = Vec::new();
         let needs_marks = |change: &Change<'_>| {
-            change.arrival.needs_order()
+            change.sequenced.needs_order()
                 || change.has_other_key
                 || change.action == Action::Delete
                 || !change.scales.is_empty()
@@ -346,7 +351,7 @@ impl State {
         }
         let last = self.marks(client, &self.pipeline, tables).await?;
         let mut next = last.clone();
-        advance_truncations(changes, |change| (change.table, &change.arrival));
+        advance_truncations(changes, |change| (change.table, &change.sequenced));
         changes.retain(|change| {
             let table = &tables[change.table];
             let record = &records[change.record];
@@ -377,7 +382,7 @@ pub(super) fn admit(
 ) -> Result<bool, String> {
     let tombstones = || Tombstones::new(table.key_columns().map(|column| &*column.name));
     if record.value.is_none() {
-        if !(marks.admit(&change.arrival)? && tombstones().admit(marks, record)?) {
+        if !(marks.admit(&change.sequenced)? && tombstones().admit(marks, record)?) {
             return Ok(false);
         }
         return change.scales.admit_deletion(marks).map(|()| true);
@@ -385,7 +390,7 @@ pub(super) fn admit(
     if matches!(change.action, Action::Delete | Action::Move) {
         tombstones().note_deletion(marks, record);
     }
-    let is_admitted = marks.admit(&change.arrival)?;
+    let is_admitted = marks.admit(&change.sequenced)?;
     if change.has_other_key {
         tombstones().note_other_key(marks, record);
     }

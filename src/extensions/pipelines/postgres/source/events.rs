@@ -139,7 +139,8 @@ impl Layout {
         table: Option<Description>,
         is_copy: bool,
     ) {
-        self.row_header = (is_copy && *history != Alteration::default()).then(|| history.to_header(None));
+        self.row_header =
+            (is_copy && *history != Alteration::default()).then(|| history.to_header(None));
         self.truncation_header = Some(history.to_header(table));
     }
 
@@ -339,7 +340,12 @@ impl Events {
             numbers: numbers.into_iter().map(|at| (at - value_start) as u32).collect(),
             origin: Origin::Table { table: layout.label.clone(), lsn: commit.0 },
             header: layout.header.clone(),
-            alteration_header: if op == 't' { &layout.truncation_header } else { &layout.row_header }.clone(),
+            alteration_header: if op == 't' {
+                &layout.truncation_header
+            } else {
+                &layout.row_header
+            }
+            .clone(),
             neighbour: layout.neighbour.as_ref().filter(|_| op == 't').cloned(),
             is_truncate: op == 't',
             repetition: layout.repetition,

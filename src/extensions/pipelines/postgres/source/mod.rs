@@ -50,7 +50,7 @@ use digest::Salt;
 use events::{Events, Identity};
 use omissions::Omissions;
 use pg_walstream::ColumnData;
-use position::{CopyProgress, PublicationGap, PublishedTable, Lsn, Position};
+use position::{CopyProgress, Lsn, Position, PublicationGap, PublishedTable};
 use probe::Probe;
 use purlin_base::env::clock::{Clock, SystemClock};
 use purlin_base::ordered::SortDyn as _;
@@ -257,7 +257,8 @@ impl Connector {
         let mut tables_of_deleted_topics = Vec::new();
         if self.snapshot {
             let histories = captures.histories(&labels, &position.generation).await?;
-            tables_of_deleted_topics = succession::plan(&mut position, &tables, histories, self.earlier_rows)?;
+            tables_of_deleted_topics =
+                succession::plan(&mut position, &tables, histories, self.earlier_rows)?;
         }
         let members =
             Publication::members(&connection, &self.publication(context), &tables).await?;
@@ -272,7 +273,10 @@ impl Connector {
             }
             let is_renamed = known.is_none_or(|known| known.table != table.oid);
             let mut gap = known.filter(|_| !is_renamed).and_then(|known| member.gap_since(known));
-            if gap == Some(PublicationGap::Options) && !self.snapshot && self.on_alter() == OnAlter::Ignore {
+            if gap == Some(PublicationGap::Options)
+                && !self.snapshot
+                && self.on_alter() == OnAlter::Ignore
+            {
                 purlin_base::warn!(
                     "table {label}: the publication's options were set; its copies lack any changes \
                      that those have omitted"
@@ -515,8 +519,11 @@ impl Reader {
             stream.read(&self.source_context, &mut self.position, &mut events).await?;
             self.restart = stream.take_alteration();
             if self.restart.is_none() && self.snapshot.is_none() {
-                let step =
-                    self.probe.step(&self.settings.database, &self.source_context, &mut self.position);
+                let step = self.probe.step(
+                    &self.settings.database,
+                    &self.source_context,
+                    &mut self.position,
+                );
                 self.restart = Box::pin(step).await?;
             }
             let has_caught_up = stream.is_idle()
@@ -669,9 +676,11 @@ impl Reader {
         let name = &self.position.slot;
         let lsn = self.position.lsn.expect("invariant: set when the slot was created");
         let slot = Slot::load_idle(&self.source_context.connection, name, true).await?;
-        self.backlog_end = Slot::resumable(slot, name, lsn, &self.source_context.identity.pipeline)?.wal_end;
+        self.backlog_end =
+            Slot::resumable(slot, name, lsn, &self.source_context.identity.pipeline)?.wal_end;
         let database = &self.settings.database;
-        let slot_reader = SlotReader::start(database, name, &self.publication, lsn, self.committed.clone());
+        let slot_reader =
+            SlotReader::start(database, name, &self.publication, lsn, self.committed.clone());
         Ok(Stream::new(slot_reader.await?, self.snapshot.as_ref().map(Snapshot::lsn)))
     }
 }

@@ -106,7 +106,8 @@ impl PublishedTable {
         if now.schema != before.schema {
             return Some(PublicationGap::Absence);
         }
-        (now.options != before.options && now.owner == before.owner).then_some(PublicationGap::Options)
+        (now.options != before.options && now.owner == before.owner)
+            .then_some(PublicationGap::Options)
     }
 }
 

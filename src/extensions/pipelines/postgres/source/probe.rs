@@ -80,9 +80,16 @@ impl Probe {
             let table = source_context.table(oid);
             let label = table.label();
             let now = position.alterations.unverified(&label);
-            let Some(now) = now.filter(|now| !now.was_truncated_since(&unverified)) else { continue };
-            let rows =
-                Rows { client: &connection, source_context, table, unverified: now, pending: &self.pending };
+            let Some(now) = now.filter(|now| !now.was_truncated_since(&unverified)) else {
+                continue;
+            };
+            let rows = Rows {
+                client: &connection,
+                source_context,
+                table,
+                unverified: now,
+                pending: &self.pending,
+            };
             let discrepancy = match rows.discrepancy(unverified.open()).await {
                 Err(error) if error.code() == Some(&SqlState::LOCK_NOT_AVAILABLE) => {
                     if !had_met_lock {
@@ -92,7 +99,9 @@ impl Probe {
                     self.retry_at = Some(Instant::now() + limits::MONITOR_INTERVAL);
                     continue;
                 }
-                discrepancy => discrepancy.or_cannot(&format!("read a partition of table {label}"))?,
+                discrepancy => {
+                    discrepancy.or_cannot(&format!("read a partition of table {label}"))?
+                }
             };
             if discrepancy.is_some() && !self.is_recheck {
                 self.retry_at = Some(Instant::now() + limits::ASYNC_COMMIT_DELAY);
@@ -111,8 +120,12 @@ impl Probe {
                 Some(Discrepancy::Other(cause)) => Some(cause),
                 None => None,
             };
-            let cause =
-                position.alterations.mark_verified(&label, unverified.open(), discrepancy, source_context.on_alter)?;
+            let cause = position.alterations.mark_verified(
+                &label,
+                unverified.open(),
+                discrepancy,
+                source_context.on_alter,
+            )?;
             if cause.is_some() {
                 return Ok(cause);
             }
@@ -156,10 +169,9 @@ pub(super) fn unverified_changes<'a>(
     source_context: &'a SourceContext,
     position: &'a Position,
 ) -> impl Iterator<Item = (u32, &'a UnverifiedPartitions)> {
-    let tables = source_context
-        .tables
-        .iter()
-        .filter(|table| source_context.examines_files(table) && position.copied.contains(&table.oid));
+    let tables = source_context.tables.iter().filter(|table| {
+        source_context.examines_files(table) && position.copied.contains(&table.oid)
+    });
     tables.filter_map(|table| {
         let unverified = position.alterations.unverified(&table.label())?;
         unverified.open().is_open().then_some((table.oid, unverified))
@@ -205,7 +217,10 @@ struct FirstRow {
 
 impl Rows<'_> {
     /// Why the table's published rows are wrong after these changes, if they are.
-    async fn discrepancy(&self, changes: &PartitionChanges) -> Result<Option<Discrepancy>, tokio_postgres::Error> {
+    async fn discrepancy(
+        &self,
+        changes: &PartitionChanges,
+    ) -> Result<Option<Discrepancy>, tokio_postgres::Error> {
         let SourceContext { keeps_detached_rows, on_alter, .. } = self.source_context;
         let is_kept = keeps_detached_rows.unwrap_or(*on_alter == OnAlter::Ignore);
         let has_detachment = self.has_detachment(changes).await?;
@@ -225,8 +240,13 @@ impl Rows<'_> {
     }
 
     /// Whether a partition with published rows has left the table.
-    async fn has_detachment(&self, changes: &PartitionChanges) -> Result<bool, tokio_postgres::Error> {
-        for &oid in changes.left.iter().filter(|oid| !self.unverified.open().unwritten.contains(oid)) {
+    async fn has_detachment(
+        &self,
+        changes: &PartitionChanges,
+    ) -> Result<bool, tokio_postgres::Error> {
+        for &oid in
+            changes.left.iter().filter(|oid| !self.unverified.open().unwritten.contains(oid))
+        {
             if self.partition(oid).await?.is_none() {
                 return Ok(true);
             }
@@ -235,7 +255,10 @@ impl Rows<'_> {
     }
 
     /// Why the published rows of the present partitions are wrong, if they are.
-    async fn find_difference(&self, changes: &PartitionChanges) -> Result<Option<String>, tokio_postgres::Error> {
+    async fn find_difference(
+        &self,
+        changes: &PartitionChanges,
+    ) -> Result<Option<String>, tokio_postgres::Error> {
         if !changes.returned.is_empty() {
             return Ok(Some("a partition was attached again".to_owned()));
         }
@@ -244,8 +267,12 @@ impl Rows<'_> {
             if partition.is_unlogged {
                 return Ok(Some(format!("partition {} is unlogged", partition.name)));
             }
-            let Some(link) = Attachment::load(self.client, oid, &changes.joined).await? else { continue };
-            let Some(suspect) = link.suspect_rows(self.table, &self.source_context.salt, self.unverified) else {
+            let Some(link) = Attachment::load(self.client, oid, &changes.joined).await? else {
+                continue;
+            };
+            let Some(suspect) =
+                link.suspect_rows(self.table, &self.source_context.salt, self.unverified)
+            else {
                 continue;
             };
             let suspect = format!("{suspect} AND {}", self.pending.others());
@@ -261,7 +288,10 @@ impl Rows<'_> {
 
     /// Finds a partition that has lost rows because its file was replaced or truncated. Most
     /// partitions are verified by their first rows alone.
-    async fn find_lost_rows(&self, changes: &PartitionChanges) -> Result<Option<String>, tokio_postgres::Error> {
+    async fn find_lost_rows(
+        &self,
+        changes: &PartitionChanges,
+    ) -> Result<Option<String>, tokio_postgres::Error> {
         if changes.rewritten.is_empty() && changes.witnesses.is_empty() {
             return Ok(None);
         }
@@ -308,13 +338,15 @@ impl Rows<'_> {
                 }));
             }
         }
-        for (oid, row) in Vec::from_iter(self.unverified.open().witnesses.since(&changes.witnesses)) {
+        for (oid, row) in Vec::from_iter(self.unverified.open().witnesses.since(&changes.witnesses))
+        {
             if rows_of(oid).any(|first| Some(first.digest) == row) {
                 continue;
             }
             let Some(partition) = self.partition(oid).await? else { continue };
-            let row =
-                row.map_or("false".to_owned(), |row| self.source_context.salt.rows_sql(self.table, row));
+            let row = row.map_or("false".to_owned(), |row| {
+                self.source_context.salt.rows_sql(self.table, row)
+            });
             let sentinel = format!("tableoid = {oid} AND {} AND {row}", self.pending.others());
             if !self.has_row(&partition, &sentinel).await? {
                 let name = partition.name;

@@ -6,7 +6,7 @@
 //! does not report. A row that cannot be assigned to either case is doubtful.
 
 use super::digest::Salt;
-use super::unverified::{PartitionChanges, Detachment, UnverifiedPartitions};
+use super::unverified::{Detachment, PartitionChanges, UnverifiedPartitions};
 use super::writers::{PartitionWriters, precedes};
 use crate::postgres::catalog::{Table, list};
 use std::ops::RangeInclusive;
@@ -30,7 +30,9 @@ impl Provenance {
     ) -> Result<Self, Error> {
         let mut rows = Self::default();
         for &oid in &changes.joined {
-            let Some(link) = Attachment::load(client, oid, &changes.joined).await? else { continue };
+            let Some(link) = Attachment::load(client, oid, &changes.joined).await? else {
+                continue;
+            };
             rows.unsent.push(link.unsent_rows(unverified));
             rows.doubtful.extend(link.suspect_rows(table, salt, unverified));
         }
@@ -78,7 +80,10 @@ pub(super) struct SetLoggedTrace {
 
 impl SetLoggedTrace {
     /// Loads the traces that `SET LOGGED` may have left in the rewritten partitions.
-    pub(super) async fn load(client: &Client, changes: &PartitionChanges) -> Result<Vec<Self>, Error> {
+    pub(super) async fn load(
+        client: &Client,
+        changes: &PartitionChanges,
+    ) -> Result<Vec<Self>, Error> {
         // If a later command has updated that row, the link to a new TOAST table still shows the
         // rewrite. So may the indexes, which are rebuilt some commands later.
         const QUERY: &str = "
@@ -116,7 +121,8 @@ impl SetLoggedTrace {
         let oldest = |was_attached: bool| {
             let matching =
                 traces.iter().filter(|trace| changes.was_attached(trace.partition) == was_attached);
-            matching.map(|trace| trace.xid)
+            matching
+                .map(|trace| trace.xid)
                 .reduce(|oldest, other| if precedes(oldest, other) { oldest } else { other })
         };
         changes.is_table_rewritten.then(|| oldest(false).or_else(|| oldest(true))).flatten()
@@ -181,7 +187,8 @@ impl Attachment {
     /// Returns a condition for the rows that the partition had before it was attached.
     fn unsent_rows(&self, unverified: &UnverifiedPartitions) -> String {
         let Self { xid, command, .. } = self;
-        let is_new = |leaf: &&u32| self.creation.is_some() || !unverified.may_have_forgotten(**leaf);
+        let is_new =
+            |leaf: &&u32| self.creation.is_some() || !unverified.may_have_forgotten(**leaf);
         any(self.leaves.iter().filter(is_new).map(|&leaf| match unverified.writers(leaf) {
             None => format!("tableoid = {leaf}"),
             Some(writers) => format!(
@@ -253,7 +260,8 @@ fn rows_if_it_was_empty(table: &Table, salt: &Salt, writers: &PartitionWriters) 
 }
 
 fn any(conditions: impl IntoIterator<Item = String>) -> String {
-    let all = conditions.into_iter().fold(String::new(), |all, condition| all + " OR " + &condition);
+    let all =
+        conditions.into_iter().fold(String::new(), |all, condition| all + " OR " + &condition);
     format!("(false{all})")
 }
 

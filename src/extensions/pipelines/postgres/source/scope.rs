@@ -63,7 +63,10 @@ impl SourceContext {
     }
 
     /// Compares the published tables with the catalog. Returns why some have become stale.
-    pub(super) async fn compare_with_catalog(&self, position: &mut Position) -> Result<Vec<String>, Error> {
+    pub(super) async fn compare_with_catalog(
+        &self,
+        position: &mut Position,
+    ) -> Result<Vec<String>, Error> {
         let horizon = self.horizon().await?;
         let mut oids: Vec<u32> = self.tables.iter().map(|table| table.oid).collect();
         oids.retain(|oid| position.has_started(*oid));
@@ -80,7 +83,12 @@ impl SourceContext {
                 let column = altered.get(oid).map(String::as_str);
                 position.alterations.adopt_without_definition(&label, now, column, self.on_alter)?
             } else {
-                position.alterations.compare_with_catalog(&label, now, position.horizon, self.on_alter)?
+                position.alterations.compare_with_catalog(
+                    &label,
+                    now,
+                    position.horizon,
+                    self.on_alter,
+                )?
             });
         }
         position.horizon = horizon;
@@ -124,7 +132,8 @@ impl SourceContext {
             let Some(now) = self.definitions(&[oid]).await?.remove(&oid) else {
                 break;
             };
-            let cause = alterations.compare_with_catalog(&label, &now, position.horizon, self.on_alter)?;
+            let cause =
+                alterations.compare_with_catalog(&label, &now, position.horizon, self.on_alter)?;
             if cause.is_some() || now.mismatch(sent, has_full_identity).is_none() {
                 return Ok(cause);
             }

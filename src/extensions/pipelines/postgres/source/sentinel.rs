@@ -68,6 +68,8 @@ impl SentinelRows {
     }
 
     fn has(&self, sentinel: &SentinelRow) -> bool {
-        self.0.values().any(|stored| (stored.partition, stored.xid) == (sentinel.partition, sentinel.xid))
+        self.0
+            .values()
+            .any(|stored| (stored.partition, stored.xid) == (sentinel.partition, sentinel.xid))
     }
 }

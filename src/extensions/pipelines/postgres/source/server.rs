@@ -1,6 +1,6 @@
 //! What the source needs on the server: settings, usable tables, a publication and a slot.
 
-use super::position::{PublishedTable, Lsn, PublicationTerms};
+use super::position::{Lsn, PublicationTerms, PublishedTable};
 use crate::error::Error;
 use crate::limits::postgres as limits;
 use crate::postgres::catalog::{Table, list, quote};
@@ -142,7 +142,11 @@ impl Publication {
         let known = rows.iter().map(|row| PublishedTable {
             table: row.get(0),
             membership: row.get(1),
-            terms: Some(PublicationTerms { options: row.get(2), owner: row.get(3), schema: row.get(4) }),
+            terms: Some(PublicationTerms {
+                options: row.get(2),
+                owner: row.get(3),
+                schema: row.get(4),
+            }),
         });
         Ok(known.collect())
     }

@@ -1,7 +1,7 @@
 //! Reads tables in key order, in one snapshot, so that an interrupted copy can resume at a key.
 
 use super::definition::Definition;
-use super::events::{Change, Events, Field, Layout, ChangeMetadata};
+use super::events::{Change, ChangeMetadata, Events, Field, Layout};
 use super::keyless::{self, CopyCursor, DuplicateCounter};
 use super::position::{CopyProgress, Lsn, Position, Sequence};
 use super::provenance::Provenance;
@@ -132,14 +132,26 @@ impl Snapshot {
                 }
                 let after = position.copying(table.oid);
                 purlin_base::info!(table = ?label, resumed = after.is_some(), "copying a table");
-                let unverified = position.alterations.unverified(&label).cloned().unwrap_or_default();
-                let scan =
-                    Scan::start(&self.connection, source_context, table, after, &unverified, is_repeat).await;
+                let unverified =
+                    position.alterations.unverified(&label).cloned().unwrap_or_default();
+                let scan = Scan::start(
+                    &self.connection,
+                    source_context,
+                    table,
+                    after,
+                    &unverified,
+                    is_repeat,
+                )
+                .await;
                 let scan = idle.insert(scan.or_cannot(&action)?);
                 let replaces_rows = after.is_none() && position.known.contains_key(&label);
                 scan.is_doubtful = match after {
                     Some(after) => after.is_doubtful,
-                    None => replaces_rows && !is_repeat && !source_context.tables_of_deleted_topics.contains(&label),
+                    None => {
+                        replaces_rows
+                            && !is_repeat
+                            && !source_context.tables_of_deleted_topics.contains(&label)
+                    }
                 };
                 if replaces_rows {
                     position.alterations.name_copy(&label, self.metadata.sequence.commit);
@@ -148,12 +160,18 @@ impl Snapshot {
                 let all_copied = self.definitions.len() == source_context.tables.len();
                 scan.layout.set_neighbour(source_context.neighbour(&label, all_copied));
                 let description = definition.description();
-                source_context.describe(&mut scan.layout, &label, description, position, true).await?;
+                source_context
+                    .describe(&mut scan.layout, &label, description, position, true)
+                    .await?;
                 if replaces_rows {
                     scan.layout.set_repetition(Some(Repetition::Certain));
                     // Removes the earlier copy. It sorts after that copy's events, and before ours.
                     let sequence = Sequence { commit: Lsn(self.metadata.lsn - 1), change: 0 };
-                    events.push(&scan.layout, &ChangeMetadata { sequence, ..self.metadata }, Change::Truncate);
+                    events.push(
+                        &scan.layout,
+                        &ChangeMetadata { sequence, ..self.metadata },
+                        Change::Truncate,
+                    );
                 }
                 let doubt = scan.is_doubtful.then_some(Repetition::Doubtful);
                 scan.layout.set_repetition(is_repeat.then_some(Repetition::Certain).or(doubt));
@@ -233,9 +251,10 @@ impl Scan {
             };
             // The rows of partitions that were attached since the copy began are left to the next
             // copy.
-            let unsent_rows = Provenance::load(connection, table, salt, unverified, unverified.open())
-                .await?
-                .unsent_rows();
+            let unsent_rows =
+                Provenance::load(connection, table, salt, unverified, unverified.open())
+                    .await?
+                    .unsent_rows();
             filter = format!("WHERE ({order}) {is_later} AND NOT {unsent_rows}");
         }
         let columns: Vec<_> = table.columns.iter().filter(|column| !column.is_generated).collect();
@@ -246,7 +265,8 @@ impl Scan {
         let reports_sent = is_repeat && unverified.copying().is_open();
         let mut was_sent = None;
         if reports_sent {
-            let rows = Provenance::load(connection, table, salt, unverified, unverified.copying()).await?;
+            let rows =
+                Provenance::load(connection, table, salt, unverified, unverified.copying()).await?;
             was_sent = Some(format!(
                 "CASE WHEN {} THEN {} WHEN NOT {} THEN true END",
                 rows.unsent_rows(),
@@ -272,8 +292,9 @@ impl Scan {
             rows: Box::pin(connection.copy_out(&statement).await?),
             layout: Layout::new(identity, &table.schema, &table.name, fields),
             key,
-            duplicates: is_keyless
-                .then(|| DuplicateCounter::new(after.and_then(|after| CopyCursor::from_key(&after.key)))),
+            duplicates: is_keyless.then(|| {
+                DuplicateCounter::new(after.and_then(|after| CopyCursor::from_key(&after.key)))
+            }),
             is_repeat,
             is_doubtful: false,
             reports_sent,

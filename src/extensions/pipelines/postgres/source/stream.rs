@@ -7,9 +7,9 @@
 use super::POSTGRES_EPOCH_MS;
 use super::definition::Definition;
 use super::digest::{Digest, Salt};
-use super::events::{Change, Events, Field, Layout, ChangeMetadata};
+use super::events::{Change, ChangeMetadata, Events, Field, Layout};
 use super::keyless::{self, CopyCursor};
-use super::partitions::{PartitionIdentities, Partition};
+use super::partitions::{Partition, PartitionIdentities};
 use super::position::{CopyProgress, Lsn, Position, Sequence};
 use super::replication::SlotReader;
 use super::scope::SourceContext;
@@ -208,7 +208,9 @@ impl Stream {
                 {
                     let old = old_tuple.as_ref().map(|tuple| &*tuple.columns);
                     let is_whole = key_type == Some('O');
-                    output.update(relation, &metadata, old, is_whole, &mut new_tuple.columns).await?;
+                    output
+                        .update(relation, &metadata, old, is_whole, &mut new_tuple.columns)
+                        .await?;
                 }
             }
             Message::Delete { relation_id, old_tuple, .. } => {
@@ -258,14 +260,17 @@ impl Stream {
         }
         let mut compared_at_lsn = None;
         if source_context.table(oid).is_partitioned {
-            compared_at_lsn = Some(source_context.wal_end().await.or_cannot("read the end of the WAL")?);
+            compared_at_lsn =
+                Some(source_context.wal_end().await.or_cannot("read the end of the WAL")?);
         }
-        self.alteration = source_context.compare_with_stream(position, oid, &columns, is_full).await?;
+        self.alteration =
+            source_context.compare_with_stream(position, oid, &columns, is_full).await?;
         if self.alteration.is_some() {
             return Ok(());
         }
         let former = self.relations.remove(&oid);
-        let Some(relation) = Relation::new(source_context, position, oid, is_full, columns).await? else {
+        let Some(relation) = Relation::new(source_context, position, oid, is_full, columns).await?
+        else {
             // Only the new copy will have these changes, so no sink may leave it out.
             position.reset(oid);
             return Ok(());
@@ -281,8 +286,13 @@ impl Stream {
     }
 
     /// Counts a change. `None` if it was published before a restart.
-    fn count(&mut self, lsn: u64, output: &mut Output<'_>) -> Result<Option<ChangeMetadata>, Error> {
-        let metadata = self.transaction.as_mut().ok_or_else(|| malformed("no transaction is open"))?;
+    fn count(
+        &mut self,
+        lsn: u64,
+        output: &mut Output<'_>,
+    ) -> Result<Option<ChangeMetadata>, Error> {
+        let metadata =
+            self.transaction.as_mut().ok_or_else(|| malformed("no transaction is open"))?;
         metadata.sequence.change += 1;
         metadata.lsn = lsn;
         Ok(output.position.count(metadata.sequence).then_some(*metadata))
@@ -512,7 +522,9 @@ impl Output<'_> {
         if row.is_some_and(|row| row.len() != relation.layout.width()) {
             return Err(malformed("a row does not match its table"));
         }
-        if let Some(xid) = metadata.xid.filter(|_| self.source_context.examines_files(&relation.table)) {
+        if let Some(xid) =
+            metadata.xid.filter(|_| self.source_context.examines_files(&relation.table))
+        {
             self.watch(relation, xid, change);
         }
         if self.position.copying(relation.table.oid).is_some_and(CopyProgress::is_keyless) {
@@ -660,7 +672,8 @@ impl Output<'_> {
             .flat_map(|part| self.tentative.iter().map(move |(_, key)| key[part].as_str()))
             .collect();
         let count = i32::try_from(self.tentative.len()).expect("invariant: a batch is small");
-        let rows = self.source_context.connection.query(&query, &[&parts, &copying.key, &count]).await;
+        let rows =
+            self.source_context.connection.query(&query, &[&parts, &copying.key, &count]).await;
         let rows = rows.or_cannot(&format!("compare keys of table {}", table.label()))?;
         for ((records, _), row) in self.tentative.into_iter().zip(rows) {
             match (row.get(0), copying.is_repeat) {

@@ -1,7 +1,7 @@
 //! Decides what becomes of the rows that sinks have from an earlier capture of a table. The module
 //! does no I/O.
 
-use super::position::{PublishedTable, Position};
+use super::position::{Position, PublishedTable};
 use crate::captures::CaptureHistory;
 use crate::error::Error;
 use crate::postgres::catalog::Table;
@@ -46,12 +46,16 @@ pub(super) fn plan(
                 )));
             }
             (CaptureHistory::Predecessor { .. }, None) | (_, Some(EarlierRows::Replace)) => true,
-            (CaptureHistory::SameSource | CaptureHistory::OtherTopic, None) | (_, Some(EarlierRows::Keep)) => false,
+            (CaptureHistory::SameSource | CaptureHistory::OtherTopic, None)
+            | (_, Some(EarlierRows::Keep)) => false,
         };
         if replaces {
             // The copy of a known table begins with a truncation.
             position.known.insert(label.clone(), PublishedTable::default());
-            tables_of_deleted_topics.extend((history == CaptureHistory::Predecessor { is_topic_deleted: true }).then_some(label));
+            tables_of_deleted_topics.extend(
+                (history == CaptureHistory::Predecessor { is_topic_deleted: true })
+                    .then_some(label),
+            );
         }
     }
     Ok(tables_of_deleted_topics)

@@ -272,8 +272,10 @@ impl UnverifiedPartitions {
     /// Records the start of a copy, which will resolve all open changes. The copy has no rows of
     /// the `empty` partitions.
     pub(super) fn begin_copy(&mut self, empty: Vec<u32>) {
-        let open =
-            std::mem::replace(&mut self.open, PartitionChanges { unwritten: empty, ..PartitionChanges::default() });
+        let open = std::mem::replace(
+            &mut self.open,
+            PartitionChanges { unwritten: empty, ..PartitionChanges::default() },
+        );
         self.is_second_copy = self.copying.is_open();
         self.copying.joined.extend(open.joined);
         self.copying.returned.extend(open.returned);

@@ -9,8 +9,8 @@ use crate::connector::Partition;
 use crate::error::Error;
 use crate::record::Record;
 use crate::run::task::best_effort;
-use purlin_client_core::admin::TopicPartition;
 use purlin_base::types::Offset;
+use purlin_client_core::admin::TopicPartition;
 use std::collections::VecDeque;
 
 impl Export<'_> {
@@ -18,11 +18,16 @@ impl Export<'_> {
     pub(super) async fn set_read_limits(&mut self) -> Result<(), Error> {
         let positions = self.written_offsets();
         let Some(order) = &mut self.order else { return Ok(()) };
-        order.set_read_limits(&mut self.attempt, &mut self.reader, &mut *self.sink, &positions).await
+        order
+            .set_read_limits(&mut self.attempt, &mut self.reader, &mut *self.sink, &positions)
+            .await
     }
 
     /// Leaves in `input` only those records of a round that may be written now.
-    pub(super) async fn retain_writable(&mut self, input: &mut VecDeque<Record>) -> Result<(), Error> {
+    pub(super) async fn retain_writable(
+        &mut self,
+        input: &mut VecDeque<Record>,
+    ) -> Result<(), Error> {
         let Some(order) = &mut self.order else { return Ok(()) };
         for topic in order.topics_to_reread(input) {
             input.retain(|record| record.origin.name() != topic);
@@ -54,7 +59,8 @@ impl Export<'_> {
                 .iter()
                 .filter(|(topic, index)| cluster.leader(topic, *index).is_some());
             let reported =
-                best_effort(tombstones::query(cluster, &Vec::from_iter(led_partitions.cloned()))).await;
+                best_effort(tombstones::query(cluster, &Vec::from_iter(led_partitions.cloned())))
+                    .await;
             let mut reported = reported.transpose()?.unwrap_or_default();
             reported.retain(|_, reported| reported.applied_below > Offset::ZERO);
             if reported.is_empty() {

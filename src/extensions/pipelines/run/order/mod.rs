@@ -62,7 +62,9 @@ impl KeyOrder {
         for topic in reader.topic_ids().keys() {
             let count = reader.partition_count(topic) as usize;
             let own_positions = positions.range((topic.clone(), 0)..=(topic.clone(), i32::MAX));
-            let own_positions = Vec::from_iter(own_positions.map(|((_, index), offset)| (*index as usize, *offset)));
+            let own_positions = Vec::from_iter(
+                own_positions.map(|((_, index), offset)| (*index as usize, *offset)),
+            );
             if count < 2 || own_positions.is_empty() {
                 continue;
             }

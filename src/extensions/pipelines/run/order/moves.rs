@@ -113,7 +113,8 @@ impl Rules<'_> {
         let fits = |added: &usize| {
             let count = self.additions.get(*added).map_or(self.count, Vec::len);
             let hashed_partition = self.partitioner.by_key(key.key.as_deref(), count);
-            hashed_partition.is_some_and(|hashed_partition| hashed_partition.0 as usize == partition)
+            hashed_partition
+                .is_some_and(|hashed_partition| hashed_partition.0 as usize == partition)
         };
         (0..=self.additions.len()).rfind(fits)
     }
@@ -221,7 +222,9 @@ impl MovedKeyOrder {
     /// same.
     fn note_conflict(&mut self, mut records: [RecordOrderInfo; 2]) {
         records.sort_dyn_by_key(|record| record.partition);
-        let positions_of = |records: &[RecordOrderInfo; 2]| records.map(|record| (record.partition, record.offset));
+        let positions_of = |records: &[RecordOrderInfo; 2]| {
+            records.map(|record| (record.partition, record.offset))
+        };
         if self.conflict.is_none_or(|known| positions_of(&records) < positions_of(&known)) {
             self.conflict = Some(records);
         }

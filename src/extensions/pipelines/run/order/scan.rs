@@ -9,7 +9,7 @@
 use super::super::ahead::ReadAhead;
 use super::super::reader::Reader;
 use super::gates::Gates;
-use super::moves::{Identity, MovedKeyOrder, Rules, Runs, RecordOrderInfo};
+use super::moves::{Identity, MovedKeyOrder, RecordOrderInfo, Rules, Runs};
 use crate::error::Error;
 use crate::events::{self, Action, is_raw_truncation_copy, table_of};
 use crate::origin::Origin;
@@ -54,8 +54,9 @@ fn hash(record: &Record) -> Option<usize> {
 /// Whether a record is outside the partition, among `count`, that its key hashes to.
 pub(super) fn is_displaced(record: &Record, partitioner: Partitioner, count: usize) -> bool {
     let hashed_partition = partitioner.by_key(record.key.as_deref(), count);
-    hashed_partition.is_some_and(|hashed_partition| hashed_partition.0 as usize != partition_and_offset(record).0)
-        && !is_raw_truncation_copy(record)
+    hashed_partition.is_some_and(|hashed_partition| {
+        hashed_partition.0 as usize != partition_and_offset(record).0
+    }) && !is_raw_truncation_copy(record)
 }
 
 fn order_info(record: &Record) -> (Action, RecordOrderInfo) {

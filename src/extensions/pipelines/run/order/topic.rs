@@ -1,7 +1,7 @@
 //! Divides one topic into windows of offsets, within which each key's records can be put in order.
 
 use super::super::forks::unless_transient;
-use super::super::growths::{LayoutPeriod, PartitionOffsets, PartitionAdditions};
+use super::super::growths::{LayoutPeriod, PartitionAdditions, PartitionOffsets};
 use super::gates::NO_LIMIT;
 use super::moves::{MovedKeyOrder, Rules};
 use super::scan::{self, KeyHashScan, Scanner};
@@ -147,7 +147,9 @@ impl TopicOrder {
     ) -> Result<(), Error> {
         own_positions.iter().for_each(|(index, offset)| self.set_position(*index, Some(*offset)));
         let is_blocked = |order: &Self, (index, at): &(usize, Offset)| order.limit(*index) <= *at;
-        if Instant::now() < self.next_poll || !own_positions.iter().any(|own_position| is_blocked(self, own_position)) {
+        if Instant::now() < self.next_poll
+            || !own_positions.iter().any(|own_position| is_blocked(self, own_position))
+        {
             return Ok(());
         }
         self.next_poll = Instant::now() + POLL_INTERVAL;
@@ -211,17 +213,20 @@ impl TopicOrder {
                 }));
             }
             self.must_scan |= !must_scan;
-            self.pending_window = self.pending_window(scanner, period, &all_bounds, own_positions).await?;
+            self.pending_window =
+                self.pending_window(scanner, period, &all_bounds, own_positions).await?;
         }
         let Some(mut pending_window) = self.pending_window.take() else { return Ok(None) };
-        let stable = self.query_offsets(scanner, OffsetQuery::Latest, Isolation::ReadCommitted).await?;
+        let stable =
+            self.query_offsets(scanner, OffsetQuery::Latest, Isolation::ReadCommitted).await?;
         for (index, bounds) in all_bounds.iter().enumerate() {
             // The log has lost records, or an open transaction hides some.
             if bounds.end.is_some_and(|end| end < pending_window.ends[index]) {
                 return Ok(None);
             }
             pending_window.scan_ends[index] = pending_window.scan_ends[index].max(from[index]);
-            if stable[index].unwrap_or_default().max(from[index]) < pending_window.scan_ends[index] {
+            if stable[index].unwrap_or_default().max(from[index]) < pending_window.scan_ends[index]
+            {
                 self.warn_of_wait(scanner.topic, index, "has an open transaction, or no leader");
                 self.pending_window = Some(pending_window);
                 return Ok(None);
@@ -231,8 +236,10 @@ impl TopicOrder {
     }
 
     async fn all_bounds(&self, scanner: &Scanner<'_, '_>) -> Result<Vec<PartitionOffsets>, Error> {
-        let starts = self.query_offsets(scanner, OffsetQuery::Earliest, Isolation::ReadUncommitted).await?;
-        let ends = self.query_offsets(scanner, OffsetQuery::Latest, Isolation::ReadUncommitted).await?;
+        let starts =
+            self.query_offsets(scanner, OffsetQuery::Earliest, Isolation::ReadUncommitted).await?;
+        let ends =
+            self.query_offsets(scanner, OffsetQuery::Latest, Isolation::ReadUncommitted).await?;
         let bounds = |((start, end), position): ((Option<Offset>, _), Offset)| {
             let start = start.unwrap_or_default();
             PartitionOffsets { start, position: position.max(start), end }
@@ -253,8 +260,9 @@ impl TopicOrder {
         let lookup = Lookup { cluster, topic, isolation, accepts_read_only: true };
         let mut offsets = vec![None; self.positions.len()];
         let led_partitions = lookup.by_leader(0..offsets.len() as i32);
-        let requests =
-            led_partitions.iter().map(|(node, led_partitions)| best_effort(lookup.at_leader(*node, led_partitions, query)));
+        let requests = led_partitions.iter().map(|(node, led_partitions)| {
+            best_effort(lookup.at_leader(*node, led_partitions, query))
+        });
         for response in join_all(requests).await.into_iter().flatten() {
             for (index, offset) in unless_transient(response)?.unwrap_or_default() {
                 if let Some(slot) = offsets.get_mut(index as usize) {
@@ -273,13 +281,15 @@ impl TopicOrder {
         period: &LayoutPeriod,
         from: &[Offset],
     ) -> Result<bool, Error> {
-        let stable = self.query_offsets(scanner, OffsetQuery::Latest, Isolation::ReadCommitted).await?;
+        let stable =
+            self.query_offsets(scanner, OffsetQuery::Latest, Isolation::ReadCommitted).await?;
         let range = |(index, start): (usize, &Offset)| {
             let end = period.ends.as_ref().map_or(NO_LIMIT, |ends| ends[index]);
             *start..end.min(start.plus(PROBE_OFFSETS)).min(stable[index].unwrap_or_default())
         };
         let ranges: Vec<Range<Offset>> = from.iter().enumerate().map(range).collect();
-        let Some(key_scan) = scanner.key_scan(&ranges, self.partitioner, period.count).await? else {
+        let Some(key_scan) = scanner.key_scan(&ranges, self.partitioner, period.count).await?
+        else {
             return Ok(false);
         };
         let (partitioner, fits) = key_scan.best(self.partitioner);
@@ -297,11 +307,13 @@ impl TopicOrder {
         all_bounds: &[PartitionOffsets],
         own_positions: &[(usize, Offset)],
     ) -> Result<Option<PendingWindow>, Error> {
-        let end = |index: usize| period.ends.as_ref().map(|ends| ends[index]).or(all_bounds[index].end);
+        let end =
+            |index: usize| period.ends.as_ref().map(|ends| ends[index]).or(all_bounds[index].end);
         if own_positions.iter().all(|(index, at)| end(*index).is_some_and(|end| *at >= end)) {
             return Ok(None);
         }
-        let later = self.query_offsets(scanner, OffsetQuery::Latest, Isolation::ReadUncommitted).await?;
+        let later =
+            self.query_offsets(scanner, OffsetQuery::Latest, Isolation::ReadUncommitted).await?;
         // The window's records may have been placed by a count that this attempt does not know.
         best_effort(scanner.attempt.cluster.refresh(Some(&[scanner.topic]))).await;
         scanner.reader.check_topics()?;
@@ -344,7 +356,11 @@ impl TopicOrder {
             let starts = look_back(scanner, &key_scan, ordered_below, from).await?;
             let rules = Rules {
                 partitioner: self.partitioner,
-                additions: if period.follows_addition { self.partition_additions.additions() } else { &[] },
+                additions: if period.follows_addition {
+                    self.partition_additions.additions()
+                } else {
+                    &[]
+                },
                 count: from.len(),
                 trusts_time: self.policy == MovedKeys::Continue,
             };
@@ -373,7 +389,12 @@ impl TopicOrder {
     }
 
     /// Fails if the moves leave the order of a key open, unless the pipeline accepts that.
-    fn check_conflicts(&mut self, topic: &str, moves: &mut MovedKeyOrder, from: &[Offset]) -> Result<(), Error> {
+    fn check_conflicts(
+        &mut self,
+        topic: &str,
+        moves: &mut MovedKeyOrder,
+        from: &[Offset],
+    ) -> Result<(), Error> {
         let cause = if let Some((index, offset)) = moves.gates.deadlock(from) {
             moves.gates = Default::default();
             format!(

@@ -173,7 +173,10 @@ impl Filter {
     }
 }
 
-fn with_position(ConsumerRecord { topic, partition, offset, .. }: &ConsumerRecord, text: &str) -> String {
+fn with_position(
+    ConsumerRecord { topic, partition, offset, .. }: &ConsumerRecord,
+    text: &str,
+) -> String {
     format!("{topic}-{partition} at offset {offset}: {text}")
 }
 

@@ -7,7 +7,7 @@
 use super::shortcut::Prefilter;
 use super::{FilterOutcome, json};
 use crate::jq::frame::{self, Fields};
-use crate::jq::numbers::{self, TextOptions, Subject};
+use crate::jq::numbers::{self, Subject, TextOptions};
 use crate::jq::program::{self, Compiled};
 use crate::jq::sandbox::Sandbox;
 use crate::limits::jq as limits;

@@ -35,8 +35,10 @@ impl FieldNames {
     /// Whether `text` comes from a field of `record`. An empty string in the program often equals a
     /// field by chance, so in that case only a field that is an operand counts.
     pub(super) fn is_field(&self, text: &Val, record: &Val) -> bool {
-        let is_empty_literal = matches!(text, Val::TStr(text) if text.is_empty() && self.has_string(text));
-        self.likeliest(text, record).is_some_and(|((is_operand, _), _)| is_operand || !is_empty_literal)
+        let is_empty_literal =
+            matches!(text, Val::TStr(text) if text.is_empty() && self.has_string(text));
+        self.likeliest(text, record)
+            .is_some_and(|((is_operand, _), _)| is_operand || !is_empty_literal)
     }
 
     /// Finds the likeliest field that holds `text`. Returns whether it is an operand, whether the

@@ -89,7 +89,9 @@ pub(in crate::jq) fn functions() -> impl Iterator<Item = Fun<Data>> {
         ("_nearest", |call| round(call, RoundingMode::HalfUp)),
     ];
     let binary: [(&str, RunPtr<Data>); 22] = [
-        ("_key", |call| with_operands(call, |rules, container, key| Ok(rules.key(&container, key)))),
+        ("_key", |call| {
+            with_operands(call, |rules, container, key| Ok(rules.key(&container, key)))
+        }),
         ("_equal_items", |call| equal_items(call)),
         ("_sorted", |call| sorted(call)),
         ("_grouped", |call| grouped(call)),

@@ -22,7 +22,7 @@ pub(super) use functions::functions;
 pub(super) use number::{is_numeric_text, text_order_may_differ};
 pub(super) use rewrite::{children, definitions};
 pub(super) use rules::NumberRules;
-pub use rules::{TextOptions, Subject};
+pub use rules::{Subject, TextOptions};
 
 use super::json;
 use bytes::Bytes;

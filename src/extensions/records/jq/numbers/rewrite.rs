@@ -314,7 +314,10 @@ pub(in crate::jq) fn children<'a, 's>(term: &'a mut Term<&'s str>) -> Vec<&'a mu
         | Term::Break(_)
         | Term::Var(_)
         | Term::Arr(None) => Vec::new(),
-        Term::Arr(Some(child)) | Term::Neg(child) | Term::Label(_, child) | Term::TryCatch(child, None) => {
+        Term::Arr(Some(child))
+        | Term::Neg(child)
+        | Term::Label(_, child)
+        | Term::TryCatch(child, None) => {
             vec![child]
         }
         Term::BinOp(child, BinaryOp::Pipe(Some(pattern)), other) => {

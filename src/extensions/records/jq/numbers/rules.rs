@@ -15,7 +15,8 @@ const JOINED_WARNING: &str = "and is joined as text; to add numbers, use tonumbe
 const APPENDED_WARNING: &str = "so a numeric field is joined to it as text";
 const ADDED_WARNING: &str = "and is added to a numeric field";
 const JOIN_ADVICE: &str = "to join them, use string interpolation";
-const UNEQUAL_WARNING: &str = "and text never equals a number; use tonumber, or compare with a string";
+const UNEQUAL_WARNING: &str =
+    "and text never equals a number; use tonumber, or compare with a string";
 
 /// How the text of a record is read.
 #[derive(Clone, Copy, Default)]
@@ -117,7 +118,11 @@ impl<'a> NumberRules<'a> {
     fn map_recursively(self, value: Val, change: fn(Self, Val) -> Val) -> Val {
         let inner = |child: &Val| self.map_recursively(child.clone(), change);
         match &value {
-            _ if !self.subject.text_options.has_declared && !self.subject.text_options.has_cells => value,
+            _ if !self.subject.text_options.has_declared
+                && !self.subject.text_options.has_cells =>
+            {
+                value
+            }
             Val::Arr(items) => items.iter().map(inner).collect(),
             Val::Obj(members) => Val::obj(
                 members
@@ -205,7 +210,9 @@ impl<'a> NumberRules<'a> {
     }
 
     fn is_numeric_cell(self, text: &[u8]) -> bool {
-        self.subject.text_options.has_cells && number::is_numeric_text(text) && !number::has_leading_zero(text)
+        self.subject.text_options.has_cells
+            && number::is_numeric_text(text)
+            && !number::has_leading_zero(text)
     }
 
     pub(super) fn order(self, left: &Val, right: &Val) -> Result<Ordering, Error> {
@@ -254,12 +261,16 @@ impl<'a> NumberRules<'a> {
             (Plain(_), Text(text)) | (Text(text), Plain(_)) => {
                 let is_same = !number::has_leading_zero(text) && has_same_number();
                 if is_same && !self.is_numeric_cell(text) {
-                    self.warn(&[if matches!(left, Val::Num(_)) { right } else { left }], UNEQUAL_WARNING);
+                    self.warn(
+                        &[if matches!(left, Val::Num(_)) { right } else { left }],
+                        UNEQUAL_WARNING,
+                    );
                 }
                 is_same && self.is_numeric_cell(text)
             }
             (Other, Other) => {
-                let unless_equal = |first: &Val, other: &Val| Ok(self.equal(first, other).cmp(&true));
+                let unless_equal =
+                    |first: &Val, other: &Val| Ok(self.equal(first, other).cmp(&true));
                 order_parts(left, right, &unless_equal).is_ok_and(Ordering::is_eq)
             }
             _ => left == right,
@@ -316,7 +327,11 @@ impl<'a> NumberRules<'a> {
         }
         self.warn(
             &[text],
-            &if is_number { format!("{ADDED_WARNING}; {JOIN_ADVICE}") } else { APPENDED_WARNING.into() },
+            &if is_number {
+                format!("{ADDED_WARNING}; {JOIN_ADVICE}")
+            } else {
+                APPENDED_WARNING.into()
+            },
         );
         Ok(!is_number)
     }
@@ -340,7 +355,9 @@ impl<'a> NumberRules<'a> {
         let has_numeric_text = matches!(&right, Val::TStr(text) if number::is_numeric_text(text));
         match operator {
             Math::Add if !has_plain => self.declared_as_text(left) + self.declared_as_text(right),
-            Math::Div if !has_plain && !has_numeric_text => self.declared_as_text(left) / self.declared_as_text(right),
+            Math::Div if !has_plain && !has_numeric_text => {
+                self.declared_as_text(left) / self.declared_as_text(right)
+            }
             Math::Mul => self.declared_as_number(left) * self.declared_as_number(right),
             _ => self.calculate(left, operator, right),
         }
@@ -375,7 +392,8 @@ impl<'a> NumberRules<'a> {
         }
         let mut pairs: Vec<(&Val, &Val)> = keys.iter().zip(items.iter()).collect();
         pairs.sort_by(|(first, _), (other, _)| total_order(first, other));
-        let sorted_groups = pairs.chunk_by(|(first, _), (other, _)| total_order(first, other).is_eq());
+        let sorted_groups =
+            pairs.chunk_by(|(first, _), (other, _)| total_order(first, other).is_eq());
         Ok(sorted_groups.map(|run| run.iter().map(|(_, item)| (*item).clone()).collect()).collect())
     }
 

@@ -1,6 +1,6 @@
 //! The rule for numbers, program by program.
 
-use super::{TextOptions, Subject, parse_declared};
+use super::{Subject, TextOptions, parse_declared};
 use crate::jq::program::{compile, evaluate};
 use bytes::Bytes;
 

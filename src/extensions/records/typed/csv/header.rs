@@ -98,7 +98,9 @@ pub(super) fn open(
             let option = syntax.bare("header_line", row.line);
             (
                 Some(line),
-                ParseError::Other(format!("{cause}; if a title stands above the header, use {option}")),
+                ParseError::Other(format!(
+                    "{cause}; if a title stands above the header, use {option}"
+                )),
             )
         }
         (parse_error, _) => (Some(line), parse_error),
@@ -110,7 +112,9 @@ pub(super) fn open(
         let rest = &text[table.start()..likely_header.end.max(table.start())];
         let mut rows = table.rows(rest, true, options);
         let mut is_next = true;
-        while let Some((span, quoting)) = rows.next().filter(|_| is_next || first.filled_cells() == 1) {
+        while let Some((span, quoting)) =
+            rows.next().filter(|_| is_next || first.filled_cells() == 1)
+        {
             let raw = &rest[span.clone()];
             let json = &mut Default::default();
             let row = table.row(raw, &mut rows.cells, quoting, options, usize::MAX, json);
@@ -124,7 +128,11 @@ pub(super) fn open(
 }
 
 /// The samples whose delimiters suit best. `None` while they have too few rows to tell.
-fn best_samples<'a>(samples: &'a [Sample], is_last: bool, options: &Options) -> Option<Vec<&'a Sample>> {
+fn best_samples<'a>(
+    samples: &'a [Sample],
+    is_last: bool,
+    options: &Options,
+) -> Option<Vec<&'a Sample>> {
     let mut best_samples: Vec<_> = samples.iter().filter(|sample| sample.splits_header()).collect();
     if best_samples.is_empty() {
         best_samples.push(&samples[0]);
@@ -146,16 +154,18 @@ fn best_samples<'a>(samples: &'a [Sample], is_last: bool, options: &Options) -> 
 /// The row that is the header, if `first` is a title. A title has fewer cells.
 fn header_below_title<'a>(samples: &'a [Sample], first: &Row) -> Option<&'a Row> {
     let rows = samples.iter().flat_map(|sample| &sample.rows);
-    rows.filter(|row| row.is_valid && row.line > first.line && row.filled_cells() > first.filled_cells())
-        .min_by_key(|row| (std::cmp::Reverse(row.filled_cells()), row.line))
-        .filter(|row| {
-            // A row with values may be a header of years, but only below what is clearly a title.
-            let is_title = first.cells.len() < row.cells.len()
-                || (!first.cells[0].is_empty()
-                    && !first.looks_like_data()
-                    && 2 * first.filled_cells() <= row.filled_cells());
-            is_title || !row.looks_like_data()
-        })
+    rows.filter(|row| {
+        row.is_valid && row.line > first.line && row.filled_cells() > first.filled_cells()
+    })
+    .min_by_key(|row| (std::cmp::Reverse(row.filled_cells()), row.line))
+    .filter(|row| {
+        // A row with values may be a header of years, but only below what is clearly a title.
+        let is_title = first.cells.len() < row.cells.len()
+            || (!first.cells[0].is_empty()
+                && !first.looks_like_data()
+                && 2 * first.filled_cells() <= row.filled_cells());
+        is_title || !row.looks_like_data()
+    })
 }
 
 impl Header {
@@ -185,8 +195,10 @@ impl Header {
         };
         // SQL Server's tools underline the header.
         let is_underline = |cell: &String| cell.len() > 1 && cell.bytes().all(|byte| byte == b'-');
-        if let Some(underline) =
-            sample.rows.get(1).filter(|row| options.has_header() && row.cells.iter().all(is_underline))
+        if let Some(underline) = sample
+            .rows
+            .get(1)
+            .filter(|row| options.has_header() && row.cells.iter().all(is_underline))
         {
             header.end = underline.end;
         }

@@ -155,10 +155,11 @@ impl Reader {
         }
         let text = piece::decode(raw, self.encoding, is_last);
         if is_first {
-            self.table = header::open(&text, is_last, &self.options).map_err(|(line, parse_error)| {
-                let cause = parse_error.cause(&self.encoding_error);
-                line.map_or(cause.clone(), |line| format!("line {line}: {cause}"))
-            })?;
+            self.table =
+                header::open(&text, is_last, &self.options).map_err(|(line, parse_error)| {
+                    let cause = parse_error.cause(&self.encoding_error);
+                    line.map_or(cause.clone(), |line| format!("line {line}: {cause}"))
+                })?;
         }
         let Some(table) = &self.table else { return Ok(if is_last { raw.len() } else { 0 }) };
         let start = if is_first { table.start() } else { 0 };

@@ -102,7 +102,8 @@ impl<'a> Offsets<'a> {
     fn line_end(&self) -> usize {
         let line_end_width = line_end_width(self.encoding);
         let mut units = self.raw[self.line_start..].chunks(line_end_width);
-        let found = units.position(|unit| unit.len() == line_end_width && is_line_end(unit, self.encoding));
+        let found =
+            units.position(|unit| unit.len() == line_end_width && is_line_end(unit, self.encoding));
         found.map_or(self.raw.len(), |count| self.line_start + count * line_end_width)
     }
 }

@@ -146,7 +146,11 @@ impl Table {
             _ => return Ok(()),
         };
         // In some encodings, half of a character looks like a delimiter or a backslash.
-        Err(if str::from_utf8(raw).is_ok() { ParseError::Other(cause) } else { ParseError::InvalidEncoding })
+        Err(if str::from_utf8(raw).is_ok() {
+            ParseError::Other(cause)
+        } else {
+            ParseError::InvalidEncoding
+        })
     }
 
     /// Checks a row and converts it to JSON. The JSON stays empty if it would certainly be shorter
@@ -162,8 +166,9 @@ impl Table {
     ) -> Result<Row, ParseError> {
         self.check(raw, cells, quoting, options)?;
         let text = str::from_utf8(cells.as_slice()).map_err(|_| ParseError::InvalidEncoding)?;
-        let cell =
-            |index| cells.range(index).and_then(|range| text.get(range)).ok_or(ParseError::InvalidEncoding);
+        let cell = |index| {
+            cells.range(index).and_then(|range| text.get(range)).ok_or(ParseError::InvalidEncoding)
+        };
         // An ambiguous number is an error here, because an encoder has to choose one reading. As a
         // string, it would keep its text.
         if options.is_typed_later

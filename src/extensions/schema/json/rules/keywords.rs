@@ -31,7 +31,9 @@ impl Types {
             name => name.map_or(0, bit),
         };
         let declared = match node.constraints.get("type") {
-            Some(Value::Array(names)) => names.iter().map(named).fold(0, |all, single| all | single),
+            Some(Value::Array(names)) => {
+                names.iter().map(named).fold(0, |all, single| all | single)
+            }
             name => name.map_or(Types::ALL.0, named),
         };
         let Some(values) = values(node) else { return Types(declared) };
@@ -97,7 +99,12 @@ const SIZES: [(&str, Ordering, Types); 8] = [
 ];
 
 /// Whether the keywords of `reader` accept the values of `writer` that have one of `types`.
-pub(super) fn compare(reader: &Node, writer: &Node, types: Types, comparison: &mut Comparison) -> bool {
+pub(super) fn compare(
+    reader: &Node,
+    writer: &Node,
+    types: Types,
+    comparison: &mut Comparison,
+) -> bool {
     let reader_name = comparison.reader;
     let writer_name = comparison.writer;
     let pair = |keyword| (reader.constraints.get(keyword), writer.constraints.get(keyword));
@@ -107,8 +114,9 @@ pub(super) fn compare(reader: &Node, writer: &Node, types: Types, comparison: &m
     }
     let unaccepted = Types(types.0 & !Types::of(reader, comparison).0);
     if compatible && !unaccepted.is_empty() {
-        return comparison
-            .record_incompatible(format_args!("{writer_name} allows the type {unaccepted}, but {reader_name} does not"));
+        return comparison.record_incompatible(format_args!(
+            "{writer_name} allows the type {unaccepted}, but {reader_name} does not"
+        ));
     }
 
     let mut stricter = Vec::new();
@@ -116,7 +124,8 @@ pub(super) fn compare(reader: &Node, writer: &Node, types: Types, comparison: &m
         let zero = Value::from(0);
         if let (Some(reader_value), writer_value) = pair(keyword) {
             let writer_value = writer_value.or((looser == Ordering::Less).then_some(&zero));
-            let fits = writer_value.is_some_and(|writer_value| order(reader_value, writer_value) != looser.reverse());
+            let fits = writer_value
+                .is_some_and(|writer_value| order(reader_value, writer_value) != looser.reverse());
             stricter.extend((!fits).then_some(keyword));
         }
     }
@@ -128,40 +137,51 @@ pub(super) fn compare(reader: &Node, writer: &Node, types: Types, comparison: &m
             for keyword in [inclusive, exclusive] {
                 let Some(reader_value) = pair(keyword).0 else { continue };
                 let implies = |other| {
-                    pair(other).1.is_some_and(|writer_value| match order(reader_value, writer_value) {
-                        Ordering::Equal => keyword == inclusive || other == exclusive,
-                        unequal => unequal == looser,
+                    pair(other).1.is_some_and(|writer_value| {
+                        match order(reader_value, writer_value) {
+                            Ordering::Equal => keyword == inclusive || other == exclusive,
+                            unequal => unequal == looser,
+                        }
                     })
                 };
                 stricter.extend((!implies(inclusive) && !implies(exclusive)).then_some(keyword));
             }
         }
         if let (Some(reader_value), writer_value) = pair("multipleOf") {
-            let ratio = writer_value.and_then(|writer_value| Some(writer_value.as_f64()? / reader_value.as_f64()?));
+            let ratio = writer_value
+                .and_then(|writer_value| Some(writer_value.as_f64()? / reader_value.as_f64()?));
             let whole = |ratio: f64| ratio.round() >= 1.0 && (ratio - ratio.round()).abs() < 1e-9;
             stricter.extend((!ratio.is_some_and(whole)).then_some("multipleOf"));
         }
     }
     for (keyword, applies) in [("pattern", Types::STRING), ("uniqueItems", Types::ARRAY)] {
         let (reader_value, writer_value) = pair(keyword);
-        let restricts = types.has(applies) && reader_value.is_some_and(|reader_value| *reader_value != Value::Bool(false));
+        let restricts = types.has(applies)
+            && reader_value.is_some_and(|reader_value| *reader_value != Value::Bool(false));
         stricter.extend((restricts && reader_value != writer_value).then_some(keyword));
     }
     for keyword in stricter {
         let show = |value: Option<&Value>| value.map_or("absent".to_owned(), |value| cause(value));
         let reader_value = show(pair(keyword).0);
         let writer_value = show(pair(keyword).1);
-        compatible = comparison
-            .record_incompatible(format_args!("{keyword} is {reader_value} in {reader_name}, but {writer_value} in {writer_name}"));
+        compatible = comparison.record_incompatible(format_args!(
+            "{keyword} is {reader_value} in {reader_name}, but {writer_value} in {writer_name}"
+        ));
     }
     compatible
 }
 
-fn compare_values(reader_value: &[Value], writer_value: Option<&[Value]>, comparison: &mut Comparison) -> bool {
+fn compare_values(
+    reader_value: &[Value],
+    writer_value: Option<&[Value]>,
+    comparison: &mut Comparison,
+) -> bool {
     let reader_name = comparison.reader;
     let writer_name = comparison.writer;
     let Some(writer_value) = writer_value else {
-        return comparison.record_incompatible(format_args!("{reader_name} allows only listed values, but {writer_name} any"));
+        return comparison.record_incompatible(format_args!(
+            "{reader_name} allows only listed values, but {writer_name} any"
+        ));
     };
     // 1 and 1.0 are the same value.
     let text = |value: &Value| match value.as_f64().filter(|_| value.is_f64()) {
@@ -170,8 +190,10 @@ fn compare_values(reader_value: &[Value], writer_value: Option<&[Value]>, compar
     };
     let reader_value: BTreeSet<_> = reader_value.iter().map(text).collect();
     let writer_value: BTreeSet<_> = writer_value.iter().map(text).collect();
-    comparison.spend(reader_value.iter().chain(&writer_value).map(|text| 1 + text.len() / 64).sum());
-    let unaccepted: Vec<&str> = writer_value.difference(&reader_value).take(10).map(String::as_str).collect();
+    comparison
+        .spend(reader_value.iter().chain(&writer_value).map(|text| 1 + text.len() / 64).sum());
+    let unaccepted: Vec<&str> =
+        writer_value.difference(&reader_value).take(10).map(String::as_str).collect();
     unaccepted.is_empty()
         || comparison.record_incompatible(format_args!(
             "{writer_name} allows {}, but {reader_name} does not",

@@ -168,7 +168,9 @@ impl<'a> Rules<'a> {
             && !choices.is_empty()
             && choices.iter().all(overlapping)
         {
-            return self.comparison.record_incompatible(format_args!("{reader_name} has oneOf where {writer_name} has anyOf"));
+            return self.comparison.record_incompatible(format_args!(
+                "{reader_name} has oneOf where {writer_name} has anyOf"
+            ));
         }
         for (_, branches) in &choices {
             if branches.iter().all(|&branch| self.implies_cached(part, branch, types)) {
@@ -179,11 +181,13 @@ impl<'a> Rules<'a> {
         let explained = keyword_parts.is_empty() && !choices.is_empty();
         let mark = self.comparison.mark();
         let result = match part {
-            Part::Keywords(FALSE) => {
-                self.comparison.record_incompatible(format_args!("{reader_name} allows no value here, but {writer_name} does"))
-            }
+            Part::Keywords(FALSE) => self.comparison.record_incompatible(format_args!(
+                "{reader_name} allows no value here, but {writer_name} does"
+            )),
             Part::Keywords(id) if keyword_parts.is_empty() => self.keywords(id, TRUE, types),
-            Part::Keywords(id) => keyword_parts.iter().any(|&written| self.keywords(id, written, types)),
+            Part::Keywords(id) => {
+                keyword_parts.iter().any(|&written| self.keywords(id, written, types))
+            }
             Part::Choice(id, keyword) => self.choice(id, keyword, writer, types),
         };
         if explained {
@@ -235,16 +239,24 @@ impl<'a> Rules<'a> {
         let reader_name = self.comparison.reader;
         let writer_name = self.comparison.writer;
         result
-            || self
-                .comparison
-                .record_incompatible(format_args!("\"not\" excludes more in {reader_name} than in {writer_name}"))
+            || self.comparison.record_incompatible(format_args!(
+                "\"not\" excludes more in {reader_name} than in {writer_name}"
+            ))
     }
 
     fn items(&mut self, reader: &Node, writer: &Node) -> bool {
         let mut rest = |graph, node| {
-            fallback_subschema(graph, node, ["items", "unevaluatedItems"], self.comparison, |other| {
-                ["prefixItems", "contains"].iter().any(|keyword| !other.list(keyword).is_empty())
-            })
+            fallback_subschema(
+                graph,
+                node,
+                ["items", "unevaluatedItems"],
+                self.comparison,
+                |other| {
+                    ["prefixItems", "contains"]
+                        .iter()
+                        .any(|keyword| !other.list(keyword).is_empty())
+                },
+            )
         };
         let rests = (rest(self.reader, reader), rest(self.writer, writer));
         let item = |node: &Node, index: usize, rest| {
@@ -262,7 +274,8 @@ impl<'a> Rules<'a> {
         for (pattern, &id) in node.map("patternProperties") {
             self.comparison.spend(1 + pattern.len() * name.len() / 64);
             let regex = self.patterns.entry(pattern).or_insert_with(|| Regex::new(pattern).ok());
-            if self.comparison.spend(0) && regex.as_ref().is_some_and(|regex| regex.is_match(name)) {
+            if self.comparison.spend(0) && regex.as_ref().is_some_and(|regex| regex.is_match(name))
+            {
                 return id;
             }
         }
@@ -285,7 +298,8 @@ impl<'a> Rules<'a> {
                 .get(name)
                 .copied()
                 .unwrap_or_else(|| self.unlisted(self.writer, writer, name));
-            if written.contains_key(name) || !parts(self.writer, before, self.comparison).is_empty() {
+            if written.contains_key(name) || !parts(self.writer, before, self.comparison).is_empty()
+            {
                 compatible &= self.accepts_at(name, property, before);
             } else if self.policy == Policy::Strict
                 && !self.without_messages(|rules| rules.accepts(property, TRUE, Types::ALL))
@@ -298,7 +312,9 @@ impl<'a> Rules<'a> {
                 ));
             }
         }
-        for (name, &property) in written.iter().filter(|(name, _)| !reader_entries.contains_key(*name)) {
+        for (name, &property) in
+            written.iter().filter(|(name, _)| !reader_entries.contains_key(*name))
+        {
             compatible &= match self.unlisted(self.reader, reader, name) {
                 FALSE if property != FALSE => self.comparison.record_incompatible(format_args!(
                     "{reader_name} is closed and lacks the property {}, which {writer_name} allows",
@@ -309,12 +325,18 @@ impl<'a> Rules<'a> {
         }
         let reader_entries = reader.map("patternProperties");
         let written = writer.map("patternProperties");
-        let mut rest =
-            |graph, node| fallback_subschema(graph, node, OTHER_PROPERTIES, self.comparison, |_| false);
+        let mut rest = |graph, node| {
+            fallback_subschema(graph, node, OTHER_PROPERTIES, self.comparison, |_| false)
+        };
         let rest = (rest(self.reader, reader), rest(self.writer, writer));
-        for pattern in reader_entries.keys().chain(written.keys().filter(|key| !reader_entries.contains_key(*key))) {
-            let pair =
-                (reader_entries.get(pattern).unwrap_or(&rest.0), written.get(pattern).unwrap_or(&rest.1));
+        for pattern in reader_entries
+            .keys()
+            .chain(written.keys().filter(|key| !reader_entries.contains_key(*key)))
+        {
+            let pair = (
+                reader_entries.get(pattern).unwrap_or(&rest.0),
+                written.get(pattern).unwrap_or(&rest.1),
+            );
             compatible &= self.accepts_at(&format!("/{pattern}/"), *pair.0, *pair.1);
         }
         compatible & self.accepts_at("additionalProperties", rest.0, rest.1)

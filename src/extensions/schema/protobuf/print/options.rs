@@ -32,7 +32,8 @@ pub(super) fn options(
     for (extension, value) in resolved.extensions() {
         let spelling = spellings.get(&(true, extension.name()));
         let full = extension.full_name();
-        let spelled = spelling.map(|spelling| spelling.1).filter(|name| !normalize && full.ends_with(name));
+        let spelled =
+            spelling.map(|spelling| spelling.1).filter(|name| !normalize && full.ends_with(name));
         let name = format!("({})", spelled.unwrap_or(full));
         add(spelling.map(|spelling| spelling.0), name, extension.kind(), value);
     }

@@ -63,7 +63,10 @@ impl ManifestListEntry {
     }
 
     pub(super) fn group(&self) -> ManifestGroup {
-        ManifestGroup { spec_id: self.number(SPEC_ID) as i32, holds_deletes: self.number(CONTENT) != 0 }
+        ManifestGroup {
+            spec_id: self.number(SPEC_ID) as i32,
+            holds_deletes: self.number(CONTENT) != 0,
+        }
     }
 
     fn entries(&self, file: Bytes, visit: &mut dyn FnMut(Entry) -> Option<()>) -> Option<()> {
@@ -155,7 +158,11 @@ impl Manifest {
         Some(Self { list_entry, totals: FileTotals::of(&mut files.iter()), files, record })
     }
 
-    pub(super) fn read(list_entry: ManifestListEntry, file: Bytes, format: &Format) -> Option<Self> {
+    pub(super) fn read(
+        list_entry: ManifestListEntry,
+        file: Bytes,
+        format: &Format,
+    ) -> Option<Self> {
         let mut entry_counts = EntryCounts::default();
         list_entry.entries(file, &mut |entry| {
             entry.describe(format).map(|file| entry_counts.add(entry.status, file))
@@ -342,7 +349,9 @@ mod tests {
             assert_eq!(first.list_entry.live_paths(header), None, "a file that lacks its blocks");
 
             let mut writer = Writer::new(partitioned_by(wide), false, 11, 7);
-            writer.copy_live_entries(&first.list_entry, file, &["removed"].into()).expect("it reads");
+            writer
+                .copy_live_entries(&first.list_entry, file, &["removed"].into())
+                .expect("it reads");
             let (second, file) = writer.finish("second");
             let list_entry = read_list(write_list(&[Arc::new(second)], 11, None, 7))
                 .expect("it reads")

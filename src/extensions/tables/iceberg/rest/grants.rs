@@ -101,10 +101,17 @@ mod tests {
             { "prefix": "s3", "config": { "s3.session-token": "any" } },
             { "prefix": "abfss", "config": { "adls.sas-token.shop.example": "sas" } },
         ]);
-        let storage_credentials =
-            StorageCredentials { config: Map::from_iter([("client.region".into(), "r".into())]), by_prefix };
-        let values =
-            |url| storage_credentials.variables(url).into_iter().map(|(_, value)| value).collect::<Vec<_>>();
+        let storage_credentials = StorageCredentials {
+            config: Map::from_iter([("client.region".into(), "r".into())]),
+            by_prefix,
+        };
+        let values = |url| {
+            storage_credentials
+                .variables(url)
+                .into_iter()
+                .map(|(_, value)| value)
+                .collect::<Vec<_>>()
+        };
         assert_eq!(values("s3://lake/a/file"), ["a", "r"]);
         assert_eq!(values("s3://lake/ab"), ["any", "r"]);
         assert_eq!(values("abfss://lake@shop.example/a"), ["r", "shop", "sas"]);

@@ -10,7 +10,7 @@ use super::catalog::{Catalog, CommitOutcome, NewTable, PRUNE_PROPERTY};
 use super::cursor::Cursor;
 use super::metadata::{Metadata, UncheckedMetadata, Update, raw_members};
 use crate::commit::WriterInstance;
-use crate::store::{Store, Variables, CredentialVendor, is_below};
+use crate::store::{CredentialVendor, Store, Variables, is_below};
 use grants::StorageCredentials;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use purlin_base::env::clock::{Clock as _, SystemClock};
@@ -149,8 +149,10 @@ impl Endpoint {
                     .and_then(|value| serde_json::from_str(value.get()).ok())
                     .unwrap_or_default()
             };
-            let mut storage_credentials =
-                StorageCredentials { config: self.config.clone(), by_prefix: get("storage-credentials") };
+            let mut storage_credentials = StorageCredentials {
+                config: self.config.clone(),
+                by_prefix: get("storage-credentials"),
+            };
             let config = get("config");
             storage_credentials.config.extend(members(&config));
             if self.settings.requests_credentials == Some(false) {
@@ -159,7 +161,8 @@ impl Endpoint {
             if let Some(token) = config["token"].as_str() {
                 self.session.use_token(token);
             }
-            let renew_at = Instant::now() + storage_credentials.time_until_renewal(SystemClock.now().0);
+            let renew_at =
+                Instant::now() + storage_credentials.time_until_renewal(SystemClock.now().0);
             *self.storage_credentials.lock() = (storage_credentials, renew_at);
         }
         Ok(Some(response))

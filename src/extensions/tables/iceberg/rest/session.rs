@@ -28,7 +28,8 @@ const MESSAGE_CHARS_MAX: usize = 400;
 const SECRET_BYTES_MIN: usize = 8;
 
 /// Phrases that mark a 400 from AWS as a temporary failure.
-const TRANSIENT_ERROR_PHRASES: [&str; 4] = ["throttl", "rate exceeded", "expiredtoken", "requestexpired"];
+const TRANSIENT_ERROR_PHRASES: [&str; 4] =
+    ["throttl", "rate exceeded", "expiredtoken", "requestexpired"];
 
 pub(super) struct Session {
     instance: WriterInstance,

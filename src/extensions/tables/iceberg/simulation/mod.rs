@@ -6,7 +6,7 @@ mod writers;
 
 use super::metadata::{Metadata, items};
 use super::{Table, manifest};
-use crate::commit::{Bug, WriterInstance, Journal, PLANTED};
+use crate::commit::{Bug, Journal, PLANTED, WriterInstance};
 use crate::store::Store;
 use purlin_base::testing::seed;
 use purlin_pipelines::Error;

@@ -1,12 +1,12 @@
 //! A store and a REST catalog in memory, whose requests fail, pause, arrive late or lose their
 //! response.
 
-use crate::commit::{WriterInstance, Versions};
+use crate::commit::{Versions, WriterInstance};
 use crate::iceberg::catalog::{Catalog, CommitOutcome, NewTable};
 use crate::iceberg::directory::Directory;
 use crate::iceberg::metadata::{Metadata, Update, items};
 use crate::iceberg::view::TableAccess;
-use crate::store::{Store, Variables, CredentialVendor};
+use crate::store::{CredentialVendor, Store, Variables};
 use purlin_base::env::clock::ManualClock;
 use purlin_base::env::rng::Seeded;
 use purlin_base::env::sync::Mutex;

@@ -5,7 +5,7 @@
 
 use super::world::URL;
 use super::{FOREIGN, PIPELINE, Run};
-use crate::commit::{WriterInstance, Journal, Position};
+use crate::commit::{Journal, Position, WriterInstance};
 use crate::files::{Content, DataFile, Metrics};
 use crate::iceberg::catalog::NewTable;
 use crate::iceberg::metadata::items;
@@ -82,7 +82,11 @@ async fn compact(table: &mut Table) -> Result<(), Error> {
 }
 
 impl Run {
-    pub(super) async fn claim(&self, pipeline: &str, instance: &WriterInstance) -> Result<Table, Error> {
+    pub(super) async fn claim(
+        &self,
+        pipeline: &str,
+        instance: &WriterInstance,
+    ) -> Result<Table, Error> {
         let short = [
             (COUNT_PROPERTY, "3"),
             ("commit.manifest.min-count-to-merge", "4"),

@@ -132,7 +132,10 @@ pub(super) fn replacement(
 }
 
 /// Uploads one merged file separately, so that a failure does not affect the other files.
-pub(super) async fn store(output: OpenFile, first: &InventoryEntry) -> Result<Vec<DataFile>, Error> {
+pub(super) async fn store(
+    output: OpenFile,
+    first: &InventoryEntry,
+) -> Result<Vec<DataFile>, Error> {
     let mut files = OpenFiles::default();
     if output.writer.rows() > 0 {
         files.add(output, first.file.partition.clone()).await?;

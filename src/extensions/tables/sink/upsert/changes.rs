@@ -28,7 +28,7 @@ pub(super) struct State {
 
 impl State {
     pub(super) fn covers(&self, message: &Message<'_>) -> bool {
-        self.truncations.clone().admit(&message.arrival) == Ok(false)
+        self.truncations.clone().admit(&message.sequenced) == Ok(false)
     }
 }
 
@@ -121,7 +121,7 @@ impl Changes {
                 Err(cause) => rejected.push((index, cause)),
             }
         }
-        advance_truncations(&mut messages, |(_, message)| (0, &message.arrival));
+        advance_truncations(&mut messages, |(_, message)| (0, &message.sequenced));
         for (index, message) in messages {
             rejected.extend(batch.add(&records[index], &message).err().map(|cause| (index, cause)));
         }
@@ -174,7 +174,7 @@ impl<'a> Batch<'a> {
             }
             _ => {}
         }
-        if !self.new_changes.state.truncations.admit(&message.arrival)? {
+        if !self.new_changes.state.truncations.admit(&message.sequenced)? {
             return Ok(());
         }
         if record.value.is_none()
@@ -274,10 +274,13 @@ impl<'a> Batch<'a> {
         {
             self.check_key(record, hash);
         }
-        let body = partial.map_or_else(|| Body::Complete(self.format.clone(), row), Body::PartialRow);
+        let body =
+            partial.map_or_else(|| Body::Complete(self.format.clone(), row), Body::PartialRow);
         self.new_changes.serial += 1;
         self.new_changes.rows.extend(old_hash.map(|hash| (hash, None)));
-        self.new_changes.rows.insert(hash, Some(Arc::new(NewRow { serial: self.new_changes.serial, json, body })));
+        self.new_changes
+            .rows
+            .insert(hash, Some(Arc::new(NewRow { serial: self.new_changes.serial, json, body })));
         Ok(())
     }
 
@@ -296,7 +299,9 @@ impl<'a> Batch<'a> {
             .and_then(|members| self.mapper.key_hash(&tombstone, &join(&members)));
         match tombstone_hash {
             Ok(tombstone_hash) if tombstone_hash == hash => return,
-            Ok(_) => self.tombstones.note_other_key(&mut self.new_changes.state.truncations, record),
+            Ok(_) => {
+                self.tombstones.note_other_key(&mut self.new_changes.state.truncations, record)
+            }
             Err(_) => {}
         }
         self.last_key_mismatch = record.origin.partition();
@@ -327,7 +332,8 @@ fn inherit(
             partial.base
         }
     };
-    (!names.is_empty()).then(|| Box::new(PartialRow { base, names, record: copy_without_value(record) }))
+    (!names.is_empty())
+        .then(|| Box::new(PartialRow { base, names, record: copy_without_value(record) }))
 }
 
 /// A copy without the value, which keeps no fetched batch in memory.

@@ -2,7 +2,7 @@
 
 use crate::types::{Field, Schema, Type};
 use purlin_pipelines::events::{
-    Action, Arrival, Dialect, Event, Key, Name, Object, SourcePosition, StandIns,
+    Action, Dialect, Event, Key, Name, Object, SequencedRecord, SourcePosition, StandIns,
 };
 use purlin_pipelines::{KeyHistory, Record};
 use purlin_records::typed::Part;
@@ -19,7 +19,7 @@ pub(super) struct Message<'a> {
     pub(super) unchanged: Vec<String>,
     pub(super) source_table: Option<Name<'a>>,
     pub(super) source_position: Option<SourcePosition<'a>>,
-    pub(super) arrival: Arrival<'a>,
+    pub(super) sequenced: SequencedRecord<'a>,
     /// The old row of an update in a table without a key, where any column may have changed.
     pub(super) before: Option<Object<'a>>,
     /// Whether it is a row that Debezium has made from an event.
@@ -40,7 +40,7 @@ impl<'a> Message<'a> {
             unchanged: Vec::new(),
             source_table: event.as_ref().map_or_else(|| Name::in_header(record), Name::in_event),
             source_position: None,
-            arrival: Arrival::new(record, event.as_ref()),
+            sequenced: SequencedRecord::new(record, event.as_ref()),
             before: None,
             is_flattened: false,
             key: record.key.as_deref().map(Key::parse),
@@ -134,7 +134,12 @@ impl<'a> Message<'a> {
 
     /// Whether the record came without a key, or with the very text of the key columns in
     /// `members`.
-    pub(super) fn matches_record_key(&self, record: &Record, members: &Members<'_>, key: &[Field]) -> bool {
+    pub(super) fn matches_record_key(
+        &self,
+        record: &Record,
+        members: &Members<'_>,
+        key: &[Field],
+    ) -> bool {
         let replaced = match &record.key_history {
             KeyHistory::Replaced(former) => Some(former.as_deref().map(Key::parse)),
             KeyHistory::Unchanged | KeyHistory::Mapped => None,
@@ -145,7 +150,9 @@ impl<'a> Message<'a> {
                 return false;
             };
             match record_key {
-                Key::Columns(columns) => columns.get(name).is_some_and(|key_value| key_value.get() == json),
+                Key::Columns(columns) => {
+                    columns.get(name).is_some_and(|key_value| key_value.get() == json)
+                }
                 Key::Single(text) => json.trim_matches('"') == text,
                 Key::Binary => false,
             }

@@ -172,7 +172,8 @@ impl Upserts {
     ) -> Result<Vec<Deletes>, Error> {
         let mut by_file: BTreeMap<u32, Vec<u64>> = BTreeMap::new();
         if let Some(truncation) = &self.pending.truncation {
-            let shared_table = SharedTable::of(table, &change.advances, &self.pending.state, truncation);
+            let shared_table =
+                SharedTable::of(table, &change.advances, &self.pending.state, truncation);
             let Some(shared_table) = shared_table else {
                 change.removed = table.files().map(|file| file.path.clone()).collect();
                 return Ok(Vec::new());

@@ -27,7 +27,11 @@ fn topics_of(position: &Position) -> impl Iterator<Item = String> {
 
 /// Whether another pipeline copies the same source table, and has only rows from before the
 /// truncation. That includes this pipeline under a former name.
-fn is_superseded_by_truncation(other_pipeline: &OtherPipeline, own: &State, truncation: &Origin) -> bool {
+fn is_superseded_by_truncation(
+    other_pipeline: &OtherPipeline,
+    own: &State,
+    truncation: &Origin,
+) -> bool {
     let Origin::Topic { topic, partition, offset } = truncation else { return false };
     let Ok(state) = serde_json::from_value::<State>(other_pipeline.position.state().clone()) else {
         return false;
@@ -53,16 +57,26 @@ impl<'a> SharedTable<'a> {
         truncation: &Origin,
     ) -> Option<Self> {
         let mut other_pipelines = table.other_pipelines();
-        other_pipelines.retain(|other_pipeline| !is_superseded_by_truncation(other_pipeline, state, truncation));
+        other_pipelines.retain(|other_pipeline| {
+            !is_superseded_by_truncation(other_pipeline, state, truncation)
+        });
         let advanced = advances.iter().map(|advance| advance.partition.topic.to_string());
         let mut own_topics = BTreeSet::new();
         own_topics.extend(topics_of(table.position()).chain(advanced));
         let topic_column = table.schema().named(ReservedColumn::Topic.name());
-        (!other_pipelines.is_empty()).then_some(Self { table, own_topics, other_pipelines, topic_column })
+        (!other_pipelines.is_empty()).then_some(Self {
+            table,
+            own_topics,
+            other_pipelines,
+            topic_column,
+        })
     }
 
     /// The positions that the truncation deletes, by the file's number in the index.
-    pub(super) async fn rows_to_truncate(&self, index: &Index) -> Result<BTreeMap<u32, Vec<u64>>, Error> {
+    pub(super) async fn rows_to_truncate(
+        &self,
+        index: &Index,
+    ) -> Result<BTreeMap<u32, Vec<u64>>, Error> {
         let mut by_file = BTreeMap::new();
         for (number, indexed) in index.files() {
             let positions = self.rows_to_truncate_in(index, indexed).await?;
@@ -98,7 +112,11 @@ impl<'a> SharedTable<'a> {
         }
     }
 
-    async fn rows_to_truncate_in(&self, index: &Index, indexed: &IndexedFile) -> Result<Vec<u64>, Error> {
+    async fn rows_to_truncate_in(
+        &self,
+        index: &Index,
+        indexed: &IndexedFile,
+    ) -> Result<Vec<u64>, Error> {
         let file = &*indexed.file;
         let stored = StoredFile::open(self.table.store(), file).await?.mapped(index.mapping());
         let mut positions = Vec::new();

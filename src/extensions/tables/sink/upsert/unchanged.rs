@@ -98,8 +98,8 @@ async fn read<'a>(
 /// when the old row was written.
 fn fill<'a>(members: &mut Members<'a>, names: &'a [String], columns: &Columns<'_>, row: usize) {
     let value = |name: &str| columns.get(name)?.get(row).filter(|json| *json != "null");
-    let rest =
-        value(ReservedColumn::Rest.name()).and_then(|json| serde_json::from_str::<String>(json).ok());
+    let rest = value(ReservedColumn::Rest.name())
+        .and_then(|json| serde_json::from_str::<String>(json).ok());
     let rest =
         rest.as_ref().and_then(|text| Object::parse(text.as_bytes()).ok()).unwrap_or_default();
     for name in names {

@@ -18,7 +18,7 @@ use purlin_base::env::rng::Seeded;
 use purlin_base::types::{LeaderEpoch, Offset, PartitionId, PartitionIndex, TimestampMs, TopicId};
 use purlin_coordinator::group::{Topic, Topics};
 use purlin_coordinator::share::pure::{self, Operation, Outcome, Store};
-use purlin_coordinator::share::{Expired, Key, StateError, Token};
+use purlin_coordinator::share::{ExpiredCount, Key, StateError, Token};
 use receipts::{PendingReceiptAck, Receipt};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -634,7 +634,7 @@ impl World {
                 let write = stored::to_write(changes, key(), leader.token, leader.sequence);
                 let pages =
                     leader.state.take_pages().into_iter().map(|page| pages::encode(&page, &STAMP));
-                Operation::WriteIndex(write, Expired::default(), pages.collect())
+                Operation::WriteIndex(write, ExpiredCount::default(), pages.collect())
             }
             None if leader.tickets.is_empty() => return,
             None => Operation::Check { key: key(), token: leader.token },

@@ -67,9 +67,10 @@ impl SharePartition {
                 }
                 AckKind::Gap | AckKind::Accept => State::Finished,
                 AckKind::Reject => policy.state_after_giving_up(Cause::Rejected),
-                AckKind::Release => {
-                    policy.state_after_release(run.deliveries, policy.retry_at_ms(run.deliveries, now_ms))
-                }
+                AckKind::Release => policy.state_after_release(
+                    run.deliveries,
+                    policy.retry_at_ms(run.deliveries, now_ms),
+                ),
             };
             run.change(state);
             run.undo = Some(Undo { lock, is_accept: kind == AckKind::Accept });
@@ -106,7 +107,10 @@ impl SharePartition {
             }
             next = run.offsets.end;
         }
-        let first_not_owned = if is_gap { self.waiting.offsets(offsets.start).next() } else { Some(next) };
-        first_not_owned.filter(|at| *at < offsets.end).map_or(Ok(()), |at| Err(AckError::NotAcquired(at)))
+        let first_not_owned =
+            if is_gap { self.waiting.offsets(offsets.start).next() } else { Some(next) };
+        first_not_owned
+            .filter(|at| *at < offsets.end)
+            .map_or(Ok(()), |at| Err(AckError::NotAcquired(at)))
     }
 }

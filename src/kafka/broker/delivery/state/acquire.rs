@@ -324,8 +324,8 @@ impl SharePartition {
         }
         let untracked = self.runs.end();
         let count = left.min(capacity.window);
-        let untracked =
-            (count > 0 && acquisition.cursor <= untracked).then(|| untracked..untracked.plus(count));
+        let untracked = (count > 0 && acquisition.cursor <= untracked)
+            .then(|| untracked..untracked.plus(count));
         let from = acquisition.cursor.max(self.log_start);
         let ready =
             self.runs.ready(from..END, acquisition.skips_repeats).map(|(offsets, _)| offsets);

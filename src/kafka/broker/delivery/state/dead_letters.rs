@@ -4,7 +4,7 @@
 
 use super::SharePartition;
 use super::runs::{Cause, State};
-use super::waiting::{WaitClass, Wait};
+use super::waiting::{Wait, WaitClass};
 use purlin_base::types::Offset;
 use purlin_base::types::mutant::Mutant;
 use std::collections::BTreeSet;

@@ -38,7 +38,7 @@ mod waiting;
 pub(crate) use acknowledge::{Ack, AckError, AckKind};
 pub(crate) use acquire::{Acquired, Acquisition, Batch};
 pub(crate) use dead_letters::{DeadLetter, is_missing};
-pub(crate) use index::{PageContents, PAGE_JOBS_MAX, Page};
+pub(crate) use index::{PAGE_JOBS_MAX, Page, PageContents};
 pub(crate) use keys::KeyHash;
 pub(crate) use mark::{Mark, Route};
 pub(crate) use persist::{Stored, StoredRange, StoredState};
@@ -53,7 +53,7 @@ use purlin_base::types::mutant::Mutant;
 use purlin_base::types::{Offset, TimestampMs};
 use runs::{Readiness, Run, Runs, State};
 use std::ops::Range;
-use waiting::{WaitClass, Time, Waiting};
+use waiting::{Time, WaitClass, Waiting};
 
 /// The group's settings that decide about delivery.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -98,7 +98,11 @@ impl Policy {
         let is_job = run.readiness == Readiness::Removed;
         // A member that has the job may still complete it.
         let needs_letter = is_job && run.lock().is_none();
-        run.change(if needs_letter { self.state_after_giving_up(Cause::Removed) } else { State::Finished });
+        run.change(if needs_letter {
+            self.state_after_giving_up(Cause::Removed)
+        } else {
+            State::Finished
+        });
         let end = if is_job { run.offsets.end } else { run.offsets.end.min(log_start) };
         len(&(run.offsets.start..end)).unsigned_abs()
     }
@@ -285,8 +289,9 @@ impl SharePartition {
 
     fn mark_gone(&mut self, ranges: &[(Range<Offset>, ())]) {
         let policy = self.policy;
-        self.runs
-            .update(ranges, |run, ()| run.readiness = policy.readiness_if_absent(run.readiness, run.deliveries));
+        self.runs.update(ranges, |run, ()| {
+            run.readiness = policy.readiness_if_absent(run.readiness, run.deliveries)
+        });
         for (offsets, ()) in ranges {
             self.waiting.update(offsets, |job| {
                 job.readiness = policy.readiness_if_absent(job.readiness, job.deliveries)

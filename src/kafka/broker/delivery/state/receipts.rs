@@ -63,7 +63,8 @@ impl SharePartition {
         let offset = ack.offsets.start;
         let is_accept = ack.verb == Verb::Accept;
         let Some(run) = self.runs.overlapping(&(offset..offset.next())).first() else {
-            let is_durably_finished = offset < self.runs.end() && self.waiting.get(offset).is_none();
+            let is_durably_finished =
+                offset < self.runs.end() && self.waiting.get(offset).is_none();
             return if is_accept && is_durably_finished {
                 ReceiptAckResult::Done
             } else {

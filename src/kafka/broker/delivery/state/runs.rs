@@ -228,7 +228,8 @@ impl Run {
             return false;
         }
         let has_same_history = (self.state == State::Finished && self.undo.is_none())
-            || (self.deliveries, self.last_delivery_size) == (other.deliveries, other.last_delivery_size);
+            || (self.deliveries, self.last_delivery_size)
+                == (other.deliveries, other.last_delivery_size);
         has_same_history
             && (self.state, self.durability, self.undo, self.readiness)
                 == (other.state, other.durability, other.undo, other.readiness)

@@ -4,7 +4,7 @@
 
 use super::keys::{KeyHash, Keys};
 use super::runs::{NO_BACKOFF, Readiness, Run, State};
-use super::waiting::{WaitClass, Job, Wait};
+use super::waiting::{Job, Wait, WaitClass};
 use super::{Acquisition, SharePartition};
 use crate::limits::delivery::{AHEAD_RECORDS_MAX, READ_GAP_RECORDS_MAX, SCAN_RECORDS_MAX};
 use purlin_base::types::{Offset, TimestampMs};
@@ -110,7 +110,10 @@ impl SharePartition {
                     .next()
                     .filter(|offset| offset.since(end) <= READ_GAP_RECORDS_MAX)
             };
-            let Some(offset) = next_nearby(READ_GAP_RECORDS_MAX / 2).or_else(|| next_nearby(0)) else { break };
+            let Some(offset) = next_nearby(READ_GAP_RECORDS_MAX / 2).or_else(|| next_nearby(0))
+            else {
+                break;
+            };
             end = offset.next();
         }
         Some(first..end)
@@ -140,12 +143,18 @@ impl SharePartition {
                     break;
                 }
             }
-            let Some(scanned_record) = scanned_record.filter(|_| tracking_capacity > 0) else { break };
+            let Some(scanned_record) = scanned_record.filter(|_| tracking_capacity > 0) else {
+                break;
+            };
             let offsets = next..next.next();
             next = offsets.end;
             let job = if scanned_record.offset >= self.runs.end() {
                 self.runs.skip_to(next);
-                Some(Job::of(&Run::fresh(offsets.clone()), scanned_record.offset, self.now.monotonic_ms))
+                Some(Job::of(
+                    &Run::fresh(offsets.clone()),
+                    scanned_record.offset,
+                    self.now.monotonic_ms,
+                ))
             } else {
                 while known.next_if(|job| { job.offset } < scanned_record.offset).is_some() {}
                 known.next_if(|job| { job.offset } == scanned_record.offset).copied()
@@ -155,9 +164,11 @@ impl SharePartition {
             }
             tracking_capacity -= 1;
             let key = scanned_record.key.filter(|_| self.policy.is_ordered);
-            let readiness = key.map_or(Readiness::Free, |key| self.keys.push(key, scanned_record.offset));
-            let delay =
-                scanned_record.deliver_at.filter(|at| self.policy.has_delays && at.0 > self.now.wall_ms);
+            let readiness =
+                key.map_or(Readiness::Free, |key| self.keys.push(key, scanned_record.offset));
+            let delay = scanned_record
+                .deliver_at
+                .filter(|at| self.policy.has_delays && at.0 > self.now.wall_ms);
             let Some(mut job) = job else {
                 active.push((offsets, (key, readiness, delay)));
                 continue;

@@ -79,8 +79,10 @@ impl Fixture {
                 deliver_at: (self.time_of)(at).map(TimestampMs),
             };
             let records = batch.clone().map(seen).collect();
-            self.state
-                .apply_scan(&acquisition, &Scan { offsets: unread.start..Offset(batch.end), records });
+            self.state.apply_scan(
+                &acquisition,
+                &Scan { offsets: unread.start..Offset(batch.end), records },
+            );
         }
         while let Some(wanted) = self.state.next_read_range(&acquisition) {
             let first = self.log.partition_point(|batch| batch.end <= wanted.start.0);

@@ -5,7 +5,7 @@
 
 use super::blocks::{Blocks, Entry};
 use super::keys::KeyHash;
-use super::runs::{NO_BACKOFF, Cause, Readiness, Run, State};
+use super::runs::{Cause, NO_BACKOFF, Readiness, Run, State};
 use purlin_base::types::{Offset, TimestampMs};
 use std::ops::Range;
 

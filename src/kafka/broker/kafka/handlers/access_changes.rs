@@ -120,7 +120,10 @@ pub(super) fn selects(filter: &AclFilter, acl: &Acl, knows_subjects: bool) -> bo
 }
 
 pub(super) fn acl_filter(wire: &DeleteAclsFilter) -> Result<AclFilter, ResourceError> {
-    fn optional<T>(code: i8, read: fn(i8) -> Result<T, String>) -> Result<Option<T>, ResourceError> {
+    fn optional<T>(
+        code: i8,
+        read: fn(i8) -> Result<T, String>,
+    ) -> Result<Option<T>, ResourceError> {
         (code != ANY).then(|| read(code)).transpose().map_err(ResourceError::invalid_request)
     }
     let text = |text: &Option<Str>| text.as_deref().map(str::to_owned);

@@ -79,7 +79,9 @@ async fn add(
                     ErrorCode::TopicAuthorizationFailed
                 }
                 (None, _) => ErrorCode::UnknownTopicOrPartition,
-                (_, Err(error)) => transactions::fenced_error_for_client(*error, version >= FENCED_SINCE),
+                (_, Err(error)) => {
+                    transactions::fenced_error_for_client(*error, version >= FENCED_SINCE)
+                }
                 (Some(name), Ok(missing)) if missing.contains(&name) => {
                     ErrorCode::TransactionAbortable
                 }
@@ -87,7 +89,10 @@ async fn add(
             };
             AddPartitionsToTxnPartitionResult {
                 partition_index: *index,
-                partition_error_code: transactions::abortable_error_for_client(error, version >= ABORTABLE_SINCE),
+                partition_error_code: transactions::abortable_error_for_client(
+                    error,
+                    version >= ABORTABLE_SINCE,
+                ),
                 ..Default::default()
             }
         });

@@ -44,7 +44,9 @@ pub(in crate::kafka) async fn handle(
     let mut checks = Vec::new();
     for DeleteRecordsTopic { name, partitions, .. } in &request.topics {
         let checked = partitions.iter().map(|requested| check(broker, &image, name, requested));
-        checks.push(join_all(checked.map(|checked| wait_for_dead_letter_holds(broker, checked, deadline))));
+        checks.push(join_all(
+            checked.map(|checked| wait_for_dead_letter_holds(broker, checked, deadline)),
+        ));
     }
     let checked = join_all(checks).await;
     let mut valid: Vec<_> = checked.iter().flatten().flatten().collect();
@@ -58,7 +60,9 @@ pub(in crate::kafka) async fn handle(
         join_all(topic.partitions.iter().zip(checked).map(move |(requested, checked)| async move {
             let id = checked.as_ref().ok().map(|deletion| deletion.partition.topic_id());
             let deleted = match (checked, id.and_then(|id| unsaved.refusal(id))) {
-                (Ok(deletion), None) => delete(broker, call, deletion, commit_result, deadline).await,
+                (Ok(deletion), None) => {
+                    delete(broker, call, deletion, commit_result, deadline).await
+                }
                 (Err(code), _) | (_, Some(code)) => Err(code),
             };
             let (error_code, low_watermark) = match deleted {

@@ -44,7 +44,8 @@ pub(in crate::kafka) async fn handle(
     request: DescribeConfigsRequest,
 ) -> DescribeConfigsResponse {
     let image = broker.context.metadata.image();
-    let is_outdated = ReadOnlyMode::of(broker, call).is_some_and(|mode| mode.has_outdated_metadata());
+    let is_outdated =
+        ReadOnlyMode::of(broker, call).is_some_and(|mode| mode.has_outdated_metadata());
     let trim = |mut row: DescribeConfigsResourceResult| {
         if !request.include_synonyms {
             row.synonyms = Vec::new();

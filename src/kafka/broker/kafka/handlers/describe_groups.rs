@@ -20,9 +20,15 @@ pub(in crate::kafka) async fn handle(
     };
     let error_row =
         |group_id, error_code| DescribedGroup { group_id, error_code, ..Default::default() };
-    let mut groups =
-        groups::request_each(broker, call, request.groups, Request::DescribeGroup, extract, error_row)
-            .await;
+    let mut groups = groups::request_each(
+        broker,
+        call,
+        request.groups,
+        Request::DescribeGroup,
+        extract,
+        error_row,
+    )
+    .await;
     for group in groups.iter_mut().filter(|group| group.error_code.is_ok()) {
         group.authorized_operations = groups::operations(request.include_authorized_operations);
     }

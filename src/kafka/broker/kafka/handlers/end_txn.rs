@@ -27,7 +27,8 @@ pub(in crate::kafka) async fn handle(
             ..Default::default()
         },
         Err(error) => {
-            let error_code = transactions::fenced_error_for_client(error, call.version >= FENCED_SINCE);
+            let error_code =
+                transactions::fenced_error_for_client(error, call.version >= FENCED_SINCE);
             EndTxnResponse { error_code, ..Default::default() }
         }
     }

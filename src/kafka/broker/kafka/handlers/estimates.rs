@@ -128,7 +128,8 @@ pub(in crate::kafka) fn describe_producers(
     for topic in &request.topics {
         for index in &topic.partition_indexes {
             rows += 1;
-            if let Ok(hosted) = topics::local_replica_by_name(&broker.context, &image, &topic.name, *index)
+            if let Ok(hosted) =
+                topics::local_replica_by_name(&broker.context, &image, &topic.name, *index)
             {
                 rows += hosted.inspect_log(|log| log.producer_state().memory()).0;
             }

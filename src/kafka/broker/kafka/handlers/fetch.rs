@@ -16,7 +16,7 @@ use tokio::time::{Instant, timeout_at};
 use crate::kafka::broker::Broker;
 use crate::kafka::call::Call;
 use crate::kafka::fetch_session::{
-    PartitionKey, PartitionRequest, FetchPlan, ResponseSummary, SessionRequest, SessionResponse,
+    FetchPlan, PartitionKey, PartitionRequest, ResponseSummary, SessionRequest, SessionResponse,
     TopicRef,
 };
 use crate::kafka::fetch_watch::DuePartitions;
@@ -37,7 +37,7 @@ use purlin_coordinator::roles::Role;
 use purlin_replication::partition::{ChangeCount, Isolation, Partition};
 use purlin_security::access::QuotaKind;
 use purlin_storage::Part;
-use purlin_storage::compact::occupied::Audience;
+use purlin_storage::compact::occupied::ReaderKind;
 
 mod pass;
 mod preferred_replica;
@@ -94,7 +94,11 @@ pub(in crate::kafka) async fn handle(
         add_partition_counts(broker, &mut rows);
     }
     let (response, remaining_parts) = respond(broker, call, plan, rows);
-    Outcome::ResponseFrame(call.response_in_parts::<FetchRequest>(&response, lease, remaining_parts))
+    Outcome::ResponseFrame(call.response_in_parts::<FetchRequest>(
+        &response,
+        lease,
+        remaining_parts,
+    ))
 }
 
 /// Tells a copier each topic's partition count. This must follow the read, so that no returned
@@ -119,7 +123,10 @@ fn record_topic_names(broker: &Broker, request: &FetchRequest, plan: &FetchPlan)
     for topic in &request.topics {
         let Some(known) = image.topic_by_id(topic.topic_id) else { continue };
         for partition in &topic.partitions {
-            plan.watch.record_topic_name((TopicRef::Id(topic.topic_id), partition.partition), &known.name);
+            plan.watch.record_topic_name(
+                (TopicRef::Id(topic.topic_id), partition.partition),
+                &known.name,
+            );
         }
     }
     // An incremental request may add and forget the same partition. A full one forgets nothing.
@@ -306,8 +313,8 @@ async fn fetch(
         version: call.version,
         isolation,
         audience: match request.unknown_tagged_fields.get(COPIER_TAG) {
-            Some(_) => Audience::Copier,
-            None => Audience::Consumer,
+            Some(_) => ReaderKind::Copier,
+            None => ReaderKind::Consumer,
         },
         rack,
         is_debugging: replica_id(call.version, request) == DEBUGGING_CONSUMER,

@@ -37,7 +37,9 @@ pub(in crate::kafka) async fn handle(
     request: FindCoordinatorRequest,
 ) -> FindCoordinatorResponse {
     let key_type = request.key_type;
-    let rotation = ReadOnlyMode::of(broker, call).filter(ReadOnlyMode::is_without_quorum).map(|mode| mode.next_rotation());
+    let rotation = ReadOnlyMode::of(broker, call)
+        .filter(ReadOnlyMode::is_without_quorum)
+        .map(|mode| mode.next_rotation());
     if key_type == GROUP && rotation.is_none() {
         ensure_topic(broker).await;
     } else if key_type == TRANSACTION && rotation.is_none() {
@@ -80,14 +82,20 @@ async fn ensure_topic(broker: &Broker) {
 
 /// Waits until the coordinators have applied this node's metadata, which may be ahead of theirs. A
 /// node holds a request for its new role only once its own metadata names it.
-async fn wait_for_coordinator_metadata(broker: &Broker, call: &Call, request: &FindCoordinatorRequest) {
+async fn wait_for_coordinator_metadata(
+    broker: &Broker,
+    call: &Call,
+    request: &FindCoordinatorRequest,
+) {
     let keys = match call.version {
         BATCHED_SINCE.. => &request.coordinator_keys[..],
         _ => std::slice::from_ref(&request.key),
     };
     let mut others = BTreeSet::new();
     for key in keys {
-        others.extend(find(broker, call, request.key_type, key, None).map(|resolved| resolved.node_id));
+        others.extend(
+            find(broker, call, request.key_type, key, None).map(|resolved| resolved.node_id),
+        );
     }
     others.remove(&broker.context.node_id);
     let metadata = &broker.context.metadata;
@@ -98,7 +106,13 @@ async fn wait_for_coordinator_metadata(broker: &Broker, call: &Call, request: &F
     let _ = timeout(Duration::from_millis(METADATA_SUSPICION_MS.unsigned_abs()), all).await;
 }
 
-fn row(broker: &Broker, call: &Call, key_type: i8, key: Str, rotation: Option<usize>) -> Coordinator {
+fn row(
+    broker: &Broker,
+    call: &Call,
+    key_type: i8,
+    key: Str,
+    rotation: Option<usize>,
+) -> Coordinator {
     let refusal = (key_type == TRANSACTION).then(|| transactions::refusal(call.version, &key));
     let resolved = match refusal.flatten() {
         Some((code, message)) => Err((code, Str::from(message))),

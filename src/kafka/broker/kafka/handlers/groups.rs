@@ -141,7 +141,8 @@ pub(super) async fn request_each<T: Wire>(
     let describe = |name: Str| async move {
         Ok(send_request(broker, call, &name, request(name.clone()), extract).await?)
     };
-    describe_each(broker, call, names, describe, |name, refusal| error_row(name, refusal.code)).await
+    describe_each(broker, call, names, describe, |name, refusal| error_row(name, refusal.code))
+        .await
 }
 
 /// Bounds the size of a response about several groups, since a small request may name many.

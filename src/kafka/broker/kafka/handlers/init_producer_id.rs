@@ -63,7 +63,8 @@ async fn allocate(
             let held = Producer { id: request.producer_id, epoch: request.producer_epoch };
             let timeout_ms = request.transaction_timeout_ms;
             let held = knows_id.then_some(held);
-            transactions::run_operation(broker, call, id, Operation::Init { timeout_ms, held }).await
+            transactions::run_operation(broker, call, id, Operation::Init { timeout_ms, held })
+                .await
         }
     }
 }

@@ -7,7 +7,7 @@ use purlin_base::protocol::messages::list_config_resources::{
     ConfigResource, ListConfigResourcesRequest, ListConfigResourcesResponse,
 };
 use purlin_base::protocol::{ErrorCode, Str};
-use purlin_metadata::state::configs::named::Named;
+use purlin_metadata::state::configs::named::NamedResource;
 
 const KINDS: [i8; 5] = [TOPIC, BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP];
 /// First version that asks for kinds.
@@ -46,7 +46,7 @@ pub(in crate::kafka) async fn handle(
         list(BROKER_LOGGER, &broker.id.to_string());
     }
     for resource in image.state().named_resources() {
-        let kind = if matches!(resource, Named::Group(_)) { GROUP } else { CLIENT_METRICS };
+        let kind = if matches!(resource, NamedResource::Group(_)) { GROUP } else { CLIENT_METRICS };
         list(kind, resource.name());
     }
     ListConfigResourcesResponse { config_resources, ..Default::default() }

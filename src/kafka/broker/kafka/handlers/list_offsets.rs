@@ -96,7 +96,8 @@ fn is_tiered(image: &Image, name: &str, requested: &ListOffsetsPartition) -> boo
 /// Adds the compaction horizon and tombstones as tagged fields. Backups and keyed sinks use them to
 /// learn whether compaction has overtaken them.
 fn add_horizon(broker: &Broker, image: &Image, name: &str, row: &mut ListOffsetsPartitionResponse) {
-    let hosted = topics::local_replica_by_name(&broker.context, image, name, row.partition_index).ok();
+    let hosted =
+        topics::local_replica_by_name(&broker.context, image, name, row.partition_index).ok();
     let Some(partition) = hosted.filter(|partition| partition.is_leader()) else { return };
     if let Some((horizon, tombstones)) =
         partition.history().horizon().zip(partition.history().tombstones())

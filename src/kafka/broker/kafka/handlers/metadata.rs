@@ -62,7 +62,7 @@ pub(in crate::kafka) async fn handle(
         let suspected_nodes = context.metadata.suspected_nodes();
         let left = deadline.saturating_duration_since(Instant::now());
         if !names_leader(&topics, &suspected_nodes)
-            || !context.metadata.wait_beyond(image.applied_count(), left).await
+            || !context.metadata.wait_applied_beyond(image.applied_count(), left).await
         {
             break (image, topics);
         }
@@ -140,7 +140,8 @@ impl Lookup<'_> {
             // A request for all topics never creates any.
             _ => {
                 let all = self.view.image.topics();
-                let visible = all.filter(|topic| self.call.access.may_list_topic(topic.name.as_str()));
+                let visible =
+                    all.filter(|topic| self.call.access.may_list_topic(topic.name.as_str()));
                 return visible.map(|topic| self.topic_row(topic)).collect();
             }
         };
@@ -192,7 +193,9 @@ impl Lookup<'_> {
         let may_describe = |name: &str| access.may(Operation::Describe, Resource::topic(name));
         if !topic.topic_id.is_zero() {
             let error_code = match self.view.image.topic_by_id(topic.topic_id) {
-                Some(existing) if may_describe(existing.name.as_str()) => return self.topic_row(existing),
+                Some(existing) if may_describe(existing.name.as_str()) => {
+                    return self.topic_row(existing);
+                }
                 Some(_) => ErrorCode::TopicAuthorizationFailed,
                 None => ErrorCode::UnknownTopicId,
             };
@@ -235,7 +238,8 @@ impl Lookup<'_> {
             let mut row = partition(self.view, self.version, index, state);
             if let Some(mode) = self.mode
                 && let replica = self.broker.context.partitions.by_id(topic.id, index)
-                && let Some(stand_in) = mode.stand_in_leader(state, replica.as_deref(), self.rotation)
+                && let Some(stand_in) =
+                    mode.stand_in_leader(state, replica.as_deref(), self.rotation)
             {
                 (row.error_code, row.leader_id) = (ErrorCode::None, stand_in);
                 row.offline_replicas = mode.offline(state, stand_in);

@@ -124,8 +124,9 @@ fn failed_group(
     // The rows are bounded by `PARTITIONS_MAX`, as they would be on the coordinator.
     let rows: usize =
         group.topics.iter().flatten().map(|topic| topic.partition_indexes.len()).sum();
-    let requested =
-        group.topics.filter(|_| is_transient && version >= UNSTABLE_SINCE && rows <= PARTITIONS_MAX);
+    let requested = group
+        .topics
+        .filter(|_| is_transient && version >= UNSTABLE_SINCE && rows <= PARTITIONS_MAX);
     let row = |partition_index| OffsetFetchPartitionResult {
         partition_index,
         // If its assignment has changed meanwhile, librdkafka starts from this. With -1 it would

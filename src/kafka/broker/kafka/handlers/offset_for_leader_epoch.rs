@@ -71,11 +71,12 @@ async fn look_up(
     requested: &OffsetForLeaderPartition,
     deadline: Instant,
 ) -> Result<(LeaderEpoch, Offset), ErrorCode> {
-    let partition = topics::local_replica_by_name(&broker.context, image, name, requested.partition)?;
-    if let Some(end) = image
-        .state()
-        .upstream_epoch_end(PartitionId::new(partition.topic_id(), requested.partition), requested.leader_epoch)
-    {
+    let partition =
+        topics::local_replica_by_name(&broker.context, image, name, requested.partition)?;
+    if let Some(end) = image.state().upstream_epoch_end(
+        PartitionId::new(partition.topic_id(), requested.partition),
+        requested.leader_epoch,
+    ) {
         // The epoch is one of the upstream topic. Until the cut-over fixes its end, the response
         // holds only in the leader epoch that the client knows.
         let is_behind = image

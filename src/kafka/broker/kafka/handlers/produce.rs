@@ -11,7 +11,7 @@ mod redirect;
 mod schemas;
 mod verify;
 
-use purlin_storage::{Incoming, KeyError, Keys, batch_flushes, yield_for};
+use purlin_storage::{IncomingBatch, KeyError, Keys, batch_flushes, yield_for};
 use std::future::poll_fn;
 use std::pin::pin;
 use std::sync::Arc;
@@ -44,7 +44,7 @@ use purlin_base::types::version::Feature;
 use purlin_base::types::{Offset, PartitionIndex, TopicId, TopicPartition};
 use purlin_coordinator::roles::Role;
 use purlin_metadata::Image;
-use purlin_replication::partition::rejected::{Sent, Topic};
+use purlin_replication::partition::rejected::{ProducerBatch, Topic};
 use purlin_replication::partition::{self, Acks, Appended, Group, Written};
 use purlin_security::access::{Operation, QuotaKind, Resource};
 use redirect::Redirect;
@@ -62,7 +62,7 @@ const LEADER_HINTS_SINCE: i16 = 10;
 /// What became of one partition's batch.
 enum Row {
     Done(Appended),
-    Waiting { appended: Appended, sent: Option<Sent> },
+    Waiting { appended: Appended, sent: Option<ProducerBatch> },
     Failed(ProduceFailure),
 }
 
@@ -126,7 +126,7 @@ pub(in crate::kafka) async fn handle(
         poll_fn(|context| {
             // The appends to all partitions share one flush request.
             let append = || batch_flushes(call.frame_bytes, || appends.as_mut().poll(context));
-            broker.appends.run(|| repoll::in_line(is_small, append))
+            broker.appends.run(|| repoll::wake_in_sequence(is_small, append))
         })
         .await;
     }
@@ -164,7 +164,7 @@ pub(in crate::kafka) async fn handle(
 impl Row {
     /// A failed row. Its error becomes retriable if it only follows from an earlier batch's
     /// failure.
-    fn failed(broker: &Broker, sent: Option<&Sent>, failure: ProduceFailure) -> Self {
+    fn failed(broker: &Broker, sent: Option<&ProducerBatch>, failure: ProduceFailure) -> Self {
         match sent.map(|sent| broker.context.partitions.rejected().failed(sent, failure.code)) {
             Some(code) if code != failure.code => {
                 let message = Some("an earlier batch must be retried first".to_owned());
@@ -214,7 +214,7 @@ async fn append_topic(
         let index = data.index;
         let batch = appends.parts.next(data.records);
         let header = requested.as_ref().zip(batch.header().ok());
-        let sent = header.and_then(|(topic, header)| Sent::of(topic, index, header));
+        let sent = header.and_then(|(topic, header)| ProducerBatch::of(topic, index, header));
         has_keys |= batch.header().is_ok_and(BatchHeader::has_idempotency_key);
         let batch_bytes = batch.bytes().len() as u64;
         let result = match (&target, acks) {
@@ -243,9 +243,9 @@ async fn append_topic(
 struct Write<'a> {
     target: &'a Target,
     index: PartitionIndex,
-    batch: Incoming,
+    batch: IncomingBatch,
     acks: Acks,
-    sent: Option<&'a Sent>,
+    sent: Option<&'a ProducerBatch>,
     /// The topic's partition count, as the sender of an idempotency key knows it.
     known_count: Option<usize>,
 }
@@ -265,7 +265,8 @@ async fn append(
     let is_replicated =
         || image.partition(name).is_some_and(|partition| partition.replicas.len() > 1);
     broker.hooks.pools.batch_sizes.check(batch.bytes(), is_replicated, decoder).await?;
-    let guard = verified.guard(&partition, check_single_batch(&batch, call.version)?, batch.bytes())?;
+    let guard =
+        verified.guard(&partition, check_single_batch(&batch, call.version)?, batch.bytes())?;
     let has_records = !batch.header().is_ok_and(Keys::is_probe);
     // These are boxed, so that the usual request's future stays small.
     if let Some(rules) = target.validation.filter(|_| has_records) {
@@ -296,7 +297,8 @@ async fn append(
     // A cached batch keeps its whole buffer alive, so a small one is copied out of a large request.
     let is_most_of_request = 2 * batch.bytes().len() >= call.frame_bytes;
     let part_bytes = batch.is_part().then(|| batch.bytes().len());
-    let batch = if is_most_of_request || parts.needs_no_copy(&batch) { batch } else { batch.detached() };
+    let batch =
+        if is_most_of_request || parts.needs_no_copy(&batch) { batch } else { batch.detached() };
     let written = match batch.header().is_ok_and(BatchHeader::has_idempotency_key) {
         true => group
             .append_keyed(&partition, batch, acks, || check_count(broker, name, known_count))?,
@@ -334,7 +336,10 @@ fn check_count(
 
 /// Checks that there is exactly one batch of the current format, in a codec that the request's
 /// version allows. What is inside the batch is the log's to check.
-fn check_single_batch(incoming: &Incoming, version: i16) -> Result<&BatchHeader, ProduceFailure> {
+fn check_single_batch(
+    incoming: &IncomingBatch,
+    version: i16,
+) -> Result<&BatchHeader, ProduceFailure> {
     let invalid = |message: String| ProduceFailure {
         message: Some(message),
         ..ErrorCode::InvalidRecord.into()
@@ -516,7 +521,8 @@ mod tests {
         let two = check_single_batch(Some(Bytes::from(two)), 9).expect_err("two batches");
         assert_eq!(two.code, ErrorCode::InvalidRecord);
         header[16] = 1;
-        let old = check_single_batch(Some(Bytes::copy_from_slice(&header)), 9).expect_err("older format");
+        let old =
+            check_single_batch(Some(Bytes::copy_from_slice(&header)), 9).expect_err("older format");
         assert_eq!(old.code, ErrorCode::InvalidRecord);
     }
 

@@ -72,7 +72,9 @@ mod tests {
 
         let mut named = NamedPartitions::<char>::default();
         let mut query = |mut topics: Option<Vec<RequestedTopic>>| {
-            named.retain_new_partitions(&mut topics, |topic| (topic.0, &mut topic.1)).then_some(topics)
+            named
+                .retain_new_partitions(&mut topics, |topic| (topic.0, &mut topic.1))
+                .then_some(topics)
         };
         let repeating =
             vec![topic('a', &[2, 1, 2]), topic('b', &[1]), topic('a', &[1]), topic('c', &[])];

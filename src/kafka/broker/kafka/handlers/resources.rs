@@ -11,7 +11,7 @@ use crate::kafka::call::Call;
 use purlin_base::protocol::{ErrorCode, Str};
 use purlin_base::types::{NodeId, TopicName};
 use purlin_metadata::state::configs::ConfigResource;
-use purlin_metadata::state::configs::named::Named;
+use purlin_metadata::state::configs::named::NamedResource;
 use purlin_metadata::state::{
     AlterConfigs, Command, ConfigAlteration, ConfigChange, Refusal, Response,
 };
@@ -32,7 +32,7 @@ pub(in crate::kafka) const GROUP: i8 = 32;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Target {
     Standard(ConfigResource),
-    Named(Named),
+    Named(NamedResource),
     /// The loggers of this node.
     Loggers,
 }
@@ -97,8 +97,8 @@ pub(super) fn target(
         GROUP | CLIENT_METRICS if name.is_empty() => {
             Err(ResourceError::invalid_request("the resource name must not be empty"))
         }
-        GROUP => Ok(Target::Named(Named::Group(name.to_owned()))),
-        CLIENT_METRICS => Ok(Target::Named(Named::ClientMetrics(name.to_owned()))),
+        GROUP => Ok(Target::Named(NamedResource::Group(name.to_owned()))),
+        CLIENT_METRICS => Ok(Target::Named(NamedResource::ClientMetrics(name.to_owned()))),
         BROKER_LOGGER if name.parse() == Ok(local_node.0) => Ok(Target::Loggers),
         BROKER_LOGGER => Err(ResourceError::invalid_request(format!(
             "this is broker {local_node}, not {name:?}; each broker serves only its own loggers"
@@ -165,7 +165,9 @@ pub(super) async fn alter(
     let mut names = Vec::with_capacity(requested.len());
     for (index, ResourceRequest { kind, name, change }) in requested.into_iter().enumerate() {
         let parsed_target = if counts[&(kind, name.clone())] > 1 {
-            Err(ResourceError::invalid_request("the resource is named more than once in the request"))
+            Err(ResourceError::invalid_request(
+                "the resource is named more than once in the request",
+            ))
         } else if kind == TOPIC && name.is_empty() {
             Err(ResourceError::invalid_request("the resource name must not be empty"))
         } else {

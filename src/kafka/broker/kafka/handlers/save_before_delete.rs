@@ -65,12 +65,12 @@ impl UnsavedRecords {
 
     /// The error for a topic whose deletion must not go on.
     pub(super) fn refusal(&self, topic: TopicId) -> Option<ErrorCode> {
-        let is_kept = self.receipts.get(&topic)?.lack().is_some() && self.keeps_unsaved;
+        let is_kept = self.receipts.get(&topic)?.unsaved_warning().is_some() && self.keeps_unsaved;
         is_kept.then_some(ErrorCode::OperationNotAttempted).or(self.failure)
     }
 
     /// What the bucket lacks of the topic.
     pub(super) fn text(&self, topic: TopicId) -> Option<String> {
-        self.receipts.get(&topic)?.lack()
+        self.receipts.get(&topic)?.unsaved_warning()
     }
 }

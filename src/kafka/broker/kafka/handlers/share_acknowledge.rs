@@ -59,7 +59,8 @@ async fn acknowledge(
     let mut response =
         ShareAcknowledgeResponse { acquisition_lock_timeout_ms, ..Default::default() };
     for id in acks.into_keys() {
-        let mut row = ShareAcknowledgedPartition { partition_index: id.partition, ..Default::default() };
+        let mut row =
+            ShareAcknowledgedPartition { partition_index: id.partition, ..Default::default() };
         match results.remove(&id) {
             None => {}
             Some(Ok(lost)) => row.unknown_tagged_fields.push(RECEIPT_TAG, lost),

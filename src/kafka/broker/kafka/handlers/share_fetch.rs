@@ -79,7 +79,8 @@ async fn fetch(
     check(&request, &acks)?;
     let mut forgotten = Vec::new();
     for topic in &request.forgotten_topics_data {
-        forgotten.extend(topic.partitions.iter().map(|index| PartitionId::new(topic.topic_id, *index)));
+        forgotten
+            .extend(topic.partitions.iter().map(|index| PartitionId::new(topic.topic_id, *index)));
     }
     let named: Vec<_> = acks.keys().copied().collect();
     let mode = receipts::mode(&request.unknown_tagged_fields)?;

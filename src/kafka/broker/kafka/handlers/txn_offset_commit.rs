@@ -52,7 +52,8 @@ pub(in crate::kafka) async fn handle(
         Err(error) => Err(error),
     };
     let response = response.unwrap_or_else(|error| {
-        let error = transactions::abortable_error_for_client(error, call.version >= ABORTABLE_SINCE);
+        let error =
+            transactions::abortable_error_for_client(error, call.version >= ABORTABLE_SINCE);
         offset_commit::refused(&topics, error)
     });
     let topics = response.topics.into_iter().map(result).collect();

@@ -33,7 +33,8 @@ pub(in crate::kafka) async fn handle(
     request: UpdateFeaturesRequest,
 ) -> UpdateFeaturesResponse {
     let mut named = BTreeSet::new();
-    if let Some(repeated) = request.feature_updates.iter().find(|row| !named.insert(&*row.feature)) {
+    if let Some(repeated) = request.feature_updates.iter().find(|row| !named.insert(&*row.feature))
+    {
         let message = format!("feature '{}' is named more than once", &*repeated.feature);
         return failed(ErrorCode::InvalidRequest, message);
     }
@@ -88,8 +89,9 @@ fn check(broker: &Broker, image: &Image, requested: &FeatureUpdateKey, version: 
     }
     let current_level = image.state().metadata_version().level();
     if wanted < current_level && kind == UPGRADE {
-        let message =
-            format!("feature '{name}' is at {current_level}; ask for a downgrade to get to {wanted}");
+        let message = format!(
+            "feature '{name}' is at {current_level}; ask for a downgrade to get to {wanted}"
+        );
         return refuse(ErrorCode::InvalidUpdateVersion, message);
     }
     if wanted > current_level && kind != UPGRADE {

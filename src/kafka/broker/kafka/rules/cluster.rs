@@ -46,7 +46,11 @@ use std::collections::BTreeSet;
 const DENIED: ErrorCode = ErrorCode::ClusterAuthorizationFailed;
 
 /// Refuses the request unless the caller may do `operation` on the cluster.
-fn require_on_cluster<T>(call: &Call, operation: Operation, refusal: impl FnOnce() -> T) -> AuthDecision<T> {
+fn require_on_cluster<T>(
+    call: &Call,
+    operation: Operation,
+    refusal: impl FnOnce() -> T,
+) -> AuthDecision<T> {
     match call.access.may(operation, Resource::CLUSTER) {
         true => AuthDecision::Allow,
         false => AuthDecision::Refuse(refusal()),

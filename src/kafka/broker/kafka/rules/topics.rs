@@ -158,7 +158,8 @@ pub(in crate::kafka) fn delete_topics(
         if name.is_some_and(|name| access.may_list_topic(name) && access.is_topic_missing(name)) {
             error_code = ErrorCode::UnknownTopicOrPartition;
         }
-        let visible_name = access.topic_name(topic_id).filter(|name| access.may_list_topic(name.as_str()));
+        let visible_name =
+            access.topic_name(topic_id).filter(|name| access.may_list_topic(name.as_str()));
         Some(DeletableTopicResult {
             name: name.cloned().or(visible_name.map(|name| name.as_str().into())),
             topic_id,

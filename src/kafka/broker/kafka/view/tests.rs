@@ -68,7 +68,7 @@ fn trap_2_brokers_only_live_ones_and_never_none() {
     assert_eq!(named(&seen), [1, 2, 3], "another change of a fenced broker");
     let mut back = before.clone();
     back.note_departures(&seen, &[NodeId(3)].into());
-    assert!(!back.has_just_left(NodeId(3)));
+    assert!(!back.was_recently_fenced(NodeId(3)));
     cluster.fence(1);
     cluster.fence(2);
     let image = cluster.image();

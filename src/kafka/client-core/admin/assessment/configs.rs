@@ -28,8 +28,9 @@ struct LayeredConfig {
 impl LayeredConfig {
     /// The value in force after `change` is applied to the source `precedence`.
     fn after(&self, precedence: i8, change: &ConfigChange) -> Option<String> {
-        let is_changed =
-            |(source, name, _): &&(i8, String, String)| *source == precedence && name == change.name();
+        let is_changed = |(source, name, _): &&(i8, String, String)| {
+            *source == precedence && name == change.name()
+        };
         // Brokers append to what is set in the same source, or else to the release's default.
         let list = self.layers.iter().find(|layer| is_changed(layer) || layer.0 == SOURCE_DEFAULT);
         let list = list.map_or("", |(.., value)| value.as_str());
@@ -38,7 +39,8 @@ impl LayeredConfig {
             ConfigChange::Delete(_) => None,
             ConfigChange::Append(_, added) => Some(format!("{list},{added}")),
             ConfigChange::Subtract(_, removed) => {
-                let is_kept = |entry: &&str| removed.split(',').all(|item| item.trim() != entry.trim());
+                let is_kept =
+                    |entry: &&str| removed.split(',').all(|item| item.trim() != entry.trim());
                 Some(Vec::from_iter(list.split(',').filter(is_kept)).join(","))
             }
         };
@@ -136,7 +138,11 @@ impl Assessor<'_> {
     /// What the topic would have for each of [`losses::CONFIGS`] without a value of its own.
     pub async fn defaults(self, topic: &str) -> Result<BTreeMap<String, String>, Error> {
         let mut defaults = BTreeMap::new();
-        for (name, layered) in self.configs(&[topic]).await?.into_iter().flat_map(|topic_configs| topic_configs.configs)
+        for (name, layered) in self
+            .configs(&[topic])
+            .await?
+            .into_iter()
+            .flat_map(|topic_configs| topic_configs.configs)
         {
             let value = layered.after(SOURCE_TOPIC, &ConfigChange::Delete(name.clone()));
             defaults.extend(value.map(|value| (name, value)));
@@ -158,7 +164,11 @@ impl Assessor<'_> {
                 let mut configs = BTreeMap::new();
                 for config in &result.configs {
                     let layers = config.synonyms.iter().filter_map(|synonym| {
-                        Some((synonym.source, synonym.name.to_string(), synonym.value.as_ref()?.to_string()))
+                        Some((
+                            synonym.source,
+                            synonym.name.to_string(),
+                            synonym.value.as_ref()?.to_string(),
+                        ))
                     });
                     let value = config.value.as_ref().map(ToString::to_string);
                     let layered = LayeredConfig { value, layers: layers.collect() };
@@ -178,7 +188,8 @@ mod tests {
 
     fn after(layers: &[(i8, &str, &str)], precedence: i8, change: &ConfigChange) -> Option<String> {
         let own = |&(at, name, value): &(i8, &str, &str)| (at, name.to_owned(), value.to_owned());
-        LayeredConfig { value: None, layers: layers.iter().map(own).collect() }.after(precedence, change)
+        LayeredConfig { value: None, layers: layers.iter().map(own).collect() }
+            .after(precedence, change)
     }
 
     #[test]

@@ -60,8 +60,9 @@ impl Assessor<'_> {
     pub(super) async fn offset_ranges(self, topic: &str) -> Option<Ranges> {
         let known = self.admin.known_offsets(topic).await.ok()?;
         let is_complete = known.len() == self.admin.cluster.topic(topic)?.partitions.len();
-        is_complete
-            .then(|| known.into_iter().map(|(index, (start, end))| (index, start..end)).collect_tree())
+        is_complete.then(|| {
+            known.into_iter().map(|(index, (start, end))| (index, start..end)).collect_tree()
+        })
     }
 
     /// Counts the committed records at these offsets, or returns an upper bound if that fails.
@@ -87,7 +88,9 @@ impl Assessor<'_> {
             return Count::Exact(0);
         }
         let Some(mut ranges) = self.offset_ranges(topic).await else { return Count::Unknown };
-        for (partition, kept) in self.first_kept_offsets(topic, &ranges, loss).await.unwrap_or_default() {
+        for (partition, kept) in
+            self.first_kept_offsets(topic, &ranges, loss).await.unwrap_or_default()
+        {
             ranges.entry(partition).and_modify(|range| range.end = range.end.min(kept));
         }
         Count::AtMost(offsets_in(&ranges))
@@ -131,7 +134,9 @@ impl Assessor<'_> {
         let info = self.admin.cluster.topic(topic)?;
         let mut all = Vec::new();
         for node in BTreeSet::of(info.partitions.iter().filter_map(|partition| partition.leader)) {
-            let leads = |index| info.partition(index).is_some_and(|partition| partition.leader == Some(node));
+            let leads = |index| {
+                info.partition(index).is_some_and(|partition| partition.leader == Some(node))
+            };
             let replicas = self.admin.replicas().topic_usage(node, &info).await.ok()?;
             all.extend(replicas.into_iter().filter(|(index, ..)| leads(*index)));
         }

@@ -71,7 +71,9 @@ impl Cause {
             Self::NodeDiverged(node) => {
                 degraded("node_down").on_node(*node).with_cure_of(findings::HISTORY_FORKED)
             }
-            Self::NodeFenced(node) => degraded("node_fenced").on_node(*node).with_cure_of(findings::FENCED),
+            Self::NodeFenced(node) => {
+                degraded("node_fenced").on_node(*node).with_cure_of(findings::FENCED)
+            }
             Self::NodeUnreachable(node) => degraded("node_unreachable").on_node(*node).cure(
                 "Check that the node runs, and that its advertised address is reachable.",
                 NODES,
@@ -95,8 +97,11 @@ impl Cause {
 
 /// The advice for the reasons, and then for the warnings.
 pub(super) fn of(health: &Health) -> Vec<Advice> {
-    let from_reasons = health.reasons.iter().chain(&health.warnings).map(|reason| reason.cause.advice());
-    let notices = health.findings.iter().filter(|reported| reported.finding.impact == Impact::Notice);
-    let notices = notices.map(|reported| Cause::Finding(reported.node, reported.finding.clone()).advice());
+    let from_reasons =
+        health.reasons.iter().chain(&health.warnings).map(|reason| reason.cause.advice());
+    let notices =
+        health.findings.iter().filter(|reported| reported.finding.impact == Impact::Notice);
+    let notices =
+        notices.map(|reported| Cause::Finding(reported.node, reported.finding.clone()).advice());
     from_reasons.chain(notices).filter(|advice| advice.next.is_some()).collect()
 }

@@ -84,7 +84,7 @@ fn findings_of_nodes_count_by_their_impact() {
     let with = |isr: &[i32], impact| {
         let health = with_finding(isr, impact, "why");
         assert_eq!(as_text(&health).contains("node 2: why"), impact != Impact::Notice);
-        (health.status, written(&health))
+        (health.status, writable_partitions(&health))
     };
     assert_eq!(with(&[1, 2, 3], Impact::Notice), ("healthy", 1));
     assert_eq!(with(&[1, 2, 3], Impact::Degraded), ("degraded", 1));

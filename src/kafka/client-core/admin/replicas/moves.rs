@@ -1,8 +1,8 @@
 //! Distinguishes a replica that a move is adding from one that has fallen behind. Metadata shows
 //! both as out of sync.
 
-use crate::admin::TopicPartition;
 use super::Moving;
+use crate::admin::TopicPartition;
 use crate::cluster::{PartitionInfo, TopicInfo};
 use purlin_base::types::NodeId;
 use std::collections::BTreeMap;
@@ -43,8 +43,10 @@ impl Moves {
 impl Replication {
     /// `partition` may have been described just before the move began, or just after it ended.
     fn of(partition: &PartitionInfo, reassignment: Option<&Moving>) -> Self {
-        let adding: &[NodeId] = reassignment.map(|reassignment| reassignment.adding.as_slice()).unwrap_or_default();
-        let removing: &[NodeId] = reassignment.map(|reassignment| reassignment.removing.as_slice()).unwrap_or_default();
+        let adding: &[NodeId] =
+            reassignment.map(|reassignment| reassignment.adding.as_slice()).unwrap_or_default();
+        let removing: &[NodeId] =
+            reassignment.map(|reassignment| reassignment.removing.as_slice()).unwrap_or_default();
         let original = || partition.replicas.iter().filter(|id| !adding.contains(id));
         let removed = removing.iter().filter(|id| !partition.replicas.contains(id)).count();
         let replicas = original().count() + removed;

@@ -60,8 +60,10 @@ impl<'a> Rebalancer<'a> {
         let timeout_ms = controller::timeout_ms(self.cluster);
         let mut request = AlterPartitionReassignmentsRequest { timeout_ms, ..Default::default() };
         request.unknown_tagged_fields.push(REBALANCE_TAG, json(order));
-        let response =
-            controller::call(self.cluster, &request, |response| is_not_controller(response.error_code)).await?;
+        let response = controller::call(self.cluster, &request, |response| {
+            is_not_controller(response.error_code)
+        })
+        .await?;
         check(SUBJECT.to_owned(), response.error_code, response.error_message.as_deref())?;
         match parse_reply(&response.unknown_tagged_fields)? {
             Reply::Status(status) => Ok(status),
@@ -76,8 +78,10 @@ impl<'a> Rebalancer<'a> {
             ..Default::default()
         };
         request.unknown_tagged_fields.push(REBALANCE_TAG, json(query));
-        let response =
-            controller::call(self.cluster, &request, |response| is_not_controller(response.error_code)).await?;
+        let response = controller::call(self.cluster, &request, |response| {
+            is_not_controller(response.error_code)
+        })
+        .await?;
         check(SUBJECT.to_owned(), response.error_code, response.error_message.as_deref())?;
         parse_reply(&response.unknown_tagged_fields)
     }

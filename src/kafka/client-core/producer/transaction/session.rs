@@ -71,7 +71,8 @@ impl Session {
             return Err(Error::Unsupported { address, what: ApiKey::EndTxn.name() });
         }
         let mut features = api_versions.finalized_features.iter();
-        let has_v2 = features.any(|feature| &*feature.name == FEATURE && feature.max_version_level >= 2);
+        let has_v2 =
+            features.any(|feature| &*feature.name == FEATURE && feature.max_version_level >= 2);
         Ok(Self {
             version: if has_v2 { options.version_max } else { TransactionVersion::V1 },
             coordinator: Coordinator::of_transaction(cluster, &options.transactional_id),
@@ -118,7 +119,8 @@ impl Session {
             ..InitProducerIdRequest::default()
         };
         let what = "initializing the producer";
-        let response = self.coordinator.call(what, &request, 3..=5, |response| response.error_code).await?;
+        let response =
+            self.coordinator.call(what, &request, 3..=5, |response| response.error_code).await?;
         self.coordinator.check(what, response.error_code)?;
         self.is_new_epoch_required.store(false, Ordering::Relaxed);
         Ok(Identity { id: response.producer_id, epoch: response.producer_epoch })
@@ -144,7 +146,11 @@ impl Session {
         };
         let code = |response: &AddPartitionsToTxnResponse| {
             let topics = response.results_by_topic_v3_and_below.iter();
-            most_severe(topics.flat_map(|topic| &topic.results_by_partition).map(|row| row.partition_error_code))
+            most_severe(
+                topics
+                    .flat_map(|topic| &topic.results_by_partition)
+                    .map(|row| row.partition_error_code),
+            )
         };
         let what = "adding partitions to the transaction";
         self.call(&self.coordinator, what, &request, 0..=3, code, &mut false).await.map(drop)
@@ -166,8 +172,15 @@ impl Session {
                 ..AddOffsetsToTxnRequest::default()
             };
             let what = "adding a group to the transaction";
-            self.call(&self.coordinator, what, &request, 0..=4, |response| response.error_code, &mut false)
-                .await?;
+            self.call(
+                &self.coordinator,
+                what,
+                &request,
+                0..=4,
+                |response| response.error_code,
+                &mut false,
+            )
+            .await?;
         }
         let topics = offsets.topics.iter().map(|(name, partitions)| {
             let partitions = partitions.iter().map(|(partition, (offset, leader_epoch))| {
@@ -200,7 +213,13 @@ impl Session {
             ..TxnOffsetCommitRequest::default()
         };
         let code = |response: &TxnOffsetCommitResponse| {
-            most_severe(response.topics.iter().flat_map(|topic| &topic.partitions).map(|row| row.error_code))
+            most_severe(
+                response
+                    .topics
+                    .iter()
+                    .flat_map(|topic| &topic.partitions)
+                    .map(|row| row.error_code),
+            )
         };
         let what = "committing offsets";
         self.call(&group, what, &request, self.versions(3), code, &mut false).await.map(drop)
@@ -232,7 +251,14 @@ impl Session {
             if committed { "committing the transaction" } else { "aborting the transaction" };
         let versions = self.versions(0);
         let response = self
-            .call(&self.coordinator, what, &request, versions, |response| response.error_code, is_in_doubt)
+            .call(
+                &self.coordinator,
+                what,
+                &request,
+                versions,
+                |response| response.error_code,
+                is_in_doubt,
+            )
             .await?;
         Ok(match response.producer_id {
             ProducerId::NONE => identity,
@@ -251,7 +277,8 @@ impl Session {
         is_in_doubt: &mut bool,
     ) -> Result<R::Response, Error> {
         let mut guard = EpochGuard(Some(self));
-        let response = coordinator.call_noting_in_doubt(what, request, versions, &code, is_in_doubt).await?;
+        let response =
+            coordinator.call_noting_in_doubt(what, request, versions, &code, is_in_doubt).await?;
         if !*is_in_doubt {
             guard.0.take();
         }

@@ -63,7 +63,10 @@ impl ClassicGroups<'_> {
                 return Some(join_error_response(&request.member_id, ErrorCode::UnknownMemberId));
             }
             if request.protocol_type.is_empty() || request.protocols.is_empty() {
-                return Some(join_error_response(&Str::EMPTY, ErrorCode::InconsistentGroupProtocol));
+                return Some(join_error_response(
+                    &Str::EMPTY,
+                    ErrorCode::InconsistentGroupProtocol,
+                ));
             }
             if self.table.groups.len() >= GROUPS_PER_SHARD_MAX {
                 return Some(join_error_response(&Str::EMPTY, ErrorCode::GroupMaxSizeReached));
@@ -95,8 +98,10 @@ impl ClassicGroups<'_> {
         let size_max = self.config.size_max.min(GROUP_MEMBERS_MAX);
         let Some(group) = classic_group(&mut self.table.groups, name) else { return false };
         let replaced = request.group_instance_id.as_ref().and_then(|name| group.instance(name));
-        let existing_id = if request.member_id.is_empty() { replaced } else { Some(&request.member_id) };
-        let existing = existing_id.and_then(|id| group.members().get(id).map(|member| (id, member)));
+        let existing_id =
+            if request.member_id.is_empty() { replaced } else { Some(&request.member_id) };
+        let existing =
+            existing_id.and_then(|id| group.members().get(id).map(|member| (id, member)));
 
         let new_bytes = requested_bytes(request);
         let existing_bytes = existing.map_or(0, |(id, member)| member.bytes(id));
@@ -116,7 +121,8 @@ impl ClassicGroups<'_> {
             State::Empty => true,
             // If the size limit was lowered, the members that join last are refused.
             State::PreparingRebalance => {
-                existing.is_some_and(|(_, member)| member.join.is_some()) || group.joining() < size_max
+                existing.is_some_and(|(_, member)| member.join.is_some())
+                    || group.joining() < size_max
             }
             State::CompletingRebalance | State::Stable => {
                 existing.is_some() || group.members().len() < size_max
@@ -142,8 +148,9 @@ impl ClassicGroups<'_> {
         if let Some(instance) = &request.group_instance_id {
             if let Some(old_id) = group.instance(instance).cloned() {
                 let old = group.members().get(&old_id).map(|old| old.protocols.as_slice());
-                let names =
-                    |list: &[ClassicProtocol]| list.iter().map(|protocol| protocol.name.clone()).collect();
+                let names = |list: &[ClassicProtocol]| {
+                    list.iter().map(|protocol| protocol.name.clone()).collect()
+                };
                 let old_names: Vec<Str> = old.map_or_else(Vec::new, names);
                 let has_same_protocols = old_names == names(&protocols);
                 self.replace_static_member(step, name, (&old_id, &id), |member| {
@@ -204,7 +211,8 @@ impl ClassicGroups<'_> {
         if let Err(error) = group.check_member(id, request.group_instance_id.as_deref()) {
             return Some(join_error_response(id, error));
         }
-        let is_unchanged = group.members().get(id).is_some_and(|member| member.protocols == protocols);
+        let is_unchanged =
+            group.members().get(id).is_some_and(|member| member.protocols == protocols);
         let knows_generation = match group.state {
             State::Empty => return Some(join_error_response(id, ErrorCode::UnknownMemberId)),
             State::PreparingRebalance => false,
@@ -270,7 +278,11 @@ impl ClassicGroups<'_> {
                 let can_skip_assignment = caller.version >= SKIP_ASSIGNMENT_FROM;
                 let id = id.clone();
                 let old_id = old_id.clone();
-                group.rejoined_static_members.push(RejoinedStaticMember { id, old_id, can_skip_assignment });
+                group.rejoined_static_members.push(RejoinedStaticMember {
+                    id,
+                    old_id,
+                    can_skip_assignment,
+                });
                 // Members that rejoin at once, as after a restart of all, are stored together,
                 // because each record holds the whole group.
                 let pause_ms = group.members_bytes / STATIC_REJOIN_BYTES_PER_MS;

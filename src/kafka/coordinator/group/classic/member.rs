@@ -81,7 +81,9 @@ impl Member {
     ) -> Self {
         let mut old = old.unwrap_or_default();
         let is_known = name.is_some_and(|name| {
-            old.protocols.iter().any(|protocol| protocol.name == *name && protocol.metadata == value.subscription)
+            old.protocols
+                .iter()
+                .any(|protocol| protocol.name == *name && protocol.metadata == value.subscription)
         });
         if !is_known {
             let name = name.cloned().unwrap_or_default();
@@ -107,7 +109,8 @@ impl Member {
 
     /// The member's metadata for a protocol, or empty bytes if it does not list the protocol.
     pub(super) fn metadata(&self, protocol: Option<&str>) -> Bytes {
-        let candidate = self.protocols.iter().find(|candidate| Some(candidate.name.as_str()) == protocol);
+        let candidate =
+            self.protocols.iter().find(|candidate| Some(candidate.name.as_str()) == protocol);
         candidate.map(|candidate| candidate.metadata.clone()).unwrap_or_default()
     }
 
@@ -121,7 +124,8 @@ impl Member {
         let names = self.instance.as_ref().map_or(0, |name| name.len());
         let names = names + self.client_id.len() + self.client_host.len();
         let protocols = self.protocols.iter();
-        let protocols = protocols.map(|protocol| protocol.name.len() + protocol.metadata.len() + PROTOCOL_BYTES);
+        let protocols = protocols
+            .map(|protocol| protocol.name.len() + protocol.metadata.len() + PROTOCOL_BYTES);
         id.len() + names + MEMBER_BYTES + protocols.sum::<usize>()
     }
 
@@ -134,7 +138,8 @@ impl Member {
 /// Estimates the memory of the member that a JoinGroup would add.
 pub(super) fn requested_bytes(request: &JoinGroupRequest) -> usize {
     let protocols = request.protocols.iter();
-    let protocols = protocols.map(|protocol| protocol.name.len() + protocol.metadata.len() + PROTOCOL_BYTES);
+    let protocols =
+        protocols.map(|protocol| protocol.name.len() + protocol.metadata.len() + PROTOCOL_BYTES);
     let instance = request.group_instance_id.as_ref().map_or(0, |name| name.len());
     request.member_id.len() + instance + MEMBER_BYTES + protocols.sum::<usize>()
 }

@@ -31,7 +31,7 @@ mod sync;
 #[cfg(test)]
 mod tests;
 
-pub(super) use join::{MEMBER_ID_REQUIRED_FROM, new_member_id, join_error_response};
+pub(super) use join::{MEMBER_ID_REQUIRED_FROM, join_error_response, new_member_id};
 pub(super) use member::Member;
 pub(super) use state::{ClassicGroup, State};
 pub(super) use sync::sync_error_response;

@@ -41,7 +41,8 @@ impl ClassicGroups<'_> {
         let mut wait_ms = if group.have_all_joined() { 0 } else { timeout_ms };
         if was_empty {
             // More members may be on their way.
-            wait_ms = self.config.initial_delay_ms(step.topics, group.has_missing_topic(step.topics));
+            wait_ms =
+                self.config.initial_delay_ms(step.topics, group.has_missing_topic(step.topics));
             let remaining_ms = (timeout_ms - wait_ms).max(0);
             group.initial_delay =
                 Some(InitialRebalanceDelay { delay_ms: wait_ms, remaining_ms, has_grown: false });

@@ -177,9 +177,11 @@ impl ClassicGroup {
             return !protocol_type.is_empty() && !protocols.is_empty();
         }
         let is_supported_by_all = |protocol: &ClassicProtocol| {
-            self.member_count_by_protocol.get(&protocol.name).copied().unwrap_or(0) == self.members.len()
+            self.member_count_by_protocol.get(&protocol.name).copied().unwrap_or(0)
+                == self.members.len()
         };
-        self.protocol_type.as_ref() == Some(protocol_type) && protocols.iter().any(is_supported_by_all)
+        self.protocol_type.as_ref() == Some(protocol_type)
+            && protocols.iter().any(is_supported_by_all)
     }
 
     fn count_protocols(&mut self, member: &Member, sign: isize) {
@@ -285,7 +287,8 @@ impl ClassicGroup {
 
     /// Makes sure that the leader is a member that has joined. Returns false if none has.
     pub(super) fn elect_leader(&mut self) -> bool {
-        let has_joined = |id: &Str| self.members.get(id).is_some_and(|member| member.join.is_some());
+        let has_joined =
+            |id: &Str| self.members.get(id).is_some_and(|member| member.join.is_some());
         if self.leader.as_ref().is_some_and(has_joined) {
             return true;
         }
@@ -364,11 +367,15 @@ impl ClassicGroup {
 
     /// Chooses, of the protocols that all members support, the one that most members prefer.
     pub(super) fn choose_protocol(&self) -> Option<Str> {
-        let is_supported_by_all = |name: &Str| self.member_count_by_protocol.get(name) == Some(&self.members.len());
+        let is_supported_by_all =
+            |name: &Str| self.member_count_by_protocol.get(name) == Some(&self.members.len());
         let mut votes: BTreeMap<&Str, usize> = BTreeMap::new();
         for member in self.members.values() {
-            let vote =
-                member.protocols.iter().map(|protocol| &protocol.name).find(|name| is_supported_by_all(name));
+            let vote = member
+                .protocols
+                .iter()
+                .map(|protocol| &protocol.name)
+                .find(|name| is_supported_by_all(name));
             *votes.entry(vote?).or_default() += 1;
         }
         votes.into_iter().max_by_key(|(_, votes)| *votes).map(|(name, _)| name.clone())
@@ -388,7 +395,8 @@ impl ClassicGroup {
     /// Whether a member subscribes to a topic that does not exist.
     pub(super) fn has_missing_topic(&self, cluster: &dyn Topics) -> bool {
         let protocols = self.members.values().filter_map(|member| member.protocols.first());
-        let mut topics = protocols.filter_map(|protocol| Subscription::topics(&protocol.metadata)).flatten();
+        let mut topics =
+            protocols.filter_map(|protocol| Subscription::topics(&protocol.metadata)).flatten();
         self.protocol_type.as_deref() == Some(CONSUMER)
             && topics.any(|topic| cluster.by_name(&topic).is_none())
     }
@@ -516,7 +524,8 @@ impl ClassicGroup {
         assert!(joining <= may_join, "{self:?}");
         assert!(syncing == 0 || self.state == State::CompletingRebalance, "{self:?}");
         assert!(self.state != State::Empty || self.members.is_empty(), "{self:?}");
-        let named = members().filter_map(|(id, member)| Some((member.instance.clone()?, id.clone())));
+        let named =
+            members().filter_map(|(id, member)| Some((member.instance.clone()?, id.clone())));
         let named: Vec<(Str, Str)> = named.collect();
         assert_eq!(named.len(), self.instances.len(), "two members with one static name");
         assert_eq!(named.into_iter().collect::<BTreeMap<_, _>>(), self.instances);

@@ -331,13 +331,14 @@ impl ConsumerGroup {
     fn supports_protocols(&self, request: &JoinGroupRequest) -> bool {
         let supports_protocol = |member: &Member, name: &Str| {
             let classic = member.metadata.classic.as_ref();
-            classic.is_none_or(|classic| classic.protocols.iter().any(|candidate| candidate.name == *name))
+            classic.is_none_or(|classic| {
+                classic.protocols.iter().any(|candidate| candidate.name == *name)
+            })
         };
         request.protocol_type == CONSUMER
-            && request
-                .protocols
-                .iter()
-                .any(|protocol| self.members.values().all(|member| supports_protocol(member, &protocol.name)))
+            && request.protocols.iter().any(|protocol| {
+                self.members.values().all(|member| supports_protocol(member, &protocol.name))
+            })
     }
 
     fn admit_classic(

@@ -131,7 +131,9 @@ impl ConsumerGroups<'_> {
         let is_due = self.table.consumer_group_mut(&name).is_some_and(|group| {
             let current = group.members.get(&id).and_then(|member| member.current.as_ref());
             let report = match current {
-                Some(current) if owned.as_ref() == Some(&current.assigned) => AssignmentReport::Confirmed,
+                Some(current) if owned.as_ref() == Some(&current.assigned) => {
+                    AssignmentReport::Confirmed
+                }
                 _ if sends_assignment => AssignmentReport::Sent,
                 _ => AssignmentReport::None,
             };
@@ -319,7 +321,9 @@ impl ConsumerGroup {
     ) -> Result<MemberIdentity, Refusal> {
         let is_join = request.member_epoch == EPOCH_JOIN;
         let other = match &request.instance_id {
-            Some(instance) if is_join => self.static_members.get(instance).filter(|other| *other != id),
+            Some(instance) if is_join => {
+                self.static_members.get(instance).filter(|other| *other != id)
+            }
             instance => {
                 if !is_join {
                     self.check_member(id, instance.as_deref())?;
@@ -329,7 +333,9 @@ impl ConsumerGroup {
         };
         if let Some(other) = other {
             let member = self.members.get(other);
-            if member.is_some_and(|other| !other.is_classic() && other.epoch() != EPOCH_STATIC_LEAVE) {
+            if member
+                .is_some_and(|other| !other.is_classic() && other.epoch() != EPOCH_STATIC_LEAVE)
+            {
                 return Err(ErrorCode::UnreleasedInstanceId.into());
             }
             return Ok(MemberIdentity::Replaces(other.clone()));
@@ -363,7 +369,8 @@ impl Member {
             || epoch == current.epoch
             || (epoch == current.previous_epoch
                 && owned.is_some_and(|owned| owned.is_subset(&current.assigned)));
-        let is_state_usable = current.state != State::Unknown || owned.is_some_and(Partitions::is_empty);
+        let is_state_usable =
+            current.state != State::Unknown || owned.is_some_and(Partitions::is_empty);
         if is_allowed && is_state_usable { Ok(()) } else { Err(ErrorCode::FencedMemberEpoch) }
     }
 }

@@ -79,7 +79,10 @@ impl CurrentAssignment {
             // Older releases store no epochs.
             let stored = row.assignment_epochs.iter().flatten().copied();
             let epochs = stored.chain(std::iter::repeat(value.epoch));
-            row.partitions.iter().map(|partition| PartitionId::new(row.topic, *partition)).zip(epochs)
+            row.partitions
+                .iter()
+                .map(|partition| PartitionId::new(row.topic, *partition))
+                .zip(epochs)
         });
         Self {
             epoch: value.epoch,

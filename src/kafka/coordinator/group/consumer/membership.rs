@@ -149,11 +149,11 @@ impl ConsumerGroups<'_> {
         else {
             return;
         };
-        let mut rewound = (claim.rewinds().map(|(topic, partition)| PartitionId::new(topic.id, partition)))
-            .filter(|partition| {
-                old.held_since.get(partition).is_some_and(|since| *since < old.epoch)
-            })
-            .peekable();
+        let mut rewound = (claim
+            .rewinds()
+            .map(|(topic, partition)| PartitionId::new(topic.id, partition)))
+        .filter(|partition| old.held_since.get(partition).is_some_and(|since| *since < old.epoch))
+        .peekable();
         if rewound.peek().is_some() {
             let mut new = old.clone();
             new.held_since.extend(rewound.map(|partition| (partition, old.epoch)));
@@ -176,7 +176,8 @@ impl ConsumerGroups<'_> {
         let id = new.clone();
         self.table.write(step, &Record::Member { group: name, member: id, value });
         self.write_target(step, group, new.clone(), &member.target.unwrap_or_default());
-        let current = CurrentAssignment { epoch: 0, previous_epoch: 0, ..member.current.unwrap_or_default() };
+        let current =
+            CurrentAssignment { epoch: 0, previous_epoch: 0, ..member.current.unwrap_or_default() };
         self.write_current(step, group, new, &current);
     }
 

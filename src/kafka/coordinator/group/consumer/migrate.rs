@@ -65,7 +65,8 @@ impl ConsumerGroups<'_> {
             let Some(members) = convert_members(group, step.topics) else {
                 return refuse("the group's members sent metadata that this broker cannot decode");
             };
-            let bytes: usize = members.iter().map(|converted| metadata_bytes(&converted.metadata)).sum();
+            let bytes: usize =
+                members.iter().map(|converted| metadata_bytes(&converted.metadata)).sum();
             if members.len() >= self.config.consumer_members_max()
                 || bytes + CONSUMER_BYTES_MAX > CONSUMER_GROUP_BYTES_MAX
             {
@@ -142,7 +143,11 @@ impl ConsumerGroups<'_> {
             .iter()
             .all(|(other, member)| (Some(other) == leaving) != member.is_classic());
         let others = group.members.len() - usize::from(leaving.is_some());
-        if !are_others_classic || others == 0 || !self.config.may_downgrade || others > self.config.size_max {
+        if !are_others_classic
+            || others == 0
+            || !self.config.may_downgrade
+            || others > self.config.size_max
+        {
             return false;
         }
         let Some(value) = to_classic(group, leaving, step) else { return false };
@@ -189,7 +194,10 @@ fn has_user_data(member: &ClassicMember) -> bool {
 fn convert_members(group: &ClassicGroup, topics: &dyn Topics) -> Option<Vec<ConvertedMember>> {
     let members = group.members().iter().filter(|(_, member)| !member.is_new);
     let converted_members = members.map(|(id, member)| {
-        let chosen = member.protocols.iter().find(|candidate| Some(&candidate.name) == group.protocol.as_ref());
+        let chosen = member
+            .protocols
+            .iter()
+            .find(|candidate| Some(&candidate.name) == group.protocol.as_ref());
         let (_, subscription) =
             Subscription::parse(&chosen.or(member.protocols.first())?.metadata)?;
         let assigned = match member.assignment.is_empty() {
@@ -210,7 +218,11 @@ fn convert_members(group: &ClassicGroup, topics: &dyn Topics) -> Option<Vec<Conv
             assigned,
             revoking,
         };
-        Some(ConvertedMember { id: id.clone(), metadata: to_metadata(member, subscription), current })
+        Some(ConvertedMember {
+            id: id.clone(),
+            metadata: to_metadata(member, subscription),
+            current,
+        })
     });
     converted_members.collect()
 }
@@ -250,7 +262,10 @@ fn to_classic(
     }
     let count = others().count();
     let (leader, first) = others().next()?;
-    let protocol = protocols(first)?.into_iter().find(|candidate| member_count_by_protocol[&candidate.name] == count)?.name;
+    let protocol = protocols(first)?
+        .into_iter()
+        .find(|candidate| member_count_by_protocol[&candidate.name] == count)?
+        .name;
     let name = &protocol;
     let members = others().map(|(id, member)| {
         let metadata = &member.metadata;

@@ -31,8 +31,9 @@ pub(super) fn to_record(partitions: &Partitions) -> Vec<TopicPartitions> {
 
 /// Reads partitions from their form in records.
 pub(super) fn from_record(topics: &[TopicPartitions]) -> Partitions {
-    let partitions =
-        topics.iter().flat_map(|entry| entry.partitions.iter().map(|index| PartitionId::new(entry.topic, *index)));
+    let partitions = topics.iter().flat_map(|entry| {
+        entry.partitions.iter().map(|index| PartitionId::new(entry.topic, *index))
+    });
     partitions.collect_tree()
 }
 
@@ -50,8 +51,8 @@ pub(super) fn to_wire(partitions: &Partitions) -> Vec<AssignedTopicPartitions> {
 
 /// Reads partitions from their form in heartbeats.
 pub(super) fn from_wire(topics: &[AssignedTopicPartitions]) -> Partitions {
-    let partitions = topics
-        .iter()
-        .flat_map(|entry| entry.partitions.iter().map(|index| PartitionId::new(entry.topic_id, *index)));
+    let partitions = topics.iter().flat_map(|entry| {
+        entry.partitions.iter().map(|index| PartitionId::new(entry.topic_id, *index))
+    });
     partitions.collect_tree()
 }

@@ -184,8 +184,7 @@ fn is_repetition_count(text: &str) -> bool {
 /// digit.
 fn after_group_name(text: &str) -> Option<&str> {
     let named = text.strip_prefix("(?P<").or_else(|| text.strip_prefix("(?<"))?;
-    let rest =
-        named.trim_start_matches(|ch: char| ch.is_ascii_alphanumeric() || ch == '_');
+    let rest = named.trim_start_matches(|ch: char| ch.is_ascii_alphanumeric() || ch == '_');
     rest.strip_prefix('>').filter(|_| rest.len() < named.len())
 }
 

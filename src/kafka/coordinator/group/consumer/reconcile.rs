@@ -5,8 +5,8 @@
 use super::member::{CurrentAssignment, State};
 use super::partitions::Partitions;
 use purlin_base::ordered::CollectTree as _;
-use purlin_base::types::mutant::Mutant;
 use purlin_base::types::PartitionId;
+use purlin_base::types::mutant::Mutant;
 
 /// Computes a member's next assignment after a heartbeat or a join.
 ///

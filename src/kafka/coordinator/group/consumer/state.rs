@@ -15,8 +15,8 @@ use crate::group::offsets::CommitClaim;
 use crate::group::record::MemberValue;
 use crate::group::{Topic, record};
 use purlin_base::protocol::{ErrorCode, Str};
-use purlin_base::types::{PartitionId, TimestampMs};
 use purlin_base::types::mutant::Mutant;
+use purlin_base::types::{PartitionId, TimestampMs};
 use std::collections::BTreeMap;
 
 /// A consumer group.
@@ -172,8 +172,13 @@ impl ConsumerGroup {
     }
 
     /// Whether a member other than this one may have the partition.
-    pub(super) fn is_held_by_other(&self, partition: &PartitionId, assignment: &CurrentAssignment) -> bool {
-        let is_held_by_member = assignment.assigned.contains(partition) || assignment.revoking.contains(partition);
+    pub(super) fn is_held_by_other(
+        &self,
+        partition: &PartitionId,
+        assignment: &CurrentAssignment,
+    ) -> bool {
+        let is_held_by_member =
+            assignment.assigned.contains(partition) || assignment.revoking.contains(partition);
         self.holders.get(partition).is_some_and(|holders| *holders > u32::from(is_held_by_member))
     }
 

@@ -53,7 +53,9 @@ impl<'a> CommitClaim<'a> {
                     pending.values(&key).map(|commit| (commit.topic_id, commit.offset));
                 let is_rewind = in_transactions
                     .chain(stored.map(|commit| (commit.topic_id(), commit.offset)))
-                    .any(|(id, offset)| may_be_same_topic(id, topic.id) && offset > row.committed_offset);
+                    .any(|(id, offset)| {
+                        may_be_same_topic(id, topic.id) && offset > row.committed_offset
+                    });
                 rows.push(Row { topic, partition, is_rewind });
             }
         }

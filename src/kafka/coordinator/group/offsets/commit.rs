@@ -247,7 +247,11 @@ impl Groups {
         if let Some(old) = self.table.offsets.store.get(&key.group, &key.topic, partition)
             && may_be_same_topic(old.topic_id(), topic.id)
         {
-            old.unread().accumulate(old.offset, step.topics.log_start(topic.id, partition), &mut value);
+            old.unread().accumulate(
+                old.offset,
+                step.topics.log_start(topic.id, partition),
+                &mut value,
+            );
         }
         // The group resumes where the mirror's copy ended, and a member that has read beyond that
         // must rejoin.

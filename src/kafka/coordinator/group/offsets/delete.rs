@@ -73,7 +73,11 @@ impl GroupTable {
     }
 
     /// Writes tombstones for a deleted group's offsets. Returns false if some need another step.
-    pub(in crate::group) fn delete_group_offsets(&mut self, step: &mut Step<'_>, group: &Str) -> bool {
+    pub(in crate::group) fn delete_group_offsets(
+        &mut self,
+        step: &mut Step<'_>,
+        group: &Str,
+    ) -> bool {
         while !step.is_full() {
             let Some((topic, partition)) = self.offsets.first_offset(group) else { return true };
             self.delete_offset(step, group, &topic, partition);

@@ -2,7 +2,7 @@
 //!
 //! An offset that was never committed is no error: it is -1.
 
-use super::store::{Author, StoredOffset, OFFSET_BYTES, may_be_same_topic};
+use super::store::{Author, OFFSET_BYTES, StoredOffset, may_be_same_topic};
 use super::unread::UnreadCount;
 use super::{Offsets, unknown_topic_error};
 use crate::group::Groups;
@@ -272,7 +272,8 @@ impl Offsets {
             }
         }
         // A response by topic id cannot name a topic that no longer has one.
-        let is_identifiable = |topic: &OffsetFetchGroupTopicResult| !is_by_id || !topic.topic_id.is_zero();
+        let is_identifiable =
+            |topic: &OffsetFetchGroupTopicResult| !is_by_id || !topic.topic_id.is_zero();
         results.retain(|topic| is_identifiable(topic) && !topic.partitions.is_empty());
         Ok(results)
     }

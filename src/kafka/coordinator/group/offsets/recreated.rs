@@ -123,7 +123,8 @@ impl Offsets {
         // have read a topic of this name that a client created between the deletion and the
         // restore.
         let restored_end = || step.topics.restored_end(value.topic_id, key.partition);
-        if committer == Committer::NonMember && restored_end().is_some_and(|end| value.offset <= end)
+        if committer == Committer::NonMember
+            && restored_end().is_some_and(|end| value.offset <= end)
         {
             return false;
         }
@@ -154,7 +155,8 @@ impl Groups {
         for result in results {
             let topic = topics.by_id(result.topic_id).or_else(|| topics.by_name(&result.name));
             let Some(topic) = topic else { continue };
-            for row in result.partitions.iter().filter(|row| row.error_code == DELETED_TOPIC_ERROR) {
+            for row in result.partitions.iter().filter(|row| row.error_code == DELETED_TOPIC_ERROR)
+            {
                 let partition = row.partition_index;
                 let key = OffsetKey { group: group.detach(), topic: topic.name.clone(), partition };
                 self.table.store_zero_offset(&mut step, key, topic.id);
@@ -166,10 +168,18 @@ impl Groups {
 
 impl GroupTable {
     /// Stores offset 0, unless the group has an offset in this topic, or one is pending.
-    pub(super) fn store_zero_offset(&mut self, step: &mut Step<'_>, key: OffsetKey, topic_id: TopicId) {
+    pub(super) fn store_zero_offset(
+        &mut self,
+        step: &mut Step<'_>,
+        key: OffsetKey,
+        topic_id: TopicId,
+    ) {
         let stored = self.offsets.store.get(&key.group, &key.topic, key.partition);
         let pending = self.offsets.pending.values(&key).map(|value| value.topic_id);
-        if pending.chain(stored.map(StoredOffset::topic_id)).any(|id| may_be_same_topic(id, topic_id)) {
+        if pending
+            .chain(stored.map(StoredOffset::topic_id))
+            .any(|id| may_be_same_topic(id, topic_id))
+        {
             return;
         }
         let commit_time = step.now.time;
@@ -242,8 +252,10 @@ mod tests {
         let key = OffsetKey { group: "g".into(), topic: "t".into(), partition: PartitionIndex(0) };
         let now = Now { monotonic_ms: 0, time: purlin_base::types::TimestampMs(0) };
         for commits in [rejoins, aborts] {
-            let last = LastPosition { offset: Offset(40), until_ms: POSITION_RETENTION_MS, refused: None };
-            let mut recreated = DeletedTopicPositions([(("g".into(), "t".into(), key.partition), last)].into());
+            let last =
+                LastPosition { offset: Offset(40), until_ms: POSITION_RETENTION_MS, refused: None };
+            let mut recreated =
+                DeletedTopicPositions([(("g".into(), "t".into(), key.partition), last)].into());
             let is_old = |(who, offset)| recreated.is_continued_by(now, who, &key, Offset(offset));
             assert_eq!(commits.map(is_old), [true, true, false]);
         }

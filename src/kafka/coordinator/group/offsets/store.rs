@@ -294,7 +294,13 @@ impl Store {
         let OffsetValue { topic_id, expire_time, .. } = *value;
         let author = Author::of(value);
         let metadata = value.metadata.clone();
-        let wanted = SharedDetails { topic_id, author, expire_time, unread: UnreadCount::of(value), metadata };
+        let wanted = SharedDetails {
+            topic_id,
+            author,
+            expire_time,
+            unread: UnreadCount::of(value),
+            metadata,
+        };
         if let Some(known) = self.details.get(&wanted) {
             return Arc::clone(known);
         }

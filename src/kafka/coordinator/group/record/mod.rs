@@ -13,7 +13,7 @@ pub(crate) mod streams;
 #[cfg(test)]
 mod tests;
 
-pub use crate::machine::Encoded;
+pub use crate::machine::EncodedRecord;
 pub use layout::{
     ClassicGroupValue, ClassicMemberMetadata, ClassicMemberValue, ClassicProtocol,
     ConsumerGroupValue, CurrentMemberValue, MemberValue, OffsetValue, PatternValue,
@@ -107,7 +107,7 @@ pub enum Record {
     },
 }
 
-impl Encoded {
+impl EncodedRecord {
     /// Whether this is a committed offset, which can be told without decoding.
     pub(crate) fn is_offset(&self) -> bool {
         self.key.starts_with(&kind::OFFSET.to_be_bytes())
@@ -142,7 +142,9 @@ fn with_classic(mut member: MemberValue) -> MemberValue {
 }
 
 /// Decodes a value of any version.
-fn read<M: Message + layout::VersionedValue>(bytes: Option<Bytes>) -> Result<Option<M>, DecodeError> {
+fn read<M: Message + layout::VersionedValue>(
+    bytes: Option<Bytes>,
+) -> Result<Option<M>, DecodeError> {
     let Some(bytes) = bytes else { return Ok(None) };
     let mut reader = Reader::new(bytes);
     let version = i16::from_be_bytes(reader.array()?);
@@ -153,7 +155,7 @@ fn read<M: Message + layout::VersionedValue>(bytes: Option<Bytes>) -> Result<Opt
 impl Record {
     /// The record as it is written.
     #[must_use]
-    pub fn encode(&self) -> Encoded {
+    pub fn encode(&self) -> EncodedRecord {
         let group_key = |group: &Str| GroupKey { group: group.clone(), ..Default::default() };
         let member_key = |group: &Str, member: &Str| GroupMemberKey {
             group: group.clone(),
@@ -200,7 +202,7 @@ impl Record {
                 (versioned(kind::PATTERN, &key), value(topics.as_ref()))
             }
         };
-        Encoded { key, value }
+        EncodedRecord { key, value }
     }
 
     /// Decodes a record. Returns `None` for an unknown kind.

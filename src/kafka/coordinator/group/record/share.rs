@@ -1,7 +1,9 @@
 //! The membership records of share groups, in Kafka's formats.
 
 use super::layout::{GroupKey, GroupMemberKey, VersionedValue};
-use super::{Encoded, TargetMemberValue, TargetValue, TopicPartitions, read, value, versioned};
+use super::{
+    EncodedRecord, TargetMemberValue, TargetValue, TopicPartitions, read, value, versioned,
+};
 use bytes::Bytes;
 use purlin_base::protocol::schema::{request, schema};
 use purlin_base::protocol::{DecodeError, Message, Reader, Str};
@@ -89,7 +91,7 @@ impl ShareRecord {
         )
     }
 
-    pub(crate) fn encode(&self, group: &Str) -> Encoded {
+    pub(crate) fn encode(&self, group: &Str) -> EncodedRecord {
         let (kind, member, value) = match self {
             Self::Group(stored) => (GROUP, None, value(stored.as_ref())),
             Self::Target(stored) => (TARGET, None, value(stored.as_ref())),
@@ -97,7 +99,7 @@ impl ShareRecord {
             Self::TargetMember(id, stored) => (TARGET_MEMBER, Some(id), value(stored.as_ref())),
             Self::CurrentMember(id, stored) => (CURRENT_MEMBER, Some(id), value(stored.as_ref())),
         };
-        Encoded { key: key(kind, group, member), value }
+        EncodedRecord { key: key(kind, group, member), value }
     }
 
     /// The group and the record; `None` for records of other kinds.

@@ -1,7 +1,7 @@
 //! The records of streams groups. All but the graph have Kafka's formats.
 
 use super::layout::{GroupKey, GroupMemberKey, VersionedValue};
-use super::{Encoded, TargetValue, read, value};
+use super::{EncodedRecord, TargetValue, read, value};
 use bytes::Bytes;
 use purlin_base::protocol::messages::streams_group_heartbeat::{
     KeyValue, Subtopology, UserEndpoint,
@@ -119,7 +119,7 @@ schema! {
 super::share::values!(GroupValue, TopologyValue, MemberValue, TasksValue, CurrentValue);
 
 impl StreamsRecord {
-    pub(crate) fn encode(&self, group: &Str) -> Encoded {
+    pub(crate) fn encode(&self, group: &Str) -> EncodedRecord {
         let (kind, member, value) = match self {
             Self::Group(stored) => (GROUP, None, value(stored.as_ref())),
             Self::Topology(stored) => (TOPOLOGY, None, value(stored.as_ref())),
@@ -129,7 +129,7 @@ impl StreamsRecord {
             Self::TargetMember(id, stored) => (TARGET_MEMBER, Some(id), value(stored.as_ref())),
             Self::CurrentMember(id, stored) => (CURRENT_MEMBER, Some(id), value(stored.as_ref())),
         };
-        Encoded { key: super::share::key(kind, group, member), value }
+        EncodedRecord { key: super::share::key(kind, group, member), value }
     }
 
     /// The group and the record; `None` for records of other kinds.

@@ -18,7 +18,7 @@ fn bytes(hex: &str) -> Bytes {
 
 /// A record is written as these bytes, and read back from them.
 fn check(record: &Record, key: &str, value: &str) {
-    let golden = Encoded { key: bytes(key), value: Some(bytes(value)) };
+    let golden = EncodedRecord { key: bytes(key), value: Some(bytes(value)) };
     assert_eq!(record.encode(), golden, "{record:?}");
     assert_eq!(
         Record::decode(golden.key.clone(), golden.value).as_ref(),
@@ -26,7 +26,7 @@ fn check(record: &Record, key: &str, value: &str) {
     );
     // Whatever it was, a null value takes it back.
     let gone = Record::decode(golden.key.clone(), None).expect("a key").expect("a known one");
-    assert_eq!(gone.encode(), Encoded { key: golden.key, value: None });
+    assert_eq!(gone.encode(), EncodedRecord { key: golden.key, value: None });
 }
 
 fn offset(value: OffsetValue) -> Record {
@@ -226,7 +226,7 @@ proptest! {
         tape in proptest::collection::vec(any::<u8>(), 0..400),
     ) {
         let record = any_record(kind, &tape);
-        let Encoded { key, value } = record.encode();
+        let EncodedRecord { key, value } = record.encode();
         prop_assert_eq!(Record::decode(key, value), Ok(Some(record)));
     }
 }

@@ -23,8 +23,8 @@ pub(super) fn assign(topics: &[TopicSubscribers], current: &[&Assignment]) -> Ve
     for subscribed in
         topics.iter().filter(|topic| topic.partition_count > 0 && !topic.members.is_empty())
     {
-        let partitions =
-            (0..subscribed.partition_count).map(|index| PartitionId::new(subscribed.topic, PartitionIndex(index)));
+        let partitions = (0..subscribed.partition_count)
+            .map(|index| PartitionId::new(subscribed.topic, PartitionIndex(index)));
         pools.entry(subscribed.members.as_slice()).or_default().extend(partitions);
     }
     let mut assigned = vec![Assignment::new(); current.len()];
@@ -100,8 +100,7 @@ mod tests {
                 let loads: BTreeSet<usize> = assigned.iter().map(BTreeSet::len).collect();
                 assert!(!loads.contains(&0) && loads.last().unwrap() - loads.first().unwrap() <= 1);
                 for index in 0..count {
-                    let holders =
-                        assigned.iter().flatten().filter(|id| id.partition.0 == index);
+                    let holders = assigned.iter().flatten().filter(|id| id.partition.0 == index);
                     assert_eq!(holders.count(), assigned.len().div_ceil(partitions));
                 }
                 assert_eq!(run(count, &assigned), assigned);
@@ -111,11 +110,15 @@ mod tests {
 
     #[test]
     fn members_get_only_the_topics_that_they_subscribe_to() {
-        let topic =
-            |id, members| TopicSubscribers { topic: TopicId([id; 16]), partition_count: 2, members };
+        let topic = |id, members| TopicSubscribers {
+            topic: TopicId([id; 16]),
+            partition_count: 2,
+            members,
+        };
         let stale = Assignment::from([PartitionId::new(TopicId([2; 16]), PartitionIndex(0))]);
         let assigned = assign(&[topic(1, vec![0, 1]), topic(2, vec![1])], &[&stale, &stale]);
-        let topics = |member: usize| Vec::from_iter(assigned[member].iter().map(|id| id.topic_id.0[0]));
+        let topics =
+            |member: usize| Vec::from_iter(assigned[member].iter().map(|id| id.topic_id.0[0]));
         assert_eq!((topics(0), topics(1)), (vec![1], vec![1, 2, 2]));
     }
 }

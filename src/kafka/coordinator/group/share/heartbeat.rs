@@ -193,16 +193,26 @@ impl ShareGroups<'_> {
         let subscribed: Vec<_> =
             subscription.iter().filter_map(|name| step.topics.by_name(name)).collect();
         let ids: BTreeSet<_> = subscribed.iter().map(|topic| topic.id).collect_tree();
-        let mut assigned: Assignment =
-            member.target.iter().filter(|assigned| ids.contains(&assigned.topic_id)).copied().collect_tree();
+        let mut assigned: Assignment = member
+            .target
+            .iter()
+            .filter(|assigned| ids.contains(&assigned.topic_id))
+            .copied()
+            .collect_tree();
         if member.has_receipts() {
             for topic in &subscribed {
                 assigned.extend(
-                    (0..topic.partition_count).map(|index| PartitionId::new(topic.id, PartitionIndex(index))),
+                    (0..topic.partition_count)
+                        .map(|index| PartitionId::new(topic.id, PartitionIndex(index))),
                 );
             }
         }
-        let may_help = super::helpers::add_shared_partitions(&mut assigned, &subscribed, backlogs, step.topics);
+        let may_help = super::helpers::add_shared_partitions(
+            &mut assigned,
+            &subscribed,
+            backlogs,
+            step.topics,
+        );
         let topics = by_topic(&assigned);
         let is_reassigned = assigned != member.assigned;
         let now_ms = step.now.monotonic_ms;
@@ -306,9 +316,14 @@ impl ShareGroup {
         }
         let subscribed = |(name, members): (&Str, Vec<usize>)| {
             let topic = topics.by_name(name)?;
-            Some(TopicSubscribers { topic: topic.id, partition_count: topic.partition_count, members })
+            Some(TopicSubscribers {
+                topic: topic.id,
+                partition_count: topic.partition_count,
+                members,
+            })
         };
-        let subscribed: Vec<TopicSubscribers> = subscribers.into_iter().filter_map(subscribed).collect();
+        let subscribed: Vec<TopicSubscribers> =
+            subscribers.into_iter().filter_map(subscribed).collect();
         let current: Vec<&Assignment> =
             self.members.values().map(|member| &member.target).collect();
         assign(&subscribed, &current)

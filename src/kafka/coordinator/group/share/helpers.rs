@@ -25,13 +25,15 @@ pub(super) fn add_shared_partitions(
             .filter_map(|id| topics.leader(id.topic_id, id.partition))
             .collect_tree();
         let all = subscribed.iter().flat_map(|topic| {
-            (0..topic.partition_count).map(|index| PartitionId::new(topic.id, PartitionIndex(index)))
+            (0..topic.partition_count)
+                .map(|index| PartitionId::new(topic.id, PartitionIndex(index)))
         });
         assigned.extend(all.filter(|id| {
             topics.leader(id.topic_id, id.partition).is_some_and(|node| nodes.contains(&node))
         }));
     }
-    assigned
-        .extend(backlogs.iter().filter(|id| subscribed.iter().any(|topic| topic.id == id.topic_id)));
+    assigned.extend(
+        backlogs.iter().filter(|id| subscribed.iter().any(|topic| topic.id == id.topic_id)),
+    );
     assigned.len() < total
 }

@@ -65,7 +65,9 @@ pub(super) fn to_stored(assignment: &Assignment) -> Vec<TopicPartitions> {
 pub(super) fn from_stored(topics: &[TopicPartitions]) -> Assignment {
     topics
         .iter()
-        .flat_map(|topic| topic.partitions.iter().map(|index| PartitionId::new(topic.topic, *index)))
+        .flat_map(|topic| {
+            topic.partitions.iter().map(|index| PartitionId::new(topic.topic, *index))
+        })
         .collect_tree()
 }
 

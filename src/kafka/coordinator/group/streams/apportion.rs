@@ -126,7 +126,8 @@ impl<'a> Matching<'a> {
     }
 
     fn add(&mut self, (stage, holder): Cell) {
-        self.spare_roundups = self.spare_roundups.saturating_sub(usize::from(!self.needs_more(holder)));
+        self.spare_roundups =
+            self.spare_roundups.saturating_sub(usize::from(!self.needs_more(holder)));
         self.extras[holder].insert(stage);
         self.loads[holder] += 1;
     }

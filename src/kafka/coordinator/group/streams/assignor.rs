@@ -169,7 +169,9 @@ impl Loads {
             .collect();
         let parts = divide(&sizes, &processes, &process_affinities);
         self.vacancies.clear();
-        for (process, (members, affinities)) in self.threads.iter().zip(&thread_affinities).enumerate() {
+        for (process, (members, affinities)) in
+            self.threads.iter().zip(&thread_affinities).enumerate()
+        {
             let part = |stage| parts.get(&(stage, process)).copied().unwrap_or(0);
             let sizes: Vec<_> = (0..sizes.len()).map(part).collect();
             let threads: Vec<_> = members
@@ -180,7 +182,8 @@ impl Loads {
                 self.vacancies.insert((stage, members[thread]), count);
             }
         }
-        let running = |cell: &Cell| process_affinities.get(cell).map_or(0, |affinity| affinity.running);
+        let running =
+            |cell: &Cell| process_affinities.get(cell).map_or(0, |affinity| affinity.running);
         parts
             .into_iter()
             .filter(|(cell, count)| *count > running(cell))
@@ -273,15 +276,18 @@ impl Loads {
         let count = count.min(self.threads.len() - 1);
         self.update_quotas(count * placements.len());
         let mut standby_totals = vec![0; self.threads.len()];
-        placements.iter().for_each(|placement| standby_totals[self.process_of[placement.owners[0]]] += count);
+        placements
+            .iter()
+            .for_each(|placement| standby_totals[self.process_of[placement.owners[0]]] += count);
         // The standbys of a process are spread, so that its load is too when it fails.
-        let has_full_share_of_standbys = |loads: &Self, placement: &Placement<'_>, member: usize| {
-            let [owner, holder] =
-                [placement.owners[0], member].map(|member| loads.process_of[member]);
-            let held = loads.standby_counts.get(&(owner, holder)).unwrap_or(&0);
-            held * (members.len() - loads.threads[owner].len())
-                >= standby_totals[owner] * loads.threads[holder].len()
-        };
+        let has_full_share_of_standbys =
+            |loads: &Self, placement: &Placement<'_>, member: usize| {
+                let [owner, holder] =
+                    [placement.owners[0], member].map(|member| loads.process_of[member]);
+                let held = loads.standby_counts.get(&(owner, holder)).unwrap_or(&0);
+                held * (members.len() - loads.threads[owner].len())
+                    >= standby_totals[owner] * loads.threads[holder].len()
+            };
         let is_in_new_process = |loads: &Self, placement: &Placement<'_>, member: usize| {
             placement
                 .owners
@@ -309,16 +315,16 @@ impl Loads {
                 loads.has_capacity(member)
                     && placement.warm.binary_search(&(StateFreshness::Standby, member)).is_ok()
             };
-            (0..members.len()).filter(|member| is_in_new_process(loads, placement, *member)).min_by_key(
-                |member| {
+            (0..members.len())
+                .filter(|member| is_in_new_process(loads, placement, *member))
+                .min_by_key(|member| {
                     (
                         shared_tags(placement, *member),
                         has_full_share_of_standbys(loads, placement, *member),
                         !stays(*member),
                         loads.load(*member),
                     )
-                },
-            )
+                })
         });
     }
 }

@@ -3,7 +3,7 @@
 use super::assignor::{AssignorMember, assign};
 use super::group::StreamsGroup;
 use super::limits::{BALANCE_CHECK_DELAY_MS, STANDBYS_MAX, TAGS_MAX};
-use super::member::{CurrentAssignment, EPOCH_STATIC_LEAVE, EPOCH_JOIN};
+use super::member::{CurrentAssignment, EPOCH_JOIN, EPOCH_STATIC_LEAVE};
 use super::tasks::{Role, Task, Tasks, to_stored};
 use crate::group::offsets::CommitClaim;
 use crate::group::record::TargetValue;
@@ -111,7 +111,9 @@ impl<'a, 's> GroupEditor<'a, 's> {
             return;
         }
         self.delete_member(id);
-        self.write_group_value(|group_value| group_value.epoch = group_value.epoch.saturating_add(1));
+        self.write_group_value(|group_value| {
+            group_value.epoch = group_value.epoch.saturating_add(1)
+        });
         self.end_shutdown();
         // The time of an empty group's last target records since when its offsets are unused.
         if self.group.is_empty() {
@@ -135,9 +137,10 @@ impl<'a, 's> GroupEditor<'a, 's> {
     pub(super) fn record_rewinds(&mut self, id: &Str, claim: &CommitClaim<'_>) {
         let group = &*self.group;
         let Some(old) = group.members.get(id).map(|member| &member.current) else { return };
-        let mut rewound = (claim.rewinds().filter_map(|(topic, partition)| group.active_task(topic, partition)))
-            .filter(|task| old.held_since(task).is_some_and(|since| since < old.epoch))
-            .peekable();
+        let mut rewound =
+            (claim.rewinds().filter_map(|(topic, partition)| group.active_task(topic, partition)))
+                .filter(|task| old.held_since(task).is_some_and(|since| since < old.epoch))
+                .peekable();
         if rewound.peek().is_some() {
             let mut new = old.clone();
             for task in rewound {
@@ -164,7 +167,10 @@ impl<'a, 's> GroupEditor<'a, 's> {
         self.write_target(new, &member.target);
         // The member gets its tasks anew, because it may now run in a process that holds their
         // standbys.
-        self.write_current(new, &CurrentAssignment { epoch: EPOCH_JOIN, ..CurrentAssignment::default() });
+        self.write_current(
+            new,
+            &CurrentAssignment { epoch: EPOCH_JOIN, ..CurrentAssignment::default() },
+        );
     }
 
     /// Stores a member's metadata, and raises the epoch if any input of the assignor has changed.
@@ -181,14 +187,16 @@ impl<'a, 's> GroupEditor<'a, 's> {
         let hash = (self.group.refresh(self.step.topics) ^ configs).cast_signed();
         if has_new_placement || hash != self.group.group_value.inputs_hash {
             self.write_group_value(|group_value| {
-                (group_value.epoch, group_value.inputs_hash) = (group_value.epoch.saturating_add(1), hash)
+                (group_value.epoch, group_value.inputs_hash) =
+                    (group_value.epoch.saturating_add(1), hash)
             });
         }
     }
 
     /// Computes the targets if they are outdated. Returns the wait, if it is too early for that.
     pub(super) fn assign(&mut self, settings: &StreamsSettings) -> Option<i64> {
-        let group = Some(&*self.group).filter(|group| group.target.epoch != group.group_value.epoch)?;
+        let group =
+            Some(&*self.group).filter(|group| group.target.epoch != group.group_value.epoch)?;
         if group.assign_at_ms > self.now_ms() {
             return Some(group.assign_at_ms - self.now_ms());
         }
@@ -215,7 +223,9 @@ impl<'a, 's> GroupEditor<'a, 's> {
             new.keys().any(|copy| copy.1 == Role::Active && !old.contains_key(copy))
         };
         if self.new_targets(settings).iter().any(moves) {
-            self.write_group_value(|group_value| group_value.epoch = group_value.epoch.saturating_add(1));
+            self.write_group_value(|group_value| {
+                group_value.epoch = group_value.epoch.saturating_add(1)
+            });
         }
     }
 
@@ -228,8 +238,9 @@ impl<'a, 's> GroupEditor<'a, 's> {
             });
             parts
                 .flat_map(|subtopology| {
-                    (0..group.layout.tasks(&subtopology.subtopology_id))
-                        .map(|partition| (subtopology.subtopology_id.clone(), PartitionIndex(partition)))
+                    (0..group.layout.tasks(&subtopology.subtopology_id)).map(|partition| {
+                        (subtopology.subtopology_id.clone(), PartitionIndex(partition))
+                    })
                 })
                 .collect::<Vec<_>>()
         });

@@ -203,7 +203,14 @@ impl StreamsGroup {
     pub(in crate::group) fn stored(&self) -> String {
         format!(
             "{:?}",
-            (&self.group_value, &self.target, &self.topology, &self.graph, &self.members, self.bytes())
+            (
+                &self.group_value,
+                &self.target,
+                &self.topology,
+                &self.graph,
+                &self.members,
+                self.bytes()
+            )
         )
     }
 }

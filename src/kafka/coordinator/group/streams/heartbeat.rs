@@ -6,7 +6,7 @@ use super::limits::{
     ID_BYTES_MAX, MEMBER_BYTES_MAX, MEMBERS_MAX, QUICK_HEARTBEAT_MS, STANDBYS_MAX, TASKS_MAX,
     TOPOLOGY_BYTES_MAX,
 };
-use super::member::{EPOCH_STATIC_LEAVE, EPOCH_JOIN};
+use super::member::{EPOCH_JOIN, EPOCH_STATIC_LEAVE};
 use super::tasks::{Role, Tasks, from_wire, to_wire};
 use super::topology::{self, new_status};
 use super::{StreamsResponse, describe};
@@ -188,7 +188,8 @@ impl Heartbeat {
                 .is_some_and(|owned| owned.keys().all(|task| current.covers(task)));
         if known_id != id && !self.joins() {
             Err(ErrorCode::FencedInstanceId.into())
-        } else if known_id != id && (current.epoch != EPOCH_STATIC_LEAVE || group.members.contains_key(id))
+        } else if known_id != id
+            && (current.epoch != EPOCH_STATIC_LEAVE || group.members.contains_key(id))
         {
             Err(ErrorCode::UnreleasedInstanceId.into())
         } else if *epoch > 0 && *epoch != current.epoch && !missed_response {
@@ -222,7 +223,8 @@ impl Heartbeat {
             .flat_map(Tasks::keys)
             .filter(|task| member.is_none_or(|member| !member.current.covers(task)));
         if group.layout.problem().is_none()
-            && others.any(|((id, partition), _)| !(0..group.layout.tasks(id)).contains(&partition.0))
+            && others
+                .any(|((id, partition), _)| !(0..group.layout.tasks(id)).contains(&partition.0))
         {
             return Err(invalid("the member has a task that the topology lacks"));
         }
@@ -322,7 +324,8 @@ impl Heartbeat {
             .or(current.is_waiting.then_some(QUICK_HEARTBEAT_MS));
         // The interval stays long while the layout has a problem, because a client waits only two
         // intervals for a missing source topic.
-        let early_interval_ms = early_interval_ms.filter(|_| group.layout.problem().is_none()).unwrap_or(i32::MAX);
+        let early_interval_ms =
+            early_interval_ms.filter(|_| group.layout.problem().is_none()).unwrap_or(i32::MAX);
         // The endpoint list is withheld until the next assignment, as it lacks departed members'
         // tasks.
         let endpoints_epoch =
@@ -365,7 +368,8 @@ impl Heartbeat {
         let all = [
             (member.topology_epoch < group.topology.epoch)
                 .then(|| new_status(status::STALE_TOPOLOGY, "the group has a newer topology")),
-            is_delayed.then(|| new_status(status::DELAYED, "the assignment waits for more members")),
+            is_delayed
+                .then(|| new_status(status::DELAYED, "the assignment waits for more members")),
             group.layout.problem().cloned(),
             (!stopped_by.is_empty()).then(|| {
                 new_status(
@@ -373,7 +377,8 @@ impl Heartbeat {
                     format!("member {stopped_by} has asked the application to stop"),
                 )
             }),
-            missing_tag.map(|key| new_status(status::MISSING_TAGS, format!("set client.tag.{key}"))),
+            missing_tag
+                .map(|key| new_status(status::MISSING_TAGS, format!("set client.tag.{key}"))),
         ];
         all.into_iter().flatten().collect()
     }

@@ -123,7 +123,8 @@ impl<'a> StreamsGroups<'a> {
         for (name, group) in &mut self.table.groups {
             let Group::Streams(group) = group else { continue };
             group.refresh(step.topics);
-            group.balance_check_at_ms = Some(step.now.monotonic_ms + limits::BALANCE_CHECK_DELAY_MS);
+            group.balance_check_at_ms =
+                Some(step.now.monotonic_ms + limits::BALANCE_CHECK_DELAY_MS);
             let ids: Vec<Str> = group.members.keys().cloned().collect();
             let mut editor = GroupEditor::new(name, group, step, self.timers);
             for id in &ids {

@@ -43,7 +43,8 @@ pub(super) fn check(topology: &Topology) -> Result<(), String> {
         .flat_map(|subtopology| &subtopology.copartition_groups)
         .map(|group| 1 + group.source_topics.len() + group.repartition_source_topics.len())
         .sum();
-    if parts.len() > SUBTOPOLOGIES_MAX || topology.topics().count().max(copartitioned) > TOPICS_MAX {
+    if parts.len() > SUBTOPOLOGIES_MAX || topology.topics().count().max(copartitioned) > TOPICS_MAX
+    {
         return Err(format!(
             "a topology has at most {SUBTOPOLOGIES_MAX} subtopologies and {TOPICS_MAX} topics"
         ));
@@ -67,7 +68,11 @@ pub(super) fn check(topology: &Topology) -> Result<(), String> {
             "sets the partition count of a changelog"
         } else if part.repartition_source_topics.iter().any(|topic| topic.partitions < 0) {
             "has a negative partition count"
-        } else if part.copartition_groups.iter().any(|group| copartitioned_topics(part, group).is_none()) {
+        } else if part
+            .copartition_groups
+            .iter()
+            .any(|group| copartitioned_topics(part, group).is_none())
+        {
             "copartitions a topic that it does not read"
         } else {
             continue;
@@ -150,7 +155,8 @@ fn propagate(parts: &[Subtopology], counts: &mut Counts, min_partitions: &dyn Fn
 
 fn copartition(copartitioned: &[(&Str, bool)], counts: &mut Counts) -> Result<(), String> {
     let count = |name: &Str| counts.get(name).copied().unwrap_or(0);
-    let fixed = || copartitioned.iter().filter(|topic| topic.1).map(|topic| (topic.0, count(topic.0)));
+    let fixed =
+        || copartitioned.iter().filter(|topic| topic.1).map(|topic| (topic.0, count(topic.0)));
     let common = fixed()
         .next()
         .map(|topic| topic.1)

@@ -66,7 +66,12 @@ pub(super) async fn run(cluster: &Arc<Cluster>, tracker: &FaultTracker, seed: u6
 }
 
 /// Rebalances a group repeatedly, and returns its name once it has no members.
-async fn rebalance_repeatedly(cluster: &Arc<Cluster>, tracker: &FaultTracker, name: String, seed: u64) -> String {
+async fn rebalance_repeatedly(
+    cluster: &Arc<Cluster>,
+    tracker: &FaultTracker,
+    name: String,
+    seed: u64,
+) -> String {
     let mut random = Seeded::new(seed);
     let mut is_deploy = true;
     loop {
@@ -118,8 +123,11 @@ async fn rebalance(
         return group.remove(member.id.as_str().into()).await.map(|()| RebalanceOutcome::Triggered);
     }
     // A classic join blocks its connection, so the visitor has its own.
-    let visitor_cluster = Cluster::connect_with(cluster.options().clone(), cluster.security().clone()).await?;
-    report_client_fault(&format!("another member joins group '{printable_name}', and leaves again"));
+    let visitor_cluster =
+        Cluster::connect_with(cluster.options().clone(), cluster.security().clone()).await?;
+    report_client_fault(&format!(
+        "another member joins group '{printable_name}', and leaves again"
+    ));
     let mut id = Str::EMPTY;
     let visited = timeout(VISIT_TIMEOUT, Group::new(visitor_cluster, &info).visit(&mut id)).await;
     if !id.is_empty() {

@@ -91,7 +91,8 @@ impl FaultCounts {
 
     fn summary(&self) -> String {
         let lost_responses = counted(self.lost_responses.values().sum(), "lost response");
-        let apis: Vec<_> = self.lost_responses.iter().map(|(api, count)| format!("{count} {api}")).collect();
+        let apis: Vec<_> =
+            self.lost_responses.iter().map(|(api, count)| format!("{count} {api}")).collect();
         let apis = if apis.is_empty() { String::new() } else { format!(" ({})", apis.join(", ")) };
         format!(
             "the application met {lost_responses}{apis}, {} to nodes that went down, {} to a new leader or \
@@ -108,7 +109,9 @@ impl FaultCounts {
                 "the application met no fault, because it did not use the cluster; check that it \
                  takes its brokers from KAFKA_BOOTSTRAP_SERVERS",
             )
-        } else if self.lost_responses.is_empty() && self.broken_connections + self.redirections + self.rebalances == 0 {
+        } else if self.lost_responses.is_empty()
+            && self.broken_connections + self.redirections + self.rebalances == 0
+        {
             Some(
                 "the application met no fault, so this run shows nothing about failures; let it \
                  produce or consume, or run for longer",

@@ -41,7 +41,11 @@ fn report_client_fault(text: &str) {
     let _ = std::io::stderr().write_all(format!("chaos (clients): {text}\n").as_bytes());
 }
 
-pub(super) async fn run(nodes: &mut Nodes, tracker: &FaultTracker, seed: u64) -> Result<Infallible, Failure> {
+pub(super) async fn run(
+    nodes: &mut Nodes,
+    tracker: &FaultTracker,
+    seed: u64,
+) -> Result<Infallible, Failure> {
     let cluster = nodes.connect().await?;
     let admin = Admin::new(nodes.connect().await?);
     tokio::select! {

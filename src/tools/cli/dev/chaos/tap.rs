@@ -289,6 +289,9 @@ impl Exchange {
     }
 }
 
-fn partition_names(source: &impl std::fmt::Display, partitions: &[impl std::fmt::Display]) -> Vec<String> {
+fn partition_names(
+    source: &impl std::fmt::Display,
+    partitions: &[impl std::fmt::Display],
+) -> Vec<String> {
     partitions.iter().map(|partition| format!("{source}-{partition}")).collect()
 }

@@ -62,7 +62,8 @@ impl StopGuard {
         }
         let request = StopCheckRequest::new(Target::Nodes(nodes.to_vec()));
         let started_at = Instant::now();
-        let wait_reason = |response: &StopCheckResponse| self.wait_reason(response, started_at.elapsed());
+        let wait_reason =
+            |response: &StopCheckResponse| self.wait_reason(response, started_at.elapsed());
         let outcome = poll(admin, &request, self.timeout.max(UNCERTAINTY_MAX), &wait_reason).await;
         match self.blocking_cost(&cost_of(&request.target, outcome)?) {
             blocking_cost if blocking_cost.costs.is_empty() => Ok(()),
@@ -176,11 +177,11 @@ fn refusal(target: &Target, cost: &StopCost) -> Failure {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use purlin_metadata::state::stop_cost::{Cost, Harm};
+    use purlin_metadata::state::stop_cost::{Cost, StopImpact};
 
     fn cost(waits_for: &[Absence]) -> StopCost {
         let cost = Cost {
-            harm: Harm::Reads,
+            harm: StopImpact::Reads,
             waiting_helps: !waits_for.is_empty(),
             partitions: 1,
             topic_count: 1,

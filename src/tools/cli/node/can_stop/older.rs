@@ -8,10 +8,10 @@ use purlin_client_core::admin::{Moving, QuorumInfo};
 use purlin_client_core::cluster::PartitionInfo;
 use purlin_client_core::{Admin, Error};
 use purlin_metadata::state::stop_cost::{
-    Absence, Roster, Stop, StopCheckRequest, StopCheckResponse,
+    Absence, NodeAvailability, StopCheckRequest, StopCheckResponse, StopCostBuilder,
 };
 use purlin_metadata::state::{LeaderRecoveryState, Partition};
-use purlin_metadata::stop_check::{Description, RollCall};
+use purlin_metadata::stop_check::{Description, LivenessCheck};
 
 pub(super) async fn response(
     admin: &Admin,
@@ -24,7 +24,7 @@ pub(super) async fn response(
     running.retain(|broker| !broker.fenced);
     let expected: Vec<NodeId> = running.iter().map(|broker| broker.id).collect();
     let describe = move || async move { description(&admin.describe_quorum().await.ok()?) };
-    let Some(poll_result) = RollCall::take(&expected, describe).await else {
+    let Some(poll_result) = LivenessCheck::take(&expected, describe).await else {
         return Ok(StopCheckResponse::without_quorum());
     };
     // Any running node may answer the requests below, so all must have current metadata.
@@ -40,7 +40,7 @@ pub(super) async fn response(
         Ok(nodes) => nodes,
         Err(cause) => return Ok(StopCheckResponse::Invalid(cause)),
     };
-    let mut node_states = Roster::default();
+    let mut node_states = NodeAvailability::default();
     for broker in &brokers {
         node_states.add(broker.id, broker.fenced.then_some(Absence::Down));
     }
@@ -55,7 +55,8 @@ pub(super) async fn response(
     }
     let names: Vec<&str> = topics.keys().map(String::as_str).collect();
     let min_isrs = admin.nodes().configured_min_isr(&names).await?;
-    let mut stop = Stop::new(&nodes, request.roster(node_states, &poll_result.responded));
+    let mut stop =
+        StopCostBuilder::new(&nodes, request.availability(node_states, &poll_result.responded));
     for (name, topic) in &topics {
         let partitions: Vec<Partition> = (0_i32..)
             .zip(&topic.partitions)

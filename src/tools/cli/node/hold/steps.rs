@@ -69,7 +69,8 @@ impl HoldState {
         }
         // Both are checked: the set's count can still include a pod that has just failed, and the
         // list lacks a pod that is being created.
-        let are_all_ready = unready.is_empty() && set.available.min(pods.len() as u64) >= set.replicas;
+        let are_all_ready =
+            unready.is_empty() && set.available.min(pods.len() as u64) >= set.replicas;
         if are_all_ready || !pods.iter().any(|pod| set.needs_replacement(pod)) {
             return Step::Release;
         }

@@ -53,16 +53,19 @@ impl<'a> StopWaiter<'a> {
 
     async fn wait_until_stoppable(mut self, log: &mut Log<'_>) -> Option<u64> {
         let ordinal = ordinal_of(self.pod)?;
-        let (mut set, own_pod) = match tokio::try_join!(self.api.stateful_set(), self.api.pod(self.pod))
-        {
-            Ok((set, own_pod)) => (set, own_pod?),
-            // The chart grants these rights only with `rollingUpdate.wait`.
-            Err(ApiError::Denied(_)) => return None,
-            Err(error) => {
-                log.write(&format!("this pod stops without waiting for the others: {error}"), None);
-                return None;
-            }
-        };
+        let (mut set, own_pod) =
+            match tokio::try_join!(self.api.stateful_set(), self.api.pod(self.pod)) {
+                Ok((set, own_pod)) => (set, own_pod?),
+                // The chart grants these rights only with `rollingUpdate.wait`.
+                Err(ApiError::Denied(_)) => return None,
+                Err(error) => {
+                    log.write(
+                        &format!("this pod stops without waiting for the others: {error}"),
+                        None,
+                    );
+                    return None;
+                }
+            };
         if set.revision.as_ref() == Some(&own_pod.revision) {
             return None;
         }
@@ -189,10 +192,16 @@ mod tests {
         let set = StatefulSet { revision: Some("new".to_owned()), ..unseen };
         assert!(needs_early_update(&set, &pod("old", "False", None)));
         assert!(!needs_early_update(&set, &pod("old", "True", None)));
-        assert!(!needs_early_update(&set, &pod("new", "False", None)), "it would be deleted again and again");
+        assert!(
+            !needs_early_update(&set, &pod("new", "False", None)),
+            "it would be deleted again and again"
+        );
         assert!(!needs_early_update(&set, &pod("old", "False", Some("2027-01-01T00:00:00Z"))));
         assert!(!needs_early_update(&unseen, &pod("old", "False", None)));
         let canary = StatefulSet { partition: 2, ..set };
-        assert!(!needs_early_update(&canary, &pod("old", "False", None)), "it would come back as it is");
+        assert!(
+            !needs_early_update(&canary, &pod("old", "False", None)),
+            "it would come back as it is"
+        );
     }
 }

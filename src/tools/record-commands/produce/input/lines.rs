@@ -144,7 +144,8 @@ impl<'a> Lines<'a> {
 
     /// Warns if a key delimiter or a line end has cut through a quoted CSV cell.
     pub(super) fn check_quotes(&mut self, number: u64, record: &ProducerRecord) {
-        let Some(&[delimiter @ (b',' | b';' | b'\t' | b'|')]) = self.settings.key_delimiter.as_deref()
+        let Some(&[delimiter @ (b',' | b';' | b'\t' | b'|')]) =
+            self.settings.key_delimiter.as_deref()
         else {
             return;
         };

@@ -22,7 +22,9 @@ pub(super) fn read(
         let origin = || InputPosition { input: name.clone(), unit: "line", number: line };
         *outcome = match row {
             // The checking pass builds no JSON for a row that is certain to fit.
-            Ok(Row { key, json }) if json.is_empty() && pass.count_unbuilt_row(key.is_some()) => Ok(()),
+            Ok(Row { key, json }) if json.is_empty() && pass.count_unbuilt_row(key.is_some()) => {
+                Ok(())
+            }
             Ok(Row { key, json }) => pass.add(lines, origin(), Frame { key, value: Some(json) }),
             Err(cause) => pass.refuse(format!("{}: {cause}", origin())),
         };

@@ -5,7 +5,7 @@
 //! known to live, and one leader epoch is known to last or the lock is stored. A receipt's lock
 //! needs only its time.
 
-use super::events::{Ack, RecordPosition, Event, Job, Queue, Session};
+use super::events::{Ack, Event, Job, Queue, RecordPosition, Session};
 use purlin_base::ordered::CollectTree as _;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -92,7 +92,11 @@ impl Drained {
             report_violation(
                 kind,
                 &[self.entry],
-                format!("{} was redriven {} times for {letters} letters", describe_position(at), records - 1),
+                format!(
+                    "{} was redriven {} times for {letters} letters",
+                    describe_position(at),
+                    records - 1
+                ),
             );
         }
     }
@@ -136,7 +140,8 @@ impl History {
             Event::Acquired { session, node, requested, received, jobs } => {
                 self.record_session_alive(session, requested);
                 for (job, count) in jobs {
-                    let current = Delivery { entry, job, count, session, node, requested, received };
+                    let current =
+                        Delivery { entry, job, count, session, node, requested, received };
                     self.deliveries.entry(job.0).or_default().push(current);
                 }
             }
@@ -248,8 +253,9 @@ impl History {
     fn has_one_leader(&self, at: RecordPosition, node: i32, from: u64, to: u64) -> bool {
         let partition = (at.0, at.1);
         let last_node = if node < 0 { i32::MAX } else { node };
-        let mut leader_epochs =
-            self.leader_epochs.range((partition, node, i32::MIN)..=(partition, last_node, i32::MAX));
+        let mut leader_epochs = self
+            .leader_epochs
+            .range((partition, node, i32::MIN)..=(partition, last_node, i32::MAX));
         leader_epochs.any(|(_, (first, last))| first + EPOCH_SLACK <= from && to <= *last)
     }
 
@@ -259,7 +265,11 @@ impl History {
 
     /// Finds an accept or a renewal whose receipt was reported lost before its lock expired. That
     /// report is correct for a repeated release or reject, and for a renewal after an accept.
-    fn find_early_receipt_loss(&self, queue: &Queue, current: &Delivery) -> Option<&Acknowledgement> {
+    fn find_early_receipt_loss(
+        &self,
+        queue: &Queue,
+        current: &Delivery,
+    ) -> Option<&Acknowledgement> {
         let at = current.job.0;
         let expiry = current.requested + queue.lock_ms * 1_000;
         self.acks_of(at).filter(|ack| ack.session == current.session).find(|ack| {
@@ -268,7 +278,9 @@ impl History {
             };
             match ack.ack {
                 Ack::Accept => true,
-                Ack::Renew => self.earliest_possible_ack(at, Ack::Accept).is_none_or(|sent| sent > lost),
+                Ack::Renew => {
+                    self.earliest_possible_ack(at, Ack::Accept).is_none_or(|sent| sent > lost)
+                }
                 Ack::Release | Ack::Reject => false,
             }
         })
@@ -278,7 +290,8 @@ impl History {
     fn held_until(&self, queue: &Queue, current: &Delivery) -> u64 {
         let expiry = (current.requested + queue.lock_ms * 1_000).saturating_sub(TIMER_SLACK);
         let session_acks = self.acks_of(current.job.0).filter(|ack| ack.session == current.session);
-        let ends = session_acks.filter(|ack| ack.ack != Ack::Renew && ack.sent >= current.requested);
+        let ends =
+            session_acks.filter(|ack| ack.ack != Ack::Renew && ack.sent >= current.requested);
         let alive = self.alive.get(&current.session).copied().unwrap_or_default();
         let limit = if self.has_receipt(current) { expiry } else { expiry.min(alive) };
         ends.map(|ack| ack.sent).fold(limit, u64::min)
@@ -366,7 +379,11 @@ impl History {
     }
 
     /// The committed records of a queue that were written, or found below the final start offsets.
-    fn committed(&self, queue: &Queue, drained: Option<&Drained>) -> BTreeMap<RecordPosition, (u64, Job)> {
+    fn committed(
+        &self,
+        queue: &Queue,
+        drained: Option<&Drained>,
+    ) -> BTreeMap<RecordPosition, (u64, Job)> {
         let mut all = self.written.clone();
         all.retain(|at, _| at.0 == queue.number);
         if let Some(drained) = drained {
@@ -399,13 +416,18 @@ impl History {
     ) {
         let replaced = self.replaced(queue, drained);
         for (at, (entry, _)) in self.committed(queue, Some(drained)) {
-            let is_finished =
-                self.earliest_possible_ack(at, Ack::Accept).is_some() || drained.dead_letters.contains_key(&at);
+            let is_finished = self.earliest_possible_ack(at, Ack::Accept).is_some()
+                || drained.dead_letters.contains_key(&at);
             if !replaced.contains(&at) && !is_finished {
                 let last = self.deliveries_of(at).last().map(|delivery| delivery.entry);
                 let entries = [Some(entry), last, self.acks_of(at).last().map(|ack| ack.entry)];
-                let what = format!("{} was neither accepted nor dead-lettered", describe_position(at));
-                report_violation(Kind::Unfinished, &entries.into_iter().flatten().collect::<Vec<_>>(), what);
+                let what =
+                    format!("{} was neither accepted nor dead-lettered", describe_position(at));
+                report_violation(
+                    Kind::Unfinished,
+                    &entries.into_iter().flatten().collect::<Vec<_>>(),
+                    what,
+                );
             }
         }
     }
@@ -420,8 +442,9 @@ impl History {
         for (at, letters) in &drained.dead_letters {
             let acks = self.acks_of(*at).map(|ack| ack.entry);
             let entries: Vec<u64> = acks.chain([drained.entry]).collect();
-            let mut report =
-                |kind, what: &str| report_violation(kind, &entries, format!("{} {what}", describe_position(*at)));
+            let mut report = |kind, what: &str| {
+                report_violation(kind, &entries, format!("{} {what}", describe_position(*at)))
+            };
             let &[(count, copy)] = letters.as_slice() else {
                 report(Kind::DeadLetterTwice, &format!("has {} dead letters", letters.len()));
                 continue;
@@ -473,7 +496,8 @@ impl History {
             .into_iter()
             .map(|(at, (_, job))| (at, job.2))
             .collect_tree();
-        let delivered = self.deliveries.values().flatten().map(|current| (current.job.0, current.job.2));
+        let delivered =
+            self.deliveries.values().flatten().map(|current| (current.job.0, current.job.2));
         keys.extend(delivered.filter(|(at, _)| at.0 == queue.number));
         let mut previous: BTreeMap<(i32, u64), RecordPosition> = BTreeMap::new();
         for (at, key) in keys {
@@ -482,7 +506,11 @@ impl History {
             };
             let mut earlier = self.deliveries_of(before);
             let mut report = |entries: &[u64], what: &str| {
-                let what = format!("{} {what} offset {}, which has its key", describe_position(at), before.2);
+                let what = format!(
+                    "{} {what} offset {}, which has its key",
+                    describe_position(at),
+                    before.2
+                );
                 report_violation(Kind::KeyOrder, entries, what);
             };
             let overlapping_entries = self.deliveries_of(at).find_map(|current| {
@@ -500,7 +528,9 @@ impl History {
             let Some(first) = first.filter(|_| !queue.is_compacted) else { continue };
             let is_finished = drained
                 .is_none_or(|drained| drained.dead_letters.contains_key(&before))
-                || self.earliest_possible_ack(before, Ack::Accept).is_some_and(|sent| sent < first.received);
+                || self
+                    .earliest_possible_ack(before, Ack::Accept)
+                    .is_some_and(|sent| sent < first.received);
             if let Some(late) = earlier.find(|delivery| delivery.requested > first.received) {
                 report(&[first.entry, late.entry], "was delivered before");
             } else if !is_finished {

@@ -6,7 +6,7 @@ mod librdkafka;
 
 use super::World;
 use super::options::producer_options;
-use super::queue::{consumer_options, append_records};
+use super::queue::{append_records, consumer_options};
 use crate::history::{Key, LogOffset, Value};
 use purlin_client_core::producer::Delivery;
 use purlin_client_core::{Consumer, Producer, ProducerOptions, ProducerRecord, StartAt};
@@ -155,7 +155,9 @@ impl Reader {
                 Ok(0)
             }
             Self::Native(Some(consumer)) => match timeout(time_limit, consumer.next()).await {
-                Ok(Ok(Some(batch))) => append_records(world, batch, seen).map_err(|error| error.to_string()),
+                Ok(Ok(Some(batch))) => {
+                    append_records(world, batch, seen).map_err(|error| error.to_string())
+                }
                 Ok(Err(error)) => Err(error.to_string()),
                 Ok(Ok(None)) | Err(_) => Ok(0),
             },

@@ -46,7 +46,8 @@ impl Reader {
         while !(world.is_over() && self.has_caught_up()) {
             world.recorder.record_entry(process, Kind::Invoke, poll(Seen::new()), None);
             let (records, failure) = self.cursor.read(&self.http.client, &mut rng).await;
-            let failure = records.iter().try_for_each(|record| self.add_record(record)).err().or(failure);
+            let failure =
+                records.iter().try_for_each(|record| self.add_record(record)).err().or(failure);
             let seen = std::mem::take(&mut self.seen);
             let error = failure.as_ref().filter(|_| seen.is_empty()).map(Failure::to_string);
             world.recorder.end(process, poll(seen), error);

@@ -2,7 +2,7 @@
 
 use super::{PARTITIONS, QueueWorkload, number};
 use crate::check::UNREADABLE;
-use crate::check::share::events::{RecordPosition, Event};
+use crate::check::share::events::{Event, RecordPosition};
 use crate::workload::options::RETRY_BACKOFF;
 use crate::workload::retry_until;
 use futures::future::try_join;

@@ -2,7 +2,7 @@
 //! disconnect.
 
 use super::QueueWorkload;
-use crate::check::share::events::{Ack, RecordPosition, Event, Job, Session};
+use crate::check::share::events::{Ack, Event, Job, RecordPosition, Session};
 use crate::history::Process;
 use crate::workload::http::{Failure, Http, back_off_after, record_wait};
 use crate::workload::options::RETRY_BACKOFF;
@@ -106,7 +106,11 @@ impl Worker {
         let mut acks = Vec::new();
         for received_job in jobs {
             let by_chance = if self.rng.chance(6) { Ack::Release } else { Ack::Accept };
-            acks.push((received_job, super::fixed_failure(received_job.job, received_job.is_original).unwrap_or(by_chance)));
+            acks.push((
+                received_job,
+                super::fixed_failure(received_job.job, received_job.is_original)
+                    .unwrap_or(by_chance),
+            ));
         }
         self.acknowledge(&acks).await;
         if self.rng.chance(10) {
@@ -125,7 +129,8 @@ impl Worker {
         }
         let path = format!("queues/{}/ack", run.name());
         let body = json!(lists).to_string();
-        let recorded_acks = acks.iter().map(|(received_job, ack)| (received_job.job.0, *ack)).collect();
+        let recorded_acks =
+            acks.iter().map(|(received_job, ack)| (received_job.job.0, *ack)).collect();
         run.record(&Event::Acknowledging { session, sent: run.now(), acks: recorded_acks });
         let response: Value = loop {
             match self

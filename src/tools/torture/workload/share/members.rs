@@ -1,7 +1,7 @@
 //! Members that accept, release, reject, renew, forget, stall and crash.
 
 use super::QueueWorkload;
-use crate::check::share::events::{Ack, RecordPosition, Event, Session};
+use crate::check::share::events::{Ack, Event, RecordPosition, Session};
 use crate::history::Process;
 use crate::workload::options::RETRY_BACKOFF;
 use purlin_base::env::rng::Seeded;

@@ -51,7 +51,8 @@ impl Auditor {
                 Audit::Passed | Audit::Unsupported => return,
                 Audit::Incomplete(_) if Instant::now() < until => {}
                 Audit::Incomplete(output_text) => {
-                    let what = format!("`cluster verify` does not finish after all faults: {output_text}");
+                    let what =
+                        format!("`cluster verify` does not finish after all faults: {output_text}");
                     return self.context.world.recorder.fault(UNHEALTHY, what, true);
                 }
                 Audit::Alarm(output_text) => {
@@ -65,7 +66,8 @@ impl Auditor {
 
     async fn audit(&self) -> Audit {
         let tools = &self.context.state.tools;
-        let command_output = tools.run_on_cluster("audit", &["cluster", "verify", "-o", "json"], None).await;
+        let command_output =
+            tools.run_on_cluster("audit", &["cluster", "verify", "-o", "json"], None).await;
         let differs = |report: serde_json::Value| {
             let mut rows = report.as_array().into_iter().flatten();
             rows.any(|row| row["status"] == "diverged" || row["status"] == "disputed")
@@ -73,7 +75,9 @@ impl Auditor {
         let (state, audit) = match command_output.code {
             Some(0) => ("audit passed", Audit::Passed),
             Some(2) => return Audit::Unsupported,
-            _ if command_output.json().is_some_and(differs) => ("audit alarm", Audit::Alarm(command_output.summary())),
+            _ if command_output.json().is_some_and(differs) => {
+                ("audit alarm", Audit::Alarm(command_output.summary()))
+            }
             _ => ("audit incomplete", Audit::Incomplete(command_output.summary())),
         };
         self.context.record_reached(state);

@@ -92,7 +92,10 @@ impl Backups {
         let began = self.context.now();
         let command_output = tools.run_on_cluster("backup", &words, limit).await;
         let taken = began..self.context.now();
-        let report = command_output.json().filter(|_| command_output.code == Some(0)).ok_or_else(|| command_output.summary())?;
+        let report = command_output
+            .json()
+            .filter(|_| command_output.code == Some(0))
+            .ok_or_else(|| command_output.summary())?;
         if report["copied_bytes"].as_u64() < report["bytes"].as_u64() {
             self.context.record_reached("backup was incremental");
         }

@@ -131,7 +131,10 @@ impl CommandRunner {
     }
 
     /// Starts a new cluster of one node, which does not compact: it shows a backup as it is.
-    pub(super) async fn start_target(&self, settings: &[&str]) -> io::Result<(ChildGuard, Address)> {
+    pub(super) async fn start_target(
+        &self,
+        settings: &[&str],
+    ) -> io::Result<(ChildGuard, Address)> {
         let data = self.folder.join(WORK).join("data");
         if data.exists() {
             fs::remove_dir_all(&data)?;
@@ -161,7 +164,8 @@ impl CommandRunner {
         let begun = Instant::now();
         while begun.elapsed() < COMMAND_MAX && running.0.try_wait()?.is_none() {
             let output_text = fs::read_to_string(self.file(name, "out"))?;
-            let address = |key| Address::parse(output_text.split_once(key)?.1.split_once(' ')?.0).ok();
+            let address =
+                |key| Address::parse(output_text.split_once(key)?.1.split_once(' ')?.0).ok();
             if let [Some(kafka), Some(rpc)] = ["ready kafka=", " rpc="].map(address) {
                 return Ok((running, [kafka, rpc]));
             }

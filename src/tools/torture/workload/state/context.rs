@@ -39,7 +39,9 @@ impl Context {
             ("segment.ms", (swarm.segment_ms * scale).to_string()),
             ("min.cleanable.dirty.ratio", "0.01".to_owned()),
         ];
-        configs.extend(self.world.tolerates_replica_loss().then(|| ("min.insync.replicas", "2".to_owned())));
+        configs.extend(
+            self.world.tolerates_replica_loss().then(|| ("min.insync.replicas", "2".to_owned())),
+        );
         configs.extend(match role {
             Role::Table | Role::Recreated => Some(("cleanup.policy", "compact".to_owned())),
             Role::Mixed => Some(("cleanup.policy", "compact,delete".to_owned())),

@@ -72,7 +72,8 @@ impl ExpiryCheck {
         let until = Instant::now() + WATCH;
         while Instant::now() < until {
             sleep(RETRY_BACKOFF).await;
-            let before = std::mem::replace(&mut current_bounds, bounds(cluster, &topic_partition).await?);
+            let before =
+                std::mem::replace(&mut current_bounds, bounds(cluster, &topic_partition).await?);
             if current_bounds.start > before.start {
                 self.context.record_reached("restored records expired");
                 self.context.record(&Event::CopyStarts {

@@ -93,14 +93,18 @@ impl StateWorkload {
             running.push(spawn::spawn("torture moves", self.operator().move_periodically()));
         }
         if self.context.has(Feature::Backups) {
-            running
-                .push(spawn::spawn("torture backups", Backups::new(&self.context).back_up_periodically()));
+            running.push(spawn::spawn(
+                "torture backups",
+                Backups::new(&self.context).back_up_periodically(),
+            ));
         }
         if let Some(tiering) = self.context.world.load.tiering {
             running
                 .push(spawn::spawn("torture tiers", TierClient::new(&self.context).watch_tiers()));
-            running
-                .push(spawn::spawn("torture seeks", TierClient::new(&self.context).seek_periodically()));
+            running.push(spawn::spawn(
+                "torture seeks",
+                TierClient::new(&self.context).seek_periodically(),
+            ));
             running.push(spawn::spawn(
                 "torture points",
                 RestorePoints::new(&self.context).restore_points_periodically(),

@@ -59,9 +59,11 @@ impl TopicOperator {
         let offset = bounds.start + count(offset_count).cast_signed();
         self.context.record(&Event::Deleting { place: topic_partition.clone(), offset });
         let before = BTreeMap::of([(topic_partition.index, Offset(offset))]);
-        for outcome in Admin::new(cluster).deletions().delete_records(&topic.name, &before).await.into_values()
+        for outcome in
+            Admin::new(cluster).deletions().delete_records(&topic.name, &before).await.into_values()
         {
-            self.context.record(&Event::Starts { place: topic_partition.clone(), offset: outcome?.0 });
+            self.context
+                .record(&Event::Starts { place: topic_partition.clone(), offset: outcome?.0 });
             self.context.record_reached("records deleted");
         }
         Ok(())
@@ -105,7 +107,9 @@ impl TopicOperator {
         while self.context.sleep_unless_over(8_000 + rng.below(12_000)).await {
             let topic = remove_random(&mut self.context.permanent_topics(), &mut rng);
             let index = remove_random(&mut Vec::from_iter(0..PARTITIONS), &mut rng);
-            let Some((original_replicas, new_replicas)) = self.plan_move(&topic, index, &mut rng).await else {
+            let Some((original_replicas, new_replicas)) =
+                self.plan_move(&topic, index, &mut rng).await
+            else {
                 continue;
             };
             let has_left = self.reassign(&topic, index, &new_replicas).await.is_some();
@@ -145,7 +149,8 @@ impl TopicOperator {
             new_replicas.push(remove_random(&mut spare, rng));
         }
         let is_settled = admin.moving().await.ok()?.is_empty();
-        (is_settled && new_replicas.len() >= 2 && new_replicas != original_replicas).then_some((original_replicas, new_replicas))
+        (is_settled && new_replicas.len() >= 2 && new_replicas != original_replicas)
+            .then_some((original_replicas, new_replicas))
     }
 
     /// Moves the partition to `replicas`. Returns `None` unless the move completes soon.

@@ -85,7 +85,8 @@ impl RestorePoints {
             Vec::from_iter(self.context.permanent_topics().into_iter().map(|topic| topic.name));
         let mut topics = Vec::new();
         for (id, PointTopic { name, partitions }) in point.topics {
-            let is_workload_topic = permanent_names.contains(&name) || name == self.context.name(Role::Recreated);
+            let is_workload_topic =
+                permanent_names.contains(&name) || name == self.context.name(Role::Recreated);
             if is_workload_topic && current.contains_key(&id) && !partitions.is_empty() {
                 topics.push(SavedTopic {
                     name,
@@ -94,7 +95,8 @@ impl RestorePoints {
                 });
             }
         }
-        let has_all_topics = permanent_names.iter().all(|name| topics.iter().any(|topic| topic.name == *name));
+        let has_all_topics =
+            permanent_names.iter().all(|name| topics.iter().any(|topic| topic.name == *name));
         Ok(has_all_topics.then_some((point.id, Manifest { atomic: true, topics })))
     }
 

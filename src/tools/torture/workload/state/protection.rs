@@ -51,12 +51,19 @@ impl Protection {
         let attempt = || async {
             let cluster = standby.connect().await?;
             let admin = Admin::new(cluster.clone());
-            if !admin.features().metadata_version().await?.supports(version::Feature::ProtectedCopies) {
+            if !admin
+                .features()
+                .metadata_version()
+                .await?
+                .supports(version::Feature::ProtectedCopies)
+            {
                 return Ok(false);
             }
             // An empty copy begins wherever its source does.
             if bounds(&cluster, &topic_partition).await?.is_empty() {
-                return Err(format!("the standby has no record of {}", topic_partition.topic).into());
+                return Err(
+                    format!("the standby has no record of {}", topic_partition.topic).into()
+                );
             }
             set_protection(&admin, &topic_partition.topic, true).await?;
             expect_protection_everywhere(&cluster, &topic_partition.topic).await?;
@@ -115,7 +122,8 @@ impl Protection {
         for topic in
             [Role::Log, Role::Mixed].map(|role| self.context.topic(role)).into_iter().flatten()
         {
-            retry_until(until, RETRY_BACKOFF, || self.operator.delete_from(&topic, one_third)).await?;
+            retry_until(until, RETRY_BACKOFF, || self.operator.delete_from(&topic, one_third))
+                .await?;
         }
         // The other topic is not protected, so it shows when the standby has heard of the deletions.
         retry_until(until, RETRY_BACKOFF, || self.expect_followed(standby, Role::Mixed)).await?;
@@ -126,7 +134,9 @@ impl Protection {
     }
 
     async fn source_start(&self, topic_partition: &PartitionIncarnation) -> Result<i64, Failure> {
-        Ok(bounds(&*self.context.world.cluster("torture-state").await?, topic_partition).await?.start)
+        Ok(bounds(&*self.context.world.cluster("torture-state").await?, topic_partition)
+            .await?
+            .start)
     }
 
     async fn expect_followed(&self, standby: &Standby, role: Role) -> Result<(), Failure> {

@@ -25,8 +25,11 @@ async fn offset(
     query: OffsetQuery,
     isolation: Isolation,
 ) -> Result<i64, Error> {
-    let offsets = list_offsets(cluster, &topic_partition.topic, &[topic_partition.index], query, isolation).await?;
-    let missing = || Error::refused(topic_partition.topic.clone(), ErrorCode::LeaderNotAvailable, None);
+    let offsets =
+        list_offsets(cluster, &topic_partition.topic, &[topic_partition.index], query, isolation)
+            .await?;
+    let missing =
+        || Error::refused(topic_partition.topic.clone(), ErrorCode::LeaderNotAvailable, None);
     offsets.get(&topic_partition.index).map(|offset| offset.0).ok_or_else(missing)
 }
 
@@ -35,8 +38,10 @@ pub(super) async fn bounds(
     cluster: &Cluster,
     topic_partition: &PartitionIncarnation,
 ) -> Result<Range<i64>, Error> {
-    let start = offset(cluster, topic_partition, OffsetQuery::Earliest, Isolation::ReadCommitted).await?;
-    Ok(start..offset(cluster, topic_partition, OffsetQuery::Latest, Isolation::ReadCommitted).await?)
+    let start =
+        offset(cluster, topic_partition, OffsetQuery::Earliest, Isolation::ReadCommitted).await?;
+    Ok(start
+        ..offset(cluster, topic_partition, OffsetQuery::Latest, Isolation::ReadCommitted).await?)
 }
 
 /// Reads replicas and committed offsets, and records them for the model.
@@ -115,10 +120,12 @@ impl ReplicaReader {
             return Err(format!("topic {} has another id", topic.name));
         };
         let mut bounds = bounds(cluster, &topic_partition).await.map_err(text)?;
-        self.context.record(&Event::Starts { place: topic_partition.clone(), offset: bounds.start });
+        self.context
+            .record(&Event::Starts { place: topic_partition.clone(), offset: bounds.start });
         if is_final {
             // No transaction may stay open.
-            let end = offset(cluster, &topic_partition, OffsetQuery::Latest, Isolation::ReadUncommitted);
+            let end =
+                offset(cluster, &topic_partition, OffsetQuery::Latest, Isolation::ReadUncommitted);
             bounds.end = end.await.map_err(text)?;
         }
         let mut local_start = bounds.start;
@@ -182,7 +189,16 @@ impl ReplicaReader {
             }
             let observer = format!("node {node}");
             let topic_partition = topic_partition.clone();
-            let reading = Reading { observer, source, place: topic_partition, began, ended, start, end, records };
+            let reading = Reading {
+                observer,
+                source,
+                place: topic_partition,
+                began,
+                ended,
+                start,
+                end,
+                records,
+            };
             self.context.record(&Event::Read(reading));
         }
         result

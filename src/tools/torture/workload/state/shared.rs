@@ -1,7 +1,7 @@
 //! The topics of the workload `state`, and what its processes know of them.
 
 use super::standby_cluster::Standby;
-use super::{Swarm, CommandRunner};
+use super::{CommandRunner, Swarm};
 use crate::check::PartitionIncarnation;
 use purlin_base::env::sync::Mutex;
 use purlin_base::types::{NodeId, TopicId};

@@ -137,7 +137,12 @@ impl TierClient {
             let first = kept().find(|(_, time)| *time >= timestamp);
             let records =
                 first.into_iter().chain(kept().find(|record| record.0 == found)).collect();
-            self.context.record(&Event::Sought { place: topic_partition.clone(), timestamp, found, records });
+            self.context.record(&Event::Sought {
+                place: topic_partition.clone(),
+                timestamp,
+                found,
+                records,
+            });
         }
         Ok(())
     }

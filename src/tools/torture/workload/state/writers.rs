@@ -64,13 +64,18 @@ impl Writer {
         let hot_keys = self.context.state.swarm.hot_keys;
         let first_hot = (self.context.now() / HOT_MS).unsigned_abs() * hot_keys;
         let is_cold = first_hot > 0 && rng.chance(25);
-        let key =
-            if is_cold { rng.below(first_hot) } else { first_hot + rng.below(hot_keys) };
+        let key = if is_cold { rng.below(first_hot) } else { first_hot + rng.below(hot_keys) };
         let tombstone =
             self.context.has(Feature::Tombstones) && rng.chance(if is_cold { 70 } else { 20 });
         let id = self.context.next_id();
         let topic_partition = topic.partition(index);
-        self.context.record(&Event::Sent { place: topic_partition.clone(), id, key, tombstone, transaction });
+        self.context.record(&Event::Sent {
+            place: topic_partition.clone(),
+            id,
+            key,
+            tombstone,
+            transaction,
+        });
         let text = Bytes::from(id.to_string());
         let record = ProducerRecord {
             topic: Arc::from(topic.name.as_str()),
@@ -80,7 +85,14 @@ impl Writer {
             value: (!tombstone).then(|| text.clone()),
             headers: vec![Header { key: Bytes::from_static(b"id"), value: Some(text) }],
         };
-        (Write { id, topic_partition, deletes: (tombstone && transaction.is_none()).then_some(key) }, record)
+        (
+            Write {
+                id,
+                topic_partition,
+                deletes: (tombstone && transaction.is_none()).then_some(key),
+            },
+            record,
+        )
     }
 
     /// Waits for the response, and notes it. Returns the offset.
@@ -94,7 +106,10 @@ impl Writer {
         let mut known = self.context.known();
         known.has_written = true;
         if let Some(key) = write.deletes {
-            known.tombstones.insert(write.id, Tombstone { topic_partition: write.topic_partition, key, offset });
+            known.tombstones.insert(
+                write.id,
+                Tombstone { topic_partition: write.topic_partition, key, offset },
+            );
         }
         Some(offset)
     }
@@ -223,11 +238,19 @@ impl Writer {
         format!("{}-{kind}{}", self.context.world.name, self.context.group_suffix())
     }
 
-    async fn commit_offset(&self, admin: &Admin, topic_partition: PartitionIncarnation, offset: i64) {
+    async fn commit_offset(
+        &self,
+        admin: &Admin,
+        topic_partition: PartitionIncarnation,
+        offset: i64,
+    ) {
         let id = self.context.next_id();
         let group = self.group("plain");
         self.context.known().groups.insert(group.clone());
-        let offsets = BTreeMap::of([((topic_partition.topic.clone(), topic_partition.index), Offset(offset))]);
+        let offsets = BTreeMap::of([(
+            (topic_partition.topic.clone(), topic_partition.index),
+            Offset(offset),
+        )]);
         self.context.record(&Event::OffsetSent {
             id,
             group: group.clone(),
@@ -293,7 +316,13 @@ impl Writer {
                 offsets.set(&topic.name, index, Offset(offset));
                 let topic_partition = topic.partition(index);
                 let transaction = Some(transaction);
-                self.context.record(&Event::OffsetSent { id, group, place: topic_partition, offset, transaction });
+                self.context.record(&Event::OffsetSent {
+                    id,
+                    group,
+                    place: topic_partition,
+                    offset,
+                    transaction,
+                });
                 producer.send_offsets(&offsets).await.ok()?;
                 self.context.record(&Event::OffsetAcknowledged(id));
             }

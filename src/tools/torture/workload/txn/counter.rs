@@ -42,7 +42,12 @@ impl Counter {
     }
 
     pub(super) fn record(&self, world: &World, kind: Kind, count: u64) {
-        world.recorder.record_entry(self.writer, kind, Action::Write(self.register(None), count), None);
+        world.recorder.record_entry(
+            self.writer,
+            kind,
+            Action::Write(self.register(None), count),
+            None,
+        );
     }
 
     /// Reads the committed offset, and records it.

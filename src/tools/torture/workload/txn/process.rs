@@ -6,7 +6,7 @@ use crate::history::{Action, Assign, Key, Kind, Process, Step};
 use crate::workload::World;
 use crate::workload::applications::record;
 use crate::workload::driver::Seen;
-use crate::workload::queue::{consumer_options, append_records};
+use crate::workload::queue::{append_records, consumer_options};
 use purlin_base::env::rng::Seeded;
 use purlin_base::types::Offset;
 use purlin_client_core::producer::TransactionVersion;
@@ -63,7 +63,12 @@ impl Outcome {
         if self.kind == Kind::Ok {
             slot.world.has_committed.store(true, Ordering::Relaxed);
         }
-        slot.world.recorder.record_entry(self.process, self.kind, Action::Txn(self.steps), self.error);
+        slot.world.recorder.record_entry(
+            self.process,
+            self.kind,
+            Action::Txn(self.steps),
+            self.error,
+        );
     }
 }
 
@@ -82,8 +87,7 @@ impl Client {
         let world = slot.world.clone();
         let process = world.new_process();
         let mut rng = world.new_rng(process);
-        let version =
-            if rng.chance(50) { TransactionVersion::V1 } else { TransactionVersion::V2 };
+        let version = if rng.chance(50) { TransactionVersion::V1 } else { TransactionVersion::V2 };
         let producer = slot.producer(version).await?;
         let mut consumer = Consumer::new(world.cluster("torture-txn").await?, consumer_options());
         for topic in world.topics() {
@@ -123,7 +127,12 @@ impl Client {
     async fn transact(&mut self, slot: &mut Slot) -> Outcome {
         let ending = self.pick_ending(slot);
         let steps = self.pick_steps(ending);
-        self.world.recorder.record_entry(self.process, Kind::Invoke, Action::Txn(steps.clone()), None);
+        self.world.recorder.record_entry(
+            self.process,
+            Kind::Invoke,
+            Action::Txn(steps.clone()),
+            None,
+        );
         let mut outcome =
             Outcome { process: self.process, steps, kind: Kind::Fail, error: None, count: None };
         let result = match self.perform(slot, ending, &mut outcome).await {

@@ -232,7 +232,8 @@ impl World {
         let own = self.disk(id).vote;
         let progress = &mut self.process_mut(id).progress;
         let held = progress.held(voter);
-        let response = progress.discount_rolled_back_vote(voter, held, counts_rolled_back, response);
+        let response =
+            progress.discount_rolled_back_vote(voter, held, counts_rolled_back, response);
         if response.vote_granted {
             self.count_vote(id, voter);
         } else {

@@ -97,7 +97,10 @@ impl World {
                 _ if delivery == Delivery::ResponseLost => return,
                 Response::Matched(count) => return self.note_ack(id, member, count),
                 Response::HigherVote(theirs) => {
-                    return self.yield_to(id, progress::supersede_forgotten_vote(member, theirs, vote, vote));
+                    return self.yield_to(
+                        id,
+                        progress::supersede_forgotten_vote(member, theirs, vote, vote),
+                    );
                 }
             }
         }
@@ -136,8 +139,10 @@ impl World {
             return Response::Declined;
         }
         self.note_leader_contact(id, sender);
-        let append_policy =
-            self.process(id).trust_status.append_policy(sender, &self.disk(id).members().joint_config());
+        let append_policy = self
+            .process(id)
+            .trust_status
+            .append_policy(sender, &self.disk(id).members().joint_config());
         if let AppendPolicy::Deposed(vote) = append_policy {
             self.checker.note(Rare::DeposedLeaderRefused);
             return Response::HigherVote(vote);
@@ -217,7 +222,10 @@ impl World {
         }
         let entries = self.disk(leader).log[..count].to_vec();
         let brokers = Brokers::of(&entries);
-        let own = RegistrationHistory { served: self.process(id).served, ..self.disk(id).brokers().starts(id) };
+        let own = RegistrationHistory {
+            served: self.process(id).served,
+            ..self.disk(id).brokers().starts(id)
+        };
         if local_view.check_snapshot(&own, last, &brokers.starts(id)).is_err() {
             return self.diverge(id, leader, Rare::DivergenceInSnapshot);
         }

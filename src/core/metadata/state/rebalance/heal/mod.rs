@@ -134,7 +134,8 @@ fn is_current(planned_move: &Move, state: &State) -> bool {
         |id: &NodeId| state.is_missing(*id) || state.sheds(*id) || partition.offline.contains(id);
     let keeps_position =
         |(old, new): (&NodeId, &NodeId)| old == new || replacement_of(state, *old) == Some(*new);
-    (!topic.is_hard_pinned(planned_move.partition) || planned_move.from.iter().zip(&planned_move.to).all(keeps_position))
+    (!topic.is_hard_pinned(planned_move.partition)
+        || planned_move.from.iter().zip(&planned_move.to).all(keeps_position))
         && partition.leader.is_some()
         && partition.target() == planned_move.from
         && planned_move.added().all(|id| state.takes_replicas(id))
@@ -149,8 +150,9 @@ fn start(
     delta: &mut Delta,
 ) -> Vec<Result<(), Refusal>> {
     let current = moves.iter().filter(|planned_move| can_start(planned_move, state));
-    let partitions: Vec<_> =
-        current.filter_map(|planned_move| planned_move.reassignment(state, Some(&planned_move.to))).collect();
+    let partitions: Vec<_> = current
+        .filter_map(|planned_move| planned_move.reassignment(state, Some(&planned_move.to)))
+        .collect();
     let outdated = (partitions.len() < moves.len()).then(|| Err(conflict("a partition")));
     // A move keeps the number of target replicas, but the target may be one of a larger factor.
     let command = AlterReassignments { partitions, allow_replication_factor_change: true };

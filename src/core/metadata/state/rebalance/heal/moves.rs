@@ -9,7 +9,7 @@ use super::failed::Replica;
 use crate::limits::rebalance::{BLOCKED_EXAMPLES_MAX, COPIES_PER_NODE_MAX, MOVES_MAX};
 use crate::state::rebalance::sizes::Sizes;
 use crate::state::rebalance::stored::Move;
-use purlin_admin_api::rebalance::{Blocked, Obstacle, Progress};
+use purlin_admin_api::rebalance::{BlockReason, Blocked, Progress};
 use purlin_base::ordered::{CollectTree as _, SortDyn as _};
 use purlin_base::types::{NodeId, PartitionId, PartitionIndex, TopicId};
 use std::cmp::Reverse;
@@ -23,9 +23,9 @@ pub(super) struct PartitionView<'a> {
 }
 
 impl PartitionView<'_> {
-    fn blocker(&self) -> Option<Obstacle> {
-        let pinned = self.topic.is_hard_pinned(self.index).then_some(Obstacle::Pinned);
-        self.partition.leader.map_or(Some(Obstacle::NoLeader), |_| pinned)
+    fn blocker(&self) -> Option<BlockReason> {
+        let pinned = self.topic.is_hard_pinned(self.index).then_some(BlockReason::Pinned);
+        self.partition.leader.map_or(Some(BlockReason::NoLeader), |_| pinned)
     }
 }
 
@@ -40,7 +40,7 @@ pub(super) fn partition_views(state: &State) -> impl Iterator<Item = PartitionVi
 pub(super) enum Delay {
     /// The replica waits for a copy slot, or for a report.
     Queued,
-    Blocked(Obstacle),
+    Blocked(BlockReason),
 }
 
 /// One step, while it is being planned.
@@ -158,8 +158,9 @@ impl<'a> Planner<'a> {
         let PartitionView { topic, index, partition } = view;
         let replacement_of = match view.blocker() {
             None => None,
-            Some(Obstacle::Pinned) => Some(
-                super::replacement_of(self.state, lost).ok_or(Delay::Blocked(Obstacle::Pinned))?,
+            Some(BlockReason::Pinned) => Some(
+                super::replacement_of(self.state, lost)
+                    .ok_or(Delay::Blocked(BlockReason::Pinned))?,
             ),
             Some(blocker) => return Err(Delay::Blocked(blocker)),
         };
@@ -172,10 +173,10 @@ impl<'a> Planner<'a> {
         let spare: Vec<NodeId> =
             spare.filter(|id| !to.contains(id) && !partition.offline.contains(id)).collect();
         if spare.is_empty() {
-            return Err(Delay::Blocked(Obstacle::NoSpareNode));
+            return Err(Delay::Blocked(BlockReason::NoSpareNode));
         }
         if !self.can_drop(view, to, lost) {
-            return Err(Delay::Blocked(Obstacle::TooFewInSync));
+            return Err(Delay::Blocked(BlockReason::TooFewInSync));
         }
         let bytes = self.sizes.get(topic.id, index).ok_or(Delay::Queued)?;
         let holds = |id: NodeId| partition.replicas.contains(&id);
@@ -184,9 +185,15 @@ impl<'a> Planner<'a> {
         let best = fitting.min_by_key(|id| {
             let is_nearly_full = self.usage.spare_bytes(*id) < Some(bytes);
             let loads = [Some(topic.id), None].map(|scope| self.load(scope, *id));
-            (self.replicas_in_rack(to, *id, lost), is_nearly_full, !holds(*id), successor != Some(*id), loads)
+            (
+                self.replicas_in_rack(to, *id, lost),
+                is_nearly_full,
+                !holds(*id),
+                successor != Some(*id),
+                loads,
+            )
         });
-        let best = best.ok_or(Delay::Blocked(Obstacle::NoSpace))?;
+        let best = best.ok_or(Delay::Blocked(BlockReason::NoSpace))?;
         self.has_slot(best).then_some(best).ok_or(Delay::Queued)
     }
 
@@ -195,7 +202,8 @@ impl<'a> Planner<'a> {
     fn can_drop(&self, view: PartitionView<'_>, to: &[NodeId], lost: NodeId) -> bool {
         let partition = view.partition;
         let holders = || partition.isr.iter().chain(&partition.elr);
-        let is_dropped = |id: &NodeId| partition.adding.contains(id) && (*id == lost || !to.contains(id));
+        let is_dropped =
+            |id: &NodeId| partition.adding.contains(id) && (*id == lost || !to.contains(id));
         let needed = self.state.insync_replicas_min(&view.topic.name, partition);
         holders().filter(|id| !is_dropped(id)).count() >= needed.min(holders().count())
             && partition.isr.iter().any(|id| !is_dropped(id))
@@ -204,7 +212,8 @@ impl<'a> Planner<'a> {
     /// Plans a round of moves off a crowded disk, if one `is_due` and the last has ended. Returns
     /// whether a move is in flight.
     pub(super) fn shed(&mut self, node: NodeId, is_due: bool) -> bool {
-        let is_moving = |this: &Self| this.progress.get(&node).is_some_and(|progress| progress.moving > 0);
+        let is_moving =
+            |this: &Self| this.progress.get(&node).is_some_and(|progress| progress.moving > 0);
         let Some(disk) = self.state.healing.disk(node).filter(|_| is_due && !is_moving(self))
         else {
             return is_moving(self);
@@ -242,27 +251,35 @@ impl<'a> Planner<'a> {
             excess = excess.saturating_sub(bytes);
         }
         if excess > 0 {
-            delayed.into_iter().for_each(|(view, delay)| self.record_progress(node, view, Some(delay)));
+            delayed
+                .into_iter()
+                .for_each(|(view, delay)| self.record_progress(node, view, Some(delay)));
         }
         is_moving(self)
     }
 
     /// The emptiest node that stays below its own threshold, and does not worsen the spread over
     /// racks.
-    fn choose_shed_target(&self, view: PartitionView<'_>, from: NodeId, bytes: u64) -> Result<NodeId, Delay> {
+    fn choose_shed_target(
+        &self,
+        view: PartitionView<'_>,
+        from: NodeId,
+        bytes: u64,
+    ) -> Result<NodeId, Delay> {
         if let Some(blocker) = view.blocker() {
             return Err(Delay::Blocked(blocker));
         }
         let replicas = &view.partition.replicas;
         let rack_peers = |id: NodeId| self.replicas_in_rack(replicas, id, from);
         let spare = self.usable.iter().copied();
-        let mut spare =
-            spare.filter(|id| !replicas.contains(id) && rack_peers(*id) <= rack_peers(from)).peekable();
-        spare.peek().ok_or(Delay::Blocked(Obstacle::NoSpareNode))?;
+        let mut spare = spare
+            .filter(|id| !replicas.contains(id) && rack_peers(*id) <= rack_peers(from))
+            .peekable();
+        spare.peek().ok_or(Delay::Blocked(BlockReason::NoSpareNode))?;
         let fitting = spare.filter(|id| self.usage.spare_bytes(*id) >= Some(bytes));
         let best = fitting
             .min_by_key(|id| (rack_peers(*id), !self.has_slot(*id), self.usage.used_permille(*id)));
-        let best = best.ok_or(Delay::Blocked(Obstacle::NoSpace))?;
+        let best = best.ok_or(Delay::Blocked(BlockReason::NoSpace))?;
         self.has_slot(best).then_some(best).ok_or(Delay::Queued)
     }
 
@@ -300,7 +317,7 @@ impl<'a> Planner<'a> {
             let rack_peers = |id: NodeId| self.replicas_in_rack(replicas, id, old);
             (rack_peers(new), Reverse(rack_peers(old)), loads(new), Reverse(loads(old)))
         });
-        let (old, new) = best.ok_or(Delay::Blocked(Obstacle::NoSpace))?;
+        let (old, new) = best.ok_or(Delay::Blocked(BlockReason::NoSpace))?;
         if !self.has_slot(new) {
             return Err(Delay::Queued);
         }
@@ -386,7 +403,11 @@ impl<'a> Planner<'a> {
 }
 
 /// Counts one replica as moving, or by its `delay`.
-pub(super) fn count_replica(progress: &mut Progress, view: PartitionView<'_>, delay: Option<Delay>) {
+pub(super) fn count_replica(
+    progress: &mut Progress,
+    view: PartitionView<'_>,
+    delay: Option<Delay>,
+) {
     let reason = match delay {
         None => return progress.moving += 1,
         Some(Delay::Queued) => return progress.queued += 1,
@@ -399,7 +420,8 @@ pub(super) fn count_replica(progress: &mut Progress, view: PartitionView<'_>, de
     for blocked in progress.blocked.iter_mut().filter(|blocked| blocked.reason == reason) {
         blocked.replicas += 1;
         // Users' own topics come before the internal ones.
-        let user_topics_end = blocked.examples.partition_point(|example| !example.starts_with("__"));
+        let user_topics_end =
+            blocked.examples.partition_point(|example| !example.starts_with("__"));
         let at = if name.starts_with("__") { blocked.examples.len() } else { user_topics_end };
         if at < BLOCKED_EXAMPLES_MAX {
             blocked.examples.insert(at, format!("{name}-{}", view.index));

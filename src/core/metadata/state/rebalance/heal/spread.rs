@@ -9,7 +9,7 @@ use super::super::super::State;
 use super::super::racks::Racks;
 use super::moves::{self, Delay, PartitionView, Planner};
 use crate::limits::rebalance::{RACK_SETTLE_MS, RACK_SETTLE_MS_MAX};
-use purlin_admin_api::rebalance::{Obstacle, Phase, Progress};
+use purlin_admin_api::rebalance::{BlockReason, Phase, Progress};
 use purlin_base::ordered::CollectTree as _;
 use purlin_base::types::version::Feature;
 use purlin_base::types::{BrokerEpoch, NodeId};
@@ -58,7 +58,8 @@ impl RackRepair {
     pub(super) fn scan_racks(&mut self, state: &State, rebalances_on_join: bool) {
         let run = &state.rebalancing.run;
         // Otherwise the moves that an operator has just reverted would start again at once.
-        let is_cancelled = run.phase == Phase::Cancelled && self.resolved_cancelled_run != Some(run.number);
+        let is_cancelled =
+            run.phase == Phase::Cancelled && self.resolved_cancelled_run != Some(run.number);
         self.is_automatic = rebalances_on_join
             && !is_cancelled
             && state.metadata_version().supports(Feature::RackSpread);
@@ -109,13 +110,17 @@ impl RackRepair {
                     let delay = if partition.adding.iter().all(|id| state.is_active(*id)) {
                         racks.is_misplaced(&partition.target()).then_some(Delay::Queued)
                     } else {
-                        Some(Delay::Blocked(Obstacle::NoUsableNode))
+                        Some(Delay::Blocked(BlockReason::NoUsableNode))
                     };
                     moves::count_replica(&mut progress, view, delay);
                 }
             } else if racks.is_misplaced(&partition.replicas) {
                 let delay = self.delay(view, &racks, is_rebalancing);
-                moves::count_replica(&mut progress, view, delay.or_else(|| start(view, &racks).err()));
+                moves::count_replica(
+                    &mut progress,
+                    view,
+                    delay.or_else(|| start(view, &racks).err()),
+                );
             }
         }
         progress
@@ -134,14 +139,14 @@ impl RackRepair {
             self.usable.contains_key(&from) && self.usable.contains_key(&to)
         };
         Some(match () {
-            () if topic.is_pinned(index) => Delay::Blocked(Obstacle::Pinned),
-            () if partition.leader.is_none() => Delay::Blocked(Obstacle::NoLeader),
+            () if topic.is_pinned(index) => Delay::Blocked(BlockReason::Pinned),
+            () if partition.leader.is_none() => Delay::Blocked(BlockReason::NoLeader),
             () if partition.isr.len() < partition.replicas.len() => {
-                Delay::Blocked(Obstacle::TooFewInSync)
+                Delay::Blocked(BlockReason::TooFewInSync)
             }
-            () if !options().any(is_usable) => Delay::Blocked(Obstacle::NoUsableNode),
+            () if !options().any(is_usable) => Delay::Blocked(BlockReason::NoUsableNode),
             () if is_rebalancing => Delay::Queued,
-            () if !self.is_automatic => Delay::Blocked(Obstacle::NotAutomatic),
+            () if !self.is_automatic => Delay::Blocked(BlockReason::NotAutomatic),
             () if !options().any(|option| self.is_move_allowed(option)) => Delay::Queued,
             () => return None,
         })

@@ -11,7 +11,7 @@ use crate::state::rebalance::stored::Downtime;
 use purlin_admin_api::rebalance::DownState;
 use purlin_base::ordered::CollectTree as _;
 use purlin_base::types::NodeId;
-use purlin_settings::Only;
+use purlin_settings::SingleLayer;
 use purlin_settings::broker::REBALANCE_NODE_TIMEOUT_MS;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,7 +23,7 @@ const DOWN_CHECKPOINTS: u64 = 10;
 
 /// The timeout of one node or of the cluster, unless replacement is off.
 pub(super) fn timeout_ms(state: &State, node: Option<NodeId>, setting: Option<i64>) -> Option<u64> {
-    let stored = |configs| REBALANCE_NODE_TIMEOUT_MS.given(&Only(configs));
+    let stored = |configs| REBALANCE_NODE_TIMEOUT_MS.given(&SingleLayer(configs));
     let own = node.and_then(|id| stored(state.configs(&ConfigResource::Broker(id))));
     let cluster = state.configs(&ConfigResource::BrokerDefault);
     let overriding = setting.filter(|_| migration::yields(cluster, REBALANCE_NODE_TIMEOUT_MS.name));

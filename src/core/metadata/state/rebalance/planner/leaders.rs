@@ -1,6 +1,6 @@
 //! Evens out preferred leaders by reordering replicas. Nothing is copied for this.
 
-use super::{CountBalancer, Item, LayoutBroker, ItemsByNode, usable};
+use super::{CountBalancer, Item, ItemsByNode, LayoutBroker, usable};
 use crate::limits::rebalance::ROUNDS_MAX;
 use purlin_base::types::NodeId;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -11,7 +11,8 @@ pub(in crate::state) fn balance_leaders(
     items: &[Item],
 ) -> Vec<Vec<NodeId>> {
     let nodes = usable(brokers);
-    let mut leaders = LeaderBalancer { items, nodes: &nodes, led: ItemsByNode::new(items), next_topic: 0 };
+    let mut leaders =
+        LeaderBalancer { items, nodes: &nodes, led: ItemsByNode::new(items), next_topic: 0 };
     for (at, item) in items.iter().enumerate() {
         let current = item.leader.filter(|id| item.replicas.contains(id));
         let in_order = item.replicas.first().into_iter().chain(&current).chain(&item.replicas);
@@ -93,7 +94,8 @@ impl CountBalancer for LeaderBalancer<'_> {
         let topics = self.led.by_topic.len();
         (0..topics).any(|_| {
             self.next_topic = (self.next_topic + 1) % topics;
-            self.led.can_spare(self.next_topic, from, to) && self.transfer_along_chain(self.next_topic, from, to)
+            self.led.can_spare(self.next_topic, from, to)
+                && self.transfer_along_chain(self.next_topic, from, to)
         })
     }
 }

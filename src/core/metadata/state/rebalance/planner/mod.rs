@@ -192,10 +192,14 @@ trait CountBalancer {
         blocked: &BTreeSet<(NodeId, NodeId)>,
     ) -> Option<(NodeId, NodeId)> {
         let items_by_node = self.items_by_node();
-        if topic.is_some_and(|topic| items_by_node.by_topic[topic].values().all(|held| held.len() < 2)) {
+        if topic
+            .is_some_and(|topic| items_by_node.by_topic[topic].values().all(|held| held.len() < 2))
+        {
             return None;
         }
-        let rank = |id| (items_by_node.excess(topic, id), items_by_node.excess(None, id), self.weight(id), id);
+        let rank = |id| {
+            (items_by_node.excess(topic, id), items_by_node.excess(None, id), self.weight(id), id)
+        };
         let mut order: Vec<_> = nodes.iter().copied().map(rank).collect();
         order.sort_unstable();
         order.iter().rev().find_map(|&(high, .., from)| {

@@ -3,7 +3,7 @@
 //! No move puts more of a partition's replicas into one rack, changes a fixed partition, or exceeds
 //! a disk's capacity.
 
-use super::{Capacity, CountBalancer, Item, LayoutBroker, ItemsByNode, usable};
+use super::{Capacity, CountBalancer, Item, ItemsByNode, LayoutBroker, usable};
 use purlin_base::ordered::CollectTree as _;
 use purlin_base::types::NodeId;
 use std::collections::{BTreeMap, BTreeSet};
@@ -132,7 +132,8 @@ impl<'a> WorkingLayout<'a> {
         };
         let movable = self.replicas[item].iter().copied().filter(|id| self.nodes.contains(id));
         let from = movable.max_by_key(|id| (self.replicas_in_rack(item, *id, *id), load(*id)))?;
-        let rack_peers = Some(self.replicas_in_rack(item, from, from)).filter(|rack_peers| *rack_peers > 0)?;
+        let rack_peers =
+            Some(self.replicas_in_rack(item, from, from)).filter(|rack_peers| *rack_peers > 0)?;
         let free = self.nodes.iter().copied().filter(|to| self.can_move(item, from, *to));
         let to = free.min_by_key(|to| (self.replicas_in_rack(item, *to, from), load(*to)))?;
         (self.replicas_in_rack(item, to, from) < rack_peers).then_some((from, to))
@@ -142,12 +143,19 @@ impl<'a> WorkingLayout<'a> {
         self.even_out(&self.nodes.clone());
     }
 
-    fn add_candidates(&mut self, topic: usize, from: NodeId, to: NodeId, candidates: &mut Vec<usize>) {
+    fn add_candidates(
+        &mut self,
+        topic: usize,
+        from: NodeId,
+        to: NodeId,
+        candidates: &mut Vec<usize>,
+    ) {
         for _ in 0..self.held.count(topic, from) {
             if candidates.len() >= CANDIDATES_MAX {
                 return;
             }
-            candidates.extend(self.held.rotate(topic, from).filter(|i| self.can_move(*i, from, to)));
+            candidates
+                .extend(self.held.rotate(topic, from).filter(|i| self.can_move(*i, from, to)));
         }
     }
 }

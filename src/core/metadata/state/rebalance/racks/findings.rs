@@ -5,7 +5,7 @@
 
 use super::super::super::State;
 use super::super::super::election::insync_min_of;
-use super::super::super::stop_cost::{Cost, Harm, Roster, Stop};
+use super::super::super::stop_cost::{Cost, NodeAvailability, StopCostBuilder, StopImpact};
 use super::super::super::sweep::shared_config;
 use super::Racks;
 use crate::limits::rebalance::BLOCKED_EXAMPLES_MAX;
@@ -54,7 +54,10 @@ fn down_rack_findings(state: &State, racks: &Racks<'_>, healing: &HealingStatus)
     let is_fenced = |id: &NodeId| state.broker(*id).is_some_and(|broker| broker.fenced);
     // The cluster is healthy once such a node holds nothing.
     let is_replaced = |id: &NodeId| {
-        healing.down.iter().any(|down_node| down_node.node == *id && down_node.state == DownState::Replaced)
+        healing
+            .down
+            .iter()
+            .any(|down_node| down_node.node == *id && down_node.state == DownState::Replaced)
     };
     let down = racks
         .members
@@ -83,9 +86,9 @@ fn shared_rack_findings(progress: &Progress) -> Vec<Finding> {
 
 /// The racks whose loss would stop writes or the quorum, even with all other nodes up and in sync.
 fn critical_rack_findings(state: &State, racks: &Racks<'_>, voters: &[NodeId]) -> Vec<Finding> {
-    let roster = Roster::of(state);
-    let mut stops: Vec<Stop<'_>> =
-        racks.members.values().map(|ids| Stop::new(ids, roster.clone())).collect();
+    let availability = NodeAvailability::of(state);
+    let mut stops: Vec<StopCostBuilder<'_>> =
+        racks.members.values().map(|ids| StopCostBuilder::new(ids, availability.clone())).collect();
     for topic in state.topics() {
         let configured = shared_config(state, &topic.name).insync_replicas_min;
         let mut exposed = Vec::new();
@@ -117,10 +120,10 @@ fn critical_rack_findings(state: &State, racks: &Racks<'_>, voters: &[NodeId]) -
                     .finding(format!("losing rack {rack} would stop {what}; {remedy}")),
             );
         };
-        if cost.lasting(Harm::Quorum).is_some() {
+        if cost.unavoidable(StopImpact::Quorum).is_some() {
             report("the metadata quorum, and with it all writes", quorum_remedy(voters));
         }
-        if let Some(writes) = cost.lasting(Harm::Writes) {
+        if let Some(writes) = cost.unavoidable(StopImpact::Writes) {
             report(
                 &stopped_writes(writes),
                 "spread their replicas over the racks, or lower min.insync.replicas",
@@ -142,7 +145,8 @@ fn stopped_writes(cost: &Cost) -> String {
     // Users' own topics come before the internal ones.
     let (internal, user_topics): (Vec<&str>, Vec<&str>) =
         cost.topics.iter().map(String::as_str).partition(|name| name.starts_with("__"));
-    let names: Vec<&str> = user_topics.into_iter().chain(internal).take(BLOCKED_EXAMPLES_MAX).collect();
+    let names: Vec<&str> =
+        user_topics.into_iter().chain(internal).take(BLOCKED_EXAMPLES_MAX).collect();
     let more = match cost.topic_count - names.len() {
         0 => String::new(),
         more => format!(" and {more} more topics"),

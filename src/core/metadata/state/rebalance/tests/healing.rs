@@ -7,7 +7,7 @@ use super::super::{Disk, Heal, Healer, is_rebuilding};
 use super::*;
 use crate::state::rebalance::heal::SHED_PAUSE_MS;
 use crate::state::record_format::fingerprint;
-use purlin_admin_api::rebalance::{DownNode, DownState, Obstacle, Progress};
+use purlin_admin_api::rebalance::{BlockReason, DownNode, DownState, Progress};
 use purlin_settings::broker::{
     CORDONED_LOG_DIRS, MAINTENANCE, REBALANCE_NODE_TIMEOUT_MS, REBALANCE_SOFT_PINS_ENABLE,
 };
@@ -173,7 +173,7 @@ impl Cluster {
     }
 }
 
-fn obstacles(progress: &Progress) -> Vec<(Obstacle, usize)> {
+fn obstacles(progress: &Progress) -> Vec<(BlockReason, usize)> {
     progress.blocked.iter().map(|blocked| (blocked.reason, blocked.replicas)).collect()
 }
 
@@ -339,20 +339,20 @@ fn what_cannot_be_replaced_is_kept_and_explained_until_the_obstacle_goes() {
     cluster.kill(3);
     cluster.run(2 * TIMEOUT);
     let mut expected =
-        vec![(Obstacle::NoLeader, 1), (Obstacle::Pinned, 1), (Obstacle::NoSpareNode, 6)];
+        vec![(BlockReason::NoLeader, 1), (BlockReason::Pinned, 1), (BlockReason::NoSpareNode, 6)];
     assert_eq!((obstacles(&cluster.down(3).progress), cluster.held(3)), (expected.clone(), 8));
 
     cluster.world.setting = Some(false);
     cluster.world.join(4);
     cluster.disks.insert(4, (100, 91));
     cluster.run(MINUTE);
-    expected[2] = (Obstacle::NoSpace, 2);
+    expected[2] = (BlockReason::NoSpace, 2);
     assert_eq!((obstacles(&cluster.down(3).progress), cluster.held(4)), (expected, 4));
 
     cluster.disks.insert(4, (100, 0));
     cluster.world.change(Change::Pin { topic: "pinned".to_owned(), pinned: false });
     cluster.run(MINUTE);
-    assert_eq!(obstacles(&cluster.down(3).progress), [(Obstacle::NoLeader, 1)]);
+    assert_eq!(obstacles(&cluster.down(3).progress), [(BlockReason::NoLeader, 1)]);
     cluster.revive(3);
     assert!(cluster.partitions().all(|one| one.leader.is_some()), "the only copy was kept");
 }
@@ -386,7 +386,7 @@ fn a_crowded_disk_sheds_to_its_low_mark_once_and_fills_no_other() {
     cluster.run(10 * SHED_PAUSE_MS);
     assert!((2..=4).all(|id| cluster.held(id) as u64 + cluster.disks[&id].1 <= 80));
     let disks = cluster.healer.full_disks(cluster.state());
-    assert_eq!(obstacles(&disks[0].progress), [(Obstacle::NoSpace, cluster.held(1))]);
+    assert_eq!(obstacles(&disks[0].progress), [(BlockReason::NoSpace, cluster.held(1))]);
 }
 
 #[test]
@@ -402,7 +402,7 @@ fn shedding_can_be_off_and_keeps_racks_and_pins() {
     cluster.world.change(Change::Pin { topic: "t".to_owned(), pinned: true });
     cluster.run(MINUTE);
     let disks = cluster.healer.full_disks(cluster.state());
-    assert_eq!(obstacles(&disks[0].progress), [(Obstacle::Pinned, 10)]);
+    assert_eq!(obstacles(&disks[0].progress), [(BlockReason::Pinned, 10)]);
     cluster.world.change(Change::Pin { topic: "t".to_owned(), pinned: false });
     cluster.run(MINUTE);
     assert_eq!(cluster.world.load("t").0[..2], [0, 20], "within its rack");

@@ -58,7 +58,7 @@ fn a_migration_ignores_what_brokers_advertised_and_loses_nothing() {
         for (key, value) in before.configs(&ConfigResource::BrokerDefault).into_iter().flatten() {
             assert_eq!(cluster.get(key), Some(value), "{name}");
         }
-        for kept in migration::kept_values(&before) {
+        for kept in migration::defaults_to_preserve(&before) {
             assert_eq!(cluster[kept.name], kept.value, "{name}");
         }
     });
@@ -95,6 +95,6 @@ fn the_state_store_and_a_snapshot_hold_a_migrated_state() {
         let loaded = loader.finish().unwrap();
         assert_eq!(records_of(&loaded), stored, "{name}");
         assert_eq!(migration::entry(&loaded), None, "{name}");
-        assert_eq!(migration::kept_values(&loaded), [], "{name}");
+        assert_eq!(migration::defaults_to_preserve(&loaded), [], "{name}");
     });
 }

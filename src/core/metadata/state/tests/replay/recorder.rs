@@ -105,7 +105,7 @@ impl Recorder {
             approved_transfers =
                 handover::transfers(&self.state, &after, &delta).into_iter().collect();
         }
-        let entry = proposal.cleared(&self.state, approved_transfers);
+        let entry = proposal.with_approved_transfers(&self.state, approved_transfers);
         self.append(Item::Entry(codec::encode(FORMAT, &entry)))
     }
 
@@ -115,7 +115,7 @@ impl Recorder {
             return self.write(command);
         }
         let (entry, _) = validated::validate(&self.state, &command);
-        let entry = growth::dated(entry, self.now());
+        let entry = growth::with_timestamp(entry, self.now());
         self.write(entry)
     }
 

@@ -4,7 +4,7 @@ use super::Log;
 use super::recorder::{NamedPartition, Recorder, from_fields, nodes, topic_resource};
 use crate::state::bounds::{Advance, AdvanceBounds, Bound};
 use crate::state::configs::ConfigResource;
-use crate::state::configs::named::Named;
+use crate::state::configs::named::NamedResource;
 use crate::state::links::LeaderMove;
 use crate::state::mirror::Step;
 use crate::state::proposal::Extension;
@@ -86,7 +86,7 @@ impl Walk {
                 self.recorder.write(Extension::Bucket(bucket::Change::CutOff(NodeId(id), flag)));
             }
             8 => {
-                let resource = Named::Group(format!("g{}", id % 2));
+                let resource = NamedResource::Group(format!("g{}", id % 2));
                 let before = self.recorder.state.named_configs(&resource).cloned();
                 let timeout = (45_000 + id).to_string();
                 let after = ConfigMap::from([("consumer.session.timeout.ms".to_owned(), timeout)]);

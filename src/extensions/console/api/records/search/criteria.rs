@@ -57,7 +57,9 @@ impl Criteria {
         };
         let has_header = |(name, value): &(String, Option<String>)| {
             let mut headers = record.headers.iter();
-            headers.any(|header| header.key == name.as_bytes() && equals(value, header.value.as_deref()))
+            headers.any(|header| {
+                header.key == name.as_bytes() && equals(value, header.value.as_deref())
+            })
         };
         let has_text = |text: &String| {
             let has = |field: Option<&[u8]>| {

@@ -89,7 +89,10 @@ pub(super) struct Scan {
 }
 
 impl Scan {
-    pub(super) async fn open(query: &Query, cluster: Arc<Cluster>) -> Result<(Self, SearchProgress), Error> {
+    pub(super) async fn open(
+        query: &Query,
+        cluster: Arc<Cluster>,
+    ) -> Result<(Self, SearchProgress), Error> {
         let filter = match &query.filter {
             Some(code) => Some(Filter::start(code).await?),
             None => None,
@@ -108,7 +111,9 @@ impl Scan {
         for partition in chosen {
             match info.partition(partition).map(|metadata| metadata.leader) {
                 Some(Some(_)) => led_partitions.push(partition),
-                Some(None) => drop(search_progress.unavailable.insert(partition, resumed(partition))),
+                Some(None) => {
+                    drop(search_progress.unavailable.insert(partition, resumed(partition)))
+                }
                 None => {
                     return Err(Error::BadRequest(format!("there is no partition {partition}")));
                 }
@@ -140,7 +145,9 @@ impl Scan {
             consumer.seek(&at.topic, at.partition, Offset(from));
             consumer.stop_at(topic, at.partition, end.offset);
             search_progress.is_read_only |= end.is_provisional;
-            search_progress.spans.insert(at.partition, Span { from, next: from, end: end.offset.0 });
+            search_progress
+                .spans
+                .insert(at.partition, Span { from, next: from, end: end.offset.0 });
         }
         Ok((Self { consumer, filter }, search_progress))
     }
@@ -153,8 +160,13 @@ impl Scan {
         search_progress: &RefCell<SearchProgress>,
         lines: &Lines,
     ) -> Result<&'static str, Error> {
-        let mut sink =
-            MatchSink { search_progress, lines, limit: query.limit, decoding, original_records: BTreeMap::new() };
+        let mut sink = MatchSink {
+            search_progress,
+            lines,
+            limit: query.limit,
+            decoding,
+            original_records: BTreeMap::new(),
+        };
         while let Some(batch) = self.consumer.next().await? {
             let partition = batch.place().1;
             let mut last = None;
@@ -186,7 +198,8 @@ impl Scan {
             {
                 return Ok("limit");
             }
-            last.into_iter().for_each(|offset| search_progress.borrow_mut().advance_past(partition, offset));
+            last.into_iter()
+                .for_each(|offset| search_progress.borrow_mut().advance_past(partition, offset));
             tokio::task::yield_now().await;
         }
         // The last offsets may be markers, or aborted.

@@ -62,18 +62,22 @@ impl<'a> Evaluation<'a> {
     fn compare(&self, left: Value<'_>, right: Value<'_>, is_equality: bool) -> Option<Ordering> {
         use Value::{Declared, Float, Integer, Text};
         // Rounding keeps the order, but can make two numbers equal.
-        let as_numbers =
-            || left.parse_number()?.partial_cmp(&right.parse_number()?).filter(|ordering| ordering.is_ne());
-        let may_warn = || self.wants_warning && left.parse_number().and(right.parse_number()).is_some();
+        let as_numbers = || {
+            left.parse_number()?
+                .partial_cmp(&right.parse_number()?)
+                .filter(|ordering| ordering.is_ne())
+        };
+        let may_warn =
+            || self.wants_warning && left.parse_number().and(right.parse_number()).is_some();
         match (left, right) {
             (Text(first) | Declared(first), Text(other)) | (Text(first), Declared(other))
                 if is_equality =>
             {
                 Some(first.cmp(other))
             }
-            (Text(first), Text(other)) => {
-                (!self.wants_warning || !text_order_may_differ(first, other)).then(|| first.cmp(other))
-            }
+            (Text(first), Text(other)) => (!self.wants_warning
+                || !text_order_may_differ(first, other))
+            .then(|| first.cmp(other)),
             (Text(_), Integer(_) | Float(_)) | (Integer(_) | Float(_), Text(_)) => {
                 if is_equality && !may_warn() { Some(Ordering::Less) } else { as_numbers() }
             }
@@ -119,9 +123,13 @@ impl<'a> Evaluation<'a> {
                     emit(Value::Bool(outcomes[(order as isize + 1) as usize]))
                 })
             }),
-            Expression::Calculate(operands, operator) => self.run(&operands[0], input, &mut |left| {
-                self.run(&operands[1], input, &mut |right| emit(left.calculate(*operator, right)?))
-            }),
+            Expression::Calculate(operands, operator) => {
+                self.run(&operands[0], input, &mut |left| {
+                    self.run(&operands[1], input, &mut |right| {
+                        emit(left.calculate(*operator, right)?)
+                    })
+                })
+            }
             Expression::Alternative(operands) => {
                 let mut has_result = false;
                 self.run(&operands[0], input, &mut |value| {

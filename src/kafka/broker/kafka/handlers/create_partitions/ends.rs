@@ -25,8 +25,10 @@ pub(super) async fn record(context: &Context, wanted: &[MorePartitions]) {
     let image = context.metadata.image();
     let mut jobs = Vec::new();
     for addition in wanted {
-        let grows = |count: usize| usize::try_from(addition.count).is_ok_and(|wanted| wanted > count);
-        let topic = image.topic_by_name(&addition.name).filter(|topic| grows(topic.partition_count()));
+        let grows =
+            |count: usize| usize::try_from(addition.count).is_ok_and(|wanted| wanted > count);
+        let topic =
+            image.topic_by_name(&addition.name).filter(|topic| grows(topic.partition_count()));
         jobs.extend(topic.map(|topic| record_topic(context, image.state(), topic)));
     }
     stream::iter(jobs).buffer_unordered(TOPICS_AT_ONCE).count().await;

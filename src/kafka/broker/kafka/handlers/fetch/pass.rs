@@ -7,7 +7,7 @@ use ahash::HashMap;
 
 use super::Row;
 use super::read::{Limits, Reader};
-use crate::kafka::fetch_session::{PartitionKey, FetchPlan};
+use crate::kafka::fetch_session::{FetchPlan, PartitionKey};
 use crate::kafka::fetch_watch::DuePartitions;
 use purlin_base::env::budget::Lease;
 
@@ -81,7 +81,8 @@ impl<'a> FetchPass<'a> {
     pub(super) fn watch(&mut self) -> bool {
         let mut all_watched = true;
         for ((key, _), slot) in self.plan.wanted.iter().zip(&mut self.rows) {
-            if let Some((partition, seen_changes)) = slot.as_mut().and_then(|row| row.source.take()) {
+            if let Some((partition, seen_changes)) = slot.as_mut().and_then(|row| row.source.take())
+            {
                 all_watched &= self.plan.watch.watch(key, &partition, seen_changes);
             }
             slot.take_if(|row| !row.is_idle());
@@ -103,7 +104,9 @@ impl<'a> FetchPass<'a> {
                 _ if !plan.has_session() => {}
                 // A client may discard records and ask for the same offset again.
                 _ if !row.is_idle() => plan.watch.mark(key),
-                Some((partition, seen_changes)) => _ = plan.watch.watch(key, &partition, seen_changes),
+                Some((partition, seen_changes)) => {
+                    _ = plan.watch.watch(key, &partition, seen_changes)
+                }
                 None => {}
             }
             Some((key.clone(), row))

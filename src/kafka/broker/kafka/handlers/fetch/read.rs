@@ -4,8 +4,8 @@
 //! replica cannot serve gets an error, or a redirect to one that can.
 
 use purlin_base::ordered::CollectTree as _;
-use purlin_storage::compact::occupied::Audience;
-use purlin_storage::{BatchLimit, Outgoing};
+use purlin_storage::compact::occupied::ReaderKind;
+use purlin_storage::{BatchLimit, OutgoingRecords};
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
@@ -97,7 +97,7 @@ pub(super) struct Reader<'a> {
     pub(super) call: &'a Call,
     pub(super) version: i16,
     pub(super) isolation: Isolation,
-    pub(super) audience: Audience,
+    pub(super) audience: ReaderKind,
     /// The client's rack; empty if it names none, as before [`FOLLOWER_FETCH_SINCE`].
     pub(super) rack: &'a str,
     /// Whether the client wants this particular replica, even if it is behind.
@@ -171,7 +171,8 @@ impl Reader<'_> {
         // A batch that is larger than all limits is returned alone, so at least one is reserved.
         let mut batch_bytes_min = purlin_base::limits::BATCH_BYTES_MAX_DEFAULT as usize;
         let budget = &self.broker.hooks.pools.responses;
-        let mut lease = budget.try_take_some(requested.min(limits.bytes_max).max(batch_bytes_min), batch_bytes_min);
+        let mut lease = budget
+            .try_take_some(requested.min(limits.bytes_max).max(batch_bytes_min), batch_bytes_min);
         if lease.is_none() {
             // A reader that is nearly caught up does not queue behind those with a backlog.
             let left = limits.bytes_max.min(SMALL_RESPONSE_BYTES);
@@ -238,7 +239,9 @@ impl Reader<'_> {
         let (name, topic) = match resolve(image, key) {
             Ok(resolved) if self.call.access.may_read(&resolved.0.topic) => resolved,
             Ok(_) => return Row::failed(key, ErrorCode::TopicAuthorizationFailed),
-            Err(code) => return Row::failed(key, self.unresolved_topic_error(image, key).unwrap_or(code)),
+            Err(code) => {
+                return Row::failed(key, self.unresolved_topic_error(image, key).unwrap_or(code));
+            }
         };
         let limit = usize::try_from(wanted.bytes_max).unwrap_or(0);
         let mut request = ReadRequest {
@@ -250,11 +253,12 @@ impl Reader<'_> {
         };
         let state = topic.and_then(|topic| topic.partition(key.1));
         let topic = topic.ok_or(ErrorCode::UnknownTopicOrPartition);
-        let partition =
-            match topic.and_then(|topic| topics::local_replica_in(&self.broker.context, topic, key.1)) {
-                Ok(partition) => partition,
-                Err(code) => return self.failed(image, key, &name, wanted, code),
-            };
+        let partition = match topic
+            .and_then(|topic| topics::local_replica_in(&self.broker.context, topic, key.1))
+        {
+            Ok(partition) => partition,
+            Err(code) => return self.failed(image, key, &name, wanted, code),
+        };
         // This comes before any use of the partition's lock, which a hung disk may hold.
         if mode.is_none()
             && state.is_some_and(|state| self.refuses_as_follower(image, state, &partition))
@@ -272,10 +276,11 @@ impl Reader<'_> {
                 Box::pin(self.read_known(image, mode, &partition, wanted, request)).await
             }
             _ => {
-                let preferred_follower =
-                    state.and_then(|state| self.choose_follower(image, state, key, &partition, wanted));
+                let preferred_follower = state
+                    .and_then(|state| self.choose_follower(image, state, key, &partition, wanted));
                 let allows_disk = fetch_budget.allows_disk(limit);
-                self.read_hosted(&partition, key, wanted, request, preferred_follower, allows_disk).await
+                self.read_hosted(&partition, key, wanted, request, preferred_follower, allows_disk)
+                    .await
             }
         };
         match read {
@@ -413,15 +418,19 @@ impl Reader<'_> {
     /// Chooses how to read. Records are sent in parts, unless they must all be searched for zstd
     /// first, or go to a copier, which also needs the batches at which a stream stops.
     fn reads<'a>(&'a self, partition: &'a Partition) -> Reads<'a> {
-        let may_send_in_parts = self.version >= ZSTD_SINCE && self.audience == Audience::Consumer;
+        let may_send_in_parts = self.version >= ZSTD_SINCE && self.audience == ReaderKind::Consumer;
         let cursors = self.call.cursors.as_deref().filter(|_| may_send_in_parts);
         partition.reads_for(self.audience).in_parts(cursors)
     }
 
-    async fn load(&self, partition: &Partition, response: ReadResult) -> Result<RowAndNextOffset, ErrorCode> {
+    async fn load(
+        &self,
+        partition: &Partition,
+        response: ReadResult,
+    ) -> Result<RowAndNextOffset, ErrorCode> {
         let loaded =
             self.reads(partition).load_parts(response.records.within(&self.batch_limit)).await;
-        let Outgoing { first, rest, next } =
+        let OutgoingRecords { first, rest, next } =
             loaded.map_err(|error| errors::fetch_code(&error, self.version))?;
         if self.version < ZSTD_SINCE && has_zstd(&first) {
             return Err(ErrorCode::UnsupportedCompressionType);
@@ -521,7 +530,8 @@ impl Reader<'_> {
         let (epoch, end_offset) = partition
             .lookups()
             .epoch_end_offset_from_any(wanted.current_leader_epoch, wanted.last_fetched_epoch)?;
-        let partition_id = PartitionId::new(partition.topic_id(), partition.topic_partition().partition);
+        let partition_id =
+            PartitionId::new(partition.topic_id(), partition.topic_partition().partition);
         let at_source = self
             .broker
             .context

@@ -6,7 +6,7 @@
 use bytes::{Buf as _, Bytes};
 use purlin_base::protocol::messages::produce::TopicProduceData;
 use purlin_replication::partition::Partition;
-use purlin_storage::{Incoming, WalBounds};
+use purlin_storage::{IncomingBatch, WalBounds};
 use std::collections::VecDeque;
 use std::sync::Arc;
 
@@ -22,7 +22,7 @@ const PRODUCE_DIVIDED_BYTES_MAX: usize = 8 * 1024 * 1024;
 #[derive(Default)]
 pub(super) struct Parts {
     /// One batch for each partition of the request, or none if the request is not divided.
-    batches: VecDeque<Incoming>,
+    batches: VecDeque<IncomingBatch>,
     /// The size from which a batch is a part. Smaller ones are copied. It is zero if undivided.
     part_bytes_min: usize,
     unstored_bytes: usize,
@@ -63,26 +63,26 @@ impl Parts {
                 byte_ranges.push((batches.len(), start..start + batch.len()));
                 batch.clear();
             }
-            batches.push_back(Incoming::from(batch).detached());
+            batches.push_back(IncomingBatch::from(batch).detached());
         }
         // This copies only if a tagged field still refers to the buffer.
         let mut rest = bytes::BytesMut::from(body);
         let mut consumed = 0;
         for (at, byte_range) in byte_ranges {
             rest.advance(byte_range.start - consumed);
-            batches[at] = Incoming::part(rest.split_to(byte_range.len()));
+            batches[at] = IncomingBatch::part(rest.split_to(byte_range.len()));
             consumed = byte_range.end;
         }
         Self { batches, part_bytes_min, unstored_bytes, holder: None }
     }
 
     /// The batch of the next partition, whose row has these `records` left.
-    pub(super) fn next(&mut self, records: Option<Bytes>) -> Incoming {
+    pub(super) fn next(&mut self, records: Option<Bytes>) -> IncomingBatch {
         self.batches.pop_front().unwrap_or_else(|| records.unwrap_or_default().into())
     }
 
     /// Whether `batch` can be stored without a copy: as a part, or because it is a copy already.
-    pub(super) fn needs_no_copy(&self, batch: &Incoming) -> bool {
+    pub(super) fn needs_no_copy(&self, batch: &IncomingBatch) -> bool {
         batch.is_part() || batch.bytes().len() < self.part_bytes_min
     }
 

@@ -34,7 +34,8 @@ impl Redirect {
     }
 
     fn of(broker: &Broker, name: TopicPartition) -> Option<Self> {
-        let (sealed_epoch, left) = broker.context.partitions.get(&name)?.handover().handover_pause()?;
+        let (sealed_epoch, left) =
+            broker.context.partitions.get(&name)?.handover().handover_pause()?;
         Some(Self { name, sealed_epoch, until: Instant::now() + left })
     }
 
@@ -54,7 +55,10 @@ impl Redirect {
                 }
                 return;
             }
-            if !metadata.wait_beyond(count, until.saturating_duration_since(Instant::now())).await {
+            if !metadata
+                .wait_applied_beyond(count, until.saturating_duration_since(Instant::now()))
+                .await
+            {
                 return;
             }
         }

@@ -18,7 +18,7 @@ use purlin_base::types::{PartitionIndex, TopicName, TopicPartition};
 use purlin_coordinator::transactions::{LIMIT_REACHED, Writer};
 use purlin_coordinator::txn::Producer;
 use purlin_metadata::Image;
-use purlin_replication::partition::late::{Late, have_same_records};
+use purlin_replication::partition::late::{LateRequest, have_same_records};
 use purlin_replication::partition::{Partition, TxnGuard};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -87,7 +87,9 @@ impl TxnVerification {
         let coordinator = broker.context.coordinators.transactions();
         let (rejected, why) = match coordinator.enlist(transactional_writer, unopened.clone()).await
         {
-            Ok(missing) => (missing, produce_failure_for(ErrorCode::TransactionAbortable, call.version)),
+            Ok(missing) => {
+                (missing, produce_failure_for(ErrorCode::TransactionAbortable, call.version))
+            }
             Err(error) => (unopened, produce_failure_for(error, call.version)),
         };
         results.extend(rejected.into_iter().map(|name| (name, Err(why.clone()))));
@@ -155,14 +157,14 @@ fn transactional_batches(
     batches
 }
 
-fn late_batch_failure(why: Late) -> ProduceFailure {
+fn late_batch_failure(why: LateRequest) -> ProduceFailure {
     match why {
-        Late::Contradicted => failure(
+        LateRequest::Contradicted => failure(
             ErrorCode::InvalidTxnState,
             "a delayed batch of the aborted transaction has joined this one; abort it too",
         ),
         // Every client retries this code, without a metadata refresh.
-        Late::Superseded | Late::Unproven => failure(
+        LateRequest::Superseded | LateRequest::Unproven => failure(
             ErrorCode::NotEnoughReplicas,
             "the batch may be a delayed one of the aborted transaction; send it again",
         ),

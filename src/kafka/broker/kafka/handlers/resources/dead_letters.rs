@@ -47,8 +47,10 @@ async fn check(
     let mut sources = Vec::new();
     if call.access.is_restricted() && letters.copies_record {
         let rows = shares.progress(group, false).await;
-        let rows =
-            rows.map_err(|error| ResourceError { code: error.code, message: error.message.to_string() })?;
+        let rows = rows.map_err(|error| ResourceError {
+            code: error.code,
+            message: error.message.to_string(),
+        })?;
         sources.extend(
             rows.iter().filter_map(|row| Some(image.topic_by_id(row.0.topic)?.name.as_str())),
         );

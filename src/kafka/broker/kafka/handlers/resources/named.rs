@@ -9,7 +9,7 @@ use purlin_base::protocol::messages::describe_configs::{
     DescribeConfigsResourceResult, DescribeConfigsSynonym,
 };
 use purlin_metadata::Image;
-use purlin_metadata::state::configs::named::{self, Named};
+use purlin_metadata::state::configs::named::{self, NamedResource};
 use purlin_metadata::state::configs::{ConfigSource, canonical};
 use purlin_metadata::state::{ConfigChange, ConfigMap, RefusalKind};
 use purlin_settings::Setting;
@@ -26,12 +26,15 @@ const ATTEMPTS: usize = 5;
 pub(in super::super) fn describe(
     context: &Context,
     image: &Image,
-    resource: &Named,
+    resource: &NamedResource,
 ) -> Vec<DescribeConfigsResourceResult> {
     let unset = ConfigMap::new();
     let set = image.state().named_configs(resource).unwrap_or(&unset);
-    let resource_source =
-        if matches!(resource, Named::Group(_)) { SOURCE_GROUP } else { SOURCE_CLIENT_METRICS };
+    let resource_source = if matches!(resource, NamedResource::Group(_)) {
+        SOURCE_GROUP
+    } else {
+        SOURCE_CLIENT_METRICS
+    };
     let statics = context.statics();
     let broker = image.config_layers(None, context.node_id, &statics).describe_broker();
     let row = |definition: &'static Setting| {
@@ -41,8 +44,9 @@ pub(in super::super) fn describe(
             source,
             ..Default::default()
         };
-        let value =
-            set.get(definition.name()).map(|value| synonym(definition.name(), Some(value), resource_source));
+        let value = set
+            .get(definition.name())
+            .map(|value| synonym(definition.name(), Some(value), resource_source));
         let inherited = broker
             .iter()
             .filter(|entry| definition.synonyms.iter().any(|synonym| synonym.name == entry.name))
@@ -79,7 +83,7 @@ fn admit(node: &Broker, call: &Call, count: usize) -> Result<(), ResourceError> 
 pub(super) async fn alter(
     node: &Broker,
     call: &Call,
-    changes: &[(Named, ConfigChange)],
+    changes: &[(NamedResource, ConfigChange)],
     validate_only: bool,
 ) -> Vec<Result<(), ResourceError>> {
     let context = &node.context;

@@ -112,7 +112,11 @@ impl PartitionFetch {
         }
     }
 
-    async fn check_for_records(&mut self, scope: &ShareRequest<'_>, wake: &Arc<Notify>) -> Result<bool, Error> {
+    async fn check_for_records(
+        &mut self,
+        scope: &ShareRequest<'_>,
+        wake: &Arc<Notify>,
+    ) -> Result<bool, Error> {
         let queue = match &mut self.queue {
             Some((queue, waiting)) => {
                 waiting.renew();

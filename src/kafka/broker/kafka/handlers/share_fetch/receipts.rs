@@ -9,8 +9,8 @@ use futures::future::join_all;
 use tokio::time::timeout;
 
 use super::request::{Acks, Refusal, ShareRequest};
-use crate::delivery::state::{ReceiptAck, ReceiptAckResult};
 use crate::delivery::Error;
+use crate::delivery::state::{ReceiptAck, ReceiptAckResult};
 use crate::limits::delivery::STORE_WAIT_MS;
 use purlin_admin_api::receipts::{FetchMode, Holder, RECEIPTS_MAX, Verb};
 use purlin_admin_api::tags::RECEIPT_TAG;

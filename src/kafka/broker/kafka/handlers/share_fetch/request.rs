@@ -176,7 +176,11 @@ impl ShareRequest<'_> {
     }
 
     pub(super) async fn queue(&self, id: PartitionId) -> Result<Arc<Queue>, delivery::Error> {
-        let key = Key { group: Arc::clone(&self.member.group), topic: id.topic_id, partition: id.partition };
+        let key = Key {
+            group: Arc::clone(&self.member.group),
+            topic: id.topic_id,
+            partition: id.partition,
+        };
         self.delivery.queue(&key, self.call.owner(&self.call.client_host)).await
     }
 

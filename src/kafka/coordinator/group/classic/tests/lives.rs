@@ -243,7 +243,8 @@ impl Life {
             assert!(member.is_waiting() && !member.is_new || session(id), "{id} lives for ever");
         }
         assert_eq!(
-            group.state == super::super::State::PreparingRebalance || !group.rejoined_static_members.is_empty(),
+            group.state == super::super::State::PreparingRebalance
+                || !group.rejoined_static_members.is_empty(),
             is_set(Timer::Join { group: "g".into() })
         );
         assert_eq!(!group.pending_sync.is_empty(), is_set(Timer::Sync { group: "g".into() }));

@@ -41,7 +41,8 @@ pub(in crate::group::consumer) fn range(input: &AssignmentInput<'_>) -> Vec<Part
             if next == end {
                 break;
             }
-            result[*member].extend((next..end).map(|index| PartitionId::new(id, PartitionIndex(index))));
+            result[*member]
+                .extend((next..end).map(|index| PartitionId::new(id, PartitionIndex(index))));
             next = end;
         }
     }

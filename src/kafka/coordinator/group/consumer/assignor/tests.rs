@@ -61,7 +61,11 @@ impl World {
         let mut owners: BTreeMap<PartitionId, &str> = BTreeMap::new();
         for (id, (_, wanted, held)) in &self.members {
             for partition in held {
-                assert!(wanted.binary_search_by_key(&partition.topic_id, |number| topic(*number)).is_ok());
+                assert!(
+                    wanted
+                        .binary_search_by_key(&partition.topic_id, |number| topic(*number))
+                        .is_ok()
+                );
                 assert_eq!(owners.insert(*partition, id), None, "two owners");
             }
         }

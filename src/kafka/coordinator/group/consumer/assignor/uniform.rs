@@ -30,7 +30,10 @@ pub(in crate::group::consumer) fn uniform(input: &AssignmentInput<'_>) -> Vec<Pa
     topics.sort_by(|&(a, subscribers_a), &(b, subscribers_b)| {
         let partitions = |topic: usize| i64::from(input.topics[topic].1);
         let load_of = |topic: usize, other: usize| partitions(topic) * other as i64;
-        load_of(b, subscribers_a).cmp(&load_of(a, subscribers_b)).then(subscribers_a.cmp(&subscribers_b)).then(a.cmp(&b))
+        load_of(b, subscribers_a)
+            .cmp(&load_of(a, subscribers_b))
+            .then(subscribers_a.cmp(&subscribers_b))
+            .then(a.cmp(&b))
     });
 
     if input.classes.len() == 1 {
@@ -85,7 +88,8 @@ impl AssignmentBuilder {
                     continue;
                 };
                 let index = usize::try_from(held.partition.0).unwrap_or(usize::MAX);
-                if let Some(owner) = owners[topic].get_mut(index).filter(|owner| **owner == UNASSIGNED)
+                if let Some(owner) =
+                    owners[topic].get_mut(index).filter(|owner| **owner == UNASSIGNED)
                 {
                     *owner = to_owner(member);
                     loads[member] += 1;

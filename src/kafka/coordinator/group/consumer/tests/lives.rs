@@ -80,7 +80,9 @@ impl Modern {
         if let Some(assignment) = response.assignment {
             let topics = assignment.topic_partitions.iter();
             let assigned: BTreeSet<_> = topics
-                .flat_map(|topic| topic.partitions.iter().map(|index| PartitionId::new(topic.topic_id, *index)))
+                .flat_map(|topic| {
+                    topic.partitions.iter().map(|index| PartitionId::new(topic.topic_id, *index))
+                })
                 .collect();
             self.held.extend(&assigned);
             self.revoking = self.held.difference(&assigned).copied().collect();

@@ -155,10 +155,10 @@ fn pins_and_full_disks_stop_the_repair_until_they_go() {
     cluster.set_rack_c(true);
     cluster.disks = [(5, (100, 79)), (6, (100, 79))].into();
     cluster.run(MINUTE);
-    assert_eq!(obstacles(&cluster.healer.shared_racks()), [(Obstacle::Pinned, 6)]);
+    assert_eq!(obstacles(&cluster.healer.shared_racks()), [(BlockReason::Pinned, 6)]);
     cluster.world.change(Change::Pin { topic: "new".to_owned(), pinned: false });
     cluster.run(MINUTE);
-    assert_eq!(obstacles(&cluster.healer.shared_racks()), [(Obstacle::NoSpace, 6)]);
+    assert_eq!(obstacles(&cluster.healer.shared_racks()), [(BlockReason::NoSpace, 6)]);
     cluster.disks.clear();
     cluster.run(MINUTE);
     assert_eq!((cluster.sharing(), cluster.copies), (0, 6));
@@ -171,7 +171,7 @@ fn if_all_disks_are_tight_only_small_replicas_move() {
     cluster.disks.extend([(5, (20, 13)), (6, (20, 13))]);
     cluster.set_rack_c(true);
     cluster.run(MINUTE);
-    assert_eq!(obstacles(&cluster.healer.shared_racks()), [(Obstacle::NoSpace, 6)]);
+    assert_eq!(obstacles(&cluster.healer.shared_racks()), [(BlockReason::NoSpace, 6)]);
     cluster.disks.extend([(5, (1_000, 820)), (6, (1_000, 820))]);
     cluster.run(MINUTE);
     assert_eq!((cluster.sharing(), cluster.copies), (0, 6));
@@ -196,7 +196,7 @@ fn a_cancelled_rebalance_stays_cancelled_until_the_advised_command() {
     added.run(MINUTE);
     added.fail_over();
     added.run(MINUTE);
-    assert_eq!(obstacles(&added.healer.shared_racks()), [(Obstacle::NotAutomatic, 12)]);
+    assert_eq!(obstacles(&added.healer.shared_racks()), [(BlockReason::NotAutomatic, 12)]);
     added.world.change(START);
     added.run(MINUTE);
     assert_eq!((added.sharing(), added.held(5), added.copies), (0, 12, 0));
@@ -247,7 +247,7 @@ fn the_repair_waits_for_metadata_version_12() {
     cluster.world.topic("t", 6, 3);
     cluster.set_rack_c(true);
     cluster.run(MINUTE);
-    assert_eq!(obstacles(&cluster.healer.shared_racks()), [(Obstacle::NotAutomatic, 6)]);
+    assert_eq!(obstacles(&cluster.healer.shared_racks()), [(BlockReason::NotAutomatic, 6)]);
     cluster.world.finalize();
     cluster.run(MINUTE);
     assert_eq!((cluster.sharing(), cluster.copies), (0, 6));
