@@ -1,6 +1,6 @@
 //! What the node's background tasks share: their handle, and pauses that a shutdown ends.
 
-use purlin_base::env::pulse;
+use purlin_base::env::coalesced_timer;
 use purlin_base::env::shutdown::Shutdown;
 use std::time::Duration;
 use tokio::task::JoinHandle;
@@ -15,7 +15,7 @@ pub(super) async fn sleep(span: Duration, shutdown: &mut Shutdown) -> bool {
 
 /// As [`sleep`], for a loop that may wake a little early to share the wake-up.
 pub(super) async fn next_round(period: Duration, shutdown: &mut Shutdown) -> bool {
-    completes(pulse::sleep(period), shutdown).await
+    completes(coalesced_timer::sleep(period), shutdown).await
 }
 
 async fn completes(wait: impl Future<Output = ()>, shutdown: &mut Shutdown) -> bool {

@@ -17,15 +17,15 @@ mod handler;
 pub mod hosts;
 mod idle;
 mod login;
-mod open;
+mod open_connections;
 mod options;
 mod responses;
 mod stall;
-mod stray;
-mod tap;
+mod stray_bytes;
+mod observed_stream;
 #[cfg(test)]
 mod tests;
-mod unread;
+mod unread_body;
 
 pub use codings::check_transfer_coding;
 pub use delivery::Delivery;
@@ -33,7 +33,7 @@ pub use handler::{Handler, Peer};
 pub use login::{CurrentRules, Guard, Login, LoginError, Voucher};
 pub use options::{Limits, Tls};
 pub use responses::{ResponsePoolBusy, Responses, STALL, WAIT_MAX, owner};
-pub use stray::NoLength;
+pub use stray_bytes::NoLength;
 
 use axum::Router;
 use axum::extract::Request;
@@ -46,7 +46,7 @@ use hyper::service::{Service as _, service_fn};
 use hyper_util::rt::TokioIo;
 use hyper_util::service::TowerToHyperService;
 use idle::Activity;
-use open::{Connection, OpenConnections};
+use open_connections::{Connection, OpenConnections};
 use purlin_base::env::shutdown::{self, Shutdown};
 use purlin_base::env::{platform, spawn};
 use purlin_base::metrics;
@@ -61,7 +61,7 @@ use std::time::Duration;
 use tokio::io::{AsyncWriteExt as _, copy, sink};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::timeout;
-use unread::UnreadBody;
+use unread_body::UnreadBody;
 
 /// How long a stopping port waits for a client to close after its last response.
 const LAST_LINGER: Duration = Duration::from_millis(200);
@@ -188,10 +188,10 @@ impl Port {
         peer: &Peer,
         activity: &Arc<Activity>,
     ) {
-        let input = &stray::InputTracker::default();
+        let input = &stray_bytes::InputTracker::default();
         let buffered = &delivery::BufferedDeliveries::default();
         let stream =
-            tap::ObservedStream::new(stream, socket, &*self.handler, activity, input, buffered);
+            observed_stream::ObservedStream::new(stream, socket, &*self.handler, activity, input, buffered);
         let service = service_fn(|request: Request<hyper::body::Incoming>| {
             let busy = self.handler.protects_requests().then(|| activity.begin_request());
             let (mut request, unread) = UnreadBody::watch(request, activity);

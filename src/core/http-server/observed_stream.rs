@@ -4,7 +4,7 @@ use super::Handler;
 use super::delivery::{BufferedDeliveries, FlushedDeliveries};
 use super::idle::Activity;
 use super::stall::StallDetector;
-use super::stray::InputTracker;
+use super::stray_bytes::InputTracker;
 use purlin_security::tls::Stream;
 use std::io::{self, IoSlice};
 use std::os::fd::RawFd;

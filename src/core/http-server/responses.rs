@@ -19,7 +19,7 @@ use axum::response::{IntoResponse as _, Response};
 use futures::future::BoxFuture;
 use purlin_base::env::budget::{Budget, Lease};
 use purlin_base::env::spawn;
-use purlin_base::env::turns::FairSemaphore;
+use purlin_base::env::fair_semaphore::FairSemaphore;
 use purlin_base::types::memory::{MemoryBudget, Pool};
 use std::net::IpAddr;
 use std::time::Duration;

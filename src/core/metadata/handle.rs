@@ -15,7 +15,7 @@ pub use migration::{Migration, query_version};
 pub use rebalance::RebalanceClient;
 pub use start::{start, start_node};
 
-use super::contact::SessionLease;
+use super::session_lease::SessionLease;
 use super::controller::proposer::{self, Proposer};
 use super::image::Image;
 use super::publisher::Subscription;

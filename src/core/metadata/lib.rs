@@ -24,7 +24,7 @@
 //!
 //! This crate knows nothing of partition replicas: the node reconciles them with each image.
 
-mod contact;
+mod session_lease;
 pub mod controller;
 mod error;
 mod handle;

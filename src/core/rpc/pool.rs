@@ -11,7 +11,7 @@ use super::connect::peer::{
 };
 use super::connect::relay::{Hop, Relay};
 use super::handshake::{Class, Identity};
-use super::live::{ConnectionTable, Disconnected};
+use super::connection_table::{ConnectionTable, Disconnected};
 use super::protocol::Protocol;
 use super::service::{
     ClusterRequest, ClusterResponse, RaftRequest, RaftResponse, ReplicaRequest, ReplicaResponse,

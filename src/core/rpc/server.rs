@@ -14,7 +14,7 @@ use super::handshake::{
     Class, Hello, HelloError, Reason, Refusal, VERSIONS, Welcome, read_hello, response_bytes,
     write_response,
 };
-use super::live::{CLOSED_LOCALLY, ConnectionSlot};
+use super::connection_table::{CLOSED_LOCALLY, ConnectionSlot};
 use super::service::{
     Cluster as _, ClusterRequest, ClusterResponse, Raft as _, RaftRequest, RaftResponse,
     Replica as _, ReplicaRequest,

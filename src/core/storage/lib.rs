@@ -104,7 +104,7 @@ pub use flush::{FlushJob, LoggedFlush};
 pub use integrity::offline::OfflineLogs;
 pub use integrity::repair::RepairJob;
 pub use integrity::repairer::Repairer;
-pub use local::ahead::{ReadAheadPiece, ReadAheadPlan};
+pub use local::read_ahead::{ReadAheadPiece, ReadAheadPlan};
 pub use local::checkpointer::{CheckpointJob, Checkpointer};
 pub use local::durability::Durability;
 pub use local::flushing::Flushing;

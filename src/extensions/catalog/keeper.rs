@@ -2,12 +2,12 @@
 //! requests on to whichever node that is.
 
 use super::peers::{self, Call};
-use super::reach;
+use super::bucket_access;
 use super::service::{CatalogService, Shared, keeper_term_ended, settings_if_keeper};
 use super::writer::Writer;
 use crate::limits::{CATALOG_PAUSE_MS_MAX, CATALOG_UPDATE_INTERVAL_MS};
 use purlin_base::env::shutdown::Shutdown;
-use purlin_base::env::{pulse, spawn};
+use purlin_base::env::{coalesced_timer, spawn};
 use purlin_broker::handles::Handles;
 use purlin_registry::Registry;
 use purlin_tiering::Tiering;
@@ -92,7 +92,7 @@ pub fn start(
 async fn maintain(service: Arc<CatalogService>, stop: Shutdown) {
     tokio::select! {
         () = update_while_keeper(Arc::clone(&service), stop) => {}
-        () = reach::watch(&service) => {}
+        () = bucket_access::watch(&service) => {}
         () = relay_requests(&service) => {}
     }
 }
@@ -102,7 +102,7 @@ async fn update_while_keeper(service: Arc<CatalogService>, mut stop: Shutdown) {
     loop {
         tokio::select! {
             () = stop.wait() => return,
-            () = pulse::sleep(Duration::from_millis(CHECK_INTERVAL_MS)) => {}
+            () = coalesced_timer::sleep(Duration::from_millis(CHECK_INTERVAL_MS)) => {}
         }
         let Some(settings) = settings_if_keeper(&service) else {
             if service.shared.needs_verification.swap(false, Ordering::Relaxed) {

@@ -3,7 +3,7 @@
 
 use super::consistent_cut::{Leaders, OffsetPoll, Reading, saved_topics};
 use super::failure::Failure;
-use super::laggards::LaggingTopics;
+use super::lagging_topics::LaggingTopics;
 use super::peers::{Call, call};
 use super::service::CatalogService;
 use super::slow::{Orders, SlowTopics};

@@ -9,7 +9,7 @@ use futures::{FutureExt as _, StreamExt as _};
 use purlin_base::env::shutdown::Shutdown;
 use purlin_base::env::spawn;
 use purlin_base::env::sync::Mutex;
-use purlin_base::env::turns::{FairPermit, FairSemaphore};
+use purlin_base::env::fair_semaphore::{FairPermit, FairSemaphore};
 use std::panic::AssertUnwindSafe;
 use std::time::Duration;
 use tokio::sync::mpsc;

@@ -7,7 +7,7 @@ use super::session::Sessions;
 use crate::limits::console::METADATA_AGE_MS;
 use purlin_admin_api::queues::ClusterQueues;
 use purlin_base::env::shutdown::Shutdown;
-use purlin_base::env::turns::FairSemaphore;
+use purlin_base::env::fair_semaphore::FairSemaphore;
 use std::convert::Infallible;
 use std::sync::Arc;
 

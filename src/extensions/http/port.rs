@@ -6,7 +6,7 @@ use crate::states::StateMap;
 use crate::{Host, Memory};
 use purlin_base::env::shutdown::{self, Shutdown, Trigger};
 use purlin_base::env::spawn;
-use purlin_base::env::turns::FairSemaphore;
+use purlin_base::env::fair_semaphore::FairSemaphore;
 use purlin_base::metrics::Page;
 use purlin_http_server::Responses;
 use purlin_security::access::Policy;

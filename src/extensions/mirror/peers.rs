@@ -5,7 +5,7 @@ use super::control::director;
 use super::error::Result;
 use super::node::calls::{Call, MirrorCall};
 use super::node::{Node, Task, logs};
-use super::records::{pace, verify};
+use super::records::{rate_limit, verify};
 use super::sync::groups;
 use super::{readiness, status};
 use purlin_base::env::spawn;
@@ -36,7 +36,7 @@ fn respond(task: Task, call: Call) -> futures::future::BoxFuture<'static, Option
                 })
                 .await?,
             ),
-            Call::Held(reply) => reply.with(&Ok(pace::was_throttled(&task))),
+            Call::Held(reply) => reply.with(&Ok(rate_limit::was_throttled(&task))),
             Call::Group(copy, reply) => reply.with(&groups::store(&task, copy, None).await),
             Call::TypedGroup(copy, group_type, reply) => {
                 reply.with(&groups::store(&task, copy, Some(group_type)).await)

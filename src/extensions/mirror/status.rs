@@ -2,7 +2,7 @@
 
 use super::api::{Description, Lag, PartitionRow, Scope, State, TopicRow};
 use super::error::Result;
-use super::node::board::{DirectorJob, MirrorProgress};
+use super::node::progress::{DirectorJob, MirrorProgress};
 use super::node::calls::{self, Call};
 use super::node::{Node, Task};
 use super::readiness;

@@ -8,7 +8,7 @@ use crate::route::CallKind;
 use crate::state::{Error, Schemas, View, code};
 use crate::work::WorkerPools;
 use purlin_base::env::spawn;
-use purlin_base::env::turns::FairSemaphore;
+use purlin_base::env::fair_semaphore::FairSemaphore;
 use purlin_base::types::{NodeId, PartitionIndex};
 use purlin_broker::handles::Handles;
 use purlin_coordinator::SCHEMAS_TOPIC;

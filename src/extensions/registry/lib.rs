@@ -13,7 +13,7 @@
 
 mod access;
 mod body;
-mod bundle;
+mod resolved_schema;
 mod call;
 mod catalog;
 mod forward;

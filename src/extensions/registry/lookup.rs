@@ -1,6 +1,6 @@
 //! Validation's request to the leader about a schema id, and the leader's response.
 
-use crate::bundle::ResolvedSchema;
+use crate::resolved_schema::ResolvedSchema;
 use crate::state::subject::Name;
 use crate::state::{Error, SchemaEntry, Store, code};
 use purlin_base::ordered::{CollectTree as _, SortDyn as _, Tree};

@@ -1,6 +1,6 @@
 //! Runs the coordinators without a metadata quorum or sockets, for the deterministic simulation.
 
-pub use super::runtime::surroundings::{PeerCall, SimulatedEnvironment};
+pub use super::runtime::simulation::{PeerCall, SimulatedEnvironment};
 
 use super::runtime::LocalNode;
 use super::runtime::source::Source;

@@ -2,7 +2,7 @@
 
 use crate::replicas::reconcile::{Fetchers, Reconciler};
 use crate::vitals::Vitals;
-use purlin_base::env::pulse;
+use purlin_base::env::coalesced_timer;
 use purlin_base::env::shutdown::Shutdown;
 use purlin_metadata::limits::CONTROL_RETRY_MS;
 use purlin_metadata::state::configs::condition::Condition;
@@ -50,7 +50,7 @@ pub(crate) async fn maintain(
             {
                 purlin_base::debug!(%error, "cannot publish the condition of the storage; retrying");
             }
-            pulse::sleep(Duration::from_millis(DEFAULTS_CHECK_MS)).await;
+            coalesced_timer::sleep(Duration::from_millis(DEFAULTS_CHECK_MS)).await;
             publish(&reconciler, &metadata).await;
         }
     };

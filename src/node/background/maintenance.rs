@@ -7,7 +7,7 @@ use crate::replicas::controller_requests::ControllerRequests;
 use crate::replicas::reconcile::Reconciler;
 use crate::tasks::sleep;
 use purlin_base::env::shutdown::Shutdown;
-use purlin_base::env::{pulse, spawn};
+use purlin_base::env::{coalesced_timer, spawn};
 use purlin_base::types::{PartitionId, TopicId, TopicPartition};
 use purlin_replication::partition::Notices;
 use purlin_replication::partition::fetcher::Manager;
@@ -133,7 +133,7 @@ pub(crate) async fn checkpoint(
 async fn flushed(bytes: u64, logs: &SharedResources) {
     let before = logs.flushed_bytes();
     while logs.flushed_bytes() - before < bytes {
-        pulse::sleep(FLUSHED_CHECK_INTERVAL).await;
+        coalesced_timer::sleep(FLUSHED_CHECK_INTERVAL).await;
     }
 }
 

@@ -8,7 +8,7 @@ use super::peers::PoolPeers;
 use super::seeds::SeedCheck;
 use crate::Error;
 use purlin_base::env::clock::Clock;
-use purlin_base::env::pulse;
+use purlin_base::env::coalesced_timer;
 use purlin_base::env::shutdown::Shutdown;
 use purlin_base::types::{BrokerEpoch, NodeId};
 use purlin_metadata::state::{RefusalKind, RegisterBroker};
@@ -301,7 +301,7 @@ impl Broker {
             }
             tokio::select! {
                 () = shutdown.wait() => return,
-                () = pulse::sleep(interval) => {}
+                () = coalesced_timer::sleep(interval) => {}
                 () = self.heartbeat_now.notified() => {}
             }
         }

@@ -4,7 +4,7 @@
 use super::broker::{Broker, ExitReason};
 use crate::limits::recovery::DISCOVERY_MS;
 use futures::future::{join, join_all};
-use purlin_base::env::pulse;
+use purlin_base::env::coalesced_timer;
 use purlin_base::env::shutdown::Shutdown;
 use purlin_base::types::ClusterId;
 use purlin_settings::config::HostPort;
@@ -24,7 +24,7 @@ pub(crate) async fn run(broker: Arc<Broker>, seeds: Vec<HostPort>, mut shutdown:
             if !unfenced || broker.metadata.is_isolated() {
                 join_all(seeds.iter().map(|seed| query(&broker, seed))).await;
             }
-            pulse::sleep(Duration::from_millis(DISCOVERY_MS)).await;
+            coalesced_timer::sleep(Duration::from_millis(DISCOVERY_MS)).await;
         }
     };
     tokio::select! {

@@ -5,7 +5,7 @@
 
 use crate::{Error, data_dir};
 use purlin_base::env::disk::{Disk, RealDisk};
-use purlin_base::env::{pulse, spawn};
+use purlin_base::env::{coalesced_timer, spawn};
 use purlin_metadata::state::{UnregisterBroker, succession};
 use purlin_metadata::{Command, Response};
 use purlin_settings::config::POD_VARIABLE;
@@ -82,6 +82,6 @@ async fn remove_predecessors(metadata: &purlin_metadata::Handle) {
             }
         }
         earlier = retired;
-        pulse::sleep(CHECK_INTERVAL).await;
+        coalesced_timer::sleep(CHECK_INTERVAL).await;
     }
 }

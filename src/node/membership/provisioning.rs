@@ -1,7 +1,7 @@
 //! Gives the cluster the defaults and the topics that this node's settings ask for.
 
 use purlin_base::env::disk::RealDisk;
-use purlin_base::env::{pulse, rng, spawn};
+use purlin_base::env::{coalesced_timer, rng, spawn};
 use purlin_base::ordered::CollectTree as _;
 use purlin_base::types::TopicId;
 use purlin_broker::handles::Handles;
@@ -63,7 +63,7 @@ impl Provisioner {
     /// Repeats the attempt until it succeeds.
     pub(crate) async fn finish(mut self, node: Arc<Handles>) {
         while !self.attempt(&node).await {
-            pulse::sleep(RETRY_PAUSE).await;
+            coalesced_timer::sleep(RETRY_PAUSE).await;
         }
     }
 

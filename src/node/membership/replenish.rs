@@ -2,7 +2,7 @@
 //!
 //! The new replicas copy at `follower.replication.throttled.rate`, like any that are far behind.
 
-use purlin_base::env::pulse;
+use purlin_base::env::coalesced_timer;
 use purlin_base::env::shutdown::Shutdown;
 use purlin_base::types::NodeId;
 use purlin_metadata::Command;
@@ -17,7 +17,7 @@ const REPLENISH_MOVES_MAX: usize = 1_000;
 pub(crate) async fn run(node: NodeId, metadata: purlin_metadata::Handle, mut shutdown: Shutdown) {
     let replenishing = async {
         loop {
-            pulse::sleep(Duration::from_millis(REPLENISH_MS)).await;
+            coalesced_timer::sleep(Duration::from_millis(REPLENISH_MS)).await;
             let image = metadata.image();
             if image.controller() != Some(node) {
                 continue;

@@ -5,7 +5,7 @@ use super::reconcile::{Reconciler, WatermarkFile};
 use crate::membership::broker::Broker;
 use futures::future::join_all;
 use purlin_base::env::shutdown::Shutdown;
-use purlin_base::env::{pulse, spawn};
+use purlin_base::env::{coalesced_timer, spawn};
 use purlin_base::ordered::CollectTree as _;
 use purlin_base::types::NodeId;
 use purlin_broker::kafka::{Outage, ReadOnly};
@@ -89,7 +89,7 @@ impl QuorumMonitor {
     /// Waits until this node is without a quorum.
     pub(crate) async fn quorum_lost(&self) {
         while !self.is_without_quorum() {
-            pulse::sleep(Duration::from_millis(CHECK_MS)).await;
+            coalesced_timer::sleep(Duration::from_millis(CHECK_MS)).await;
         }
     }
 
@@ -145,7 +145,7 @@ async fn probe(quorum: &QuorumMonitor) {
     let session_ms = quorum.reconciler.config.session_timeout_ms();
     loop {
         if quorum.silent_ms.load(Ordering::Relaxed) < session_ms {
-            pulse::sleep(Duration::from_millis(CHECK_MS)).await;
+            coalesced_timer::sleep(Duration::from_millis(CHECK_MS)).await;
             continue;
         }
         let image = quorum.metadata.image();
@@ -168,7 +168,7 @@ async fn switch_read_only(quorum: &QuorumMonitor) {
     let mut was_lost = false;
     let mut seen_alive = BTreeSet::new();
     loop {
-        pulse::sleep(Duration::from_millis(CHECK_MS)).await;
+        coalesced_timer::sleep(Duration::from_millis(CHECK_MS)).await;
         let is_lost = quorum.is_without_quorum();
         match (std::mem::replace(&mut was_lost, is_lost), is_lost) {
             (false, true) => purlin_base::warn!("no controller responds; waiting for the quorum"),
@@ -208,7 +208,7 @@ async fn switch_read_only(quorum: &QuorumMonitor) {
 /// replaced without hearing of it, and they would last until their own timeout.
 async fn release_waiting(quorum: &QuorumMonitor) {
     loop {
-        pulse::sleep(Duration::from_millis(CHECK_MS)).await;
+        coalesced_timer::sleep(Duration::from_millis(CHECK_MS)).await;
         if quorum.metadata.may_be_fenced() && quorum.metadata.has_caught_up() {
             let table = Arc::clone(&quorum.reconciler.table);
             let began = Instant::now();

@@ -8,7 +8,7 @@ use super::{Security, unusable};
 use crate::Error;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use purlin_base::env::{pulse, spawn};
+use purlin_base::env::{coalesced_timer, spawn};
 use purlin_metadata::state::Endpoint;
 use purlin_rpc::{Declined, Payload, Peers};
 use purlin_security::access::{Change, Rules, ScramCredential, ScramMechanism};
@@ -152,7 +152,7 @@ impl AdminFile {
             if had_login == Some(true) {
                 fetcher.reset();
             }
-            pulse::sleep(CHECK_INTERVAL).await;
+            coalesced_timer::sleep(CHECK_INTERVAL).await;
         }
     }
 

@@ -5,7 +5,7 @@ use crate::limits::trust::{CA_WARNING_S, TOKEN_LIFETIME_S_MAX};
 use futures::future::{BoxFuture, join_all};
 use purlin_base::env::shutdown::Shutdown;
 use purlin_base::env::sync::Mutex;
-use purlin_base::env::{pulse, spawn};
+use purlin_base::env::{coalesced_timer, spawn};
 use purlin_base::metrics;
 use purlin_base::types::{BrokerEpoch, NodeId};
 use purlin_rpc::Pool;
@@ -55,7 +55,7 @@ impl Upkeep {
                 if let Some(keyring) = self.trust.keyring() {
                     self.distribute(&keyring).await;
                 }
-                pulse::sleep(PERIOD).await;
+                coalesced_timer::sleep(PERIOD).await;
             }
         };
         tokio::select! {
@@ -85,7 +85,7 @@ impl Upkeep {
                 purlin_base::warn!("{problem}");
                 warned = Some((Instant::now(), problem));
             }
-            pulse::sleep(PERIOD).await;
+            coalesced_timer::sleep(PERIOD).await;
         }
     }
 
@@ -104,7 +104,7 @@ impl Upkeep {
                     self.pool.forget(node);
                 }
             }
-            pulse::sleep(PERIOD).await;
+            coalesced_timer::sleep(PERIOD).await;
         }
     }
 

@@ -25,7 +25,7 @@
 //!
 //! A run never touches anything outside of its own directory, namespaces and topics.
 
-mod chance;
+mod random_choice;
 pub mod check;
 mod child;
 mod cpu_probe;
@@ -42,7 +42,7 @@ pub mod report;
 mod results;
 mod routine;
 pub mod s3;
-mod site;
+mod test_cluster;
 mod workload;
 
 pub use check::{Anomaly, Bounds, CheckResults, Finding};
@@ -51,7 +51,7 @@ pub use nemesis::Scenario;
 pub use nemesis::{FaultKind, FaultTarget};
 pub use page::page;
 pub use routine::{Chore, Routine};
-pub use site::{Error as ClusterError, LocalCluster, ProxyKind};
+pub use test_cluster::{Error as ClusterError, LocalCluster, ProxyKind};
 pub use workload::Workload;
 
 use clap::ValueEnum as _;
@@ -67,7 +67,7 @@ use purlin_client_core::{Address, Error as ClientError};
 use purlin_settings::broker::DEFAULT_REPLICATION_FACTOR;
 use recorder::Recorder;
 use results::{EDN, HISTORY, PAGE, RESULTS, RUN_FILE, RUN_FILE_FIRST_LINE};
-use site::{TestCluster, clock_library};
+use test_cluster::{TestCluster, clock_library};
 use std::fs::File;
 use std::io::{self, BufWriter, Write as _};
 use std::path::{Path, PathBuf};
@@ -377,7 +377,7 @@ fn prepare_results_folder(options: &Options) -> Result<(), Error> {
     let folder = &options.folder;
     let failed = |error| Error::Folder(folder.clone(), error);
     std::fs::create_dir_all(folder).map_err(failed)?;
-    site::clear(folder).map_err(failed)?;
+    test_cluster::clear(folder).map_err(failed)?;
     // Otherwise a run that fails early would seem to have produced the old results.
     for name in RESULTS.iter().map(|name| folder.join(name)).filter(|name| name.exists()) {
         std::fs::remove_file(name).map_err(failed)?;
@@ -390,7 +390,7 @@ fn cluster_plan(
     options: &Options,
     local_cluster: &LocalCluster,
     recorder: &Arc<Recorder>,
-) -> Result<site::Plan, ClusterError> {
+) -> Result<test_cluster::Plan, ClusterError> {
     let needs_clocks = options.faults.iter().any(|fault| fault.needs_clocks())
         || options.scenarios.iter().any(|scenario| scenario.needs_clocks());
     let clock_library = clock_library().filter(|_| needs_clocks);
@@ -416,7 +416,7 @@ fn cluster_plan(
         options.seed % 2 == 1 && local_cluster.mutant.is_none() && options.binary.is_none();
     let variable = purlin_base::development::ALTERNATE_FLUSHES_VARIABLE;
     let flush_variable = alternates.then(|| (variable.to_owned(), "1".to_owned()));
-    Ok(site::Plan {
+    Ok(test_cluster::Plan {
         binary: options.binary.clone().map_or_else(std::env::current_exe, Ok)?,
         is_direct: options.routine.is_some(),
         are_peers_direct: options.routine.as_ref().is_some_and(|routine| !routine.has_lag()),
@@ -428,7 +428,7 @@ fn cluster_plan(
         nodes: local_cluster.nodes,
         settings: settings.flat_map(|setting| ["--set".to_owned(), setting]).collect(),
         variables: mutant.chain(flush_variable).collect(),
-        secrets: options.is_secure.then(site::Secrets::generate),
+        secrets: options.is_secure.then(test_cluster::Secrets::generate),
         uses_namespaces: local_cluster.uses_namespaces,
         // Disks are mounted only in namespaces, where a mount cannot outlive a killed run.
         has_disks: local_cluster.uses_namespaces

@@ -6,7 +6,7 @@ use super::world::Image;
 use purlin_base::types::{BrokerEpoch, LeaderEpoch, NodeId, Offset};
 use purlin_metadata::state::recovery::{Departures, Provenance, Trust};
 use purlin_replication::replica::seal::HandoverState;
-use purlin_replication::replica::short::{self, Tally};
+use purlin_replication::replica::fast_path::{self, Tally};
 use purlin_replication::replica::{self, IsrProposal};
 
 /// How far a process has come.
@@ -72,7 +72,7 @@ impl Process {
     pub fn settled(&self) -> Option<replica::State> {
         let mut replica = self.replica.clone()?;
         let flushed = self.tally.as_ref().map(Tally::flushed);
-        short::settle(&mut replica, self.tally.clone().as_mut(), flushed, &mut Vec::new());
+        fast_path::settle(&mut replica, self.tally.clone().as_mut(), flushed, &mut Vec::new());
         Some(replica)
     }
 }

@@ -9,7 +9,7 @@ use super::world::{Alter, FetchPayload, Image, Message, PARTITION, TOPIC, World}
 use super::{check, recovery};
 use purlin_base::types::{LeaderEpoch, NodeId, Offset};
 use purlin_metadata::state::{AlterPartitions, Command, IsrChange, LeaderRecoveryState, Response};
-use purlin_replication::replica::short::{self, CommitInput, Extension, Tally, TallyOutcome};
+use purlin_replication::replica::fast_path::{self, CommitInput, Extension, Tally, TallyOutcome};
 use purlin_replication::replica::{self, Effect, FetchClaim, FetchValidation, Input, Settings};
 
 /// What the node makes of the metadata that it has applied.
@@ -208,13 +208,13 @@ fn on_response(
     let node = world.node(to);
     let Some(replica) = node.replica() else { return };
     if let FetchPayload::Records { high_watermark, records } = payload
-        && short::continues(replica, epoch, fetch_offset, Offset::ZERO)
+        && fast_path::continues(replica, epoch, fetch_offset, Offset::ZERO)
     {
         let storage = &mut world.node_mut(to).storage;
         records.iter().for_each(|(epoch, value)| storage.append(*epoch, *value));
         let (end, high_watermark) = (storage.end(), *high_watermark);
         let extension = Extension { end, flushed: None, high_watermark };
-        return run(world, to, &[], |replica, effects| short::extend(replica, extension, effects));
+        return run(world, to, &[], |replica, effects| fast_path::extend(replica, extension, effects));
     }
     let reply = payload.reply(&node.storage);
     let records = match payload {
@@ -328,7 +328,7 @@ pub fn settle(world: &mut World, id: NodeId) {
     let Some(mut tally) = process.tally.take_if(has_news) else { return };
     let flushed = Some(tally.flushed());
     run(world, id, &[], |replica, effects| {
-        short::settle(replica, Some(&mut tally), flushed, effects);
+        fast_path::settle(replica, Some(&mut tally), flushed, effects);
     });
 }
 

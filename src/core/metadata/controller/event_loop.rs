@@ -8,7 +8,7 @@
 
 mod registration;
 
-use super::super::contact::own_session_reduction_ms;
+use super::super::session_lease::own_session_reduction_ms;
 use super::super::controller::proposer::{HandoverMode, Proposer};
 use super::super::liveness::{
     BrokerView, Fitness, Input, Liveness, LivenessConfig, Output, ProbeOutcome, SessionHeartbeat,
@@ -26,7 +26,7 @@ use super::super::state::{
 use super::super::{ControllerOptions, Delta, Error, Image};
 use super::links::LinkWatch;
 use super::rebalancer::Rebalancer;
-use super::roll_call::UnconfirmedBrokers;
+use super::unconfirmed_brokers::UnconfirmedBrokers;
 use super::validator::Validator;
 use super::{handover, membership};
 use crate::limits::{
@@ -37,7 +37,7 @@ use futures::StreamExt as _;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use openraft::errors::RaftError;
-use purlin_base::env::pulse;
+use purlin_base::env::coalesced_timer;
 use purlin_base::env::running::RunningInstant;
 use purlin_base::env::spawn::{self, AbortOnDrop};
 use purlin_base::types::{BrokerEpoch, IncarnationId, NodeId, PartitionIndex};
@@ -124,7 +124,7 @@ impl EventLoop {
                     None => return,
                 },
                 // openraft signals no change when a quorum responds again, so the loop has to poll.
-                () = pulse::sleep(Duration::from_millis(METADATA_QUORUM_CHECK_MS)) => {}
+                () = coalesced_timer::sleep(Duration::from_millis(METADATA_QUORUM_CHECK_MS)) => {}
             }
         }
     }
@@ -166,7 +166,7 @@ impl EventLoop {
         let Some((image, _)) = changes.next().await else { return StopReason::EngineStopped };
         let mut term_state = TermState::new(self, &image);
         self.has_led = true;
-        let mut ticks = pulse::interval(Duration::from_millis(self.options.heartbeat_ms));
+        let mut ticks = coalesced_timer::interval(Duration::from_millis(self.options.heartbeat_ms));
         // A node without a transport gets no heartbeats, so it must not expire sessions.
         let sees_disconnections = self.peers.disconnections().is_some();
         let rebalance_interval = Duration::from_secs(self.options.rebalance_interval_s.max(1));

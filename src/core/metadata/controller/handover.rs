@@ -24,7 +24,7 @@ use crate::limits::{CONTROL_CALL_MS_MAX, CONTROL_RETRY_MS};
 use crate::messages::control::{ControlCall, ControlResponse};
 use crate::state::handover::{ApprovedTransfers, DueTransfers, PlannedChange, Transfer};
 use futures::future::{join, join_all};
-use purlin_base::env::{pulse, spawn};
+use purlin_base::env::{coalesced_timer, spawn};
 use purlin_base::types::{BrokerEpoch, NodeId, PartitionIndex};
 use purlin_rpc::ProbeResponse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -328,7 +328,7 @@ pub(super) async fn retry_postponed(proposer: Arc<Proposer>) {
     let mut attempt = 0;
     let mut idle_at_count = None;
     loop {
-        pulse::sleep(ATTEMPT_PAUSE).await;
+        coalesced_timer::sleep(ATTEMPT_PAUSE).await;
         let image = proposer.publisher.image();
         let applied_count = Some(image.applied_count());
         if idle_at_count == applied_count {

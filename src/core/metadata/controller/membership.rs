@@ -19,7 +19,7 @@ use super::validator::Validator;
 use crate::limits::MEMBERSHIP_CHANGE_MS_MAX;
 use crate::limits::quorum::REMOVAL_NOTICE_MS_MAX;
 use openraft::ChangeMembers;
-use purlin_base::env::pulse;
+use purlin_base::env::coalesced_timer;
 use purlin_base::ordered::{CollectTree as _, SortDyn as _, Tree as _};
 use purlin_base::types::NodeId;
 use purlin_base::types::mutant::Mutant;
@@ -307,7 +307,7 @@ pub(super) async fn maintain(
             None => {
                 validator.succession.resign_if_due(&view).await;
                 drop(membership_guard);
-                pulse::sleep(Duration::from_millis(MEMBERSHIP_CHECK_MS)).await;
+                coalesced_timer::sleep(Duration::from_millis(MEMBERSHIP_CHECK_MS)).await;
             }
         }
     }

@@ -22,9 +22,9 @@ pub(crate) mod proposer;
 mod quorum;
 mod rebalancer;
 mod recovery;
-mod roll_call;
+mod unconfirmed_brokers;
 mod service;
-mod shell;
+mod event_loop;
 mod validator;
 
 pub use crate::messages::control::{

@@ -22,7 +22,7 @@ use crate::state::handover::Transfer;
 use purlin_admin_api::rebalance::{HealingStatus, Query, Reply};
 use purlin_base::env::running::RunningInstant;
 use purlin_base::env::sync::Mutex;
-use purlin_base::env::{pulse, spawn};
+use purlin_base::env::{coalesced_timer, spawn};
 use purlin_base::types::{BrokerEpoch, NodeId, Offset, TopicPartition};
 use purlin_settings::broker::REBALANCE_AUTO_ENABLE;
 use std::fmt;
@@ -88,7 +88,7 @@ impl Rebalancer {
         let mut driver = Driver::default();
         let mut pause = LinkPause::default();
         loop {
-            pulse::sleep(Duration::from_millis(STEP_MS)).await;
+            coalesced_timer::sleep(Duration::from_millis(STEP_MS)).await;
             // The node's own settings are not known yet.
             if self.node.get().is_none() {
                 continue;

@@ -15,7 +15,7 @@ use crate::limits::{CONTROL_RETRY_MS, METADATA_PROPOSAL_TIMEOUT_MS};
 use purlin_base::env::clock::Clock;
 use purlin_base::env::running::RunningInstant;
 use purlin_base::env::sync::Mutex;
-use purlin_base::env::{pulse, spawn};
+use purlin_base::env::{coalesced_timer, spawn};
 use purlin_base::ordered::CollectTree as _;
 use purlin_rpc::ProbeResponse;
 use std::collections::BTreeSet;
@@ -154,7 +154,7 @@ impl RecoveryElector {
             let Some(due) = due else {
                 tokio::select! {
                     () = self.reported.notified() => {}
-                    () = pulse::sleep(REPEAT) => {}
+                    () = coalesced_timer::sleep(REPEAT) => {}
                 }
                 continue;
             };
@@ -168,7 +168,7 @@ impl RecoveryElector {
     /// Finds nodes that are still opening their logs: they send no heartbeats yet.
     async fn probe_fenced(&self, peers: &dyn Peers) {
         loop {
-            pulse::sleep(REPEAT).await;
+            coalesced_timer::sleep(REPEAT).await;
             if self.recovery.lock().is_idle() {
                 continue;
             }

@@ -3,7 +3,7 @@
 //!
 //! A node that does not lead refuses the controller's calls, and names the controller if it can.
 
-use super::super::contact::confirmation_age_ms_max;
+use super::super::session_lease::confirmation_age_ms_max;
 use super::super::controller::proposer::Proposer;
 use super::super::messages::consensus::History;
 use super::super::peers::Peers;
@@ -18,7 +18,7 @@ use super::membership::vote_move;
 use super::quorum;
 use super::rebalancer::Rebalancer;
 use super::recovery::RecoveryElector;
-use super::shell::{EventLoop, Message, Reply};
+use super::event_loop::{EventLoop, Message, Reply};
 use super::validator::Validator;
 use crate::limits::{
     CLOCK_DIFFERENCE_MS_MAX, CONTROL_CALL_MS_MAX, CONTROLLER_QUEUE_MAX,

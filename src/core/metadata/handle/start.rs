@@ -2,7 +2,7 @@
 
 use super::channel::ControllerChannel;
 use super::{Handle, Inner};
-use crate::contact::SessionLease;
+use crate::session_lease::SessionLease;
 use crate::controller::proposer::Proposer;
 use crate::controller::{self, ControllerClient};
 use crate::limits::{METADATA_PROPOSAL_TIMEOUT_MS, METADATA_QUORUM_CHECK_MS};

@@ -7,7 +7,7 @@
 use super::rules::{self, Candidate, PollResponses, PreVoteOutcome};
 use super::voter::Voter;
 use crate::limits::quorum::POLL_PAUSE_MS;
-use purlin_base::env::{pulse, rng};
+use purlin_base::env::{coalesced_timer, rng};
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
@@ -59,7 +59,7 @@ impl Voter {
             let check_interval = self.timing().lease() / 4;
             let pause = remaining
                 .filter(|remaining| *remaining <= check_interval)
-                .map_or_else(|| pulse::sleep(check_interval), sleep);
+                .map_or_else(|| coalesced_timer::sleep(check_interval), sleep);
             tokio::select! {
                 () = pause => {}
                 _ = releases.changed() => {}

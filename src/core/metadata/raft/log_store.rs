@@ -5,7 +5,7 @@
 //! flushed is missing, the store refuses to open.
 
 use super::super::publisher::Publisher;
-use super::activity::WriteTimer;
+use super::write_timer::WriteTimer;
 use super::disk_full::DiskFullRetry;
 use super::progress::Progress;
 use super::rules::Voters;

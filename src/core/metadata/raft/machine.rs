@@ -5,7 +5,7 @@
 
 use super::super::publisher::Publisher;
 use super::super::state::{Delta, Response};
-use super::activity::WriteTimer;
+use super::write_timer::WriteTimer;
 use super::disk_full::DiskFullRetry;
 use super::snapshots::{self, Snapshots};
 use super::store::{AppliedState, Step, StoreWriter};

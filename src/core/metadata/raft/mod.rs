@@ -20,7 +20,7 @@
 //! proven to lie on the log's own history. A member that has lost acknowledged state does not vote
 //! until it has caught up, and does not start if it has no peers.
 
-mod activity;
+mod write_timer;
 mod campaign;
 mod checked_file;
 mod clean_stop;

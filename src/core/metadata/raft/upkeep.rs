@@ -2,7 +2,7 @@
 
 use super::voter::Voter;
 use crate::limits::METADATA_QUORUM_CHECK_MS;
-use purlin_base::env::pulse;
+use purlin_base::env::coalesced_timer;
 use purlin_base::ordered::Tree;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -30,7 +30,7 @@ impl Voter {
                 self.record_voters().await;
                 self.compact_unreadable_entries().await;
             }
-            pulse::sleep(Duration::from_millis(METADATA_QUORUM_CHECK_MS)).await;
+            coalesced_timer::sleep(Duration::from_millis(METADATA_QUORUM_CHECK_MS)).await;
         }
     }
 

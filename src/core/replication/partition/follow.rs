@@ -8,7 +8,7 @@
 
 use super::position::{FetchPosition, FollowerStatus};
 use super::{Inner, LogAction, Partition};
-use crate::replica::short::{self, Extension};
+use crate::replica::fast_path::{self, Extension};
 use crate::replica::{FetchReply, Input, LogView};
 use bytes::Bytes;
 use purlin_base::env::spawn;
@@ -135,7 +135,7 @@ impl Following<'_> {
                 let applied = inner.append_fetched(leader_epoch, &records, |inner, end| {
                     let extension = Extension { end, flushed, high_watermark };
                     inner.note_markers();
-                    inner.step_by(|state, effects| short::extend(state, extension, effects));
+                    inner.step_by(|state, effects| fast_path::extend(state, extension, effects));
                 });
                 applied.map(|applied| inner.with_lag(applied))
             }
@@ -198,7 +198,7 @@ impl Inner {
         log_start: Offset,
     ) -> bool {
         self.condition.is_usable()
-            && short::continues(&self.replica, epoch, fetch_offset, log_start)
+            && fast_path::continues(&self.replica, epoch, fetch_offset, log_start)
             && self.log.as_ref().is_some_and(|log| !self.history.may_lack_tombstones(log, epoch))
     }
 

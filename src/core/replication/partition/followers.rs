@@ -1,7 +1,7 @@
 //! The leader's side of replication: what followers fetch and report.
 
 use super::{Error, Inner, Partition};
-use crate::replica::short::{CommitInput, TallyOutcome};
+use crate::replica::fast_path::{CommitInput, TallyOutcome};
 use crate::replica::{self, FetchClaim, FetchValidation, Input};
 use bytes::Bytes;
 use purlin_base::types::{BrokerEpoch, LeaderEpoch, NodeId, Offset};

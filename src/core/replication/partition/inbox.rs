@@ -15,7 +15,7 @@
 use super::Inner;
 use super::position::FollowerStatus;
 use crate::replica::FlushReport;
-use crate::replica::short::{self, CommitInput, Tally, TallyOutcome};
+use crate::replica::fast_path::{self, CommitInput, Tally, TallyOutcome};
 use purlin_base::env::sync::Mutex;
 use purlin_base::types::mutant::Mutant;
 use purlin_base::types::{NodeId, Offset};
@@ -203,7 +203,7 @@ impl Contents {
         let flushed = self.end_flush(inner).or(flushed);
         let tally = self.tally().filter(|tally| tally.has_fetches());
         if flushed.is_some() || tally.is_some() {
-            inner.step_by(|state, effects| short::settle(state, tally, flushed, effects));
+            inner.step_by(|state, effects| fast_path::settle(state, tally, flushed, effects));
         }
     }
 }

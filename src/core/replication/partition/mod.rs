@@ -29,7 +29,7 @@
 //! A partition never elects a leader or reads the metadata: the node calls [`Partition::assign`].
 
 mod activity;
-mod ahead;
+mod read_ahead;
 mod append;
 mod assertions;
 mod changes;
@@ -58,7 +58,7 @@ mod offsets;
 mod pipeline;
 mod position;
 mod progress;
-mod promise;
+mod recovery_point;
 mod read;
 mod reclaim;
 pub mod rejected;
@@ -68,8 +68,8 @@ mod replicas;
 mod restore_point;
 pub mod serve;
 mod shared_history;
-mod source_start;
-mod supply;
+mod upstream_start;
+mod followers;
 mod table;
 mod tiers;
 mod transactions;
@@ -93,7 +93,7 @@ pub use position::FetchPosition;
 pub use read::next_offset;
 pub use read::{Isolation, ReadRequest, ReadResult, Reads, Records};
 pub use restore_point::CompactionPause;
-pub use supply::{ReplicaFetch, ReplicaFetchResult, ReplicaRecords};
+pub use followers::{ReplicaFetch, ReplicaFetchResult, ReplicaRecords};
 pub use table::{Sweep, Table};
 pub use transactions::Marker;
 pub use transactions::TxnGuard;
@@ -151,12 +151,12 @@ pub struct Partition {
     watchers: Watchers,
     pub changes: Arc<changes::Changes>,
     sessions: Sessions,
-    read_ahead: ahead::ReadAhead,
+    read_ahead: read_ahead::ReadAhead,
     leader_contact: contact::LeaderContact,
     pub tiers: remote::RemoteTierAccess,
     pub restore_point: restore_point::RestorePoint,
     pub dead_letter_bound: dead_letters::DeadLetterBound,
-    pub upstream_start: source_start::UpstreamStart,
+    pub upstream_start: upstream_start::UpstreamStart,
     /// The number of compaction rounds that have ended since the replica was opened.
     compactions: AtomicU64,
     flusher: Flusher,
@@ -183,7 +183,7 @@ struct Inner {
     condition: condition::ReplicaCondition,
     activity: activity::Activity,
     replicas: replicas::Replicas,
-    stored_recovery_point: promise::StoredRecoveryPoint,
+    stored_recovery_point: recovery_point::StoredRecoveryPoint,
     follower_starts: replicas::FollowerStarts,
     progress: progress::CommitTimer,
     /// When the leader last changed, on the monotonic clock.

@@ -4,14 +4,14 @@
 //! A node without a quorum serves only the prefix that it knows to be committed:
 //! [`Reads::read_known`].
 
-use super::ahead::READ_AHEAD_MS_MAX;
+use super::read_ahead::READ_AHEAD_MS_MAX;
 use super::tiers::ReadCheck;
 use super::{Error, Inner, Partition};
 use bytes::Bytes;
 use purlin_base::env::spawn;
 use purlin_base::protocol::records::BatchIter;
 use purlin_base::types::{LeaderEpoch, Offset, ProducerId};
-use purlin_storage::compact::occupied::{ReaderKind, VisibleBatches, without_empty_batches};
+use purlin_storage::compact::empty_batches::{ReaderKind, VisibleBatches, without_empty_batches};
 use purlin_storage::{Cursors, Log, OutgoingRecords, ReadPlan};
 use std::time::Duration;
 use tokio::sync::oneshot;

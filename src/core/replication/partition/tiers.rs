@@ -19,7 +19,7 @@ use purlin_base::types::point::Snapshot;
 use purlin_base::types::tier::Pointer;
 use purlin_base::types::{LeaderEpoch, Offset, TimestampMs};
 use purlin_storage::Log;
-use purlin_storage::compact::occupied::{ReaderKind, VisibleBatches, without_empty_batches};
+use purlin_storage::compact::empty_batches::{ReaderKind, VisibleBatches, without_empty_batches};
 use std::ops::Range;
 use tokio::time::{Instant, timeout_at};
 

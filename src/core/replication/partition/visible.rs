@@ -14,7 +14,7 @@ use purlin_base::env::spawn;
 use purlin_base::types::mutant::Mutant;
 use purlin_base::types::{Offset, TimestampMs, TopicPartition};
 use purlin_storage::Log;
-use purlin_storage::compact::occupied::{ReaderKind, VisibleBatches, without_empty_batches};
+use purlin_storage::compact::empty_batches::{ReaderKind, VisibleBatches, without_empty_batches};
 
 /// A read-only view of a log, with the state that bounds what clients may see of it.
 pub(super) struct VisibleLog<'a> {

@@ -61,7 +61,7 @@ mod leader;
 mod markers;
 mod retained;
 pub mod seal;
-pub mod short;
+pub mod fast_path;
 mod watermark;
 
 pub use effect::{Effect, FlushReport};

@@ -6,7 +6,7 @@
 //! queue behind them.
 
 use crate::limits::RPC_BULK_CALLS_PER_CONNECTION_MAX as CALLS_MAX;
-use crate::live::CLOSED_LOCALLY;
+use crate::connection_table::CLOSED_LOCALLY;
 use crate::service::{WireRequest, WireResponse};
 use crate::tls::Socket;
 use crate::transport::{CloseSignal, Transport};

@@ -22,7 +22,7 @@ use super::peer::{ControlPeer, PeerSlots};
 use crate::handshake::Class;
 use crate::limits::RPC_ADDRESS_BYTES_MAX;
 use crate::limits::links::RELAYS_MAX;
-use crate::live::ConnectionTable;
+use crate::connection_table::ConnectionTable;
 use crate::service::{ClusterRequest, ClusterResponse};
 use crate::{Declined, LocalIdentity};
 use futures::future::BoxFuture;

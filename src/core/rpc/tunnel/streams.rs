@@ -10,7 +10,7 @@
 //! Invariant: a stream sends at most [`WINDOW_BYTES`] ahead of its reader, so one that stalls holds
 //! up no other.
 
-use crate::live::CLOSED_LOCALLY;
+use crate::connection_table::CLOSED_LOCALLY;
 use crate::tls::Socket;
 use crate::transport::CloseSignal;
 use bytes::{Buf as _, Bytes};

@@ -9,7 +9,7 @@ use super::keys::KeyMap;
 use crate::batch::records;
 use crate::config::AbortedTransaction;
 use crate::limits::COMPACT_BATCH_BYTES_MAX;
-use crate::state::expiring::DeleteHorizons;
+use crate::state::delete_horizons::DeleteHorizons;
 use crate::state::producers::Producers;
 use purlin_base::ordered::CollectTree as _;
 use purlin_base::protocol::records::{

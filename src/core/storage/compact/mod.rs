@@ -19,7 +19,7 @@
 
 mod filter;
 mod keys;
-pub mod occupied;
+pub mod empty_batches;
 mod output;
 mod plan;
 mod replace;

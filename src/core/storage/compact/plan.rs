@@ -12,7 +12,7 @@ use crate::segments::list::Segments;
 use crate::segments::segment::Segment;
 use crate::state::compaction::CompactionProgress;
 use crate::state::epochs::Epochs;
-use crate::state::moves::{RewriteCounter, RewriteWatch};
+use crate::state::rewrite_counter::{RewriteCounter, RewriteWatch};
 use crate::state::producers::Producers;
 use purlin_base::env::disk::Disk;
 use purlin_base::types::{LeaderEpoch, Offset, TimestampMs};

@@ -17,7 +17,7 @@ use crate::error::Error;
 use crate::file::access::{FileKind, parse_name, path_of, remove};
 use crate::segments::editor::{Editor, ReplacedSegments};
 use crate::segments::segment::Segment;
-use crate::state::moves::RewriteWatch;
+use crate::state::rewrite_counter::RewriteWatch;
 use purlin_base::env::disk::{Disk, OpenMode};
 use purlin_base::types::{Offset, TimestampMs};
 use std::io;

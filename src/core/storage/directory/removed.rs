@@ -7,7 +7,7 @@
 //!
 //! Invariant: a file that is truncated here has no readers left.
 
-use purlin_base::env::chores::BackgroundQueue;
+use purlin_base::env::background_queue::BackgroundQueue;
 use purlin_base::env::disk::{Disk, DiskFile, OpenMode};
 use std::io;
 use std::path::Path;

@@ -24,7 +24,7 @@ use super::durability::barrier::Participant;
 use super::durability::epoch_starts::EpochStarts;
 use super::durability::offsets::DurableOffsets;
 use super::error::Error;
-use super::state::moves::RewriteWatch;
+use super::state::rewrite_counter::RewriteWatch;
 use purlin_base::env::disk::{Disk, DiskFile};
 use purlin_base::types::{Offset, PartitionId};
 use std::io;

@@ -14,7 +14,7 @@ use crate::error::Error;
 use crate::file::access::{FileKind, copy_range};
 use crate::segments::editor::Editor;
 use crate::segments::segment::{IndexEntries, Segment};
-use crate::state::moves::RewriteWatch;
+use crate::state::rewrite_counter::RewriteWatch;
 use purlin_base::env::disk::{Disk, DiskFile, OpenMode};
 use purlin_base::protocol::records::{BatchHeader, BatchIter};
 use purlin_base::types::{LeaderEpoch, Offset};

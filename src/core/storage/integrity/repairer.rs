@@ -14,7 +14,7 @@ use crate::segments::ledger::CorruptionLedger;
 use crate::segments::list::Segments;
 use crate::state::checkpoints::Checkpoints;
 use crate::state::epochs::Epochs;
-use crate::state::moves::RewriteCounter;
+use crate::state::rewrite_counter::RewriteCounter;
 use crate::state::producers::Producers;
 use crate::state::tail::Tail;
 use crate::state::unsynced::UnsyncedChanges;

@@ -19,7 +19,7 @@ use crate::segments::editor::Editor;
 use crate::segments::ledger::CorruptionLedger;
 use crate::segments::list::Segments;
 use crate::segments::segment::Segment;
-use crate::state::moves::RewriteWatch;
+use crate::state::rewrite_counter::RewriteWatch;
 use purlin_base::env::disk::{Disk, DiskFile, OpenMode};
 use purlin_base::types::mutant::Mutant;
 use purlin_base::types::{LeaderEpoch, Offset};

@@ -10,7 +10,7 @@ use crate::directory::walk::{Extent, Item, Walker};
 use crate::error::Error;
 use crate::file::access::{FileKind, path_of};
 use crate::local::txn_index;
-use crate::state::moves::RewriteWatch;
+use crate::state::rewrite_counter::RewriteWatch;
 use crate::state::producers::{self, Producers};
 use purlin_base::types::{Offset, TimestampMs};
 use std::io;

@@ -9,7 +9,7 @@ use crate::flush::DurableUpdate;
 use crate::segments::list::Segments;
 use crate::state::checkpoints::Checkpoints;
 use crate::state::epochs::Epochs;
-use crate::state::moves::RewriteCounter;
+use crate::state::rewrite_counter::RewriteCounter;
 use crate::state::tail::Tail;
 use crate::state::unsynced::UnsyncedChanges;
 use purlin_base::types::{LeaderEpoch, Offset};

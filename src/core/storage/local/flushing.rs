@@ -10,7 +10,7 @@ use crate::flush::{FlushJob, LoggedFlush, SmallFlush};
 use crate::segments::list::Segments;
 use crate::state::checkpoints::Checkpoints;
 use crate::state::epochs::Epochs;
-use crate::state::moves::RewriteCounter;
+use crate::state::rewrite_counter::RewriteCounter;
 use crate::state::tail::Tail;
 use crate::state::unsynced::UnsyncedChanges;
 use purlin_base::env::disk::DiskFile;

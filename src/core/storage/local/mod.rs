@@ -3,7 +3,7 @@
 //! Start with `log`, then read `append`, `flushing` and `read`. The caller holds the log's lock, so
 //! slow work is returned as a plan or a job that runs without it.
 
-pub(crate) mod ahead;
+pub(crate) mod read_ahead;
 pub(crate) mod append;
 pub(crate) mod checkpointer;
 pub(crate) mod durability;

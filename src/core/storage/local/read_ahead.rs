@@ -7,7 +7,7 @@
 
 use super::log::Log;
 use super::read::ReadPlan;
-use crate::state::moves::RewriteWatch;
+use crate::state::rewrite_counter::RewriteWatch;
 use bytes::Bytes;
 use purlin_base::protocol::records::BatchIter;
 use purlin_base::types::Offset;

@@ -9,7 +9,7 @@ use crate::segments::editor::Editor;
 use crate::segments::ledger::CorruptionLedger;
 use crate::segments::list::{RemovedSegment, Segments, remove_segment};
 use crate::segments::segment::Segment;
-use crate::state::ages::ObservedTimes;
+use crate::state::observed_times::ObservedTimes;
 use purlin_base::env::clock::Clock;
 use purlin_base::protocol::records::TimestampKind;
 use purlin_base::types::pauses::PartitionPauses;

@@ -12,7 +12,7 @@ use crate::directory::segment_files::SegmentFiles;
 use crate::directory::wal::WalMember;
 use crate::error::Error;
 use crate::state::checkpoints::Checkpoints;
-use crate::state::moves::{RewriteCounter, RewriteWatch};
+use crate::state::rewrite_counter::{RewriteCounter, RewriteWatch};
 use crate::state::tail::Tail;
 use crate::state::unsynced::UnsyncedChanges;
 use purlin_base::types::Offset;

@@ -2,7 +2,7 @@
 //!
 //! Nothing here changes leader epochs or producer state: the log updates those itself.
 
-pub(crate) mod column;
+pub(crate) mod segment_index;
 pub(crate) mod editor;
 pub(crate) mod ledger;
 pub(crate) mod list;

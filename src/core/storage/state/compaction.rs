@@ -3,7 +3,7 @@
 //! Invariant: the offset is at most the log's end, and one that is restored from a checkpoint is
 //! only a hint until a round has finished.
 
-use super::expiring::DeleteHorizons;
+use super::delete_horizons::DeleteHorizons;
 use purlin_base::types::{Offset, TimestampMs};
 
 #[derive(Debug, Default)]

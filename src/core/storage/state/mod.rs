@@ -2,12 +2,12 @@
 //!
 //! Each part owns its invariant and cannot reach the log, which keeps the parts in step.
 
-pub(crate) mod ages;
+pub(crate) mod observed_times;
 pub(crate) mod checkpoints;
 pub(crate) mod compaction;
 pub(crate) mod epochs;
-pub(crate) mod expiring;
-pub(crate) mod moves;
+pub(crate) mod delete_horizons;
+pub(crate) mod rewrite_counter;
 pub(crate) mod page_window;
 pub(crate) mod producers;
 pub(crate) mod tail;

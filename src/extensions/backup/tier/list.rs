@@ -2,7 +2,7 @@
 
 use super::Tier;
 use super::catalog::Catalog;
-use super::past::BucketHistory;
+use super::bucket_history::BucketHistory;
 use crate::{Error, Meter, TopicFilter};
 use futures::future::LocalBoxFuture;
 use purlin_base::ordered::SortDyn as _;

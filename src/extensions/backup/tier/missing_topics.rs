@@ -2,7 +2,7 @@
 //! records of deleted topics.
 
 use super::catalog::{Catalog, CatalogReceipt};
-use super::undo::TimeRestore;
+use super::time_restore::TimeRestore;
 use crate::TopicFilter;
 use crate::missing::Missing;
 use purlin_base::types::tier::TopicFacts;

@@ -6,11 +6,11 @@
 //!
 //! Invariant: a restore writes nothing to the bucket.
 
-mod absence;
+mod missing_topics;
 mod attach;
 pub mod catalog;
 mod contents;
-mod dating;
+mod timestamp_scan;
 mod extent;
 pub mod history;
 pub mod lag;
@@ -18,13 +18,13 @@ mod list;
 mod live;
 mod locate;
 pub mod parts;
-mod past;
-mod patchwork;
+mod bucket_history;
+mod range_assembler;
 pub mod point;
 mod report;
 mod resume;
 mod shortfall;
-mod undo;
+mod time_restore;
 
 pub use list::{Listing, list};
 pub use locate::{Tier, read_heads};

@@ -7,13 +7,13 @@
 //! Invariant: only a restore point or a head shows that a record was deleted before that time. The
 //! grace period shows nothing, because it may have changed.
 
-use super::absence;
+use super::missing_topics;
 use super::contents::Contents;
-use super::dating::{ScanStop, TimestampScan};
+use super::timestamp_scan::{ScanStop, TimestampScan};
 use super::extent::{Extent, Source};
 use super::live::LiveOffsets;
-use super::past::{BucketHistory, TopicAtPoint, ignore_lost};
-use super::patchwork::RangeAssembler;
+use super::bucket_history::{BucketHistory, TopicAtPoint, ignore_lost};
+use super::range_assembler::RangeAssembler;
 use crate::missing::Missing;
 use crate::plan::has_flag;
 use crate::{Later, Meter, TopicFilter};
@@ -48,7 +48,7 @@ impl TimeRestore<'_> {
         filter: &TopicFilter,
     ) -> Result<(BTreeMap<PartitionId, Extent>, Vec<Missing>), purlin_remote::Error> {
         let mut jobs = Vec::new();
-        let mut missing = absence::topics(self, filter);
+        let mut missing = missing_topics::topics(self, filter);
         for (id, facts) in &self.contents.topics {
             if self.past.states_from(*id, self.at).is_empty() && !uses_bucket(facts) {
                 missing.push(Missing::of_topic(&facts.name, "it has no tier and no snapshots"));
@@ -222,7 +222,7 @@ impl<'a> Timeline<'a> {
 
     /// Accounts for the last records of a deleted topic.
     fn check_deletion(&mut self) {
-        let cause = absence::unsaved_tail_cause(
+        let cause = missing_topics::unsaved_tail_cause(
             self.restore,
             self.source.partition_id.topic_id,
             self.facts,

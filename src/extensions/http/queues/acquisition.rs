@@ -1,8 +1,8 @@
 //! The jobs that one leader has locked for one request.
 
-use super::line::{LeaderPartitions, WaitQueue};
+use super::wait_queue::{LeaderPartitions, WaitQueue};
 use super::receipt::Receipt;
-use super::settler::Acks;
+use super::acknowledger::Acks;
 use crate::Port;
 use crate::read::Reservation;
 use purlin_admin_api::receipts::{FetchMode, Holder, RECEIPTS_MAX, Verb};
@@ -13,8 +13,7 @@ use purlin_base::protocol::messages::share_fetch::ShareFetchedPartition;
 use purlin_base::protocol::records::{BatchError, BatchHeader};
 use purlin_base::types::Offset;
 use purlin_client_core::Error;
-use purlin_client_core::consumer::ConsumerRecord;
-use purlin_client_core::consumer::Slice;
+use purlin_client_core::consumer::{ConsumerRecord, Slice};
 use purlin_client_core::receipts::{Ack, Fetch};
 use std::collections::BTreeMap;
 use std::sync::Arc;

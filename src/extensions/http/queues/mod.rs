@@ -10,13 +10,13 @@
 //! - An empty response means that the leader of every partition was asked.
 
 mod ack;
-mod line;
+mod wait_queue;
 mod membership;
-mod named;
+mod named_consumers;
 mod receipt;
 mod receive;
-mod settler;
-mod take;
+mod acknowledger;
+mod acquisition;
 
 pub(crate) use ack::post as ack;
 pub(crate) use receive::post as receive;

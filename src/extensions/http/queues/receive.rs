@@ -1,8 +1,8 @@
 //! `POST /v1/queues/GROUP/receive`.
 
-use super::line::{LeaderPartitions, WaitQueue};
-use super::named::{self, LatestReceive};
-use super::take::{AcquireLimits, Acquisition, Locks};
+use super::wait_queue::{LeaderPartitions, WaitQueue};
+use super::named_consumers::{self, LatestReceive};
+use super::acquisition::{AcquireLimits, Acquisition, Locks};
 use super::{describe, group_of, share_group_error};
 use crate::coordinator::{COORDINATOR_WAIT, coordinator};
 use crate::leaders::by_leader;
@@ -61,7 +61,7 @@ pub(crate) async fn post(call: Call) -> Result<Response, Error> {
     let wait = params.wait()?;
     let decodes = params.flag("decode")?;
     let consumer = params.text("consumer")?;
-    consumer.map_or(Ok(()), named::check)?;
+    consumer.map_or(Ok(()), named_consumers::check)?;
     let rights =
         [(Operation::Read, Resource::group(group)), (Operation::Read, Resource::topic(topic))];
     call.caller().check(&rights)?;

@@ -4,7 +4,7 @@
 //! and the next request inherits these watches. The other requests need no fetch and no connection.
 
 use super::membership::{Membership, SESSION};
-use super::settler::Acknowledger;
+use super::acknowledger::Acknowledger;
 use crate::leaders::{LeaderConnections, by_leader};
 use crate::{Host, Session};
 use futures::FutureExt as _;

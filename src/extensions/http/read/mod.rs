@@ -21,7 +21,7 @@ mod render;
 mod reservation;
 mod start;
 mod stream;
-mod tails;
+mod long_polls;
 
 pub(crate) use cursor::Position;
 pub(crate) use fetcher::ReadPosition;

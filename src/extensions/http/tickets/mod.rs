@@ -9,7 +9,7 @@
 //!   so it works once.
 //! - No error or log line quotes a ticket.
 
-mod book;
+mod store;
 
 use crate::call::RequestTransport;
 use crate::error::BAD_TICKET;
@@ -19,7 +19,7 @@ use axum::extract::Request;
 use axum::http::{Method, StatusCode, Uri};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use book::{LIFETIME, Secret, TicketStore};
+use store::{LIFETIME, Secret, TicketStore};
 use bytes::Bytes;
 use purlin_base::env::sync::Mutex;
 use purlin_base::metrics;

@@ -5,7 +5,7 @@ use crate::api::items::Item;
 use crate::error::{Result, fail};
 use crate::limits::{RETRY_TIMEOUT, ROUND_INTERVAL, ROWS_MAX};
 use crate::node::Task;
-use crate::node::board::DirectorJob;
+use crate::node::progress::DirectorJob;
 use crate::readiness::{failure_as_gap, publish};
 use crate::source::Source;
 use crate::source::writers::EndOffsetHistory;

@@ -7,7 +7,7 @@ use crate::api::Command;
 use crate::api::items::{Item, ItemState, NamePatterns, Scope, join_first_names};
 use crate::error::{Result, fail};
 use crate::limits::QUIET_PERIOD;
-use crate::node::board::DirectorJob;
+use crate::node::progress::DirectorJob;
 use crate::node::{Task, calls};
 use crate::source::{Source, Topics, same_topic, writers};
 use crate::sync::topics::SourceTopics;
@@ -287,7 +287,7 @@ impl Promotion<'_> {
             if total > copied {
                 (copied, last_advance) = (total, RunningInstant::now());
             }
-            if crate::records::pace::has_stalled(self.task, last_advance.elapsed(), is_failing)
+            if crate::records::rate_limit::has_stalled(self.task, last_advance.elapsed(), is_failing)
                 .await
             {
                 return fail(if is_comparing {

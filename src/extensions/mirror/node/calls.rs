@@ -1,7 +1,7 @@
 //! The calls that nodes make to each other about a mirror.
 
 use super::Task;
-use super::board::MirrorProgress;
+use super::progress::MirrorProgress;
 use super::logs::LogEnd;
 use crate::api::{Readiness, Scope, Verification};
 use crate::error::{Result, fail};

@@ -7,7 +7,7 @@ use super::api::items::{Item, ItemState, Readiness, Scope, check_waiver};
 use super::api::{State, TopicRow};
 use super::error::{Error, Result, fail};
 use super::node::Task;
-use super::node::board::{DirectorJob, MirrorProgress};
+use super::node::progress::{DirectorJob, MirrorProgress};
 use super::node::calls::{self, Call};
 use super::source::Source;
 use crate::limits::{ROWS_MAX, SETTINGS_BYTES_MAX};

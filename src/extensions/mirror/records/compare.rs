@@ -4,7 +4,7 @@
 //! difference if a later record has the same key.
 
 use super::batches::{self, Digest};
-use super::pace;
+use super::rate_limit;
 use crate::error::{Error, Result, fail};
 use crate::limits::STALL_TIMEOUT;
 use crate::node::{Task, logs};
@@ -103,14 +103,14 @@ impl Log<'_> {
             }
             Self::Source(task, source, topic, index) => {
                 // Several comparisons run at once, and must leave the copy a part of the rate.
-                let bytes = (pace::rate(task) / 16).clamp(2, BYTES);
+                let bytes = (rate_limit::rate(task) / 16).clamp(2, BYTES);
                 let row =
                     source.read(topic, index, offset, bytes, Isolation::ReadCommitted).await?;
                 if source.is_throttled() {
-                    pace::note_delay(task, Duration::ZERO);
+                    rate_limit::note_delay(task, Duration::ZERO);
                 }
-                pace::spend(task, row.records.as_ref().map_or(0, Bytes::len));
-                pace::wait(task).await;
+                rate_limit::spend(task, row.records.as_ref().map_or(0, Bytes::len));
+                rate_limit::wait(task).await;
                 Ok((
                     row.records.unwrap_or_default(),
                     row.aborted_transactions.map(|all| {
@@ -222,7 +222,7 @@ pub(crate) async fn partition(
         if copy > source_bounds.end
             || !link.phase.copies()
             || task.mirror(&image)?.is_paused
-            || pace::has_stalled_here(task, partition_id, last_advance.elapsed())
+            || rate_limit::has_stalled_here(task, partition_id, last_advance.elapsed())
         {
             return Ok(Some(Difference::End { copy, theirs: source_bounds.end }));
         }

@@ -2,7 +2,7 @@
 
 use super::compare::{self, Difference};
 use super::fetcher::{self, FetcherContext};
-use super::pace;
+use super::rate_limit;
 use super::slot::Slot;
 use crate::error::Result;
 use crate::limits::{
@@ -77,7 +77,7 @@ impl Copier {
             let fetchers =
                 2 * (image.state().mirrors().all().count() * self.fetching.borrow().len()).max(1);
             let bytes = task.node.host.config.memory_budget().share(Pool::MIRRORS) / fetchers;
-            fetch_bytes.set(bytes.min(pace::rate(task) / 4).clamp(1, FETCH_BYTES_MAX));
+            fetch_bytes.set(bytes.min(rate_limit::rate(task) / 4).clamp(1, FETCH_BYTES_MAX));
             let progress = slots
                 .borrow()
                 .iter()

@@ -2,7 +2,7 @@
 
 use super::fetch_session::{FetchSession, FetchTarget};
 use super::follower::{Effect, FetchedBatches, Follower};
-use super::pace;
+use super::rate_limit;
 use super::slot::Slots;
 use crate::error::{Result, fail};
 use crate::limits::{FETCH_WAIT_MS, PARTITION_BYTES_MAX};
@@ -16,8 +16,7 @@ use purlin_base::protocol::records::BatchIter;
 use purlin_base::types::{NodeId, Offset, PartitionId, TimestampMs, TopicId};
 use purlin_client_core::bulk::{Bound, Offsets};
 use purlin_client_core::connection::Connection;
-use purlin_client_core::reader::THROTTLED_MAX;
-use purlin_client_core::reader::{self, PartitionStatus, TopicNaming};
+use purlin_client_core::reader::{THROTTLED_MAX, self, PartitionStatus, TopicNaming};
 use purlin_client_core::requests::{check, metadata};
 use purlin_replication::partition::{Appended, Isolation, Partition};
 use std::cell::Cell;
@@ -110,7 +109,7 @@ impl Fetcher<'_> {
         if let Some(until) = self.muted_until.take() {
             tokio::time::sleep_until(until).await;
         }
-        pace::wait(task).await;
+        rate_limit::wait(task).await;
         let began = Instant::now();
         let mut wanted = BTreeMap::new();
         let mut max_wait_ms = FETCH_WAIT_MS;
@@ -130,7 +129,7 @@ impl Fetcher<'_> {
         }
         let Some(mut rows) = self.fetch(wanted, max_wait_ms).await? else { return Ok(true) };
         let bytes = rows.values().filter_map(|row| row.records.as_ref()).map(Bytes::len).sum();
-        pace::spend(task, bytes);
+        rate_limit::spend(task, bytes);
         task.with_progress(|mirror_progress| mirror_progress.bytes += bytes as u64);
         if task.mirror(&task.node.image())?.is_paused {
             return fail("the mirror is paused");
@@ -224,7 +223,7 @@ impl Fetcher<'_> {
         };
         if !delay.is_zero() {
             let delay = delay.min(THROTTLED_MAX);
-            pace::note_delay(&self.shared.task, delay);
+            rate_limit::note_delay(&self.shared.task, delay);
             self.muted_until = Some(Instant::now() + delay);
         }
     }

@@ -6,6 +6,6 @@ pub(crate) mod copier;
 pub(crate) mod fetch_session;
 pub(crate) mod fetcher;
 pub(crate) mod follower;
-pub(crate) mod pace;
+pub(crate) mod rate_limit;
 pub(crate) mod slot;
 pub(crate) mod verify;

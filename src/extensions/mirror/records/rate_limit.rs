@@ -4,7 +4,7 @@
 use crate::limits::STALL_TIMEOUT;
 use crate::node::Task;
 use crate::node::calls::{self, Call};
-use crate::node::paces::RateLimit;
+use crate::node::rate_limits::RateLimit;
 use futures::future::join_all;
 use purlin_base::ordered::Tree as _;
 use purlin_base::types::PartitionId;

@@ -5,7 +5,7 @@ use super::fetch_session::FetchTarget;
 use super::follower::{Effect, Follower};
 use crate::error::{Error, Result};
 use crate::limits::PARTITION_BYTES_MAX;
-use crate::node::board::PartitionProgress;
+use crate::node::progress::PartitionProgress;
 use crate::node::logs;
 use crate::source::{Topics, same_topic};
 use purlin_base::protocol::Str;

@@ -4,7 +4,7 @@
 //! it is unpacked to a temporary file, which is followed like any other. Its key is stored once
 //! that content is committed.
 
-use super::found::{DiscoveredFile, Handle, open_regular};
+use super::discovered::{DiscoveredFile, Handle, open_regular};
 use super::names::Entry;
 use super::position;
 use super::tail::FileStamp;

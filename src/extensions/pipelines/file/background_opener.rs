@@ -3,7 +3,7 @@
 //! An open file can be read after it is deleted, so rotation loses nothing meanwhile.
 
 use super::archive::{self, Archive};
-use super::found::Handle;
+use super::discovered::Handle;
 use super::names::{self, Glob};
 use super::position::FileId;
 use crate::error::Error;

@@ -3,9 +3,9 @@
 mod archive;
 mod csv_scan;
 mod follower;
-mod found;
-mod keeper;
-mod lineage;
+mod discovered;
+mod background_opener;
+mod copy_detection;
 mod multiline;
 mod names;
 mod position;

@@ -2,8 +2,8 @@
 
 use super::csv_scan::CsvScan;
 use super::follower::{Follower, Options};
-use super::found::open_regular;
-use super::keeper::{self, OpenFiles};
+use super::discovered::open_regular;
+use super::background_opener::{self, OpenFiles};
 use super::multiline::Multiline;
 use super::names::{self, Glob};
 use super::tail::Framing;
@@ -120,7 +120,7 @@ impl SourceConnector for FileSource {
 
     fn watch(&self) -> Option<BoxFuture<'static, ()>> {
         purlin_base::env::descriptors::raise_limit();
-        Some(Box::pin(keeper::keep_files_open(self.globs.clone(), self.open_files.clone())))
+        Some(Box::pin(background_opener::keep_files_open(self.globs.clone(), self.open_files.clone())))
     }
 }
 

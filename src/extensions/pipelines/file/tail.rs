@@ -1,6 +1,6 @@
 //! One open file, read record by record. Its position moves only to the end of a record.
 
-use super::found::DiscoveredFile;
+use super::discovered::DiscoveredFile;
 use super::multiline::Multiline;
 use super::position::{self, FileId, Mark, Position};
 use super::rewrites::RewriteDetector;

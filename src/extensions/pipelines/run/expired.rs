@@ -4,7 +4,7 @@
 //! A topic holds all rows of a table if it still has its first record, or a truncation of the table
 //! in each partition that has lost records. Every later copy of a table begins with a truncation.
 
-use super::ahead::ReadAhead;
+use super::read_ahead::ReadAhead;
 use super::reader::{self, LogStarts};
 use crate::captures::{self, Capture};
 use crate::columns::{Neighbour, Repetition, copy_of};

@@ -6,7 +6,7 @@
 //! - Every attempt starts from the stored position.
 //! - A bad record is never skipped: it is a dead letter, or the position stays before it.
 
-mod ahead;
+mod read_ahead;
 mod attempt;
 mod bad_records;
 mod copy;
@@ -15,7 +15,7 @@ mod delays;
 pub(super) mod expired;
 mod export;
 mod forks;
-mod growths;
+mod partition_additions;
 mod import;
 mod instance;
 mod lineage;

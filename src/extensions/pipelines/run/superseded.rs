@@ -5,7 +5,7 @@
 //! So a record that a sink refuses does not matter if such a truncation follows it in its
 //! partition.
 
-use super::ahead::ReadAhead;
+use super::read_ahead::ReadAhead;
 use super::attempt::Attempt;
 use super::reader::{self, Reader};
 use super::task::best_effort;
@@ -19,8 +19,7 @@ use crate::record::Record;
 use crate::steps::Steps;
 use purlin_base::types::Offset;
 use purlin_client_core::Cluster;
-use purlin_client_core::consumer::AssignedPartition;
-use purlin_client_core::consumer::{Isolation, OffsetQuery, list_offsets};
+use purlin_client_core::consumer::{AssignedPartition, Isolation, OffsetQuery, list_offsets};
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;

@@ -5,7 +5,7 @@
 //! rows. That fails once partitions were added, since a tombstone deletes only within its own
 //! partition.
 
-use super::growths::PartitionAdditions;
+use super::partition_additions::PartitionAdditions;
 use super::reader::Offsets;
 use crate::error::Error;
 use crate::limits::connect as limits;

@@ -11,7 +11,7 @@ mod follow;
 mod http;
 pub mod import;
 mod kafka;
-mod outside;
+mod external;
 mod transport;
 
 pub use api::Config;
@@ -21,7 +21,7 @@ pub use api::Version;
 
 pub use error::Error;
 pub use error::optional;
-pub use outside::ExternalSettings;
+pub use external::ExternalSettings;
 
 use cache::Cache;
 use purlin_base::env::spawn;

@@ -14,7 +14,7 @@ use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use purlin_admin_api::registry::{Reply, Request};
 use purlin_base::env::descriptors::Shares;
-use purlin_base::env::turns::FairSemaphore;
+use purlin_base::env::fair_semaphore::FairSemaphore;
 use purlin_broker::host_names;
 use purlin_http_server::{Guard, Limits, LoginError, Peer, ResponsePoolBusy, hosts};
 use purlin_security::access::Session;

@@ -3,7 +3,7 @@
 use super::RequestHandler;
 use crate::access::Rights;
 use crate::body::{response_too_large, to_json};
-use crate::bundle::ResolvedSchema;
+use crate::resolved_schema::ResolvedSchema;
 use crate::limits::RESPONSE_BYTES_MAX;
 use crate::route::{Listing, Route};
 use crate::state::subject::{Name, context_of, qualify, split_prefix};

@@ -3,7 +3,7 @@
 use super::RequestHandler;
 use super::read::{Item, no_schema};
 use crate::body::{from_json, timed_out};
-use crate::bundle::ResolvedSchema;
+use crate::resolved_schema::ResolvedSchema;
 use crate::limits::MESSAGES_MAX;
 use crate::route::Op;
 use crate::state::limits::STORE_BYTES_MAX;

@@ -1,7 +1,7 @@
 //! The `parquet` sink's commit log: numbered files that each hold a position. `JournalLocations`
 //! says where they are.
 
-use super::home::JournalLocations;
+use super::journal_location::JournalLocations;
 use super::instance::dropped_error;
 use super::{
     Attempt, CommitStamps, CommitTarget, FileNames, Position, Proposal, VERSIONS_KEPT, Versions,

@@ -11,7 +11,7 @@
 //! journal.
 
 mod drive;
-mod home;
+mod journal_location;
 mod instance;
 mod journal;
 mod names;

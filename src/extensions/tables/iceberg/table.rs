@@ -4,7 +4,7 @@ use super::catalog::NewTable;
 use super::contents::{Formats, unwritable};
 use super::history::{self, HistoryOwnership};
 use super::metadata::{Metadata, Update};
-use super::neighbours::{self, OtherPipeline};
+use super::other_pipelines::{self, OtherPipeline};
 use super::retention::{AGE_PROPERTY, COUNT_PROPERTY};
 use super::transaction::{SchemaVersion, Transaction};
 use super::upkeep::Upkeep;
@@ -160,7 +160,7 @@ impl Table {
     }
 
     pub(crate) fn other_pipelines(&self) -> Vec<OtherPipeline> {
-        neighbours::of(&self.view)
+        other_pipelines::of(&self.view)
     }
 
     pub(crate) fn name_mapping(&self) -> Result<NameMapping, Error> {

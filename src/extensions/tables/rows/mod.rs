@@ -6,7 +6,7 @@ mod plan;
 mod primitive;
 mod proposal;
 mod shredder;
-mod spelling;
+mod string_profile;
 #[cfg(test)]
 pub(crate) mod tests;
 mod tokens;

@@ -1,6 +1,6 @@
 //! Proposes `columns` from a sample of JSON. A person decides: the sinks never guess a type.
 
-use super::spelling::StringProfile;
+use super::string_profile::StringProfile;
 use super::tokens::{Kind, Tokens, Value};
 use crate::types::{Field, ReservedColumn, Type, quoted};
 use purlin_schema::{Temporal, parse_float};

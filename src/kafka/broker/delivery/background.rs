@@ -1,7 +1,7 @@
 //! Background work: loads the share-partitions that this node has come to lead, so that their dead
 //! letters get written, and keeps their metrics and findings current.
 
-use super::hazards::Backlog;
+use super::risks::Backlog;
 use super::inspection::Inspection;
 use super::queue::{Queue, is_read_only};
 use super::state::Totals;
@@ -10,7 +10,7 @@ use crate::limits::delivery::{DISCOVERY_MS, REFRESH_MS, SHARE_PARTITIONS_MAX};
 use futures::future::BoxFuture;
 use futures::future::join_all;
 use purlin_admin_api::queues::{QueueFigures, Waits};
-use purlin_base::env::pulse;
+use purlin_base::env::coalesced_timer;
 use purlin_base::ordered::{CollectTree as _, SortDyn as _};
 use purlin_base::protocol::records::BatchHeader;
 use purlin_base::types::{NodeId, TimestampMs};
@@ -47,7 +47,7 @@ impl Delivery {
         let refreshing = async {
             let mut first = 0_usize;
             loop {
-                pulse::sleep(Duration::from_millis(REFRESH_MS)).await;
+                coalesced_timer::sleep(Duration::from_millis(REFRESH_MS)).await;
                 self.queues.lock().retain(|_, slot| !has_ended(slot));
                 self.prune_closed_totals();
                 let mut queues = self.loaded_queues();

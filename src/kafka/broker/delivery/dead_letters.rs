@@ -5,9 +5,9 @@
 
 use super::author::Author;
 use super::batches::Read;
-use super::deposit::{AppendLettersRequest, AppendLettersResponse, Failure};
+use super::append_letters::{AppendLettersRequest, AppendLettersResponse, Failure};
 use super::letter::Source;
-use super::packer::LetterBatchBuilder;
+use super::letter_batch::LetterBatchBuilder;
 use super::queue::Queue;
 use super::state::{Mark, Route};
 use super::{Delivery, Error, decode};

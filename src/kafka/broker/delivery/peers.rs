@@ -1,7 +1,7 @@
 //! The RPCs with which nodes append dead letters and collect each other's queue metrics.
 
 use super::Delivery;
-use super::deposit::{AppendLettersRequest, AppendLettersResponse, Failure};
+use super::append_letters::{AppendLettersRequest, AppendLettersResponse, Failure};
 use crate::limits::delivery::DEAD_LETTER_CALL_MS;
 use futures::future::BoxFuture;
 use futures::future::join_all;

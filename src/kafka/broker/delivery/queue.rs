@@ -2,7 +2,7 @@
 
 use super::batches::KeySeed;
 use super::delay_watch::DelayWatch;
-use super::hazards::RiskTracker;
+use super::risks::RiskTracker;
 use super::memory::MemoryAccount;
 use super::read_ahead::ReadAhead;
 use super::state::{Ack, Owner, Policy, ReceiptAck, ReceiptAckResult, SharePartition, Stored};

@@ -5,7 +5,7 @@
 //! limits let those copies fit the container, which is a third larger than the budget.
 
 use super::errors::ProduceFailure;
-use super::{Decoder, skim};
+use super::{Decoder, oversized_batches};
 use purlin_base::protocol::ErrorCode;
 use purlin_base::protocol::records::{BatchError, BatchHeader, scan_records};
 use purlin_base::types::memory::MemoryBudget;
@@ -26,7 +26,7 @@ impl BatchSizeLimits {
 
     /// Refuses a batch whose records were dropped on arrival.
     pub(super) fn check_not_dropped(self, batch: &[u8]) -> Result<(), ProduceFailure> {
-        match skim::original_bytes(batch) {
+        match oversized_batches::original_bytes(batch) {
             None => Ok(()),
             Some(bytes) if bytes > self.single => Err(too_large(bytes, self.single)),
             Some(_) => Err(ProduceFailure {
@@ -45,7 +45,7 @@ impl BatchSizeLimits {
         is_replicated: impl FnOnce() -> bool,
         decoder: Decoder<'_>,
     ) -> Result<(), ProduceFailure> {
-        let bytes = skim::original_bytes(batch).unwrap_or(batch.len());
+        let bytes = oversized_batches::original_bytes(batch).unwrap_or(batch.len());
         let codec = BatchHeader::parse(batch).and_then(|header| header.compression());
         let window = codec.map_or(0, |codec| codec.window_bytes(&batch[BatchHeader::SIZE..]));
         let needed = bytes.saturating_add(window);

@@ -5,7 +5,7 @@
 
 use futures::future::BoxFuture;
 use purlin_base::env::spawn;
-use purlin_base::env::turns::FairSemaphore;
+use purlin_base::env::fair_semaphore::FairSemaphore;
 use std::future::poll_fn;
 use std::task::Poll;
 

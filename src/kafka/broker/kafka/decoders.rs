@@ -6,7 +6,7 @@
 //! so that a few huge batches delay only each other.
 
 use purlin_base::env::spawn;
-use purlin_base::env::turns::{FairPermit, FairSemaphore};
+use purlin_base::env::fair_semaphore::{FairPermit, FairSemaphore};
 
 const SMALL_BYTES_MIN: usize = 8 * 1024 * 1024;
 const LARGE_BYTES_MAX: usize = 256 * 1024 * 1024;

@@ -3,7 +3,7 @@
 //! Each size class has one waiter in the budget's queue, and within a class the owners take turns.
 
 use purlin_base::env::budget::{Budget, Lease};
-use purlin_base::env::turns::FairSemaphore;
+use purlin_base::env::fair_semaphore::FairSemaphore;
 use std::sync::Arc;
 
 const SIZE_CLASSES: usize = 16;

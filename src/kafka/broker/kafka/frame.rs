@@ -21,7 +21,7 @@ use tokio::time::{Instant, timeout_at};
 
 use super::batch_size::BatchSizeLimits;
 use super::request_admission::{PartialRequest, RequestAdmission};
-use super::{apis, skim};
+use super::{apis, oversized_batches};
 use crate::limits;
 use crate::limits::memory::FRAME_STEP_BYTES;
 use purlin_base::env::alarm::Alarm;
@@ -295,7 +295,7 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
                 discard_bytes -= step;
             } else {
                 discard_bytes =
-                    skim::truncate_oversized(&mut frame, unread, *batch_sizes).unwrap_or(0);
+                    oversized_batches::truncate_oversized(&mut frame, unread, *batch_sizes).unwrap_or(0);
             }
         }
         if frame.len() < length.min(FRAME_CAPACITY_BYTES_MIN) {

@@ -56,7 +56,7 @@ mod request_admission;
 mod responses;
 mod rules;
 mod sasl;
-mod skim;
+mod oversized_batches;
 mod tap;
 #[cfg(test)]
 mod testing;

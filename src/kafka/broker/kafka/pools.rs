@@ -7,7 +7,7 @@ use super::request_admission::RequestAdmission;
 use super::responses::Responses;
 use crate::kafka::tiered_storage::LOOKUPS_MAX;
 use purlin_base::env::budget::Budget;
-use purlin_base::env::turns::FairSemaphore;
+use purlin_base::env::fair_semaphore::FairSemaphore;
 use purlin_base::types::memory::{MemoryBudget, Pool};
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -16,13 +16,13 @@ use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-mod cures;
+mod advice;
 #[cfg(any(test, feature = "testing"))]
 pub mod samples;
 #[cfg(test)]
 mod tests;
 
-pub use cures::Advice;
+pub use advice::Advice;
 
 const TOPICS_PER_REQUEST: usize = 500;
 /// How many partitions a reason names.
@@ -369,7 +369,7 @@ pub fn evaluate(facts: &Facts) -> Health {
     health.reasons = reasons(&health, facts, &diverged);
     health.warnings.extend(single_replica_warning(&health));
     health.warnings.extend(absence_warnings(&health, &diverged));
-    health.cures = cures::of(&health);
+    health.cures = advice::of(&health);
     health.works = works(&health);
     health.healthy = health.reasons.is_empty();
     let impaired = !can_elect

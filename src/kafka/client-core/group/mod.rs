@@ -13,7 +13,7 @@
 
 mod assignee;
 mod commits;
-mod ending;
+mod end_tracker;
 mod member;
 pub(super) mod offsets;
 mod start;
@@ -30,7 +30,7 @@ use crate::consumer::AssignedPartition;
 use crate::coordinator::Coordinator;
 use crate::limits;
 use commits::ProcessedOffset;
-use ending::EndTracker;
+use end_tracker::EndTracker;
 use futures::future::BoxFuture;
 use member::{Assignment, Member, MemberConfig, MemberStatus};
 use purlin_base::env::shutdown::{self, Trigger};
@@ -216,7 +216,7 @@ impl GroupConsumer {
                         return Ok(Next::Records(batch));
                     }
                 }
-                () = tokio::time::sleep(ending::CHECK_INTERVAL), if self.ending.is_some() && !is_reading => {}
+                () = tokio::time::sleep(end_tracker::CHECK_INTERVAL), if self.ending.is_some() && !is_reading => {}
             }
         }
     }

@@ -4,7 +4,7 @@ pub(crate) mod attempts;
 
 use super::network::attempts::Attempt;
 use crate::limits::txn::{PEER_CALL_MS, PEER_CALLS_MAX};
-use crate::runtime::surroundings::SimulatedEnvironment;
+use crate::runtime::simulation::SimulatedEnvironment;
 use crate::share_state::api::{Key, ListedPartition, Operation};
 use crate::share_state::machine::Outcomes;
 use crate::txn::Producer;

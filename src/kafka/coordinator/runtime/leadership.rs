@@ -3,7 +3,7 @@
 use super::Runtime;
 use super::topics::change;
 use crate::machine::Machine;
-use purlin_base::env::pulse;
+use purlin_base::env::coalesced_timer;
 use purlin_base::env::shutdown::Shutdown;
 use std::time::Duration;
 use tokio::time::timeout;
@@ -30,7 +30,7 @@ impl<M: Machine> Runtime<M> {
                 }
                 // Partitions change leadership a little after the metadata, so they are also
                 // polled.
-                () = pulse::sleep(interval) => {}
+                () = coalesced_timer::sleep(interval) => {}
             }
             self.follow_leaderships();
             // The timeout keeps a proposal without a quorum from blocking this loop.

@@ -5,10 +5,10 @@
 
 pub(crate) mod batch;
 pub(crate) mod loader;
-pub(crate) mod oversight;
+pub(crate) mod leadership;
 pub mod shard;
 pub(crate) mod source;
-pub(crate) mod surroundings;
+pub(crate) mod simulation;
 pub mod topic;
 pub(crate) mod topics;
 

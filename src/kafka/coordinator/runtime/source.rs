@@ -1,6 +1,6 @@
 //! Where the coordinators read metadata: the quorum, or the deterministic simulation.
 
-use super::surroundings::SimulatedEnvironment;
+use super::simulation::SimulatedEnvironment;
 use purlin_metadata::{Command, Image, Response, Subscription};
 use std::sync::Arc;
 

@@ -11,7 +11,7 @@
 
 mod leader;
 mod next_records;
-mod threat;
+mod retention_risk;
 
 pub(crate) use leader::serve_peer;
 
@@ -33,7 +33,7 @@ use purlin_metadata::state::configs::TopicConfig;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
-use threat::RetentionRisk;
+use retention_risk::RetentionRisk;
 
 /// Milliseconds between two measurements of the groups' lag.
 const GROUP_LAG_INTERVAL_MS: u64 = 10_000;

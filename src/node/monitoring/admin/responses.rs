@@ -6,7 +6,7 @@ use axum::extract::{Extension, Request, State};
 use axum::middleware::Next;
 use axum::response::Response;
 use futures::FutureExt as _;
-use purlin_base::env::turns::FairSemaphore;
+use purlin_base::env::fair_semaphore::FairSemaphore;
 use purlin_http::Error;
 use purlin_http_server::ResponsePoolBusy;
 use purlin_security::trust::AdminCaller;

@@ -3,7 +3,7 @@
 use super::Auditor;
 use super::compare::Pace;
 use purlin_base::env::shutdown::Shutdown;
-use purlin_base::env::{pulse, rng};
+use purlin_base::env::{coalesced_timer, rng};
 use purlin_base::types::PartitionId;
 use purlin_settings::broker::{AUDIT_BYTES_PER_SECOND, AUDIT_INTERVAL_MS};
 use purlin_settings::{ClusterWide, Key};
@@ -23,7 +23,7 @@ impl Auditor {
         let passes = async {
             let mut last_pass = Instant::now();
             loop {
-                pulse::sleep(Duration::from_millis(SETTINGS_CHECK_MS)).await;
+                coalesced_timer::sleep(Duration::from_millis(SETTINGS_CHECK_MS)).await;
                 self.sessions.expire();
                 self.issues();
                 let interval = Duration::from_millis(self.setting(AUDIT_INTERVAL_MS));

@@ -1,6 +1,6 @@
 //! Writes the node's offset checkpoints.
 
-use super::checked::{CheckpointRow, ReplicaCheckpoint};
+use super::replica_checkpoint::{CheckpointRow, ReplicaCheckpoint};
 use super::{Fetchers, Reconciler};
 use purlin_base::env::sync::Mutex;
 use purlin_base::ordered::CollectTree as _;

@@ -4,7 +4,7 @@
 //! Invariant: the file counts only together with the clean-shutdown marker, and with checkpoints of
 //! the same run. A copy of a running node has neither.
 
-use super::checked::{self, ReplicaCheckpoint};
+use super::replica_checkpoint::{self, ReplicaCheckpoint};
 use super::{Fetchers, Reconciler};
 use purlin_base::types::mutant::Mutant;
 use purlin_base::types::{BrokerEpoch, ClusterId, NodeId, Offset, PartitionId};
@@ -38,7 +38,7 @@ impl<F: Fetchers> Reconciler<F> {
                 .then_some((partition_id, row.flushed?))
         });
         let peers = self.departures.lock().not_failed();
-        let bytes = checked::encode(&CleanStop { run, ends: ends.collect(), peers });
+        let bytes = replica_checkpoint::encode(&CleanStop { run, ends: ends.collect(), peers });
         if let Err(error) = replace_small(&*self.disk, &self.logs_dir.join(FILE), &bytes) {
             purlin_base::warn!(%error, "after the next start, elections may wait for a second replica");
         }
@@ -47,7 +47,7 @@ impl<F: Fetchers> Reconciler<F> {
     /// Trusts the open logs that end where `run`, the latest one, left them.
     pub(super) fn trust_clean_stop(&self, run: (ClusterId, BrokerEpoch)) {
         let bytes = read_small(&*self.disk, &self.logs_dir.join(FILE)).ok().flatten();
-        let stop = bytes.and_then(|bytes| checked::decode::<CleanStop>(&bytes));
+        let stop = bytes.and_then(|bytes| replica_checkpoint::decode::<CleanStop>(&bytes));
         let stop = stop.filter(|stop| stop.run == run && !Mutant::CleanStopIgnored.is_active());
         let Some(CleanStop { ends, peers, .. }) = stop else { return };
         self.departures.lock().resume(peers);

@@ -2,7 +2,7 @@
 
 use super::{Fetchers, Reconciler};
 use crate::data_dir::rename_aside;
-use purlin_base::env::chores::BackgroundQueue;
+use purlin_base::env::background_queue::BackgroundQueue;
 use purlin_base::env::disk::{Disk, OpenMode};
 use purlin_base::env::sync::Mutex;
 use purlin_base::types::mutant::Mutant;

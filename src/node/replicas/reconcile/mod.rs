@@ -13,7 +13,7 @@
 //!   selects the directories that are opened for reading.
 
 mod assign;
-mod checked;
+mod replica_checkpoint;
 mod checkpoints;
 mod clean_stop;
 mod directories;
@@ -21,7 +21,7 @@ mod fetchers;
 mod open;
 mod promised;
 mod reload;
-mod remembered;
+mod stored_checkpoints;
 #[cfg(test)]
 mod tests;
 pub(crate) mod throttles;
@@ -32,7 +32,7 @@ pub(crate) use fetchers::Fetchers;
 pub(crate) use watermarks::WatermarkFile;
 
 use super::controller_requests::ControllerRequests;
-use checked::CheckpointRow;
+use replica_checkpoint::CheckpointRow;
 use checkpoints::Checkpoints;
 use open::{OpenTime, UnopenedPartition};
 use purlin_base::env::disk::Disk;

@@ -1,7 +1,7 @@
 //! Opens partitions, and records which of them lost records or did not open.
 
-use super::checked::CheckpointRow;
-use super::remembered::StoredCheckpoints;
+use super::replica_checkpoint::CheckpointRow;
+use super::stored_checkpoints::StoredCheckpoints;
 use super::{Fetchers, Reconciler, watermarks};
 use crate::limits::PARTITION_OPENERS_MAX;
 use purlin_base::env::spawn;

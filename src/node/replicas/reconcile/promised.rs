@@ -3,7 +3,7 @@
 //!
 //! A row names records by their leader epoch, so it stays true however old the file is.
 
-use super::{Fetchers, Reconciler, checked};
+use super::{Fetchers, Reconciler, replica_checkpoint};
 use purlin_base::types::{PartitionIndex, TopicId};
 use purlin_replication::replica::seal::Acknowledged;
 use purlin_storage::{read_small, replace_small};
@@ -28,7 +28,7 @@ impl<F: Fetchers> Reconciler<F> {
         if rows.is_empty() {
             return;
         }
-        let bytes = checked::encode(&rows);
+        let bytes = replica_checkpoint::encode(&rows);
         if let Err(error) = replace_small(&*self.disk, &self.logs_dir.join(FILE), &bytes) {
             purlin_base::warn!(%error, "records that the next leader lacks may be truncated without a copy");
         }
@@ -37,7 +37,7 @@ impl<F: Fetchers> Reconciler<F> {
     /// Reads the file back. This must precede the first assignment of the open replicas.
     pub(super) fn restore_promised(&self) {
         let bytes = read_small(&*self.disk, &self.logs_dir.join(FILE)).ok().flatten();
-        let rows = bytes.and_then(|bytes| checked::decode::<Rows>(&bytes));
+        let rows = bytes.and_then(|bytes| replica_checkpoint::decode::<Rows>(&bytes));
         for (topic_id, index, promised) in rows.unwrap_or_default() {
             if let Some(partition) = self.table.by_id(topic_id, index) {
                 partition.handover().restore_promised(promised);

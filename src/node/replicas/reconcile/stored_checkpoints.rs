@@ -3,7 +3,7 @@
 //! Invariant: no offset rests on one unchecked file where a second can contradict it. Every offset
 //! is safe to underestimate, so a disagreement yields the lower one.
 
-use super::checked::{CheckpointRow, ReplicaCheckpoint};
+use super::replica_checkpoint::{CheckpointRow, ReplicaCheckpoint};
 use purlin_base::env::disk::Disk;
 use purlin_base::types::mutant::Mutant;
 use purlin_base::types::{BrokerEpoch, Offset, TopicPartition};

@@ -2,7 +2,7 @@
 //! `drain`, `maintenance` and `remove` use the same check.
 
 mod guard;
-mod older;
+mod fallback;
 
 pub(super) use guard::{ForceFlag, StopGuard};
 
@@ -132,7 +132,7 @@ pub(super) async fn query(
     request: &StopCheckRequest,
 ) -> Result<StopCheckResponse, Error> {
     let Some(json) = admin.nodes().stop_check(request).await? else {
-        return older::response(admin, request).await;
+        return fallback::response(admin, request).await;
     };
     Ok(serde_json::from_slice(&json).unwrap_or_else(|error| {
         StopCheckResponse::Unknown(format!(

@@ -3,7 +3,7 @@
 
 use super::records::Records;
 use super::results::{Anomaly, CheckResults};
-use super::rising::IncreasingAttempts;
+use super::increasing_attempts::IncreasingAttempts;
 use crate::history::{Action, Key, Kind, LogOffset, Offsets, Op, Ownership, Process, Value};
 use purlin_base::ordered::CollectTree as _;
 use std::collections::{BTreeMap, BTreeSet};

@@ -25,7 +25,7 @@ mod order;
 mod records;
 mod registers;
 mod results;
-mod rising;
+mod increasing_attempts;
 pub(super) mod routine;
 mod scope;
 mod service;

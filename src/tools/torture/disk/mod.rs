@@ -21,7 +21,7 @@
 //! `volume` is what is on the disk (plain code, no FUSE); `content` is one file of it;
 //! `mount` serves the FUSE requests; `loop_file_system` puts a real file system on the disk.
 
-mod above;
+mod loop_file_system;
 mod content;
 mod mount;
 mod volume;
@@ -35,7 +35,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use volume::Volume;
 
-pub use above::FileSystem;
+pub use loop_file_system::FileSystem;
 pub use volume::{Fault, Losses, RequestKind};
 
 /// How much unsynced data a power cut loses.
@@ -52,7 +52,7 @@ pub struct PowerDisk {
     volume: SharedVolume,
     at: PathBuf,
     session: Option<fuser::BackgroundSession>,
-    above: Option<above::LoopFileSystem>,
+    above: Option<loop_file_system::LoopFileSystem>,
 }
 
 /// The volume, shared by the FUSE session and the test.
@@ -96,7 +96,7 @@ impl PowerDisk {
     pub fn format(&mut self, kind: FileSystem, at: &Path) -> io::Result<()> {
         // The file system's superblock must not be torn, which no current disk would do.
         lock(&self.volume).sector_bytes = BLOCK_BYTES;
-        self.above = Some(above::LoopFileSystem::make(kind, &self.at, at)?);
+        self.above = Some(loop_file_system::LoopFileSystem::make(kind, &self.at, at)?);
         Ok(())
     }
 

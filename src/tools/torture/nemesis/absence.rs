@@ -5,15 +5,15 @@
 //! - A late node returns before the cluster may stop waiting for it, which takes five minutes.
 //! - The cluster need not serve while it waits, and no node is expected to be ready then.
 
-use super::death::TIMEOUT_MS;
+use super::node_loss::TIMEOUT_MS;
 use super::health::ADVICE_EVERY;
 use super::testbed::{FAULT_DURATION_MIN, Testbed};
 use super::victim::Victim;
 use super::{corrupt, rollback};
-use crate::chance::remove_random;
+use crate::random_choice::remove_random;
 use crate::check::STALL_MAX;
 use crate::disk::PowerCut;
-use crate::site::Error;
+use crate::test_cluster::Error;
 use crate::workload;
 use crate::workload::canary::Canary;
 use purlin_base::types::NodeId;

@@ -3,11 +3,11 @@
 //! Invariant: the bucket keeps what it has stored. Only requests and responses go wrong.
 
 use super::Scenario;
-use crate::chance::remove_random;
+use crate::random_choice::remove_random;
 use crate::check::REACHED;
 use crate::recorder::Recorder;
 use crate::s3::Action;
-use crate::site::{TestCluster, access_key};
+use crate::test_cluster::{TestCluster, access_key};
 use purlin_base::env::rng::Seeded;
 use purlin_base::env::sync::Mutex;
 use std::collections::BTreeSet;

@@ -13,7 +13,7 @@ use super::testbed::{FAULT_DURATION_MIN, FULL_DISK_BYTES, SYNC_MAX, Testbed};
 use super::victim::Victim;
 use super::{FaultKind, Scenario, corrupt};
 use crate::check::UNHEALTHY;
-use crate::site::Error;
+use crate::test_cluster::Error;
 use crate::workload;
 use std::time::{Duration, Instant};
 use tokio::time::sleep;

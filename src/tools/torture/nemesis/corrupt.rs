@@ -1,6 +1,6 @@
 //! Corrupts the files of a node. If it runs, files may vanish meanwhile.
 
-use crate::chance::remove_random;
+use crate::random_choice::remove_random;
 use purlin_base::env::rng::Seeded;
 use purlin_base::limits::SEGMENT_PREALLOCATION_BYTES_MAX;
 use purlin_base::ordered::SortDyn as _;

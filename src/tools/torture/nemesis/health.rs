@@ -3,7 +3,7 @@
 use super::testbed::{FAULT_DURATION_MIN, SYNC_MAX, Testbed};
 use crate::check::{HEALTH, HealthSample, REACHED, SERVING, STALL_MAX, UNHEALTHY};
 use crate::note::State;
-use crate::site::Error;
+use crate::test_cluster::Error;
 use crate::workload::{self, retry_until};
 use std::collections::BTreeSet;
 use std::fs::{self, File};

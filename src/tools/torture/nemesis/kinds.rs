@@ -3,7 +3,7 @@
 use super::FaultTarget;
 use crate::disk::FileSystem;
 use crate::network;
-use crate::site::{LocalCluster, clock_library};
+use crate::test_cluster::{LocalCluster, clock_library};
 use std::path::Path;
 
 /// Something that goes wrong.

@@ -1,9 +1,9 @@
 //! Cuts one pattern of links after another, and checks what each leaves writable.
 
 use super::testbed::Testbed;
-use crate::chance::remove_random;
+use crate::random_choice::remove_random;
 use crate::check::{STALL_MAX, UNHEALTHY};
-use crate::site::Error;
+use crate::test_cluster::Error;
 use crate::workload;
 use crate::workload::minority::writable_keys;
 use purlin_base::env::rng::Seeded;

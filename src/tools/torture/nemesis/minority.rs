@@ -2,9 +2,9 @@
 
 use super::FaultKind;
 use super::testbed::Testbed;
-use crate::chance::remove_random;
+use crate::random_choice::remove_random;
 use crate::check::CAVEAT;
-use crate::site::Error;
+use crate::test_cluster::Error;
 use crate::workload::minority::{ClientGoal, PinnedClient, Probe, REACH_MAJORITY_MAX, join_late};
 use futures::future::join_all;
 use purlin_base::types::NodeId;

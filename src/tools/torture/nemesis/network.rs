@@ -2,7 +2,7 @@
 
 use super::testbed::Testbed;
 use super::{FaultKind, FaultTarget};
-use crate::site::{Error, Links};
+use crate::test_cluster::{Error, Links};
 use purlin_base::env::rng::Seeded;
 use std::io;
 

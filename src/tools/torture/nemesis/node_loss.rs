@@ -5,7 +5,7 @@ use super::health::{ADVICE_EVERY, Advice};
 use super::testbed::{SYNC_MAX, Testbed};
 use crate::check::{CAVEAT, UNHEALTHY};
 use crate::note::State;
-use crate::site::Error;
+use crate::test_cluster::Error;
 use crate::workload::REPLICAS;
 use purlin_admin_api::rebalance::Order;
 use purlin_base::types::NodeId;

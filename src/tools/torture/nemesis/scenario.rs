@@ -1,7 +1,7 @@
 //! The composed faults, and what each requires.
 
 use super::FaultKind;
-use crate::site::LocalCluster;
+use crate::test_cluster::LocalCluster;
 
 /// Several faults in a fixed order, with checks of availability and health while they last.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]

@@ -4,7 +4,7 @@ use super::testbed::{FULL_DISK_BYTES, IO_ERROR, Testbed};
 use super::{FaultKind, corrupt};
 use crate::disk::{Fault as DiskFault, PowerCut, RequestKind};
 use crate::note::State;
-use crate::site::Error;
+use crate::test_cluster::Error;
 use crate::workload;
 use purlin_base::types::NodeId;
 use purlin_client_core::admin::Move;

@@ -8,7 +8,7 @@ use crate::disk::PowerCut;
 use crate::note::State;
 use crate::recorder::Recorder;
 use crate::routine::Routine;
-use crate::site::{Error, Node, TestCluster};
+use crate::test_cluster::{Error, Node, TestCluster};
 use crate::workload::state::CommandRunner;
 use crate::workload::{self, World};
 use purlin_base::env::rng::Seeded;

@@ -5,10 +5,10 @@
 use super::health::DETECTION_MAX;
 use super::testbed::{FAULT_DURATION_MIN, IO_ERROR, SYNC_MAX, Testbed};
 use super::{FaultKind, corrupt, rollback};
-use crate::chance::remove_random;
+use crate::random_choice::remove_random;
 use crate::check::REACHED;
 use crate::disk::{Fault, PowerDisk, RequestKind};
-use crate::site::Error;
+use crate::test_cluster::Error;
 use crate::workload::World;
 use crate::workload::state::StateWorkload;
 use purlin_base::types::NodeId;

@@ -1,8 +1,8 @@
 //! The operator's chores, each done as the manual describes it.
 
 use super::{Operator, Service, StopReason};
-use crate::chance::remove_random;
-use crate::site::Node;
+use crate::random_choice::remove_random;
+use crate::test_cluster::Node;
 use crate::workload::applications::Applications;
 use clap::ValueEnum;
 use futures::FutureExt as _;

@@ -11,20 +11,20 @@ mod advice;
 mod chores;
 mod factors;
 mod lag;
-mod promises;
+mod write_availability;
 mod watch;
 
 pub use chores::Chore;
 
-use super::chance::remove_random;
+use super::random_choice::remove_random;
 use super::check::routine::{Event, REBALANCE_MAX, are_all_flows_served, are_all_keys_written};
 use super::check::{DOWN, NOT_STOPPED};
 use super::history::{Key, Op};
-use super::site::{Error, TestCluster};
+use super::test_cluster::{Error, TestCluster};
 use super::workload::applications::{Applications, leader_acks_keys};
 use super::workload::state::CommandRunner;
 use super::workload::{World, retry_until};
-use promises::WriteAvailability;
+use write_availability::WriteAvailability;
 use purlin_base::env::rng::Seeded;
 use purlin_base::env::shutdown::Shutdown;
 use std::collections::{BTreeMap, BTreeSet};

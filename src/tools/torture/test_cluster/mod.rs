@@ -9,15 +9,15 @@
 
 mod bucket;
 mod links;
-mod own;
+mod local_cluster;
 mod process;
 mod proxy;
 mod secure;
 
 pub(super) use bucket::access_key;
 pub(super) use links::Links;
-pub use own::LocalCluster;
-pub(super) use own::clock_library;
+pub use local_cluster::LocalCluster;
+pub(super) use local_cluster::clock_library;
 pub(super) use process::Node;
 pub use proxy::ProxyKind;
 pub(super) use secure::Secrets;

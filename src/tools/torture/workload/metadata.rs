@@ -5,7 +5,7 @@
 //! The same request sets a second setting for odd values and deletes it for even ones. Both changes
 //! must apply, or neither.
 
-use super::end::PROPAGATION_MAX;
+use super::final_phase::PROPAGATION_MAX;
 use super::options::RETRY_BACKOFF;
 use super::{Workload, World};
 use crate::history::{Action, Kind, Process, Register};

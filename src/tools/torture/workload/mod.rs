@@ -34,7 +34,7 @@ pub(super) mod applications;
 pub(super) mod canary;
 mod compact;
 mod driver;
-mod end;
+mod final_phase;
 mod groups;
 pub(super) mod http;
 mod idempotent;
@@ -55,7 +55,7 @@ mod world;
 mod write_gate;
 mod zombie;
 
-pub(super) use end::{read_all, read_last_values, write_all};
+pub(super) use final_phase::{read_all, read_last_values, write_all};
 pub(super) use metadata::check_settings_propagated;
 pub(super) use options::retry_until;
 pub(super) use probe::{probe, unwritable};

@@ -9,7 +9,7 @@
 use super::World;
 use super::idempotent::{DEDUPLICATION_WINDOW, DELIVERY_MAX, new_producer, outcome, request};
 use super::options::{CLIENT_TIMEOUT_MS, RETRY_BACKOFF};
-use crate::chance::remove_random;
+use crate::random_choice::remove_random;
 use crate::history::{Action, Key, Kind, LogOffset, Step, Value};
 use purlin_base::env::clock::{Clock as _, SystemClock};
 use purlin_base::env::rng::Seeded;

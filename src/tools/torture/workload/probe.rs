@@ -1,7 +1,7 @@
 //! Writes to every partition during a fault, so that a gap in acknowledgements means a stall.
 
 use super::World;
-use super::end::write_one;
+use super::final_phase::write_one;
 use crate::history::Key;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};

@@ -2,7 +2,7 @@
 //! appear once and disappear once.
 
 use super::World;
-use super::end::PROPAGATION_MAX;
+use super::final_phase::PROPAGATION_MAX;
 use super::options::RETRY_BACKOFF;
 use crate::history::{Action, Kind, Op, Process, Register};
 use purlin_base::ordered::CollectTree as _;

@@ -5,7 +5,7 @@ use super::super::super::state::{Response, State};
 use super::Rebalancer;
 use purlin_admin_api::rebalance::{DownNode, DownState, HealingStatus};
 use purlin_base::env::running::RunningInstant;
-use purlin_base::env::{pulse, spawn};
+use purlin_base::env::{coalesced_timer, spawn};
 use purlin_base::types::NodeId;
 use purlin_settings::SingleLayer;
 use purlin_settings::broker::REBALANCE_NODE_TIMEOUT_MS;
@@ -30,7 +30,7 @@ impl Rebalancer {
         // When the metadata was last found to need nothing, and its applied count.
         let mut idle: Option<(RunningInstant, u64)> = None;
         loop {
-            pulse::sleep(Duration::from_millis(HEAL_STEP_MS)).await;
+            coalesced_timer::sleep(Duration::from_millis(HEAL_STEP_MS)).await;
             // The node's own settings are not known yet.
             if self.node.get().is_none() {
                 continue;

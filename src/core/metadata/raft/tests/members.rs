@@ -5,7 +5,7 @@ use super::super::super::state::{AllocateProducerIds, RegisterBroker, Response, 
 use super::super::super::{BrokerHeartbeatResponse, Command, Error, Handle, Heartbeat};
 use super::mesh::{Group, Node, wait};
 use super::*;
-use crate::contact::confirmation_age_ms_max;
+use crate::session_lease::confirmation_age_ms_max;
 use crate::state::configs::voters;
 use purlin_base::env::spawn;
 use purlin_base::types::version::{FEATURE_NAME, MetadataVersion};

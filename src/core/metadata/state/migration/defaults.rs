@@ -5,7 +5,7 @@
 //! settings with `given`, and takes the table's default only if the cluster has the flag.
 
 use super::super::{Delta, State};
-use super::{OldRule, kept};
+use super::{OldRule, preserved_defaults};
 use crate::state::configs::ConfigResource;
 use purlin_base::types::version::Feature;
 use purlin_settings::broker::names;
@@ -58,7 +58,7 @@ pub(in crate::state) fn note_finalized(state: &mut State, delta: &mut Delta) {
     if state.nodes.is_empty() {
         note_founded(state);
     } else if state.metadata_version().supports(Feature::UniformDefaults) {
-        kept::store(state, delta);
+        preserved_defaults::store(state, delta);
         unify(state, delta);
     }
 }

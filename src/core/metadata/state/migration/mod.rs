@@ -14,13 +14,13 @@
 //! applies.
 
 mod defaults;
-mod kept;
+mod preserved_defaults;
 mod old_keys;
 mod old_rules;
 
 pub(super) use defaults::note_finalized;
-pub use kept::{PreservedDefault, defaults_to_preserve};
-pub(super) use kept::{note_chosen, outlasts_replacement, yields};
+pub use preserved_defaults::{PreservedDefault, defaults_to_preserve};
+pub(super) use preserved_defaults::{note_chosen, outlasts_replacement, yields};
 pub(super) use old_rules::OldRule;
 
 use super::proposal::{Extension, Proposal};

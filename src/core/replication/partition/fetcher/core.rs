@@ -5,7 +5,7 @@
 use super::Throttle;
 use super::backlog::Backlog;
 use super::flow::{Flow, is_regular_response};
-use super::pairing::FetchDelay;
+use super::fetch_delay::FetchDelay;
 use crate::limits::{REPLICA_FETCH_BYTES_MAX, REPLICA_FETCH_WAIT_MS, REPLICA_PIPELINE_DEPTH};
 use crate::partition::position::FollowerStatus;
 use crate::partition::{Applied, FollowError, LeaderResponse, Partition, pipeline};

@@ -16,7 +16,7 @@ mod backlog;
 mod core;
 mod flow;
 mod manager;
-mod pairing;
+mod fetch_delay;
 mod throttle;
 
 pub use self::core::{Core, InFlightFetch, Options};

@@ -321,7 +321,7 @@ fn a_new_registration_begins_anew() {
 
 #[test]
 fn the_fetch_after_a_small_response_carries_the_flush_report() {
-    use crate::partition::fetcher::pairing::REPLICA_GROUP_MS_MAX;
+    use crate::partition::fetcher::fetch_delay::REPLICA_GROUP_MS_MAX;
     use purlin_base::protocol::records::{BatchBuilder, Compression};
     use purlin_rpc::limits::SMALL_GROUP_BYTES_MAX;
     use purlin_storage::flush::FlushTarget as _;

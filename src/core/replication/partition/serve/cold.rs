@@ -5,7 +5,7 @@
 
 use super::session::Part;
 use crate::limits::{REPLICA_FETCH_WAIT_MS, REPLICA_PARTITION_BYTES_MAX};
-use crate::partition::supply::{PartitionResponse, ResponseRecords};
+use crate::partition::followers::{PartitionResponse, ResponseRecords};
 use bytes::Bytes;
 use purlin_base::env::budget::Budget;
 use purlin_base::env::spawn;

@@ -25,7 +25,7 @@ use crate::limits::{
     REPLICA_SESSION_PARTITIONS_MAX,
 };
 use crate::partition::Table;
-use crate::partition::supply::{PartitionResponse, ResponseRecords};
+use crate::partition::followers::{PartitionResponse, ResponseRecords};
 use bytes::Bytes;
 use cold::ColdReads;
 use futures::future::{BoxFuture, OptionFuture};

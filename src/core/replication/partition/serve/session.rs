@@ -6,11 +6,11 @@ use super::{Index, ReadyQueue, Update};
 use crate::limits::{
     REPLICA_CATCH_UP_BYTES_MAX, REPLICA_PARTITION_BYTES_MAX, REPLICA_PIPELINE_DEPTH,
 };
-use crate::partition::supply::{PartitionResponse, ResponseRecords};
+use crate::partition::followers::{PartitionResponse, ResponseRecords};
 use crate::partition::watch::WatchGuard;
 use crate::partition::{Partition, ReplicaFetch, Table, next_offset};
 use crate::replica::FetchClaim;
-use crate::replica::short::CommitInput;
+use crate::replica::fast_path::CommitInput;
 use purlin_base::env::wakeups;
 use purlin_base::types::{BrokerEpoch, NodeId, Offset, PartitionId};
 use purlin_rpc::limits::SMALL_GROUP_BYTES_MAX;

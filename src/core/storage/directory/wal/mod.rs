@@ -19,7 +19,7 @@
 
 pub(crate) mod buffer;
 mod entry;
-mod fit;
+mod replay_check;
 mod member;
 mod overlay;
 mod reclaim;

@@ -1,7 +1,7 @@
 //! Writes the previous run's entries to their segments. Repeating that changes nothing.
 
 use super::entry::EntryLocation;
-use super::fit::ReplayTarget;
+use super::replay_check::ReplayTarget;
 use super::scan::{Contents, LogEntries, StoredEntry};
 use super::writer::{File, LiveLog};
 use super::{DIR, Wal};

@@ -7,7 +7,7 @@
 //!
 //! Both routes are durable, so a wrong guess only costs time.
 
-mod gathering;
+mod group_builder;
 mod policy;
 #[cfg(test)]
 mod policy_tests;

@@ -1,6 +1,6 @@
 //! The flusher's queue for streams. It tells the threads that serve it what to do next.
 
-use super::gathering::GroupBuilder;
+use super::group_builder::GroupBuilder;
 use super::policy::{StreamPolicy, WalSync};
 use super::waiters::Waiters;
 use crate::durability::barrier::Participant;

@@ -20,7 +20,7 @@ use super::{ReadPlan, Source};
 use crate::directory::segment_files::SegmentFiles;
 use crate::file::access::FileKind;
 use crate::state::epochs::epoch_of;
-use crate::state::moves::RewriteWatch;
+use crate::state::rewrite_counter::RewriteWatch;
 use crate::state::page_window::{Access, Readers};
 use bytes::Bytes;
 use futures::future::BoxFuture;

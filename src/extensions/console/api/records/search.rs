@@ -19,7 +19,7 @@ use axum::body::Body;
 use axum::http::header;
 use axum::response::{IntoResponse as _, Response};
 use futures::{FutureExt as _, StreamExt as _};
-use purlin_base::env::turns::FairPermit;
+use purlin_base::env::fair_semaphore::FairPermit;
 use purlin_records::schema_client::Registry;
 use purlin_security::access::{Operation, Resource};
 use purlin_security::trust::AdminCaller;

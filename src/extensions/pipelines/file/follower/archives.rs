@@ -3,7 +3,7 @@
 use super::discover::Scan;
 use super::{Follower, SkippedHistory};
 use crate::file::archive::{self, Archive};
-use crate::file::found::DiscoveredFile;
+use crate::file::discovered::DiscoveredFile;
 use crate::file::names::{self, Entry};
 use crate::file::position::{Mark, Position};
 use crate::file::tail::FileStamp;

@@ -2,7 +2,7 @@
 
 use super::{Follower, LISTINGS_MAX};
 use crate::error::Error;
-use crate::file::found::{DiscoveredFile, Handle};
+use crate::file::discovered::{DiscoveredFile, Handle};
 use crate::file::names::{self, Entry};
 use crate::file::position::{FileId, Position};
 use crate::file::{directory_of, failure};

@@ -12,8 +12,8 @@ mod discover;
 mod replacements;
 mod unsent;
 
-use super::found::DiscoveredFile;
-use super::keeper::{self, OpenFiles};
+use super::discovered::DiscoveredFile;
+use super::background_opener::{self, OpenFiles};
 use super::multiline::JoinedRecord;
 use super::names::{self, Entry, Glob};
 use super::position::{FileId, Mark, Position};
@@ -301,7 +301,7 @@ impl Follower {
         let report = &self.report;
         report.set_lag_bytes(self.tails.values().map(Tail::unread_bytes).sum());
         report.set_gauge("open_files", "Files that the source follows", self.tails.len() as u64);
-        self.scan_due = keeper::next_scan(started);
+        self.scan_due = background_opener::next_scan(started);
         self.open_files.lock().scan_due = Some(self.scan_due);
         Ok(())
     }

@@ -7,7 +7,7 @@ mod debezium;
 mod keys;
 mod plan;
 mod policies;
-mod rehearsal;
+mod dry_run;
 mod rules;
 mod state;
 
@@ -149,7 +149,7 @@ impl SinkConnector for Connector {
                 findings.extend(Rules::load(&connection, tables).await?.warnings(tables));
             }
             findings.push(state::check(&connection).await?);
-            let bad = rehearsal::bad_records(&connection, &decoder, &context.sample).await?;
+            let bad = dry_run::bad_records(&connection, &decoder, &context.sample).await?;
             findings.extend(check_rejections(&context.sample, &bad)?);
             Ok(findings)
         })

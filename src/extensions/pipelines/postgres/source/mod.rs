@@ -19,14 +19,14 @@ mod position;
 mod probe;
 mod provenance;
 mod replication;
-mod scope;
-mod seal;
+mod source_context;
+mod key_cipher;
 mod sentinel;
 mod server;
 mod snapshot;
 mod stream;
 mod subjects;
-mod succession;
+mod earlier_rows;
 mod tree;
 mod unverified;
 mod walsender;
@@ -55,8 +55,8 @@ use probe::Probe;
 use purlin_base::env::clock::{Clock, SystemClock};
 use purlin_base::ordered::SortDyn as _;
 use replication::SlotReader;
-use scope::SourceContext;
-use seal::KeyCipher;
+use source_context::SourceContext;
+use key_cipher::KeyCipher;
 use server::{Publication, Slot};
 use snapshot::Snapshot;
 use std::collections::HashMap;
@@ -64,7 +64,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use stream::Stream;
 use subjects::Subjects;
-use succession::EarlierRows;
+use earlier_rows::EarlierRows;
 use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
 
@@ -258,7 +258,7 @@ impl Connector {
         if self.snapshot {
             let histories = captures.histories(&labels, &position.generation).await?;
             tables_of_deleted_topics =
-                succession::plan(&mut position, &tables, histories, self.earlier_rows)?;
+                earlier_rows::plan(&mut position, &tables, histories, self.earlier_rows)?;
         }
         let members =
             Publication::members(&connection, &self.publication(context), &tables).await?;

@@ -4,7 +4,7 @@
 //! `lsn` and after the changes that `transaction` counts.
 
 use super::alterations::Alterations;
-use super::seal::KeyCipher;
+use super::key_cipher::KeyCipher;
 use crate::error::Error;
 use crate::positions::{PositionChanges, Positions};
 use crate::postgres::catalog::Table;

@@ -4,7 +4,7 @@ use super::alterations::OnAlter;
 use super::digest::Digest;
 use super::position::{Lsn, Position};
 use super::provenance::{Attachment, SetLoggedTrace, older_than, written_by};
-use super::scope::SourceContext;
+use super::source_context::SourceContext;
 use super::unverified::{PartitionChanges, Rewrite, UnverifiedPartitions};
 use super::writers::precedes;
 use crate::error::Error;

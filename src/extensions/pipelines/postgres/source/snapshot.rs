@@ -5,7 +5,7 @@ use super::events::{Change, ChangeMetadata, Events, Field, Layout};
 use super::keyless::{self, CopyCursor, DuplicateCounter};
 use super::position::{CopyProgress, Lsn, Position, Sequence};
 use super::provenance::Provenance;
-use super::scope::SourceContext;
+use super::source_context::SourceContext;
 use super::unverified::UnverifiedPartitions;
 use super::{probe, replication};
 use crate::columns::Repetition;

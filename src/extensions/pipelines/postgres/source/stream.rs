@@ -12,7 +12,7 @@ use super::keyless::{self, CopyCursor};
 use super::partitions::{Partition, PartitionIdentities};
 use super::position::{CopyProgress, Lsn, Position, Sequence};
 use super::replication::SlotReader;
-use super::scope::SourceContext;
+use super::source_context::SourceContext;
 use super::sentinel::Write;
 use crate::columns::{ColumnType, Description, SourceColumn};
 use crate::error::Error;

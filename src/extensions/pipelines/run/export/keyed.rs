@@ -1,7 +1,7 @@
 //! The steps of a round that only a keyed sink needs: the order of its keys, and all their
 //! deletions.
 
-use super::super::growths::PartitionAdditions;
+use super::super::partition_additions::PartitionAdditions;
 use super::super::reader::Offsets;
 use super::super::tombstones;
 use super::Export;

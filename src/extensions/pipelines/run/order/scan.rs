@@ -6,7 +6,7 @@
 //! A truncation concerns every key. It is in each partition that its writer knew, so only the rows
 //! of partitions that were added later could overtake it.
 
-use super::super::ahead::ReadAhead;
+use super::super::read_ahead::ReadAhead;
 use super::super::reader::Reader;
 use super::gates::Gates;
 use super::moves::{Identity, MovedKeyOrder, RecordOrderInfo, Rules, Runs};

@@ -1,7 +1,7 @@
 //! Divides one topic into windows of offsets, within which each key's records can be put in order.
 
 use super::super::forks::unless_transient;
-use super::super::growths::{LayoutPeriod, PartitionAdditions, PartitionOffsets};
+use super::super::partition_additions::{LayoutPeriod, PartitionAdditions, PartitionOffsets};
 use super::gates::NO_LIMIT;
 use super::moves::{MovedKeyOrder, Rules};
 use super::scan::{self, KeyHashScan, Scanner};

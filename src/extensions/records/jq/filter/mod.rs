@@ -4,7 +4,7 @@
 //! `select(.key == 1)` work. A record that makes the filter fail, or ends its process, is counted
 //! and does not match. The filter is also compiled in that process, since it may nest too deeply.
 
-mod shortcut;
+mod prefilter;
 mod worker;
 
 pub use worker::serve;
@@ -15,7 +15,7 @@ use crate::limits::jq as limits;
 use crate::typed::Numbers;
 use bytes::Bytes;
 use purlin_client_core::consumer::ConsumerRecord;
-use shortcut::Prefilter;
+use prefilter::Prefilter;
 use std::collections::VecDeque;
 
 /// Bytes of a filter's source.

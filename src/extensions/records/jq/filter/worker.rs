@@ -4,7 +4,7 @@
 //! other says whether a warning is wanted, and has records. Its response has a result for one or
 //! more of them, in order.
 
-use super::shortcut::Prefilter;
+use super::prefilter::Prefilter;
 use super::{FilterOutcome, json};
 use crate::jq::frame::{self, Fields};
 use crate::jq::numbers::{self, Subject, TextOptions};

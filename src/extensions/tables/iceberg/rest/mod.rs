@@ -1,6 +1,6 @@
 //! A table in a catalog that speaks Iceberg's REST protocol.
 
-mod grants;
+mod credentials;
 mod session;
 mod settings;
 
@@ -11,7 +11,7 @@ use super::cursor::Cursor;
 use super::metadata::{Metadata, UncheckedMetadata, Update, raw_members};
 use crate::commit::WriterInstance;
 use crate::store::{CredentialVendor, Store, Variables, is_below};
-use grants::StorageCredentials;
+use credentials::StorageCredentials;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use purlin_base::env::clock::{Clock as _, SystemClock};
 use purlin_base::env::sync::Mutex;

@@ -9,7 +9,7 @@
 mod changes;
 mod index;
 mod message;
-mod sharing;
+mod shared_table;
 mod unchanged;
 
 pub(super) use message::{join, members_of};
@@ -25,7 +25,7 @@ use index::Index;
 use message::Message;
 use purlin_pipelines::events::{DELETED, Dialect, Object};
 use purlin_pipelines::{Error, Record, WriteError};
-use sharing::SharedTable;
+use shared_table::SharedTable;
 use std::collections::{BTreeMap, BTreeSet};
 use unchanged::Lookup;
 

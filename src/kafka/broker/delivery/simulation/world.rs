@@ -3,7 +3,7 @@
 
 mod receipts;
 
-use super::super::deposit::is_due;
+use super::super::append_letters::is_due;
 use super::super::state::{
     AckKind, Acquisition, Batch, Mark, Owner, Policy, Route, SharePartition, Stored, StoredRange,
     StoredState, is_missing,

@@ -37,7 +37,7 @@ use purlin_coordinator::roles::Role;
 use purlin_replication::partition::{ChangeCount, Isolation, Partition};
 use purlin_security::access::QuotaKind;
 use purlin_storage::Part;
-use purlin_storage::compact::occupied::ReaderKind;
+use purlin_storage::compact::empty_batches::ReaderKind;
 
 mod pass;
 mod preferred_replica;

@@ -6,7 +6,7 @@ use super::ConsumerGroups;
 use super::member::{EPOCH_STATIC_LEAVE, Member, State, metadata_bytes};
 use super::partitions::{Partitions, from_wire, to_wire};
 use super::pattern::Pattern;
-use super::reminders::AssignmentReport;
+use super::resends::AssignmentReport;
 use super::state::ConsumerGroup;
 use crate::group::GroupConfig;
 use crate::group::api::{Caller, Response};

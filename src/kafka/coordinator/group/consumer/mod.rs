@@ -33,7 +33,7 @@ mod pattern;
 mod patterns;
 mod re2;
 mod reconcile;
-mod reminders;
+mod resends;
 mod replay;
 mod scan;
 mod state;

@@ -7,13 +7,12 @@
 
 use super::member::{CurrentAssignment, Member, State, metadata_bytes};
 use super::partitions::Partitions;
-use super::reminders::AssignmentResends;
+use super::resends::AssignmentResends;
 use super::scan::Scan;
-use crate::group::Size;
+use crate::group::{Size, Topic, record};
 use crate::group::memory::free_if_empty;
 use crate::group::offsets::CommitClaim;
 use crate::group::record::MemberValue;
-use crate::group::{Topic, record};
 use purlin_base::protocol::{ErrorCode, Str};
 use purlin_base::types::mutant::Mutant;
 use purlin_base::types::{PartitionId, TimestampMs};

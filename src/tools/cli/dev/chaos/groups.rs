@@ -4,7 +4,7 @@
 //! in a deploy, so partitions are revoked. In the other, one of the application's members is
 //! removed, as after a session timeout, so partitions are lost.
 
-use super::met::FaultTracker;
+use super::fault_tracker::FaultTracker;
 use super::{CLIENT_ID, report_client_fault};
 use futures::stream::{FuturesUnordered, StreamExt as _};
 use purlin_base::env::rng::{self, Seeded};

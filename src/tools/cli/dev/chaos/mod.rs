@@ -2,10 +2,10 @@
 //! ([`tap`]) and groups are rebalanced ([`groups`]).
 
 mod groups;
-mod met;
+mod fault_tracker;
 mod tap;
 
-pub(super) use met::{Event, FaultTracker};
+pub(super) use fault_tracker::{Event, FaultTracker};
 pub(super) use tap::NodeTap;
 
 use super::nodes::Nodes;

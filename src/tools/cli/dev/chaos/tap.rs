@@ -2,7 +2,7 @@
 //! redirections and assignments that the application receives.
 
 use super::CLIENT_ID;
-use super::met::{Event, Member};
+use super::fault_tracker::{Event, Member};
 use crate::dev::serve::Report;
 use bytes::Bytes;
 use purlin_base::env::rng::Seeded;

@@ -2,7 +2,7 @@
 //!
 //! Each queue has its own topic, group and dead-letter topic, and features that the seed draws.
 
-mod end;
+mod final_phase;
 mod http;
 mod members;
 mod queues;

@@ -3,7 +3,7 @@
 use super::context::Context;
 use super::readers::{ReplicaReader, bounds};
 use super::shared::{PARTITIONS, Role, Topic};
-use crate::chance::remove_random;
+use crate::random_choice::remove_random;
 use crate::check::Event;
 use purlin_base::env::rng::Seeded;
 use purlin_base::ordered::Tree as _;

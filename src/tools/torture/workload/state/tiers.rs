@@ -4,7 +4,7 @@ use super::context::Context;
 use super::readers::bounds;
 use super::scan::Replica;
 use super::shared::{PARTITIONS, Role, Topic};
-use crate::chance::remove_random;
+use crate::random_choice::remove_random;
 use crate::check::{CORRUPT_READ, Event, Reading, Source, TierOffsets};
 use crate::workload::tier::{FIRST_PENDING, LAST_TIERED, LOCAL_START, LOG_START, Leader, Tiering};
 use purlin_base::env::rng::Seeded;

@@ -4,7 +4,7 @@
 //! replica cannot serve gets an error, or a redirect to one that can.
 
 use purlin_base::ordered::CollectTree as _;
-use purlin_storage::compact::occupied::ReaderKind;
+use purlin_storage::compact::empty_batches::ReaderKind;
 use purlin_storage::{BatchLimit, OutgoingRecords};
 use std::collections::BTreeMap;
 
