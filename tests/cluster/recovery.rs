@@ -4,11 +4,13 @@
 
 use crate::common::cluster::Cluster;
 use crate::common::direct::Direct;
+use crate::common::node::spawn;
 use crate::common::wait::Wait;
-use crate::common::{Node, purlin};
+use crate::common::{Node, purlin, scratch, send_signal};
 use purlin_base::protocol::ErrorCode;
 use purlin_base::protocol::messages::elect_leaders::ElectLeadersRequest;
 use purlin_base::protocol::records::BatchIter;
+use rustix::process::Signal;
 use std::io::Write as _;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -18,24 +20,22 @@ use std::time::Duration;
 const LIMIT: Duration = Duration::from_secs(60);
 const PARTITIONS: i32 = 3;
 
+fn record_lines(numbers: Range<u32>) -> String {
+    numbers.map(|number| format!("record-{number}\n")).collect()
+}
+
 /// Writes these numbers to every partition.
 fn write(bootstrap: &str, numbers: Range<u32>) {
-    let lines: String = numbers.map(|number| format!("record-{number}\n")).collect();
-    for partition in 0..PARTITIONS {
-        let mut command = purlin();
-        command.args([
-            "produce",
-            "t",
-            "-q",
-            "--partition",
-            &partition.to_string(),
-            "-b",
-            bootstrap,
-        ]);
-        let mut producer = command.stdin(Stdio::piped()).spawn().expect("the binary runs");
-        producer.stdin.take().expect("piped").write_all(lines.as_bytes()).expect("written");
-        assert!(producer.wait().expect("ends").success());
-    }
+    (0..PARTITIONS).for_each(|partition| write_to(bootstrap, partition, numbers.clone()));
+}
+
+fn write_to(bootstrap: &str, partition: i32, numbers: Range<u32>) {
+    let lines = record_lines(numbers);
+    let mut command = purlin();
+    command.args(["produce", "t", "-q", "--partition", &partition.to_string(), "-b", bootstrap]);
+    let mut producer = command.stdin(Stdio::piped()).spawn().expect("the binary runs");
+    producer.stdin.take().expect("piped").write_all(lines.as_bytes()).expect("written");
+    assert!(producer.wait().expect("ends").success());
 }
 
 /// Three nodes, and the first 100 records.
@@ -212,6 +212,44 @@ fn an_operator_ends_the_wait_with_an_unclean_election() {
     cluster.node(intact).wait_for_code("committed_truncated");
     cluster.output("partition acknowledge-loss t:0");
     cluster.node(intact).wait_for_no_code("committed_truncated");
+}
+
+#[test]
+#[ignore = "tests/tier long"]
+fn a_running_consumer_reads_the_records_that_replace_lost_ones() {
+    let mut cluster = Cluster::start(3);
+    let unclean = [("unclean.leader.election.enable", "true"), ("min.insync.replicas", "1")];
+    cluster.create_topic("t", 1, 2, &unclean);
+    let key = ("t".to_owned(), 0);
+    let state = cluster.view().expect("a view").remove(&key).expect("the partition");
+    let first = state.leader.expect("a leader");
+    let second = *state.replicas.iter().find(|id| **id != first).expect("a follower");
+    let dir = scratch("consume-");
+    let output = dir.path().join("output");
+    let words = ["consume", "t", "--from-beginning", "-b", &cluster.bootstrap()];
+    let consumer = spawn(purlin().args(words), &output);
+    // The file holds both the records and the warnings.
+    let printed_through = |last: &str| {
+        let read = || std::fs::read_to_string(&output).expect("readable");
+        Wait::up_to(LIMIT).last(read, |text| text.contains(last))
+    };
+    write_to(&cluster.bootstrap(), 0, 0..10);
+    assert_eq!(printed_through("record-9\n"), record_lines(0..10));
+
+    assert!(cluster.node(first).terminate().success());
+    write_to(&cluster.bootstrap_without(&[first]), 0, 10..20);
+    assert_eq!(printed_through("record-19\n"), record_lines(0..20), "after a clean failover");
+
+    send_signal(consumer.0.id(), Signal::STOP);
+    cluster.node(second).kill_nine();
+    cluster.restart(first);
+    let others = cluster.bootstrap_without(&[second]);
+    cluster.wait_until_at(&others, "an election", LIMIT, |view| view[&key].leader == Some(first));
+    write_to(&others, 0, 100..130);
+    send_signal(consumer.0.id(), Signal::CONT);
+    let printed = printed_through("record-129\n");
+    assert!(printed.ends_with(&record_lines(100..130)), "{printed}");
+    assert!(printed.contains("t-0 has other records from offset 10 on"), "{printed}");
 }
 
 #[test]

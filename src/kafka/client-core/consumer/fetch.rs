@@ -75,13 +75,13 @@ fn request(
 ) -> FetchRequest {
     let rows = requested.iter().map(|wanted| {
         let epoch = cluster.leader(&wanted.topic, wanted.partition).map(|(_, epoch)| epoch);
-        // A large jump in the epoch means a cut-over or a forced recovery, which may have replaced
-        // records. The broker is then asked to check for divergence (KIP-320).
-        let has_jumped = epoch.is_some_and(|epoch| reader::is_epoch_jump(wanted.last_epoch, epoch));
         let epoch = epoch.unwrap_or(LeaderEpoch::NONE);
         let mut row =
             reader::fetch_row(wanted.partition, epoch, wanted.offset, options.partition_bytes_max);
-        row.last_fetched_epoch = if has_jumped { wanted.last_epoch } else { LeaderEpoch::NONE };
+        // Any later leader may have replaced records, because an unclean election raises the epoch
+        // no more than a clean one. The broker is asked to check for divergence (KIP-320).
+        let may_diverge = reader::needs_validation(wanted.last_epoch, epoch);
+        row.last_fetched_epoch = if may_diverge { wanted.last_epoch } else { LeaderEpoch::NONE };
         (&*wanted.topic, wanted.topic_id, row)
     });
     let wait_ms = i32::try_from(options.fetch_wait_ms_max).unwrap_or(i32::MAX);
