@@ -1,8 +1,9 @@
 //! The writer of record batches: builds Produce requests, and says what their responses mean.
 //!
-//! `Producer`, the HTTP port, redrives and restores all write through it, so each error code is
-//! classified in one function. It keeps no state and copies no batch. The callers own the memory of
-//! their batches, choose their connections, and decide when to retry.
+//! `Producer`, the HTTP port, redrives and restores all write through it. `outcome` classifies a
+//! batch's error code, but restores and the HTTP port's retries judge the codes by their own rules.
+//! The writer keeps no state and copies no batch. The callers own the memory of their batches,
+//! choose their connections, and decide when to retry.
 //!
 //! ```text
 //! batches → topic → request → (the caller sends it) → throttled_until

@@ -43,7 +43,7 @@ impl Sender {
         match result {
             Ok(response) => {
                 if let Some(until) = writer::throttled_until(&response) {
-                    self.backoff_until.insert(node, until);
+                    self.back_off(node, until);
                 }
                 for sent in sent {
                     let outcome = self.outcome(&sent, &response);

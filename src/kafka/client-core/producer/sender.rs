@@ -26,7 +26,7 @@ pub(super) struct Sender {
     open_requests: HashMap<NodeId, usize>,
     connecting: HashSet<NodeId>,
     /// When each broker may be used again, after throttling or a failed connection.
-    pub(super) backoff_until: HashMap<NodeId, Instant>,
+    backoff_until: HashMap<NodeId, Instant>,
     refreshing: bool,
     pub(super) refresh_wanted: bool,
     refresh_not_before: Instant,
@@ -295,6 +295,12 @@ impl Sender {
         lingers
     }
 
+    /// Sends nothing to the broker before `until`. A later deadline that is already set remains.
+    pub(super) fn back_off(&mut self, node: NodeId, until: Instant) {
+        let deadline = self.backoff_until.entry(node).or_insert(until);
+        *deadline = until.max(*deadline);
+    }
+
     /// Whether the broker can be sent the batch now.
     fn has_capacity(&self, node: NodeId, front: &Batch, plan: &mut SendPlan, now: Instant) -> bool {
         let options = &self.accumulator.options;
@@ -441,7 +447,7 @@ impl Sender {
                 if let Err(error) = result {
                     self.last_error = Some(error.to_string());
                     let wait = Duration::from_millis(self.cluster.options().retry_backoff_ms);
-                    self.backoff_until.insert(node, Instant::now() + wait);
+                    self.back_off(node, Instant::now() + wait);
                     self.refresh_wanted = true;
                 }
             }
