@@ -17,12 +17,12 @@ mod handler;
 pub mod hosts;
 mod idle;
 mod login;
+mod observed_stream;
 mod open_connections;
 mod options;
 mod responses;
 mod stall;
 mod stray_bytes;
-mod observed_stream;
 #[cfg(test)]
 mod tests;
 mod unread_body;
@@ -190,8 +190,14 @@ impl Port {
     ) {
         let input = &stray_bytes::InputTracker::default();
         let buffered = &delivery::BufferedDeliveries::default();
-        let stream =
-            observed_stream::ObservedStream::new(stream, socket, &*self.handler, activity, input, buffered);
+        let stream = observed_stream::ObservedStream::new(
+            stream,
+            socket,
+            &*self.handler,
+            activity,
+            input,
+            buffered,
+        );
         let service = service_fn(|request: Request<hyper::body::Incoming>| {
             let busy = self.handler.protects_requests().then(|| activity.begin_request());
             let (mut request, unread) = UnreadBody::watch(request, activity);

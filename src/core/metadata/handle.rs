@@ -15,11 +15,11 @@ pub use migration::{Migration, query_version};
 pub use rebalance::RebalanceClient;
 pub use start::{start, start_node};
 
-use super::session_lease::SessionLease;
 use super::controller::proposer::{self, Proposer};
 use super::image::Image;
 use super::publisher::Subscription;
 use super::raft::{self, Running, Voter};
+use super::session_lease::SessionLease;
 use super::state::bounds::AdvanceBounds;
 use super::state::links::Links;
 use super::state::recovery::LogReports;

@@ -24,7 +24,6 @@
 //!
 //! This crate knows nothing of partition replicas: the node reconciles them with each image.
 
-mod session_lease;
 pub mod controller;
 mod error;
 mod handle;
@@ -39,6 +38,7 @@ mod publisher;
 mod raft;
 #[cfg(test)]
 mod random_lives;
+mod session_lease;
 pub mod state;
 pub mod stop_check;
 mod suspicion;

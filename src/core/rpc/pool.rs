@@ -10,8 +10,8 @@ use super::connect::peer::{
     BulkPeer, ControlPeer, DialContext, PeerSlots, RaftPeer, call_over, check_size, start_client,
 };
 use super::connect::relay::{Hop, Relay};
-use super::handshake::{Class, Identity};
 use super::connection_table::{ConnectionTable, Disconnected};
+use super::handshake::{Class, Identity};
 use super::protocol::Protocol;
 use super::service::{
     ClusterRequest, ClusterResponse, RaftRequest, RaftResponse, ReplicaRequest, ReplicaResponse,

@@ -8,13 +8,13 @@
 
 use super::connect::peer::claim;
 use super::connect::{dial, relay};
+use super::connection_table::{CLOSED_LOCALLY, ConnectionSlot};
 use super::dispatch::Calls;
 use super::gate::{AcceptedSocket, TlsGate};
 use super::handshake::{
     Class, Hello, HelloError, Reason, Refusal, VERSIONS, Welcome, read_hello, response_bytes,
     write_response,
 };
-use super::connection_table::{CLOSED_LOCALLY, ConnectionSlot};
 use super::service::{
     Cluster as _, ClusterRequest, ClusterResponse, Raft as _, RaftRequest, RaftResponse,
     Replica as _, ReplicaRequest,

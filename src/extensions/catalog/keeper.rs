@@ -1,8 +1,8 @@
 //! The catalog's task. It updates the catalog while this node is the keeper, and passes this node's
 //! requests on to whichever node that is.
 
-use super::peers::{self, Call};
 use super::bucket_access;
+use super::peers::{self, Call};
 use super::service::{CatalogService, Shared, keeper_term_ended, settings_if_keeper};
 use super::writer::Writer;
 use crate::limits::{CATALOG_PAUSE_MS_MAX, CATALOG_UPDATE_INTERVAL_MS};

@@ -7,6 +7,7 @@
 //! - Without a change, it sends no request to the bucket.
 //! - What cannot be read keeps its last known value, also across a change of keeper.
 
+mod bucket_access;
 mod consistent_cut;
 mod describe;
 mod ends;
@@ -17,7 +18,6 @@ mod lagging_topics;
 pub mod limits;
 mod peers;
 mod point;
-mod bucket_access;
 pub mod saving;
 mod service;
 mod slow;

@@ -1,7 +1,7 @@
 //! Takes restore points: decides when, reads a consistent cut of the offsets, and waits until the
 //! leaders have uploaded its records.
 
-use super::consistent_cut::{Leaders, OffsetPoll, Reading, saved_topics};
+use super::consistent_cut::{CutOffsets, Leaders, OffsetPoll, saved_topics};
 use super::failure::Failure;
 use super::lagging_topics::LaggingTopics;
 use super::peers::{Call, call};
@@ -131,12 +131,12 @@ impl PointInputs<'_> {
         &self,
         id: u64,
         catalog: &mut Catalog,
-        cut: Result<Reading, Failure>,
+        cut: Result<CutOffsets, Failure>,
     ) -> Result<(Point, Orders), Failure> {
         let Self { service, leaders, last, .. } = self;
         let cut_ms = service.clock.now();
         leaders.confirm(service).await?;
-        let Reading { groups, poll, transaction_ends } = cut?;
+        let CutOffsets { groups, poll, transaction_ends } = cut?;
         let mut ends =
             last.as_ref().map(|point| point.transaction_ends.clone()).unwrap_or_default();
         let ties = match self.lag {

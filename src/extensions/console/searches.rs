@@ -6,10 +6,10 @@
 use super::error::Error;
 use crate::limits::console::{NODE_WAIT_MS, SEARCHES_MAX};
 use futures::{FutureExt as _, StreamExt as _};
+use purlin_base::env::fair_semaphore::{FairPermit, FairSemaphore};
 use purlin_base::env::shutdown::Shutdown;
 use purlin_base::env::spawn;
 use purlin_base::env::sync::Mutex;
-use purlin_base::env::fair_semaphore::{FairPermit, FairSemaphore};
 use std::panic::AssertUnwindSafe;
 use std::time::Duration;
 use tokio::sync::mpsc;

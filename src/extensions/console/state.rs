@@ -6,8 +6,8 @@ use super::searches::Searches;
 use super::session::Sessions;
 use crate::limits::console::METADATA_AGE_MS;
 use purlin_admin_api::queues::ClusterQueues;
-use purlin_base::env::shutdown::Shutdown;
 use purlin_base::env::fair_semaphore::FairSemaphore;
+use purlin_base::env::shutdown::Shutdown;
 use std::convert::Infallible;
 use std::sync::Arc;
 

@@ -2,8 +2,8 @@
 
 use super::api::{Description, Lag, PartitionRow, Scope, State, TopicRow};
 use super::error::Result;
-use super::node::progress::{DirectorJob, MirrorProgress};
 use super::node::calls::{self, Call};
+use super::node::progress::{DirectorJob, MirrorProgress};
 use super::node::{Node, Task};
 use super::readiness;
 use crate::limits::{FAILING_MS, FETCH_WAIT_MS, ROWS_MAX};

@@ -13,7 +13,6 @@
 
 mod access;
 mod body;
-mod resolved_schema;
 mod call;
 mod catalog;
 mod forward;
@@ -23,6 +22,7 @@ mod launch;
 mod leader;
 mod limits;
 mod lookup;
+mod resolved_schema;
 mod route;
 pub mod state;
 mod status;

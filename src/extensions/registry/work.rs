@@ -2,8 +2,8 @@
 
 use crate::limits::COMPUTATIONS_MAX;
 use crate::state::{Error, code};
-use purlin_base::env::spawn;
 use purlin_base::env::fair_semaphore::FairSemaphore;
+use purlin_base::env::spawn;
 use tokio::sync::{Mutex, MutexGuard};
 
 /// Registrations under subjects with the same hash take turns.

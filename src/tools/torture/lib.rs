@@ -25,7 +25,6 @@
 //!
 //! A run never touches anything outside of its own directory, namespaces and topics.
 
-mod random_choice;
 pub mod check;
 mod child;
 mod cpu_probe;
@@ -36,6 +35,7 @@ mod nemesis;
 pub mod network;
 mod note;
 mod page;
+mod random_choice;
 mod recorder;
 mod relay;
 pub mod report;
@@ -67,12 +67,12 @@ use purlin_client_core::{Address, Error as ClientError};
 use purlin_settings::broker::DEFAULT_REPLICATION_FACTOR;
 use recorder::Recorder;
 use results::{EDN, HISTORY, PAGE, RESULTS, RUN_FILE, RUN_FILE_FIRST_LINE};
-use test_cluster::{TestCluster, clock_library};
 use std::fs::File;
 use std::io::{self, BufWriter, Write as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
+use test_cluster::{TestCluster, clock_library};
 use workload::http::{self, Http};
 use workload::share::{self, Share};
 use workload::state::{self, CommandRunner, State, Swarm};

@@ -12,8 +12,8 @@ use purlin_base::types::NodeId;
 use purlin_base::types::version::MetadataVersion;
 use purlin_metadata::state::handover::PlannedChange;
 use purlin_metadata::state::{Command, ElectLeaders, ElectionKind};
-use purlin_replication::replica::seal::{HandoverState, WriteAdmission};
 use purlin_replication::replica::fast_path::CommitInput;
+use purlin_replication::replica::seal::{HandoverState, WriteAdmission};
 use purlin_replication::replica::{self, Follower, Input, Role};
 
 /// More steps than this without a fault or a fetch are a livelock.

@@ -5,8 +5,8 @@ use super::storage::{Storage, offset};
 use super::world::Image;
 use purlin_base::types::{BrokerEpoch, LeaderEpoch, NodeId, Offset};
 use purlin_metadata::state::recovery::{Departures, Provenance, Trust};
-use purlin_replication::replica::seal::HandoverState;
 use purlin_replication::replica::fast_path::{self, Tally};
+use purlin_replication::replica::seal::HandoverState;
 use purlin_replication::replica::{self, IsrProposal};
 
 /// How far a process has come.

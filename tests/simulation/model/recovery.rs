@@ -7,7 +7,7 @@ use super::sights::Sight;
 use super::world::{Message, PARTITION, TOPIC, World};
 use purlin_base::types::bounds::Commit;
 use purlin_base::types::invariant::{self as catalogue, Check, Invariant};
-use purlin_base::types::{NodeId, Offset, TimestampMs};
+use purlin_base::types::{NodeId, Offset, PartitionId, TimestampMs};
 use purlin_metadata::state::bounds::{self, Advance};
 use purlin_metadata::state::recovery::{
     self, ElectRecovered, Inspection, LogReport, LogReports, Risk, Trust,
@@ -109,7 +109,7 @@ pub fn report(world: &mut World, id: NodeId) {
     world.seen.note(Sight::CleanStopReported, log.trust == Trust::Stopped);
     let node = world.node_mut(id);
     node.process.reported = Some(log.leader_epoch);
-    let logs = vec![((TOPIC, PARTITION), log)];
+    let logs = vec![(PartitionId::new(TOPIC, PARTITION), log)];
     let reports = LogReports { node_id: id, broker_epoch: node.broker_epoch, logs };
     world.network.push(Message::Logs(reports));
 }
@@ -274,7 +274,7 @@ pub fn set_usable(world: &mut World, id: NodeId, usable: bool) {
         departures: std::mem::take(&mut process.departures),
         ..Default::default()
     };
-    let partitions = vec![(TOPIC, PARTITION)];
+    let partitions = vec![PartitionId::new(TOPIC, PARTITION)];
     let command =
         ReplicasFailed { node_id: id, broker_epoch: node.broker_epoch, partitions, usable };
     world.apply(Command::ReplicasFailed(command));

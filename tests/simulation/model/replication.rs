@@ -214,7 +214,9 @@ fn on_response(
         records.iter().for_each(|(epoch, value)| storage.append(*epoch, *value));
         let (end, high_watermark) = (storage.end(), *high_watermark);
         let extension = Extension { end, flushed: None, high_watermark };
-        return run(world, to, &[], |replica, effects| fast_path::extend(replica, extension, effects));
+        return run(world, to, &[], |replica, effects| {
+            fast_path::extend(replica, extension, effects)
+        });
     }
     let reply = payload.reply(&node.storage);
     let records = match payload {

@@ -4,6 +4,7 @@
 //! change. If a test here fails, gate the new rule, limit or config on a metadata version.
 
 use purlin_base::env::rng::Seeded;
+use purlin_base::types::PartitionId;
 use purlin_base::types::*;
 use purlin_metadata::limits;
 use purlin_metadata::state::configs::ConfigResource;
@@ -104,7 +105,7 @@ fn command(state: &State, random: &mut Seeded) -> Option<Command> {
             })
         }
         20 => {
-            let partitions = vec![(topic?.id, partition)];
+            let partitions = vec![PartitionId::new(topic?.id, partition)];
             Command::ReplicasFailed(ReplicasFailed {
                 node_id,
                 broker_epoch,

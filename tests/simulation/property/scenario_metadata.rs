@@ -4,8 +4,8 @@
 //! A partition is shown as `replicas / isr / elr / leader @ leader epoch . partition epoch`.
 
 use purlin_base::types::{
-    BrokerEpoch, DirectoryId, IncarnationId, NodeId, PartitionIndex, TimestampMs, TopicId,
-    TopicName,
+    BrokerEpoch, DirectoryId, IncarnationId, NodeId, PartitionId, PartitionIndex, TimestampMs,
+    TopicId, TopicName,
 };
 use purlin_metadata::liveness::{
     BrokerView, FenceReason, Input, Liveness, LivenessConfig, Output, ProbeOutcome,
@@ -211,7 +211,7 @@ impl Cluster {
         let command = ReplicasFailed {
             node_id: NodeId(id),
             broker_epoch: self.epoch(id),
-            partitions: vec![(topic, PartitionIndex(0))],
+            partitions: vec![PartitionId::new(topic, PartitionIndex(0))],
             usable: false,
         };
         match self.apply(Command::ReplicasFailed(command)) {

@@ -27,7 +27,7 @@ use node::Node;
 use plan::{Mode, Plan};
 use purlin_base::env::rng::Seeded;
 use purlin_base::types::invariant::{EpochLeaders, Violation};
-use purlin_base::types::{LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId};
+use purlin_base::types::{LeaderEpoch, NodeId, Offset, PartitionId, PartitionIndex, TopicId};
 use purlin_metadata::liveness::{SessionHeartbeat, SessionHeartbeatResponse};
 use purlin_metadata::state::bounds::AdvanceBounds;
 use purlin_metadata::state::recovery::{ElectRecovered, LogReports};
@@ -243,7 +243,7 @@ pub struct Sim {
     pub shown: BTreeMap<(i32, i64), Id>,
     /// Offsets that acknowledged records were said to have.
     pub acknowledged: BTreeMap<Id, (i32, i64)>,
-    pub leaders: BTreeMap<(TopicId, PartitionIndex), EpochLeaders>,
+    pub leaders: BTreeMap<PartitionId, EpochLeaders>,
     /// The highest watermark of each leadership.
     pub watermarks: BTreeMap<(TopicId, PartitionIndex, NodeId, LeaderEpoch), Offset>,
     pub violation: Option<Violation>,

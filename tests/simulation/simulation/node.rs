@@ -13,7 +13,8 @@ use purlin_base::env::disk_memory::MemoryDisk;
 use purlin_base::protocol::records::BatchIter;
 use purlin_base::types::invariant::{self as catalogue, Invariant};
 use purlin_base::types::{
-    BrokerEpoch, IncarnationId, LeaderEpoch, NodeId, Offset, PartitionIndex, TimestampMs,
+    BrokerEpoch, IncarnationId, LeaderEpoch, NodeId, Offset, PartitionId, PartitionIndex,
+    TimestampMs,
 };
 use purlin_metadata::liveness::SessionHeartbeat;
 use purlin_metadata::state::configs::ConfigResource;
@@ -741,7 +742,8 @@ impl Sim {
                 continue;
             }
             let epoch = offsets.leader_epoch;
-            let led = self.leaders.entry((topic, index)).or_default().note(epoch, id);
+            let led =
+                self.leaders.entry(PartitionId::new(topic, index)).or_default().note(epoch, id);
             self.broken(led);
             if !self.watermarks.contains_key(&(topic, index, id, epoch)) {
                 self.note_leader(id, topic, index);

@@ -10,18 +10,20 @@
 //! Nothing here may know what a record, a topic or a node is.
 
 pub mod alarm;
+pub mod background_queue;
 pub mod backoff;
 pub mod batch_waker;
 pub mod budget;
 pub mod buffers;
-pub mod background_queue;
 pub mod clock;
+pub mod coalesced_timer;
 pub mod descriptors;
 pub mod disk;
 #[cfg(target_os = "linux")]
 mod disk_linux;
 pub mod disk_memory;
 pub mod disk_watch;
+pub mod fair_semaphore;
 pub mod file_cache;
 pub mod lock;
 pub mod loggers;
@@ -33,7 +35,6 @@ pub mod planted_bug;
 pub mod platform;
 pub mod privacy;
 pub mod process;
-pub mod coalesced_timer;
 pub mod rate;
 pub mod repoll;
 pub mod rng;
@@ -43,6 +44,5 @@ pub mod signals;
 pub mod socket;
 pub mod spawn;
 pub mod sync;
-pub mod fair_semaphore;
 pub mod usage;
 pub mod wakeups;

@@ -8,7 +8,6 @@
 
 mod registration;
 
-use super::super::session_lease::own_session_reduction_ms;
 use super::super::controller::proposer::{HandoverMode, Proposer};
 use super::super::liveness::{
     BrokerView, Fitness, Input, Liveness, LivenessConfig, Output, ProbeOutcome, SessionHeartbeat,
@@ -17,6 +16,7 @@ use super::super::liveness::{
 use super::super::ownership::{Probe, Process, Registrations};
 use super::super::peers::Peers;
 use super::super::raft::{Contacts, node_id};
+use super::super::session_lease::own_session_reduction_ms;
 use super::super::state::plan::{plan_grown_leaders, plan_preferred_leaders};
 use super::super::state::proposal::{Extension, Proposal};
 use super::super::state::{

@@ -15,6 +15,7 @@
 //! nothing. Whatever it keeps in memory, such as sessions, may be lost in a failover.
 
 mod client;
+mod event_loop;
 pub(crate) mod handover;
 mod links;
 pub(super) mod membership;
@@ -22,9 +23,8 @@ pub(crate) mod proposer;
 mod quorum;
 mod rebalancer;
 mod recovery;
-mod unconfirmed_brokers;
 mod service;
-mod event_loop;
+mod unconfirmed_brokers;
 mod validator;
 
 pub use crate::messages::control::{

@@ -3,22 +3,22 @@
 //!
 //! A node that does not lead refuses the controller's calls, and names the controller if it can.
 
-use super::super::session_lease::confirmation_age_ms_max;
 use super::super::controller::proposer::Proposer;
 use super::super::messages::consensus::History;
 use super::super::peers::Peers;
 use super::super::raft::{Contacts, Voter};
+use super::super::session_lease::confirmation_age_ms_max;
 use super::super::state::handover::preparation::{HandoverRequest, Readiness};
 use super::super::state::proposal::Extension;
 use super::super::state::{AdmitNode, Command, ElectionKind, RegisterBroker, Response};
 use super::super::{ControllerOptions, Error};
+use super::event_loop::{EventLoop, Message, Reply};
 use super::handover::{self, Handovers};
 use super::membership::succession::Succession;
 use super::membership::vote_move;
 use super::quorum;
 use super::rebalancer::Rebalancer;
 use super::recovery::RecoveryElector;
-use super::event_loop::{EventLoop, Message, Reply};
 use super::validator::Validator;
 use crate::limits::{
     CLOCK_DIFFERENCE_MS_MAX, CONTROL_CALL_MS_MAX, CONTROLLER_QUEUE_MAX,

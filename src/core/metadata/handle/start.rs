@@ -2,12 +2,12 @@
 
 use super::channel::ControllerChannel;
 use super::{Handle, Inner};
-use crate::session_lease::SessionLease;
 use crate::controller::proposer::Proposer;
 use crate::controller::{self, ControllerClient};
 use crate::limits::{METADATA_PROPOSAL_TIMEOUT_MS, METADATA_QUORUM_CHECK_MS};
 use crate::publisher::Publisher;
 use crate::raft::{self, Peer, Running};
+use crate::session_lease::SessionLease;
 use crate::state::State;
 use crate::{Error, MetadataOptions, StartAs};
 use futures::future::BoxFuture;

@@ -5,13 +5,13 @@
 //! flushed is missing, the store refuses to open.
 
 use super::super::publisher::Publisher;
-use super::write_timer::WriteTimer;
 use super::disk_full::DiskFullRetry;
 use super::progress::Progress;
 use super::rules::Voters;
 use super::segments::{self, Found, LOG_DIR};
 use super::snapshots::Snapshots;
 use super::vote_slots::{self, Slots};
+use super::write_timer::WriteTimer;
 use super::writer::{SharedLog, Writer};
 use super::{Error, checked_file, entry, vote};
 use crate::messages::types::{Entry, LogId, LogState, NO_VOTE, TypeConfig, Vote};

@@ -5,10 +5,10 @@
 
 use super::super::publisher::Publisher;
 use super::super::state::{Delta, Response};
-use super::write_timer::WriteTimer;
 use super::disk_full::DiskFullRetry;
 use super::snapshots::{self, Snapshots};
 use super::store::{AppliedState, Step, StoreWriter};
+use super::write_timer::WriteTimer;
 use crate::messages::types::{
     EngineSnapshotMeta, Entry, LogId, Membership, Snapshot, SnapshotMeta, TypeConfig,
 };

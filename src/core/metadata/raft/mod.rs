@@ -20,7 +20,6 @@
 //! proven to lie on the log's own history. A member that has lost acknowledged state does not vote
 //! until it has caught up, and does not start if it has no peers.
 
-mod write_timer;
 mod campaign;
 mod checked_file;
 mod clean_stop;
@@ -52,6 +51,7 @@ mod vote;
 pub(crate) mod vote_check;
 mod vote_slots;
 mod voter;
+mod write_timer;
 mod writer;
 
 pub(super) use crate::messages::types::{LogId, Peer, node_id, raft_id};

@@ -178,7 +178,7 @@ impl EpochLeader<'_> {
     /// As [`Partition::restore`], for batches that are copied from an upstream partition in this
     /// epoch.
     pub fn append_from_upstream(&self, batches: Vec<u8>) -> Result<Appended, Error> {
-        let batches = RestoredBatches::from_upstream(batches)?;
+        let batches = RestoredBatches::prevalidated(batches)?;
         self.partition.change(|inner| inner.restore(batches, self.epoch))
     }
 }

@@ -1,9 +1,9 @@
 //! How a partition is opened, takes its role and settings from the metadata, and is closed.
 
 use super::activity::{ActivePartitions, Activity, PARTITION_QUIET_MS};
-use super::read_ahead::ReadAhead;
 use super::follow::view_of;
 use super::log_trust::LogTrust;
+use super::read_ahead::ReadAhead;
 use super::recovery_point::StoredRecoveryPoint;
 use super::replicas::Replicas;
 use super::waiters::{Outcome, Sessions, Waiters, Watchers};

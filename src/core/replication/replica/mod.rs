@@ -53,6 +53,7 @@
 
 mod catch_up;
 mod effect;
+pub mod fast_path;
 mod fetch_validation;
 mod follower;
 mod input;
@@ -61,7 +62,6 @@ mod leader;
 mod markers;
 mod retained;
 pub mod seal;
-pub mod fast_path;
 mod watermark;
 
 pub use effect::{Effect, FlushReport};

@@ -5,8 +5,8 @@
 //! follower on a slow link would give up responses that are on their way, and its retries would
 //! queue behind them.
 
-use crate::limits::RPC_BULK_CALLS_PER_CONNECTION_MAX as CALLS_MAX;
 use crate::connection_table::CLOSED_LOCALLY;
+use crate::limits::RPC_BULK_CALLS_PER_CONNECTION_MAX as CALLS_MAX;
 use crate::service::{WireRequest, WireResponse};
 use crate::tls::Socket;
 use crate::transport::{CloseSignal, Transport};

@@ -6,11 +6,11 @@
 
 use super::dial::{dial_by, member_hello, probe};
 use super::relay::{self, Relay, RelayRequest};
+use crate::connection_table::{CLOSED_LOCALLY, ConnectionSlot, ConnectionTable};
 use crate::handshake::{Class, Hello, Identity};
 use crate::limits::{
     RPC_BACKOFF_MS_MAX, RPC_BACKOFF_MS_MIN, RPC_CALLS_PER_CONNECTION_MAX, RPC_DEADLINE_MS_MAX,
 };
-use crate::connection_table::{CLOSED_LOCALLY, ConnectionSlot, ConnectionTable};
 use crate::service::{
     Call, CallResponse, ClusterRequest, ClusterResponse, RaftRequest, RaftResponse, ReplicaRequest,
     ReplicaResponse, Ticket, WireRequest, WireResponse, context_until,

@@ -19,10 +19,10 @@
 
 use super::dial;
 use super::peer::{ControlPeer, PeerSlots};
+use crate::connection_table::ConnectionTable;
 use crate::handshake::Class;
 use crate::limits::RPC_ADDRESS_BYTES_MAX;
 use crate::limits::links::RELAYS_MAX;
-use crate::connection_table::ConnectionTable;
 use crate::service::{ClusterRequest, ClusterResponse};
 use crate::{Declined, LocalIdentity};
 use futures::future::BoxFuture;

@@ -17,9 +17,9 @@
 //!
 //! A round never holds the lock while it reads or writes records. Its caller decides when it runs.
 
+pub mod empty_batches;
 mod filter;
 mod keys;
-pub mod empty_batches;
 mod output;
 mod plan;
 mod replace;

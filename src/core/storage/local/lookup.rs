@@ -144,7 +144,7 @@ impl TimeLookup<'_> {
     ) -> Result<Option<T>, Error> {
         let file = segment.files.log().map_err(segment.io())?;
         let extent = self.segments.extent(self.segments.index_of(segment.base()));
-        let mut walker = Walker::segment_index(&*file, extent, start)
+        let mut walker = Walker::at(&*file, extent, start)
             .map_err(segment.io())?
             .with_gap_index(segment.files.gap_index());
         loop {

@@ -3,7 +3,6 @@
 //! Start with `log`, then read `append`, `flushing` and `read`. The caller holds the log's lock, so
 //! slow work is returned as a plan or a job that runs without it.
 
-pub(crate) mod read_ahead;
 pub(crate) mod append;
 pub(crate) mod checkpointer;
 pub(crate) mod durability;
@@ -13,6 +12,7 @@ pub(crate) mod log;
 pub(crate) mod lookup;
 pub(crate) mod producer_expiry;
 pub(crate) mod read;
+pub(crate) mod read_ahead;
 pub(crate) mod rebuild;
 pub(crate) mod restore;
 pub(crate) mod resume;

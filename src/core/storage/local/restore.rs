@@ -34,7 +34,7 @@ impl RestoredBatches {
 
     /// Accepts batches that another broker has validated. As on a follower, they are not
     /// decompressed.
-    pub fn from_upstream(bytes: Vec<u8>) -> Result<Self, AppendError> {
+    pub fn prevalidated(bytes: Vec<u8>) -> Result<Self, AppendError> {
         Self::new(Bytes::from(bytes).into(), true)
     }
 

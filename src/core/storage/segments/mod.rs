@@ -2,10 +2,10 @@
 //!
 //! Nothing here changes leader epochs or producer state: the log updates those itself.
 
-pub(crate) mod segment_index;
 pub(crate) mod editor;
 pub(crate) mod ledger;
 pub(crate) mod list;
 pub(crate) mod preallocation;
 pub(crate) mod segment;
+pub(crate) mod segment_index;
 pub(crate) mod tier;

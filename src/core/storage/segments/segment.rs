@@ -3,8 +3,8 @@
 //! Only the last segment of a log is appended to. The offset and time indexes are hints, so an
 //! entry is checked against its batch before it is used.
 
-use super::segment_index::{SegmentIndex, find_written};
 use super::preallocation::preallocated_bytes_max;
+use super::segment_index::{SegmentIndex, find_written};
 use crate::batch::scan::{Scanner, Step};
 use crate::directory::gap_index::GapTracker;
 use crate::directory::log_dir::LogDir;

@@ -188,7 +188,7 @@ mod tests {
     const MIB: u64 = 1024 * 1024;
 
     /// What is given back when the piece of a MiB that begins at `mib` is written or read.
-    fn record_access(
+    fn pass(
         window: &PageWindow<&'static str>,
         log: (&'static str, &Arc<Readers>),
         access: Access,

@@ -3,10 +3,10 @@
 //! depend on the catalog being current.
 
 use super::Tier;
+use super::bucket_history::BucketHistory;
 use super::catalog::Catalog;
 use super::extent::{Extent, PointDeviation, Source};
 use super::live::LiveOffsets;
-use super::bucket_history::BucketHistory;
 use super::point::Point;
 use super::time_restore::TimeRestore;
 use crate::capture::THROTTLE_KEYS;

@@ -1,8 +1,8 @@
 //! Lists what `--at` can restore from a tier. It needs no cluster.
 
 use super::Tier;
-use super::catalog::Catalog;
 use super::bucket_history::BucketHistory;
+use super::catalog::Catalog;
 use crate::{Error, Meter, TopicFilter};
 use futures::future::LocalBoxFuture;
 use purlin_base::ordered::SortDyn as _;

@@ -6,25 +6,25 @@
 //!
 //! Invariant: a restore writes nothing to the bucket.
 
-mod missing_topics;
 mod attach;
+mod bucket_history;
 pub mod catalog;
 mod contents;
-mod timestamp_scan;
 mod extent;
 pub mod history;
 pub mod lag;
 mod list;
 mod live;
 mod locate;
+mod missing_topics;
 pub mod parts;
-mod bucket_history;
-mod range_assembler;
 pub mod point;
+mod range_assembler;
 mod report;
 mod resume;
 mod shortfall;
 mod time_restore;
+mod timestamp_scan;
 
 pub use list::{Listing, list};
 pub use locate::{Tier, read_heads};

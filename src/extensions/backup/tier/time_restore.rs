@@ -7,13 +7,13 @@
 //! Invariant: only a restore point or a head shows that a record was deleted before that time. The
 //! grace period shows nothing, because it may have changed.
 
-use super::missing_topics;
+use super::bucket_history::{BucketHistory, TopicAtPoint, ignore_lost};
 use super::contents::Contents;
-use super::timestamp_scan::{ScanStop, TimestampScan};
 use super::extent::{Extent, Source};
 use super::live::LiveOffsets;
-use super::bucket_history::{BucketHistory, TopicAtPoint, ignore_lost};
+use super::missing_topics;
 use super::range_assembler::RangeAssembler;
+use super::timestamp_scan::{ScanStop, TimestampScan};
 use crate::missing::Missing;
 use crate::plan::has_flag;
 use crate::{Later, Meter, TopicFilter};

@@ -1,7 +1,7 @@
 //! `POST /v1/queues/GROUP/ack`.
 
-use super::receipt::Receipt;
 use super::acknowledger::{Acknowledger, Acks};
+use super::receipt::Receipt;
 use super::{group_of, share_group_error};
 use crate::{Call, Error, Host, Response, json};
 use axum::http::StatusCode;

@@ -1,8 +1,8 @@
 //! The jobs that one leader has locked for one request.
 
-use super::wait_queue::{LeaderPartitions, WaitQueue};
-use super::receipt::Receipt;
 use super::acknowledger::Acks;
+use super::receipt::Receipt;
+use super::wait_queue::{LeaderPartitions, WaitQueue};
 use crate::Port;
 use crate::read::Reservation;
 use purlin_admin_api::receipts::{FetchMode, Holder, RECEIPTS_MAX, Verb};

@@ -10,13 +10,13 @@
 //! - An empty response means that the leader of every partition was asked.
 
 mod ack;
-mod wait_queue;
+mod acknowledger;
+mod acquisition;
 mod membership;
 mod named_consumers;
 mod receipt;
 mod receive;
-mod acknowledger;
-mod acquisition;
+mod wait_queue;
 
 pub(crate) use ack::post as ack;
 pub(crate) use receive::post as receive;

@@ -1,8 +1,8 @@
 //! `POST /v1/queues/GROUP/receive`.
 
-use super::wait_queue::{LeaderPartitions, WaitQueue};
-use super::named_consumers::{self, LatestReceive};
 use super::acquisition::{AcquireLimits, Acquisition, Locks};
+use super::named_consumers::{self, LatestReceive};
+use super::wait_queue::{LeaderPartitions, WaitQueue};
 use super::{describe, group_of, share_group_error};
 use crate::coordinator::{COORDINATOR_WAIT, coordinator};
 use crate::leaders::by_leader;

@@ -3,8 +3,8 @@
 //! Only the first request in the queue watches the leaders, with long polls that acquire no job,
 //! and the next request inherits these watches. The other requests need no fetch and no connection.
 
-use super::membership::{Membership, SESSION};
 use super::acknowledger::Acknowledger;
+use super::membership::{Membership, SESSION};
 use crate::leaders::{LeaderConnections, by_leader};
 use crate::{Host, Session};
 use futures::FutureExt as _;

@@ -14,6 +14,7 @@ mod cursor;
 mod fetcher;
 mod gone;
 mod last;
+mod long_polls;
 mod page;
 mod query;
 mod reader;
@@ -21,7 +22,6 @@ mod render;
 mod reservation;
 mod start;
 mod stream;
-mod long_polls;
 
 pub(crate) use cursor::Position;
 pub(crate) use fetcher::ReadPosition;

@@ -3,9 +3,9 @@
 use super::ReadPosition;
 use super::fetcher::{FetchRow, Fetcher};
 use super::gone::GoneCause;
+use super::long_polls::{LongPolls, PollInbox, SharedRecords};
 use super::reservation::Reservation;
 use super::start::find_available_positions;
-use super::long_polls::{LongPolls, PollInbox, SharedRecords};
 use crate::{Caller, Error, Session};
 use bytes::Bytes;
 use futures::FutureExt as _;

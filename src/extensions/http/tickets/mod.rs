@@ -19,7 +19,6 @@ use axum::extract::Request;
 use axum::http::{Method, StatusCode, Uri};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use store::{LIFETIME, Secret, TicketStore};
 use bytes::Bytes;
 use purlin_base::env::sync::Mutex;
 use purlin_base::metrics;
@@ -29,6 +28,7 @@ use purlin_security::access::{self, Operation, Principal, Resource, audit};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
+use store::{LIFETIME, Secret, TicketStore};
 use tokio::time::timeout;
 
 /// The route at which another node has a ticket redeemed. Clients cannot reach it.

@@ -287,8 +287,12 @@ impl Promotion<'_> {
             if total > copied {
                 (copied, last_advance) = (total, RunningInstant::now());
             }
-            if crate::records::rate_limit::has_stalled(self.task, last_advance.elapsed(), is_failing)
-                .await
+            if crate::records::rate_limit::has_stalled(
+                self.task,
+                last_advance.elapsed(),
+                is_failing,
+            )
+            .await
             {
                 return fail(if is_comparing {
                     "compacted partitions are still being compared with the source; try again later"

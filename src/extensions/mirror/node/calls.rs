@@ -1,8 +1,8 @@
 //! The calls that nodes make to each other about a mirror.
 
 use super::Task;
-use super::progress::MirrorProgress;
 use super::logs::LogEnd;
+use super::progress::MirrorProgress;
 use crate::api::{Readiness, Scope, Verification};
 use crate::error::{Result, fail};
 use crate::limits::{COMMAND_TIMEOUT, RETRY_TIMEOUT, STALL_TIMEOUT};

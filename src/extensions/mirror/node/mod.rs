@@ -1,14 +1,14 @@
 //! What the mirrors of one node share, and the handle through which one mirror uses it.
 
-pub(crate) mod progress;
 pub(crate) mod calls;
 pub(crate) mod jobs;
 pub(crate) mod logs;
+pub(crate) mod progress;
 pub(crate) mod rate_limits;
 
 use super::error::{Error, Result};
-use super::node::progress::MirrorProgress;
 use super::node::jobs::VerificationJobs;
+use super::node::progress::MirrorProgress;
 use super::node::rate_limits::RateLimits;
 use crate::limits::JOBS_MAX;
 use futures::FutureExt;

@@ -16,7 +16,7 @@ use purlin_base::protocol::records::BatchIter;
 use purlin_base::types::{NodeId, Offset, PartitionId, TimestampMs, TopicId};
 use purlin_client_core::bulk::{Bound, Offsets};
 use purlin_client_core::connection::Connection;
-use purlin_client_core::reader::{THROTTLED_MAX, self, PartitionStatus, TopicNaming};
+use purlin_client_core::reader::{self, PartitionStatus, THROTTLED_MAX, TopicNaming};
 use purlin_client_core::requests::{check, metadata};
 use purlin_replication::partition::{Appended, Isolation, Partition};
 use std::cell::Cell;

@@ -1,11 +1,11 @@
 //! Files: a source that follows lines through rotation, and a sink that appends lines.
 
 mod archive;
-mod csv_scan;
-mod follower;
-mod discovered;
 mod background_opener;
 mod copy_detection;
+mod csv_scan;
+mod discovered;
+mod follower;
 mod multiline;
 mod names;
 mod position;

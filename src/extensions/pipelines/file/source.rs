@@ -1,9 +1,9 @@
 //! The file source: one record for each line, group of lines or CSV row.
 
-use super::csv_scan::CsvScan;
-use super::follower::{Follower, Options};
-use super::discovered::open_regular;
 use super::background_opener::{self, OpenFiles};
+use super::csv_scan::CsvScan;
+use super::discovered::open_regular;
+use super::follower::{Follower, Options};
 use super::multiline::Multiline;
 use super::names::{self, Glob};
 use super::tail::Framing;
@@ -120,7 +120,10 @@ impl SourceConnector for FileSource {
 
     fn watch(&self) -> Option<BoxFuture<'static, ()>> {
         purlin_base::env::descriptors::raise_limit();
-        Some(Box::pin(background_opener::keep_files_open(self.globs.clone(), self.open_files.clone())))
+        Some(Box::pin(background_opener::keep_files_open(
+            self.globs.clone(),
+            self.open_files.clone(),
+        )))
     }
 }
 

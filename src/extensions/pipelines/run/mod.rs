@@ -6,7 +6,6 @@
 //! - Every attempt starts from the stored position.
 //! - A bad record is never skipped: it is a dead letter, or the position stays before it.
 
-mod read_ahead;
 mod attempt;
 mod bad_records;
 mod copy;
@@ -15,13 +14,14 @@ mod delays;
 pub(super) mod expired;
 mod export;
 mod forks;
-mod partition_additions;
 mod import;
 mod instance;
 mod lineage;
 mod offset_copy;
 mod order;
+mod partition_additions;
 mod post;
+mod read_ahead;
 mod reader;
 mod runner;
 pub(super) mod sample;

@@ -5,8 +5,8 @@
 //! So a record that a sink refuses does not matter if such a truncation follows it in its
 //! partition.
 
-use super::read_ahead::ReadAhead;
 use super::attempt::Attempt;
+use super::read_ahead::ReadAhead;
 use super::reader::{self, Reader};
 use super::task::best_effort;
 use crate::columns::{Alteration, SUPERSEDED_HEADER};

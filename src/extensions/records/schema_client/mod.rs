@@ -7,11 +7,11 @@ mod api;
 mod cache;
 
 mod error;
+mod external;
 mod follow;
 mod http;
 pub mod import;
 mod kafka;
-mod external;
 mod transport;
 
 pub use api::Config;

@@ -3,8 +3,8 @@
 use super::RequestHandler;
 use crate::access::Rights;
 use crate::body::{response_too_large, to_json};
-use crate::resolved_schema::ResolvedSchema;
 use crate::limits::RESPONSE_BYTES_MAX;
+use crate::resolved_schema::ResolvedSchema;
 use crate::route::{Listing, Route};
 use crate::state::subject::{Name, context_of, qualify, split_prefix};
 use crate::state::{Content, Error, SchemaEntry, Selector, Store, VersionEntry, View, code};

@@ -3,8 +3,8 @@
 use super::RequestHandler;
 use super::read::{Item, no_schema};
 use crate::body::{from_json, timed_out};
-use crate::resolved_schema::ResolvedSchema;
 use crate::limits::MESSAGES_MAX;
+use crate::resolved_schema::ResolvedSchema;
 use crate::route::Op;
 use crate::state::limits::STORE_BYTES_MAX;
 use crate::state::subject::{Name, context_of, qualify};

@@ -1,8 +1,8 @@
 //! The `parquet` sink's commit log: numbered files that each hold a position. `JournalLocations`
 //! says where they are.
 
-use super::journal_location::JournalLocations;
 use super::instance::dropped_error;
+use super::journal_location::JournalLocations;
 use super::{
     Attempt, CommitStamps, CommitTarget, FileNames, Position, Proposal, VERSIONS_KEPT, Versions,
     WriterInstance, drive, stop_error,

@@ -11,9 +11,9 @@
 //! journal.
 
 mod drive;
-mod journal_location;
 mod instance;
 mod journal;
+mod journal_location;
 mod names;
 mod rules;
 mod stamps;

@@ -1,9 +1,9 @@
 //! Background work: loads the share-partitions that this node has come to lead, so that their dead
 //! letters get written, and keeps their metrics and findings current.
 
-use super::risks::Backlog;
 use super::inspection::Inspection;
 use super::queue::{Queue, is_read_only};
+use super::risks::Backlog;
 use super::state::Totals;
 use super::{Delivery, Error, has_ended};
 use crate::limits::delivery::{DISCOVERY_MS, REFRESH_MS, SHARE_PARTITIONS_MAX};

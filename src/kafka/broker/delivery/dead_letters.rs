@@ -3,9 +3,9 @@
 //! Nothing is ever given up here. A letter that cannot be written keeps its record in Archiving,
 //! and the reason becomes a health finding.
 
+use super::append_letters::{AppendLettersRequest, AppendLettersResponse, Failure};
 use super::author::Author;
 use super::batches::Read;
-use super::append_letters::{AppendLettersRequest, AppendLettersResponse, Failure};
 use super::letter::Source;
 use super::letter_batch::LetterBatchBuilder;
 use super::queue::Queue;

@@ -16,25 +16,25 @@
 //!   deposed leader cannot deliver what its successor has confirmed as accepted.
 //! - No lock that another layer takes is acquired under a queue's lock.
 
+mod append_letters;
 pub(crate) mod author;
+mod background;
 mod batches;
 mod dead_letters;
 mod delay_watch;
-mod append_letters;
 mod error;
-mod risks;
 mod holds;
 mod idle;
 mod inspection;
 mod letter;
-mod memory;
-mod background;
 mod letter_batch;
+mod memory;
 mod pages;
 mod peers;
 mod queue;
 mod read;
 mod read_ahead;
+mod risks;
 mod sessions;
 #[cfg(test)]
 mod simulation;
@@ -56,10 +56,10 @@ pub(crate) use waiters::Waiting;
 use crate::handles::Handles;
 use crate::limits::delivery::{PEER_CALLS_MAX, SHARE_PARTITIONS_MAX};
 use futures::FutureExt as _;
+use purlin_base::env::fair_semaphore::FairSemaphore;
 use purlin_base::env::shutdown::Shutdown;
 use purlin_base::env::spawn;
 use purlin_base::env::sync::Mutex;
-use purlin_base::env::fair_semaphore::FairSemaphore;
 use purlin_base::types::memory::Pool;
 use purlin_base::types::{PartitionIndex, TopicId};
 use purlin_coordinator::roles::{Role, Roles};

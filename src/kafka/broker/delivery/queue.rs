@@ -2,9 +2,9 @@
 
 use super::batches::KeySeed;
 use super::delay_watch::DelayWatch;
-use super::risks::RiskTracker;
 use super::memory::MemoryAccount;
 use super::read_ahead::ReadAhead;
+use super::risks::RiskTracker;
 use super::state::{Ack, Owner, Policy, ReceiptAck, ReceiptAckResult, SharePartition, Stored};
 use super::unpacked::UnpackedCache;
 use super::waiters::{Waiters, Waiting};

@@ -4,8 +4,8 @@
 //! wait.
 
 use futures::future::BoxFuture;
-use purlin_base::env::spawn;
 use purlin_base::env::fair_semaphore::FairSemaphore;
+use purlin_base::env::spawn;
 use std::future::poll_fn;
 use std::task::Poll;
 

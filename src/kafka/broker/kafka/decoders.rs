@@ -5,8 +5,8 @@
 //! Work begins with a small budget of memory. Work that exceeds it starts again in a second queue,
 //! so that a few huge batches delay only each other.
 
-use purlin_base::env::spawn;
 use purlin_base::env::fair_semaphore::{FairPermit, FairSemaphore};
+use purlin_base::env::spawn;
 
 const SMALL_BYTES_MIN: usize = 8 * 1024 * 1024;
 const LARGE_BYTES_MAX: usize = 256 * 1024 * 1024;

@@ -295,7 +295,8 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
                 discard_bytes -= step;
             } else {
                 discard_bytes =
-                    oversized_batches::truncate_oversized(&mut frame, unread, *batch_sizes).unwrap_or(0);
+                    oversized_batches::truncate_oversized(&mut frame, unread, *batch_sizes)
+                        .unwrap_or(0);
             }
         }
         if frame.len() < length.min(FRAME_CAPACITY_BYTES_MIN) {

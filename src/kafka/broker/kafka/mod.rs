@@ -46,6 +46,7 @@ mod login;
 mod metrics;
 mod outcome;
 mod output;
+mod oversized_batches;
 mod pools;
 pub(crate) mod produce_targets;
 mod producer_ids;
@@ -56,7 +57,6 @@ mod request_admission;
 mod responses;
 mod rules;
 mod sasl;
-mod oversized_batches;
 mod tap;
 #[cfg(test)]
 mod testing;

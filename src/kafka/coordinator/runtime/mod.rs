@@ -4,11 +4,11 @@
 //! leaderships, and `topic` creates the topic.
 
 pub(crate) mod batch;
-pub(crate) mod loader;
 pub(crate) mod leadership;
+pub(crate) mod loader;
 pub mod shard;
-pub(crate) mod source;
 pub(crate) mod simulation;
+pub(crate) mod source;
 pub mod topic;
 pub(crate) mod topics;
 

@@ -30,10 +30,10 @@ use purlin_coordinator::group::TopicOffsets;
 use purlin_metadata::Image;
 use purlin_metadata::state::Topic;
 use purlin_metadata::state::configs::TopicConfig;
+use retention_risk::RetentionRisk;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
-use retention_risk::RetentionRisk;
 
 /// Milliseconds between two measurements of the groups' lag.
 const GROUP_LAG_INTERVAL_MS: u64 = 10_000;

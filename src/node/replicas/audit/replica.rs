@@ -97,7 +97,7 @@ impl Auditor {
                 }
             }
             Conclusion::Disputed => {
-                drop(self.lock_issues().insert(partition_id, ReplicaIssue::Disputed))
+                self.lock_issues().insert(partition_id, ReplicaIssue::Disputed);
             }
             Conclusion::Outvoted => {
                 // The leader epoch is checked, because under another leader the majority may be

@@ -13,7 +13,6 @@
 //!   selects the directories that are opened for reading.
 
 mod assign;
-mod replica_checkpoint;
 mod checkpoints;
 mod clean_stop;
 mod directories;
@@ -21,6 +20,7 @@ mod fetchers;
 mod open;
 mod promised;
 mod reload;
+mod replica_checkpoint;
 mod stored_checkpoints;
 #[cfg(test)]
 mod tests;
@@ -32,7 +32,6 @@ pub(crate) use fetchers::Fetchers;
 pub(crate) use watermarks::WatermarkFile;
 
 use super::controller_requests::ControllerRequests;
-use replica_checkpoint::CheckpointRow;
 use checkpoints::Checkpoints;
 use open::{OpenTime, UnopenedPartition};
 use purlin_base::env::disk::Disk;
@@ -47,6 +46,7 @@ use purlin_replication::partition::fetcher::Manager;
 use purlin_replication::partition::{Notices, Partition};
 use purlin_storage::SharedResources;
 use purlin_storage::flush::Flusher;
+use replica_checkpoint::CheckpointRow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Deref;
 use std::path::PathBuf;

@@ -1,8 +1,8 @@
 //! `purlin node can-stop`: checks whether some nodes can stop without harming availability.
 //! `drain`, `maintenance` and `remove` use the same check.
 
-mod guard;
 mod fallback;
+mod guard;
 
 pub(super) use guard::{ForceFlag, StopGuard};
 

@@ -4,8 +4,8 @@ use purlin_base::env::clock::SystemClock;
 use purlin_base::env::disk::{Disk, RealDisk};
 use purlin_base::env::lock::{self, FileLock, LockOutcome};
 use purlin_base::env::owner;
-use purlin_base::types::TopicPartition;
 use purlin_base::types::text::shell_word;
+use purlin_base::types::{PartitionId, TopicPartition};
 use purlin_storage::checkpoint::META_PROPERTIES;
 use purlin_storage::{CorruptionKind, OfflineLogs};
 use purlin_terminal::failure::{Failure, warn};
@@ -141,14 +141,16 @@ fn check(args: &VerifyArgs, apply: bool) -> Result<Vec<Row>, Failure> {
         }
     }
     if args.partition.is_empty() && !args.metadata {
-        rows.extend(logs.unnamed_missing().iter().map(|(topic_id, index)| {
-            let detail = "the directory is missing; the node creates it again when it starts";
-            Row::new(
-                &format!("partition {index} of topic {topic_id}"),
-                Status::Failed,
-                detail.to_owned(),
-            )
-        }));
+        rows.extend(logs.unnamed_missing().iter().map(
+            |PartitionId { topic_id, partition: index }| {
+                let detail = "the directory is missing; the node creates it again when it starts";
+                Row::new(
+                    &format!("partition {index} of topic {topic_id}"),
+                    Status::Failed,
+                    detail.to_owned(),
+                )
+            },
+        ));
     }
     status.finish();
     Ok(rows)

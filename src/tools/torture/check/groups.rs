@@ -1,9 +1,9 @@
 //! Checks consumer groups: committed offsets do not regress, a partition has one owner, and no
 //! record is skipped.
 
+use super::increasing_attempts::IncreasingAttempts;
 use super::records::Records;
 use super::results::{Anomaly, CheckResults};
-use super::increasing_attempts::IncreasingAttempts;
 use crate::history::{Action, Key, Kind, LogOffset, Offsets, Op, Ownership, Process, Value};
 use purlin_base::ordered::CollectTree as _;
 use std::collections::{BTreeMap, BTreeSet};

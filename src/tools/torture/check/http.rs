@@ -157,7 +157,7 @@ mod tests {
         offsets.iter().map(row).collect()
     }
 
-    fn add_finding(events: impl IntoIterator<Item = Event>) -> Vec<Anomaly> {
+    fn found(events: impl IntoIterator<Item = Event>) -> Vec<Anomaly> {
         let mut checker = HttpChecker::default();
         let mut results = CheckResults::default();
         events.into_iter().for_each(|event| checker.observe(0, event, &mut results));

@@ -21,8 +21,8 @@
 //! `volume` is what is on the disk (plain code, no FUSE); `content` is one file of it;
 //! `mount` serves the FUSE requests; `loop_file_system` puts a real file system on the disk.
 
-mod loop_file_system;
 mod content;
+mod loop_file_system;
 mod mount;
 mod volume;
 

@@ -5,14 +5,14 @@
 //! - A late node returns before the cluster may stop waiting for it, which takes five minutes.
 //! - The cluster need not serve while it waits, and no node is expected to be ready then.
 
-use super::node_loss::TIMEOUT_MS;
 use super::health::ADVICE_EVERY;
+use super::node_loss::TIMEOUT_MS;
 use super::testbed::{FAULT_DURATION_MIN, Testbed};
 use super::victim::Victim;
 use super::{corrupt, rollback};
-use crate::random_choice::remove_random;
 use crate::check::STALL_MAX;
 use crate::disk::PowerCut;
+use crate::random_choice::remove_random;
 use crate::test_cluster::Error;
 use crate::workload;
 use crate::workload::canary::Canary;

@@ -3,8 +3,8 @@
 //! Invariant: the bucket keeps what it has stored. Only requests and responses go wrong.
 
 use super::Scenario;
-use crate::random_choice::remove_random;
 use crate::check::REACHED;
+use crate::random_choice::remove_random;
 use crate::recorder::Recorder;
 use crate::s3::Action;
 use crate::test_cluster::{TestCluster, access_key};

@@ -1,8 +1,8 @@
 //! Cuts one pattern of links after another, and checks what each leaves writable.
 
 use super::testbed::Testbed;
-use crate::random_choice::remove_random;
 use crate::check::{STALL_MAX, UNHEALTHY};
+use crate::random_choice::remove_random;
 use crate::test_cluster::Error;
 use crate::workload;
 use crate::workload::minority::writable_keys;

@@ -2,8 +2,8 @@
 
 use super::FaultKind;
 use super::testbed::Testbed;
-use crate::random_choice::remove_random;
 use crate::check::CAVEAT;
+use crate::random_choice::remove_random;
 use crate::test_cluster::Error;
 use crate::workload::minority::{ClientGoal, PinnedClient, Probe, REACH_MAJORITY_MAX, join_late};
 use futures::future::join_all;

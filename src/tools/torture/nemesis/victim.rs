@@ -5,9 +5,9 @@
 use super::health::DETECTION_MAX;
 use super::testbed::{FAULT_DURATION_MIN, IO_ERROR, SYNC_MAX, Testbed};
 use super::{FaultKind, corrupt, rollback};
-use crate::random_choice::remove_random;
 use crate::check::REACHED;
 use crate::disk::{Fault, PowerDisk, RequestKind};
+use crate::random_choice::remove_random;
 use crate::test_cluster::Error;
 use crate::workload::World;
 use crate::workload::state::StateWorkload;

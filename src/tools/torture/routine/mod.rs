@@ -11,20 +11,19 @@ mod advice;
 mod chores;
 mod factors;
 mod lag;
-mod write_availability;
 mod watch;
+mod write_availability;
 
 pub use chores::Chore;
 
-use super::random_choice::remove_random;
 use super::check::routine::{Event, REBALANCE_MAX, are_all_flows_served, are_all_keys_written};
 use super::check::{DOWN, NOT_STOPPED};
 use super::history::{Key, Op};
+use super::random_choice::remove_random;
 use super::test_cluster::{Error, TestCluster};
 use super::workload::applications::{Applications, leader_acks_keys};
 use super::workload::state::CommandRunner;
 use super::workload::{World, retry_until};
-use write_availability::WriteAvailability;
 use purlin_base::env::rng::Seeded;
 use purlin_base::env::shutdown::Shutdown;
 use std::collections::{BTreeMap, BTreeSet};
@@ -32,6 +31,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::time::sleep;
 use watch::{Health, Logs};
+use write_availability::WriteAvailability;
 
 /// How long the cluster may take to be healthy after a step.
 const HEALTHY_MAX: Duration = Duration::from_secs(120);

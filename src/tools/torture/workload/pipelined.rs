@@ -9,8 +9,8 @@
 use super::World;
 use super::idempotent::{DEDUPLICATION_WINDOW, DELIVERY_MAX, new_producer, outcome, request};
 use super::options::{CLIENT_TIMEOUT_MS, RETRY_BACKOFF};
-use crate::random_choice::remove_random;
 use crate::history::{Action, Key, Kind, LogOffset, Step, Value};
+use crate::random_choice::remove_random;
 use purlin_base::env::clock::{Clock as _, SystemClock};
 use purlin_base::env::rng::Seeded;
 use purlin_base::protocol::ErrorCode;

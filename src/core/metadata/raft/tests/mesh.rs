@@ -557,7 +557,7 @@ impl Group {
         wait("the voters", async || {
             let vote = |node: &Node| {
                 let status = node.handle().status();
-                status.voters.len() == voters && !status.voters_change
+                status.voters.len() == voters && !status.is_changing_voters
             };
             self.alive().all(vote).then_some(())
         })

@@ -89,7 +89,7 @@ async fn a_voter_that_alone_knows_of_its_demotion_still_helps_to_elect_another()
     let removal = Command::UnregisterBroker(UnregisterBroker { node_id: leaving });
     assert!(leader.propose_within(removal, Duration::from_millis(500)).await.is_err());
     assert!(leader.status().learners.contains(&leaving));
-    assert!(group.node(others[1].0).handle().status().voters_change);
+    assert!(group.node(others[1].0).handle().status().is_changing_voters);
 
     drop(leader);
     group.kill(leaving, None).await;

@@ -14,14 +14,14 @@
 //! applies.
 
 mod defaults;
-mod preserved_defaults;
 mod old_keys;
 mod old_rules;
+mod preserved_defaults;
 
 pub(super) use defaults::note_finalized;
+pub(super) use old_rules::OldRule;
 pub use preserved_defaults::{PreservedDefault, defaults_to_preserve};
 pub(super) use preserved_defaults::{note_chosen, outlasts_replacement, yields};
-pub(super) use old_rules::OldRule;
 
 use super::proposal::{Extension, Proposal};
 use super::{Delta, State};

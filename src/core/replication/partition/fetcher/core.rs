@@ -4,8 +4,8 @@
 
 use super::Throttle;
 use super::backlog::Backlog;
-use super::flow::{Flow, is_regular_response};
 use super::fetch_delay::FetchDelay;
+use super::flow::{Flow, is_regular_response};
 use crate::limits::{REPLICA_FETCH_BYTES_MAX, REPLICA_FETCH_WAIT_MS, REPLICA_PIPELINE_DEPTH};
 use crate::partition::position::FollowerStatus;
 use crate::partition::{Applied, FollowError, LeaderResponse, Partition, pipeline};

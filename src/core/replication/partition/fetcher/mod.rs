@@ -14,9 +14,9 @@
 
 mod backlog;
 mod core;
+mod fetch_delay;
 mod flow;
 mod manager;
-mod fetch_delay;
 mod throttle;
 
 pub use self::core::{Core, InFlightFetch, Options};

@@ -19,11 +19,11 @@
 
 pub(crate) mod buffer;
 mod entry;
-mod replay_check;
 mod member;
 mod overlay;
 mod reclaim;
 mod replay;
+mod replay_check;
 mod scan;
 mod writer;
 

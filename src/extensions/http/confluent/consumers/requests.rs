@@ -10,7 +10,6 @@ use purlin_base::types::{Offset, TopicId};
 use purlin_client_core::StartAt;
 use purlin_client_core::consumer::AssignedPartition;
 use serde_json::{Map, Value};
-use std::sync::Arc;
 use std::time::Duration;
 
 /// The largest body. It is small, because a body is parsed into a tree, which takes many times its

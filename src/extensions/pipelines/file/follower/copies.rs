@@ -2,8 +2,8 @@
 
 use super::{Follower, SkippedHistory, position_at_end};
 use crate::error::Error;
-use crate::file::failure;
 use crate::file::discovered::DiscoveredFile;
+use crate::file::failure;
 use crate::file::names::{self, Entry};
 use crate::file::position::{self, FileId, Mark};
 use crate::file::tail::FileStamp;

@@ -12,8 +12,8 @@ mod discover;
 mod replacements;
 mod unsent;
 
-use super::discovered::DiscoveredFile;
 use super::background_opener::{self, OpenFiles};
+use super::discovered::DiscoveredFile;
 use super::multiline::JoinedRecord;
 use super::names::{self, Entry, Glob};
 use super::position::{FileId, Mark, Position};

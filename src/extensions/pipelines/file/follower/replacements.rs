@@ -6,9 +6,9 @@
 
 use super::Follower;
 use crate::error::Error;
-use crate::file::failure;
-use crate::file::discovered::DiscoveredFile;
 use crate::file::copy_detection::FileTimes;
+use crate::file::discovered::DiscoveredFile;
+use crate::file::failure;
 use crate::file::names::{self, Entry};
 use crate::file::position::{self, FileId, Mark, Position};
 use crate::file::tail::Tail;

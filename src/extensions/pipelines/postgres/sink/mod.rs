@@ -4,10 +4,10 @@ mod alterations;
 mod changes;
 mod conflicts;
 mod debezium;
+mod dry_run;
 mod keys;
 mod plan;
 mod policies;
-mod dry_run;
 mod rules;
 mod state;
 

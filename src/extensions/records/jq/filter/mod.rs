@@ -14,8 +14,8 @@ use super::{frame, json};
 use crate::limits::jq as limits;
 use crate::typed::Numbers;
 use bytes::Bytes;
-use purlin_client_core::consumer::ConsumerRecord;
 use prefilter::Prefilter;
+use purlin_client_core::consumer::ConsumerRecord;
 use std::collections::VecDeque;
 
 /// Bytes of a filter's source.

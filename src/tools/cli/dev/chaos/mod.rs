@@ -1,8 +1,8 @@
 //! `--chaos`: one fault of a node at a time, in an order that a seed decides. Meanwhile the nodes lose responses
 //! ([`tap`]) and groups are rebalanced ([`groups`]).
 
-mod groups;
 mod fault_tracker;
+mod groups;
 mod tap;
 
 pub(super) use fault_tracker::{Event, FaultTracker};

@@ -3,8 +3,8 @@
 use super::context::Context;
 use super::readers::{ReplicaReader, bounds};
 use super::shared::{PARTITIONS, Role, Topic};
-use crate::random_choice::remove_random;
 use crate::check::Event;
+use crate::random_choice::remove_random;
 use purlin_base::env::rng::Seeded;
 use purlin_base::ordered::Tree as _;
 use purlin_base::protocol::ErrorCode;

@@ -112,7 +112,7 @@ impl Scan {
             match info.partition(partition).map(|metadata| metadata.leader) {
                 Some(Some(_)) => led_partitions.push(partition),
                 Some(None) => {
-                    drop(search_progress.unavailable.insert(partition, resumed(partition)))
+                    search_progress.unavailable.insert(partition, resumed(partition));
                 }
                 None => {
                     return Err(Error::BadRequest(format!("there is no partition {partition}")));
