@@ -4,8 +4,8 @@
 //! Invariants:
 //! - At most one batch is under way, so the proposals of a partition are sent in order.
 //! - A proposal that was refused for certain is handed back to its partition. One whose outcome is
-//! unknown is proposed again as it was: the leader uses the union of both ISRs meanwhile, and if
-//! the change did happen, the newer partition epoch refuses the repetition.
+//!   unknown is proposed again as it was: the leader uses the union of both ISRs meanwhile, and if
+//!   the change did happen, the newer partition epoch refuses the repetition.
 
 use super::counts::Counts;
 use super::evidence::{self, Evidence};

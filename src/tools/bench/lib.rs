@@ -11,7 +11,7 @@
 //!
 //! Invariants:
 //! - Times begin when a record was due, not when there was time to send it: a broker's stall counts
-//! in the latency of every record that it delays.
+//!   in the latency of every record that it delays.
 //! - A run that says more about the client or the machine than about the brokers says so.
 //!
 //! This crate knows nothing of how a broker works inside.

@@ -24,11 +24,11 @@ pub struct ExternalSettings {
 /// Prints no field, because a URL may hold a password.
 impl fmt::Debug for ExternalSettings {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Outside").finish_non_exhaustive()
+        f.debug_struct("ExternalSettings").finish_non_exhaustive()
     }
 }
 
-enum Key {
+enum Property {
     Url,
     UserInfo,
     Token,
@@ -39,7 +39,7 @@ enum Key {
     LoginSource,
 }
 
-impl Key {
+impl Property {
     fn parse(key: &str) -> Option<Self> {
         let prefixed = key.strip_prefix("schema.registry.");
         Some(match (prefixed.unwrap_or(key), prefixed.is_some()) {
@@ -59,25 +59,25 @@ impl Key {
 
 impl ExternalSettings {
     pub fn is_key(key: &str) -> bool {
-        Key::parse(key).is_some()
+        Property::parse(key).is_some()
     }
 
     /// Applies a setting, and returns whether its key is known. The value may be `${env:NAME}` or
     /// `${file:PATH}`.
     pub fn set(&mut self, key: &str, value: &str) -> Result<bool, Error> {
-        let Some(known) = Key::parse(key) else { return Ok(false) };
+        let Some(known) = Property::parse(key) else { return Ok(false) };
         let value = expanded(value).map_err(|why| Error::Settings(format!("{key}: {why}")))?;
         let value = Some(value).filter(|value| !value.expose().is_empty());
         let path = || value.as_ref().map(|path| PathBuf::from(path.expose()));
         match known {
             // Java's `Properties.store` escapes colons.
-            Key::Url => self.urls = value.unwrap_or_default().expose().replace("\\:", ":"),
-            Key::UserInfo => self.user_info = value,
-            Key::Token => self.token = value,
-            Key::Ca => self.ca = path(),
-            Key::Certificate => self.certificate = path(),
-            Key::PrivateKey => self.key = path(),
-            Key::LoginSource => {}
+            Property::Url => self.urls = value.unwrap_or_default().expose().replace("\\:", ":"),
+            Property::UserInfo => self.user_info = value,
+            Property::Token => self.token = value,
+            Property::Ca => self.ca = path(),
+            Property::Certificate => self.certificate = path(),
+            Property::PrivateKey => self.key = path(),
+            Property::LoginSource => {}
         }
         Ok(true)
     }

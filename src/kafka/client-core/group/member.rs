@@ -5,8 +5,8 @@
 //! - One heartbeat is open at a time. After one whose response is lost, the next sends all fields
 //!   again.
 //! - What the application holds is reported to the coordinator only after the application has
-//! applied it: a partition counts as given up when [`Member::set_held`] leaves it out, never
-//! before.
+//!   applied it: a partition counts as given up when [`Member::set_held`] leaves it out, never
+//!   before.
 //! - A member that was fenced joins again only when its application has dropped all it held.
 //!
 //! The state machine never reads a clock or does I/O.

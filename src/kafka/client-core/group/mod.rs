@@ -7,7 +7,7 @@
 //! - An offset is committed only once the application has said that it is [`done`](GroupConsumer::done)
 //!   with all before it.
 //! - A partition is given up in this order: its records are no longer handed out, the processed
-//! offset is committed, and the coordinator is told.
+//!   offset is committed, and the coordinator is told.
 //!
 //! No lock is held across an await.
 

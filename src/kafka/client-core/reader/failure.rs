@@ -1,4 +1,6 @@
-//! Classifies the errors of reading, so that all readers retry the same ones. Pure.
+//! Classifies the errors of reading, for consumers and the HTTP port. Pure.
+//!
+//! A mirror retries after every error, and a backup follows `Error::is_retriable`.
 
 use crate::Error;
 use purlin_base::protocol::ErrorCode;
