@@ -1,5 +1,6 @@
 //! What `purlin cluster verify` and `purlin partition acknowledge-loss` exchange with a broker, as
-//! JSON in a tagged field.
+//! JSON in a tagged field. The first command runs an *audit*, which compares the records of a
+//! partition's replicas. The *bucket* is the object store of tiered storage.
 
 use purlin_base::types::{NodeId, Offset};
 use serde::{Deserialize, Serialize};
@@ -19,7 +20,8 @@ pub enum Request {
         bytes_per_second: Option<u64>,
         tier: TierCheck,
     },
-    /// Clears this node's findings of loss in these partitions, by topic, or in all.
+    /// Clears this node's health warnings about lost records, for the partitions that are listed by
+    /// topic, or for all partitions if there is no list.
     AcknowledgeLoss { partitions: Option<BTreeMap<String, Vec<i32>>> },
 }
 
@@ -77,7 +79,7 @@ pub enum Status {
     Unreplicated,
     /// No difference was found, but not all replicas or offsets could be compared.
     Incomplete,
-    /// A minority differs, and is copied again.
+    /// A minority of the replicas differs from the rest. Those replicas copy the records again.
     Diverged,
     /// Replicas differ, and there is no majority. Nothing is discarded.
     Disputed,
@@ -98,13 +100,14 @@ pub struct Outcome {
     pub bytes: u64,
     /// Why the status is not `consistent`.
     pub detail: Option<String>,
-    /// Absent unless the partition has objects in the bucket.
+    /// The result of checking the partition's objects in the bucket. It is absent if there are
+    /// none.
     #[serde(default)]
     pub tier: Option<TierStatus>,
 }
 
 impl Outcome {
-    /// An outcome without a comparison.
+    /// Creates the outcome of an audit that compared no replicas.
     pub fn bare(status: Status, detail: Option<String>) -> Self {
         Self {
             status,

@@ -1,4 +1,5 @@
-//! The table of health findings. The manual's list is generated from it, and the alerts and the
+//! The table of health findings. A *finding* is one problem that a node reports, as shown by
+//! `purlin cluster health`. The manual's list is generated from this table, and the alerts and the
 //! tests are checked against it.
 
 use super::health::{Finding, Impact};
@@ -10,8 +11,8 @@ pub struct Code {
     /// The code's name, which must not change because it is also a metric label.
     pub name: &'static str,
     impact: Impact,
-    /// Whether it reports loss, corruption, a bad disk, a wrong clock or leftovers. Planned work
-    /// must not cause such a finding.
+    /// Whether the finding reports loss, corruption, a bad disk, a wrong clock or leftover replica
+    /// directories. Planned work, such as a rolling restart, must not cause such a finding.
     pub is_alarm: bool,
     /// Whether its message is about the whole cluster, whichever node reports it.
     pub is_cluster_wide: bool,
@@ -29,6 +30,7 @@ impl Code {
         Self { is_alarm: true, ..self }
     }
 
+    /// Sets `is_cluster_wide`.
     const fn of_cluster(self) -> Self {
         Self { is_cluster_wide: true, ..self }
     }

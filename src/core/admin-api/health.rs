@@ -20,7 +20,7 @@ pub enum Impact {
     Unwritable,
 }
 
-/// One problem.
+/// One problem that a node has found.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Finding {
     /// A stable name, also used as a metric label.
@@ -44,6 +44,7 @@ pub struct Report {
     pub findings: Vec<Finding>,
     /// How many metadata entries the rest of the report reflects.
     pub applied_count: u64,
+    /// The metadata version that the cluster has finalised.
     pub finalized: MetadataVersion,
     pub versions: Vec<NodeVersions>,
     /// The node's recent load. Older releases send none.
@@ -59,7 +60,8 @@ pub struct Report {
     /// The directory in the bucket under which the cluster writes. Absent from older releases.
     #[serde(default)]
     pub bucket_prefix: Option<String>,
-    /// The nodes that hold a history which the cluster has lost. Absent from older releases.
+    /// The nodes that hold committed metadata changes which the cluster lost in a rollback. Absent
+    /// from older releases.
     #[serde(default)]
     pub diverged: Vec<NodeId>,
     /// The node's view of the metadata quorum. Older releases send none.
@@ -76,7 +78,7 @@ pub struct Report {
 pub struct QuorumView {
     pub voters: Vec<NodeId>,
     pub learners: Vec<NodeId>,
-    /// Whether the node leads, and a majority still responds to it.
+    /// Whether the node leads the quorum, and a majority of the voters still responds to it.
     pub is_controller: bool,
     /// One more than the index of the node's last metadata entry.
     pub log_end: u64,

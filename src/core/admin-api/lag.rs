@@ -26,8 +26,8 @@ pub struct GroupPosition {
 }
 
 impl GroupPosition {
-    /// The position in a partition whose start and end are `range`. Kafka and older releases send
-    /// no `detail`.
+    /// Computes the position of a group that has committed `committed`, in a partition whose start
+    /// and end offsets are `range`. `detail` is `None` if the broker is Kafka or an older release.
     pub fn new(committed: Offset, range: Option<(Offset, Offset)>, detail: Option<Detail>) -> Self {
         let lag = range.map(|(start, end)| lag(committed, start, end));
         let gap = range.map(|(start, _)| start.since(committed)).filter(|gap| *gap > 0);
@@ -52,7 +52,8 @@ impl GroupPosition {
 }
 
 /// The figures of a group's position that cannot be derived from a partition's start and end
-/// offsets. It travels in `POSITION_TAG`.
+/// offsets. An OffsetFetch response carries them in the tagged field `POSITION_TAG`. The fields
+/// mean the same as in `GroupPosition`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Detail {
     pub age_ms: Option<i64>,

@@ -1,5 +1,6 @@
 //! Determines which changes of a topic's configs can lose records. The controller uses this to
-//! refuse them for a protected topic, and the commands and the console to warn of them.
+//! refuse them for a topic with deletion protection, and the commands and the console to warn of
+//! them.
 
 use super::risks::{self, Risk};
 
@@ -34,11 +35,17 @@ pub enum Loss {
     Age(u64),
     /// A partition now keeps only this many bytes.
     Size(u64),
+    /// Compaction is turned on.
     Compaction,
+    /// A compacted topic removes overwritten records or tombstones sooner.
     EarlierCompaction,
+    /// Tiered storage is turned off, which deletes the records that only the object store holds.
     RemoteTier,
     UncleanElections,
+    /// `write.caching` is turned on, so a power loss on all replicas can lose acknowledged records.
     CachedWrites,
+    /// Deletions now also remove the remote objects that a restore took over from another cluster
+    /// or topic, which may still read them.
     AttachedObjects,
 }
 
@@ -49,6 +56,7 @@ impl Loss {
         !matches!(self, Self::UncleanElections | Self::CachedWrites | Self::AttachedObjects)
     }
 
+    /// The warning that users are shown for this loss.
     pub fn risk(self) -> Risk {
         match self {
             Self::Age(_) => risks::LIMIT_AGE,
@@ -79,11 +87,13 @@ impl Values<'_> {
         self.0(config).and_then(|text| text.trim().parse().ok()).unwrap_or(u64::MAX)
     }
 
+    /// The value of a retention config as a limit. There is no limit unless the cleanup policy
+    /// includes `delete`.
     fn retention(self, config: &str) -> u64 {
         if self.has(CLEANUP_POLICY, "delete") { self.number(config) } else { u64::MAX }
     }
 
-    /// A tiered topic is not compacted, whatever the default policy says.
+    /// Whether the topic is compacted. A tiered topic is not, whatever the default policy says.
     fn compacts(self) -> bool {
         self.has(CLEANUP_POLICY, "compact") && !self.has(TIERING, "true")
     }

@@ -1,5 +1,6 @@
-//! The positions of groups, as the coordinators send them for the catalog of tiered storage. Pages
-//! travel between nodes, so the order of their fields is part of the wire format.
+//! How far consumer groups and share groups have read. The group coordinators send these positions
+//! in pages, for the catalog in the object store from which a cluster can be restored. Pages travel
+//! between nodes, so the order of their fields is part of the wire format.
 
 use purlin_base::types::{Offset, PartitionIndex, TopicId};
 use serde::{Deserialize, Serialize};
@@ -9,6 +10,7 @@ use std::collections::BTreeMap;
 #[derive(Debug, Default)]
 pub struct Positions {
     pub offsets: BTreeMap<String, Vec<CommittedOffset>>,
+    /// The positions of share groups.
     pub shares: BTreeMap<String, Vec<SharePosition>>,
 }
 
@@ -22,6 +24,7 @@ pub struct CommittedOffset {
     pub metadata: String,
 }
 
+/// A share group's progress in one partition. It has finished every offset below `start`.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct SharePosition {
     pub topic_id: TopicId,
@@ -35,6 +38,7 @@ pub struct SharePosition {
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub struct OffsetsCursor {
     pub group: String,
+    /// The topic and partition after which the page continues within `group`.
     pub after: Option<(String, PartitionIndex)>,
 }
 
@@ -43,5 +47,6 @@ pub struct OffsetsCursor {
 pub struct OffsetsPage {
     pub offsets: BTreeMap<String, Vec<CommittedOffset>>,
     pub share_groups: Vec<String>,
+    /// Where the next page begins, or `None` on the last page.
     pub next: Option<OffsetsCursor>,
 }

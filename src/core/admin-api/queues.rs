@@ -1,4 +1,6 @@
-//! The statistics of share groups, as their partitions' leaders see them.
+//! The statistics of share groups, as their partitions' leaders see them. A *job* is a record that
+//! a share group delivers. A *dead letter* is a job that the group has given up on, and that is
+//! copied to a dead-letter topic.
 
 use purlin_base::types::NodeId;
 use serde::{Deserialize, Serialize};
@@ -15,7 +17,9 @@ pub struct QueueFigures {
     /// `dead_letters_waiting`.
     pub backlog: u64,
     pub in_flight: u64,
+    /// The records that wait for a retry.
     pub backing_off: u64,
+    /// The records that have yet to be written to the dead-letter topic.
     pub dead_letters_waiting: u64,
     /// The age of the oldest unfinished record, by the timestamp of its batch.
     pub oldest_age_ms: Option<u64>,
@@ -24,7 +28,7 @@ pub struct QueueFigures {
     pub accepted: u64,
     pub redeliveries: u64,
     pub dead_letters: u64,
-    /// Why dead letters wait.
+    /// Why dead letters cannot be written at present.
     pub problem: Option<String>,
     /// These statistics are sent separately from the other fields, because release 0.1.1 lacks
     /// them.
@@ -35,7 +39,9 @@ pub struct QueueFigures {
 /// The records of a share-partition that wait, and those that retention may delete or has deleted.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Waits {
+    /// The records whose delivery time has not come yet.
     pub delayed: u64,
+    /// The records that wait for an earlier record with the same key.
     pub behind_key: u64,
     /// Whether the limit of waiting records is reached, so that later records are not delivered.
     pub is_full: bool,
@@ -47,14 +53,14 @@ pub struct Waits {
     /// The offset of a recent record whose [`DELIVER_AT`](purlin_base::types::delays::DELIVER_AT)
     /// is not a valid time.
     pub malformed_at: Option<i64>,
-    /// Why the next job cannot be read from the bucket. It serves only the leader's own health, and
-    /// is not serialised.
+    /// Why the next job cannot be read from the object store. Only the leader's own health report
+    /// uses this, so it is not serialised.
     #[serde(skip)]
     pub unreadable: Option<String>,
 }
 
-/// A share group with this prefix before a group's name tracks which of that group's dead letters
-/// were redriven.
+/// The name prefix of the share groups that track redrives. The group named by this prefix and
+/// another group's name records which of that group's dead letters were sent back to their source.
 pub const REDRIVE_PREFIX: &str = "purlin-redrive-";
 
 /// The figures of all leaders.

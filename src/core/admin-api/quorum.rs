@@ -6,7 +6,7 @@
 use purlin_base::types::NodeId;
 use serde::{Deserialize, Serialize};
 
-/// A request to give a voter's vote to a learner.
+/// A request to make a learner of the metadata quorum a voter, in place of a present voter.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VoteMove {
     /// The voter.

@@ -1,4 +1,5 @@
-//! What `purlin cluster rebalance` and a broker exchange, as JSON in a tagged field.
+//! What `purlin cluster rebalance` and a broker exchange, as JSON in a tagged field. A rebalance
+//! moves replicas between nodes to even out their load, and leaves *pinned* partitions alone.
 
 use purlin_base::types::NodeId;
 use serde::{Deserialize, Serialize};
@@ -9,10 +10,12 @@ use serde::{Deserialize, Serialize};
 pub enum Query {
     Status,
     Plan,
+    /// Lists the topic's pinned partitions.
     Pins {
         topic: String,
     },
-    /// The pins that stop only rebalancing. An older cluster refuses it.
+    /// Lists the topic's partitions whose pin stops only rebalancing, and no other automatic move.
+    /// An older cluster refuses this query.
     SoftPins {
         topic: String,
     },
@@ -42,6 +45,7 @@ pub enum Order {
 pub enum Reply {
     Status(Status),
     Plan(Preview),
+    /// The indexes of the pinned partitions.
     Pins(Vec<i32>),
     /// The broker refused the request. The text gives the cause and the next step.
     Refused(String),
@@ -72,7 +76,7 @@ pub struct Work {
     pub partitions: u64,
     /// Replicas that are copied.
     pub replicas: u64,
-    /// Their size when they were planned.
+    /// The size of those replicas when their moves were planned.
     pub bytes: u64,
 }
 
@@ -97,12 +101,12 @@ impl std::iter::Sum for Work {
 /// The latest rebalance.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Status {
-    /// Counts the cluster's rebalances.
+    /// The number of this rebalance, which grows with each new one.
     pub run: u64,
     pub state: Phase,
-    /// Whether a join started it.
+    /// Whether this rebalance started by itself, because a node joined the cluster.
     pub automatic: bool,
-    /// Whether the next join starts one.
+    /// Whether a rebalance will start when the next node joins.
     pub auto_enabled: bool,
     /// The catch-up rate of this rebalance, in bytes per second and node.
     pub throttle: Option<u64>,
@@ -121,14 +125,16 @@ pub struct Status {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct HealingStatus {
-    /// The cluster's node timeout; absent if replacement is off.
+    /// How long a node may be down before its replicas are rebuilt on other nodes, which is called
+    /// replacing it. It is absent if replacement is off.
     pub node_timeout_ms: Option<u64>,
+    /// The nodes in maintenance, which are not replaced while they are down.
     pub maintenance: Vec<NodeId>,
     /// The nodes that are down. Only the controller knows them, and likewise `disks` and `racks`.
     pub down: Vec<DownNode>,
-    /// The disks that have passed their threshold.
+    /// The disks whose usage has passed their threshold.
     pub disks: Vec<FullDisk>,
-    /// The partitions that should give a replica to another rack.
+    /// The progress of moving replicas that share a rack to other racks.
     #[serde(skip_serializing_if = "Progress::is_empty")]
     pub racks: Progress,
     /// The nodes' weights. The list is empty while all disks are of one size and below their
@@ -147,7 +153,7 @@ pub struct DiskWeight {
     pub crowded: bool,
 }
 
-/// A node that is fenced, or demoted for its disk.
+/// A node that counts as down, because it is fenced or was demoted for a problem with its disk.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DownNode {
     pub node: NodeId,
@@ -168,7 +174,7 @@ pub enum DownState {
     Maintenance,
     /// It is replaced after the node timeout, if nothing else changes.
     Waiting,
-    /// Too many nodes are down together, so its timeout will not end.
+    /// The node is not replaced for now, because too many nodes are down together.
     Paused,
     Replacing,
     /// It holds no replica any more.
@@ -212,7 +218,8 @@ pub enum BlockReason {
     Pinned,
     NoSpareNode,
     NoSpace,
-    /// Committed records depend on it until other replicas are in sync.
+    /// The replica must stay until other replicas are in sync, because committed records depend on
+    /// it.
     TooFewInSync,
     /// The nodes that it would move between are down, drained or cordoned. Only in
     /// [`HealingStatus::racks`].

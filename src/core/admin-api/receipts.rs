@@ -1,11 +1,15 @@
-//! Share-group requests without a share session. Their record locks belong to receipts that are
-//! given to workers, and they carry `RECEIPT_TAG`.
+//! Share-group requests without a share session, which a node makes on behalf of workers that use
+//! HTTP. Such requests carry the tagged field `RECEIPT_TAG`.
+//!
+//! A *job* is a record that a share group delivers. With each job, the worker gets a *receipt*: a
+//! token with which it later acknowledges the job. The record's lock belongs to that receipt.
 
 /// The most jobs that one request acquires, and the most receipts that it acknowledges in one
 /// partition.
 pub const RECEIPTS_MAX: usize = 1_000;
 
-/// How long a member that hands out receipts stays in its group without a heartbeat.
+/// How long the group member that a node runs for its HTTP workers stays in its group without a
+/// heartbeat.
 pub const MEMBER_SESSION_MS: u16 = 10_000;
 
 /// Identifies the delivery that holds a record's lock. The caller chooses it at random, so that it
@@ -28,6 +32,7 @@ impl Holder {
 pub enum FetchMode {
     /// Acquires nothing. The response lists the partitions that may have jobs.
     Watch,
+    /// Acquires jobs, and locks them for `holder`.
     Take {
         holder: Holder,
         /// False if the worker already has jobs from another fetch. The response then includes no
@@ -60,7 +65,7 @@ pub enum Verb {
     Release = 2,
     Reject = 3,
     Renew = 4,
-    /// No worker has seen the job, so its delivery does not count.
+    /// Undoes an acquisition. No worker has seen the job, so its delivery does not count.
     Revoke = 5,
 }
 

@@ -1,10 +1,13 @@
-//! The state machine by which a redrive sends each dead letter back exactly once. The client and
-//! the simulation share it.
+//! The state machine by which a redrive sends each dead letter back exactly once. A *letter* is a
+//! record in a share group's dead-letter topic, and its *target* is the partition that it came
+//! from. A *run* is one execution of the redrive command. The client and the simulation share this
+//! code.
 //!
 //! A run first stores an *intent*, which lists the letters of its next batch. It then writes the
-//! batch, and saves the letters as done. A run that finds an earlier intent first searches the
-//! target for that batch, and validates the letters. If it then writes nothing, it fences the
-//! earlier batch, and searches again.
+//! batch, and saves the letters as *done*, so that no run sends them again. A run that finds an
+//! earlier run's intent first searches the target for that batch. If the batch is not there, the
+//! run checks which letters may still be sent. If its own write does not succeed or no letter is
+//! left, it fences the earlier run's producer, and searches again.
 //!
 //! Invariants:
 //! - A batch is written only after its intent is stored, and has a producer epoch of its own.
@@ -57,8 +60,8 @@ pub struct Intent {
     pub min_offset: Offset,
     /// The offsets of the batch's dead letters, ascending.
     letters: Vec<Offset>,
-    /// The letters that only earlier batches of this producer had. The one that was left out last
-    /// comes first.
+    /// The letters that earlier batches of this producer included, but that were then found invalid
+    /// and removed from `letters`. Those that were removed last come first.
     omitted: Vec<Offset>,
 }
 
@@ -145,6 +148,8 @@ pub enum Step {
 pub struct Attempt {
     intent: Intent,
     step: Step,
+    /// Whether this attempt will write no more, because it has written, has fenced the producer, or
+    /// may only search.
     has_sent: bool,
     /// Whether another run's batch may still arrive.
     is_in_flight: bool,
@@ -187,11 +192,14 @@ impl Attempt {
             }
             None if !self.has_sent => Step::Validate,
             None if self.is_in_flight => Step::Fence,
-            // A shorter batch is that of a later run, which knows its letters.
+            // The attempt ends if no batch was found and none can arrive, or if the batch is
+            // shorter than the intent. A later run wrote such a batch, and only that run knows its
+            // letters.
             _ => Step::GiveUp,
         };
     }
 
+    /// Takes the result of `Step::Validate`. `is_valid` tells whether a letter may still be sent.
     pub fn validated(&mut self, is_valid: impl Fn(Offset) -> bool) {
         let (valid, invalid): (Vec<_>, Vec<_>) =
             self.intent.letters.iter().partition(|letter| is_valid(**letter));
@@ -200,8 +208,8 @@ impl Attempt {
         } else if invalid.is_empty() {
             Step::Write
         } else {
-            // The valid letters keep this epoch. Under a new one, the partition could accept both
-            // them and the earlier, whole batch.
+            // The intent is reduced to the valid letters, but keeps its producer epoch. Under a new
+            // epoch, the partition could accept both the reduced batch and the earlier, whole one.
             self.intent.letters = valid;
             self.intent.omitted.splice(..0, invalid);
             Step::Announce
@@ -216,8 +224,8 @@ impl Attempt {
         self.step = Step::Write;
     }
 
-    /// Takes the result of the write. After a refusal, an earlier copy or a longer batch may still
-    /// be in the log.
+    /// Takes the result of `Step::Write`. After a refusal the target is searched again, because an
+    /// earlier send of this batch, or a longer batch, may be in its log.
     pub fn wrote(&mut self, is_accepted: bool, done: &mut Done) {
         (self.step, self.has_sent) = (Step::Search, true);
         if is_accepted {

@@ -1,5 +1,5 @@
-//! The table of what actions put at risk. The commands and the console both take their warnings
-//! from it.
+//! The table of warnings about what an administrative action, such as deleting a topic, can destroy
+//! or break. The commands and the web console both take their warnings from it.
 
 use purlin_base::types::text::shell_word;
 
@@ -17,7 +17,7 @@ pub struct Risk {
 }
 
 impl Risk {
-    /// The text for these records of these topics.
+    /// Returns the warning, with `{records}` and `{topics}` replaced by these descriptions.
     pub fn of(&self, records: &str, topics: &str) -> String {
         self.text.replace("{records}", records).replace("{topics}", topics)
     }

@@ -1,18 +1,24 @@
 //! The tagged fields that Purlin adds to Kafka's messages. Kafka and older releases ignore them.
 //!
-//! A number must be unique only within one message.
+//! A number must be unique only within one message. Each comment names the message that has the
+//! tag, and then what the tag does there, or the `purlin` command whose request it carries. The
+//! *bucket* is the object store of tiered storage.
 
 /// DescribeCluster: requests a health report, and carries it.
 pub const REPORT_TAG: u32 = 10_000;
-/// Produce: makes it a restore, and repeats the value of the topic config `purlin.restore`.
+/// Produce: marks the request as part of a restore from a backup. The value repeats that of the
+/// topic config `purlin.restore`.
 pub const RESTORE_TAG: u32 = 10_001;
-/// ListOffsets: requests the compaction horizon, and carries one per partition.
+/// ListOffsets: requests each partition's compaction horizon, and carries it in the response. That
+/// is the offset below which compaction may have removed tombstones and transaction markers.
 pub const HORIZON_TAG: u32 = 10_002;
-/// Produce, beside [`RESTORE_TAG`] and without records: an `Attachment`.
+/// Produce, beside [`RESTORE_TAG`] and without records: an `Attachment`, which asks the leader to
+/// continue from another cluster's objects in the bucket.
 pub const ATTACH_TAG: u32 = 10_003;
 /// Metadata: a node without a quorum echoes this tag, empty, if the request has it.
 pub const NO_QUORUM_TAG: u32 = 10_004;
-/// Fetch: a mirror or a backup also gets the empty batches that hold idempotency keys.
+/// Fetch: marks the sender as a mirror or a backup, which copies the log. The response then also
+/// includes the empty batches that hold the idempotency keys of HTTP producers.
 pub const COPIER_TAG: u32 = 10_005;
 /// A partition of a Produce response: how many records the stored batch of an idempotency key has.
 pub const KEY_RECORDS_TAG: u32 = 10_006;
@@ -27,7 +33,8 @@ pub const KEY_AGE_TAG: u32 = 10_009;
 /// ListPartitionReassignments: a `rebalance::Query`. AlterPartitionReassignments: a
 /// `rebalance::Order`.
 pub const REBALANCE_TAG: u32 = 10_100;
-/// AlterPartitionReassignments: Purlin chose these replicas, so they are not pinned.
+/// AlterPartitionReassignments: Purlin chose these replicas, and not a user, so later rebalances
+/// may move them.
 pub const PLANNED_TAG: u32 = 10_101;
 /// UpdateFeatures: `quorum move-vote`.
 pub const VOTE_TAG: u32 = 10_150;
@@ -49,25 +56,26 @@ pub const REGISTRY_TAG: u32 = 10_400;
 /// DescribeAcls: makes a filter for any resource type match schema subjects too, which Kafka's
 /// tools do not know.
 pub const SUBJECT_ACLS_TAG: u32 = 10_401;
-/// A partition of AlterShareGroupOffsets: what the group has finished stays finished.
+/// A partition of AlterShareGroupOffsets: the records that the group has finished are not delivered
+/// again after the change.
 pub const KEEPS_FINISHED_TAG: u32 = 10_401;
-/// ShareGroupHeartbeat, ShareFetch and ShareAcknowledge: locks belong to receipts, not to a
-/// session.
+/// ShareGroupHeartbeat, ShareFetch and ShareAcknowledge: the request uses no share session. Each
+/// record lock belongs to a token, the receipt, that an HTTP worker gets with the record.
 pub const RECEIPT_TAG: u32 = 10_402;
 /// DescribeLogDirs: requests the remote size, and carries one for each tiered partition.
 pub const TIER_USAGE_TAG: u32 = 10_500;
 /// UpdateFeatures: `cluster bucket`.
 pub const RESOLUTION_TAG: u32 = 10_501;
-/// DeleteTopics and DeleteRecords: refuses to delete what the bucket lacks. A row of their
-/// responses: what the bucket lacks, as text.
+/// DeleteTopics and DeleteRecords: asks the broker to refuse if the records are not uploaded to the
+/// bucket yet. A topic or partition of their responses: what is not uploaded, as text.
 pub const UNSAVED_TAG: u32 = 10_503;
-/// A row of a DeleteRecords response: why it was refused, as text. Kafka's row has no field for
-/// that.
+/// A partition of a DeleteRecords response: why the deletion was refused, as text. Kafka's response
+/// has no field for that.
 pub const REFUSAL_TAG: u32 = 10_504;
 /// DescribeCluster: has the cluster take a restore point now.
 pub const RESTORE_POINT_TAG: u32 = 10_502;
 /// DescribeCluster: `purlin mirror`. A stored offset: marks it as copied by a mirror.
 pub const MIRROR_TAG: u32 = 10_600;
-/// A group of OffsetFetch: requests the details of its position, and each partition carries them.
-/// A stored offset: how much was deleted unread.
+/// A group of OffsetFetch: requests a `lag::Detail`, which each partition of the response carries.
+/// A stored offset: how many offsets were deleted before the group had committed them.
 pub const POSITION_TAG: u32 = 10_700;

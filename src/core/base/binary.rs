@@ -113,6 +113,7 @@ impl<'de, C: Config> Decoder<'de, C> {
         Ok(T::borrow_decode(&mut self.0)?)
     }
 
+    /// The items of a tuple or a struct, whose `count` comes from the type and so can be trusted.
     #[inline]
     fn fields(&mut self, count: usize) -> Items<'_, 'de, C> {
         Items { decoder: self, remaining: count, is_count_plausible: true }

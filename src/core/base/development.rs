@@ -1,5 +1,6 @@
 //! The features that only a development build has: further assertions, planted bugs and a warning
-//! of its speed.
+//! that the build is slow. A *planted bug*, or mutant, is a deliberate defect that can be switched
+//! on to check that the tests detect it.
 //!
 //! Of the workspace's crates, only this crate has debug assertions in the dev profile. They also
 //! switch on the standard library's checks of unsafe code, which slow down both the compiler and

@@ -21,7 +21,8 @@ pub fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, NotText> {
         |character| character == '\0' || (is_malformed && character == char::REPLACEMENT_CHARACTER);
     match text.find(is_invalid) {
         Some(at) => Err(NotText { line: text[..at].split('\n').count() }),
-        // A program that takes the mark for text saves a second one.
+        // Decoding has removed one byte order mark, and this removes any further ones. They appear
+        // when a program reads the first mark as text, and adds another when it saves the file.
         None if text.starts_with(BOM) => Ok(text_without_bom(&text).to_owned().into()),
         None => Ok(text),
     }

@@ -1,6 +1,6 @@
 //! Limits of this crate, and those that independent crates share. Every other limit is beside its
-//! only user, or in the `limits` module of the lowest crate that uses it. Relations are asserted at
-//! compile time.
+//! only user, or in the `limits` module of the lowest crate that uses it. Where one limit depends
+//! on another, that is asserted at compile time.
 //!
 //! A queue, buffer, count or wait that is not bounded by such a number (or by a setting whose
 //! default is one) is a bug.
@@ -8,8 +8,8 @@
 pub mod access;
 pub mod login;
 
-/// The most batches in the producer state that a leader sends to a replica whose log starts after
-/// them.
+/// The most batches that a leader describes when it sends its idempotent producers' state to a
+/// replica. A replica needs that state if its log starts after those batches.
 pub const SEED_BATCHES_MAX: usize = 20_000;
 /// A batch header that claims more bytes than this is corrupt: no request could have carried it.
 pub const STORED_BATCH_BYTES_MAX: usize = 2 * REQUEST_BYTES_MAX;

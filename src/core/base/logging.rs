@@ -17,7 +17,8 @@ const LOGGERS: [(&str, &str); 5] = [
     ("purlin_storage", "::log"),
 ];
 
-/// The two parts of a module's target that follow [`ROOT`].
+/// Returns the two parts of a module's target that follow [`ROOT`]: the text that replaces the
+/// crate's name or its `purlin_` prefix, and the rest of the module path.
 const fn parts(module: &str) -> (&[u8], &[u8]) {
     let module = module.as_bytes();
     let mut row = 0;

@@ -7,6 +7,7 @@
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 
+/// A `BTreeMap` or a `BTreeSet`.
 pub trait Tree<Item>: Default + Extend<Item> {
     /// As `from_iter`, but inserts the items one by one, so that no sort is compiled.
     fn of(items: impl IntoIterator<Item = Item>) -> Self {

@@ -13,7 +13,7 @@ const HEIGHT: f64 = 180.0;
 const LABELLED_HEIGHT: f64 = HEIGHT + 16.0;
 /// The space above the curves, for their names.
 const LEGEND_HEIGHT: f64 = 14.0;
-/// The space around the charts of a sheet, and for their headings.
+/// The space around the charts that `sheet` stacks in one SVG file. It also holds their headings.
 const MARGIN: f64 = 30.0;
 
 /// Colours of the curves, light first.
@@ -53,7 +53,7 @@ pub fn page(title: &str, heading: &str, body: &str) -> String {
     )
 }
 
-/// Curves over `seconds`, each with its name, as SVG.
+/// Draws one chart as SVG. Its time axis spans `seconds`, and each curve comes with its name.
 #[must_use]
 pub fn curves(seconds: f64, bands: &[Band], curves: &[(&str, Values)]) -> String {
     let end = seconds.max(f64::MIN_POSITIVE);

@@ -18,6 +18,7 @@ use tokio::net::unix::pipe;
 /// The most wakers that are queued for a busy runtime. The thread wakes further ones itself.
 const WAITING_MAX: usize = 1024;
 
+/// The handle through which a thread outside the runtime queues wakers, and notifies the runtime.
 #[derive(Debug)]
 pub struct BatchWaker {
     pipe: PipeWriter,
@@ -38,7 +39,8 @@ impl Drop for WakerTask {
 impl WakerTask {
     async fn serve(self, mut pipe: pipe::Receiver) {
         let mut wakers = Vec::new();
-        // A read that does not fill the buffer needs no second one to find the pipe empty.
+        // The buffer is larger than the one byte that is written, because a short read tells tokio
+        // that the pipe is empty, which saves a second read.
         while let Ok(1..) = pipe.read(&mut [0; 8]).await {
             if let Some(waiting) = &mut *self.0.waiting.lock() {
                 std::mem::swap(waiting, &mut wakers);

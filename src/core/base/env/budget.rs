@@ -65,7 +65,8 @@ impl Budget {
 
     /// Takes `bytes`, or the whole budget if that is less. Waiters are served in arrival order.
     pub async fn take(&self, bytes: usize) -> Lease {
-        // A client that never waits must still yield to other tasks.
+        // This uses tokio's scheduling budget, so that a task whose leases are always granted at
+        // once still yields to other tasks.
         tokio::task::consume_budget().await;
         if let Some(lease) = self.try_take(bytes) {
             return lease;

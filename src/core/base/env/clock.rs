@@ -38,8 +38,8 @@ pub trait Clock: Send + Sync + fmt::Debug {
         true
     }
 
-    /// The time to expire data by: `now`, or less if that reading may be ahead. `None` while the
-    /// time is unknown.
+    /// The time against which the expiry of data is checked. It is `now`, or an earlier time if
+    /// this node's clock may be ahead. It is `None` while the clock is not trusted.
     fn expiry_time(&self, now: TimestampMs) -> Option<TimestampMs> {
         self.is_trusted().then_some(now)
     }
@@ -55,6 +55,7 @@ pub trait Clock: Send + Sync + fmt::Debug {
 static ORIGIN: LazyLock<Instant> = LazyLock::new(running_now);
 static ORIGIN_SINCE_BOOT: LazyLock<Duration> = LazyLock::new(since_boot);
 
+/// The monotonic time, less the time for which this process was paused, if pauses are tracked.
 fn running_now() -> Instant {
     running::watched_now().unwrap_or_else(Instant::now)
 }

@@ -1,9 +1,9 @@
 //! Timer coalescing: periodic tasks wake at the same moments, because the wake-ups cost an idle
 //! node more than the work does.
 //!
-//! A wait is shortened to end on a grid that the process shares. The grid's step divides the
-//! period, so a loop keeps its rate. Without a node in the process, as in a simulation, waits are
-//! exact.
+//! A wait is shortened to end on a *grid*: evenly spaced moments that all tasks of the process
+//! share. The grid's step divides the period, so a loop keeps its rate. Without a node in the
+//! process, as in a simulation, waits are exact.
 //!
 //! These timers may end early, so they must not time a wait that needs its full length, or a loop
 //! that measures time by counting its rounds.
@@ -12,7 +12,8 @@ use super::running;
 use std::time::Duration;
 use tokio::time::{Instant, Interval, MissedTickBehavior, Sleep};
 
-/// A period uses the first step that divides it, if any.
+/// The possible distances between grid points. A period uses the first step that divides it. If
+/// none does, its waits are exact.
 const STEPS: [Duration; 2] = [Duration::from_millis(100), Duration::from_millis(50)];
 
 /// The time since the last grid point, by which a wait is shortened. `age` is the time since the

@@ -11,13 +11,15 @@ use std::process::Command;
 /// The most connections to the admin port.
 const ADMIN_CONNECTIONS_MAX: usize = 64;
 
-/// Descriptors kept for the metadata, segment rolls, checkpoints and new partitions.
+/// The most *working descriptors*, which are set aside for the metadata, segment rolls, checkpoints
+/// and new partitions.
 const WORKING_DESCRIPTORS_MAX: usize = 1_024;
 
 /// How many of the working descriptors may stay open for direct writes.
 const DIRECT_WRITERS_MAX: usize = 128;
 
-/// macOS reports no hard limit, but may refuse a soft one above this.
+/// The soft limit that is requested if the system reports no hard limit. macOS reports none, but
+/// may refuse a soft limit above this.
 const OPEN_MAX: u64 = 10_240;
 
 /// Raises the process's limit of open files and connections to what the system allows it, and
@@ -73,7 +75,8 @@ fn open_modes(file: &File) -> Option<String> {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Shares {
     limit: usize,
-    /// Cached files of sealed segments. Clients always leave this many descriptors to the logs.
+    /// The descriptors for cached files of sealed segments, which are no longer written. Client
+    /// connections never take these.
     pub sealed_segments: usize,
     /// Connections from other nodes. As many again are set aside for connections to them.
     pub rpc: usize,

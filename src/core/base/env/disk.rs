@@ -184,7 +184,8 @@ pub trait DiskFile: Send + Sync + fmt::Debug {
     /// Errors of the file system.
     fn has_name(&self) -> io::Result<bool>;
 
-    /// Whether the file is open now, so that its next use need not reopen it. This never waits.
+    /// Whether the file has a descriptor now. A cache of descriptors may close a file behind this
+    /// handle, and reopen it on its next use. This call never waits.
     fn has_descriptor(&self) -> bool {
         true
     }

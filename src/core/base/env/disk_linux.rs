@@ -38,7 +38,7 @@ pub(super) fn allocate(file: &fs::File, bytes: Range<u64>) -> io::Result<()> {
 /// journal, even with `RWF_NOWAIT`.
 pub(super) fn keep_access_time(file: &fs::File) {
     if is_linux() {
-        // Only the file's owner may ask for this.
+        // The error is ignored, because only the file's owner may set this flag.
         let _ = rustix::fs::fcntl_setfl(file, OFlags::NOATIME);
     }
 }
@@ -59,6 +59,8 @@ pub(super) fn read_resident(file: &fs::File, buffer: &mut [u8], position: u64) -
     Some(filled)
 }
 
+/// Allocates blocks so that writes to `bytes` cannot run out of space. Fails with `Unsupported` on
+/// a copy-on-write file system, which cannot promise that.
 pub(super) fn reserve(file: &fs::File, bytes: Range<u64>) -> io::Result<()> {
     let kind = rustix::fs::fstatfs(file)?.f_type;
     if COPY_ON_WRITE_FILE_SYSTEMS.iter().any(|known| i64::from(*known) == kind) {
@@ -78,8 +80,9 @@ pub(super) fn write_back(file: &fs::File) -> io::Result<()> {
         return Ok(());
     }
     let error = io::Error::last_os_error();
-    // Without flags, the call fails only where a sandbox lacks or forbids it. The sync then does
-    // all the work.
+    // The call is repeated without flags, which fails only where a sandbox lacks or forbids it. In
+    // that case the first error was no disk error and is ignored, and the following sync does all
+    // the work.
     if succeeds(0) { Err(error) } else { Ok(()) }
 }
 
@@ -101,9 +104,9 @@ pub(super) fn write_parts_at(
     Ok(())
 }
 
-/// Returns a second descriptor, because `O_DIRECT` on the shared one would break unaligned reads.
-/// The caller must call [`close_direct`] before it closes `file`, whose number the next file may
-/// get.
+/// Returns a second descriptor of `file` for direct writes, or `None` if there can be none. Setting
+/// `O_DIRECT` on `file` itself would break unaligned reads. The caller must call [`close_direct`]
+/// before it closes `file`, whose descriptor number the next file may get.
 pub(super) fn direct(file: &fs::File) -> Option<Arc<fs::File>> {
     let owner = file.as_raw_fd();
     if let Some((_, direct)) = DIRECT_FILES.lock().iter().find(|(known, _)| *known == owner) {

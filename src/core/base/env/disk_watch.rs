@@ -154,7 +154,8 @@ impl DiskFile for Tracked<dyn DiskFile> {
     }
 
     fn reserve(&self, bytes: Range<u64>) -> io::Result<()> {
-        // A failed reservation does not count as a full disk, because a write needs less space.
+        // The result is wrapped in `Ok` to hide it from `track`. A failed reservation must not
+        // count as a full disk, because a write needs less space and may still succeed.
         self.activity.track(|| Ok(self.inner.reserve(bytes)))?
     }
 

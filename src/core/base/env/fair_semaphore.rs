@@ -1,5 +1,6 @@
-//! A semaphore that is fair among owners. A free permit goes to the owner who holds the fewest, and
-//! then to the one who has gone longest without a new one.
+//! A semaphore that is fair among *owners*, the names under which callers ask for permits. A free
+//! permit goes to the owner who holds the fewest, and then to the one who has gone longest without
+//! a new one.
 
 use super::sync::Mutex;
 use std::collections::BTreeMap;
@@ -13,6 +14,7 @@ pub struct FairSemaphore(Arc<Mutex<State>>);
 #[derive(Debug)]
 struct State {
     free: usize,
+    /// The most permits that one owner may hold.
     per_owner: usize,
     /// The owners that hold a permit or wait for one.
     owners: BTreeMap<Arc<str>, Owner>,
@@ -26,6 +28,7 @@ struct Owner {
     /// The value of `last_ticket` when the owner arrived or last got a permit. The lowest has
     /// waited longest.
     waiting_since: u64,
+    /// The owner's waiters, by the ticket that each got when it arrived.
     waiting: BTreeMap<u64, oneshot::Sender<()>>,
 }
 
@@ -51,7 +54,8 @@ impl State {
         {
             (self.free, self.last_ticket) = (self.free - 1, self.last_ticket + 1);
             (next.held, next.waiting_since) = (next.held + 1, self.last_ticket);
-            // A waiter that has gone returns the permit when it is dropped.
+            // A failed send is ignored. The waiter was cancelled, and dropping its `FairPermit`
+            // returns the permit.
             let _ = waiter.send(());
         }
     }

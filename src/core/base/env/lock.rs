@@ -41,7 +41,8 @@ pub fn hold(path: &Path) -> io::Result<LockOutcome> {
         Ok(()) => {
             file.set_len(0)?;
             file.rewind()?;
-            // The name is only for messages, and a full disk must not prevent a start.
+            // The error is ignored, because the holder's name is only for messages, and a full disk
+            // must not prevent a start.
             let _ = writeln!(file, "process {}", std::process::id());
             Ok(LockOutcome::Held(FileLock { _file: file }))
         }

@@ -31,13 +31,14 @@ const TARGETS: [&str; 11] = [
 
 type Reload = Box<dyn Fn(&str) + Send>;
 
-/// The subscriber is global, so its levels are too.
+/// The log levels of the process. They are global, because the `tracing` subscriber is.
 static LOGGERS: Mutex<Loggers> =
     Mutex::new(Loggers { startup: String::new(), changed: BTreeMap::new(), reload: None });
 
 struct Loggers {
     /// The `EnvFilter` directives that the process started with.
     startup: String,
+    /// The levels that were set since the start, by logger.
     changed: BTreeMap<String, &'static str>,
     /// Installs new directives. It is absent in a program that embeds a node and installs its own
     /// subscriber.

@@ -26,9 +26,10 @@ pub fn trim() {
 #[cfg(not(all(target_os = "linux", target_env = "gnu")))]
 pub fn trim() {}
 
-/// Lets the allocator reuse the memory of large requests. By default glibc returns it once about
-/// two requests are free, and each page then faults again. Each arena keeps such blocks, so a small
-/// budget allows only small ones.
+/// Lets the allocator reuse the memory of large requests. By default, glibc returns it to the
+/// system once about two such blocks are free, and each page then faults again. Every arena keeps
+/// its own free blocks, so their size is limited to 1/64 of `budget_bytes`, the node's memory
+/// budget.
 pub fn reuse_large_blocks(budget_bytes: u64) {
     REUSED_BYTES_MAX.fetch_min(i32::try_from(budget_bytes / 64).unwrap_or(i32::MAX), Relaxed);
     #[cfg(all(target_os = "linux", target_env = "gnu"))]
@@ -37,9 +38,9 @@ pub fn reuse_large_blocks(budget_bytes: u64) {
     }
 }
 
-/// Limits the allocator to one arena for each core, unless the environment sets a limit. An async
-/// worker that blocks continues on another thread, and each arena that it reaches would keep a tail
-/// cache's worth of memory.
+/// Limits the allocator to one arena for each core, unless the environment sets a limit. When an
+/// async worker blocks, its tasks move to another thread, and so to another arena. Without a limit,
+/// each of these arenas would keep as much memory as the cache of recently written records takes.
 #[cfg(all(target_os = "linux", target_env = "gnu"))]
 #[expect(unsafe_code, reason = "glibc has no other way to say so, and it is foreign code")]
 pub fn limit_arenas(cores: usize) {
@@ -72,9 +73,10 @@ pub fn trim_all() {
     trim();
 }
 
-/// glibc has several arenas, and `malloc_trim` leaves the free end of all but the first. Only a
-/// large `free` in the same arena returns that. `realloc` stays in a block's arena whichever thread
-/// calls it, so one block from each arena reaches them all.
+/// Returns the free memory at the end of every glibc arena to the system. `malloc_trim` does that
+/// only for the first arena, and the others need a large `free` of their own. So one small block,
+/// the *anchor*, is kept in each arena, and is grown and shrunk to cause that `free`. This works
+/// from any thread, because `realloc` stays in a block's arena.
 #[cfg(all(target_os = "linux", target_env = "gnu"))]
 mod arenas {
     use crate::env::sync::Mutex;
@@ -91,8 +93,9 @@ mod arenas {
     static ANCHORS: Mutex<Vec<Vec<u8>>> = Mutex::new(Vec::new());
 
     /// Sets whether arenas keep the free memory at their ends. The thresholds are at most half of
-    /// what glibc's own adjustment can reach. The first arena grows without padding, as the others
-    /// do: `calloc` would clear it, which costs 5 MB for sled's untouched tables.
+    /// what glibc's own adjustment can reach. `M_TOP_PAD` is zero, so that the first arena grows
+    /// without padding. `calloc` would clear that padding, which makes 5 MB of otherwise untouched
+    /// tables of the sled database resident.
     #[expect(unsafe_code, reason = "glibc has no other way to say so, and it is foreign code")]
     pub(super) fn keep_free_ends(keeps: bool) {
         let reused = super::REUSED_BYTES_MAX.load(super::Relaxed);

@@ -1,4 +1,5 @@
-//! The file systems that are mounted for this process.
+//! Reads the mount table, to find out whether a directory is on a volume that outlasts its
+//! container.
 
 use std::path::{Path, PathBuf};
 
@@ -34,14 +35,15 @@ impl Mounts {
         Self(table.lines().filter_map(mount).collect())
     }
 
+    /// The mount that holds `path`, unless that is the root file system or is in memory.
     fn volume_of(&self, path: &Path) -> Option<&Mount> {
         let enclosing = self.0.iter().filter(|mount| path.starts_with(&mount.point));
         let innermost = enclosing.max_by_key(|mount| mount.point.as_os_str().len());
         innermost.filter(|mount| mount.point.parent().is_some() && !mount.is_in_memory)
     }
 
-    /// Whether `path` is on a volume that outlasts its container. Docker, Podman and containerd
-    /// give an anonymous one a name of 64 hexadecimal digits.
+    /// Whether `path` is on a volume that outlasts its container. An anonymous volume does not
+    /// count. Docker, Podman and containerd name such a volume with 64 hexadecimal digits.
     pub fn is_lasting(&self, path: &Path) -> bool {
         let is_random = |name: &std::ffi::OsStr| {
             name.len() == 64 && name.as_encoded_bytes().iter().all(u8::is_ascii_hexdigit)

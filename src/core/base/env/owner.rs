@@ -23,8 +23,9 @@ pub fn restore_owner(dir: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Changes the owner of root's entries. The directory's owner could link to any of root's files, so
-/// this works on descriptors, and skips symbolic and hard links.
+/// Gives the entries below `dir` that root owns to the user and group in `top_stat`, which
+/// describes the top directory. That user could link to any of root's files, so this works on
+/// descriptors, and skips symbolic and hard links.
 fn chown_entries(dir: &OwnedFd, top_stat: &Stat, depth: usize) -> Result<()> {
     let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
     for entry in Dir::read_from(dir)? {

@@ -33,14 +33,15 @@ fn evict_entry(entry: &fs::DirEntry) -> io::Result<()> {
         evict(&entry.path())?;
     } else if kind.is_file() {
         let file = File::open(entry.path())?;
-        // The kernel keeps pages that are not written yet.
+        // The file is synced first, because the kernel does not evict dirty pages.
         file.sync_data()?;
         release(&file, 0, None)?;
     }
     Ok(())
 }
 
-/// Drops the written pages of a part of a file; without a length, up to its end.
+/// Drops the clean pages of a part of a file from the page cache. Without a `length`, the part
+/// reaches to the end of the file.
 #[cfg_attr(not(target_os = "linux"), expect(unused_variables, reason = "only Linux can"))]
 pub(super) fn release(file: &File, start: u64, length: Option<NonZeroU64>) -> io::Result<()> {
     match super::platform::is_linux() {

@@ -42,8 +42,8 @@ pub fn host_name() -> String {
     rustix::system::uname().nodename().to_string_lossy().trim().to_owned()
 }
 
-/// Keeps the kernel from queueing more than `bytes` that a TCP connection cannot send yet. Other
-/// systems have small buffers.
+/// Keeps the kernel from queueing more than `bytes` that a TCP connection cannot send yet. It does
+/// nothing on other systems than Linux, whose buffers are small anyway.
 #[cfg_attr(not(target_os = "linux"), expect(unused_variables, reason = "only Linux can"))]
 pub fn limit_unsent(socket: &impl AsFd, bytes: u32) -> io::Result<()> {
     match is_linux() {

@@ -29,8 +29,8 @@ pub fn create_dir(dir: &Path) -> io::Result<()> {
     created.or_else(|error| if dir.is_dir() { Ok(()) } else { Err(error) })
 }
 
-/// Closes a file or directory of this user. Some shared file systems have no modes, and then their
-/// mount options decide.
+/// Closes a file or directory if this user owns it. Failures are ignored, because some shared file
+/// systems have no modes, and their mount options then decide who has access.
 pub fn close(path: &Path) {
     if let Some(file) = fs::open(path, FLAGS, Mode::empty()).ok().filter(is_owned_by_user) {
         deny_others(&file);

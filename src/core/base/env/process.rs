@@ -61,7 +61,8 @@ fn hangup_is_ignored_by(process: Pid) -> Option<bool> {
 /// `None` on other systems than Linux.
 pub fn reading_parent() -> Option<Pid> {
     let parent = getppid().filter(|_| is_linux())?;
-    // A test runner that itself runs under `nohup`, as on many CI agents, only passes that on.
+    // An ignored SIGHUP shows that the parent used `nohup` only if the parent does not ignore it
+    // too. Otherwise it was inherited, as from a test runner under `nohup` on many CI agents.
     if ignores_hangup() && hangup_is_ignored_by(parent) != Some(true) {
         return None;
     }
@@ -76,16 +77,18 @@ pub fn reading_parent() -> Option<Pid> {
                 .metadata()
                 .is_ok_and(|metadata| metadata.permissions().mode() & WRITABLE == 0)
         }),
-        // Node.js uses a socket pair. A parent that holds the same end as this process has only
-        // passed on its own output.
+        // Node.js reads a child's output through a socket pair. The parent counts as the reader
+        // unless it holds the same end as this process, in which case it has only passed on its own
+        // output.
         "socket" => same_output.next().is_none(),
         _ => false,
     };
     is_reader.then_some(parent)
 }
 
-/// A shell that, at the end of its input, kills the processes that have this variable, and then its
-/// own group.
+/// Builds the command of a shell that cleans up after this process. When its standard input closes,
+/// it kills the processes whose environment has `variable` set to `value`, and then its own process
+/// group.
 pub fn watchdog(variable: &str, value: &str) -> Command {
     // `ps` shows arguments too, so the name and the value are passed separately. Otherwise the
     // search would find itself.
@@ -116,8 +119,8 @@ pub fn lower_thread_priority(niceness: i32) {
     }
 }
 
-/// Makes allocations beyond `bytes` fail, without a core dump. `false` means that the system does
-/// not count all of them, so the caller must watch [`super::usage`].
+/// Makes allocations beyond `bytes` fail, without a core dump. Returns `false` if the system cannot
+/// enforce the limit, in which case the caller must watch the memory through [`super::usage`].
 pub fn limit_memory(bytes: u64) -> io::Result<bool> {
     lower_limit(Resource::Core, 0)?;
     if is_linux() {

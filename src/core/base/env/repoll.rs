@@ -136,14 +136,15 @@ impl RepollWaker {
         poll()
     }
 
-    /// Begins a round of polling. Returns whether the task was woken since the last round.
+    /// Begins one poll of the task's future, during which wake-ups only set a flag. Returns whether
+    /// the task was woken since the previous call.
     pub fn begin(&self) -> bool {
         self.0.parked.lock().task = None;
         self.0.is_woken.swap(false, SeqCst)
     }
 
-    /// Passes later wake-ups on to the task. Returns `false` if it was woken during this round, and
-    /// so must poll again.
+    /// Ends the poll that `begin` started, and passes later wake-ups on to the task. Returns
+    /// `false` if the task was woken since `begin`, and so must poll again.
     pub fn can_sleep(&self, cx: &Context<'_>) -> bool {
         self.0.parked.lock().task = Some(cx.waker().clone());
         !self.0.is_woken.load(SeqCst)

@@ -1,9 +1,9 @@
 //! Time that passes only while this process runs, for timeouts of a disk, a peer or a client.
 //!
-//! The monotonic clock goes on while a process is stopped or its container is frozen, so everything
-//! that it waited for would look late. A thread that does nothing else therefore ticks, and running
-//! time never gets far ahead of the last tick. That also holds for threads that resume before the
-//! ticking one.
+//! The monotonic clock goes on while a process is *paused*, that is, stopped or in a frozen
+//! container, so everything that it waited for would look late. A dedicated thread therefore
+//! records a *tick* at short intervals, and running time may advance only a little beyond the last
+//! tick. So a thread that resumes before the ticking thread does not see the pause either.
 //!
 //! Running time must never time a lease, because other nodes count that down during a pause.
 
@@ -36,7 +36,8 @@ impl Ticks {
         Self { paused_ns: AtomicU64::new(0), ceiling_ns: AtomicU64::new(u64::MAX) }
     }
 
-    /// Reads in the reverse order of [`Self::tick`], so that a pause between two steps is harmless.
+    /// Returns the running time. It loads the two fields in the reverse of the order in which
+    /// [`Self::tick`] stores them, so that a pause between two of these steps is harmless.
     fn running_ns(&self, monotonic_ns: impl FnOnce() -> u64) -> u64 {
         let ceiling_ns = self.ceiling_ns.load(Ordering::Acquire);
         let paused_ns = self.paused_ns.load(Ordering::Acquire);
@@ -79,7 +80,8 @@ pub fn watch_for_pauses() -> io::Result<()> {
 pub struct RunningInstant(Instant);
 
 impl RunningInstant {
-    /// Before [`watch_for_pauses`] it follows tokio's clock, which tests can control.
+    /// The current running time. Until [`watch_for_pauses`] is called, it follows tokio's clock,
+    /// which tests can control.
     #[must_use]
     pub fn now() -> Self {
         Self(watched_now().unwrap_or_else(|| tokio::time::Instant::now().into_std()))

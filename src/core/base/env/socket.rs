@@ -3,8 +3,9 @@
 use super::platform::is_linux;
 use std::os::fd::RawFd;
 
-/// The bytes that were written and not yet sent. A reset leaves the number as it was. On other
-/// systems than Linux it is 0, so there bytes count as sent once the kernel has them.
+/// The bytes that were written to the socket and not yet sent. The number stays the same after the
+/// connection is reset. On other systems than Linux it is 0, so there bytes count as sent once the
+/// kernel has them.
 #[cfg_attr(not(target_os = "linux"), expect(unused_variables, reason = "only Linux tells"))]
 #[cfg_attr(
     target_os = "linux",

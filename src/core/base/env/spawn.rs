@@ -130,7 +130,7 @@ pub async fn blocking<T: Send + 'static>(
 
 type Boxed = Box<dyn Any + Send>;
 
-/// This is not generic, so that the runtime's part is compiled once.
+/// Implements `blocking`. It is not generic, so that tokio's code for it is compiled only once.
 async fn blocking_dyn(
     task: &'static str,
     work: Box<dyn FnOnce() -> Boxed + Send>,
@@ -153,8 +153,8 @@ pub fn keep_on_this_thread() {
     IS_SIMULATED.set(true);
 }
 
-/// Lets [`in_place`] hand over the calling thread's tasks. Only the threads of a multi-threaded
-/// runtime may call it.
+/// Lets [`in_place`] move the calling thread's other async tasks to another thread before it
+/// blocks. Only the threads of a multi-threaded runtime may call this.
 pub fn allow_handover() {
     CAN_HAND_OVER.set(true);
     super::memory::register_thread();
@@ -168,7 +168,8 @@ pub fn in_place<T>(work: impl FnOnce() -> T) -> T {
     let work = || as_worker(false, work);
     let mut work = Some(work);
     let mut output = None;
-    // The closure is not generic, so that the runtime's part is compiled once.
+    // The work is passed as a `dyn` closure, so that tokio's `block_in_place` is compiled only
+    // once.
     let run: &mut dyn FnMut() = &mut || output = work.take().map(|work| work());
     super::repoll::release_wake_queue();
     wakeups::suspended(
@@ -192,6 +193,7 @@ pub fn as_worker<T>(is_worker: bool, work: impl FnOnce() -> T) -> T {
     output
 }
 
+/// Panics if `as_worker` has marked this thread as an async worker, which must not wait for a disk.
 #[cfg(any(test, feature = "testing"))]
 pub(super) fn assert_may_wait() {
     assert!(!IS_WORKER.replace(false), "an async worker waits for the disk");

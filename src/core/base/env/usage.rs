@@ -152,8 +152,8 @@ pub struct Machine {
 pub fn of_machine() -> Option<Machine> {
     let text = read_kernel_file("/proc/stat")?;
     let fields = text.lines().next()?.strip_prefix("cpu ")?.split_whitespace();
-    // The fields are user, nice, system, idle, iowait, irq, softirq and steal. They include the
-    // later ones.
+    // The first eight fields are user, nice, system, idle, iowait, irq, softirq and steal. The
+    // guest times after them are skipped, because user and nice already include them.
     let ticks: Vec<u64> = fields.take(8).filter_map(|field| field.parse().ok()).collect();
     let all_ticks = ticks.iter().sum();
     let idle_ticks: u64 = ticks.iter().skip(3).take(2).sum();

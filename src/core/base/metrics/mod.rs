@@ -43,7 +43,7 @@ fn record(update: impl FnOnce(&Recorder)) {
     let _ = CURRENT.try_with(|current| current.borrow().as_deref().map(update));
 }
 
-/// As [`record`], for the measurements that a node can turn off.
+/// As [`record`], for the measurements of single requests and batches, which a node can turn off.
 fn record_detail(update: impl FnOnce(&Recorder)) {
     record(|recorder| {
         if recorder.is_detailed {

@@ -23,7 +23,7 @@ pub struct Page(Registry);
 
 impl Page {
     pub(super) fn add(&mut self, name: &str, help: &str, metric: impl Metric) {
-        // The registry appends a full stop.
+        // The help text's final full stop is removed, because the registry appends its own.
         self.0.register(name, help.trim_end_matches('.'), metric);
     }
 
@@ -45,7 +45,8 @@ impl Page {
         self.add(name, help, ConstCounter::new(value));
     }
 
-    /// One series per row, which holds the values of `labels`.
+    /// Adds a gauge with one series for each item of `rows`. An item holds the values of `labels`,
+    /// and the series' number.
     pub fn gauges<const N: usize>(
         &mut self,
         name: &str,
@@ -86,7 +87,8 @@ struct Series<M, const N: usize> {
 impl<M: EncodeMetric + TypedMetric, const N: usize> EncodeMetric for Series<M, N> {
     fn encode(&self, mut encoder: MetricEncoder<'_>) -> fmt::Result {
         self.rows.iter().try_for_each(|(values, metric)| {
-            // The format has an escape for line feeds, and for no other control character.
+            // Line feeds are kept, because the format can escape them. It cannot escape other
+            // control characters, so `printable` replaces those.
             let escape =
                 |value: &String| Vec::from_iter(value.split('\n').map(printable)).join("\n");
             let labels: Vec<_> = self.labels.into_iter().zip(values.iter().map(escape)).collect();
@@ -99,7 +101,8 @@ impl<M: EncodeMetric + TypedMetric, const N: usize> EncodeMetric for Series<M, N
     }
 }
 
-/// Series of one metric whose labels users choose. Beyond that, the smallest values are left out.
+/// The most series of one metric whose label values come from users, such as topic names. If there
+/// are more, those with the smallest values are left out.
 const SERIES_MAX: usize = 10_000;
 
 /// Keeps the `SERIES_MAX` largest values, in the order of their labels.

@@ -18,7 +18,7 @@ const DURATION_BUCKETS: [f64; 16] = [
 
 type Labels<const N: usize> = [(&'static str, &'static str); N];
 
-/// What the functions of [`super`] record into.
+/// Holds a node's metrics. The functions of [`super`] update the recorder of the calling thread.
 #[derive(Debug)]
 pub struct Recorder {
     /// Whether single requests and batches are measured.
@@ -31,6 +31,7 @@ pub struct Recorder {
     pub(super) throttle: Family<Labels<1>, Counter<f64>>,
     pub(super) login_failures: Family<Labels<2>, Counter>,
     pub(super) tls_failures: Family<Labels<2>, Counter>,
+    /// When each certificate expires, in Unix seconds, by its name.
     pub(super) certificates: Mutex<BTreeMap<String, i64>>,
     pub(super) rebalances: Family<Labels<1>, Counter>,
     pub(super) transactions: Family<Labels<1>, Counter>,

@@ -42,7 +42,8 @@ impl Counters {
     }
 }
 
-/// The counters by topic. A `Family` would need an owned key for every lookup, and has no cap.
+/// The counters by topic. The Prometheus client's `Family` is not used, because it would need an
+/// owned key for every lookup, and does not limit the number of topics.
 #[derive(Debug, Default)]
 pub(super) struct Topics {
     by_topic: RwLock<HashMap<String, Counters>>,
@@ -71,7 +72,8 @@ impl Topics {
         self.by_topic.write().retain(|topic, _| keep(topic));
     }
 
-    /// Sorted by topic.
+    /// Returns the traffic of every topic, sorted by name. Topics beyond the limit appear as
+    /// `OTHER`.
     pub(super) fn all(&self) -> Vec<(String, Traffic)> {
         let by_topic = self.by_topic.read();
         let mut all: Vec<_> =

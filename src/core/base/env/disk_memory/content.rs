@@ -108,6 +108,8 @@ impl Content {
         }
     }
 
+    /// Makes a random part of a write durable: either a prefix, or some of its sectors. A change of
+    /// length is lost.
     fn persist_torn(&mut self, change: Change, rng: &mut Seeded) {
         let Change::Write { at, bytes } = change else {
             return;

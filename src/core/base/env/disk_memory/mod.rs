@@ -78,8 +78,9 @@ impl MemoryDisk {
         self.state().changes
     }
 
-    /// From the change with this number on (the next one is [`Self::changes`]), every operation
-    /// fails, as if the machine were gone. That change itself may still happen, or in part.
+    /// Schedules a power cut at the change with this number. Changes are numbered from zero, so
+    /// [`Self::changes`] is the number of the next one. That change may still happen, wholly or in
+    /// part, but it and every later operation fail.
     pub fn cut_power_at(&self, change: u64) {
         self.state().cut_at = Some(change);
     }
@@ -97,9 +98,9 @@ impl MemoryDisk {
         Self(Arc::new(Mutex::new(self.state().clone())))
     }
 
-    /// The next operation of `kind` on a path that contains `path_part`, after `skip` others of
-    /// that sort, fails with `error`; the fault fires only once. A write that fails has written
-    /// half; a sync that fails has lost what it should have synced.
+    /// Injects a fault that fires once. Of the operations of `kind` on a path that contains
+    /// `path_part`, the first `skip` succeed, and the next fails with `error`. A write that fails
+    /// has written half of its bytes, and a sync that fails has lost what it should have synced.
     pub fn fail(&self, kind: OpKind, path_part: &str, skip: u64, error: io::ErrorKind) {
         self.state().faults.push(Fault { kind, path_part: path_part.to_owned(), skip, error });
     }
@@ -215,6 +216,7 @@ impl Disk for MemoryDisk {
 struct MemoryFile {
     disk: MemoryDisk,
     inode: u64,
+    /// The disk's number of crashes when the file was opened.
     boot: u64,
     path: PathBuf,
 }
@@ -235,7 +237,8 @@ impl DiskFile for MemoryFile {
         self.state()?.read_at(self.inode, &self.path, buffer, position)
     }
 
-    /// Every byte is resident, unless its position was released in any file.
+    /// Simulates the page cache: the read succeeds unless it overlaps a range that was passed to
+    /// `release_pages`, for this or any other file.
     fn read_resident_at(&self, buffer: &mut [u8], position: u64) -> Option<usize> {
         let mut state = self.disk.0.lock();
         let end = position.saturating_add(buffer.len() as u64);

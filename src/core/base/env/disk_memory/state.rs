@@ -14,6 +14,8 @@ const ROOT: u64 = 0;
 /// The size that a disk without a set capacity reports.
 const CAPACITY_DEFAULT: u64 = 1 << 40;
 
+/// An injected failure. Of the operations of `kind` whose path contains `path_part`, the first
+/// `skip` succeed, and the next fails with `error`.
 #[derive(Debug, Clone)]
 pub(super) struct Fault {
     pub(super) kind: OpKind,
@@ -36,6 +38,7 @@ enum NameChange {
     Move(String, String, Entry),
 }
 
+/// A directory's names: those that reads see, those that survive a crash, and the unsynced changes.
 #[derive(Debug, Clone, Default)]
 struct Directory {
     current: BTreeMap<String, Entry>,
@@ -99,7 +102,9 @@ pub(super) struct State {
     next_id: u64,
     /// The number of crashes. A file that was opened before the last one cannot be used.
     pub(super) boot: u64,
+    /// The number of operations so far that change the disk, syncs included.
     pub(super) changes: u64,
+    /// The value of `changes` at which the power is cut.
     pub(super) cut_at: Option<u64>,
     power_off: bool,
     pub(super) faults: Vec<Fault>,
@@ -168,6 +173,7 @@ impl State {
         if self.power_off { Err(power_cut()) } else { Ok(()) }
     }
 
+    /// Counts one call against `opens_left`, and fails with `EMFILE` if none is left.
     pub(super) fn take_descriptor(&mut self) -> io::Result<&mut Self> {
         if let Some(left) = &mut self.opens_left {
             *left = left.checked_sub(1).ok_or(rustix::io::Errno::MFILE)?;

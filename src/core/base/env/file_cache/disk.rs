@@ -1,4 +1,5 @@
-//! The wrapped disk, which keeps the cache's names current through renames and removals.
+//! The `Disk` of the file cache, which closes idle files to save descriptors and reopens them by
+//! path. It therefore updates the paths of the cached files on every rename and removal.
 
 use super::entry::Handle;
 use super::{FileCache, sort_key};

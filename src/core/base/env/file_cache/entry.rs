@@ -1,4 +1,6 @@
-//! One file of the cache: its descriptor, its current name, and whether it needs a sync.
+//! One file of the file cache, which closes idle files to save descriptors and reopens them on use.
+//! An entry has the file's descriptor, its current name, and whether it needs a sync. The file's
+//! *owner* is the code that opened it, and holds its `Handle`.
 
 use super::{FileCache, sort_key};
 use crate::env::disk::{Disk, DiskFile, FileIdentity, OpenMode};
@@ -26,7 +28,8 @@ pub(super) struct Entry {
     /// Completed writes, and how many of them a sync has covered.
     writes: AtomicU64,
     synced: AtomicU64,
-    /// The error of a sync before closing, which the owner has not seen.
+    /// The error of the sync that ran when the cache closed the file. The owner did not see that
+    /// sync, so each of its later syncs returns this error.
     failure: OnceLock<(io::ErrorKind, String)>,
 }
 
@@ -99,6 +102,7 @@ impl Entry {
         if file.identity()? == identity { Ok(file) } else { Err(removed_error()) }
     }
 
+    /// Adds the entry to the cache's open files, unless its handle was dropped.
     fn register(self: &Arc<Self>, cache: &FileCache) {
         self.touch(cache);
         let mut registry = cache.registry();
@@ -122,7 +126,8 @@ impl Entry {
         let Some(mut state) = self.file.try_write() else { return false };
         let State::Open(file) = &*state else { return true };
         if !self.is_removed() && matches!(file.has_name(), Ok(false)) {
-            // Another program removed it. The scrub can restore it from this descriptor.
+            // Another program removed the file, so it is kept open. The scrub, which checks stored
+            // data in the background, can then restore it from this descriptor.
             self.set_removed(true);
             return false;
         }
@@ -247,7 +252,8 @@ impl DiskFile for Handle {
         self.with(|file| Ok(file.write_back())).unwrap_or(Ok(()))
     }
 
-    /// Reopens a closed file, because another handle may have written to it since.
+    /// Syncs the file. A closed file is reopened for this, because another handle may have written
+    /// to it since it was closed.
     fn sync_data(&self) -> io::Result<()> {
         let synced = self.with(|file| Ok(self.entry.sync(file)));
         if let Some((kind, message)) = self.entry.failure.get() {

@@ -55,6 +55,7 @@ pub struct FileCache {
 struct Registry {
     /// Entries whose file has a name, by that name's [`sort_key`].
     by_name: BTreeMap<(Vec<u8>, u64), Arc<Entry>>,
+    /// The entries whose file has a descriptor, by id.
     open: HashMap<u64, Arc<Entry>>,
     /// Files that a thread has taken out of `open` to close them.
     closing: usize,
