@@ -1,4 +1,7 @@
-//! Long random lives of the state: whatever is asked, in whatever order, what must hold holds.
+//! A randomized test that applies long sequences of commands to the metadata state, and checks its
+//! invariants after each. One sequence is a life. The test also tracks which replicas hold every
+//! committed record, and checks that only those are eligible to lead. Leaders commit records at
+//! random, and then only the ISR is sure to have them all.
 //!
 //! Beside the state runs a ghost that knows which replicas hold everything committed. Leaders
 //! commit at random, wherever they may; then only the ISR is sure to have it all.
@@ -19,15 +22,15 @@ struct Life {
     script: Script,
     rng: Seeded,
     log: Vec<(u64, Command, Response)>,
-    /// Per partition, who holds everything that was committed.
+    /// For each partition, the replicas that hold every committed record.
     whole: BTreeMap<PartitionId, BTreeSet<NodeId>>,
     incarnation: u8,
 }
 
-/// Repeat one with `PURLIN_TEST_SEED=N cargo test --lib random_lives`.
+/// Repeat one seed with `PURLIN_TEST_SEED=N cargo test --lib random_lives`.
 #[test]
 fn whatever_happens_in_whatever_order_the_rules_hold_and_replays_agree() {
-    // The first version no longer runs, but its entries are still replayed.
+    // No cluster runs at the initial metadata version any more, but its entries are still replayed.
     for version in [MetadataVersion::INITIAL, MetadataVersion::PREVIOUS, MetadataVersion::LATEST] {
         for seed in purlin_base::testing::seed::range(0..60) {
             let lived = std::panic::catch_unwind(|| live(version, seed, 250));
@@ -85,7 +88,8 @@ impl Life {
         self.log.push((self.script.index, command, response));
     }
 
-    /// What a change means for who holds what.
+    /// Updates `whole` for a command, and checks that every replica in an ISR or ELR holds all
+    /// committed records.
     fn follow(&mut self, before: &State, after: &State, command: &Command) {
         let unclean = match command {
             Command::RegisterBroker(registered) if !registered.clean_shutdown => {
@@ -121,13 +125,16 @@ impl Life {
                         p.leader.is_some_and(|leader| !eligible(&leader))
                     });
                 if recovers {
-                    // What the new leader has is what counts.
+                    // The election was unclean, so the new leader's log now defines what is
+                    // committed.
                     whole.clear();
                 }
                 if p.replicas.len() == 1 {
                     whole.extend(p.replicas.iter().copied());
                 }
-                // The protocol lets in who has caught up; a first leader has everything.
+                // Replicas that join the ISR hold everything, because a leader adds only those that
+                // have caught up. So do the first ISR of a new partition and the leader after an
+                // unclean election.
                 let grown = |id: &&NodeId| !old.is_some_and(|old| old.isr.contains(*id));
                 if requested || old.is_none() || recovers {
                     whole.extend(p.isr.iter().filter(grown).copied());
@@ -144,13 +151,15 @@ impl Life {
         }
     }
 
-    /// A leader commits where it may: only who is in sync is sure to have that.
+    /// Lets random leaders commit new records, after which only their ISRs are sure to hold
+    /// everything.
     fn commit_somewhere(&mut self) {
         let state = &self.script.state;
         for topic in state.topics() {
             for (index, p) in topic.partitions() {
                 let enough = p.isr.len() >= state.insync_replicas_min(&topic.name, p);
-                // A leader commits nothing without the replicas that its ISR retains.
+                // A leader does not commit while its ISR is below the minimum or its ELR has
+                // members.
                 if enough && p.elr.is_empty() && p.leader.is_some() && self.rng.chance(50) {
                     let isr = p.isr.iter().copied().collect();
                     self.whole.insert(PartitionId::new(topic.id, index), isr);
@@ -211,7 +220,7 @@ impl Life {
         }
         let mut command = registration(id, self.incarnation, self.rng.chance(50));
         command.features = features::advertised();
-        // Whoever was admitted under that id, mostly.
+        // The broker usually registers with the directory that was admitted under its id.
         if let Some(node) = self.script.state.node(NodeId(id)).filter(|_| self.rng.chance(95)) {
             command.directories = vec![node.directory];
         }
@@ -317,6 +326,7 @@ impl Life {
         Command::ReplicasFailed(ReplicasFailed { node_id, broker_epoch, partitions, usable: false })
     }
 
+    /// A command that deletes a random topic or adds partitions to it.
     fn more_or_fewer(&mut self) -> Command {
         let Some((topic, id, ..)) = self.some_partition() else { return self.registration() };
         if self.rng.chance(50) {
@@ -327,7 +337,8 @@ impl Life {
     }
 }
 
-/// Epochs count exactly what happened.
+/// Checks that partition and leader epochs rise exactly when they should, that broker epochs never
+/// fall, and that a node id keeps its directory.
 fn check_steps(before: &State, after: &State, command: &Command) {
     for topic in after.topics() {
         let Some(old_topic) = before.topic_by_id(topic.id) else { continue };

@@ -6,15 +6,16 @@
 
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 
-/// The most by which the controller's own session is shorter than the others, in milliseconds.
+/// The most by which the controller shortens its own broker session, compared with those of other
+/// brokers, in milliseconds.
 const CONTROLLER_SESSION_REDUCTION_MS_MAX: u64 = 300;
 
 /// Marks that no heartbeat has been confirmed, or that the last response was "fenced".
 const NEVER: i64 = -1;
 
-/// How old the controller's confirmation of its leadership may be when it extends a session. A
-/// successor starts its sessions no earlier than that confirmation, so each node ends its lease
-/// this much sooner.
+/// The controller extends a session only if a quorum has confirmed its leadership at most this long
+/// ago. A successor starts its sessions no earlier than that confirmation, so each broker ends its
+/// lease this much sooner.
 pub(super) fn confirmation_age_ms_max(session_timeout_ms: u64) -> u64 {
     session_timeout_ms / 10
 }
@@ -30,7 +31,9 @@ pub(super) fn own_session_reduction_ms(session_timeout_ms: u64) -> u64 {
 pub(super) struct SessionLease {
     sent_ms: AtomicI64,
     ever_confirmed: AtomicBool,
+    /// The age of `sent_ms` beyond which the broker counts as cut off: two session timeouts.
     timeout_ms: i64,
+    /// The age of `sent_ms` beyond which the controller may have ended the session.
     session_ms: i64,
     own_reduction_ms: i64,
 }
@@ -38,7 +41,8 @@ pub(super) struct SessionLease {
 impl SessionLease {
     /// Creates the lease of a broker that has no session yet.
     pub(super) fn new(session_timeout_ms: u64) -> Self {
-        // Isolation takes two sessions, because a busy machine delays heartbeats without harm.
+        // A broker counts as cut off only after two session timeouts, because a busy machine delays
+        // heartbeats without harm.
         let timeout_ms = i64::try_from(session_timeout_ms.saturating_mul(2)).unwrap_or(i64::MAX);
         let session_ms = session_timeout_ms - confirmation_age_ms_max(session_timeout_ms);
         let session_ms = i64::try_from(session_ms).unwrap_or(i64::MAX);

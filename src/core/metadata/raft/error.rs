@@ -1,4 +1,4 @@
-//! The reasons for which a member refuses to open its files.
+//! The reasons for which a member of the metadata Raft group refuses to open its files.
 
 use super::checked_file::FileError;
 use super::store::Owner;
@@ -44,6 +44,7 @@ impl Error {
         move |source| Self::Io { path, source }
     }
 
+    /// Builds the error for a state store that belongs to another node or cluster than `owner`.
     pub(super) fn foreign(state_dir: &Path, owner: Owner) -> impl FnOnce(Owner) -> Self {
         move |found| {
             Self::Corrupt(format!(
@@ -54,6 +55,7 @@ impl Error {
         }
     }
 
+    /// Converts the error from reading one file. `name` is what the message calls that file.
     pub(super) fn file(name: &str, error: FileError) -> Self {
         match error {
             FileError::Io(source) => Self::Io { path: name.into(), source },

@@ -1,8 +1,9 @@
 //! Keeps a voter with a lost history from winning an election after a fork (decision 021).
 //!
-//! Raft elects the log with the greatest last entry, and assumes that it holds all that was
-//! committed. A lost history can have the greater entry. Its holder would lead, and the majority
-//! would stop.
+//! The metadata log forks if a majority loses committed entries and then commits different ones.
+//! The branch that the majority no longer has is the lost history. Raft elects the log with the
+//! greatest last entry, and assumes that it holds all that was committed. A lost history can have
+//! the greater entry. Its holder would then lead, and the majority would stop.
 
 use super::super::messages::control::{ControlCall, ControlResponse};
 use super::super::wire;
@@ -18,11 +19,13 @@ use purlin_base::types::NodeId;
 use tokio::time::timeout;
 
 impl History {
+    /// Summarises this voter's log for a comparison with another voter, whose last applied entry is
+    /// `theirs`.
     pub(crate) async fn of(voter: &Voter, theirs: Option<LogId>) -> Self {
         let log = voter.log().clone();
         let read = move || log.id_at(theirs?.index);
         let counterpart = spawn::blocking("metadata history", read).await.flatten();
-        // In this order, neither the epochs nor the log are older than `applied`.
+        // `applied` is read first, so that the broker epochs and the log end are at least as new.
         let applied = voter.raft.last_applied();
         let image = voter.log().image();
         let brokers = image.iter().flat_map(|image| image.brokers());
@@ -31,7 +34,7 @@ impl History {
     }
 }
 
-/// The voters that had another history at the last poll.
+/// The voters whose history conflicted with this node's at the last pre-vote poll.
 #[derive(Debug, Default)]
 pub(super) struct Conflicts(Mutex<Vec<NodeId>>);
 
@@ -68,7 +71,8 @@ impl Conflicts {
     }
 }
 
-/// Whether two voters must not support each other; `None` without a response.
+/// Asks the voter `id` for its history, and returns whether that conflicts with this voter's, so
+/// that neither may support the other. Returns `None` without a response.
 pub(super) async fn conflicts(voter: &Voter, id: u64) -> Option<bool> {
     let membership = voter.membership();
     let address = voter.network.contacts.address(id, &membership.membership().get_node(&id)?.rpc);

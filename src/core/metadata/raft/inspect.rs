@@ -1,4 +1,5 @@
-//! Checks a member's files against each other, to find out whether durable state was lost.
+//! Checks the files of a metadata Raft member against each other, to find out whether durable state
+//! was lost.
 //!
 //! It never writes, so a start that is refused leaves the evidence for a repair.
 
@@ -19,11 +20,13 @@ pub(super) const RECOVERING: &str = "recovering";
 pub(super) struct Inspection {
     /// Evidence that durable state is gone.
     pub(super) faults: Vec<String>,
+    /// Whether the `RECOVERING` file exists.
     pub(super) recovering: bool,
     /// The highest vote that the vote file, an entry or a snapshot proves.
     pub(super) vote: Option<Vote>,
+    /// The last entry that was purged from the log.
     pub(super) purged: Option<LogId>,
-    /// Entries below this index were durable.
+    /// The flush mark: entries below this index were durable.
     pub(super) flushed: u64,
     pub(super) log: Scan,
     /// The state in the newest intact snapshot.
@@ -54,6 +57,8 @@ impl Inspection {
         Ok(this)
     }
 
+    /// Returns the value read from the file `name`. A corrupt file is recorded as a fault and
+    /// yields `None`.
     fn or_fault<T>(
         &mut self,
         name: &str,
@@ -93,8 +98,9 @@ impl Inspection {
         let scan = segments::scan(disk, dir, first, |item| {
             let Found::Entry(entry) = item else { return };
             let id = entry.log_id;
-            // A leader syncs each entry before it writes the next, so this is evidence even if a
-            // power loss or an older release left the flush mark behind.
+            // This node wrote the entry as the leader, and a leader syncs each entry before it
+            // writes the next. So all earlier entries were durable, even if a power loss or an
+            // older release left the flush mark behind.
             if id.leader_id.node_id == local_id {
                 self.flushed = self.flushed.max(id.index);
             }
@@ -114,6 +120,8 @@ impl Inspection {
         Ok(())
     }
 
+    /// Raises `vote` to that of the leader that wrote `entry`, and adopts `membership` if it is
+    /// newer.
     fn note_evidence(&mut self, entry: Option<LogId>, membership: Option<&Membership>) {
         let leader = entry.map(|id| id.leader_id).filter(|leader| leader.term > 0);
         let proven = leader.map(|leader_id| Vote { leader_id, committed: false });
@@ -127,7 +135,8 @@ impl Inspection {
         }
     }
 
-    /// Adds the evidence of the state store, which holds only committed entries.
+    /// Records the faults that show when the files are compared with the state store, the on-disk
+    /// copy of the applied state. That store holds only committed entries.
     pub(super) fn compare(&mut self, stored: Option<&AppliedState>, local_id: u64) {
         let applied = stored.and_then(|stored| stored.last);
         self.note_evidence(applied, stored.map(|stored| &stored.membership));
@@ -136,8 +145,8 @@ impl Inspection {
         {
             self.faults.push(format!("no intact snapshot reaches the log's start, {purged}"));
         }
-        // A sole voter prefers a log that looks complete: the store might belong to another
-        // history.
+        // The store has applied an entry beyond the log's end. That is a fault, unless this is a
+        // sole voter whose log looks complete: the store might then belong to another history.
         if let Some(applied) = applied
             && applied.index >= self.log.end
             && Some(applied) > self.snapshot.last

@@ -3,6 +3,10 @@
 //! An entry is acknowledged only once it is durable, and the log has no gaps. The log is purged
 //! only behind a durable snapshot, and not beyond the oldest one that is kept. If an entry that was
 //! flushed is missing, the store refuses to open.
+//!
+//! Three small files accompany the log. The purge mark names the last purged entry, the flush mark
+//! says up to which index entries are durable, and the commit mark names the last entry known to be
+//! committed.
 
 use super::super::publisher::Publisher;
 use super::disk_full::DiskFullRetry;
@@ -36,6 +40,7 @@ use std::time::Duration;
 /// Bytes of Raft entries that are read at once.
 const METADATA_READ_BYTES_MAX: usize = 4 * 1024 * 1024;
 
+/// The longest time for which applying entries waits for the commit mark to be written.
 const COMMIT_MARK_WAIT: Duration = Duration::from_millis(10);
 
 /// The log, the vote and the purge mark of one member.
@@ -54,7 +59,9 @@ struct Inner {
     snapshots: Arc<Snapshots>,
     disk_retry: DiskFullRetry,
     pointers: Mutex<LogPointers>,
+    /// Times the writes in progress, to detect a hung disk.
     activity: WriteTimer,
+    /// Which entries each member is known to have held, to detect members that lost some.
     progress: Mutex<Progress>,
     /// Whether the vote file has the format of `vote_slots`.
     has_slot_format: AtomicBool,
@@ -78,7 +85,7 @@ impl LogView {
         self.0.disk_retry.has_waiting_write()
     }
 
-    /// The age of a write that should have finished.
+    /// How long the write in progress has taken, if that exceeds the limit given to `attach`.
     pub(crate) fn overdue(&self) -> Option<Duration> {
         self.0.activity.overdue(self.0.member_context.get()?.overdue)
     }
@@ -117,7 +124,7 @@ impl LogView {
         Some(membership.membership().get_joint_config().clone())
     }
 
-    /// The index at which replication failed to read, until that is purged.
+    /// The index of the entry that replication failed to read, until that entry is purged.
     pub(super) fn unreadable(&self) -> Option<u64> {
         let pointers = self.0.pointers.lock();
         pointers
@@ -125,7 +132,7 @@ impl LogView {
             .filter(|index| pointers.purged.is_none_or(|purged| purged.index < *index))
     }
 
-    /// Durably notes that this member has caught up.
+    /// Durably notes that this member has caught up after losing state, so that it may vote again.
     pub(super) fn end_recovery(&self) -> io::Result<()> {
         super::salvage::end_recovery(&*self.0.disk, &self.0.dir)
     }
@@ -284,7 +291,8 @@ impl LogStore {
         pointers.committed = pointers.committed.max(committed);
     }
 
-    /// Clears the committed flag of the stored vote: see [`super::rules::vote_at_start`].
+    /// Clears the committed flag of the vote in memory, so that a starting member knows no leader
+    /// and does not resume its own leadership.
     pub(super) fn forget_leader(&self) {
         if let Some(vote) = &mut self.inner.pointers.lock().vote {
             *vote = super::rules::vote_at_start(*vote);
@@ -354,8 +362,8 @@ impl Inner {
         !self.has_slot_format.load(Ordering::Relaxed) && self.is_migrated()
     }
 
-    /// Whether the metadata is migrated. Until then, the directory gets no file that the old
-    /// release may not know.
+    /// Whether the cluster's metadata version needs no migration any more. Until then, the
+    /// directory gets no file that the previous release may not know.
     fn is_migrated(&self) -> bool {
         let image =
             self.member_context.get().map(|member_context| member_context.publisher.image());
@@ -505,7 +513,8 @@ impl RaftLogReader<TypeConfig> for LogStore {
 
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
         let entries = self.inner.read(start, end, METADATA_READ_BYTES_MAX);
-        // Only replication reads here, and an error would stop openraft. `upkeep` recovers.
+        // A failed read returns no entries, because an error would stop openraft. Only replication
+        // reads here, and `upkeep` replaces the unreadable entries with a snapshot.
         Ok(entries.unwrap_or_else(|error| {
             if self.inner.pointers.lock().unreadable.replace(start) != Some(start) {
                 purlin_base::error!(%error, start, "cannot read the metadata log; taking a snapshot");
@@ -546,7 +555,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         let inner = Arc::clone(&self.inner);
         if let Some(id) = committed.filter(|_| inner.is_migrated()) {
             let saved = self.writer.run(move || vote::save_committed(&*inner.disk, &inner.dir, id));
-            // The mark is only a hint, and the next append reports a full or hung disk.
+            // A failure or timeout is ignored, because the mark is only a hint, and the next append
+            // reports a full or hung disk.
             let _ = tokio::time::timeout(COMMIT_MARK_WAIT, saved).await;
         }
         Ok(())

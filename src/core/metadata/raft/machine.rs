@@ -1,7 +1,8 @@
 //! The state machine behind the Raft log: applies entries, publishes images, makes snapshots.
 //!
-//! The applied state lives in memory. The state store follows it in the background, only to shorten
-//! the next start.
+//! The applied state lives in memory, and an image is an immutable view of it for the rest of the
+//! node. The state store, a copy on disk, follows it in the background, only to shorten the next
+//! start.
 
 use super::super::publisher::Publisher;
 use super::super::state::{Delta, Response};
@@ -118,7 +119,8 @@ impl RaftStateMachine<TypeConfig> for Machine {
         let mut merged_delta = Delta::default();
         let mut responses = Vec::new();
         let entries: Vec<_> = entries.try_collect().await?;
-        // One entry can change every partition, and Raft's other tasks must not wait for that.
+        // The entries are applied without holding up the runtime's other tasks, such as Raft's,
+        // because one entry can change every partition.
         spawn::in_place(|| {
             for (entry, responder) in entries {
                 let mut delta = Delta::default();
@@ -147,7 +149,7 @@ impl RaftStateMachine<TypeConfig> for Machine {
     ) -> io::Result<()> {
         let meta = SnapshotMeta::from(meta.clone());
         let payload = Arc::new(payload);
-        // The log's next write waits for this one.
+        // The snapshot is timed like a write of the log, because the log's next write waits for it.
         let write = self.0.activity.begin();
         let state = self.0.disk_retry.wait_for("a snapshot of the controller's", || {
             let inner = Arc::clone(&self.0);

@@ -88,7 +88,9 @@ pub(super) struct Member {
     machine: Machine,
     threads: Threads,
     disk_retry: DiskFullRetry,
+    /// How far the member can rely on its files to hold all that it has acknowledged.
     trust: Trust,
+    /// The record of the previous run's clean stop, if it matches the files.
     stop: Option<CleanStop>,
     publisher: Arc<Publisher>,
 }
@@ -102,11 +104,12 @@ impl Threads {
         self.0.lock().push(thread);
     }
 
-    /// Waits until they have ended. They do once the engine, which holds their other ends, is gone.
+    /// Waits until the threads have ended. They end once the engine, which holds the senders of
+    /// their job queues, is dropped.
     pub(super) fn join(&self) {
         let threads = std::mem::take(&mut *self.0.lock());
         for thread in threads {
-            // A panic in it was caught and counted where it happened.
+            // The result is ignored, because a panic in the thread was already caught and counted.
             let _ = thread.join();
         }
     }
@@ -161,8 +164,8 @@ pub(super) fn open(options: &MetadataOptions, publisher: Arc<Publisher>) -> Resu
     Ok(Member { log, machine, threads, disk_retry, trust, stop, publisher })
 }
 
-/// The entry count up to the last unapplied change of ACLs or users; 0 if there is none. An
-/// unreadable entry counts as such a change.
+/// The number of entries up to and including the last unapplied change of ACLs or users, or 0 if
+/// there is no such change. An unreadable entry counts as one.
 fn last_access_change_count(log: &LogStore, start: &AppliedState, bounds: LogBounds) -> u64 {
     let leaves_access_unchanged = |index: u64| {
         let payload = log.entry(index).ok().flatten().map(|entry| entry.payload);
@@ -185,7 +188,9 @@ fn prepare(options: &MetadataOptions, owner: Owner) -> Result<(Trust, Option<Ope
     let may_refuse =
         !inspection.faults.is_empty() || !inspection.log_looks_complete() || lacks_snapshot;
     let (store, stored) = if may_refuse {
-        // The copy fails on a full disk; the store is only additional evidence.
+        // The start may be refused, so `peek` reads a temporary copy and leaves the store
+        // unchanged. Its failure, as on a full disk, is ignored, because the store is only
+        // additional evidence.
         let stored = store::peek(state_dir, owner).unwrap_or(Ok(None));
         (None, stored.map_err(Error::foreign(state_dir, owner))?)
     } else {
@@ -259,7 +264,8 @@ fn choose_initial_state(
     Ok(from_snapshot)
 }
 
-/// Whether a stored state lies on the log's history.
+/// Whether the state store's content results from entries of this log, so that replay can continue
+/// from it.
 enum StoreConsistency {
     Consistent,
     Inconsistent,

@@ -4,7 +4,8 @@
 //! and slow syncs.
 //!
 //! openraft assumes that no member loses entries. So this module never lets it see such a loss, and
-//! withholds the vote of a member that was rolled back.
+//! withholds the vote of a member that was rolled back, which means that it lacks entries that it
+//! once held.
 
 use super::super::messages::control::ControlCall;
 use super::super::peers::{Peers, RaftCall};
@@ -83,11 +84,13 @@ impl Contacts {
         }
     }
 
-    /// When this member was last heard of.
+    /// When `member` last responded, and when it last had all entries.
     pub(crate) fn of(&self, member: u64) -> Option<Contact> {
         self.by_member.lock().get(&member).copied()
     }
 
+    /// Records the leader that this member follows, and for how long it must be silent before an
+    /// election.
     pub(super) fn follow(&self, leader: NodeId, silence: Duration) {
         *self.last_leader.lock() = Some((leader, silence));
     }
@@ -102,6 +105,7 @@ impl Contacts {
         *self.missed.lock() = voters;
     }
 
+    /// Whether this member missed the heartbeats of `voter` when it was last the controller.
     pub(crate) fn is_missed(&self, voter: NodeId) -> bool {
         self.missed.lock().contains(&voter)
     }
@@ -216,8 +220,9 @@ impl Connection {
         response.and_then(|payload| wire::unpack(&payload)).map_err(|error| CallError::new(&error))
     }
 
-    /// The member's vote, in response to a call with the vote `sent`: see
-    /// [`progress::supersede_forgotten_vote`].
+    /// The vote to show openraft when the member responds with `member_vote` to a call with the
+    /// vote `sent`. A vote for this node in a term that this node has forgotten is replaced by one
+    /// of the next term, so that openraft does not resume the forgotten term.
     fn sanitized_vote(&self, member_vote: Vote, sent: Vote) -> Vote {
         progress::supersede_forgotten_vote(self.target, member_vote, sent, self.network.log.vote())
     }
@@ -230,12 +235,14 @@ impl Connection {
         let AppendRequest { vote, prev_log_id: previous, leader_commit, .. } = request;
         let last = request.entries.last().map(|entry| entry.log_id);
         if last.is_none() && log.unreadable() == Some(previous.next_index()) {
-            // Only a failed call lets openraft purge the range.
+            // The entries to send are unreadable. The call is made to fail, because only then does
+            // openraft allow them to be purged.
             return Err(CallError::from_string("the next entries are unreadable"));
         }
         let within = last.map_or(timing.overdue(), |_| Duration::from_millis(RAFT_APPEND_MS_MAX));
         let own_last = log.last();
-        // Read before the call, because heartbeats and entries overtake each other.
+        // The member's last acknowledgement is read before the call. Heartbeats and entries
+        // overtake each other, so a later one could make a conflict look like lost entries.
         let acknowledged = log.progress().acknowledged(self.target, vote);
         let sent = last.or(previous);
         let result = match self.call(RaftCall::Append(wire::pack(&request)), within).await? {
@@ -325,7 +332,7 @@ impl RaftNetworkFactory<TypeConfig> for Network {
     }
 }
 
-/// The defaults send one append at a time, and make no call for a pre-vote.
+/// The trait's default methods send one append at a time, and make no call for a pre-vote.
 impl RaftNetworkV2<TypeConfig> for Connection {
     type SnapshotData = Vec<u8>;
 
@@ -335,8 +342,9 @@ impl RaftNetworkV2<TypeConfig> for Connection {
         _: RPCOption,
     ) -> Result<AppendResult<TypeConfig>, RPCError<TypeConfig>> {
         let AppendEntriesRequest { vote, prev_log_id, entries, leader_commit } = rpc;
-        // openraft names no commit until a new leader has made one. Members need it sooner, to tell
-        // histories apart and to catch up after a start.
+        // The commit index is raised to the one that the log store knows, because openraft sends
+        // none until a new leader has committed an entry. Members need it sooner, to detect a
+        // forked log and to catch up after a start.
         let leader_commit = leader_commit.max(self.network.log.committed_under(vote));
         Ok(self.append(AppendRequest { vote, prev_log_id, entries, leader_commit }).await?)
     }
@@ -381,7 +389,8 @@ impl RaftNetworkV2<TypeConfig> for Connection {
     ) -> Result<TransferLeaderResponse<TypeConfig>, RPCError<TypeConfig>> {
         let Network { peers, log, contacts, timing, .. } = &self.network;
         let version = log.image().map(|image| image.state().metadata_version());
-        // openraft also calls this for a removed leader, whose peers may run the previous release.
+        // The announcement is sent only if the metadata version supports it. openraft also calls
+        // this for a removed leader, whose peers may run the previous release.
         if version.is_some_and(|version| version.supports(Feature::LeaderTransfer)) {
             let release = Release::new(*request.from_leader(), *request.to_node_id());
             let call = wire::pack(&ControlCall::Release(release));

@@ -2,6 +2,9 @@
 //!
 //! A poll is a vote request for term 0, which no candidate sends. A member responds without waiting
 //! for its disk, and sets `vote_granted` if it knows no working leader.
+//!
+//! A member whose storage is faulty abstains: it responds, but reports neither its vote nor its
+//! log.
 
 use super::super::peers::RaftCall;
 use super::super::wire;
@@ -47,8 +50,9 @@ pub(super) fn response(
     }
 }
 
-/// The report in a response, or `None` for an abstention. A member that is recorded as diverged
-/// abstains too, even before it has noticed that in this run.
+/// The report in a response, or `None` for an abstention. `is_diverged` says that the member's log
+/// is recorded as having forked from the cluster's. It then counts as abstaining, even before it
+/// has noticed that itself. `is_rolled_back` tells whether it has lost entries that it once held.
 pub(super) fn read(
     response: &VoteResponse,
     is_diverged: bool,
@@ -57,7 +61,8 @@ pub(super) fn read(
     (response.vote != abstention() && !is_diverged).then(|| Report {
         vote: response.vote,
         last: response.last_log_id,
-        // A member that has only just voted clears the flag, although it has no leader yet.
+        // A member that has only just voted clears `vote_granted` although it has no leader yet, so
+        // an uncommitted vote also counts as leaderless.
         leaderless: response.vote_granted || !response.vote.committed,
         rolled_back: is_rolled_back(),
     })
@@ -101,7 +106,8 @@ impl Voter {
         poll
     }
 
-    /// Shortens the reported logs of the voters that would vote for this member's anyway.
+    /// Sends a waiver request to each leaderless voter with a longer log. If the voter would vote
+    /// for this member anyway, its report is changed to show a log as long as this member's.
     pub(super) async fn with_waivers(&self, mut poll: PollResponses) -> PollResponses {
         let last = self.log().last();
         let reports = poll.iter_mut().filter_map(|(id, report)| Some((*id, report.as_mut()?)));

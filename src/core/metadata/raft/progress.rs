@@ -1,9 +1,10 @@
 //! Tracks what each member is known to have held durably. A member that reports less was rolled
 //! back, for example by a restored disk.
 //!
-//! The evidence needs no file of its own. Every start registers, the broker epoch is the index of
-//! that entry, and a broker is unfenced only after it has applied it. So every unfencing in the log
-//! proves that the broker's node once held that committed entry.
+//! The evidence needs no file of its own. A broker registers at every start, and its broker epoch
+//! is the index of the registration's log entry. A broker is unfenced only after it has applied
+//! that entry. So every unfencing in the log proves that the broker's node once held that committed
+//! entry.
 
 use super::super::state::proposal::Proposal;
 use super::super::state::{Command, State};
@@ -54,6 +55,7 @@ impl Progress {
         }
     }
 
+    /// Records that `node` once held the entry whose index is its broker epoch.
     pub(super) fn note_unfenced(&mut self, node: NodeId, epoch: BrokerEpoch) {
         let (Ok(id), Ok(index)) = (u64::try_from(node.0), u64::try_from(epoch.0)) else { return };
         let member = self.0.entry(id).or_default();
@@ -126,7 +128,7 @@ impl Progress {
     }
 }
 
-/// The registration with which each broker last served.
+/// The broker epoch with which each broker was last unfenced.
 pub(super) fn last_served_epochs(state: &State) -> impl Iterator<Item = (NodeId, BrokerEpoch)> {
     state.brokers().filter_map(|broker| {
         let serving = (!broker.fenced).then_some(broker.epoch);
@@ -134,8 +136,10 @@ pub(super) fn last_served_epochs(state: &State) -> impl Iterator<Item = (NodeId,
     })
 }
 
-/// The vote that ends a leader's term, if member `id` lacks the entry `previous`, which it has
-/// acknowledged. openraft, as configured, never lowers a member's progress within a term.
+/// Called when member `id` rejects an append because it lacks the entry `previous`. If it had
+/// acknowledged that entry, this returns a higher vote that ends the leader's term. Only a new term
+/// resends the entry, because openraft, as configured, never lowers a member's progress within a
+/// term.
 pub(super) fn end_of_term(
     id: u64,
     leader: Vote,

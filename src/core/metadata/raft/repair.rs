@@ -99,7 +99,8 @@ pub(super) fn repair(
     Ok(report)
 }
 
-/// Applies the readable entries to the base. Every durable entry of a sole voter is committed.
+/// Applies the readable entries to `salvage.base`, the newest intact state, and reports the gaps.
+/// All may be applied, because every durable entry of a sole voter is committed.
 fn replay(
     salvage: &mut Salvage,
     inspection: &Inspection,
@@ -123,7 +124,8 @@ fn replay(
     if applied.membership.log_id().is_none() || applied.state.node(owner.node_id).is_none() {
         return Err(Error::Corrupt("the entries that created the cluster are lost".to_owned()));
     }
-    // One index further, in a new term: learners then take the snapshot in place of their state.
+    // The recovered state is placed one index past the old log, in a new term, so that learners
+    // replace their own state with its snapshot.
     salvage.vote = Vote::new(salvage.vote.leader_id.term + 1, raft_id(owner.node_id));
     applied.last = Some(LogId::new(salvage.vote.leader_id, end));
     let topics = applied.state.topics().count();

@@ -1,8 +1,12 @@
 //! When a member may vote or stand for election. Pure: `voter` and `campaign` act on it.
 //!
-//! Raft assumes that a member never forgets. These rules withhold votes and candidacies, to keep it
-//! safe when one member did forget. Only [`OwnMembership`] grants a vote that openraft would
-//! refuse.
+//! Raft assumes that a member never forgets a vote or an entry, but a corrupt or restored disk
+//! makes it forget. These rules withhold votes and candidacies, to keep Raft safe when one member
+//! did forget. Only `OwnMembership` grants a vote that openraft would refuse.
+//!
+//! A poll is the pre-vote, which asks the other voters for their vote and log end. A member is
+//! rolled back if it lacks entries that it once held. A `Mutant` is a deliberate bug that tests can
+//! switch on.
 
 use crate::messages::types::{LogId, NO_VOTE, Vote};
 use purlin_base::types::mutant::Mutant;
@@ -38,7 +42,8 @@ fn highest_vote(poll: &PollResponses) -> Vote {
     Vote { leader_id: highest.unwrap_or(NO_VOTE.leader_id), committed: false }
 }
 
-/// The vote to adopt before standing: a rolled-back leader must not lead a forgotten term again.
+/// The vote to adopt before standing for election, if the poll shows a higher term. It keeps a
+/// rolled-back leader from leading a forgotten term again.
 pub(super) fn vote_to_adopt(local_vote: Vote, poll: &PollResponses) -> Option<Vote> {
     let term = highest_vote(poll).leader_id.term;
     (term > local_vote.leader_id.term && !Mutant::SurveyedTermIgnored.is_active())
@@ -72,7 +77,8 @@ pub(super) fn has_peers(
     is_quorum(voters, |id| id != local_id) || vote.is_some_and(followed)
 }
 
-/// Whether a sole voter is an older copy: it would otherwise have every entry of its learner.
+/// Whether a sole voter, whose log ends at `last`, runs on an older copy of its files. With current
+/// files it would have every entry that its learner has.
 pub(super) fn is_behind_learner(last: Option<LogId>, learner: &Report) -> bool {
     learner.last > last && !Mutant::SoleVoterUnchecked.is_active()
 }
@@ -83,7 +89,8 @@ pub(super) enum Trust {
     Full,
     /// The files look intact, but too few voters have responded to confirm that.
     Assumed,
-    /// The files look intact, but so would an older copy.
+    /// The member has restarted and not caught up yet. Its files look intact, but so would an older
+    /// copy of them.
     Restarted,
     /// The files are known to lack something that was durable.
     Lost,
@@ -102,7 +109,8 @@ impl Trust {
         }
     }
 
-    /// Whether the member still has to reach its catch-up target.
+    /// Whether the member still has to catch up with the vote and log end that the other voters
+    /// report, its `Target`.
     pub(super) fn is_pending(self) -> bool {
         matches!(self, Self::Restarted | Self::Lost)
     }
@@ -129,7 +137,8 @@ pub(super) struct Target {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum AppendPolicy {
     All,
-    /// The entries up to the next change of members. The target says nothing about later voters.
+    /// The member accepts entries up to and including the next membership change, because its
+    /// catch-up target says nothing about later voters.
     UpToChange,
     /// The sender may have been deposed by a vote that this member forgot. Until the other voters
     /// rule that out, the member acknowledges only entries that are committed anyway.
@@ -139,8 +148,8 @@ pub(super) enum AppendPolicy {
 }
 
 impl AppendPolicy {
-    /// How many of a request's entries the member takes. Each comes with whether it changes the
-    /// members.
+    /// How many of a request's entries the member takes. The boolean of an entry says whether it is
+    /// a membership change.
     pub(super) fn count(
         self,
         mut entries: impl ExactSizeIterator<Item = (LogId, bool)>,
@@ -166,7 +175,7 @@ pub(super) struct TrustStatus {
 }
 
 impl TrustStatus {
-    /// Whether the member has to poll these voters.
+    /// Whether the member has to poll `voters`, because it has no catch-up target for them.
     pub(super) fn needs_target(&self, voters: &Voters) -> bool {
         let is_outdated =
             |target: &Target| target.voters != *voters && !Mutant::TargetOutlivesVoters.is_active();
@@ -183,7 +192,9 @@ impl TrustStatus {
         voters: &Voters,
         poll: &PollResponses,
     ) -> Option<Target> {
-        // If another voter has the one tolerated fault, files that look intact here are intact.
+        // Abstentions count towards the quorum unless this member is known to have lost state. Only
+        // one faulty voter is tolerated, so if that is another voter, files that look intact here
+        // are intact.
         let abstentions_count =
             self.trust != Trust::Lost || Mutant::TargetCountsAbstention.is_active();
         let counts = |id: u64| {
@@ -252,7 +263,8 @@ pub(super) struct Candidate {
     pub(super) id: u64,
     pub(super) vote: Vote,
     pub(super) last: Option<LogId>,
-    /// Whether it still believes a silent leader that claims to work.
+    /// Whether it still refrains from campaigning when a voter answers the poll as a working
+    /// leader, although no heartbeats arrive from that leader.
     pub(super) believes_leader: bool,
     /// Whether it still leaves the election to a voter with a longer log.
     pub(super) defers: bool,
@@ -312,9 +324,9 @@ pub(super) struct OwnMembership {
 }
 
 impl OwnMembership {
-    /// Whether the member accepts a candidate although that has a shorter log. Every entry after
-    /// the committed change needs a majority of voters without this member, and so does the
-    /// candidate. That holds because the committed change is a joint membership.
+    /// Whether this member, a learner by its own log, votes for a candidate whose shorter log ends
+    /// at `last`. That is safe because the committed change is a joint membership: every later
+    /// entry needs a majority of the voters without this member, and so does the candidate.
     pub(super) fn waives_log_for(&self, last: Option<LogId>) -> bool {
         !self.is_voter
             && last < self.last

@@ -1,4 +1,5 @@
-//! Rebuilds a member's directory from the parts that are intact.
+//! Rebuilds the directory of a metadata Raft member from the parts that are intact, after
+//! corruption or loss.
 //!
 //! Every step may be interrupted and repeated. The old log goes to `quarantine/`.
 
@@ -25,8 +26,10 @@ pub(super) const QUARANTINE_DIR: &str = "quarantine";
 /// The newest intact state, and the readable entries after it, which may have gaps.
 #[derive(Debug)]
 pub(super) struct Salvage {
+    /// The newest intact state, from a snapshot or from the state store.
     pub(super) base: AppliedState,
     pub(super) entries: BTreeMap<u64, Entry>,
+    /// The highest vote that the files prove.
     pub(super) vote: Vote,
 }
 

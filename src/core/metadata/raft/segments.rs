@@ -41,6 +41,7 @@ pub(super) fn path(dir: &Path, base: u64) -> PathBuf {
     dir.join(LOG_DIR).join(format!("{base:020}.log"))
 }
 
+/// The first index of each segment, which is also its file name.
 fn bases(disk: &dyn Disk, dir: &Path) -> io::Result<Vec<u64>> {
     let names = super::checked_file::list(disk, &dir.join(LOG_DIR))?;
     Ok(names.iter().filter_map(|name| name.strip_suffix(".log")?.parse().ok()).collect())

@@ -31,7 +31,8 @@ pub(crate) struct Service {
     cluster_id: ClusterId,
     /// The snapshot that is arriving.
     snapshot_buffer: Mutex<SnapshotBuffer>,
-    /// The controller resends an entry many times a second; one log line is enough.
+    /// Makes an undecodable append be logged only once, because the controller resends it many
+    /// times a second.
     undecodable: Once,
 }
 
@@ -103,8 +104,8 @@ impl Service {
         voter.check_earlier_leader(sender, committed).await.map_err(Declined)?;
         let local_vote = voter.log().vote();
         if sender < local_vote {
-            // openraft would refuse the entries, but accept the commit index, which nothing has
-            // checked.
+            // The stale leader is refused here, because openraft would refuse its entries but
+            // accept its commit index, which nothing has checked.
             return Ok(AppendResponse::HigherVote(local_vote));
         }
         let is_change = |entry: &Entry| matches!(entry.payload, EntryPayload::Membership(_));
@@ -130,6 +131,9 @@ impl Service {
         }
     }
 
+    /// Handles a vote request. Special requests for term 0 are queries, which change nothing: the
+    /// pre-vote, the two checks after a start, and the question whether a shorter log would get
+    /// this member's vote.
     async fn vote(&self, mut request: VoteRequest) -> Result<VoteResponse, Declined> {
         let voter = &self.voter;
         if request == poll::request() {

@@ -45,7 +45,7 @@ pub(super) struct Snapshots {
     dir: PathBuf,
     /// The snapshots that are known to be intact on disk, oldest first.
     kept: Mutex<Vec<SnapshotMeta>>,
-    /// A copy of the newest one, should its file go bad while the member runs.
+    /// A copy of the newest snapshot, in case its file becomes unreadable while the member runs.
     newest_in_memory: Mutex<Option<LoadedSnapshot>>,
 }
 
@@ -146,7 +146,8 @@ impl Snapshots {
     }
 }
 
-/// As [`read_at`], and checks the name, by which snapshots are ordered.
+/// Reads a snapshot's file, and checks that its name matches its content, because snapshots are
+/// ordered by name.
 pub(super) fn read_named(
     disk: &dyn Disk,
     dir: &Path,

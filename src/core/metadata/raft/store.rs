@@ -55,6 +55,7 @@ impl fmt::Display for Owner {
     }
 }
 
+/// The value under `META_KEY`, which describes the store's content.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 struct Meta {
     owner: Owner,
@@ -378,7 +379,8 @@ fn open_and_load(dir: &Path, owner: Owner) -> Result<OpenStore, StoreError> {
 }
 
 impl OpenStore {
-    /// Starts the thread. With `reset`, the store is first made to hold exactly that.
+    /// Starts the store's writer thread. If `reset` is given, that state first replaces the store's
+    /// content.
     pub(super) fn start(
         self,
         reset: Option<AppliedState>,
@@ -403,7 +405,8 @@ fn run(mut store: Store, dir: &Path, reset: Option<AppliedState>, mut jobs: mpsc
     while result.is_ok() {
         let Some(job) = jobs.blocking_recv() else { break };
         result = match job {
-            // A current store lets repair bring back entries that the log has lost.
+            // With no job waiting, the write is flushed at once, because an up-to-date store lets a
+            // repair bring back entries that the log has lost.
             Job::Write(step) if jobs.is_empty() => store.write(&step).and_then(|()| store.flush()),
             Job::Write(step) => store.write(&step),
             Job::Reset(applied) => store.reset(&applied),
@@ -416,7 +419,7 @@ fn run(mut store: Store, dir: &Path, reset: Option<AppliedState>, mut jobs: mpsc
         };
     }
     let result = result.and_then(|()| store.flush());
-    // sled's own threads and its lock on the directory go with the last handle.
+    // Dropping the store ends sled's own threads and releases its lock on the directory.
     let _ = catch_unwind(AssertUnwindSafe(move || drop(store)));
     if let Err(error) = result {
         purlin_base::error!(dir = %dir.display(), %error, "the metadata state store failed; it is recreated at the next start");

@@ -1,4 +1,7 @@
 //! The metadata of a stopped node as the source of a forced recovery.
+//!
+//! In a forced recovery, a majority of the voters is lost for good. One remaining node, the
+//! survivor, becomes the only voter and continues from the metadata that it has.
 
 use super::super::peers::{Peers, RaftCall};
 use super::super::state::{Delta, State};
@@ -21,8 +24,8 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The Raft indexes that a forced recovery skips. They are the broker epochs, and the lost majority
-/// may have used later ones than the survivor knows.
+/// How many Raft indexes a forced recovery skips. Broker epochs are Raft indexes, and the lost
+/// majority may have used later ones than the survivor knows.
 const FORCED_INDEX_GAP: u64 = 1 << 24;
 
 /// Everything that a node's metadata files hold.
@@ -88,6 +91,7 @@ impl Survivor {
         self.applied.membership.voter_ids().map(node_id).collect_tree()
     }
 
+    /// Whether the nodes for which `counts` is true are a quorum of the survivor's voters.
     pub fn is_quorum(&self, counts: impl Fn(NodeId) -> bool) -> bool {
         let voters = self.applied.membership.membership().get_joint_config();
         rules::is_quorum(voters, |id| counts(node_id(id)))

@@ -6,6 +6,9 @@
 //! one.
 //!
 //! Invariant: a leadership that was released ends within a few leases, whatever its successor does.
+//!
+//! The announcement is called a release. The lease is the time after a leader's last call during
+//! which a voter refuses to elect another.
 
 use super::rules::{self, PollResponses, Report};
 use super::voter::Voter;
@@ -50,7 +53,8 @@ pub(super) fn is_supporter(leader: Vote, report: Option<Report>) -> bool {
 }
 
 impl Voter {
-    /// The other voters that could elect a successor now. It waits longest for the `preferred`.
+    /// The other voters that could elect a successor now. The poll does not end early until
+    /// `preferred`, the intended successor, has responded.
     pub(crate) async fn supporters(&self, preferred: u64) -> BTreeSet<u64> {
         let leader = self.log().vote();
         let voters = self.voters();
@@ -70,7 +74,8 @@ impl Voter {
         supporters
     }
 
-    /// Opens the connection for a release, so that the handshake does not lengthen the pause.
+    /// Connects to the voter before the release is sent, so that the handshake does not lengthen
+    /// the time without a leader.
     async fn connect(&self, id: u64) -> Option<u64> {
         let membership = self.membership();
         let member_address = &membership.membership().get_node(&id)?.rpc;

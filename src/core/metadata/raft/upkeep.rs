@@ -1,4 +1,6 @@
-//! Periodic reactions to the state of this member's storage and links.
+//! Periodic checks of a metadata Raft member. They stop its appends while its disk is stalled or
+//! most voters cannot connect to it, and take snapshots when the voters change or log entries
+//! become unreadable.
 
 use super::voter::Voter;
 use crate::limits::METADATA_QUORUM_CHECK_MS;
@@ -13,7 +15,8 @@ impl Voter {
     pub(super) async fn upkeep(&self) {
         loop {
             let stalled = self.log().is_stalled();
-            // openraft steps down only for a higher vote. A leader that falls silent is replaced.
+            // A leader that cannot work is muted: it sends no appends, so the others replace it. It
+            // cannot resign, because openraft steps down only for a higher vote.
             let cut_off = self.network.flags.cut_off.load(Ordering::Relaxed);
             let mute = (stalled || cut_off) && self.membership().voter_ids().count() > 1;
             match (self.network.flags.muted.swap(mute, Ordering::Relaxed), mute) {

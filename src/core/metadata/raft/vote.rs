@@ -1,5 +1,6 @@
-//! The small files of a member: its vote, and the purge, flush and commit marks of its log. The
-//! commit mark is only a hint.
+//! The small files of a metadata Raft member: its vote, and three marks of its log. The purge mark
+//! names the last purged entry, and the flush mark is the index below which entries are durable.
+//! The commit mark names the last committed entry, and is only a hint.
 //!
 //! [`save_vote`] returns only once the vote survives a power loss, and a candidate gets its
 //! response only after that. The purge mark is written before any entry is purged. The flush mark
@@ -34,7 +35,7 @@ pub(super) fn read_vote(disk: &dyn Disk, dir: &Path) -> Result<Option<Vote>, Fil
     read_vote_named(disk, dir, VOTE)
 }
 
-/// Reads a vote file of either format.
+/// Reads a vote file, which is either a plain checked file or in the format of `vote_slots`.
 pub(super) fn read_vote_named(
     disk: &dyn Disk,
     dir: &Path,

@@ -3,6 +3,9 @@
 //! A replaced voter does not know that it was replaced, and a rolled-back one has forgotten it.
 //! Together they look like a quorum. Only the other nodes can tell them otherwise.
 //! A quorum of voters that stopped cleanly has forgotten nothing, and need not wait for them.
+//!
+//! A voter is in its cold start from its own start until it has seen the quorum work. A member is
+//! silent if it has not responded to this voter's queries.
 
 use super::clean_stop::CleanStop;
 use super::rules::{self, PollResponses, Voters};
@@ -16,8 +19,9 @@ use std::time::Duration;
 /// A candidate that does not derive its term from the clock skips a random number of terms, up to
 /// this.
 pub(crate) const RANDOM_TERMS_MAX: u64 = 4_096;
-/// How long voters that stopped at different times wait for one that outlived them. It is shorter,
-/// because no operator can accept a risk until there is a controller.
+/// How long the responding voters wait for a silent voter that kept running after one of them had
+/// stopped. It is shorter than `WAIT_FOR_ABSENT_NODE_MS`, because without a controller no operator
+/// can accept the risk and end the wait.
 pub(crate) const WAIT_FOR_VOTER_MS: u64 = 30_000;
 
 /// Whether an accepted append ends the cold start of a member whose log now ends at `last`.
@@ -28,9 +32,13 @@ pub(super) fn ends_cold_start(last: Option<LogId>, committed: Option<LogId>) -> 
 /// The values of `purlin.metadata.cold.start.quorum`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) enum ColdStartQuorum {
+    /// A majority of the voters suffices, without further checks.
     Majority,
+    /// A voter also waits, usually for a limited time, for silent members that could know of a
+    /// replaced voter.
     #[default]
     Known,
+    /// A voter waits for all other voters, unless one that responds has kept running.
     All,
 }
 
@@ -44,7 +52,7 @@ impl ColdStartQuorum {
 /// What a learner has reported to a voter in its cold start.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Learner {
-    /// Its last change of members.
+    /// The entry of the last membership change in the learner's log.
     pub(super) change: Option<LogId>,
     /// `None` if it withheld the end of its log.
     pub(super) last: Option<LogId>,
@@ -56,11 +64,11 @@ pub(super) struct Responses<'a> {
     pub(super) local_id: u64,
     pub(super) last: Option<LogId>,
     pub(super) applied: Option<LogId>,
-    /// Its own last change of members.
+    /// The entry of the last membership change in this voter's log.
     pub(super) change: Option<LogId>,
     pub(super) voters: &'a Voters,
     pub(super) poll: &'a PollResponses,
-    /// The nodes that served when this one stopped.
+    /// The nodes that were live brokers when this node stopped.
     pub(super) serving: &'a BTreeSet<u64>,
     /// Whether a voter in the poll is past its cold start.
     pub(super) has_running_voter: bool,
@@ -86,7 +94,8 @@ impl Responses<'_> {
         !self.has_running_voter && !self.silent_voters().is_empty()
     }
 
-    /// The members to wait for, when a quorum has supported this voter for `waited`.
+    /// The members that this voter still waits for before it campaigns. `waited` is how long a
+    /// quorum has already supported it.
     pub(super) fn awaited(self, required_quorum: ColdStartQuorum, waited: Duration) -> Vec<u64> {
         self.vote_check().awaited(required_quorum, waited)
     }
@@ -109,7 +118,9 @@ impl Responses<'_> {
             self.stopped_cleanly.contains(&id)
                 && (id == self.local_id || report(id).is_some_and(|report| !report.rolled_back))
         };
-        // A later leader may have committed a change that is older than this voter's last entry.
+        // A learner contradicts this voter if its last membership change differs and its log is
+        // later. The log end counts too, because a later leader may have committed a change that is
+        // older than this voter's last entry.
         let contradicts = |learner: &Learner| {
             let last = learner.last.filter(|_| !Mutant::OlderChangeIgnored.is_active());
             learner.change != self.change && learner.change.max(last) > self.last
@@ -128,7 +139,8 @@ impl Responses<'_> {
     }
 }
 
-/// The members that could know of a replacement.
+/// The evidence that decides which members a voter waits for, because they could know that a voter
+/// was replaced.
 #[derive(Debug, Default)]
 struct VoteCheck {
     /// Voters with a longer log.
@@ -163,7 +175,10 @@ impl VoteCheck {
     }
 }
 
-/// The facts by which a candidate decides whether to skip terms.
+/// The facts by which a candidate decides whether to skip terms. If its directory is an old copy,
+/// it may have led the next terms already and forgotten that. Another member may hold entries from
+/// then, which Raft would take for the new ones. Asking all voters does not rule that out, because
+/// the voters may have changed since. Nor does having followed or led since the start.
 ///
 /// If its directory is an old copy, a member may know a run with the same terms and leaders, whose
 /// entries Raft would take for the new ones. Asking all voters does not rule that out: the voters
@@ -191,13 +206,15 @@ impl TermSkip {
             return None;
         }
         let current_term = self.vote.leader_id.term;
-        // A repeated election goes on from a fresh term already, and terms are finite. A candidate
-        // that has yielded to another skips again, or the two could stay in step.
+        // A candidate that repeats its own election does not skip again, because it has skipped
+        // already and terms are finite. A candidate that has yielded to another does skip again, or
+        // the two could stay in step.
         let is_retry = self.last_candidacy_term.is_some_and(|term| {
             term == current_term
                 || self.vote.leader_id == Vote::new(term + 1, self.local_id).leader_id
         });
-        // A wrong clock uses up many terms, so an ordinary start does not use the clock.
+        // The term is derived from the clock only in a cold start after a clean stop, and only if a
+        // member has not reported its term, because a wrong clock uses up many terms.
         let stop = self.stop.filter(|_| self.is_cold && self.misses_a_term);
         match stop.map(|stop| stop.fresh_term(now)) {
             Some(term) if term > current_term => Some(term),

@@ -1,4 +1,5 @@
-//! The vote file that is updated in place: one sync a vote, and no free space needed.
+//! The format of the Raft vote file that is updated in place, so that a vote takes one sync and
+//! needs no free space.
 //!
 //! Two blocks hold the same two slots, each slot in its own sector and encoded as a checked file.
 //! A vote overwrites both copies of the older slot, and the highest valid vote counts. A torn write
@@ -24,6 +25,7 @@ pub(super) struct Slots {
     newest: Option<(Vote, usize)>,
 }
 
+/// The file offsets of the two copies of a slot.
 fn copies(slot: usize) -> [usize; 2] {
     [slot * SLOT_BYTES, BLOCK_BYTES + slot * SLOT_BYTES]
 }
@@ -35,7 +37,7 @@ fn encode(vote: &Vote) -> Vec<u8> {
 }
 
 impl Slots {
-    /// `None` if the file is missing or has another format.
+    /// Opens the vote file. Returns `None` if it is missing or has another format.
     pub(super) fn open(disk: &dyn Disk, path: &Path, mode: OpenMode) -> io::Result<Option<Self>> {
         let file = match disk.open(path, mode) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
@@ -64,7 +66,8 @@ impl Slots {
         self.newest.map(|(vote, _)| vote).ok_or_else(corrupt)
     }
 
-    /// Rewrites the newest slot: a killed process or a failed sync may have left it in memory only.
+    /// Rewrites and syncs the newest slot, because a killed process or a failed sync may have left
+    /// it only in the page cache.
     pub(super) fn confirm(&self) -> io::Result<()> {
         self.newest.map_or(Ok(()), |(vote, slot)| self.write(&vote, slot))
     }

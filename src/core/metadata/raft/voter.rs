@@ -2,6 +2,11 @@
 //!
 //! After a start, a voter's files may be an older copy, so it votes only as `rules` permits. A
 //! member stops following for good once a leader contradicts an entry that it has applied.
+//!
+//! The lease is the time after a leader's last call during which a voter refuses to elect another.
+//! A leader's release gives up its role and ends that lease early. The cold start lasts from this
+//! member's start until it has seen the quorum work. Two logs hold different histories if they have
+//! committed different entries.
 
 use super::super::state::{State, divergence_advice};
 use super::super::{Image, RaftTiming};
@@ -39,7 +44,7 @@ pub(crate) struct Voter {
     pub(super) conflicts: Conflicts,
     /// The last change of members that the log showed to be committed at the start.
     committed: OnceLock<Option<LogId>>,
-    /// The registration with which this node last served before the start.
+    /// The broker epoch with which this node was last unfenced before the start.
     served: OnceLock<Option<BrokerEpoch>>,
 }
 
@@ -79,7 +84,8 @@ impl Voter {
         })
     }
 
-    /// Starts the background tasks, which end with openraft. `stored` is from the previous run.
+    /// Starts the background tasks, which end with openraft. `stored` is the metadata that the
+    /// previous run left on disk.
     pub(crate) async fn start(self: &Arc<Self>, stored: &Image) {
         self.cold_start.remember_serving(stored.brokers_alive().map(|broker| raft_id(broker.id)));
         let committed =
@@ -191,6 +197,7 @@ impl Voter {
         if self.network.flags.cut_off.load(Ordering::Relaxed) {
             return false;
         }
+        // A leader that has written recently counts as working even without responses, because
         // openraft sends no heartbeats while it waits for a sync.
         self.log().activity().wrote_within(lease)
             || self.raft.quorum_silence().is_some_and(|silence| silence <= 2 * lease)
@@ -206,7 +213,7 @@ impl Voter {
         self.trust_status().trust == Trust::Lost
     }
 
-    /// Other members that came back with less than they had.
+    /// The other members that lack entries which they once held.
     pub(crate) fn rolled_back(&self) -> Vec<NodeId> {
         self.log().progress().rolled_back().into_iter().map(node_id).collect()
     }
@@ -220,6 +227,7 @@ impl Voter {
         self.cold_start.awaited().into_iter().map(node_id).collect()
     }
 
+    /// The voters whose history conflicted with this member's at the last pre-vote.
     pub(crate) fn conflicting(&self) -> Vec<NodeId> {
         self.conflicts.nodes()
     }
@@ -259,7 +267,8 @@ impl Voter {
         entries: impl Iterator<Item = LogId>,
     ) -> Result<(), String> {
         let mut local_view = self.local_view();
-        // The applied state may lag after a crash.
+        // The last committed membership change counts as applied, because the applied state may lag
+        // after a crash.
         local_view.applied = local_view.applied.max(self.committed.get().copied().flatten());
         if let Some((applied, other)) = local_view.contradiction(sender, entries) {
             return Err(self.diverged(&format!(
@@ -269,9 +278,9 @@ impl Voter {
         self.divergence().map_or(Ok(()), Err)
     }
 
-    /// Rejects a leader of an earlier term that has committed another history. Its quorum has gone
-    /// on without this member, which would otherwise depose it, and make that quorum the one that
-    /// stops.
+    /// Stops this member for good if a leader of an earlier term has committed another history.
+    /// That leader's quorum has gone on without this member. Otherwise this member's higher term
+    /// would depose the leader, and the quorum would stop in its place.
     pub(super) async fn check_earlier_leader(
         &self,
         sender: Vote,
@@ -318,7 +327,8 @@ impl Voter {
     /// Stops following, and returns the reason.
     fn diverged(&self, evidence: &str) -> String {
         let reason = format!("{evidence}: {}", divergence_advice(&[node_id(self.id)]));
-        // A member that forgot its vote may be hearing from a deposed leader.
+        // A recovering member only refuses this call and does not stop for good, because it may
+        // have forgotten its vote and be hearing from a deposed leader.
         if !self.is_recovering() && self.divergence.set(reason.clone()).is_ok() {
             purlin_base::error!("{reason}");
         }
@@ -328,7 +338,8 @@ impl Voter {
     /// Checks a sole voter against its learners. If one has more entries, this directory is an
     /// older copy, perhaps from before the others became voters, and must not lead.
     async fn compare_with_learners(&self) {
-        // The metrics are valid once openraft responds.
+        // This empty call waits for openraft to respond, because only then is the membership that
+        // it reports valid.
         let _ = self.raft.with_raft_state(|_| ()).await;
         let membership = self.membership();
         if !membership.voter_ids().eq([self.id]) {
@@ -358,7 +369,8 @@ impl Voter {
         }
     }
 
-    /// Skips terms before an election: see [`ColdStart::fresh_term`].
+    /// Skips terms before an election if necessary, so that a member on an old copy of its files
+    /// does not reuse a term. `misses_a_term` says that some member has not reported its term.
     pub(super) async fn skip_terms(&self, misses_a_term: bool) {
         let vote = self.log().vote();
         let now = self.network.clock.now();

@@ -29,7 +29,8 @@ impl SharedLog {
 
     /// Locks the log. Callers hold the lock briefly, and never across an await or a sync.
     pub(super) fn lock(&self) -> MutexGuard<'_, Log> {
-        // The log guards itself against half-done changes: a failed write fails it for good.
+        // A holder cannot leave a half-done change for the next one, because a failed write marks
+        // the log as failed for good.
         self.0.lock()
     }
 
@@ -37,7 +38,8 @@ impl SharedLog {
     pub(super) fn flush(&self) -> io::Result<()> {
         for _ in 0..FLUSH_RETRIES_MAX {
             match self.flush_once() {
-                // A failed sync fails the log, so this was a lack of descriptors.
+                // The flush is retried. A failed sync would have marked the log as failed, so this
+                // error was a lack of file descriptors.
                 Err(_) if self.lock().failure().is_none() => {}
                 result => return result,
             }

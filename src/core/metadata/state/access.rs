@@ -9,6 +9,7 @@ use super::{Refusal, State};
 use purlin_security::access::{Change, Rules};
 use std::sync::Arc;
 
+/// The first byte of the key of every access record.
 pub(super) const KEY: u8 = b'x';
 
 impl State {
@@ -17,8 +18,8 @@ impl State {
         &self.access
     }
 
-    /// Carries the accounts over from `earlier`, when a snapshot replaces that state on a running
-    /// node whose users may have sessions.
+    /// Carries the identity of user accounts over from `earlier`, when a snapshot replaces that
+    /// state on a running node whose users may have sessions.
     pub(crate) fn continue_accounts(&mut self, earlier: &Self) {
         Arc::make_mut(&mut self.access).continue_from(&earlier.access);
     }
@@ -43,7 +44,8 @@ pub(super) fn visit(state: &State, each: &mut impl FnMut(Vec<u8>, Vec<u8>)) {
     });
 }
 
-/// Adds the changes of these records, which `Delta` does not track.
+/// Appends to `out` the access records that differ between the two states. `Delta` does not track
+/// them.
 pub(super) fn changes(before: &State, after: &State, out: &mut Vec<RecordChange>) {
     if Arc::ptr_eq(&before.access, &after.access) {
         return;

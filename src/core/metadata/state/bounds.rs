@@ -3,6 +3,11 @@
 //!
 //! Invariant: a decision counts only in the leader epoch in which it was made, so a deposed leader
 //! moves no bound. The command is stored in the Raft log, so the order of fields is a format.
+//!
+//! Each of these offsets is a bound, which the partition's leader decides. Below the compaction
+//! horizon, replicas may drop tombstones and transaction markers. The remote tier is the part of
+//! the log in the object store. A manifest describes it, and a `Pointer` says where the current
+//! manifest is.
 
 use super::delta::Delta;
 use super::migration::OldRule;
@@ -40,11 +45,12 @@ pub enum Bound {
     Horizon(Offset, PartitionEpoch),
     /// The start of the local log, with a timestamp that no record before it exceeds.
     LocalStart(Offset, TimestampMs),
-    /// Replaces the manifest of this generation, or gives up the remote tier.
+    /// Replaces the manifest whose generation number is given with the one that the pointer names.
+    /// `None` gives up the remote tier.
     Pointer(u64, Option<Pointer>),
     /// A high watermark, with the epoch of the record before it.
     Commit(Offset, LeaderEpoch),
-    /// An operator accepts the risk of the elections so far.
+    /// An operator acknowledges that the partition's elections so far may have lost records.
     LossAcknowledged,
     /// As `Horizon`, with the offset after the last tombstone below the horizon.
     Horizons(Offset, PartitionEpoch, Offset),
@@ -78,8 +84,8 @@ impl Advance {
         )
     }
 
-    /// Yields this advance. If it moves a log start, the commit that `deleted_by` returns for the
-    /// new start comes first.
+    /// Yields this advance. If it moves a log start, `deleted_by` is called with the new start, and
+    /// any `Commit` that it returns is yielded first, as an advance of its own.
     pub fn with_commit(
         self,
         deleted_by: impl FnOnce(Offset) -> Option<Commit>,
@@ -109,7 +115,7 @@ impl FromIterator<Advance> for AdvanceBounds {
 }
 
 impl Topic {
-    /// Whether any partition has ever uploaded.
+    /// Whether any partition has ever uploaded records to the remote tier.
     pub fn has_tier(&self) -> bool {
         self.bounds.values().any(|bounds| bounds.tier.is_some())
     }

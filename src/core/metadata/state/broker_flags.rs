@@ -20,8 +20,8 @@ impl<'a> BrokerFlags<'a> {
         self.is_set(DRAIN) || self.is_in_maintenance()
     }
 
-    /// Whether the broker gets no new replicas at all (`cordoned.log.dirs`). It keeps leading its
-    /// own.
+    /// Whether the broker gets no new replicas at all (`cordoned.log.dirs`). It keeps leading the
+    /// partitions that it has.
     #[must_use]
     pub fn is_cordoned(self) -> bool {
         CORDONED_LOG_DIRS.has(&SingleLayer(self.0), "*")

@@ -54,10 +54,10 @@ pub(super) fn register(
     Ok(epoch)
 }
 
-/// Takes a new incarnation out of the ISRs, because it has yet to show what it holds. After an
-/// unclean stop it may have lost unsynced records, so it also leaves the ELR of topics with
-/// `write.caching`. Its offline replicas count as online again; it reports those that it still
-/// cannot open.
+/// Takes a new incarnation out of the ISRs, because it has yet to show what it holds. If its last
+/// stop was `unclean`, it may have lost unsynced records, so it also leaves the eligible leader
+/// replicas (ELR) of topics with `write.caching`. Its offline replicas count as online again; the
+/// broker later reports those that it still cannot open.
 fn reset_replicas(state: &mut State, id: NodeId, unclean: bool, delta: &mut Delta) {
     let statuses = BrokerStatuses::of(state);
     let is_affected = |partition: &Partition| {

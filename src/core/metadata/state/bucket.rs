@@ -19,7 +19,8 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The replicated state of the bucket, which survives a change of controller.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct BucketState {
-    /// Whether deletions have a grace period by default. See [`super::migration`].
+    /// Whether objects of deleted data stay in the bucket for a grace period by default.
+    /// `migration` sets it.
     pub(super) has_grace_by_default: bool,
     /// The key prefix that replaces the cluster id, once a copy of a cluster has separated from the
     /// original.
@@ -29,8 +30,10 @@ pub struct BucketState {
     has_left: bool,
     /// The latest claims that this history may have written, oldest first.
     claims: Vec<u64>,
+    /// The deleted topics whose objects may still be in the bucket.
     deleted: BTreeMap<TopicId, DeletedTier>,
-    /// The id of the latest restore point that this history may have written.
+    /// The id of the latest restore point, a saved state to restore the cluster from, that this
+    /// history may have written.
     point: u64,
     /// The nodes that cannot use the bucket, although another could.
     cut_off: BTreeSet<NodeId>,
@@ -40,12 +43,17 @@ pub struct BucketState {
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct DeletedTier {
     pub name: TopicName,
+    /// Whether the objects that a restore attached from another cluster are deleted too
+    /// (`purlin.remote.delete.attached`).
     pub deletes_attached: bool,
-    /// The start of its grace period. The command that deletes a topic has no time.
+    /// The start of the grace period for which its objects are kept. It is `None` until a later
+    /// command sets it, because the command that deletes a topic carries no time.
     pub since: Option<TimestampMs>,
 }
 
 impl BucketState {
+    /// The prefix of this cluster's keys in the bucket, which is its id unless it has separated
+    /// from an original.
     pub fn prefix(&self, cluster: ClusterId) -> ClusterId {
         self.prefix.unwrap_or(cluster)
     }

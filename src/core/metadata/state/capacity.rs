@@ -13,8 +13,8 @@ use purlin_base::ordered::CollectTree as _;
 use purlin_base::types::{NodeId, TopicId};
 use std::collections::BTreeMap;
 
-/// The most replicas on one node. Applying a reassignment checks it, so a change needs a metadata
-/// version.
+/// The most replicas on one node. Applying a reassignment checks it, so changing this value needs a
+/// new metadata version.
 pub(crate) const NODE_PARTITIONS_MAX: usize = 100_000;
 
 /// Up to this many new partitions, each topic of a request succeeds or fails by itself. Kafka
@@ -173,8 +173,9 @@ impl PartitionDemand {
 /// placing them, so the controller never places more partitions for one request than the cluster
 /// has capacity for.
 ///
-/// Only validation may call this, because entries of older logs have created some topics of such
-/// requests.
+/// Only the validation before a proposal may call this. Applying an entry must not, because older
+/// logs hold such requests that created some of their topics, and a replay must give the same
+/// result.
 pub(super) fn refuse_oversized(state: &State, command: &Command) -> Option<Response> {
     fn refused<T>(name: &str, refusal: &Refusal) -> TopicResult<T> {
         TopicResult { name: name.to_owned(), outcome: Err(refusal.clone()) }

@@ -41,7 +41,7 @@ pub enum Command {
     ElectLeaders(ElectLeaders),
     /// Partitions move to other replicas, or stop doing so (KIP-455).
     AlterReassignments(AlterReassignments),
-    /// Replicas of a broker lost their storage, while the broker lives (KIP-858).
+    /// Replicas of a broker lost their storage, while the broker keeps running (KIP-858).
     ReplicasFailed(ReplicasFailed),
 }
 
@@ -76,8 +76,9 @@ pub struct RegisterBroker {
     pub rack: Option<String>,
     /// The data directories.
     pub directories: Vec<DirectoryId>,
-    /// Whether the previous incarnation stopped cleanly. If not, what it held unsynced may be
-    /// lost, so it also leaves the ELR of replicated topics with `write.caching`.
+    /// Whether the previous incarnation stopped cleanly. If not, its unsynced records may be lost,
+    /// so the broker also leaves the eligible leader replicas (ELR) of replicated topics with
+    /// `write.caching`.
     pub clean_shutdown: bool,
     /// Highest feature level that this binary understands, by feature name.
     pub features: Vec<(String, i16)>,
@@ -177,7 +178,7 @@ pub struct MorePartitions {
 /// See [`Command::AlterConfigs`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AlterConfigs {
-    /// The resources, each once. One that is refused stays as it is, whole.
+    /// The resources, each named once. A resource whose change is refused keeps all its configs.
     pub resources: Vec<ConfigAlteration>,
     /// Whether to check the request without changing anything.
     pub validate_only: bool,
@@ -337,7 +338,7 @@ pub enum ElectionKind {
 pub struct AlterReassignments {
     /// The partitions to move.
     pub partitions: Vec<Reassignment>,
-    /// Whether the number of replicas may change with it.
+    /// Whether a reassignment may change the partition's number of replicas.
     pub allow_replication_factor_change: bool,
 }
 

@@ -1,6 +1,10 @@
-//! The commands that change the bucket's state, and the comparison that finds heads to adopt.
+//! The commands that change what the metadata records about the cluster's bucket in the object
+//! store, and the comparison that finds heads to adopt.
 //!
-//! A *head* is the object that points to a partition's newest manifest.
+//! A *head* is the object that points to a partition's newest manifest, which describes its
+//! uploaded records. The metadata *adopts* a head by taking over its pointer. A *claim* is a number
+//! that a cluster writes to the bucket to mark itself as the writer. A *history* is the sequence of
+//! metadata changes that a cluster has committed.
 //!
 //! Commands are stored, so the order of their fields and variants is a format.
 
@@ -20,8 +24,8 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// How many claims of the bucket count as this cluster's. A delayed write can bring back an earlier
-/// one.
+/// How many of its latest claims the cluster recognises as its own. One is not enough, because a
+/// delayed write can bring an earlier claim back into the bucket.
 const BUCKET_CLAIMS_KEPT: usize = 512;
 
 /// How many deleted topics can wait for the removal of their objects. The objects of any further
@@ -55,9 +59,10 @@ pub enum Change {
     Point(u64),
     /// Records whether the node has lost its access to the bucket.
     CutOff(NodeId, bool),
-    /// Records what the bucket holds of these topics, before their records are deleted.
+    /// Records how much of these topics has reached the bucket, before their records are deleted.
+    /// Such a note is a receipt.
     Receipts(Receipts),
-    /// The grace period of the deletions up to this time is over.
+    /// Drops the receipts of the deletions up to this time, because their grace period is over.
     ForgetReceipts(TimestampMs),
 }
 
@@ -65,6 +70,7 @@ pub enum Change {
 #[derive(Debug, Default)]
 pub struct Comparison {
     pub adoptions: Vec<Adoption>,
+    /// What the adoptions would change, for the operator to read.
     pub effects: Effects,
     /// The topics that this history lacks, by id.
     pub unknown: BTreeMap<TopicId, String>,
@@ -148,14 +154,17 @@ pub fn apply(state: &mut State, change: Change, delta: &mut Delta) {
         Change::Leave(prefix) => *bucket = bucket.with_prefix(Some(prefix)),
         Change::Adopt(adoptions) => {
             for adoption in adoptions {
-                // Both histories may have used the same leader epochs, so no local record counts.
+                // The local log is made to start at the head's end, which discards the local
+                // records below it. They may differ from the bucket's, although both histories used
+                // the same leader epochs.
                 adopt(state, adoption, adoption.pointer.end, delta);
             }
         }
     }
 }
 
-/// Adopts heads of this history, which the survivor of a forced recovery has missed.
+/// Adopts heads that this cluster wrote itself, but that the surviving node of a forced recovery
+/// had not learned of. Local records are kept.
 pub fn catch_up(state: &mut State, adoptions: &[Adoption]) {
     for adoption in adoptions {
         adopt(state, *adoption, adoption.start, &mut Delta::default());
@@ -184,7 +193,8 @@ fn adopt(
         ..before
     });
     state.topics.get_mut(&topic.name)?.bounds.insert_mut(adoption.index, after);
-    // A leader reconciles its log with the remote tier when it enters a new epoch.
+    // The leader epoch is raised, because a leader reconciles its log with the remote tier only
+    // when it enters a new epoch.
     partition.leader_epoch = partition.leader_epoch.max(pointer.manifest.leader_epoch).next();
     partition.partition_epoch = partition.partition_epoch.next();
     sweep::put(state, delta, &topic, vec![(adoption.index, partition)]);

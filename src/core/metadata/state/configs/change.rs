@@ -159,7 +159,8 @@ pub(in crate::state) fn changed(
     Ok(next)
 }
 
-/// Retention on these topics would delete schemas and confirmed acknowledgements.
+/// Refuses to change `cleanup.policy=compact` on the internal topics for schemas and share group
+/// state, because retention would delete schemas and consumers' acknowledgements.
 fn check_stays_compacted(
     resource: &ConfigResource,
     current: &ConfigMap,
@@ -191,7 +192,8 @@ pub(super) fn merged(
     check_keys(change)?;
     let mut next = match change {
         ConfigChange::Incremental(_) => current.clone(),
-        // Clients do not see these or have not set them, so they do not repeat them.
+        // A replacement keeps the configs that are hidden or that an upgrade has stored. Clients do
+        // not see them or have not set them, so their request does not repeat them.
         ConfigChange::Replace(_) => {
             let hidden = current.iter().filter(|(name, _)| {
                 defaults::is_published(name)

@@ -1,7 +1,7 @@
 //! The condition of each node's storage, as that node publishes it.
 //!
-//! A node with either condition leads, and gets new replicas, only where no other can. A slow one
-//! also stays out of the ISRs that do not need it.
+//! A node with slow or failed storage leads, and gets new replicas, only where no other node can. A
+//! slow node also stays out of the ISRs that do not need it.
 
 use super::ConfigResource;
 use crate::state::State;
@@ -32,7 +32,8 @@ impl Condition {
             .is_some_and(|text| text == self.name())
     }
 
-    /// The condition in force. If most nodes are slow, avoiding them gains nothing.
+    /// The condition that the node has published. `Slow` is ignored if most nodes are slow, because
+    /// avoiding them then gains nothing.
     pub(crate) fn of(state: &State, node: NodeId) -> Option<Self> {
         let published = [Self::Slow, Self::Failed]
             .into_iter()

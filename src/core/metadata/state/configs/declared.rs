@@ -1,5 +1,5 @@
-//! Defaults of the whole cluster that a node's settings declare, as a chart's values or Kafka's
-//! variables do.
+//! Cluster-wide default configs that are declared in a node's startup settings, such as a Helm
+//! chart's values or Kafka's environment variables.
 //!
 //! Invariant: a node changes a default only when its own declaration has changed. So a restart
 //! never undoes what an operator has set since.
@@ -9,8 +9,9 @@ use super::resource::ConfigMap;
 use super::{ConfigResource, defaults};
 use crate::state::model::State;
 
-/// The command that brings the cluster from a node's `earlier` declaration to its present one. A
-/// new node has no earlier one, and sets only what the cluster lacks.
+/// The command that updates the cluster's defaults, when a node that declared `earlier` now
+/// declares `declared`. A new node has no earlier declaration, and sets only the defaults that the
+/// cluster lacks.
 pub fn change(state: &State, earlier: Option<&ConfigMap>, declared: &ConfigMap) -> Option<Command> {
     let in_force = |key: &str| state.configs(&ConfigResource::BrokerDefault)?.get(key);
     let mut values = Vec::new();

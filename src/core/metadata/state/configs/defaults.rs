@@ -1,5 +1,6 @@
-//! Defaults that decide what is deleted. Each node publishes its own, and where they differ, the
-//! value that the table of settings calls [`SafeValueRule`] applies on every node.
+//! Broker defaults that decide which records are deleted, such as the retention time. Each node
+//! publishes its own in the metadata. Where they differ, the setting's `SafeValueRule` picks the
+//! one value that applies on every node.
 //!
 //! A publication is a hidden config of the node's broker resource, as `KEY=VALUE;…`. It therefore
 //! counts while the node is down, and goes when the node is removed. Values that applied only
@@ -131,6 +132,7 @@ fn decode(text: &str) -> StaticConfigs {
     StaticConfigs(pairs.map(|(key, value)| (key.to_owned(), value.to_owned())).collect_tree())
 }
 
+/// The configs that are set on the node's broker resource.
 fn dynamic(state: &State, node: NodeId) -> Option<&ConfigMap> {
     state.configs(&ConfigResource::Broker(node))
 }
@@ -202,7 +204,8 @@ fn retainable() -> impl Iterator<Item = &'static ComparedSetting> {
     COMPARED_SETTINGS.iter().filter(|compared| !compared.is_decided_by_majority())
 }
 
-/// Checks a value of [`RETAINED_DEFAULTS`]: a typo would delete the records that it retains.
+/// Checks a value of `RETAINED_DEFAULTS`, because a typo in it would let retention delete the
+/// records that it is meant to keep.
 pub(super) fn check_retained(text: &str) -> Result<(), String> {
     let is_valid = |(name, value): (&str, &str)| {
         retainable().any(|compared| compared.name == name && compared.normalised(value) == value)
@@ -222,7 +225,8 @@ pub(crate) fn retention(before: &State, after: &State) -> Option<Command> {
     (!kept.is_empty()).then(|| alter(ConfigResource::BrokerDefault, values.collect()))
 }
 
-/// The configs of the cluster that [`retention`] sets.
+/// The cluster-wide configs to set so that the defaults in force stay the same, when a removal of
+/// nodes turns `before` into `after`.
 pub(in crate::state) fn kept_by_removal(
     before: &State,
     after: &State,
@@ -244,7 +248,8 @@ pub(in crate::state) fn kept_by_removal(
     let mut set = Vec::new();
     let cluster = before.configs(&ConfigResource::BrokerDefault);
     for (name, value) in changed {
-        // A value of the cluster, which the node overrode, would in turn override a retained one.
+        // If the cluster has its own value, which the removed node overrode, that value is
+        // replaced. It would take precedence over an entry in `RETAINED_DEFAULTS`.
         if cluster.is_some_and(|cluster| cluster.contains_key(name)) {
             set.push((name, value));
         } else {
@@ -261,7 +266,8 @@ pub fn differences(state: &State, node: NodeId, statics: &StaticConfigs) -> Vec<
         let ids = state.brokers().map(|broker| broker.id).filter(|id| *id != node);
         ids.filter_map(|id| Some((id, published(state, id)?)))
     };
-    // This runs for every partition that is configured, and nodes nearly always agree.
+    // The common case that all nodes agree is detected first and cheaply, because this runs for
+    // every partition that is configured.
     let local_text = publication_text(statics);
     let matches_local = |(id, text): (NodeId, &String)| {
         let [theirs, ours] = [id, node].map(|id| dynamic(state, id));
@@ -319,7 +325,8 @@ pub(crate) fn broker_layer(
     Some(layer)
 }
 
-/// Reads a topic's configs over the published defaults that apply, which no one node decides.
+/// Calls `read` with the topic's configs layered over the defaults that apply in the whole cluster.
+/// The result is the same on every node.
 pub(super) fn in_cluster<T>(
     state: &State,
     topic: &ConfigMap,

@@ -157,8 +157,8 @@ impl<'a> ConfigLayers<'a> {
     }
 
     /// The layers of broker configs that apply to this config. A value on which all nodes must
-    /// agree is not taken from one node, and a value that an upgrade has stored yields to a node's
-    /// setting.
+    /// agree is not taken from one node. A cluster-wide value that an upgrade has stored, and no
+    /// operator, is skipped if the node has a static setting.
     fn broker_layers(&self, name: &str) -> [(Option<&'a ConfigMap>, ConfigSource); 3] {
         let is_per_node = purlin_settings::owner(name) != Owner::TopicOrCluster;
         let static_wins =

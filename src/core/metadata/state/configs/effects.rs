@@ -65,8 +65,8 @@ pub(super) fn apply_to_partitions<'a>(
     }
 }
 
-/// Refuses to switch `write.caching` off where a partition has no leader: which of its replicas has
-/// everything shows only when they come back, and by whether they stopped cleanly.
+/// Refuses to switch `write.caching` off while a partition has no leader. Which of its replicas
+/// hold every record is known only when they return and report whether they stopped cleanly.
 pub(super) fn check_caching(
     state: &State,
     resource: &ConfigResource,

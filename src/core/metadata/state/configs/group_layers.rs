@@ -1,4 +1,5 @@
-//! A group's configs over the broker's, which give their defaults and bounds.
+//! Resolves and checks the configs of a consumer, share or streams group. The broker's configs give
+//! their defaults and bounds.
 //!
 //! Earlier releases stored these configs unchecked, and a broker's bounds can change. So only new
 //! values are validated, and stored ones are clamped when they are read.
@@ -78,6 +79,7 @@ impl<'a> GroupLayers<'a> {
         }
     }
 
+    /// Checks that the session timeout is greater than the heartbeat interval.
     pub(super) fn check_order(&self, [session, heartbeat]: &Timeouts) -> Result<(), String> {
         if session.get(self) <= heartbeat.get(self) {
             return Err(format!("{session} must be greater than {heartbeat}"));

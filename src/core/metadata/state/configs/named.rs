@@ -2,6 +2,9 @@
 //!
 //! These resources exist only through their configs: a name is valid whether or not a group uses
 //! it. [`validate`] runs before proposing; `set` checks only for conflicts and capacity.
+//!
+//! A share group's dead letters are the records that it gives up on and writes to another topic.
+//! Their author is the user with whose rights they are written.
 
 pub use super::resource::NamedResource;
 
@@ -81,7 +84,8 @@ pub fn validate(
     let mut after = change::merged(&before, change, |name| {
         resource.definition(name).ok_or_else(|| invalid_config(unknown(name)))
     })?;
-    // A client cannot name the author, so only the stored value may be here.
+    // The stored author is removed for the checks below, and restored afterwards. An author that
+    // the client has set stays, and is refused as an unknown config.
     if after.get(share::DEAD_LETTER_AUTHOR) == before.get(share::DEAD_LETTER_AUTHOR) {
         after.remove(share::DEAD_LETTER_AUTHOR);
     }
@@ -122,6 +126,7 @@ fn check_group(state: &State, layers: &GroupLayers<'_>, before: &ConfigMap) -> R
     super::streams::check(layers, before)
 }
 
+/// Checks the `match` config of a client metrics subscription.
 fn check_match(configs: &ConfigMap) -> Result<(), String> {
     let is_valid = |entry: &&str| {
         entry.split_once('=').is_some_and(|(key, _)| group::MATCH_KEYS.contains(&key.trim()))

@@ -15,8 +15,8 @@ use purlin_settings::SingleLayer;
 use purlin_settings::broker::RETAINED_DEFAULTS;
 use purlin_settings::topic::DELETION_PROTECTION;
 
-/// A restore sets the log start and the retention of the topic that it fills, and one that has
-/// failed may need the topic deleted. So the protection begins when the restore ends.
+/// Whether these configs protect the topic. During a restore into the topic they do not, because a
+/// restore sets the log start and the retention, and a failed one may need the topic deleted.
 fn is_protected(configs: &ConfigMap) -> bool {
     DELETION_PROTECTION.get(&SingleLayer(Some(configs)))
         && configs.get(RESTORE_CONFIG).is_none_or(String::is_empty)
@@ -79,6 +79,8 @@ fn changes_defaults(current: &ConfigMap, next: &ConfigMap) -> bool {
     names.chain([RETAINED_DEFAULTS.name]).any(|name| current.get(name) != next.get(name))
 }
 
+/// The ways in which a topic would lose records if the state and the topic's configs changed from
+/// `before` to `after`.
 fn destructive_losses(before: (&State, &ConfigMap), after: (&State, &ConfigMap)) -> Vec<Loss> {
     defaults::in_cluster(before.0, before.1, |old| {
         defaults::in_cluster(after.0, after.1, |new| {

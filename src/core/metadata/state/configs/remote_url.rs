@@ -1,7 +1,9 @@
-//! The cluster's `purlin.remote.url`: the one that most nodes have in their settings.
+//! The cluster's `purlin.remote.url`, the object store for tiered topics. The URL that most nodes
+//! have in their settings applies.
 //!
-//! Each node publishes its setting beside its [defaults](super::defaults). A node without one
-//! publishes the URL that it inherited, so that tiered topics outlive the nodes that had it.
+//! Each node publishes its setting as a hidden broker config. A node without the setting publishes
+//! the cluster's URL as inherited, so that tiered topics keep their URL when the nodes that set it
+//! are removed.
 
 use super::super::model::State;
 use super::effective::StaticConfigs;

@@ -40,7 +40,8 @@ impl NamedResource {
         name
     }
 
-    /// The configs to list, given those that are set.
+    /// The definitions of the configs to show for this resource: those that are always listed, and
+    /// any other that has a value in `set`.
     pub fn definitions(&self, set: &ConfigMap) -> impl Iterator<Item = &'static Setting> {
         let (listed, mut internal): (Vec<&Setting>, _) =
             self.rows().iter().partition(|row| row.listed == Visibility::Always);
@@ -65,6 +66,7 @@ impl NamedResource {
         }
     }
 
+    /// The definitions of all configs that this kind of resource can have.
     pub(super) fn rows(&self) -> &'static [Setting] {
         match self {
             Self::Group(_) => purlin_settings::GROUP,

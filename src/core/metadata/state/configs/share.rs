@@ -1,4 +1,7 @@
 //! The effective settings of a share group, and the checks of its configs.
+//!
+//! A dead letter is a record that the group rejects or fails to process within the delivery limit,
+//! and that is written to another topic.
 
 use super::ConfigResource;
 use super::effective::ConfigLayers;
@@ -12,7 +15,7 @@ use purlin_settings::broker::{DEAD_LETTER_CREATE, DEAD_LETTER_PREFIX, GROUP_SHAR
 use purlin_settings::group::{self, DEAD_LETTER_TOPIC, SHARE_AUTO_OFFSET_RESET};
 use purlin_settings::topic::DEAD_LETTER_TOPIC_FLAG;
 
-/// Stored with a group's configs, and never shown: see [`DeadLetters::author`].
+/// The hidden group config that names the user with whose rights dead letters are written.
 pub const DEAD_LETTER_AUTHOR: &str = "purlin.share.dead.letters.author";
 
 /// The settings in force for one share group.
@@ -23,12 +26,15 @@ pub struct ShareSettings {
     pub record_locks_max: usize,
     pub offset_reset: OffsetReset,
     pub read_committed: bool,
+    /// Whether a consumer may renew its lock on a record.
     pub may_renew: bool,
     /// The delay before the second delivery; 0 for none.
     pub backoff_ms: i64,
     /// The longest delay, which is never below `backoff_ms`.
     pub backoff_ms_max: i64,
+    /// Whether at most one record per key and partition is in flight, in log order.
     pub key_order: bool,
+    /// Whether a record with the header `purlin-deliver-at` waits until that time.
     pub delays: bool,
     /// Whether the group itself has turned delays on or off.
     pub has_delay_config: bool,
@@ -55,9 +61,11 @@ pub enum OffsetReset {
 pub struct DeadLetters {
     /// The topic's name, which [`Self::check_name`] has yet to check.
     pub topic: String,
+    /// Whether a dead letter carries the record's key, value and headers.
     pub copies_record: bool,
     /// The prefix that the cluster requires of such topics.
     pub(crate) prefix: String,
+    /// Whether the topic is created if it does not exist.
     pub auto_create: bool,
     /// The user whose rights the dead letters are written with. It is `None` if they were set up
     /// without ACLs.
