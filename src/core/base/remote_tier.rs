@@ -1,5 +1,9 @@
 //! The interface through which a partition reads the records that only the remote tier has.
 //!
+//! The remote tier is the part of a partition's log that was uploaded to an object store (the
+//! bucket). A *manifest* lists its objects, and a *block* is the run of batches that is downloaded
+//! and cached as a unit.
+//!
 //! Replication calls a [`RemoteReader`] and an extension implements it, so the log knows no object
 //! store. The trait lives here because backups use the same objects without replication.
 
@@ -16,7 +20,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 
-/// How long a look-up waits for a download, and a download for its start.
+/// How long a read waits for its downloads, and how long a queued download waits to begin.
 pub const LOAD_WAIT_MS: u64 = 30_000;
 
 /// Reads the remote tiers of a node's partitions.
@@ -60,7 +64,9 @@ pub trait RemoteReader: std::fmt::Debug + Send + Sync {
         offsets: Range<Offset>,
     ) -> BoxFuture<'static, Result<Option<TimestampedOffset>, Error>>;
 
-    /// The first batches of a range, from a snapshot in the restore points of the cluster `prefix`.
+    /// Reads the first batches of `offsets` from a snapshot, which is a copy of the partition's
+    /// records that was uploaded for a restore point. `prefix` is the cluster under whose id the
+    /// bucket stores those restore points.
     fn read_snapshot(
         &self,
         snapshot: TierRef,
@@ -78,6 +84,7 @@ pub trait RemoteReader: std::fmt::Debug + Send + Sync {
 pub struct TierRef {
     pub topic: TopicId,
     pub index: PartitionIndex,
+    /// The manifest's location, and the offsets that it covers.
     pub pointer: Pointer,
     /// The caller, which is woken when a download that it caused ends.
     pub reader: Weak<dyn Wake>,

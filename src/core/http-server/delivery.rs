@@ -6,7 +6,7 @@
 //!
 //! The last step matters because a socket's buffer can take a whole response that its client never
 //! reads. The peer's acknowledgement is not awaited: proxies reset a connection after a complete
-//! response, and such a response would never count.
+//! response, and such a response would never count as delivered.
 
 use axum::body::{Body, HttpBody};
 use axum::response::Response;
@@ -33,6 +33,7 @@ type Action = Box<dyn FnOnce() + Send>;
 pub struct Delivery(Arc<Mutex<Option<Action>>>);
 
 impl Delivery {
+    /// Arranges for `action` to run once `response` is delivered.
     pub fn attach(response: &mut Response, action: impl FnOnce() + Send + 'static) {
         response.extensions_mut().insert(Self(Arc::new(Mutex::new(Some(Box::new(action))))));
     }
@@ -43,6 +44,7 @@ impl Delivery {
         response.extensions_mut().remove()
     }
 
+    /// Reports the response as delivered, which runs the action unless it has run already.
     pub fn confirm(self) {
         let action = self.0.lock().take();
         if let Some(action) = action {
@@ -56,6 +58,8 @@ impl Delivery {
 pub(super) struct BufferedDeliveries(Arc<Mutex<Vec<Delivery>>>);
 
 impl BufferedDeliveries {
+    /// If the response has a delivery, wraps its body so that the delivery joins this list once
+    /// hyper has taken the body's last frame.
     pub(super) fn track(&self, mut response: Response) -> Response {
         let Some(delivery) = Delivery::detach(&mut response) else { return response };
         let buffered = self.clone();
@@ -63,6 +67,7 @@ impl BufferedDeliveries {
     }
 }
 
+/// A response body that moves its delivery to `buffered` when it ends without an error.
 struct TrackedBody {
     body: Body,
     delivery: Option<Delivery>,
@@ -94,10 +99,12 @@ impl HttpBody for TrackedBody {
     }
 }
 
-/// The deliveries of one connection whose bytes are in its socket. The socket must outlive it.
+/// The deliveries of one connection whose bytes are in its socket. The socket must outlive this
+/// value.
 pub(super) struct FlushedDeliveries {
     socket: RawFd,
     buffered: BufferedDeliveries,
+    /// The deliveries that wait for the kernel to send the rest of their bytes.
     waiting: Vec<Delivery>,
     unsent_bytes: usize,
     /// The next check, and the pause before it.

@@ -1,8 +1,8 @@
 //! Lets a client close its sending side after a request, as `nc` and `socat` do.
 //!
-//! hyper takes that for a client that has left, and drops the request. That is right for a long
-//! poll, so hyper's own option, which applies to all requests, is not used. For other requests, the
-//! end of the input is hidden from hyper until the response is written.
+//! hyper takes that for a client that has left, and drops the request. Dropping is right for a long
+//! poll, so hyper's `half_close` option, which would keep every request running, is not used. For
+//! other requests, the end of the input is hidden from hyper until the response is written.
 
 use purlin_base::env::sync::Mutex;
 use std::task::{Context, Waker};
@@ -14,11 +14,14 @@ pub(super) struct HalfClose(Mutex<State>);
 #[derive(Default)]
 struct State {
     hides_eof: bool,
-    /// The connection's task, once an end was hidden from it.
+    /// Wakes the connection's task. It is set once a read has met the end of the input and was told
+    /// to wait.
     reader: Option<Waker>,
 }
 
 impl HalfClose {
+    /// Notes a new request. `hides_eof` says whether the request should continue if its client
+    /// closes the sending side.
     pub(super) fn begin_request(&self, hides_eof: bool) {
         match hides_eof {
             true => self.0.lock().hides_eof = true,
@@ -35,7 +38,8 @@ impl HalfClose {
         state.hides_eof
     }
 
-    /// Notes that the request's body waits for bytes. If the input has ended, they will never come.
+    /// Called when the request's body waits for more bytes. If the input has already ended, the end
+    /// is revealed to hyper, because those bytes will never come.
     pub(super) fn on_body_pending(&self) {
         if self.0.lock().reader.is_some() {
             self.reveal_eof();

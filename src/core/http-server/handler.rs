@@ -17,7 +17,8 @@ pub struct Peer {
     /// When that certificate expires, in seconds since 1970.
     pub not_after: Option<i64>,
     pub is_tls: bool,
-    /// Whether the port was full. The connection then closes after one response.
+    /// Whether the port was at its connection limit when this client connected. The connection then
+    /// closes after one response.
     pub is_surplus: bool,
 }
 
@@ -32,7 +33,8 @@ impl Peer {
 pub trait Handler: Send + Sync {
     fn call(self: Arc<Self>, request: Request, peer: &Peer) -> BoxFuture<'static, Response>;
 
-    /// Whether a connection is safe from eviction while it has a request or a response in progress.
+    /// Whether a connection is safe from being closed to make room for a new one while it has a
+    /// request or a response in progress.
     fn protects_requests(&self) -> bool {
         false
     }
@@ -47,8 +49,9 @@ pub trait Handler: Send + Sync {
         Box::pin(async { Some(Box::new(()) as _) })
     }
 
-    /// Whether a request continues if its client closes the sending side after it. That needs
-    /// [`Self::protects_requests`]. Otherwise the client counts as gone.
+    /// Whether a request continues if its client closes the sending side after it. Returning `true`
+    /// works only if [`Self::protects_requests`] does too. With `false`, the client counts as gone,
+    /// and the request is dropped.
     fn outlasts_half_close(&self, _request: &Request) -> bool {
         false
     }

@@ -15,6 +15,7 @@ const PRIVATE_DOMAINS: [&str; 4] = ["localhost", "local", "internal", "svc"];
 pub struct ForeignHost(String);
 
 impl ForeignHost {
+    /// The sentence of the error response that says why the request was refused.
     pub fn cause(&self) -> String {
         format!("this port needs no login, and {:.200} is not one of its host names", self.0)
     }
@@ -51,9 +52,11 @@ fn normalised(name: &str) -> String {
     name.strip_suffix('.').unwrap_or(name).to_ascii_lowercase()
 }
 
+/// Whether no public site can own `name`: it is an IP address, a single label, or in a private
+/// domain.
 fn is_private(name: &str) -> bool {
-    // Compose's names end in a network such as `shop_default`, and no public domain has an
-    // underscore.
+    // A last label with an underscore counts as private. Docker Compose's host names end in a
+    // network name such as `shop_default`, and no top-level domain has an underscore.
     let is_private_domain = |domain| PRIVATE_DOMAINS.contains(&domain) || domain.contains('_');
     name.parse::<IpAddr>().is_ok()
         || name.rsplit_once('.').is_none_or(|(_, domain)| is_private_domain(domain))
@@ -77,7 +80,8 @@ pub fn leads_to(name: &str, address: &str) -> bool {
 fn is_service_of(name: &str, node_name: &str) -> bool {
     let labels: Vec<&str> = node_name.splitn(5, '.').collect();
     let [pod, service, namespace, "svc", domain] = labels[..] else { return false };
-    // A namespace such as `dev` is also a public domain, so only these short names count.
+    // A name of the form `X.NAMESPACE` is accepted only if X is this node's StatefulSet, Service or
+    // pod, because a namespace such as `dev` is also a public top-level domain.
     let stateful_set = pod.rsplit_once('-').map_or(pod, |(stateful_set, _)| stateful_set);
     let short = name.strip_suffix(namespace).and_then(|rest| rest.strip_suffix('.'));
     name.ends_with(&format!(".svc.{domain}"))

@@ -1,6 +1,7 @@
 //! Tracks how long a connection has been idle. Only responses and the start of a protected request
 //! count as activity. Otherwise a client could hold a connection by sending slowly. A request is
-//! protected if its `Handler::protects_requests` says so.
+//! *protected* if its connection must not be closed to make room for a new one, which
+//! `Handler::protects_requests` decides.
 
 use super::half_close::HalfClose;
 use super::responses::ChargedPool;
@@ -18,7 +19,7 @@ use tokio::time::{Instant, sleep_until};
 pub(super) struct Activity {
     /// When the connection opened, was last written to, or began a protected request.
     last_active: Mutex<Instant>,
-    /// A protected request holds a clone until its response ends.
+    /// Counts the protected requests in progress: each holds a clone until its response ends.
     requests: Arc<()>,
     half_close: HalfClose,
     /// The latest response's memory pool, if the response holds memory that others may need.
@@ -47,6 +48,7 @@ impl Activity {
         *self.last_active.lock() = Instant::now();
     }
 
+    /// Notes the start of a protected request. The connection is busy until the result is dropped.
     pub(super) fn begin_request(&self) -> Arc<()> {
         self.touch();
         Arc::clone(&self.requests)
@@ -56,10 +58,13 @@ impl Activity {
         *self.charged.lock() = charged;
     }
 
+    /// Whether to disconnect a client that has read nothing for `stalled`, because others wait for
+    /// the memory that its response holds.
     pub(super) fn must_evict(&self, stalled: Duration) -> bool {
         self.charged.lock().as_ref().is_some_and(|charged| charged.must_evict(stalled))
     }
 
+    /// Whether a protected request or its response is in progress.
     pub(super) fn is_busy(&self) -> bool {
         Arc::strong_count(&self.requests) > 1
     }

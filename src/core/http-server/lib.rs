@@ -1,7 +1,7 @@
 //! The HTTP server that every HTTP port of Purlin runs on.
 //!
-//! The admin port, the schema registry, the HTTP port and a pipeline's metrics bring their own
-//! routes or [`Handler`].
+//! The admin port, the schema registry, the port for producing and consuming over HTTP, and the
+//! metrics port of a pipeline (a connector) each bring their own routes or [`Handler`].
 //!
 //! Invariants:
 //! - A port's connections, their handshakes and their request heads are bounded.
@@ -73,6 +73,7 @@ const BUFFER_BYTES_MIN: usize = 8 * 1024;
 /// reader, which count against a container's memory.
 const UNSENT_BYTES_MAX: u32 = 128 * 1024;
 
+/// Adapts an axum router to `Handler`.
 struct Routes(TowerToHyperService<Router>);
 
 impl Handler for Routes {
@@ -96,7 +97,7 @@ pub fn serve(
     tls: Option<Tls>,
     limits: Limits,
 ) -> BoxFuture<'static, ()> {
-    // Otherwise axum prepares the routes again for each request.
+    // `with_state` makes axum prepare the routes once, instead of for each request.
     let routes = Arc::new(Routes(TowerToHyperService::new(routes.with_state(()))));
     Box::pin(async move {
         let (_trigger, stop) = shutdown::channel();
@@ -145,7 +146,9 @@ pub fn serve_until(
 }
 
 impl Port {
-    /// Runs one connection from its handshake to its close. A failure concerns this client alone.
+    /// Runs one connection from its handshake to its close. A failure returns `None` and ends only
+    /// this connection. `is_surplus` says that the port was full, so that the connection gets only
+    /// one response.
     async fn run_connection(
         &self,
         socket: TcpStream,

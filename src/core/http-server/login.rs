@@ -46,11 +46,13 @@ enum Validity {
     Unlimited,
     /// The login ends when its token or certificate expires, in milliseconds since 1970.
     Until(i64),
-    /// The login holds until its user, who is in these rules, is deleted.
+    /// The login holds until its user is deleted. The value is the access rules at the time of the
+    /// login, which later rules are compared with.
     Password(Arc<Rules>),
 }
 
-/// A verified login in a form that another node can take over. Only nodes may see or create one.
+/// A verified login in a form that another node can take over. It must never reach a client or be
+/// accepted from one.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Voucher {
     user: String,
@@ -76,6 +78,7 @@ impl Login {
         Self { session, validity: Validity::Unlimited }
     }
 
+    /// Whether the login can expire or be revoked, so that a long request must `check` it again.
     pub fn can_end(&self) -> bool {
         !matches!(self.validity, Validity::Unlimited)
     }
@@ -100,7 +103,8 @@ pub struct Guard {
     /// The port's name in sessions, logs and metrics.
     pub name: &'static str,
     pub tls: Option<Arc<Acceptor>>,
-    /// Present if a client's certificate is a login.
+    /// Maps a certificate's subject to a user name. It is present if clients may log in with a
+    /// certificate.
     pub mapping: Option<MappingRules>,
     /// Present if the SCRAM users may log in with their passwords.
     pub passwords: Option<BasicLogins>,
@@ -163,7 +167,8 @@ impl Guard {
     }
 
     /// Continues the voucher's login for a client at `address`. It ends when the original would.
-    /// This begins a session, so the password must still be the same.
+    /// Redeeming counts as a new login, so it fails if the user's password has changed since the
+    /// original login.
     pub fn redeem_voucher(
         &self,
         rules: CurrentRules<'_>,
@@ -195,8 +200,9 @@ impl Guard {
         format!("log in with {}", methods.into_iter().flatten().collect::<Vec<_>>().join(", or "))
     }
 
-    /// Returns `None` for a kind of login that this port does not have. Clients that were set up
-    /// for another server send one, and must still work on an open cluster.
+    /// Verifies the bearer token or the password in an `Authorization` header. Returns `None` if
+    /// this port does not offer that kind of login. That is no error, because clients that were set
+    /// up for another server send credentials, and must still work on a cluster without logins.
     async fn log_in(
         &self,
         rules: CurrentRules<'_>,

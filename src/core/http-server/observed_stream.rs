@@ -1,4 +1,9 @@
-//! The stream that hyper uses, with hooks for what hyper does not report.
+//! Wraps a connection's stream to observe what hyper does not report: that a client has stopped
+//! reading, has closed its sending side or has sent stray bytes, and that a response has left the
+//! machine.
+//!
+//! A *delivery* is an action that a handler wants run once the kernel has sent its whole response.
+//! Confirming the delivery runs the action.
 
 use super::Handler;
 use super::delivery::{BufferedDeliveries, FlushedDeliveries};
@@ -17,7 +22,9 @@ pub(super) struct ObservedStream<'a> {
     socket: RawFd,
     handler: &'a dyn Handler,
     activity: &'a Activity,
+    /// Detects bytes that follow the head of a request without a body.
     input: &'a InputTracker,
+    /// The deliveries whose responses are in the socket, but may not have been sent yet.
     flushed: FlushedDeliveries,
     stall: Option<StallDetector>,
 }
@@ -90,8 +97,8 @@ impl AsyncWrite for ObservedStream<'_> {
         context: &mut Context<'_>,
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        // The check comes before the write, after which the unsent bytes would be those of the next
-        // response.
+        // Earlier responses' deliveries are checked before the write, because afterwards the
+        // socket's count of unsent bytes would include the new response.
         self.flushed.check();
         let written = Pin::new(&mut *self.stream).poll_write_vectored(context, slices);
         if written.is_pending() {
@@ -109,14 +116,15 @@ impl AsyncWrite for ObservedStream<'_> {
         true
     }
 
-    /// hyper calls it whenever its task wakes and its own buffer is empty.
+    /// hyper calls this method whenever its task wakes and its own buffer is empty.
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         ready!(Pin::new(&mut *self.stream).poll_flush(context))?;
         self.flushed.note_flush();
         if !self.activity.is_busy() {
             self.activity.half_close().reveal_eof();
         }
-        // The next request need not wait for the deliveries to be confirmed.
+        // Polling confirms the finished deliveries and sets a timer for the others. `Pending` is
+        // ignored, because the next request need not wait for them.
         let _ = self.poll_delivered(context);
         Poll::Ready(Ok(()))
     }

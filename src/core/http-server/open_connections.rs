@@ -32,6 +32,7 @@ impl Connection {
 
 #[derive(Default)]
 pub(super) struct OpenConnections {
+    /// The connections within the caps. Some may have ended already.
     served: Vec<Connection>,
     /// The connections beyond the caps, oldest first.
     surplus: VecDeque<Connection>,
@@ -46,7 +47,9 @@ impl OpenConnections {
         (total_max, per_address_max): (usize, usize),
     ) -> bool {
         let served = &mut self.served;
-        // A port with thousands of streams must not search them for each new connection.
+        // While the list is below both caps and has spare capacity, the connection is admitted
+        // without a scan, which would be slow with thousands of connections. Ended connections are
+        // removed only when the list reaches one of those sizes.
         if served.len() < total_max.min(per_address_max).min(served.capacity()) {
             return true;
         }
@@ -70,6 +73,8 @@ impl OpenConnections {
         true
     }
 
+    /// Registers a connection. `is_surplus` says that `admit` found no room for it. Beyond
+    /// `SURPLUS_MAX` such connections, the oldest is closed.
     pub(super) async fn add(&mut self, connection: Connection, is_surplus: bool) {
         if !is_surplus {
             return self.served.push(connection);

@@ -4,7 +4,8 @@ use rustls::ServerConfig;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// What one port allows its clients. Its routes bound the bodies.
+/// What one port allows its clients. The sizes of request bodies are limited by the port's routes,
+/// not here.
 #[derive(Debug, Clone, Copy)]
 pub struct Limits {
     /// Gives the connection limit. Each new connection calls it, because the limit of open files
@@ -33,8 +34,9 @@ pub struct Tls {
     pub name: &'static str,
     /// Gives the TLS config. Each new connection calls it, because certificates are renewed.
     pub config: Box<dyn Fn() -> Arc<ServerConfig> + Send + Sync>,
-    /// The whole response to a request without TLS. `None` serves it, as during a migration.
+    /// The raw HTTP response that refuses a request without TLS. With `None`, such requests are
+    /// served, as during a migration to TLS.
     pub refusal: Option<&'static [u8]>,
-    /// Whether a failed handshake is a failed login.
+    /// Whether a failed handshake is written to the audit log as a failed login.
     pub is_audited: bool,
 }

@@ -1,4 +1,6 @@
-//! Bounds the memory of one port's responses, whose size is known only once they are built.
+//! Bounds the memory of one port's responses, whose size is known only once they are built. A
+//! response is *charged* when its bytes are reserved from the port's memory pool. A *permit* limits
+//! how many responses are being built at once.
 //!
 //! ```text
 //! take a permit   → build → small, or it fits → send, and hold its memory until it is sent
@@ -59,7 +61,7 @@ const PORTS: usize = 3;
 #[error("this node is busy with other large responses")]
 pub struct ResponsePoolBusy;
 
-/// One port's part of the memory pool `listings`.
+/// One port's part of the node's memory for HTTP responses without records (`Pool::LISTINGS`).
 #[derive(Debug)]
 pub struct Responses {
     pool: Budget,
@@ -83,7 +85,8 @@ impl ChargedPool {
 
 impl Responses {
     pub fn new(budget: MemoryBudget) -> Self {
-        // A budget counts KiB, and two halves must fit.
+        // The size is rounded up to a multiple of 2 KiB, because `Budget` counts whole KiB, and two
+        // responses that are each charged half of the pool must fit together.
         let bytes = (budget.share(Pool::LISTINGS) / PORTS).next_multiple_of(2048);
         Self {
             pool: Budget::new(bytes),
@@ -119,7 +122,8 @@ impl Responses {
                 return Ok(self.attach(lease, response).await);
             }
             drop(response);
-            // The response may be a little larger when it is built again.
+            // An eighth more is reserved, because the response may be larger when it is built
+            // again.
             reserved = Some(self.reserve(owner, bytes + bytes / 8, deadline).await?);
         }
     }
@@ -182,7 +186,7 @@ fn internal_error() -> Response {
 }
 
 /// Runs `work` with a permit, which a separate task holds. Otherwise a client that leaves would
-/// free it while the work goes on in another thread.
+/// free the permit while the work goes on in another thread.
 async fn run_with_permit<E: From<ResponsePoolBusy> + Send + 'static>(
     semaphore: &FairSemaphore,
     owner: &str,

@@ -11,8 +11,10 @@ use std::sync::Arc;
 /// How far the input since the last response has got through a request head.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 enum HeadPosition {
+    /// Within a line of the head, or before its first byte.
     #[default]
     InLine,
+    /// Just after the end of a line, where an empty line would end the head.
     AfterLine,
     /// After the empty line that ends a head, and any further ones.
     AfterHead,
@@ -25,6 +27,7 @@ enum HeadPosition {
 pub(super) struct InputTracker(Arc<Mutex<HeadPosition>>);
 
 impl InputTracker {
+    /// Advances the position over bytes that were just read from the connection.
     pub(super) fn note(&self, received: &[u8]) {
         let mut position = self.0.lock();
         for byte in received {

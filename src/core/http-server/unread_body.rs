@@ -31,6 +31,8 @@ pub(super) struct UnreadBody {
 }
 
 impl UnreadBody {
+    /// Wraps the request's body, so that the returned `UnreadBody` receives it if the handler drops
+    /// it early.
     pub(super) fn watch(request: Request<Incoming>, activity: &Arc<Activity>) -> (Request, Self) {
         let (sender, body) = oneshot::channel();
         let awaits_continue = request.headers().contains_key(header::EXPECT);
@@ -38,7 +40,8 @@ impl UnreadBody {
         (request.map(wrap), Self { body, awaits_continue })
     }
 
-    /// Discards the rest, or else tells the client that the connection closes.
+    /// Reads and discards the rest of an unread body if it is small and arrives quickly. Otherwise
+    /// adds `Connection: close` to the response.
     pub(super) async fn discard_or_close(mut self, response: &mut Response) {
         let Ok(mut body) = self.body.try_recv() else { return };
         let is_small = body.size_hint().exact().is_some_and(|bytes| bytes <= DISCARDED_BYTES_MAX);
@@ -53,8 +56,8 @@ impl UnreadBody {
     }
 }
 
-/// A request body that goes back to `UnreadBody` if the handler drops it early. It is `None` after
-/// its end.
+/// A request body that goes back to `UnreadBody` if the handler drops it early. The first field is
+/// `None` once the body has been read to its end.
 struct ReturningBody(Option<(Incoming, oneshot::Sender<Incoming>)>, Arc<Activity>);
 
 impl Drop for ReturningBody {

@@ -17,8 +17,9 @@ pub struct Tape<'a> {
     field: &'static str,
 }
 
-/// Values to prefer to random ones, because a running cluster knows them. The first entry whose key
-/// is a part of `Struct.field` applies.
+/// Values to use instead of random ones, such as the names of existing topics, so that a request
+/// means something to a running cluster. A field takes its value from the first entry whose key is
+/// a substring of the field's `Struct.field` name.
 #[derive(Debug, Default)]
 pub struct Vocabulary {
     pub numbers: Choices<i64>,
@@ -28,6 +29,7 @@ pub struct Vocabulary {
     pub tags: Choices<(u32, Bytes)>,
 }
 
+/// Pairs of a substring of field names and the values that the matching fields may take.
 type Choices<T> = Vec<(&'static str, Vec<T>)>;
 
 impl<'a> Tape<'a> {
@@ -48,6 +50,7 @@ impl<'a> Tape<'a> {
         self.field = field;
     }
 
+    /// Chooses one of the vocabulary's values for the current field, if it has any.
     fn pick<T: Clone>(&mut self, kind: fn(&Vocabulary) -> &Choices<T>) -> Option<T> {
         let (_, values) =
             kind(self.vocabulary?).iter().find(|entry| self.field.contains(entry.0))?;
@@ -105,7 +108,8 @@ impl<'a> Tape<'a> {
         }
     }
 
-    /// Bytes, sometimes enough of them to be shared rather than copied.
+    /// Generates bytes, sometimes so many that the encoder shares their buffer instead of copying
+    /// it.
     pub fn bytes(&mut self) -> Bytes {
         if let Some(bytes) = self.pick(|vocabulary| &vocabulary.bytes) {
             return bytes;
@@ -127,7 +131,8 @@ impl<'a> Tape<'a> {
         Str::from(text)
     }
 
-    /// Tagged fields from a later version of the protocol.
+    /// Sometimes generates tagged fields that the schema does not know, as a later version of the
+    /// protocol might send.
     pub fn tagged_fields(&mut self, layout: Layout) -> TaggedFields {
         let mut fields = TaggedFields::default();
         if layout.flexible && self.byte() > 200 {

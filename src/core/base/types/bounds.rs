@@ -1,4 +1,7 @@
 //! The offsets below which a partition's replicas may discard records (decision 050).
+//!
+//! A *marker* is a transaction's commit or abort record. A *mirror* copies topics from a source
+//! (upstream) cluster into this one.
 
 use super::tier::{Pointer, Tier};
 use super::{LeaderEpoch, Offset};
@@ -12,8 +15,8 @@ pub struct LogBounds {
     pub log_start: Offset,
     /// The compaction horizon: a replica may have dropped tombstones and markers below this.
     pub horizon: Offset,
-    /// The remote tier. Serde skips it and the fields below, since each is stored as its own
-    /// record.
+    /// The part of the log that is in the object store. Serde skips this field and those below,
+    /// since each is stored as its own metadata record.
     #[serde(skip)]
     pub tier: Option<Tier>,
     /// The latest commit of an older epoch's records.
@@ -27,7 +30,8 @@ pub struct LogBounds {
     pub tombstones: Option<Offset>,
 }
 
-/// A mirror's decision that the records of earlier leader epochs end at `end` (decision 090).
+/// A mirror's decision to truncate its copy of a partition: the records from before `leader_epoch`
+/// end at `end` (decision 090).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Rewind {
     pub leader_epoch: LeaderEpoch,
@@ -42,9 +46,11 @@ pub const EPOCH_GAP: i32 = 100_000;
 pub enum Writers {
     #[default]
     All,
-    /// The topic has moved to another cluster. Open transactions may still end.
+    /// The topic has moved to another cluster. Only coordinators may append, so that open
+    /// transactions can still end.
     Coordinators,
-    /// The partition is a copy of an upstream partition, so only its copier may append.
+    /// The partition is a copy of an upstream partition, so only the mirror task that copies it may
+    /// append.
     Upstream,
 }
 
@@ -73,20 +79,23 @@ impl LogBounds {
         }
     }
 
-    /// As the horizon, but without markers: a replica may have dropped tombstones below this.
+    /// The offset below which a replica may have dropped tombstones. It can be lower than
+    /// `horizon`, which also covers dropped markers.
     pub fn tombstone_horizon(&self) -> Offset {
         self.tombstones.map_or(self.horizon, |offset| offset.min(self.horizon))
     }
 
+    /// The location and extent of the remote tier's manifest, if the partition has one.
     pub fn pointer(&self) -> Option<Pointer> {
         self.tier?.pointer
     }
 
+    /// How often the remote tier's pointer has changed, or 0 without a remote tier.
     pub fn generation(&self) -> u64 {
         self.tier.map_or(0, |tier| tier.generation)
     }
 
-    /// The log start offset over both tiers.
+    /// The first offset that can be read, from the remote tier or from the local log.
     pub fn start(&self) -> Offset {
         self.tier.filter(|tier| tier.pointer.is_some()).map_or(self.log_start, |tier| tier.start)
     }
@@ -121,12 +130,14 @@ impl Horizon {
     }
 }
 
-/// Tells a reader that keeps a copy which deletions it can no longer learn of.
+/// How far compaction has got with tombstones on the leader. A reader that maintains its own copy
+/// of the partition uses this to tell whether it may have missed deletions.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Tombstones {
     /// The leader's log has every tombstone from here on, unless a later record has replaced it.
     pub removed_below: Offset,
-    /// The records that the tombstones below this delete are gone from the leader's log.
+    /// Every tombstone below this offset has taken effect: the leader's log no longer has the
+    /// earlier records of its key.
     pub applied_below: Offset,
 }
 

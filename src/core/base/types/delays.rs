@@ -32,7 +32,8 @@ pub fn parse_time(value: &[u8]) -> Option<TimestampMs> {
     if let Ok(long @ [0, 0, ..]) = <[u8; 8]>::try_from(value) {
         return from_number(i64::from_be_bytes(long));
     }
-    // This is the usual form. It has a fast path, because a new leader may read a million of them.
+    // Epoch milliseconds as 13 digits are the usual form. They have a fast path, because a new
+    // leader may read a million of these headers.
     if value.len() == 13 && value.iter().all(u8::is_ascii_digit) {
         return from_number(value.iter().fold(0, |ms, digit| ms * 10 + i64::from(digit - b'0')));
     }

@@ -19,6 +19,7 @@ impl DirectWrites {
         Some([Self::None, Self::Followers, Self::All][at])
     }
 
+    /// Whether a replica in this role bypasses the page cache when it writes.
     pub fn includes(self, is_follower: bool) -> bool {
         self == Self::All || (self == Self::Followers && is_follower)
     }

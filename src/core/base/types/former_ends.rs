@@ -7,8 +7,8 @@
 
 use super::Offset;
 
-/// The topic config that holds [`FormerEnds`] as `END,END;END,END,END`, oldest first. As a config,
-/// it reaches backups, buckets and mirrors.
+/// The topic config that holds [`FormerEnds`] as `END,END;END,END,END`, oldest first. They are
+/// stored as a config so that backups, the remote tier and mirrors copy them with the topic.
 pub const ENDS_CONFIG: &str = "purlin.former.ends";
 
 /// For each addition of partitions, the end offsets of the partitions that existed before it. Each
@@ -36,7 +36,8 @@ impl FormerEnds {
         &self.0
     }
 
-    /// Adds the latest addition. An unknown end is replaced by the last known one, which is lower.
+    /// Adds the latest addition. Where a partition's end is `None`, its end from the previous
+    /// addition is used as a lower bound, or else 0.
     pub fn push(&mut self, ends: &[Option<Offset>]) {
         let known = self.0.last().map_or(&[][..], Vec::as_slice);
         let or_known = |(index, end): (usize, &Option<Offset>)| {
@@ -46,8 +47,8 @@ impl FormerEnds {
         self.0.push(ends);
     }
 
-    /// Lowers the ends to `limits`, where a copy of the topic ends. The copy will use the higher
-    /// offsets for other records.
+    /// Lowers each end to at most its entry in `limits`, the end offsets of a restored or mirrored
+    /// copy of the topic. The copy will write new records at the offsets above them.
     pub fn truncate(&mut self, limits: &[Offset]) {
         for (end, limit) in self.0.iter_mut().flat_map(|ends| ends.iter_mut().zip(limits)) {
             *end = (*end).min(*limit);

@@ -1,5 +1,6 @@
-//! Cluster generations. A forced recovery gives the cluster a new id, so that every handshake
-//! rejects former members, whatever their release.
+//! Cluster generations. A forced recovery, which restarts a cluster that has lost its majority,
+//! begins a new generation. It gives the cluster a new id, so that every handshake rejects former
+//! members, whatever their release.
 //!
 //! ```text
 //! 0..8   kept from the first generation
@@ -7,7 +8,9 @@
 //! 9..16  random, so that two recoveries of one cluster differ
 //! ```
 //!
-//! A copy that is separated from its original gets an id that supersedes none.
+//! A cluster that was started from a copy of another's data can be *separated*, to become
+//! independent. Its new id does not count as a later generation of any other, but shows which
+//! cluster was the original.
 //!
 //! ```text
 //! 0..8   random

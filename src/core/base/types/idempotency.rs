@@ -2,12 +2,12 @@
 
 use super::{ProducerId, TimestampMs};
 
-/// Keys are hashed into the ids from here up. The ids between 2^62 and this one belong to restored
-/// transactions.
+/// Keys are hashed into the ids from here up. The ids between 2^62 and this one belong to
+/// transactions that were restored from a backup.
 pub const KEY_PRODUCER_MIN: ProducerId = ProducerId(3 << 61);
 
-/// The lowest sequence of a key's batch. Kafka clients count from 0, so one that picks an id in the
-/// keys' range stays an ordinary producer.
+/// The lowest base sequence of a batch with an idempotency key. Kafka clients count sequences from
+/// 0, so a client whose producer id is in the keys' range is still treated as an ordinary producer.
 pub const KEY_SEQUENCE_MIN: i32 = 1 << 30;
 
 /// Why a log refuses a new key.
@@ -17,14 +17,16 @@ pub const TOO_MANY_KEYS: &str = "the partition has no memory for more idempotenc
 /// A margin for the skew between the nodes' clocks, and for the time that a write takes.
 pub const CLOCK_SLACK_MS: i64 = 60_000;
 
-/// The topic config that lists its [`Growth`]s as `COUNT@TIME,COUNT@TIME`, oldest first. As a
-/// config, it reaches backups, buckets and mirrors.
+/// The topic config that lists the topic's [`Growth`]s as `COUNT@TIME,COUNT@TIME`, oldest first.
+/// They are stored as a config so that backups, the remote tier and mirrors copy them with the
+/// topic.
 pub const GROWTH_CONFIG: &str = "purlin.former.partitions";
 
 /// A topic remembers only this many of its newest growths.
 const GROWTHS_MAX: usize = 32;
 
-/// One addition of partitions to a topic.
+/// One addition of partitions to a topic. It is recorded because the first attempt of a repeated
+/// write may have chosen its partition by the former count.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Growth {
     pub former_count: usize,

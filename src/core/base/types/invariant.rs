@@ -1,11 +1,11 @@
 //! The invariant catalogue: one name for each property that must always hold, and the pure checkers
 //! of those that can be seen from outside. Production assertions, the model, the simulation and the
-//! tests of known bugs share both.
+//! tests of known bugs share these names and checkers.
 //!
 //! Names are those of the KIP-966 TLA+ specification where it has one.
 //!
-//! A checker never changes what it looks at, and builds text only for a violation. It makes no
-//! exceptions: where an invariant need not hold, the caller does not call its checker.
+//! A checker never changes what it looks at, and builds text only for a violation. It knows no
+//! exemptions: where an invariant need not hold, the caller does not call its checker.
 
 mod checks;
 mod history;

@@ -1,8 +1,8 @@
 //! A node's memory budget, and its division among the pools.
 //!
 //! The shares add up to 63/64. The rest is for replication, the quorum, partitions and connections.
-//! That sum leaves out the two HTTP pools. An open HTTP port adds them, so every share shrinks a
-//! little.
+//! That sum leaves out `HTTP_BODIES` and `HTTP_RESPONSES`. A node that opens the HTTP port adds
+//! these two pools, so every share shrinks a little.
 
 /// The smallest budget.
 pub const BYTES_MIN: u64 = 128 * MIB;
@@ -26,20 +26,28 @@ impl Pool {
     pub const RESPONSES: Self = Self::new("responses", 8, 256);
     pub const HTTP_BODIES: Self = Self::new("http_bodies", 3, 256);
     pub const HTTP_RESPONSES: Self = Self::new("http_responses", 3, 64);
-    /// Responses of the admin port and the registry, and those of the HTTP port without records.
+    /// Responses of the admin port and the schema registry, and those responses of the HTTP port
+    /// that carry no records.
     pub const LISTINGS: Self = Self::new("listings", 1, 192);
+    /// Record batches that are being decompressed and decoded.
     pub const DECODING: Self = Self::new("decoding", 12, 768);
+    /// The newest batches of the logs, which are read without going to the disk.
     pub const TAIL_CACHE: Self = Self::new("tail_cache", 3, 64);
+    /// Appended bytes that wait in memory for a background writer to put them into their files.
     pub const WRITE_STAGE: Self = Self::new("write_stage", 3, 48);
     pub const DISK_READS: Self = Self::new("disk_reads", 2, 32);
+    /// Data that was downloaded from the remote tier.
     pub const REMOTE_CACHE: Self = Self::new("remote_cache", 5, 256);
     pub const UPLOADS: Self = Self::new("uploads", 3, 128);
     pub const COMPACTION: Self = Self::new("compaction", 3, 128);
+    /// The audits that compare a partition's replicas.
     pub const AUDIT: Self = Self::new("audit", 1, 80);
     pub const COORDINATORS: Self = Self::new("coordinators", 4, u64::MAX);
     pub const PRODUCERS: Self = Self::new("producers", 3, u64::MAX);
     pub const IDEMPOTENCY_KEYS: Self = Self::new("idempotency_keys", 1, u64::MAX);
+    /// The state of share groups about records that wait for a later delivery.
     pub const WAITING_JOBS: Self = Self::new("waiting_jobs", 4, u64::MAX);
+    /// Record batches that are held in memory for delivery to share groups.
     pub const JOB_BATCHES: Self = Self::new("job_batches", 1, 64);
     /// The responses that mirrors receive from their source clusters.
     pub const MIRRORS: Self = Self::new("mirrors", 1, 128);
@@ -53,6 +61,7 @@ impl Pool {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct MemoryBudget {
     bytes: u64,
+    /// The number of equal parts into which `bytes` is divided: 64, or more with the HTTP pools.
     parts: u64,
 }
 
@@ -73,7 +82,8 @@ impl MemoryBudget {
         Self { parts: PARTS + Pool::HTTP_BODIES.parts + Pool::HTTP_RESPONSES.parts, ..self }
     }
 
-    /// Leaves a quarter of `limit` to the page cache and to sockets.
+    /// The budget of a process whose memory is limited to `limit` bytes. A quarter is left to the
+    /// page cache and to sockets.
     pub fn within(limit: u64) -> Self {
         Self::new(limit / 4 * 3)
     }
@@ -82,6 +92,7 @@ impl MemoryBudget {
         self.bytes
     }
 
+    /// The bytes that `pool` may use.
     pub fn share(self, pool: Pool) -> usize {
         let bytes = (self.bytes / self.parts * pool.parts).min(pool.mib_max.saturating_mul(MIB));
         usize::try_from(bytes).unwrap_or(usize::MAX)

@@ -1,5 +1,5 @@
 //! The values that all crates share: ids, epochs, offsets and times as newtypes, the catalogue of
-//! invariants, and the planted bugs.
+//! invariants, and the deliberate bugs that tests can switch on (mutants).
 //!
 //! Invariant: two things that must not be mixed up (an offset and an epoch, a node id and a
 //! partition index) never share a type.

@@ -51,7 +51,8 @@ pub(crate) mod active {
 
     static PROCESS: OnceLock<Option<Mutant>> = OnceLock::new();
 
-    /// `None` keeps every bug off, whatever the unit tests' variable says.
+    /// Sets the bug of the whole process. `None` keeps every bug off, even if `PURLIN_TEST_MUTANT`
+    /// names one.
     pub(crate) fn for_this_process(mutant: Option<Mutant>) {
         // Later calls are ignored, because a process has only one bug.
         let _ = PROCESS.set(mutant);

@@ -1,8 +1,9 @@
 //! The times that do not count towards the retention of a topic's records.
 //!
-//! Retention goes by timestamps, so records that waited for eight days in a backup, in a bucket or
-//! on a standby without a source would be deleted as soon as they are back. Such a wait is a
-//! *pause*. The records that it covers expire later by its length.
+//! Retention goes by timestamps, so records that waited longer than their retention time in a
+//! backup, in an object store, or on a mirror that could not reach its source would be deleted as
+//! soon as they are served again. Such a wait is a *pause*. The records that it covers expire later
+//! by its length.
 //!
 //! Invariant: a pause only keeps records longer, and never beyond one retention period after its
 //! end.
@@ -11,8 +12,8 @@ use super::{Offset, PartitionIndex, TimestampMs};
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-/// The topic config that holds [`Pauses`] as `FROM-TO:END,END;FROM-TO:END,END`, oldest first. As a
-/// config, it reaches backups, buckets and mirrors.
+/// The topic config that holds [`Pauses`] as `FROM-TO:END,END;FROM-TO:END,END`, oldest first. They
+/// are stored as a config so that backups, the remote tier and mirrors copy them with the topic.
 pub const PAUSES_CONFIG: &str = "purlin.retention.pauses";
 
 /// The longest value that is written. Each partition's leader scans it whenever it applies
@@ -22,7 +23,8 @@ const VALUE_BYTES_MAX: usize = 4096;
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Pause {
     time: Range<TimestampMs>,
-    /// The pause covers the offsets below these. Without any, it covers every offset.
+    /// For each partition, by index, the offset below which the pause applies. If the list is
+    /// empty, the pause covers every offset.
     ends: Vec<Offset>,
 }
 
@@ -122,8 +124,10 @@ impl Pauses {
 pub struct PartitionPauses(Vec<(Range<TimestampMs>, Offset)>);
 
 impl PartitionPauses {
-    /// The time from which retention counts for the records from `first` on, whose latest timestamp
-    /// is `newest`. A segment that also has records from after a pause gains nothing by it.
+    /// The time from which retention counts for a segment that begins at `first` and whose latest
+    /// timestamp is `newest`. Each pause that covers `first` moves that time later by its length,
+    /// but not beyond the pause's end. So a segment with records from after a pause is not kept
+    /// longer for it.
     pub fn aged_from(&self, first: Offset, newest: TimestampMs) -> TimestampMs {
         self.0.iter().filter(|(_, end)| first < *end).fold(newest, |time, (pause, _)| {
             let later = TimestampMs(time.0.saturating_add(pause.end.since(pause.start).0));

@@ -1,17 +1,21 @@
-//! A partition's part in a restore point (decision 082). It is stored in the catalog and travels
-//! between nodes, so the names and the order of fields are formats.
+//! What a restore point records about one partition (decision 082). A restore point is a consistent
+//! state of the cluster's topics that is saved in an object store (the bucket).
+//!
+//! These types are stored in the catalog of restore points and sent between nodes, so the names and
+//! the order of their fields must not change.
 
 use super::tier::Pointer;
 use super::{Offset, TimestampMs};
 use serde::{Deserialize, Serialize};
 
-/// The topic with the positions of pipelines. Restore points include it, unless it opts out.
+/// The topic in which pipelines (Purlin's connectors) store how far they have got. Restore points
+/// include it, unless it opts out.
 pub const PIPELINES_TOPIC: &str = "_purlin_connect";
 
 /// A pipeline's consumer group is named by this prefix and the pipeline's name.
 pub const PIPELINE_GROUP_PREFIX: &str = "purlin-connect-";
 
-/// A leader's offsets while no transaction is committing.
+/// A partition's offsets, as its leader read them at a moment when no transaction was committing.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OffsetSnapshot {
     pub start: Offset,
@@ -24,12 +28,14 @@ pub struct OffsetSnapshot {
 /// until a new one replaces it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Snapshot {
-    /// The copy's manifest. The pointer's `cluster` is the snapshot's own random id.
+    /// The location of the manifest that lists the copy's objects. The pointer's `cluster` field
+    /// holds a random id of this snapshot instead of a cluster's id.
     pub pointer: Pointer,
+    /// When the copy was first written. Extending it does not change this time.
     pub begun: TimestampMs,
 }
 
-/// A snapshot of offsets whose records are in the bucket.
+/// One partition's entry in a restore point, once its records are in the bucket.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Saved {
     /// The partition's offsets at the restore point.

@@ -3,7 +3,8 @@
 
 use super::{Offset, ProducerId, TopicId};
 
-/// The topic config that marks a topic as being restored. Its value names the snapshot.
+/// The topic config that marks a topic as being restored. Its value identifies what the topic is
+/// restored from.
 pub const RESTORE_CONFIG: &str = "purlin.restore";
 
 /// Restored transactions have producer ids from here up, which no cluster allocates.
@@ -13,8 +14,9 @@ pub const RESTORED_PRODUCER_MIN: ProducerId = ProducerId(1 << 62);
 /// returns it only when asked for it, so a restored topic shows the configs of its original.
 pub const LINEAGE_CONFIG: &str = "purlin.restored.from";
 
-/// When a mirror's copy last had all records of its source. It is not stored: DescribeConfigs
-/// returns it by name, so that a backup can record the time since then as a retention pause.
+/// The topic config that tells when a mirrored topic last had all records of its source. It is not
+/// stored: DescribeConfigs returns it when asked for it by name, so that a backup can exclude the
+/// time since then from the records' retention.
 pub const COPY_SYNCED_CONFIG: &str = "purlin.mirror.synced.ms";
 
 /// The topic configs that Purlin keeps for itself, and that backups and mirrors copy.
@@ -31,8 +33,8 @@ pub const HIDDEN_CONFIGS: [&str; 4] = [
 /// replicas.
 pub const REPLICAS_TARGET_CONFIG: &str = "purlin.replication.factor.target";
 
-/// Stands in for a topic's id where Kafka has none, as with an inter-broker protocol before 2.8. It
-/// is stored, so the hash (128-bit FNV-1a) is a format.
+/// Stands in for a topic's id where Kafka has none, as with an inter-broker protocol before 2.8.
+/// The result is stored, so the hash (128-bit FNV-1a) must never change.
 pub fn placeholder_topic_id(topic: &str) -> TopicId {
     const BASIS: u128 = 0x6c62_272e_07bb_0142_62b8_2175_6295_c58d;
     const PRIME: u128 = (1 << 88) + 0x13b;

@@ -9,7 +9,8 @@ pub struct RetentionTime {
 }
 
 impl RetentionTime {
-    /// `None` if the retention is unlimited, or the cleanup policy lacks `delete`.
+    /// `None` if the retention is unlimited, or if `deletes` is false, which means that the cleanup
+    /// policy lacks `delete`.
     pub fn of(ms: i64, deletes: bool) -> Option<Self> {
         (deletes && ms >= 0).then_some(Self { ms })
     }
@@ -25,7 +26,8 @@ impl RetentionTime {
         delay_ms > 0 && delay_ms >= self.ms
     }
 
-    /// Whether this outage would take up more than 1% of the retention time.
+    /// Whether an outage of `outage_ms`, during which records age, would take up more than 1% of
+    /// the retention time.
     pub fn is_shortened_by(self, outage_ms: i64) -> bool {
         outage_ms > self.ms / 100
     }

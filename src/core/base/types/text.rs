@@ -20,8 +20,8 @@ pub fn is_unprintable(character: char) -> bool {
     character.is_control() || matches!(character, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }
 
-/// Quotes text as one word for bash, zsh and fish, on one line. The console's `quoted` follows the
-/// same rules.
+/// Quotes text as one word for bash, zsh and fish, on one line. The web console's function `quoted`
+/// follows the same rules.
 ///
 /// No such word can hold a NUL or end in a line feed, so those become their escapes as plain text.
 pub fn shell_word(word: impl Display) -> String {
@@ -44,8 +44,8 @@ pub fn shell_word(word: impl Display) -> String {
         }
         return format!(r#""$(printf '{format}')""#);
     }
-    // Only fish has escapes within single quotes, so backslashes are written outside the quotes, as
-    // single quotes are.
+    // Backslashes and single quotes are escaped outside the quotes, because fish treats a backslash
+    // within single quotes as an escape, while bash and zsh do not.
     let parts = word.split('\'').map(|part| part.replace('\\', r"'\\'"));
     format!("'{}'", Vec::from_iter(parts).join(r"'\''"))
 }

@@ -1,5 +1,9 @@
-//! What the metadata, the brokers and their clients know of a partition's remote tier
-//! (decision 080).
+//! What the metadata, the brokers and their clients know of a partition's remote tier (decision
+//! 080).
+//!
+//! The remote tier is the part of the log that was uploaded to an object store (the bucket). A
+//! *manifest* is an object that lists the tier's other objects. An upload is committed when the
+//! metadata stores a `Pointer` to its new manifest.
 
 use super::{ClusterId, LeaderEpoch, Offset, TimestampMs, TopicId};
 use serde::{Deserialize, Serialize};
@@ -13,7 +17,8 @@ pub const ATTACH_MARKER: &str = "tier:";
 /// Identifies an object of one partition in the bucket. An id is never reused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct ObjectId {
-    /// The generation of the only manifest that can add the object to the log.
+    /// The `Tier::generation` for which the object was written. Only the manifest of that
+    /// generation can add the object to the log.
     pub generation: u64,
     pub leader_epoch: LeaderEpoch,
     pub nonce: u64,
@@ -25,7 +30,9 @@ pub struct Pointer {
     /// The cluster that wrote it: an earlier one after a forced recovery.
     pub cluster: ClusterId,
     pub manifest: ObjectId,
+    /// The manifest's size in bytes.
     pub length: u32,
+    /// The manifest's checksum.
     pub crc: u32,
     /// The first offset, with its leader epoch.
     pub first: (Offset, LeaderEpoch),
@@ -54,7 +61,7 @@ impl Pointer {
 pub struct Tier {
     /// A counter that grows with every change of the pointer.
     pub generation: u64,
-    /// The log start offset over both tiers.
+    /// The first offset that can be read, from the remote tier or from the local log.
     pub start: Offset,
     /// No record that has left the local disks has a later timestamp.
     pub evicted_max_timestamp: TimestampMs,
@@ -69,7 +76,8 @@ pub struct Retention {
     pub bytes: i64,
 }
 
-/// The configs of a tiered topic, with Kafka's references between them resolved.
+/// The configs of a tiered topic, after values that stand for another config, such as -2 in
+/// `local.retention.ms`, were replaced by that config's value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct TierConfig {
     /// `retention.*`, over both tiers.
@@ -93,9 +101,9 @@ pub struct TierSettings {
     pub cache_bytes: u64,
     /// `purlin.remote.upload.interval.ms`.
     pub upload_interval_ms: u64,
-    /// `purlin.remote.sweep.interval.ms`.
+    /// `purlin.remote.sweep.interval.ms`: the time between searches for orphaned objects.
     pub sweep_interval_ms: u64,
-    /// `purlin.remote.delete.grace.ms`.
+    /// `purlin.remote.delete.grace.ms`: how long deleted records stay in the bucket.
     pub grace_ms: u64,
     /// `remote.log.manager.copy.max.bytes.per.second`.
     pub copy_rate_max: u64,
@@ -103,7 +111,8 @@ pub struct TierSettings {
     pub fetch_rate_max: u64,
 }
 
-/// A committed pointer in the bucket, with enough to create its topic again.
+/// An object in the bucket that repeats a committed pointer and describes its topic, so that the
+/// topic can be restored without the cluster's metadata.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Head {
     pub pointer: Pointer,
@@ -120,11 +129,12 @@ pub struct TopicFacts {
     pub created: TimestampMs,
     pub partitions: i32,
     pub replication_factor: i16,
-    /// Its own configs, and the retention in force.
+    /// The configs that are set on the topic itself, and its effective retention.
     pub configs: BTreeMap<String, String>,
 }
 
-/// Asks a leader to continue the tier of another cluster's partition of the same index.
+/// Asks a partition's leader to take over the remote tier that another cluster wrote for the
+/// partition with the same index, in order to restore its records.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Attachment {
     /// That cluster's `purlin.remote.url`.
@@ -139,7 +149,7 @@ pub struct Attachment {
     pub retired: Option<(Pointer, Offset)>,
 }
 
-/// What a cluster does if the bucket has a later history than its metadata.
+/// What a cluster does if the bucket holds later commits than the cluster's metadata knows of.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Resolution {

@@ -28,11 +28,13 @@ pub enum Feature {
     /// No leader directs consumers to a follower that is about to leave, so that follower can send
     /// them back to the leader.
     FitFollowers,
-    /// A protected copy refuses those configs of its source that would shorten its retention.
+    /// A mirrored topic that is protected against deletion refuses those configs of its source that
+    /// would shorten its retention.
     ProtectedCopies,
     /// The metadata can store the host names of the HTTP ports without a login.
     AllowedHosts,
-    /// The metadata stores the number of voters, and an operator can move a vote.
+    /// The metadata stores the number of voters, and an operator can move a voter's role to another
+    /// node.
     StoredVoters,
     /// A replication factor that was cut down to the number of nodes grows when nodes join.
     GrowingReplication,
@@ -40,12 +42,14 @@ pub enum Feature {
     RestoredRetention,
     /// The committed offsets of a pipeline do not expire.
     LastingPositions,
-    /// Every share group obeys delays unless it opts out, and leaders refuse those that cannot be
-    /// obeyed.
+    /// Every share group obeys the delivery delays in record headers unless it opts out, and
+    /// leaders refuse records whose delay cannot be obeyed.
     DelaysByDefault,
-    /// Dead letters have the rights of a named user, also if a super user set them up.
+    /// Records are written to a dead-letter topic with the rights of the user who configured that
+    /// topic, whose name is stored even for a super user.
     NamedAuthors,
-    /// A log with corrupt ranges records how far its leader epochs are proven.
+    /// A log with corrupt ranges stores the offset up to which its leader epochs are known to be
+    /// right.
     ProvenEpochs,
     /// Replicas are spread evenly within racks, and over the racks again after an outage.
     RackSpread,
@@ -65,7 +69,7 @@ impl Feature {
 }
 
 impl MetadataVersion {
-    /// The first release, which advertises no version.
+    /// The version of the first release, whose nodes advertise none.
     pub const INITIAL: Self = Self(1);
     /// The previous release's version, which is the oldest that runs.
     pub const PREVIOUS: Self = Self(11);

@@ -21,6 +21,7 @@ pub(crate) struct ControllerClient {
     pub(crate) proposer: Arc<Proposer>,
     pub(crate) service: Arc<Service>,
     pub(crate) peers: Arc<dyn Peers>,
+    /// Chooses the address at which to reach a node, and records failures to connect.
     pub(crate) contacts: Arc<Contacts>,
 }
 
@@ -35,7 +36,7 @@ struct Target {
 enum AttemptError {
     /// The node can't be reached. Nothing was sent.
     Unreachable(Error),
-    /// The call had no effect. The node that got it may have named the controller.
+    /// The call had no effect. The target, if any, is the controller that the called node named.
     Retryable(Error, Option<Target>),
     /// The call may have taken effect.
     Indeterminate(Error),
@@ -58,7 +59,9 @@ impl ControllerClient {
                 | ControlCall::MoveVote { .. }
                 | ControlCall::MoveController { .. }
         );
-        // A diverged node knows only the controller of its own history, which may be itself.
+        // This call comes from a node whose metadata log has diverged from the cluster's. It asks
+        // the other nodes in turn, because the controller that it knows comes from the diverged
+        // log, and may be the node itself.
         let is_diverged = matches!(call, ControlCall::Diverged(_));
         let mut redirect: Option<Target> = None;
         let mut last_error = None;
@@ -108,8 +111,8 @@ impl ControllerClient {
             || (target.address.is_some() && target.address != address)
     }
 
-    /// Asks `node` once to wait until its replicas reflect `applied_count` entries. Returns whether
-    /// they do.
+    /// Asks `node` once to wait until its partition replicas reflect the first `applied_count`
+    /// entries of the metadata log. Returns whether they do.
     pub(crate) async fn query_reconciled(
         &self,
         node: NodeId,
@@ -157,7 +160,8 @@ impl ControllerClient {
         let node = target.node;
         let address = target.address.clone().or_else(|| self.proposer.address(node));
         let address = self.contacts.address(raft_id(node), &address.ok_or_else(unreachable_error)?);
-        // While nothing was sent, another controller may still be asked instead.
+        // Connecting is abandoned if another node becomes the leader. That is safe for every call,
+        // because nothing has been sent yet.
         let connecting = self.peers.connect(node, &address, time_limit);
         let connected = tokio::select! {
             connected = connecting => connected,
@@ -173,7 +177,8 @@ impl ControllerClient {
         let payload = wire::pack(call);
         let response = tokio::select! {
             response = self.peers.control(node, &address, payload, time_limit) => response,
-            // A paused controller would hold the call until its deadline.
+            // A repeatable call is abandoned once another node leads, because a frozen controller
+            // would leave it unanswered until its deadline.
             () = self.wait_for_other_leader(node), if repeatable => {
                 return Err(AttemptError::Retryable(self.proposer.not_controller(), None));
             }
@@ -231,8 +236,8 @@ impl ControllerClient {
             // This node's own shutdown is final. After another node's, a new controller is elected.
             Failure::Stopped if self.proposer.is_stopped() => AttemptError::Fatal(Error::Stopped),
             Failure::Stopped => AttemptError::Retryable(failure.into_error(here), None),
-            // The failure is that node's, so the caller must not conclude that this node has
-            // failed.
+            // Another node's `Broken` is reported as an unknown outcome, so that the caller does
+            // not conclude that this node has failed.
             Failure::Broken(what) if node != here => {
                 AttemptError::Indeterminate(Error::Unknown(what))
             }

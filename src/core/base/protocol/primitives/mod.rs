@@ -34,7 +34,8 @@ pub enum DecodeError {
     /// The values would take far more memory than the frame.
     #[error("frame of {0} bytes decodes to too much memory")]
     Memory(usize),
-    /// More entries than [`Reader::limit_small_entries`] allows.
+    /// The frame's arrays have more entries of a few bytes each than
+    /// [`Reader::limit_small_entries`] allows.
     #[error(
         "it names too many items for the memory budget; split it, or raise purlin.memory.bytes"
     )]
@@ -71,7 +72,8 @@ pub enum DecodeError {
     },
 }
 
-/// Tagged fields that this version of the schema does not know: kept, and written back.
+/// Tagged fields that this version of the schema does not know. They are kept when a message is
+/// decoded, and written back when it is encoded.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 #[allow(clippy::box_collection, reason = "8 bytes instead of 24 in every entry of every array")]
 pub struct TaggedFields(Option<Box<Vec<(u32, Bytes)>>>);

@@ -1,7 +1,8 @@
 //! Decodes the protocol's primitive types from one frame.
 //!
 //! The frame is untrusted, so every length is checked against the remaining bytes, and arrays
-//! against a memory budget too.
+//! against a memory budget too. A `flexible` parameter says that the message version uses compact,
+//! variable-length lengths (KIP-482).
 
 use super::{DecodeError, TaggedFields};
 use crate::limits;
@@ -34,8 +35,9 @@ impl Reader {
         Self { frame, at: 0, budget, small_entries_left: usize::MAX }
     }
 
-    /// Allows only `count` more entries of a few bytes, in all arrays together. Each may cost a row
-    /// in a response, which is many times its size.
+    /// Allows only `count` more small entries (see `SMALL_ENTRY_BYTES_MAX`), in all arrays
+    /// together. Each such entry of a request, such as a partition index, may need a far larger
+    /// entry in the response.
     pub fn limit_small_entries(&mut self, count: usize) {
         self.small_entries_left = count;
     }
@@ -157,8 +159,8 @@ impl Reader {
         }
     }
 
-    /// Reads the length of an array, or `None` for null. The frame must have `entry_bytes_min`
-    /// bytes left for each entry, and the memory budget `entry_memory`.
+    /// Reads the length of an array, or `None` for null. For each entry, the frame must have
+    /// `entry_bytes_min` bytes left, and `entry_memory` bytes are taken from the memory budget.
     ///
     /// # Errors
     /// [`DecodeError::Truncated`], [`DecodeError::Length`], [`DecodeError::Count`],
@@ -175,7 +177,8 @@ impl Reader {
         if !fits || count > limits::ARRAY_ENTRIES_MAX {
             return Err(DecodeError::Count { count, left });
         }
-        // An array of single bytes is exempt, because its entries cause no rows in a response.
+        // An array of single bytes is exempt, because the response has no entry for each of its
+        // bytes.
         if entry_bytes_min <= SMALL_ENTRY_BYTES_MAX && entry_memory > 1 {
             let allowed = self.small_entries_left.checked_sub(count);
             self.small_entries_left = allowed.ok_or(DecodeError::Entries)?;
@@ -198,7 +201,8 @@ impl Reader {
     }
 
     /// Reads the tagged fields at the end of a structure. `known` decodes a field from a reader
-    /// over just its bytes, or says that it does not know the tag; then the field is kept.
+    /// over just its bytes, and returns `true`. If it returns `false`, the tag is unknown, and the
+    /// field is added undecoded to the result.
     ///
     /// # Errors
     /// What `known` fails with, and the errors of malformed fields.

@@ -1,4 +1,6 @@
 //! Encodes one message as a list of chunks, so that large record batches are sent without a copy.
+//!
+//! A `flexible` parameter says that the message version uses compact lengths (KIP-482).
 
 use super::TaggedFields;
 use crate::protocol::ErrorCode;
@@ -25,8 +27,8 @@ fn truncate_to_protocol(text: &str) -> &str {
 /// Payloads of at least this many bytes are shared; smaller ones are cheaper to copy.
 const SHARE_BYTES_MIN: usize = 1024;
 
-/// The initial capacity of a frame's buffer. After a split, `BytesMut` grows by this much again,
-/// which it does not do for a smaller capacity.
+/// The initial capacity of a frame's buffer. When the buffer is split and must grow, `BytesMut`
+/// allocates its initial capacity again, but only if that was at least 1 KiB.
 const FRAME_BYTES_USUAL: usize = 1024;
 
 /// Collects one message: small values are copied into buffers of its own, large [`Bytes`] (record
@@ -34,9 +36,11 @@ const FRAME_BYTES_USUAL: usize = 1024;
 #[derive(Debug, Clone, Default)]
 pub struct Writer {
     pieces: Vec<Piece>,
+    /// The buffer that is being filled. Its bytes follow those of `pieces`.
     current: BytesMut,
     /// Bytes in `pieces`.
     bytes_in_pieces: usize,
+    /// Whether the first four bytes are reserved for the frame's length.
     framed: bool,
     errors: Vec<ErrorCode>,
     deferred: Option<Box<Deferred>>,
@@ -70,14 +74,16 @@ impl Writer {
         writer
     }
 
-    /// Makes the message's fields of bytes longer than their values, by one of `lengths` each. The
-    /// sender adds those bytes at [`Self::deferred_positions`].
+    /// Announces bytes that the sender will insert while it writes the message to the connection.
+    /// Each later `put_bytes` takes the next of `lengths`, and adds it to the length that it
+    /// encodes. The sender inserts the missing bytes at [`Self::deferred_positions`].
     pub fn defer(&mut self, lengths: Vec<usize>) {
         self.deferred =
             Some(Box::new(Deferred { lengths: lengths.into_iter(), positions: Vec::new() }));
     }
 
-    /// For each field with deferred bytes, how many of [`Self::into_chunks`] come before those.
+    /// For each field with deferred bytes, the number of chunks from [`Self::into_chunks`] that
+    /// must be sent before those bytes.
     pub fn deferred_positions(&self) -> &[usize] {
         self.deferred.as_ref().map_or(&[], |deferred| &deferred.positions)
     }

@@ -14,6 +14,7 @@ pub struct BatchBuilder {
     producer_id: ProducerId,
     producer_epoch: ProducerEpoch,
     base_sequence: Sequence,
+    /// The transactional and control bits of the batch attributes.
     flags: i16,
     base_offset: Offset,
     leader_epoch: LeaderEpoch,
@@ -217,6 +218,7 @@ fn body_bytes(
         + headers_bytes
 }
 
+/// The encoded size of a nullable key or value, including its length prefix.
 fn field_bytes(bytes: Option<&[u8]>) -> usize {
     match bytes {
         None => 1,

@@ -1,9 +1,10 @@
-//! The CRC-32C of a batch, by the library that is faster at its size.
+//! Computes a record batch's CRC-32C, with whichever of two libraries is faster for its size.
 
 /// The size from which `crc-fast` is used. It takes a fifth longer than `crc32c` at 1 KiB, and two
 /// fifths less from 8 KiB on.
 const LARGE_BYTES: usize = 2048;
 
+/// The CRC-32C of `covered`, which is the part of a batch that its checksum protects.
 pub(super) fn of(covered: &[u8]) -> u32 {
     if covered.len() < LARGE_BYTES {
         crc32c::crc32c(covered)

@@ -23,7 +23,8 @@ const XERIAL_BLOCK_BYTES: usize = 32 * 1024;
 /// corrupt, and is refused before memory is allocated for it.
 const SNAPPY_RATIO_MAX: usize = 22;
 
-/// A decoder must hold [`LARGE_WINDOW`] beyond this size of a snappy block or of Zstandard output.
+/// A decoder must lock [`LARGE_WINDOW`] if a snappy block unpacks to more than this, or once it has
+/// produced more Zstandard output than this.
 const SMALL_WINDOW_BYTES: usize = 8 * 1024 * 1024;
 
 /// Lets only one decoder at a time use much memory. A few kB of Zstandard can fill a window of 128
@@ -75,7 +76,8 @@ fn lz4(plain: &[u8]) -> io::Result<Vec<u8>> {
     let info = FrameInfo::new().block_size(BlockSize::Max64KB).block_mode(BlockMode::Independent);
     let mut encoder = FrameEncoder::with_frame_info(info, Vec::with_capacity(plain.len() / 2));
     encoder.write_all(plain)?;
-    // Otherwise a frame of one block gets a content size, which Kafka never writes.
+    // Without this flush, the header of a one-block frame would get a content size field, which
+    // Kafka never writes.
     encoder.flush()?;
     encoder.finish().map_err(io::Error::from)
 }
@@ -99,6 +101,7 @@ fn xerial(plain: &[u8]) -> Vec<u8> {
 /// Reads unpacked bytes, no more than a limit.
 pub(super) struct Unpacker<'a> {
     inner: Codec<'a>,
+    /// How many more unpacked bytes the limit allows.
     left: usize,
     produced: usize,
     large_window_guard: Option<MutexGuard<'static, ()>>,
@@ -148,8 +151,9 @@ impl Compression {
         }
     }
 
-    /// The most output that a decoder of `packed` has to keep at once, by what `packed` declares.
-    /// Zero for the codecs whose formats keep that small.
+    /// The most unpacked bytes that a decoder must hold in memory at once, according to the headers
+    /// in `packed`. It is zero for gzip and LZ4, whose formats allow only small windows, and for
+    /// uncompressed records.
     #[doc(hidden)]
     pub fn window_bytes(self, mut packed: &[u8]) -> usize {
         let mut largest = 0;
@@ -251,14 +255,15 @@ struct Snappy<'a> {
 
 impl<'a> Snappy<'a> {
     fn new(packed: &'a [u8]) -> Self {
-        // The magic is unambiguous: as a raw block, it would begin with a copy from before its
-        // first byte.
+        // No valid raw block starts with Xerial's magic, because those bytes would decode as a
+        // back-reference to before the start of the output.
         let framed = packed.len() >= XERIAL_HEADER_BYTES && packed.starts_with(&XERIAL_MAGIC);
         let rest = if framed { &packed[XERIAL_HEADER_BYTES..] } else { packed };
         Self { rest, framed, block: Vec::new(), at: 0 }
     }
 
-    /// Java's reader checks the version of each stream that is joined to the first.
+    /// Where several Xerial streams are concatenated, refuses a version below 1 in the header of
+    /// any but the first, as Java's reader does.
     fn check_joined_headers(mut self) -> Result<(), BatchError> {
         while self.framed {
             let version =

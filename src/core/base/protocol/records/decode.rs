@@ -101,7 +101,8 @@ impl Iterator for Records {
     }
 }
 
-/// The bytes of one record.
+/// Reads the fields of one record. `rest` is its unread part, and lies within `body`, the buffer
+/// that the returned keys and values share.
 struct Fields<'a> {
     body: &'a Bytes,
     rest: &'a [u8],
@@ -115,7 +116,8 @@ impl Fields<'_> {
         let key = self.bytes()?;
         let value = self.bytes()?;
         let count = read_length(&mut self.rest)?.ok_or(NEGATIVE_HEADERS)?;
-        // Each header takes at least two bytes, so a larger count is false.
+        // Each header takes at least two bytes, so a count above half of the remaining bytes is
+        // refused before memory is allocated for it.
         if count > self.rest.len() / 2 {
             return Err(ENDS_EARLY);
         }

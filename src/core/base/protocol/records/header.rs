@@ -338,8 +338,10 @@ impl BatchHeader {
     }
 
     /// Removes the producer id from a non-transactional batch that is copied to another cluster.
-    /// The first batch of a producer epoch above 0 keeps the id's low bits as its base sequence. A
-    /// redrive of dead letters recognises its own batches by this *trace*.
+    /// The first batch of a producer epoch above 0 keeps its epoch, and gets the id's low 31 bits
+    /// as its base sequence. These bits are the producer's *trace*. A redrive, which sends records
+    /// from a dead-letter topic back for another delivery, uses the trace to recognise its own
+    /// batches in the other cluster.
     pub fn strip_producer_id(&mut self) {
         let is_epoch_bumped = self.producer_epoch.0 > 0;
         if is_epoch_bumped && self.has_producer() && self.base_sequence.0 == 0 {
@@ -350,12 +352,14 @@ impl BatchHeader {
         self.producer_id = ProducerId::NONE;
     }
 
-    /// Whether the batch has records of this producer epoch, or [their trace](Self::strip_producer_id).
+    /// Whether this producer wrote the batch in this epoch. That includes a batch from which
+    /// `strip_producer_id` removed the id but left its trace, and excludes control batches.
     pub fn is_from(&self, (id, epoch): (ProducerId, ProducerEpoch)) -> bool {
         let is_copy = !self.has_producer() && self.base_sequence == Self::producer_trace(id);
         self.producer_epoch == epoch && !self.is_control() && (self.producer_id == id || is_copy)
     }
 
+    /// The low 31 bits of `id`, which `strip_producer_id` stores as a base sequence.
     fn producer_trace(id: ProducerId) -> Sequence {
         Sequence(id.0 as i32 & i32::MAX)
     }

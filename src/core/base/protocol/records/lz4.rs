@@ -1,5 +1,6 @@
-//! Opens LZ4 frames. The decoder clears a buffer of the frame's declared block size, and Go clients
-//! declare 4 MiB for every batch. So a frame of one block is first tried with smaller sizes.
+//! Decompresses the LZ4 frames of record batches. The `lz4_flex` decoder zeroes a buffer of the
+//! frame's declared block size, and Go clients declare 4 MiB for every batch. To save that work, a
+//! frame of one block is first decoded with substitute headers that declare smaller sizes.
 //!
 //! The decoder accepts frames that Java's clients cannot read, so [`check_client_readable`] keeps those
 //! out of the log.
@@ -12,7 +13,8 @@ type Decoder<'a> = FrameDecoder<Chain<Cursor<Vec<u8>>, &'a [u8]>>;
 
 const MAGIC: [u8; 4] = 0x184D_2204_u32.to_le_bytes();
 const LEGACY_MAGIC: [u8; 4] = 0x184C_2102_u32.to_le_bytes();
-/// The magic number, the flags, the block size and their checksum.
+/// The size of the shortest frame header: the magic number, the flags, the block size and a
+/// checksum byte.
 const HEADER_BYTES_MIN: usize = 7;
 /// Version 1 and independent blocks, without block checksums, a content size or a dictionary.
 const PLAIN_FLAGS: u8 = 0b0110_0000;
@@ -23,9 +25,10 @@ const BLOCK_CHECKSUMS: u8 = 0b1_0000;
 const INDEPENDENT_BLOCKS: u8 = 0b10_0000;
 /// The flag in the length of a block that is stored as it is.
 const UNCOMPRESSED: u32 = 1 << 31;
+/// The header's block size byte for blocks of up to 4 MiB.
 const BLOCK_4_MIB: u8 = 0x70;
-/// The block sizes to try (64 KiB, 256 KiB and 1 MiB), each with the largest compressed length for
-/// which it is tried.
+/// The smaller block sizes to try (64 KiB, 256 KiB and 1 MiB). Each pair has the largest compressed
+/// length for which the size is tried, and the header's byte for that size.
 const BLOCK_SIZE_GUESSES: [(u32, u8); 3] = [(8 << 10, 0x40), (32 << 10, 0x50), (512 << 10, 0x60)];
 
 /// A block that has a match must end with at least this many literals.
@@ -152,6 +155,8 @@ impl<'a> Reader<'a> {
     }
 }
 
+/// Creates a decoder with the smallest guessed block size that can hold the first block, or else
+/// with the size that the frame declares.
 fn decoder(frame: &[u8]) -> Decoder<'_> {
     let open = |header: Vec<u8>| {
         let rest = &frame[header.len()..];
@@ -165,11 +170,14 @@ fn decoder(frame: &[u8]) -> Decoder<'_> {
     open(Vec::new())
 }
 
+/// Encodes a frame header without optional fields.
 fn header(flags: u8, block_size: u8) -> Vec<u8> {
     let checksum = twox_hash::XxHash32::oneshot(0, &[flags, block_size]) >> 8;
     [&MAGIC[..], &[flags, block_size, checksum as u8]].concat()
 }
 
+/// Substitute headers with smaller block sizes, smallest first. `None` unless the frame declares 4
+/// MiB blocks, has `PLAIN_FLAGS` with or without a content checksum, and has only one block.
 fn smaller_headers(frame: &[u8]) -> Option<impl Iterator<Item = Vec<u8>>> {
     let flags = PLAIN_FLAGS | (frame.get(MAGIC.len())? & CONTENT_CHECKSUM);
     let (length, rest) =

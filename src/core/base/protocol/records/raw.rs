@@ -93,7 +93,8 @@ impl<'a> Iterator for RawRecords<'a> {
     }
 }
 
-/// The bytes of a whole batch's records, unpacked to at most `bytes_max`, and how many there are.
+/// Returns a batch's encoded records, decompressed to at most `bytes_max` bytes, and the number of
+/// records.
 ///
 /// # Errors
 /// As [`super::decode_records`].

@@ -24,9 +24,10 @@ pub struct RecordMeta {
     pub value_bytes: Option<usize>,
     /// How many headers it has.
     pub header_count: usize,
-    /// When a share group may deliver it.
+    /// When a share group may deliver the record, according to its `purlin-deliver-at` header.
     pub due: Due,
-    /// Whether a length, a count or the offset is padded beyond what Java's clients read.
+    /// Whether a length, a count or the offset is a varint of more than five bytes, which Java's
+    /// clients cannot read.
     pub has_overlong_number: bool,
 }
 
@@ -97,7 +98,7 @@ trait Source: ByteSource {
     fn position(&self) -> usize;
     /// Fails unless nothing is left.
     fn finish(&mut self) -> Result<(), BatchError>;
-    /// Whether a number was overlong since the last call.
+    /// Whether a 32-bit varint of more than five bytes was read since the last call.
     fn take_overlong_number(&mut self) -> bool;
 }
 
@@ -187,6 +188,7 @@ fn is_deliver_at_header(source: &mut impl Source, end: usize) -> Result<bool, Ba
     Ok(true)
 }
 
+/// Reads the value of a `purlin-deliver-at` header, in a record that ends at position `end`.
 fn read_due(source: &mut impl Source, end: usize) -> Result<Due, BatchError> {
     let Some(length) = field_length(source, end)? else { return Ok(Due::AtOnce) };
     let mut buffer = [0; TIME_BYTES_MAX];
@@ -223,8 +225,8 @@ impl Source for SliceSource<'_> {
     }
 
     fn position(&self) -> usize {
-        // The position counts from the far end, which is enough because callers only compare
-        // positions.
+        // The source does not store its start, so the position is an arbitrary constant minus the
+        // remaining bytes. That is enough, because callers use only differences between positions.
         usize::MAX / 2 - self.rest.len()
     }
 

@@ -13,6 +13,7 @@ pub struct RecordView<'a> {
     headers: &'a [u8],
 }
 
+/// Takes one length-prefixed field off the front of `rest`. Returns `None` for null.
 #[inline]
 fn field<'a>(rest: &mut &'a [u8]) -> Result<Option<&'a [u8]>, BatchError> {
     let Some(length) = read_length(rest)? else { return Ok(None) };

@@ -1,4 +1,7 @@
 //! Checks the invariants that one state of the replicas and the controller can show.
+//!
+//! The ELR is the set of eligible leader replicas (KIP-966). A leader's *maximal ISR* is its ISR
+//! together with the members of a change that it has proposed.
 
 use super::{Check, Invariant, Violation, check};
 use crate::types::{LeaderEpoch, NodeId, Offset};
@@ -68,8 +71,8 @@ pub fn monotonic_high_watermark(node: NodeId, before: Offset, after: Offset) -> 
     })
 }
 
-/// [`Invariant::ValidHighWatermark`]: `counted` are the true flushed offsets (appended ones, for a
-/// topic with `write.caching`) of the maximal ISR.
+/// [`Invariant::ValidHighWatermark`]: `counted` gives, for each member of the maximal ISR, the
+/// offset up to which it has really flushed (or appended, for a topic with `write.caching`).
 ///
 /// # Errors
 /// The violation.
@@ -149,8 +152,8 @@ pub fn log_matching<R: PartialEq + Debug>(a: &LogImage<'_, R>, b: &LogImage<'_, 
         let (Some(in_a), Some(in_b)) = (a.at(offset), b.at(offset)) else { break };
         let same = in_a == in_b;
         let violation_offset = match first_difference {
-            // An epoch has one leader, which writes each offset once, so both logs share this
-            // prefix.
+            // The logs differed earlier, yet have the same epoch here. That is a violation, because
+            // both got this record from the same leader, and so must match up to it.
             Some(first) if in_a.0 == in_b.0 => Some(first),
             None if !same && in_a.0 == in_b.0 => Some(offset),
             None if !same && offset < both_committed => Some(offset),
@@ -199,7 +202,8 @@ pub fn replication_quorum_superset(
     })
 }
 
-/// [`Invariant::UncleanExclusion`]: `lossy` replicas may have lost records since they were counted.
+/// [`Invariant::UncleanExclusion`]: `lossy` replicas may have lost records that they had reported
+/// to the leader, so none may be in the ISR or the ELR.
 ///
 /// # Errors
 /// The violation.
@@ -228,8 +232,8 @@ pub fn no_committed_record_lost_globally<'a, R: PartialEq + Debug + 'a>(
     Ok(())
 }
 
-/// [`Invariant::MinIsrRecoveryQuorum`]. It applies only if no election was unclean, no stop was
-/// lossy, and the partition began with enough replicas.
+/// [`Invariant::MinIsrRecoveryQuorum`]. It applies only if no election was unclean, no replica lost
+/// records when it stopped, and the partition began with enough replicas.
 ///
 /// # Errors
 /// The violation.
@@ -254,8 +258,8 @@ pub fn valid_controller_state(
     } else if elr.iter().any(|id| isr.contains(id)) {
         "ISR and ELR overlap"
     } else if isr.len() >= insync_min && 2 * isr.len() > replicas.len() && !elr.is_empty() {
-        // An ISR without a majority is exempt, because the ELR then keeps the replicas whose stop
-        // was planned.
+        // An ISR without a majority is exempt, because the ELR then keeps the replicas that left
+        // the ISR in a planned shutdown.
         "the ELR is kept although the ISR is large enough"
     } else if leader.is_some_and(|leader| !isr.contains(&leader)) {
         "the leader is not in the ISR"
