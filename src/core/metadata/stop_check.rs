@@ -20,9 +20,10 @@ use tokio::time::{Instant, sleep, timeout};
 /// How long members get to respond to the controller.
 const RESPONSE_WAIT_MAX: Duration = Duration::from_secs(2);
 const POLL_INTERVAL: Duration = Duration::from_millis(30);
-/// The time limit of that confirmation, which is below the five seconds after which a client asks
-/// another node.
+/// The time limit for finding out which members are alive. It is below the five seconds after which
+/// a client asks another node.
 const CONFIRMATION_MAX: Duration = Duration::from_secs(3);
+/// How long this node may take to apply the entries that the controller has applied.
 const CATCH_UP_MAX: Duration = Duration::from_secs(1);
 
 /// The quorum, as its controller describes it.
@@ -55,8 +56,8 @@ impl Description {
         }
     }
 
-    /// The members that responded since `first`, if the controller is the same and they include a
-    /// majority of the voters.
+    /// The members that responded since the description `first` was taken, if the controller is the
+    /// same and they include a majority of the voters.
     fn responded_since(&self, first: &Self) -> Option<Vec<NodeId>> {
         let began_ms = *first.heard_at_ms.get(&first.leader)?;
         let responders = self.heard_at_ms.iter().filter(|(_, at_ms)| **at_ms >= began_ms);

@@ -1,4 +1,5 @@
-//! Whether the records that a deletion removed had reached the bucket. Receipts are stored, so
+//! Receipts of deletions. When a topic or its records are deleted, a *receipt* notes whether the
+//! records had been uploaded to the bucket, the cluster's object storage. Receipts are stored, so
 //! the order of fields and variants is a format.
 
 use super::model::State;
@@ -8,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// Beyond so many topics, the oldest entry is dropped.
+/// The most topics that have a receipt. Beyond that, the oldest receipt is dropped.
 const TOPICS_MAX: usize = 10_000;
 
 /// The latest receipt of each topic.
@@ -22,6 +23,7 @@ pub struct Receipt {
     /// When the topic was created, which tells topics of one name apart.
     pub created: TimestampMs,
     pub coverage: Coverage,
+    /// Whether the whole topic is deleted, rather than some of its records.
     pub deletes_topic: bool,
     pub at: TimestampMs,
 }
@@ -40,10 +42,14 @@ pub enum Coverage {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum UnsavedCause {
     NoLeader,
+    /// The upload did not finish in time.
     Upload,
+    /// No restore point, a state that the topic can be restored to, was made in time.
     RestorePoint,
     OpenTransaction,
+    /// The topic has `remote.log.copy.disable=true`.
     CopyDisabled,
+    /// The bucket is ahead of this cluster, so nothing could be uploaded to it.
     BucketAhead,
 }
 
@@ -85,6 +91,7 @@ pub(super) fn note(state: &mut State, mut deletions: Receipts) {
     }
 }
 
+/// Drops the receipts that were written at or before `time`.
 pub(super) fn forget_until(state: &mut State, time: TimestampMs) {
     Arc::make_mut(&mut state.receipts).retain(|_, deletion| deletion.at > time);
 }

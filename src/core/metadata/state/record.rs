@@ -1,4 +1,5 @@
-//! The state as records: pairs of key and value, for snapshots and for the state store.
+//! The cluster's metadata state as records: pairs of key and value, for snapshots and for the state
+//! store.
 //!
 //! ```text
 //! key                                value
@@ -38,6 +39,10 @@
 //!
 //! Numbers in keys are big-endian, so that keys sort as numbers do. Values are in the form of
 //! [`super::codec`].
+//!
+//! A *pin* keeps a rebalance from moving a partition, and a hard one also stops self-healing. The
+//! *bucket* is the cluster's object storage, and a *receipt* notes whether deleted records had
+//! reached it. A *mirror* copies topics from another cluster.
 //!
 //! Invariants: [`visit`] and [`Loader`] are each other's inverse; [`changes`] between two states
 //! turns the records of the one into those of the other.
@@ -111,10 +116,14 @@ fn soft_pins_key(topic: TopicId) -> Vec<u8> {
     [&b"a"[..], &topic.0, &[0]].concat()
 }
 
+/// The key of the flag that turns the settings `REBALANCE_SOFT_PINS_ENABLE` and
+/// `HTTP_CONFLUENT_BYTES_ENABLE` on by default.
 fn new_defaults_key() -> Vec<u8> {
     b"m\0".to_vec()
 }
 
+/// The value of the record, or `None` if it is left out because it is empty or the default. The
+/// other `stored_` functions work the same way.
 fn stored_soft_pins(topic: &Topic) -> Option<&PinMap> {
     Some(&topic.pins.soft).filter(|pins| !pins.is_empty())
 }
@@ -159,6 +168,7 @@ fn stored_receipts(state: &State) -> Option<&Receipts> {
     Some(&*state.receipts).filter(|all| !all.is_empty())
 }
 
+/// The key of the set of nodes that hold a lost history.
 fn diverged_key() -> Vec<u8> {
     b"z".to_vec()
 }
@@ -227,6 +237,7 @@ fn risky_election_key(topic: TopicId, index: PartitionIndex) -> Vec<u8> {
     [&b"r"[..], &topic.0, &index.0.to_be_bytes()].concat()
 }
 
+/// The key of the node's latest broker epoch that was unfenced.
 fn served_key(id: NodeId) -> Vec<u8> {
     [&b"s"[..], &id.0.to_be_bytes()].concat()
 }
@@ -235,6 +246,7 @@ fn topic_key(topic: TopicId) -> Vec<u8> {
     [&b"t"[..], &topic.0].concat()
 }
 
+/// The key of the replication factor that the topic grows to as nodes join.
 fn replenish_key(topic: TopicId) -> Vec<u8> {
     [&b"w"[..], &topic.0].concat()
 }

@@ -1,4 +1,5 @@
-//! What all records of the state share: their version, their hash, and the form of a change.
+//! The metadata state is stored as key-value records. This is what all of them share: their
+//! version, their hash, and the form of a change.
 //!
 //! Each part of the state encodes its own records with these, and [`super::record`] joins them.
 

@@ -1,9 +1,9 @@
 //! Replenishing: raising a topic's replication factor as nodes join.
 //!
-//! A topic has a *target* if its creator chose no factor, and after a forced recovery. The target
-//! ends when an operator chooses a factor. It outlasts the removal of a node, so the next one gets
-//! a replica again. Before `Feature::GrowingReplication`, it also ends when every partition has
-//! reached it.
+//! A topic's *target* is the factor that it grows to. It has one if its creator chose no factor,
+//! and after a forced recovery. The target ends when an operator chooses a factor. It outlasts the
+//! removal of a node, so the next node that joins gets a replica again. Before
+//! `Feature::GrowingReplication`, it also ends when every partition has reached it.
 
 use super::command::{NewTopic, Reassignment};
 use super::delta::Delta;
@@ -43,7 +43,8 @@ impl Topic {
         }
     }
 
-    /// Forgets a target that every partition has reached, at the versions that do so.
+    /// Forgets a target that every partition has reached, unless `version` has
+    /// `Feature::GrowingReplication`.
     pub(super) fn note_replenished(&mut self, version: MetadataVersion) {
         let has_reached_target = |(_, partition): (_, &Partition)| {
             !partition.is_reassigning() && !self.is_below_target(partition)
@@ -63,11 +64,13 @@ impl Topic {
     }
 }
 
+/// Whether a target stays after every partition has reached it.
 fn keeps_targets(version: MetadataVersion) -> bool {
     version.supports(Feature::GrowingReplication) && !Mutant::ReachedTargetForgotten.is_active()
 }
 
 /// The target of a new topic. If the creator set it as a config, that config is removed.
+/// `has_configured_default` says that the cluster's default replication factor was set explicitly.
 pub(super) fn take_target(
     state: &State,
     new: &mut NewTopic,
@@ -85,7 +88,8 @@ pub(super) fn take_target(
     let is_chosen =
         (new.replication_factor != -1 || !new.assignments.is_empty() || has_configured_default)
             && !Mutant::ChosenFactorGrows.is_active();
-    // The coordinators raise their own topics, by settings of their own.
+    // Internal topics get no target, because their coordinators raise the factor by their own
+    // settings.
     Ok((!is_chosen && !INTERNAL_TOPICS.contains(&new.name.as_str())).then_some(FACTOR_DEFAULT))
 }
 
@@ -122,8 +126,8 @@ pub(super) fn note_assigned(
     }
 }
 
-/// Reassignments toward the topics' targets, as far as the active brokers allow. With those that
-/// are under way, they are at most `moving_max`.
+/// Reassignments toward the topics' targets, as far as the active brokers allow. Together with the
+/// reassignments that are under way, there are at most `moving_max`.
 pub fn plan(state: &State, moving_max: usize) -> Vec<Reassignment> {
     let brokers = state.brokers().filter(|broker| state.takes_replicas(broker.id)).count();
     let is_short = |partition: &Partition, factor: usize| {
@@ -147,7 +151,8 @@ pub fn plan(state: &State, moving_max: usize) -> Vec<Reassignment> {
     let replication_factor = i16::try_from(factor).unwrap_or(i16::MAX);
     let mut plan = plan_replication_factor(&Layout::of(state), Some(&names), replication_factor)
         .unwrap_or_default();
-    // A partition whose other replicas are down has more of them than there are active brokers.
+    // Only steps that add replicas are kept. `factor` is capped at the number of usable brokers, so
+    // the plan could otherwise shrink a partition that has replicas on brokers that are down.
     plan.retain(|step| {
         let topic = state.topic_by_name(&step.topic);
         let partition = topic.and_then(|topic| topic.partition(step.partition));

@@ -1,9 +1,9 @@
-//! What stopping a set of nodes would cost. The commands, the admin port, the chart and the
+//! What stopping a set of nodes would cost. The CLI, the admin port, the Helm chart and the health
 //! findings about racks all use this module.
 //!
 //! Each impact is evaluated twice: in the cluster as it is, and in the cluster as it will be once
-//! every other node is back and every move has ended. Waiting helps if only the first has the
-//! impact.
+//! every other node is back and every reassignment has ended. Waiting helps if only the first has
+//! the impact.
 //!
 //! Only what the stop changes counts, so a node that is down costs nothing. Other nodes that are
 //! stopping or in maintenance count as gone, because they may stop at any time.
@@ -65,7 +65,7 @@ pub struct Cost {
     pub partitions: usize,
     /// How many topics those belong to.
     pub topic_count: usize,
-    /// The first of those topics.
+    /// The names of those topics, up to `TOPICS_MAX`.
     pub topics: Vec<String>,
     /// The nodes to wait for. The map is empty unless waiting helps.
     pub waits_for: BTreeMap<NodeId, Absence>,
@@ -145,14 +145,14 @@ impl NodeAvailability {
 pub struct StopCostBuilder<'a> {
     nodes: &'a [NodeId],
     availability: NodeAvailability,
-    /// The costs by impact and by whether waiting helps, each with the number of the topic that it
-    /// counted last.
+    /// The costs by impact and by whether waiting helps, each with the value of `topics_seen` at
+    /// its last partition, so that it counts each topic once.
     costs_by_impact: BTreeMap<(StopImpact, bool), (Cost, usize)>,
     topics_seen: usize,
 }
 
 impl<'a> StopCostBuilder<'a> {
-    /// The stop of `nodes`.
+    /// Starts adding up the cost of stopping `nodes`.
     #[must_use]
     pub fn new(nodes: &'a [NodeId], availability: NodeAvailability) -> Self {
         Self { nodes, availability, costs_by_impact: BTreeMap::new(), topics_seen: 0 }
@@ -203,7 +203,8 @@ impl<'a> StopCostBuilder<'a> {
         let stays =
             |id: &NodeId| !self.nodes.contains(id) && self.availability.absence(*id).is_none();
         let (copies, needed) = if partition.is_reassigning() {
-            // A smaller ISR can end a move, which then drops the replicas that it removes.
+            // The stop is simulated on a clone, because a smaller ISR can complete the
+            // reassignment, which then drops the replicas that it removes.
             let mut after = partition.clone();
             after.isr.retain(stays);
             let statuses = &BrokerStatuses::default();

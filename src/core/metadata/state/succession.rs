@@ -2,8 +2,8 @@
 //! disk.
 //!
 //! The new node is the *successor*, and the old one its *predecessor*. The predecessor counts as
-//! dead at once. It keeps its replicas until their copies are in sync, so a wrong guess only costs
-//! copying.
+//! dead at once, so its replicas and its vote move to other nodes. It keeps each replica until the
+//! replacement is in sync, so a wrong guess only costs copying.
 
 use super::model::{Partition, State};
 use super::node_registry::Node;
@@ -31,8 +31,8 @@ fn partitions(state: &State) -> impl Iterator<Item = &Partition> {
 }
 
 /// Whether the cluster has all the redundancy that this node and its predecessors should give it.
-/// Partitions without a leader do not count, because nobody can catch up with them. Nor do copies
-/// that a move adds.
+/// Partitions without a leader do not count, because nobody can catch up with them. Nor do replicas
+/// that a reassignment is still adding.
 pub fn is_in_sync(state: &State, voters: &[NodeId], id: NodeId) -> bool {
     let predecessors: Vec<NodeId> = predecessors(state, id).collect();
     let is_lacking = |partition: &Partition| {

@@ -1,8 +1,9 @@
 //! Looks up and stores existing partitions, one at a time or in a sweep over all that an event
 //! affects.
 //!
-//! Commands change an existing partition through [`put`], so that the delta names it, and its move
-//! throttle and its record of risks are kept up to date. The caller raises the epochs, usually
+//! Commands change an existing partition through [`put`], so that the delta (the list of what a
+//! command changed) names it. That also ends the throttle of a finished reassignment, and updates
+//! the record of an election that may have lost records. The caller raises the epochs, usually
 //! through [`Election::settle`].
 
 use super::configs::{ConfigMap, ConfigResource, SharedConfig};
@@ -148,8 +149,9 @@ fn with_partition(topic: &Topic, index: PartitionIndex) -> Result<(Topic, Partit
 }
 
 impl State {
-    /// How many in-sync replicas an acknowledgement of this partition needs. The ELR is kept by
-    /// this number, so a leader must use it too, and no setting of its own (KIP-966).
+    /// How many in-sync replicas an acknowledgement of this partition needs. The controller
+    /// maintains the ELR by this number, so a leader must use it too, rather than a local setting
+    /// (KIP-966).
     #[must_use]
     pub fn insync_replicas_min(&self, topic: &TopicName, partition: &Partition) -> usize {
         let config = shared_config(self, topic);

@@ -24,8 +24,8 @@ pub(super) fn create(
     command: CreateTopics,
     delta: &mut Delta,
 ) -> Vec<TopicResult<CreatedTopic>> {
-    // Validating also works on a copy, so that it finds what two topics of one request do to each
-    // other. A copy costs a few reference counts.
+    // The topics are created in a clone of the state, even with `validate_only`, so that conflicts
+    // between two topics of one request are found. A clone costs a few reference counts.
     let mut copy = state.clone();
     let mut name_counts: BTreeMap<String, usize> = BTreeMap::new();
     for topic in &command.topics {
@@ -187,6 +187,7 @@ fn check_configs(
     configs::changed(state, &ConfigResource::Topic(name.clone()), &ConfigMap::new(), &change)
 }
 
+/// The partitions of a new topic whose replicas the controller chooses.
 fn placed_partitions(
     state: &State,
     load: &mut ReplicaCounts,
@@ -217,6 +218,7 @@ fn placed_partitions(
     partitions::place_new(state, load, &request)
 }
 
+/// The partitions of a new topic whose replicas the request lists.
 fn assigned_partitions(state: &State, new: &NewTopic) -> Result<Vec<Partition>, Refusal> {
     let invalid = |what: &str| {
         let message = format!("where replicas are given by hand, the {what} must be -1");
@@ -254,7 +256,7 @@ fn assigned_partitions(state: &State, new: &NewTopic) -> Result<Vec<Partition>, 
     Ok(by_index.into_values().collect())
 }
 
-/// Refuses what would lift the cluster over one of its bounds.
+/// Refuses `more_partitions` if they exceed the partition limit of a topic or of the cluster.
 pub(super) fn check_bounds(state: &State, more_partitions: usize) -> Result<(), Refusal> {
     if more_partitions > PARTITIONS_PER_TOPIC_MAX {
         let message = format!(

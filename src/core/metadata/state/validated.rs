@@ -1,7 +1,9 @@
 //! Commands that the controller validates before it proposes them.
 //!
-//! Known config keys, limits and placement change between releases, so only [`validate`] runs
-//! them. The log holds the outcome, and applying it checks nothing but conflicts.
+//! Known config keys, limits and placement change between releases, so only [`validate`] applies
+//! those rules. The Raft log holds the outcome, and applying it checks nothing but conflicts.
+//!
+//! New partitions are *pinned* if the request chose their replicas. A rebalance leaves them alone.
 
 use super::configs::{ConfigResource, ConfigUpdate};
 use super::proposal::Extension;
@@ -106,7 +108,8 @@ pub(crate) fn validate(state: &State, command: &Command) -> (Extension, Response
 /// Items of a command, each with whether its new partitions are pinned.
 pub(crate) type WithPins<T> = Vec<(bool, T)>;
 
-/// Uses the shorter entry unless something is pinned.
+/// Builds the log entry with `pinning` if any item is pinned, and otherwise with `plain`, whose
+/// encoding is shorter.
 fn with_pins<T>(
     items: WithPins<T>,
     plain: fn(Vec<T>) -> Extension,
@@ -122,7 +125,8 @@ pub(super) fn unpinned<T>(items: Vec<T>) -> WithPins<T> {
     items.into_iter().map(|item| (false, item)).collect()
 }
 
-/// Folds the conflicts that applying found into the response of [`validate`].
+/// Folds the conflicts that applying found into the response of [`validate`]. `applied` has one
+/// result for each accepted item, and uses the `AlterConfigs` variant for every command.
 pub(crate) fn with_conflicts(mut response: Response, applied: Response) -> Response {
     fn fold<'a, T: 'a>(items: impl Iterator<Item = &'a mut Result<T, Refusal>>, applied: Response) {
         let Response::AlterConfigs(outcomes) = applied else { return };
@@ -141,8 +145,8 @@ pub(crate) fn with_conflicts(mut response: Response, applied: Response) -> Respo
     response
 }
 
-/// Adds validated topics, unless they conflict. `targets` has the target of each one's replication
-/// factor, and may be empty.
+/// Adds validated topics, unless they conflict. `targets` has the replication factor that each
+/// topic grows to as nodes join, and may be empty.
 pub(super) fn add_topics(
     state: &mut State,
     added: WithPins<AddedTopic>,

@@ -1,4 +1,6 @@
-//! Which partitions the periodic passes have to visit, so that idle ones cost nothing.
+//! Which partitions the periodic passes have to visit, so that idle ones cost nothing. The passes
+//! are the node's timer-driven loops over its replicas, such as ticks and flushes. An *input* is an
+//! event for a replica's state machine.
 //!
 //! Invariants:
 //! - A partition becomes inactive, which means that those passes skip it, only after a while
@@ -18,7 +20,7 @@ use std::sync::Arc;
 /// Time without an input after which periodic passes may leave a partition out.
 pub(crate) const PARTITION_QUIET_MS: i64 = 15_000;
 
-/// The keys of a table's partitions that are active.
+/// The ids of the active partitions in a node's table of replicas.
 #[derive(Debug, Default)]
 pub(super) struct ActivePartitions(Mutex<BTreeSet<PartitionId>>);
 
@@ -36,12 +38,12 @@ pub(super) enum Activity {
     Busy,
     /// No input has arrived since this time.
     Quiet { since_ms: i64 },
-    /// The partition has left this set, and rejoins it at the next input.
+    /// The partition has left the given set of active partitions, and rejoins it at the next input.
     Inactive(Arc<ActivePartitions>, PartitionId),
 }
 
 impl Activity {
-    /// Marks the partition active. It must precede every input other than a tick.
+    /// Marks the partition active. This call must precede every input other than a tick.
     pub(super) fn wake(&mut self, state: &mut State, clock: &dyn Clock) {
         if let Self::Inactive(active, key) = std::mem::take(self) {
             active.keys().insert(key);

@@ -1,5 +1,5 @@
-//! The leader's appends: those of producers, coordinators, restores, and copies of upstream
-//! partitions.
+//! The leader's appends: those of producers, coordinators, restores from a backup, and copies of an
+//! upstream partition, which is one in another cluster.
 //!
 //! Invariants:
 //! - Leadership and the minimum ISR are checked under the same lock as the append, so a deposed
@@ -91,7 +91,8 @@ impl Partition {
         Some((inner.replica.leader_epoch(), inner.replica.high_watermark()))
     }
 
-    /// Appends the batches that the log lacks. [`Self::committed`] then waits for all of them.
+    /// Appends restored batches at their original offsets, and skips those that the log has.
+    /// [`Self::committed`] then waits for all of them.
     ///
     /// # Errors
     /// As [`Self::append`], except that a full disk may leave some of the batches appended.
@@ -191,8 +192,8 @@ impl Inner {
         origin: Origin,
     ) -> Result<Appended, Error> {
         self.check_leader(LeaderEpoch::NONE)?;
-        // The broker validated the request against metadata that allowed this writer. The retry is
-        // validated again, and then gets the real error.
+        // If the partition no longer accepts this origin, the broker validated the request against
+        // older metadata. `NotLeader` makes the client retry, and the retry gets the real error.
         if !matches!(
             (self.history.writers(), origin),
             (Writers::All, _) | (Writers::Coordinators, Origin::Coordinator)
@@ -202,14 +203,16 @@ impl Inner {
         if acks == Acks::All && !self.replica.has_enough_replicas() {
             return Err(Error::NotEnoughReplicas);
         }
-        // A handover pauses only clients. Coordinators always wait for the commit, and would take a
-        // refusal to mean that their leader epoch is over.
+        // During a planned change of leader, a client's append may be refused. Coordinators are
+        // exempt: they always wait for the commit, and would take a refusal to mean that their
+        // leader epoch is over.
         if matches!(origin, Origin::Client) && self.effective_acks(acks) != Some(acks) {
             return Err(Error::NotLeader);
         }
         let leader_epoch = self.replica.leader_epoch();
         let log = self.log.as_mut().ok_or(Error::NotLeader)?;
-        // The log has a newer leader epoch than the metadata, as it can just after a restart.
+        // The append is refused if the log has a newer leader epoch than the metadata, as it can
+        // just after a restart.
         if log.epochs().first_after(leader_epoch).is_some() {
             return Err(Error::NotLeader);
         }
@@ -246,6 +249,8 @@ impl Inner {
         }
     }
 
+    /// Appends batches that keep their offsets. `epoch` is the leader epoch for a copy of an
+    /// upstream partition, and `LeaderEpoch::NONE` for a restore.
     fn restore(&mut self, batches: RestoredBatches, epoch: LeaderEpoch) -> Result<Appended, Error> {
         self.check_leader(epoch)?;
         let expected = if epoch.is_known() { Writers::Upstream } else { Writers::All };
@@ -257,7 +262,8 @@ impl Inner {
         }
         let leader_epoch = self.replica.leader_epoch();
         let log = self.log.as_mut().ok_or(Error::NotLeader)?;
-        // After a restart, the metadata may be older than the log.
+        // The append is refused if the log has a newer leader epoch than the metadata, as it can
+        // just after a restart.
         if log.epochs().first_after(leader_epoch).is_some() {
             return Err(Error::NotLeader);
         }

@@ -1,5 +1,6 @@
-//! Assertions on the replica's offsets and epochs. They stay on in release builds, and run before
-//! the effects of a step, so a violation acknowledges nothing and takes the replica offline.
+//! Assertions on the replica's offsets and epochs. They stay on in release builds, and run after
+//! each step of the replica's state machine, before its effects are carried out, so a violation
+//! acknowledges nothing and takes the replica offline.
 
 use super::Inner;
 use crate::replica::Effect;

@@ -17,6 +17,7 @@ pub trait Watcher: Send + fmt::Debug {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ChangeCount(u64);
 
+/// One partition's count of changes, and the watchers that wait for the next change.
 #[derive(Debug, Default)]
 pub struct Changes {
     /// The count is written only under the lock of `registry`.

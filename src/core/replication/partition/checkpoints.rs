@@ -61,8 +61,9 @@ impl Checkpoints<'_> {
         self.0.lock().stored_recovery_point.note_checkpoint(flushed);
     }
 
-    /// Writes the files of this partition that a later recovery point builds on. Waits for the disk
-    /// without the lock. A failure is only logged, because it just makes recovery take longer.
+    /// Writes the files that are derived from this partition's records, so that the recovery point
+    /// can move past those records. Waits for the disk without the lock. A failure is only logged,
+    /// because it just makes recovery take longer.
     pub fn advance_recovery_point(&self) {
         let begin = |log: &mut Log| log.checkpointer().start_checkpoint();
         let begun = self.0.lock().log.as_mut().map_or(Ok(None), begin);
@@ -82,7 +83,8 @@ impl Checkpoints<'_> {
         self.flush_if_inactive();
     }
 
-    /// Writes the recovery point to `durable-offsets`.
+    /// Writes the recovery point to the file `durable-offsets`, by which a restart detects lost
+    /// records.
     pub fn record_recovery_point(&self) {
         let update =
             self.0.lock().log.as_ref().and_then(|log| log.durability().durable_update(false));

@@ -1,4 +1,8 @@
-//! The commits that the metadata has to record, because no log would be evidence of them.
+//! The advances of the high watermark that the cluster metadata has to record as a `Commit`,
+//! because no log would show them in a later election.
+//!
+//! That is the case when a leader commits records of an older leader epoch, since it appends no
+//! no-op entry as a Raft leader would, and when it deletes every committed record.
 
 use super::{Inner, Partition};
 use purlin_base::types::Offset;
@@ -18,20 +22,20 @@ impl Partition {
 
 impl Commits<'_> {
     /// Must be called before [`Partition::assign`]. `records_commits` says that the node proposes
-    /// [`Self::withheld_commit`], and `missed_election` that a leader was elected at a risk while
-    /// this replica was absent.
+    /// [`Self::withheld_commit`], and `missed_election` that a leader was elected at the risk of
+    /// losing records while this replica was absent.
     pub fn set_log_trust(&self, records_commits: bool, missed_election: bool) {
         self.0.lock().log_trust.configure(records_commits, missed_election);
     }
 
-    /// What the metadata has to record before this leader's high watermark advances.
+    /// The commit that the metadata has to record before this leader's high watermark advances.
     pub fn withheld_commit(&self) -> Option<Commit> {
         let inner = self.0.lock();
         commit_upto(&inner, inner.replica.withheld()?)
     }
 
-    /// What the metadata has to record with a log start that deletes every committed record. No log
-    /// will show their epoch any more.
+    /// The commit that the metadata has to record together with the log start `start`, if that
+    /// start deletes every committed record. No log will show those records' epoch any more.
     pub fn commit_deleted_by(&self, start: Offset) -> Option<Commit> {
         let inner = self.0.lock();
         let empties =

@@ -19,15 +19,16 @@ const URGENT_SEGMENT_BYTES_MIN: u64 = 256 * 1024;
 /// Whether a log is due for compaction, and how urgently.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct CompactionNeed {
+    /// How much of the log waits for compaction, or `None` if it is not due.
     pub due: Option<Dirtiness>,
     /// A segment was sealed, and can be compacted once it is flushed.
     pub has_sealed: bool,
-    /// The disk may fill if the round has to wait.
+    /// The disk may fill if this log's compaction has to wait.
     pub lacks_space: bool,
 }
 
-/// Gives a compaction round access to the log. Access ends when the replica stops or closes, or
-/// when the round's tombstone expiry is no longer allowed.
+/// Gives a compaction round, which is one pass over the log, access to that log. Access ends when
+/// the replica stops or closes, or when the round's tombstone expiry is no longer allowed.
 struct RoundTarget<'a>(&'a Partition, Expiry);
 
 impl CompactTarget for RoundTarget<'_> {
@@ -84,11 +85,11 @@ impl Compaction<'_> {
         Ok(need)
     }
 
-    /// Runs one round of compaction below `held_from`, with at most `keys_bytes_max` of memory for
-    /// keys. `pace` gets the bytes that were read or written since its last call. It may wait, or
-    /// return false to end the round. A round takes long, but blocks neither writers nor readers.
-    /// Returns `None` if there was nothing to do, or if the partition was truncated, closed or
-    /// stopped meanwhile.
+    /// Runs one round of compaction, with at most `keys_bytes_max` of memory for keys. Records from
+    /// `held_from` on are left alone, because share groups still need them as dead letters. `pace`
+    /// gets the bytes that were read or written since its last call. It may wait, or return false
+    /// to end the round. A round takes long, but blocks neither writers nor readers. Returns `None`
+    /// if there was nothing to do, or if the partition was truncated, closed or stopped meanwhile.
     ///
     /// # Errors
     /// [`Error::Storage`] and [`Error::Corrupt`]. The segments that could not be compacted are as
@@ -101,7 +102,8 @@ impl Compaction<'_> {
         pace: &mut dyn FnMut(u64) -> bool,
     ) -> Result<Option<CompactionStats>, Error> {
         let Some(stable) = self.stable_offset() else { return Ok(None) };
-        // No round begins while a restore point holds the log. One that has begun may finish.
+        // No round begins while compaction is paused for a restore point (a consistent state of the
+        // topics that is saved in object storage). A round that has begun may finish.
         if self.0.restore_point.pauses_compaction() && !Mutant::PointOvertaken.is_active() {
             return Ok(None);
         }

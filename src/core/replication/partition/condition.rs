@@ -18,6 +18,8 @@ pub(super) struct ReplicaCondition {
 #[derive(Debug)]
 enum StorageState {
     Working,
+    /// The replica has stopped. `is_disk_healthy` says that the disk was not the cause, and
+    /// `is_report_due` that the node has yet to be told.
     Failed { reason: String, is_disk_healthy: bool, is_report_due: bool },
 }
 
@@ -55,8 +57,8 @@ impl ReplicaCondition {
         is_first
     }
 
-    /// Records that the disk did not cause the failure, as when a corrupt log yields its
-    /// leadership.
+    /// Records that the disk did not cause the failure, as when a leader with a corrupt log stops
+    /// so that another replica takes over.
     pub(super) fn mark_disk_healthy(&mut self) {
         if let StorageState::Failed { is_disk_healthy, .. } = &mut self.storage {
             *is_disk_healthy = true;
@@ -74,6 +76,7 @@ impl ReplicaCondition {
         }
     }
 
+    /// The reason of a failure that `defer_report` kept for the node. It is returned only once.
     pub(super) fn take_report(&mut self) -> Option<String> {
         let StorageState::Failed { reason, is_report_due, .. } = &mut self.storage else {
             return None;

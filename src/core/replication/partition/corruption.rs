@@ -6,9 +6,9 @@
 //! despite their checksums.
 //!
 //! During a refetch, a leader resigns if there is another in-sync replica. A follower fetches from
-//! where the corruption begins, which makes the leader remove it from the ISR and the ELR. It
-//! truncates its log only once it is out of both, and the leader has confirmed that it relies on
-//! nothing above that offset. It must not truncate while it can still be elected.
+//! where the corruption begins, which makes the leader remove it from the ISR and the ELR (eligible
+//! leader replicas). It truncates its log only once it is out of both, and the leader has confirmed
+//! that it relies on nothing above that offset. It must not truncate while it can still be elected.
 
 use super::follow::view_of;
 use super::{Inner, Partition};
@@ -122,7 +122,8 @@ impl Integrity<'_> {
         self.0.release(inner);
     }
 
-    /// Notes that the leader of `epoch` relies on nothing above `offset` in this replica's log: see
+    /// Notes that the leader of `epoch` relies on nothing above `offset` in this replica's log, and
+    /// truncates the corrupt records if that is now safe. See
     /// [`Fetched::unneeded_above`](purlin_rpc::replica::Fetched::unneeded_above).
     pub(super) fn truncate_if_unneeded(&self, epoch: LeaderEpoch, offset: Offset) {
         spawn::in_place(|| {
@@ -130,7 +131,7 @@ impl Integrity<'_> {
         });
     }
 
-    /// Reads cold records for a follower. May wait for the disk.
+    /// Reads records from disk for a follower. May wait for the disk.
     pub(super) fn read_for_replica(&self, plan: &ReadPlan) -> Result<Bytes, ReplicaError> {
         match plan.execute() {
             // The records were deleted meanwhile, or the first batch does not fit the response.
@@ -221,13 +222,15 @@ impl Inner {
             })
     }
 
-    /// Flushes new placeholders, and begins a refetch where it applies.
+    /// Reacts to a change of the log's corrupt ranges. It requests a flush of the placeholders that
+    /// stand in for them, and begins a refetch if they cannot be repaired in place.
     pub(super) fn corruption_changed(&mut self) {
         self.activity.wake(&mut self.replica, &*self.clock);
         self.deferred.flush = true;
         let from = self.log.as_ref().and_then(|log| log.corrupt_ranges().first_offset());
         if let Some(from) = from.filter(|_| !self.repairs_in_place()) {
-            // An idle follower has no other reason to tell its leader a new position.
+            // The report makes the fetcher send the lowered position, which an idle follower would
+            // otherwise never do.
             self.deferred.report = self.replica.follower().map(|follower| FlushReport {
                 leader: follower.leader(),
                 leader_epoch: follower.epoch(),
@@ -251,7 +254,8 @@ impl Inner {
         self.stop_for_reopening(&format!("corrupt at {corrupt_at}; another replica takes over"))
     }
 
-    /// Removes the record of a lost tail, once this follower has every committed record again.
+    /// Removes the note that the end of this log was lost, once this follower has every committed
+    /// record again.
     pub(super) fn forget_missing_tail(&mut self) {
         if let Some(Err(error)) =
             self.log.as_mut().map(|log| log.corruption_marks().forget_missing_tail())
@@ -281,7 +285,8 @@ impl Inner {
     /// corruption begins, provided that the leader can do without this replica.
     pub(super) fn trusted_end(&self, log: &Log, node: NodeId) -> Offset {
         let end = log.log_end_offset();
-        // If the minimum ISR is all replicas, no wait would ever make one of them dispensable.
+        // A full ISR always lets this replica leave. Otherwise, with a minimum ISR of all replicas,
+        // it would wait forever.
         let is_isr_full = self.replicas.are_all_in_sync();
         let is_dispensable = is_isr_full
             || self.replicas.has_min_isr_without(node, self.replica.settings().min_insync_replicas);

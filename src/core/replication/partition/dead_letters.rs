@@ -1,4 +1,7 @@
 //! The offset from which share groups still need a partition's dead letters.
+//!
+//! Dead letters are the records that a share group has given up on and written to a dead-letter
+//! topic. Retention and compaction keep them from this offset on.
 
 use purlin_base::types::Offset;
 use std::sync::atomic::{AtomicI64, Ordering};

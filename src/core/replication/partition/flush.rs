@@ -4,7 +4,8 @@
 //! one could succeed although data was lost.
 //!
 //! A small flush of a partition that is in sync does not take that lock. Its job comes from the
-//! [inbox](super::inbox), and its result goes back there unless it completes a commit.
+//! [inbox](super::inbox), a buffer with its own lock. The result waits there too, unless it lets
+//! the high watermark advance.
 
 use super::inbox::FlushDisposition;
 use super::{Inner, Partition};
@@ -87,6 +88,7 @@ impl Partition {
         })
     }
 
+    /// Applies a flush's result to the log and the replica's state machine, and releases the lock.
     fn end_flush(&self, mut inner: MutexGuard<'_, Inner>, job: FlushJob, result: io::Result<()>) {
         // The partition was closed or deleted meanwhile, so no request waits for this flush.
         let Some(log) = inner.log.as_mut() else { return };

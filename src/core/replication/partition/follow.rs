@@ -96,8 +96,8 @@ impl Following<'_> {
         self.0.lock().follower_status(self.0.node).map(|status| status.position)
     }
 
-    /// The follower's status. A confirmed and intact replica reads it from the inbox, without
-    /// locking.
+    /// The follower's status. If the log is intact and known to match the leader's, the status
+    /// comes from a cache in the inbox, without the partition's lock.
     pub(super) fn status(&self) -> Option<FollowerStatus> {
         self.0.inbox.follower_status().or_else(|| self.0.lock().follower_status(self.0.node))
     }
@@ -189,7 +189,7 @@ impl Inner {
         })
     }
 
-    /// Whether the response simply continues the log, so that the fast path of `replica::short`
+    /// Whether the response simply continues the log, so that the fast path of `replica::fast_path`
     /// applies.
     fn continues_log(
         &mut self,
@@ -226,7 +226,8 @@ impl Inner {
                 (FetchReply::OutOfRange { start, end }, producer_snapshot)
             }
         };
-        // If the leader rejects the log up to its corruption, it rejects the whole log too.
+        // A corrupt replica fetches from where its corruption begins. If the leader rejects even
+        // that prefix, the response is applied as if the fetch had been made from the log end.
         let is_rejected = !matches!(reply, FetchReply::Records { .. })
             && self.refetch_from(log) == Some(fetch_offset);
         let fetch_offset = if is_rejected { log.log_end_offset() } else { fetch_offset };
@@ -242,8 +243,9 @@ impl Inner {
         if let (FetchReply::Diverging { epoch, end, .. }, Some(log)) = (reply, &self.log)
             && epoch < leader_epoch
         {
-            // If the shared epoch reaches the local high watermark, only the records below that
-            // watermark can be a loss.
+            // A truncation is not unclean if the records that it may lose are all corrupt already.
+            // If the last epoch that both logs share reaches the local high watermark, only the
+            // records below that watermark can be a loss.
             let committed = self.replica.high_watermark();
             let upto = if end >= committed { committed } else { log.log_end_offset() };
             for action in &mut log_actions {
@@ -283,7 +285,8 @@ impl Inner {
     }
 
     /// Carries out one action on the log. A truncation first quarantines the records that may have
-    /// been acknowledged.
+    /// been acknowledged, which saves them outside the log. `records` holds the batches to append,
+    /// or the leader's producer snapshot for a restart.
     fn execute_action(
         &mut self,
         action: LogAction,
@@ -327,7 +330,8 @@ impl Inner {
                 let raised = log.raise_log_start(start).map(|_| log.log_start_offset());
                 let start = raised.map_err(|error| self.stop_or_retry(&error))?;
                 self.start_raised(start);
-                // This action says nothing new about the records.
+                // The caller ignores `Stale`, so the outcome of the response's other actions
+                // stands.
                 return Ok(Applied::Stale);
             }
             LogAction::Truncate { to, .. } if to < log.compaction_progress().upto() => {
@@ -341,8 +345,8 @@ impl Inner {
             LogAction::CopyFromScratch { at } => (at, false, true),
         };
         if self.stored_recovery_point.must_announce_truncation(to) {
-            // The checkpoint must be lowered first. The leader repeats its response to the next
-            // fetch.
+            // The truncation is put off until the checkpoint file has a lower recovery point. The
+            // leader repeats its response to the next fetch.
             self.stored_recovery_point.announce_truncation(to);
             self.deferred.recovery_point_lowered = true;
             return Ok(Applied::Truncated);
@@ -369,7 +373,8 @@ impl Inner {
             .and_then(|()| {
                 if is_reset { log.restart_at(to, producer_snapshot) } else { log.truncate_to(to) }
             })
-            // A tail that was lost after divergent records was divergent too.
+            // The note of a lost tail is dropped, because a tail that followed divergent records
+            // was divergent too.
             .and_then(
                 |()| if diverges { log.corruption_marks().forget_missing_tail() } else { Ok(()) },
             );

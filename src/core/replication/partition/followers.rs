@@ -1,4 +1,6 @@
-//! The leader's side of replication: what followers fetch and report.
+//! The leader's side of replication: serves the followers' fetches, and takes their reports of how
+//! far their logs are flushed. To *count* a fetch is to record the follower's position, which may
+//! advance the high watermark.
 
 use super::{Error, Inner, Partition};
 use crate::replica::fast_path::{CommitInput, TallyOutcome};
@@ -149,7 +151,8 @@ impl Followers<'_> {
             .map(PartitionResponse::into_result)
     }
 
-    /// As [`Self::fetch_as_replica`], with the records from `from` on, or with none.
+    /// As [`Self::fetch_as_replica`], with the records from `from` on, or with no records if `from`
+    /// is `None`.
     pub(super) fn fetch_from(
         &self,
         fetch: &ReplicaFetch,
@@ -294,6 +297,7 @@ impl Followers<'_> {
 }
 
 impl Inner {
+    /// Checks the sender of a report: its epochs and that it is a replica, but not its log.
     fn check_replica(
         &self,
         follower: NodeId,
@@ -335,7 +339,10 @@ impl Inner {
             && let Some(log) = &self.log
             && let Some(from) = self.log_trust.hidden_epoch(log, claim)
         {
-            // An electable replica has every committed record, so the newer epoch has none.
+            // This leader's log is corrupt at `from`, before an epoch that is newer than the
+            // follower's, so the logs cannot be compared. The leader resigns if the follower can
+            // take over: an electable replica has every committed record, so the newer epoch has no
+            // committed one.
             let is_electable = self.replicas.is_electable(claim.follower);
             if is_electable && claim.end >= self.replica.high_watermark() {
                 self.resign(from);

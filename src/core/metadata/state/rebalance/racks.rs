@@ -33,13 +33,14 @@ impl<'a> Racks<'a> {
         racks
     }
 
-    /// Whether there are several racks and every node names one. Otherwise the first node that
-    /// names a rack would get a replica of every partition.
+    /// Whether replicas may be spread over racks, which needs several racks and a rack on every
+    /// node. If some nodes had none, the first node that names a rack would get a replica of every
+    /// partition.
     pub(super) fn can_spread(&self) -> bool {
         self.members.len() > 1 && self.unassigned.is_empty()
     }
 
-    /// Whether a rack that holds fewer of these replicas has a node for one of them.
+    /// Whether moving one of a partition's `replicas` to another rack would spread them better.
     pub(super) fn is_misplaced(&self, replicas: &[NodeId]) -> bool {
         self.improvements(replicas).next().is_some()
     }

@@ -2,6 +2,9 @@
 //!
 //! The order of variants and fields is the stored format. Applying a move checks that the
 //! partition is still as it was planned, so an outdated plan does no harm.
+//!
+//! A *run* is one rebalance, and a *move* is its change of one partition's replicas. A rebalance
+//! leaves the replicas of *pinned* partitions alone.
 
 use super::super::migration::OldRule;
 use super::super::response::{Refusal, Response};
@@ -31,12 +34,14 @@ pub(crate) enum Change {
     Step(Step),
     /// Ends the run, and reverts its moves in flight.
     Cancel,
+    /// Pins or unpins the partitions of a topic.
     Pin {
         topic: String,
         pinned: bool,
     },
     /// Reassignments whose replicas an operator chose.
     Assign(AlterReassignments),
+    /// A command of self-healing, which moves replicas off dead nodes and full disks.
     Heal(Heal),
     /// The replication factor of the named topic, or of every topic, stops growing. Needs
     /// `Feature::GrowingReplication`.
@@ -45,9 +50,11 @@ pub(crate) enum Change {
     },
 }
 
-/// One step of the controller. Applying it also retires the moves that have ended.
+/// The controller's next moves in a run. Applying it also removes the moves that have ended from
+/// the run.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Step {
+    /// The number of the run. A step for another run is ignored.
     pub(super) run: u64,
     /// The nodes that are planned for from now on.
     pub(super) nodes: BTreeSet<NodeId>,
@@ -55,11 +62,12 @@ pub(crate) struct Step {
     pub(super) start: Vec<Move>,
     /// What is left of the plan.
     pub(super) queued: Work,
+    /// Whether the run completes, provided that no move is left in flight.
     pub(super) finish: bool,
 }
 
 impl Move {
-    /// The nodes that get a copy.
+    /// The nodes that get a new replica.
     pub(super) fn added(&self) -> impl Iterator<Item = NodeId> {
         self.to.iter().copied().filter(|id| !self.from.contains(id))
     }
@@ -74,7 +82,8 @@ impl Move {
         Some((topic, topic.partition(self.partition)?))
     }
 
-    /// The partition, if it is on its way to `to` or there, and nobody has taken the move over.
+    /// The partition, if its replicas are `to` or are being reassigned to `to`, and it has not been
+    /// pinned.
     fn partition_if_current<'a>(&self, state: &'a State) -> Option<&'a Partition> {
         let (topic, partition) = self.find(state)?;
         (!topic.is_pinned(self.partition) && partition.target() == self.to).then_some(partition)
@@ -94,6 +103,7 @@ impl Move {
         })
     }
 
+    /// The request that reassigns the move's partition to `replicas`, or cancels for `None`.
     pub(super) fn reassignment(
         &self,
         state: &State,
@@ -107,6 +117,7 @@ impl Move {
         })
     }
 
+    /// The move as the rebalance status lists it.
     pub(super) fn row(&self, state: &State) -> Option<MoveRow> {
         Some(MoveRow {
             topic: self.find(state)?.0.name.to_string(),
@@ -141,6 +152,7 @@ impl State {
         })
     }
 
+    /// The status for operators. `setting` says whether a join starts a rebalance, if that is set.
     pub(crate) fn rebalance_status(&self, setting: Option<bool>) -> Status {
         let Rebalancing { nodes, run, .. } = &*self.rebalancing;
         let waiting_for = || {
@@ -216,7 +228,8 @@ pub(in crate::state) fn apply(state: &mut State, change: Change, delta: &mut Del
             revert(state, &moving, delta);
             next.run.queued = next.run.queued + moving.iter().map(Move::work).sum();
             next.run.phase = Phase::Cancelled;
-            // Only a later join starts the next run.
+            // All registered nodes count as planned for, so that only a later join starts the next
+            // automatic run.
             next.nodes = state.brokers().map(|broker| broker.id).collect_tree();
         }
         Change::Start { .. } | Change::Step(_) | Change::Cancel => {}
@@ -238,8 +251,8 @@ fn reassign(
     reassignments::alter(state, command, delta)
 }
 
-/// Cancels the moves that are in flight. One whose new replicas the committed records depend on
-/// runs to its end instead.
+/// Cancels the moves that are in flight. A move runs to its end instead if committed records depend
+/// on its new replicas.
 fn revert(state: &mut State, moves: &[Move], delta: &mut Delta) {
     let in_flight = moves.iter().filter(|planned_move| planned_move.is_in_flight(state));
     let partitions =
@@ -262,8 +275,9 @@ fn start(state: &mut State, run: &mut Run, mut moves: Vec<Move>, delta: &mut Del
     );
 }
 
-/// Drops the moves that have ended, and elects the preferred leaders of those that arrived. A move
-/// whose leader could not hand over stays, so that the next step tries again.
+/// Drops the moves that have ended, and elects the preferred leaders of the partitions that have
+/// reached their new replicas. A move whose leader could not hand over stays, so that the next step
+/// tries again.
 fn finish_ended_moves(state: &mut State, run: &mut Run, delta: &mut Delta) {
     let arrival = |state: &State, planned_move: &Move| {
         let (topic, partition) = planned_move.find(state)?;

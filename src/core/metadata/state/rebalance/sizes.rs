@@ -1,4 +1,4 @@
-//! The partitions' sizes, as the controller collects them from the nodes.
+//! The partitions' sizes, as the controller collects them from the nodes to plan replica moves.
 
 use purlin_base::types::{PartitionId, PartitionIndex, TopicId};
 use std::collections::BTreeMap;
@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 #[derive(Debug, Default)]
 pub(crate) struct Sizes {
     bytes: BTreeMap<PartitionId, u64>,
+    /// Whether the report of some node is missing.
     pub(super) incomplete: bool,
 }
 
@@ -25,6 +26,7 @@ impl Sizes {
         self.bytes.get(&PartitionId::new(topic, index)).copied()
     }
 
+    /// The partition's size, or zero if no node has reported it.
     pub(super) fn of(&self, topic: TopicId, index: PartitionIndex) -> u64 {
         self.get(topic, index).unwrap_or(0)
     }

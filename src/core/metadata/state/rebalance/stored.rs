@@ -1,6 +1,11 @@
 //! The replicated state of rebalancing and self-healing, as plain data.
 //!
-//! The order of fields and variants is the stored format. `run`, `heal` and `pins` change it.
+//! The order of fields and variants is the stored format. The modules `run`, `heal` and `pins`
+//! change this state.
+//!
+//! Self-healing moves replicas off dead nodes and full disks. A *pin* marks a partition whose
+//! replicas were assigned explicitly. A rebalance leaves it alone, and a *hard* pin, unlike a
+//! *soft* one, also stops self-healing.
 
 use purlin_admin_api::rebalance::{Phase, Work};
 use purlin_base::types::{NodeId, PartitionIndex, TopicId};
@@ -22,7 +27,9 @@ pub struct Rebalancing {
 pub(super) struct Run {
     pub(super) number: u64,
     pub(super) phase: Phase,
+    /// Whether a node's join started it, rather than an operator.
     pub(super) automatic: bool,
+    /// Its own catch-up rate, in bytes per second.
     pub(super) throttle: Option<u64>,
     pub(super) done: Work,
     pub(super) queued: Work,
@@ -55,8 +62,8 @@ pub(crate) enum Downtime {
     /// The node has been down for at least this many milliseconds, by the controllers' monotonic
     /// clocks.
     Down(u64),
-    /// The node has been down for longer than the timeout, or has a successor. It is being
-    /// replaced.
+    /// The node has been down for longer than the timeout, or a new node has taken over its
+    /// address. It is being replaced.
     Dead,
 }
 
@@ -68,6 +75,7 @@ pub struct Disk {
     pub(super) available_bytes: u64,
     /// The part of the used bytes that is replicas.
     pub log_bytes: u64,
+    /// The usage above which the disk becomes `crowded`.
     pub(super) threshold_percent: u64,
     /// Whether replicas are moved away while `crowded` is set.
     pub(super) sheds: bool,
@@ -88,7 +96,8 @@ pub(in crate::state) type PinMap = BTreeMap<PartitionIndex, Pin>;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(in crate::state) struct Pin {
-    /// The target of the reassignment that set this pin. Cancelling it removes the pin.
+    /// The target of the reassignment that set this pin. Cancelling that reassignment removes the
+    /// pin.
     pub(super) set_by: Option<Vec<NodeId>>,
 }
 
@@ -109,7 +118,7 @@ impl Healing {
 }
 
 impl Rebalancing {
-    /// Whether a join starts a rebalance, given the setting.
+    /// Whether a join starts a rebalance, given the configured value, if there is one.
     pub(crate) fn starts_on_join(&self, setting: Option<bool>) -> bool {
         setting.unwrap_or(self.auto_by_default)
     }

@@ -1,13 +1,19 @@
-//! Ranks the reported logs of one partition.
+//! Chooses the leader of a partition whose ISR is empty, by ranking the logs that its replicas have
+//! reported. The ELR is the set of eligible leader replicas (KIP-966).
 //!
 //! An ELR member holds every committed record unless its storage is faulty. With one faulty node, a
 //! log that covers two members' logs is therefore complete (one log *covers* another if that one
-//! could follow it without truncating). So is one that covers a member's log whose clean stop shows
-//! that it is not the faulty one.
+//! could follow it without truncating). A log is also complete if it covers the log of a member
+//! that stopped cleanly, because that stop shows that the member is not the faulty node.
 //!
-//! The highest epoch alone does not decide: a leader can commit records of an earlier epoch, so
-//! a replica outside the ELR may hold a newer epoch that was never committed. So may a rolled-back
-//! one, which the recorded [`Commit`] exposes.
+//! The highest epoch alone does not decide: a leader can commit records of an earlier epoch, so a
+//! replica outside the ELR may hold a newer epoch that was never committed. So may a replica whose
+//! disk was rolled back. The [`Commit`] that the metadata records when a leader commits an earlier
+//! epoch's records exposes such a log.
+//!
+//! A report *confirms* the chosen log if it shows no records that the log lacks. A replica is
+//! *retained* if it stays in the ELR after a controlled shutdown although the ISR still has its
+//! minimum.
 
 use super::super::election::BrokerStatuses;
 use super::super::model::Partition;
@@ -49,6 +55,7 @@ pub(super) struct Choice {
     pub(super) leader: NodeId,
     pub(super) wait: Wait,
     pub(super) risk: Option<Risk>,
+    /// The replicas that took no part in the election.
     pub(super) absent: Vec<NodeId>,
 }
 
@@ -130,9 +137,9 @@ impl<'a> ElectionInputs<'a> {
         })
     }
 
-    /// The ELR members whose reports confirm a log. With a minimum of one, an absent replica that
-    /// the last leader had only retained does not count, because it must not delay that leader's
-    /// return.
+    /// The ELR members whose reports confirm a log. If the minimum ISR is one and the last leader
+    /// is back with a trusted log, members in controlled shutdown are left out. They were only
+    /// retained, and must not delay that leader's return.
     fn confirming_members(&self) -> Vec<NodeId> {
         let last = self.partition.leader_last_known;
         let ignores_retained = self.policy.insync_min == 1
@@ -153,10 +160,12 @@ impl<'a> ElectionInputs<'a> {
         }
     }
 
+    /// Whether the candidate should have every committed record, and nothing shows otherwise.
     fn is_trusted(&self, candidate: &Candidate<'_>) -> bool {
         self.claims_completeness(candidate) && !self.lacks_committed(candidate)
     }
 
+    /// Whether the candidate is eligible, and reports no loss of its own.
     fn claims_completeness(&self, candidate: &Candidate<'_>) -> bool {
         (self.eligible().contains(&candidate.node) || Mutant::IneligibleLogTrusted.is_active())
             && (candidate.log.trust != Trust::Incomplete || Mutant::KnownLossIgnored.is_active())
@@ -181,12 +190,15 @@ impl<'a> ElectionInputs<'a> {
         })
     }
 
-    /// The longest intact ELR member, if one of three or more logs is corrupt, all others were
-    /// missing, and no replica knows of a commit. The corrupt one is on the faulty node, so the
-    /// others crashed before they created the log, and have lost nothing.
+    /// Handles a crash during the partition's creation. Returns the longest intact ELR member, if
+    /// one of three or more logs is corrupt, all others were missing, and no replica knows of a
+    /// commit. The corrupt one is on the faulty node, so the others crashed before they created the
+    /// log, and have lost nothing.
     ///
-    /// They may have copied from it since. It then leads while it is trusted, because they may be
-    /// able to repair it. Once it is not, they could never copy past its corrupt range.
+    /// The others may have fetched from the corrupt replica since. In that case this returns `None`
+    /// while the corrupt replica is trusted, so that it leads and the others may repair it. Once it
+    /// is not trusted, an intact replica leads, because none could ever fetch past the corrupt
+    /// range.
     fn never_created(&self) -> Option<Candidate<'a>> {
         let (intact, corrupt): (Vec<_>, Vec<_>) =
             self.active().partition(|candidate| candidate.log.corrupt == 0);
@@ -225,7 +237,8 @@ impl<'a> ElectionInputs<'a> {
         let has_no_known_loss =
             |candidate: &Candidate<'_>| candidate.log.trust != Trust::Incomplete;
         let is_alone = covering().filter(has_no_known_loss).count() < 2;
-        // A leader imposes its log start on the followers.
+        // A log with a known loss qualifies only if at most one covering log has none, and if it
+        // starts no later than `base`, because a leader imposes its log start on the followers.
         let fits = |candidate: &Candidate<'_>| {
             has_no_known_loss(candidate) || (is_alone && candidate.log.start <= base.log.start)
         };
@@ -277,9 +290,10 @@ impl<'a> ElectionInputs<'a> {
 
     /// Whether a clean stop shows that `leader` has every acknowledged record.
     ///
-    /// Nothing is committed without an ELR member, but a leader can acknowledge `acks=1` after one
-    /// has left. It does not if that stop leaves it with a minority of the replicas. With a minimum
-    /// of one, the ELR members left the ISR together with the leader, or were retained.
+    /// Nothing is committed without an ELR member, but a leader can acknowledge `acks=1` after a
+    /// member has left the ISR. The leader stops doing so if that member's stop leaves it with a
+    /// minority of the replicas. With a minimum ISR of one, the ELR members left the ISR together
+    /// with the leader, or were retained.
     fn is_proven_by_clean_stop(&self, leader: Candidate<'_>) -> bool {
         let Partition { replicas, elr, leader_last_known, .. } = self.partition;
         let no_later_acks = self.policy.insync_min == 1
@@ -321,7 +335,8 @@ impl<'a> ElectionInputs<'a> {
     fn choice(&self, leader: Candidate<'_>, wait: Wait, risk: Option<Risk>) -> Choice {
         let mut absent: Vec<NodeId> = self.absent().collect();
         if risk.is_some() {
-            // These replicas must save what they truncate when they return.
+            // Offline replicas on running nodes are listed as absent too, so that they save what
+            // they truncate when they return.
             absent.extend(self.expected().filter(|id| self.partition.offline.contains(id)));
         }
         Choice { leader: leader.node, wait, risk, absent }

@@ -1,5 +1,6 @@
-//! The command that ends recovery elections. It is stored in the Raft log, so the order of fields
-//! is a format.
+//! The command that ends recovery elections, in which the controller compares the replicas' logs to
+//! choose a leader for a partition whose ISR is empty. The command is stored in the Raft log, so
+//! the order of fields is a format.
 //!
 //! Invariant: an election takes effect only if the partition epoch and the chosen replica's broker
 //! epoch are still those on which the choice was based.
@@ -24,6 +25,7 @@ pub struct ElectRecovered {
     pub(super) at: TimestampMs,
 }
 
+/// The election of one partition's leader.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(super) struct Recovered {
     pub(super) topic_id: TopicId,
@@ -33,7 +35,9 @@ pub(super) struct Recovered {
     pub(super) leader: NodeId,
     /// The broker epoch in which the leader reported. A later incarnation may have another disk.
     pub(super) broker_epoch: BrokerEpoch,
+    /// Why the election may lose acknowledged records, if it may.
     pub(super) risk: Option<Risk>,
+    /// The replicas that took no part in the election.
     pub(super) absent: Vec<NodeId>,
 }
 
@@ -71,7 +75,8 @@ fn elect_one(
     let mut next = before.clone();
     if chosen.risk == Some(Risk::NoEligibleLog) {
         next.lead_uncleanly(leader);
-        // `settle` derives the new ELR from the old one.
+        // The old ELR is cleared, because `settle` would derive the new one from it, and an unclean
+        // election must keep none of its members.
         before.elr.clear();
     } else {
         next.lead_alone(leader);

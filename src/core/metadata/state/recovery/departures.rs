@@ -1,8 +1,9 @@
 //! Which peers have stopped by plan, and which have failed (decision 022).
 //!
 //! Replicas that stopped cleanly can later elect a leader among themselves, so a leader must not
-//! acknowledge what they lack. After their failure it may, as `acks=1` allows. The metadata tells
-//! the two apart only if a controller confirmed the stop, and only until the peer registers again.
+//! acknowledge what they lack. If they failed instead, the leader may go on acknowledging, as
+//! `acks=1` allows. The metadata tells the two apart only if a controller confirmed the stop, and
+//! only until the peer registers again.
 //!
 //! Invariant: a peer counts as failed only if this node knew it to be running, and was running
 //! itself when that peer was fenced without announcing its stop.
@@ -50,12 +51,14 @@ impl Departures {
         }
     }
 
-    /// The peers that have not failed, which a clean stop passes on to [`Self::resume`].
+    /// The peers that have not failed, which this node saves when it stops cleanly, and passes to
+    /// [`Self::resume`] at its next start.
     pub fn not_failed(&self) -> Vec<NodeId> {
         self.0.iter().filter(|(_, peer)| **peer != PeerStatus::Failed).map(|(id, _)| *id).collect()
     }
 
-    /// Restores the peers after a clean stop, during which any of them may have stopped too.
+    /// Restores the peers after this node's clean stop, during which any of them may have stopped
+    /// too.
     pub fn resume(&mut self, not_failed: Vec<NodeId>) {
         self.0.extend(not_failed.into_iter().map(|id| (id, PeerStatus::Away)));
     }

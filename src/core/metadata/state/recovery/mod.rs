@@ -1,7 +1,8 @@
 //! Recovery elections: choosing a leader by comparing logs once the ISR is empty (decision 010).
 //!
-//! Membership in the ELR shows that a replica had every committed record, but not that its disk
-//! still has them. So the replicas of a leaderless partition report their logs first.
+//! Membership in the ELR (eligible leader replicas, KIP-966) shows that a replica had every
+//! committed record, but not that its disk still has them. So the replicas of a leaderless
+//! partition report their logs first.
 //!
 //! ```text
 //! replica                     controller                           every node
@@ -50,9 +51,10 @@ use purlin_base::types::mutant::Mutant;
 use purlin_base::types::{NodeId, PartitionIndex, TopicId};
 
 impl State {
-    /// Whether a controlled shutdown has left an ISR without which the stopped replicas could later
-    /// elect a leader. That is so if they are retained in the ELR, or if the ISR is below its
-    /// minimum and a minority. Its leader must not acknowledge what only it holds.
+    /// Whether replicas that left by a controlled shutdown could later elect a leader without the
+    /// current ISR. That is so if they stay in the ELR although the ISR has its minimum, or if the
+    /// ISR is below its minimum and a minority of the replicas. The current leader must then not
+    /// acknowledge records that only it holds.
     pub fn is_left_in_minority(&self, topic_id: TopicId, index: PartitionIndex) -> bool {
         let has_left = |id| self.broker(id).is_some_and(|broker| broker.in_controlled_shutdown);
         self.is_left_in_minority_by(topic_id, index, has_left)

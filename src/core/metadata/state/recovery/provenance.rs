@@ -1,4 +1,5 @@
-//! What one process knows about the history of its replica, which the log cannot show.
+//! What one process knows about the history of its replica, which the log cannot show. The replica
+//! reports it as a `Trust` when the controller compares logs to elect a leader.
 //!
 //! Invariant: only membership in the ISR makes an unverified replica trusted again.
 
@@ -9,6 +10,7 @@ use purlin_base::types::mutant::Mutant;
 /// for or against it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
 pub struct Provenance {
+    /// What a loss, a clean stop or ISR membership has shown, if any of them was noted.
     established_trust: Option<Trust>,
     /// Whether the log's tail was discarded at start-up, and the replica has not been in sync
     /// since.
@@ -30,8 +32,8 @@ impl Provenance {
         self.is_suspect
     }
 
-    /// Whether a clean stop would prove that the replica is complete. If it did for every replica,
-    /// a restart would turn any old copy into a trusted one.
+    /// Whether a clean stop would prove that the replica is complete. It does so only for a replica
+    /// that is trusted already. Otherwise a restart would turn any outdated log into a trusted one.
     pub fn is_clean_stop_proof(self) -> bool {
         matches!(self.trust(), Trust::Continuous | Trust::Stopped)
             || Mutant::AnyStopTrusted.is_active()

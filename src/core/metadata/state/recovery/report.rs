@@ -1,4 +1,5 @@
-//! A replica's description of its log, and how two of them compare.
+//! A replica's description of its log, and how two of them compare. The controller uses these
+//! reports to elect a leader once a partition's ISR is empty.
 //!
 //! Reports travel between nodes, so the order of fields and variants is a format.
 
@@ -29,8 +30,8 @@ pub enum Trust {
     Incomplete,
     /// Recovery discarded a tail, which may have been durable.
     Suspect,
-    /// Every run since the log was in the ISR has stopped cleanly, the log ended where the last
-    /// one left it, and the metadata knows no later run.
+    /// Every run of the node since the log was in the ISR has stopped cleanly, the log ended where
+    /// the last run left it, and the metadata knows no later run.
     Stopped,
 }
 
@@ -78,7 +79,8 @@ impl Inspection {
             return None;
         }
         let count = epochs.len();
-        // No checksum covers a batch's epoch, and none was written in the leaderless one.
+        // Epochs from the leaderless one on are dropped as corrupt, because no batch was written in
+        // them, and no checksum covers a batch's epoch.
         epochs.retain(|(epoch, _)| *epoch < leader_epoch);
         let incomplete = lost_tail || epochs.len() < count || self.lacks_committed;
         Some(LogReport {
@@ -116,7 +118,8 @@ impl LogReport {
             }
     }
 
-    /// Whether this log predates the commit, and does not have its records.
+    /// Whether this log lacks the records of `commit`, in which a leader committed records of an
+    /// older epoch. A log that has reached that leader's epoch never does.
     pub(super) fn lacks(&self, commit: Commit) -> bool {
         let differs = self.epoch_before(commit.end).is_some_and(|epoch| epoch != commit.last_epoch);
         self.last_epoch() < Some(commit.leader_epoch)

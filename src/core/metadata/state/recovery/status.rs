@@ -1,7 +1,8 @@
 //! The record of elections that may have lost records, and what leaderless partitions wait for.
 //!
-//! Any node can read both from its metadata, for health checks. A risk stays open until an operator
-//! acknowledges it or, if the log was only unconfirmed, until the absent replicas are back in sync.
+//! Any node can read both of these from its metadata, for health checks. Such an election is a
+//! *risk*. It stays open until an operator acknowledges it or, if the log was only unconfirmed,
+//! until the absent replicas are back in sync.
 
 use super::super::migration::OldRule;
 use super::super::model::{Partition, State, Topic};
@@ -13,7 +14,8 @@ use purlin_base::types::{
 };
 use serde::{Deserialize, Serialize};
 
-/// How long an election that may have lost records stays on record, when an old log is replayed.
+/// How long a risky election cannot be replaced by a less severe one. This applies only to Raft
+/// entries that are replayed under `OldRule::WitnessesIgnored`.
 const RISK_REPORTED_MS: i64 = 24 * 60 * 60 * 1_000;
 
 /// Why an election may have lost acknowledged records, in order of severity.
@@ -41,14 +43,16 @@ pub struct RiskyElection {
 }
 
 impl RiskyElection {
+    /// The value of `at` once an operator has acknowledged the risk.
     pub(in crate::state) const ACKNOWLEDGED: TimestampMs = TimestampMs(0);
 
     fn is_recent(&self, now: TimestampMs) -> bool {
         now.0.saturating_sub(self.at.0) < RISK_REPORTED_MS
     }
 
-    /// Whether the risk is neither acknowledged nor disproved. A replica that returns reports what
-    /// it truncates.
+    /// Whether the risk is neither acknowledged nor disproved. An unconfirmed election counts as
+    /// disproved once all absent replicas are back in the ISR, because each of them reports any
+    /// records that it had to truncate.
     fn is_open(&self, partition: &Partition) -> bool {
         let are_back = self.absent.iter().all(|id| partition.isr.contains(id));
         self.at != Self::ACKNOWLEDGED && !(self.risk == Risk::Unconfirmed && are_back)
@@ -63,15 +67,17 @@ impl Topic {
         election.is_open(self.partition(index)?).then_some(election)
     }
 
-    /// Whether a leader was elected at a risk that no operator has acknowledged. That its log ended
-    /// where the others did proves nothing about its contents.
+    /// Whether a leader was elected at a risk that no operator has acknowledged. Unlike
+    /// `open_risk`, this includes disproved risks, because a log that ended where the others did
+    /// may still have had other contents.
     pub fn had_unacknowledged_risk(&self, index: PartitionIndex) -> bool {
         self.risky_elections
             .get(&index)
             .is_some_and(|election| election.at != RiskyElection::ACKNOWLEDGED)
     }
 
-    /// The recorded commit, unless a later election may have given it up.
+    /// The latest commit of an older epoch's records that the metadata holds, which a new leader
+    /// must have. Returns `None` if a later unclean election may have lost those records.
     pub(super) fn binding_commit(&self, index: PartitionIndex) -> Option<Commit> {
         let unclean = self
             .risky_elections
@@ -97,7 +103,7 @@ impl Topic {
 }
 
 impl State {
-    /// Stores an election's risk, together with what is open of an earlier one.
+    /// Stores an election's risk, merged with the partition's earlier risk if that is still open.
     pub(in crate::state) fn record_risk(
         &mut self,
         topic: &TopicName,
@@ -130,8 +136,8 @@ impl State {
         self.served.get(&node).copied()
     }
 
-    /// Whether a node's logs are from before its last run, going by the registration that their
-    /// checkpoint has `stored`.
+    /// Whether a node's logs are from before its last run. `stored` is the broker epoch in their
+    /// checkpoint file.
     pub fn is_rolled_back(&self, node: NodeId, stored: Option<BrokerEpoch>) -> bool {
         stored.is_some()
             && stored < self.last_served(node)

@@ -1,4 +1,5 @@
-//! The controller's log reports and timers for recovery elections.
+//! The controller's log reports and timers for recovery elections, which choose a leader for a
+//! partition with an empty ISR by comparing its replicas' logs.
 //!
 //! They are not replicated, and last one Raft term: nodes repeat their reports, and a new
 //! controller starts every wait again.
@@ -34,6 +35,7 @@ pub struct Recovery {
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 struct Round {
     leader_epoch: LeaderEpoch,
+    /// When the wait for absent replicas began, in monotonic milliseconds.
     since_ms: u64,
     reports: BTreeMap<NodeId, (BrokerEpoch, LogReport)>,
 }
@@ -63,7 +65,9 @@ impl Recovery {
                 *round = fresh();
             }
             let before = round.reports.insert(node_id, (broker_epoch, log));
-            // A late arrival must not find the wait used up, nor a crash loop extend it forever.
+            // A replica's first report restarts the wait, so that a late arrival does not find it
+            // used up. A report after a restart does so only once the wait has expired, so that a
+            // crash loop cannot extend it forever.
             let expired = now_ms.saturating_sub(round.since_ms) >= WAIT_FOR_SECOND_MS;
             if before.is_none_or(|(epoch, _)| epoch != broker_epoch && expired) {
                 round.since_ms = now_ms;
@@ -71,7 +75,8 @@ impl Recovery {
         }
     }
 
-    /// Records that a probe found the process `incarnation` at a node's address.
+    /// Records that a probe found the process `incarnation` at a node's address. The node counts as
+    /// starting unless that process has registered and been unfenced.
     pub(crate) fn probed(
         &mut self,
         now_ms: u64,
@@ -176,12 +181,14 @@ impl Round {
     }
 }
 
+/// How long an election waits for an absent member of the ELR (eligible leader replicas).
 fn elr_wait_ms(state: &State) -> u64 {
     let ms = ELECTION_WAIT_MS.get(&SingleLayer(state.configs(&ConfigResource::BrokerDefault)));
     // -1 waits for ever.
     u64::try_from(ms).unwrap_or(u64::MAX)
 }
 
+/// The partition, if it has no leader and is still in leader epoch `epoch`.
 fn leaderless(
     state: &State,
     partition_id: PartitionId,

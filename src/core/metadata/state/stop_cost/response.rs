@@ -1,6 +1,6 @@
 //! The stop check ("can I stop these nodes?"): its request, its response, and their text for users.
 //!
-//! [`StopCheckRequest`] and [`StopCheckResponse`] travel as JSON between the commands and a node.
+//! [`StopCheckRequest`] and [`StopCheckResponse`] travel as JSON between the CLI and a node.
 
 use super::{Absence, Cost, NodeAvailability, StopCost, StopImpact};
 use purlin_base::ordered::CollectTree as _;
@@ -78,7 +78,8 @@ impl StopCheckRequest {
     ) -> NodeAvailability {
         for (id, absence) in &mut availability.0 {
             *absence = match (*absence, responded.contains(id)) {
-                // A fenced node that responds may be the voter that keeps the quorum.
+                // A fenced node that responds counts as running, because it may be the voter that
+                // keeps the quorum.
                 (Some(Absence::Down), true) => Some(Absence::CatchingUp),
                 (None, _) if self.leaving.contains(id) => Some(Absence::Stopping),
                 (None, false) => Some(Absence::Silent),
@@ -106,7 +107,7 @@ pub enum StopCheckResponse {
     Invalid(String),
 }
 
-/// The response as the command and the route show it.
+/// The response as the CLI and the admin HTTP route show it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct StopDecision {
     /// Whether the nodes can stop now.
@@ -122,15 +123,16 @@ pub struct StopDecision {
 }
 
 impl StopCheckResponse {
-    /// The response when no controller is confirmed.
+    /// The response when no controller has heard from a majority of the voters.
     #[must_use]
     pub fn without_quorum() -> Self {
         Self::Unknown("no controller with a majority of the voters responds".to_owned())
     }
 
     /// Decides whether the nodes can stop. An unavoidable outage forbids the stop, unless the
-    /// caller `allows_unavoidable`. Being left with one copy is only reported if it is unavoidable,
-    /// because it follows from the topic's replication factor.
+    /// caller `allows_unavoidable`. A partition that is unavoidably left with one in-sync replica
+    /// is reported, but does not forbid the stop, because that follows from the topic's replication
+    /// factor.
     ///
     /// # Errors
     /// Says why the request is invalid.
@@ -167,7 +169,8 @@ impl StopCost {
         Self { costs: self.costs.iter().filter(|cost| cost.waiting_helps).cloned().collect() }
     }
 
-    /// The nodes to wait for, each with its reason. A node can appear with several.
+    /// The nodes to wait for, each with its reason. A node can appear several times, with different
+    /// reasons.
     pub fn waits_for(&self) -> impl Iterator<Item = (NodeId, Absence)> {
         self.costs.iter().flat_map(|cost| &cost.waits_for).map(|(id, absence)| (*id, *absence))
     }

@@ -1,4 +1,5 @@
-//! Decides which of a lagging follower's bytes count against the throttle.
+//! Decides which of a lagging follower's bytes count against the throttle, the rate limit for
+//! catching up.
 //!
 //! Only bytes that take the lag below its lowest value so far count. Records that the leader
 //! commits meanwhile are free, so the lag shrinks at the throttled rate however fast the topic is.
@@ -17,8 +18,8 @@ pub(super) struct Backlog {
 }
 
 impl Backlog {
-    /// Takes a response of `bytes` that moved the log end from `start` to `end`. Returns the bytes
-    /// to charge.
+    /// Accounts for a response of `bytes` that moved the log end from `start` to `end`. Returns the
+    /// bytes that count against the throttle.
     pub(super) fn advance(
         &mut self,
         start: Offset,

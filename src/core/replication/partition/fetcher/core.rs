@@ -1,6 +1,10 @@
 //! Builds the fetch requests for one leader node, and applies its responses to the partitions.
 //!
 //! The code is synchronous and takes the time as an argument, so that the simulator can drive it.
+//!
+//! A partition's *position* is its log end, last epoch and flushed offset. As in KIP-227, a request
+//! in a fetch session *lists* only the partitions whose position changed. A *flush report* is a
+//! separate call that tells the leader of newly flushed records, when no fetch carries that.
 
 use super::Throttle;
 use super::backlog::Backlog;
@@ -82,15 +86,17 @@ struct PartitionFetchState {
     leader_epoch: LeaderEpoch,
     /// The position that was last sent, if the partition is in the session.
     requested: Option<FetchPartition>,
-    /// The request that last listed the partition. Responses to older ones are about another
+    /// The request that last listed the partition. Responses to older requests are about another
     /// position.
     requested_in: u64,
+    /// Which position the next response has to refer to in order to be applied.
     flow: Flow,
     /// The partition is not fetched before this time.
     backoff_until_ms: i64,
     backoff_ms: i64,
-    /// Whether the leader has committed more than is here.
+    /// Whether the leader has committed records that this replica lacks.
     behind: bool,
+    /// The catch-up progress, which decides how many fetched bytes count against the throttle.
     backlog: Backlog,
     /// When the throttle last made it wait.
     throttled_at_ms: Option<i64>,
@@ -116,6 +122,7 @@ pub struct Core {
     next_id: u64,
     backoff_until_ms: i64,
     backoff_ms: i64,
+    /// The entries of the next flush report.
     reports: BTreeMap<PartitionId, FlushReport>,
     fetch_delay: FetchDelay,
 }
@@ -237,8 +244,8 @@ impl Core {
 
     /// The partitions that are behind, and have just waited for the throttle.
     pub(super) fn throttled(&self, now_ms: i64) -> impl Iterator<Item = PartitionId> {
-        // A partition that waits is looked at again within one check; the rest is slack for a
-        // fetch.
+        // A throttled partition is checked again within `THROTTLE_CHECK_MS`. The window is three
+        // times as long, to allow for a fetch in between.
         let since_ms = Some(now_ms - 3 * THROTTLE_CHECK_MS);
         let states = self.states.iter();
         states
@@ -384,8 +391,9 @@ impl Core {
     /// The report of what was flushed since the last one, with at most one entry for each
     /// partition. Send it at once, and pass its outcome to [`Self::on_report`].
     pub fn flush_report(&mut self) -> Option<Report> {
-        // The report waits for the delayed fetch only without a session. Within one, some group may
-        // always be pending, so it could wait forever.
+        // Without a session, the report is held back while a fetch is delayed, because that fetch
+        // will carry it. Within a session, some fetch may always be delayed, so the report could
+        // wait forever.
         let is_delayed = !self.has_session() && self.fetch_delay.delayed_until_ms().is_some();
         if self.reports.is_empty() || is_delayed {
             return None;
@@ -447,7 +455,8 @@ impl Core {
     /// Lists every partition again, in a new session.
     fn restart_session(&mut self) {
         self.generation += 1;
-        // The fetches that wait at the leader must not delay the next session, which ends them.
+        // The fetches that wait at the leader are forgotten, so that they do not delay the new
+        // session. The leader ends them when that session begins.
         if self.has_session() {
             self.in_flight.clear();
         }
@@ -502,7 +511,7 @@ impl Core {
                 && let Some(opens_ms) = throttle.throttled_until_ms(key, now_ms)
             {
                 state.throttled_at_ms = Some(now_ms);
-                // The rate may be raised meanwhile.
+                // The wait is capped, because the rate may be raised meanwhile.
                 let until_ms = opens_ms.min(now_ms + THROTTLE_CHECK_MS);
                 self.back_off_until(key, until_ms);
                 continue;
@@ -582,7 +591,8 @@ impl Core {
         let key = PartitionId::new(partition_response.topic_id, partition_response.partition);
         let state = self.states.get_mut(&key).filter(|state| id >= state.requested_in)?;
         let mut requested = state.requested.clone()?;
-        // The flow is interrupted, unless all goes well below.
+        // Later responses are ignored until the partition is listed again, unless this one is
+        // applied and the code below restores `flow`.
         let flow = std::mem::replace(&mut state.flow, Flow::Interrupted);
         let Some(end) = flow.admit(requested.end, partition_response, &records) else {
             self.changed.insert(key);
@@ -701,8 +711,8 @@ impl Core {
 }
 
 impl PartitionFetchState {
-    /// The position to fetch from, and whether the log is confirmed and intact. `None` unless the
-    /// replica follows in this slot's leader epoch.
+    /// The position to fetch from, and whether the log is intact and known to be a prefix of the
+    /// leader's. `None` unless the replica follows in `self.leader_epoch`.
     fn position(
         &self,
         PartitionId { topic_id, partition }: PartitionId,

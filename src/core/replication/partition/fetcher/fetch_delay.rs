@@ -1,5 +1,6 @@
-//! Delays the fetch after a small response until its records, a commit group, are flushed. The
-//! fetch then carries the flushed offsets, which saves the report call and its response.
+//! Delays a follower's next fetch after a small response until that response's records are flushed.
+//! The fetch then carries the flushed offsets, which saves a separate call to report them. The
+//! records of one such response are called a *commit group*, or *group*.
 
 use crate::limits::REPLICA_PIPELINE_DEPTH;
 use purlin_base::types::{Offset, PartitionId};
@@ -50,7 +51,8 @@ impl FetchDelay {
         std::mem::take(&mut self.spare_map)
     }
 
-    /// Notes a response with this many record bytes.
+    /// Notes a response with this many record bytes. A small one begins a group that waits for the
+    /// `awaited` flushes, and a large one ends all groups.
     pub(super) fn begin(&mut self, now_ms: i64, bytes: usize, awaited: AwaitedFlushes) {
         self.bytes = bytes;
         if !Self::delays(bytes) {
@@ -66,6 +68,7 @@ impl FetchDelay {
         }
     }
 
+    /// Notes that a partition is flushed up to `flushed`, so that groups stop waiting for it.
     pub(super) fn flushed(&mut self, key: PartitionId, flushed: Offset) {
         for group in &mut self.groups {
             if group.awaited.get(&key).is_some_and(|end| *end <= flushed) {
@@ -90,7 +93,8 @@ impl FetchDelay {
         }
     }
 
-    /// Whether the session has a use for one more fetch. An idle one needs only one.
+    /// Whether the session has a use for one more fetch. An idle session needs only one fetch in
+    /// flight.
     pub(super) fn has_capacity(&self, in_flight: usize) -> bool {
         let depth = match self.bytes {
             0 if self.groups.is_empty() => 1,

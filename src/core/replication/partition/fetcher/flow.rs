@@ -1,4 +1,5 @@
-//! Which responses a follower takes for one partition of a session.
+//! Which fetch responses a follower applies to one partition of its fetch session. Several fetches
+//! may be in flight, so the leader sends records ahead, without waiting for a new position.
 //!
 //! A response does not say which position it refers to, and compaction allows gaps between offsets.
 //! So records that were sent ahead are accepted only if they begin exactly at the log end. Anything
@@ -13,14 +14,15 @@ use purlin_rpc::replica::{Fetched, FetchedPartition};
 pub(super) enum Flow {
     /// The next response refers to the position that was last requested.
     Requested,
-    /// The replica is in sync and intact, and its log ends here.
+    /// The replica is in sync and intact, and the next response must continue its log at this
+    /// offset.
     Streaming(Offset),
     /// Responses are ignored until the partition is requested again from its log end.
     Interrupted,
 }
 
 impl Flow {
-    /// The log end that a response is about, if it may be taken.
+    /// The log end that a response is about, or `None` if the response must be ignored.
     pub(super) fn admit(
         self,
         requested: Offset,
@@ -41,7 +43,8 @@ impl Flow {
     }
 }
 
-/// Whether the logs agree, and the leader counts on this replica.
+/// Whether the response has no error and no divergence, and does not permit this replica to
+/// truncate corrupt records (`unneeded_above`).
 pub(super) fn is_regular_response(partition_response: &FetchedPartition) -> bool {
     matches!(partition_response.outcome, Ok(Fetched { diverging: None, unneeded_above: None, .. }))
 }

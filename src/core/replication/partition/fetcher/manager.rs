@@ -1,4 +1,5 @@
-//! The tasks that make the fetchers' calls, one per leader node.
+//! The follower's replica fetchers: one task for each leader node, which makes the RPC calls that
+//! the fetcher's `Core` asks for. These are fetches, and reports of how far the logs are flushed.
 
 use super::{Core, InFlightFetch, ListedReplicas, Options, Throttle};
 use crate::limits::REPLICA_CALL_MS_MAX;
@@ -56,6 +57,7 @@ struct Inner {
     broker_epoch: BrokerEpoch,
     /// The fetchers, by leader node. Idle ones are kept, since there is at most one for each node.
     workers: BTreeMap<NodeId, Arc<Worker>>,
+    /// The leader node from which each partition is fetched.
     assigned: BTreeMap<PartitionId, NodeId>,
     stopped: bool,
 }
@@ -70,8 +72,11 @@ struct Worker {
     /// What each partition has flushed since the last report. It has its own lock, so that the
     /// flusher never waits while a response is being applied.
     flushed: Mutex<FxHashMap<PartitionId, FlushReport>>,
+    /// When the leader last responded to a fetch.
     contact: Arc<LastResponse>,
     wake: Notify,
+    /// Runs the appends of fetched records, which may block, with few switches of the runtime's
+    /// thread.
     appends: spawn::Handover,
 }
 
@@ -182,7 +187,8 @@ impl Manager {
         lock(&self.throttle).set_rate(bytes_per_second, self.clock.monotonic_ms());
     }
 
-    /// Gives some replicas a rate of their own, in place of the general one.
+    /// Gives the `listed` replicas a catch-up rate of their own, in place of the node's general
+    /// rate.
     pub fn set_listed_replicas(&self, listed: Option<ListedReplicas>) {
         lock(&self.throttle).set_listed(listed, self.clock.monotonic_ms());
     }
@@ -277,6 +283,7 @@ enum FinishedCall {
 /// The calls in flight, oldest first. They are sent, and their responses applied, in that order.
 type Calls = Vec<BoxFuture<'static, FinishedCall>>;
 
+/// Removes and returns the oldest call that has finished.
 fn poll_first(calls: &mut Calls, cx: &mut Context<'_>) -> Poll<FinishedCall> {
     for (index, call) in calls.iter_mut().enumerate() {
         if let Poll::Ready(finished) = call.as_mut().poll(cx) {

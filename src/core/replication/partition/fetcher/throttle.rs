@@ -5,7 +5,7 @@ use purlin_base::types::{PartitionId, PartitionIndex, TopicId};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// Replicas that share a rate of their own.
+/// A list of replicas that share a catch-up rate, apart from the node's general rate.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ListedReplicas {
     pub bytes_per_second: u64,
@@ -28,7 +28,7 @@ pub struct Throttle {
     limiter: Limiter<i64>,
     /// These replicas draw from a bucket of their own instead.
     listed: Option<Box<(ListedReplicas, Self)>>,
-    /// The new replicas of throttled moves draw from one of these buckets as well.
+    /// The new replicas of throttled reassignments draw from one of these buckets as well.
     moves: Vec<(ListedReplicas, Self)>,
 }
 
@@ -49,7 +49,8 @@ impl Throttle {
         self.limiter.set_rate(bytes_per_second.max(1) as f64, now_ms);
     }
 
-    /// Replaces the listed replicas. Their bucket keeps its debt.
+    /// Replaces the replicas that have their own rate. Their bucket keeps its balance, even a
+    /// negative one.
     pub(super) fn set_listed(&mut self, listed: Option<ListedReplicas>, now_ms: i64) {
         let before = self.listed.take().map(|before| before.1);
         self.listed = listed.map(|listed| {
@@ -59,7 +60,8 @@ impl Throttle {
         });
     }
 
-    /// Replaces the throttled moves. The bucket of a rate that stays keeps its debt.
+    /// Replaces the throttled reassignments. If a rate is still in use, its bucket keeps its
+    /// balance.
     pub(super) fn set_moves(&mut self, moves: Vec<ListedReplicas>, now_ms: i64) {
         let before = std::mem::take(&mut self.moves);
         for replicas in moves {
@@ -86,7 +88,7 @@ impl Throttle {
         }
     }
 
-    /// The bucket that a partition draws from, apart from that of its move.
+    /// The bucket that a partition draws from, not counting the bucket of its reassignment.
     pub(super) fn bucket_of(&mut self, key: PartitionId) -> &mut Self {
         if !self.listed.as_ref().is_some_and(|listed| listed.0.contains(key)) {
             return self;
@@ -94,7 +96,7 @@ impl Throttle {
         &mut self.listed.as_mut().expect("invariant: it lists the partition").1
     }
 
-    /// Whether more may be asked for at `now_ms`.
+    /// Whether the bucket is open, which means that it allows another fetch at `now_ms`.
     pub fn is_open(&self, now_ms: i64) -> bool {
         self.limiter.balance(now_ms) >= 1.0 || self.opens_at_ms() <= now_ms
     }
@@ -104,7 +106,7 @@ impl Throttle {
         self.limiter.spend(bytes as f64, now_ms);
     }
 
-    /// When a closed bucket opens again, on the same clock.
+    /// When the bucket allows a fetch again, on the clock of `now_ms`.
     #[must_use]
     pub fn opens_at_ms(&self) -> i64 {
         self.limiter.free_at(1.0)

@@ -1,4 +1,5 @@
-//! Evens out preferred leaders by reordering replicas. Nothing is copied for this.
+//! The rebalance planner's last step: evens out preferred leaders by reordering replicas, which
+//! copies no data. An *item* is one partition, and is identified by its index in `items`.
 
 use super::{CountBalancer, Item, ItemsByNode, LayoutBroker, usable};
 use crate::limits::rebalance::ROUNDS_MAX;
@@ -36,20 +37,25 @@ pub(in crate::state) fn balance_leaders(
 
 struct LeaderBalancer<'a> {
     items: &'a [Item],
+    /// The nodes that may lead: those that are active and not draining.
     nodes: &'a BTreeSet<NodeId>,
+    /// The items that each node leads in the plan so far.
     led: ItemsByNode,
+    /// The topic that was tried last to even out the totals. The next search starts after it.
     next_topic: usize,
 }
 
 impl LeaderBalancer<'_> {
-    /// A node that is down or drained stays preferred, so that it leads again when it is back.
+    /// Whether the item's preferred leader may change. It may not if the item is fixed, or if that
+    /// leader is down or drained, because it should lead again when it is back.
     fn can_reorder(&self, item: usize) -> bool {
         let item = &self.items[item];
         !item.fixed && item.replicas.first().is_some_and(|id| self.nodes.contains(id))
     }
 
-    /// Passes a leadership along the shortest chain of partitions from one node to the other. The
-    /// nodes in between give up one leadership and gain another.
+    /// Passes a leadership along the shortest chain of partitions from one node to the other.
+    /// Returns false if there is no such chain. The nodes in between give up one leadership and
+    /// gain another.
     fn transfer_along_chain(&mut self, topic: usize, from: NodeId, to: NodeId) -> bool {
         let mut reached_by: BTreeMap<NodeId, (NodeId, usize)> = BTreeMap::new();
         let mut frontier = VecDeque::from([from]);

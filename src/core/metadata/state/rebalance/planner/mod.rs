@@ -1,9 +1,12 @@
-//! Computes a balanced layout that is close to the current one.
+//! The planner of a rebalance: computes a balanced layout of replicas that is close to the current
+//! one.
 //!
 //! The goals, in order: a partition's replicas are in different racks; each topic's replicas are
 //! even; all replicas are even; bytes are even; each topic's leaders are even; all leaders are
 //! even. Every change improves one goal and harms none before it, so a balanced layout is left as
 //! it is. Replicas and bytes are even when they are in proportion to the nodes' disks.
+//!
+//! A node's *share* is its weight in that proportion. An *item* is one partition.
 
 mod bytes;
 mod leaders;
@@ -62,6 +65,7 @@ pub(super) fn balance(
     balance_leaders(brokers, &layout.into_items())
 }
 
+/// The nodes that take part in balancing: those that are active and not draining.
 fn usable(brokers: &[LayoutBroker]) -> BTreeSet<NodeId> {
     brokers.iter().filter(|broker| broker.active && !broker.draining).map(|b| b.id).collect_tree()
 }
@@ -75,9 +79,11 @@ struct ItemsByNode {
     totals: BTreeMap<NodeId, usize>,
     /// Each node's share. The map is empty if all nodes should have equal numbers.
     shares: BTreeMap<NodeId, i64>,
-    /// The sum of the shares, or 1. An [`Self::excess`] of this much is one item.
+    /// The sum of the shares, or 1 without shares. [`Self::excess`] is scaled by this factor, so
+    /// that it stays an integer.
     unit: i64,
-    /// The items that the nodes with shares have together, by topic, and under `None` in all.
+    /// How many items the nodes with shares have together, by topic. The key `None` stands for all
+    /// topics.
     sums: BTreeMap<Option<usize>, i64>,
 }
 
@@ -96,12 +102,14 @@ impl ItemsByNode {
         self.sums = (0..self.by_topic.len()).map(Some).chain([None]).map(sum).collect_tree();
     }
 
+    /// How many items the node has of this topic, or of all topics for `None`.
     fn held(&self, topic: Option<usize>, node: NodeId) -> i64 {
         let count = topic.map_or_else(|| self.total(node), |topic| self.count(topic, node));
         i64::try_from(count).unwrap_or(i64::MAX)
     }
 
-    /// How far a node is above its share of a topic, or of all. Without shares, this is its count.
+    /// How far a node is above its share of a topic, or of all topics for `None`, in items times
+    /// `unit`. Without shares, this is the node's number of items.
     fn excess(&self, topic: Option<usize>, node: NodeId) -> i64 {
         let due = self.shares.get(&node).zip(self.sums.get(&topic));
         self.held(topic, node) * self.unit - due.map_or(0, |(share, sum)| share * sum)
@@ -118,6 +126,7 @@ impl ItemsByNode {
         *self.totals.entry(node).or_default() += 1;
     }
 
+    /// Moves an item from one node's queue to another's.
     fn shift(&mut self, topic: usize, item: usize, from: NodeId, to: NodeId) {
         if let Some(queue) = self.by_topic[topic].get_mut(&from)
             && let Some(at) = queue.iter().rposition(|other| *other == item)
@@ -163,8 +172,8 @@ trait CountBalancer {
     /// Breaks ties: of two nodes with equal counts, the heavier gives and the lighter receives.
     fn weight(&self, node: NodeId) -> u64;
 
-    /// Moves one unit of this topic, or of any that [`Tally::can_spare`] it. Returns false if none
-    /// can move.
+    /// Moves one replica or leadership of this topic. For `None`, it picks any topic that stays as
+    /// even as it is. Returns false if none can move.
     fn transfer(&mut self, topic: Option<usize>, from: NodeId, to: NodeId) -> bool;
 
     /// Evens out each topic, then the totals. Returns whether anything moved.
@@ -184,7 +193,8 @@ trait CountBalancer {
         moved
     }
 
-    /// The fullest node that is uneven with another, and the emptiest such other.
+    /// The fullest node that is uneven with another, and the emptiest such other. The `blocked`
+    /// pairs are skipped, because nothing could move between them.
     fn most_uneven(
         &self,
         nodes: &BTreeSet<NodeId>,

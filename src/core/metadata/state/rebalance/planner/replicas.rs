@@ -1,4 +1,5 @@
-//! Spreads replicas over racks, and evens out their counts.
+//! The part of the rebalance planner that spreads replicas over racks, and evens out their counts.
+//! An *item* is one partition, and is identified by its index in `items`.
 //!
 //! No move puts more of a partition's replicas into one rack, changes a fixed partition, or exceeds
 //! a disk's capacity.
@@ -17,19 +18,23 @@ const BYTES_SEARCH_MAX: usize = 20_000_000;
 #[derive(Debug)]
 pub(super) struct WorkingLayout<'a> {
     pub(super) items: &'a [Item],
+    /// The nodes that may gain or lose replicas: those that are active and not draining.
     pub(super) nodes: BTreeSet<NodeId>,
+    /// The items of which each node has a replica in the plan so far.
     pub(super) held: ItemsByNode,
+    /// How many moves were made so far.
     pub(super) moves: usize,
     /// How many more replicas the search for even bytes may examine.
     pub(super) search_budget: usize,
     racks: BTreeMap<NodeId, &'a str>,
     replicas: Vec<Vec<NodeId>>,
     pub(super) bytes: BTreeMap<NodeId, u64>,
-    /// How many bytes fewer than the largest disk each node should hold.
+    /// How many bytes each node should hold less than the node with the largest disk.
     byte_offsets: BTreeMap<NodeId, u64>,
-    /// What is left of [`Capacity::free`]. A replica that leaves frees nothing, because it is
-    /// deleted only after its move.
+    /// The bytes that each node may still receive, as in [`Capacity::free`]. A replica that leaves
+    /// frees nothing, because it is deleted only after its move.
     free: BTreeMap<NodeId, Option<u64>>,
+    /// The topic that was tried last to even out the totals. The next search starts after it.
     next_topic: usize,
 }
 
@@ -89,8 +94,8 @@ impl<'a> WorkingLayout<'a> {
                 || self.free.get(&to).is_none_or(|free| *free >= Some(self.items[item].bytes)))
     }
 
-    /// The copies that a move adds to the plan: none if the replica is moving anyway, and one fewer
-    /// if it returns to where it is stored.
+    /// How a move changes the number of replicas that the plan has to copy: 1 if the replica leaves
+    /// a node that stores it, -1 if it returns to such a node, and 0 if both or neither apply.
     pub(super) fn cost(&self, item: usize, from: NodeId, to: NodeId) -> i8 {
         let stored = &self.items[item].replicas;
         i8::from(stored.contains(&from)) - i8::from(stored.contains(&to))
@@ -114,7 +119,8 @@ impl<'a> WorkingLayout<'a> {
 
     /// Moves replicas that share a rack to racks that hold fewer of the partition.
     pub(super) fn spread_over_racks(&mut self) {
-        // Otherwise the first node that names a rack would get a replica of every partition.
+        // Nothing is spread until every node has a rack. Otherwise the first node that names a rack
+        // would get a replica of every partition.
         if !self.nodes.iter().all(|id| self.racks.contains_key(id)) {
             return;
         }
@@ -125,6 +131,7 @@ impl<'a> WorkingLayout<'a> {
         }
     }
 
+    /// The source and destination of a move that spreads the item better over the racks, if any.
     fn better_rack(&self, item: usize) -> Option<(NodeId, NodeId)> {
         let topic = self.items[item].topic;
         let load = |id: NodeId| {
@@ -185,7 +192,8 @@ impl CountBalancer for WorkingLayout<'_> {
                 }
             }
         }
-        // Replicas of this size close the gap in bytes together with the gap in counts.
+        // A replica of the `ideal` size is preferred, because moving such replicas evens out the
+        // two nodes' bytes together with their counts.
         let gap = self.held.excess(None, from) - self.held.excess(None, to);
         let surplus = (gap / self.held.unit).max(2).cast_unsigned();
         let ideal = self.weight(from).saturating_sub(self.weight(to)) / surplus;

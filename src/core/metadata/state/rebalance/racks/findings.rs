@@ -52,7 +52,8 @@ fn missing_rack_finding(racks: &Racks<'_>) -> Option<Finding> {
 
 fn down_rack_findings(state: &State, racks: &Racks<'_>, healing: &HealingStatus) -> Vec<Finding> {
     let is_fenced = |id: &NodeId| state.broker(*id).is_some_and(|broker| broker.fenced);
-    // The cluster is healthy once such a node holds nothing.
+    // A rack is not reported once self-healing has replaced all its nodes, because they hold
+    // nothing any more.
     let is_replaced = |id: &NodeId| {
         healing
             .down
@@ -70,6 +71,7 @@ fn down_rack_findings(state: &State, racks: &Racks<'_>, healing: &HealingStatus)
     .collect()
 }
 
+/// The findings about partitions with several replicas in one rack, by the state of their repair.
 fn shared_rack_findings(progress: &Progress) -> Vec<Finding> {
     let Progress { moving, queued, blocked } = progress;
     let mut all = Vec::new();
@@ -93,8 +95,8 @@ fn critical_rack_findings(state: &State, racks: &Racks<'_>, voters: &[NodeId]) -
         let configured = shared_config(state, &topic.name).insync_replicas_min;
         let mut exposed = Vec::new();
         for (_, partition) in topic.partitions() {
-            // No layout helps a partition that cannot spare any node. Others need two replicas in
-            // one rack.
+            // A partition counts only if two of its replicas share a rack. One whose minimum ISR
+            // needs every replica is skipped, because no layout would help it.
             let target = partition.target();
             if target.len() > insync_min_of(configured, target.len())
                 && target.iter().any(|id| racks.count_in_rack_of(&target, *id) > 1)
