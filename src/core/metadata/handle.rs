@@ -41,7 +41,8 @@ use std::time::Duration;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 
-/// How long a node that has diverged tries to tell the controller, before it gives up its start.
+/// How long a node tries to tell the controller that it has applied entries which the cluster has
+/// lost, before it gives up its start.
 const DIVERGENCE_REPORT_MS_MAX: u64 = 30_000;
 
 /// The metadata group, as seen from this node. Cheap to clone.
@@ -55,6 +56,7 @@ struct Inner {
     voter: Arc<Voter>,
     control_service: Arc<controller::Service>,
     contacts: Arc<raft::Contacts>,
+    /// When the controller last told this node that it is not fenced.
     lease: SessionLease,
     suspects: Arc<SuspectedNodes>,
     clock: Arc<dyn Clock>,
@@ -103,7 +105,7 @@ pub struct Faults {
     pub disk_full: bool,
     /// This node lost metadata, and does not vote until it has caught up.
     pub recovering: bool,
-    /// Other nodes that came back with less than they had.
+    /// Other nodes that restarted with less metadata than they had acknowledged.
     pub rolled_back: Vec<NodeId>,
 }
 
@@ -164,8 +166,8 @@ impl Handle {
         }
     }
 
-    /// If this node holds a history that the cluster has lost, has the controller record that.
-    /// Returns whether it did.
+    /// If this node has applied entries that the cluster has lost, has the controller record that.
+    /// Returns whether the controller did.
     pub fn report_divergence(&self) -> futures::future::BoxFuture<'_, bool> {
         Box::pin(async move {
             let within = Duration::from_millis(DIVERGENCE_REPORT_MS_MAX);
@@ -178,8 +180,8 @@ impl Handle {
         self.0.proposer.publisher.set_reconciled(applied_count);
     }
 
-    /// If this node's partitions are behind its image, returns when the current reconciliation step
-    /// began.
+    /// If this node's replicas do not reflect its image yet, returns when they fell behind or last
+    /// made progress.
     pub fn partitions_behind_since(&self) -> Option<Instant> {
         self.0.proposer.publisher.behind_since()
     }
@@ -234,12 +236,13 @@ impl Handle {
         self.0.voter.configure_cold_start(setting);
     }
 
-    /// The nodes that this voter waits for before it stands for election after a cold start.
+    /// The nodes that this voter waits for before its first election after a start, because they
+    /// may have newer metadata.
     pub fn awaited(&self) -> Vec<NodeId> {
         self.0.voter.awaited()
     }
 
-    /// The voters whose history conflicted with this node's at the last poll.
+    /// The voters whose applied entries conflicted with this node's log when it last asked them.
     pub fn conflicting(&self) -> Vec<NodeId> {
         self.0.voter.conflicting()
     }
@@ -305,7 +308,9 @@ impl Handle {
                 if !fenced && is_local_call {
                     proposer.confirm_leadership(Duration::ZERO, within).await?;
                 }
-                // A demoted node that cannot apply its demotion must not name itself as leader.
+                // `may_stop` without a request to stop means that the controller has demoted this
+                // node for a bad disk. If the image does not show that yet, the heartbeat counts as
+                // fenced, so that the node does not go on naming itself as leader.
                 let stale =
                     matches!(response, BrokerHeartbeatResponse::Known { may_stop: true, .. })
                         && !leaving
@@ -345,8 +350,9 @@ impl Handle {
         self.0.lease.is_lost(self.0.clock.elapsed_ms())
     }
 
-    /// Whether this process has caught up once. Until then its metadata may be older than what an
-    /// earlier process showed to clients.
+    /// Whether the controller has ever told this process that it is not fenced, which requires it
+    /// to have caught up. Until then its metadata may be older than what an earlier process showed
+    /// to clients.
     pub fn has_caught_up(&self) -> bool {
         self.0.lease.was_ever_confirmed()
     }
@@ -461,8 +467,8 @@ impl Handle {
         joined.map_err(|error| Error::Failed(error.to_string()))
     }
 
-    /// Commits validated changes as one entry, and waits until it is applied here. Without changes,
-    /// it only brings this node's image up to date.
+    /// Commits validated changes of ACLs, users or quotas as one entry, and waits until it is
+    /// applied here. Without changes, it only brings this node's image up to date.
     pub async fn alter_access(&self, mut changes: Vec<Change>) -> Result<(), Error> {
         let image = self.image();
         let sets_password =
@@ -487,14 +493,15 @@ impl Handle {
         self.0.channel.commit(ControlCall::Mirror(change), within).await.map(drop)
     }
 
-    /// Commits a change of the bucket's state, and waits until it is applied here.
+    /// Commits a change of the metadata about the object storage bucket, and waits until it is
+    /// applied here.
     pub async fn change_bucket(&self, change: bucket::Change) -> Result<(), Error> {
         let within = Duration::from_millis(METADATA_PROPOSAL_TIMEOUT_MS);
         self.0.channel.commit(ControlCall::Bucket(change), within).await.map(drop)
     }
 
-    /// Commits the commands, and waits until they are applied here. The image then shows which
-    /// decisions took effect.
+    /// Commits the log start offsets and compaction horizons that partition leaders have decided
+    /// on, and waits until they are applied here. The image then shows which of them took effect.
     pub async fn advance_bounds(
         &self,
         commands: Vec<AdvanceBounds>,

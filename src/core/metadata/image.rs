@@ -2,6 +2,8 @@
 //!
 //! A request takes one image and reads everything from it, so it sees a consistent state without a
 //! lock.
+//!
+//! The bucket is the cluster's object storage, which holds tiered segments and restore points.
 
 use super::state::{Broker, INTERNAL_TOPICS, Partition, State, Topic, record};
 use crate::state::configs::{
@@ -222,21 +224,22 @@ impl Image {
         statics: &StaticConfigs,
     ) -> TopicConfig {
         let mut config = self.in_force(Some(topic), node_id, statics, TopicConfig::effective);
-        // Retention is off for such a mirrored topic, because it may be the only copy if its source
-        // is lost.
+        // Retention is off for a mirrored topic that follows its source's deletions, because it may
+        // hold the only remaining records if the source cluster is lost.
         if self.follows_source_start(topic) {
             (config.retention_ms, config.retention_bytes) = (-1, -1);
         }
-        // Internal topics are always synced, because topics that are synced depend on their
-        // records.
+        // Write caching is turned off for internal topics, because topics that sync every write
+        // depend on their records.
         if config.write_caching && INTERNAL_TOPICS.contains(&topic.name.as_str()) {
             config.write_caching = Mutant::InternalTopicsCached.is_active();
         }
         config
     }
 
-    /// Whether the topic is a copy that deletes whatever its source has deleted. A protected copy
-    /// deletes only what its own retention asks for too.
+    /// Whether the topic is mirrored from another cluster, and deletes whatever its source has
+    /// deleted. This is false for a mirrored topic that is protected from deletion, which deletes
+    /// records only once its own retention asks for that too.
     pub fn follows_source_start(&self, topic: &Topic) -> bool {
         self.state.mirrors().is_mirrored(topic.id)
             && (self.state.deletion_refusal(&topic.name).is_none()
@@ -255,7 +258,8 @@ impl Image {
         tier::is_tiered(&self.state, &topic.name)
     }
 
-    /// Whether restore points copy the topic, which is then not tiered.
+    /// Whether the topic's records are copied to the bucket for restore points. Such a topic is not
+    /// tiered.
     pub fn has_snapshots(&self, topic: &Topic) -> bool {
         tier::has_snapshots(&self.state, &topic.name)
     }
@@ -265,8 +269,8 @@ impl Image {
         tier::uses_bucket(&self.state, &topic.name)
     }
 
-    /// The node that writes the catalog and removes deleted topics: the controller, unless it is
-    /// cut off from the bucket.
+    /// The node that writes the bucket's catalog and removes the objects of deleted topics. It is
+    /// the controller, unless that cannot reach the bucket and another live broker can.
     pub fn bucket_keeper(&self) -> Option<NodeId> {
         let controller = self.controller?;
         let others = self.brokers().map(|broker| broker.id);
@@ -295,12 +299,12 @@ impl Image {
         Some(config)
     }
 
-    /// The broker configs of tiering on a node, with the URL of the cluster.
+    /// The broker configs of tiering on a node, with the URL of the cluster's bucket.
     pub fn tier_settings(&self, node_id: NodeId, statics: &StaticConfigs) -> TierSettings {
         tier::settings(&self.state, &self.config_layers(None, node_id, statics))
     }
 
-    /// Whether ACLs for groups apply on `node`, whose own settings are `settings`.
+    /// Whether ACLs that name a group of users apply on `node`, whose own settings are `settings`.
     pub fn applies_groups(&self, node: NodeId, settings: &dyn Source<ReadOnly>) -> bool {
         // This runs for client requests, so it avoids the copy of the settings that `config_layers`
         // needs.

@@ -31,9 +31,9 @@ pub const METADATA_PROPOSALS_MAX: usize = 256;
 /// How long a proposal waits for its response, in milliseconds.
 pub const METADATA_PROPOSAL_TIMEOUT_MS: u64 = 30_000;
 
-/// Milliseconds for which a Metadata request waits after a leader's connections broke. The
-/// controller needs about 10 to fence it, while a client that gets the stale leader retries only
-/// after a second.
+/// Milliseconds for which a Metadata request waits after a partition leader's connections broke.
+/// The controller needs about 10 ms to fence that broker, while a client that gets the stale leader
+/// retries only after a second.
 pub const METADATA_SUSPICION_MS: i64 = 250;
 
 /// Milliseconds between two checks of whether a quorum still responds to the controller.
@@ -55,7 +55,7 @@ pub const METADATA_SNAPSHOTS_KEPT: usize = 3;
 pub const METADATA_SNAPSHOT_BYTES_MAX: usize = 1024 * 1024 * 1024;
 
 /// The shortest election timeout, in milliseconds. A follower starts an election after its leader
-/// has been silent for the lease plus this time.
+/// has been silent for this time plus the leader's lease, which is `RAFT_ELECTION_MS_MAX`.
 pub const RAFT_ELECTION_MS_MIN: u64 = 200;
 
 /// How long one append between members may take, in milliseconds. It allows for the largest entry
@@ -93,7 +93,8 @@ pub const CLOCK_DIFFERENCE_MS_MAX: i64 = 10_000;
 /// Partitions of the offsets topic in a cluster that begins with one node.
 pub const GROUP_SHARDS_SINGLE_NODE: i32 = 10;
 
-/// Bytes of a group's name. Kafka has no such bound; names are kept for as long as their groups.
+/// The most bytes in a consumer group's name. Kafka has no such bound, but a name takes up space
+/// for as long as its group exists.
 pub const GROUP_NAME_BYTES_MAX: usize = 1024;
 
 const _: () = assert!(PARTITIONS_PER_TOPIC_MAX <= PARTITIONS_MAX);

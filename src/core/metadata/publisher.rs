@@ -2,6 +2,9 @@
 //!
 //! A subscriber always gets an image together with the delta from the last image that it got. If it
 //! is slow, deltas are merged, so it misses nothing and needs no queue.
+//!
+//! The node reconciles its partition replicas with each image, in steps, and reports its progress
+//! here so that callers can wait for it.
 
 use super::image::Image;
 use super::state::{Delta, State};
@@ -26,7 +29,8 @@ pub(super) struct Publisher {
     reconciled: watch::Sender<u64>,
     /// When the partitions last fell behind the image, or finished a reconciliation step.
     step_began: Mutex<Instant>,
-    /// The entry count that includes the last change of ACLs or users in the log at startup.
+    /// The applied count at which the image has every change of ACLs or users that was in the log
+    /// at startup.
     last_access_change_count: AtomicU64,
 }
 

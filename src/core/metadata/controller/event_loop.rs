@@ -5,6 +5,10 @@
 //!
 //! A term's work begins only once all entries of earlier terms are applied here. A request that is
 //! pending when the term ends fails, and is not kept for the next. No decision uses the wall clock.
+//!
+//! A probe connects to a broker's address to see which process runs there. A broker with a hung or
+//! full disk is demoted: it is put in controlled shutdown, but keeps running. A leader drains by
+//! pausing its writes until its successor has caught up.
 
 mod registration;
 
@@ -63,7 +67,7 @@ pub(super) type Registered = (Result<BrokerEpoch, Refusal>, u64);
 pub(super) enum Message {
     Heartbeat(Heartbeat, Reply<BrokerHeartbeatResponse>),
     Register(Box<RegisterBroker>, Reply<Registered>),
-    /// The connections of this process were closed or reset.
+    /// The connections to this process of a broker were closed or reset, so it may have died.
     Suspected(NodeId, IncarnationId),
 }
 
@@ -97,11 +101,13 @@ enum JobResult {
         broker_epoch: BrokerEpoch,
         outcome: ProbeOutcome,
     },
+    /// The proposal of fencing changes has ended, with or without success.
     Fenced,
     /// A registration is to be decided again, with what its probe has found.
     Undecided(Box<PendingRegistration>, Option<Probe>),
-    /// The registration of this node was committed, or has failed.
+    /// The registration of the given broker was committed, or has failed.
     Registered(NodeId),
+    /// A job has ended that needs no follow-up.
     Other,
 }
 
@@ -238,15 +244,19 @@ struct TermState {
     /// The origin of the times that `liveness` gets.
     began: RunningInstant,
     liveness: Liveness,
+    /// Which brokers have stopped applying metadata, or report a bad disk.
     fitness: Fitness,
     voter_timeout: VoterTimeout,
     links: LinkWatch,
     image: Arc<Image>,
     /// The fencing changes for the next proposal.
     fencing: BTreeMap<NodeId, FencingChange>,
+    /// Whether a proposal of fencing changes is in flight.
     proposing: bool,
-    /// Dropping it ends that proposal's wait for leaders to drain.
+    /// Dropping this sender makes the proposal in flight stop waiting for leaders to drain.
     cancel_drain: Option<oneshot::Sender<()>>,
+    /// After an outage, the brokers that are not yet known to run or to have stopped. Fencing waits
+    /// for them, so that all stopped brokers are fenced in one command.
     unconfirmed: UnconfirmedBrokers,
     /// Registrations that wait until the unconfirmed brokers are fenced, because each would
     /// otherwise fence its broker's earlier process on its own.
@@ -304,8 +314,9 @@ impl TermState {
             this.unconfirmed = UnconfirmedBrokers::of(others());
         }
         if let Some((predecessor, silence)) = predecessor {
-            // The predecessor may hold a full lease from an earlier controller, but at least
-            // `silence` of that lease has elapsed.
+            // The previous controller gets a shorter first session, so that it is fenced sooner.
+            // The cut is at most `silence`, because only that much of any lease that it holds from
+            // an earlier controller has certainly elapsed.
             let reduction_ms = own_session_reduction_ms(options.session_timeout_ms);
             this.liveness.shorten(predecessor, reduction_ms.min(silence.as_millis() as u64));
         }
@@ -350,6 +361,8 @@ impl TermState {
         self.propose_fencing();
     }
 
+    /// Edits the broker's pending fencing change, which may fence it, unfence it, or begin or end
+    /// its controlled shutdown.
     fn fence(
         &mut self,
         node_id: NodeId,
@@ -373,12 +386,14 @@ impl TermState {
     /// Proposes the pending fencing changes. Only one proposal is in flight, and changes that arise
     /// meanwhile go into the next.
     fn propose_fencing(&mut self) {
-        // A fenced or demoted broker may be unable to drain, and its partitions are stalled
-        // already.
+        // The proposal waits for leaders to drain only if all of its changes are requested
+        // shutdowns. A fenced or demoted broker may be unable to drain, and its partitions are
+        // stalled already.
         let only_stops = (self.fencing.values())
             .all(|change| !change.fenced && self.liveness.wants_shutdown(change.node_id));
         if self.fencing.values().any(|change| change.fenced) {
-            // The drain in flight may be waiting for that very broker.
+            // The drain in flight is cancelled, because it may be waiting for a broker that is
+            // about to be fenced.
             self.cancel_drain = None;
         }
         if self.proposing || self.unconfirmed.is_waiting() {
@@ -435,7 +450,8 @@ impl TermState {
 
     fn probe_address(&self, broker: &Broker) -> BoxFuture<'static, ProbeResponse> {
         let probing = self.peers.probe(&broker.rpc);
-        // A firewall may refuse the direct link of a node that lives.
+        // If this node reaches the broker only through a relay, a refused connection proves
+        // nothing: a firewall may block the direct link to a live broker.
         let is_relayed = self.links.current().is_cut(self.proposer.node_id, broker.id);
         Box::pin(async move {
             match probing.await {
@@ -542,15 +558,16 @@ impl TermState {
         };
         let applied_index = self.proposer.publisher.image().applied_count().saturating_sub(1);
         self.fitness.observe(self.now_ms(), &beat, applied_index);
-        // A stalled broker's session is left to expire, and it stays fenced until it applies
-        // entries again. A broker that accepts no connections will stall, and its followers cannot
-        // fetch.
+        // The heartbeats of a stalled broker do not renew its session, and it stays fenced until it
+        // applies entries again. An unreachable broker is treated alike, because it will stall and
+        // its followers cannot fetch.
         let stalled = self.fitness.is_stalled(node) || self.links.is_unreachable(node);
         if !stalled || broker.fenced {
             beat.ready &= !stalled;
             self.step(Input::Heartbeat(beat));
         }
-        // A change built on the image would undo the one in flight.
+        // The demotion is not updated while a proposal is in flight, because a change that is built
+        // on the current image would undo that proposal.
         if !broker.fenced && !self.proposing {
             let demoted = self.fitness.demotes(image.state(), node);
             if demoted != broker.in_controlled_shutdown {
@@ -604,7 +621,7 @@ impl TermState {
         self.propose_fencing();
     }
 
-    /// Moves leaders that would need a relay to commit.
+    /// Moves partition leaders that could commit only by relaying traffic through another node.
     fn move_leaders_off_broken_links(&mut self) {
         let moves = self.links.tick(self.now_ms(), &self.image);
         if moves.is_empty() || self.jobs.len() >= CONTROLLER_QUEUE_MAX {

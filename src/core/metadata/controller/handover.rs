@@ -1,9 +1,12 @@
-//! Drains partition leaders before a planned leader change, so that no `acks=1` record is lost.
-//! [`Preparation`] decides, and this module makes the calls.
+//! Drains partition leaders before a planned leader change, so that no `acks=1` record is lost. To
+//! drain, a leader seals its log, which pauses writes, until its successor has caught up. A
+//! transfer is the change of one partition's leader. [`Preparation`] decides which leaders to ask,
+//! and this module makes the calls.
 //!
-//! Nothing of a handover is stored before its entry. If its controller fails or its proposal is
-//! dropped, the leaders' seals, which pause their writes, expire.
+//! A handover stores nothing until its Raft entry is written. If the controller fails or the
+//! proposal is dropped before that, the seals expire and the leaders take writes again.
 //!
+//! A dry run applies a proposal to a copy of the state, to find the transfers that it causes.
 //! Invariant: no other planned change is written between a proposal's last dry run and its commit.
 
 use super::super::controller::proposer::{HandoverMode, ProposalResult, Proposer};
@@ -33,7 +36,7 @@ use std::time::Duration;
 use tokio::sync::{Mutex, MutexGuard};
 use tokio::time::{Instant, sleep, timeout};
 
-/// The time limit of a preparation, including its waits for the lock.
+/// The time limit of `Handovers::prepare`, including its waits for the commit lock.
 const HANDOVER_MAX: Duration = Duration::from_millis(APPROACH_MS + FORCED_MS + CONTROL_CALL_MS_MAX);
 /// For this long, a preferred election is tried again for the leaders that did not move.
 const ELECTION_MAX: Duration = Duration::from_secs(5);
@@ -92,7 +95,8 @@ impl Handovers {
                 let due = spawn::blocking("leader transfers", dry_run).await?;
                 match preparation.next(elapsed_ms(began), image.state(), &due) {
                     Next::Query(leader_calls) => {
-                        // The state may change meanwhile, and with it the successors.
+                        // The lock is released while the leaders drain. The state, and with it the
+                        // successors, may change meanwhile, so the loop repeats the dry run.
                         drop(commit_lock);
                         self.call_leaders(&mut preparation, began, &leader_calls).await;
                     }
@@ -173,8 +177,8 @@ impl Handovers {
         }
     }
 
-    /// Responds for the partitions that this node leads after `applied_count` entries. It waits
-    /// briefly for those that are not drained yet.
+    /// Serves a handover call on the leader's side, for the partitions that this node leads after
+    /// `applied_count` entries. It waits briefly for those that are not drained yet.
     pub(super) async fn serve(
         &self,
         applied_count: u64,
@@ -182,7 +186,8 @@ impl Handovers {
         transfers: &[Transfer],
     ) -> Vec<Readiness> {
         let Some(local) = self.local.get() else { return vec![Readiness::Ready; transfers.len()] };
-        // A partition that is not open yet cannot be sealed, and may be led a moment later.
+        // This first waits for the node to open its replicas. Until then a missing replica counts
+        // as pending, because it cannot be sealed and may begin to lead a moment later.
         let is_current =
             timeout(CALL_WAIT, self.publisher.wait_reconciled(applied_count)).await.is_ok();
         let if_absent = if is_current { Readiness::Ready } else { Readiness::Pending };
@@ -204,7 +209,8 @@ impl Handovers {
         responses
     }
 
-    /// Tells the running nodes that this one stops, which the metadata will show as a failure.
+    /// Tells the running nodes that this one stops on purpose, since the metadata will show the
+    /// stop as a crash.
     async fn announce_stop(&self) {
         let image = self.publisher.image();
         let Some(local_broker) = image.broker(self.node_id) else { return };
@@ -213,10 +219,11 @@ impl Handovers {
         for peer in image.brokers().filter(|peer| peer.id != local_broker.id && !peer.fenced) {
             calls.push(self.peers.control(peer.id, &peer.rpc, wire::pack(&call), CALL_TIMEOUT));
         }
-        // A peer that does not respond has failed, or has stopped too.
+        // Errors are ignored, because a peer that does not respond has failed or has stopped too.
         join_all(calls).await;
     }
 
+    /// Records another node's announcement that it stops on purpose.
     pub(super) async fn note_stop(&self, node: NodeId, epoch: BrokerEpoch) {
         let Some(local) = self.local.get().cloned() else { return };
         let publisher = Arc::clone(&self.publisher);
@@ -224,12 +231,14 @@ impl Handovers {
         spawn::blocking("stop of a peer", note).await;
     }
 
+    /// The shared count of metadata entries that the replicas of `node` are known to reflect.
     pub(crate) fn reconciled_count_of(&self, node: NodeId) -> Arc<Mutex<u64>> {
         let mut counts = self.reconciled.lock();
         Arc::clone(counts.entry(node).or_default())
     }
 
-    /// Drains the leaders that this stopping node is to succeed, for at most the collection's time.
+    /// Fetches the last records before this node stops, by draining the leaders that it may have to
+    /// succeed when the cluster starts again. It takes at most `collection.within_ms`.
     pub(crate) async fn collect_last_records(&self, collection: Collection) {
         let Collection { transfers, within_ms, must_announce } = collection;
         let announce = async {
@@ -322,8 +331,8 @@ fn still_electable(state: &State, results: &mut [ElectionResult]) -> Vec<(String
     unmoved
 }
 
-/// Moves the leaders that a drain or a reassignment had to leave in place, once their successors
-/// are ready. Runs for one term of this controller, until it is aborted.
+/// Moves the leaders that an operator's drain of a node, or a reassignment, had to leave in place,
+/// once their successors are ready. Runs for one term of this controller, until it is aborted.
 pub(super) async fn retry_postponed(proposer: Arc<Proposer>) {
     let mut attempt = 0;
     let mut idle_at_count = None;

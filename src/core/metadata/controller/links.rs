@@ -7,12 +7,14 @@ use crate::limits::links::SETTLE_MS;
 use purlin_base::types::{NodeId, PartitionIndex, TimestampMs};
 use std::sync::Arc;
 
+/// The state of the links as the controller last saw it, and when it next plans leader moves.
 pub(super) struct LinkWatch {
     contacts: Arc<Contacts>,
     links: Arc<Links>,
-    /// When the moves may next be planned.
+    /// The earliest time at which `tick` plans leader moves again.
     due_ms: u64,
-    /// The applied count at which no move was needed for these links.
+    /// The image's applied count when planning last found no leader to move. Planning is skipped
+    /// until that count or the links change.
     idle_at_count: Option<u64>,
     /// The nodes that miss pings, each with the time of its last Raft response when the pings began
     /// to fail.
@@ -38,7 +40,8 @@ impl LinkWatch {
         (node, self.contacts.of(raft_id(node)).map(|contact| contact.last_response))
     }
 
-    /// Whether a node responds neither to pings nor to Raft. Pings alone can fail on a full port.
+    /// Whether a node responds neither to pings nor to Raft. Failed pings are not enough, because a
+    /// live node's port may just have no room for another connection.
     pub(super) fn is_unreachable(&self, node: NodeId) -> bool {
         !self.silent.is_empty() && self.silent.contains(&self.last_response(node))
     }

@@ -7,6 +7,9 @@
 //! The number of voters stays odd. Only a live member that has nearly caught up becomes a voter. A
 //! dead or silent voter loses its vote only to a successor. A node loses its vote before it is
 //! removed, and does not remain a learner afterwards.
+//!
+//! A node is silent if it has not been heard from for many sessions. It is dead once it has been
+//! down for longer than the node timeout, after which its replicas are rebuilt elsewhere.
 
 pub(crate) mod succession;
 pub(crate) mod vote_move;
@@ -56,8 +59,10 @@ pub(crate) struct Node {
     pub(crate) alive: bool,
     /// Whether it is silent, or has been down for longer than the node timeout.
     pub(crate) dead: bool,
-    /// Whether it has reported a lost history. The metadata may still show it alive.
+    /// Whether it has reported that it applied entries which the cluster has lost. The metadata may
+    /// still show it alive.
     pub(crate) diverged: bool,
+    /// Whether an operator has drained it, or put it in maintenance.
     pub(crate) draining: bool,
     pub(crate) rack: Option<String>,
 }
@@ -113,12 +118,12 @@ impl View {
         !voters.contains(&id) && self.is_promotable(id) && !self.is_draining(id)
     }
 
-    /// Nodes without a rack count as one rack, because they may well share one.
+    /// The node's rack. Nodes without a rack count as one rack, because they may well share one.
     fn rack(&self, id: u64) -> Option<&str> {
         self.nodes.get(&id)?.rack.as_deref()
     }
 
-    /// How many of the `voters` are in this node's rack.
+    /// How many of the `voters` are in the rack of node `id`.
     fn votes_in_rack<'a>(&self, voters: impl IntoIterator<Item = &'a u64>, id: u64) -> usize {
         voters.into_iter().filter(|voter| self.rack(**voter) == self.rack(id)).count()
     }
@@ -289,8 +294,9 @@ pub(super) async fn maintain(
     silent: watch::Receiver<BTreeSet<NodeId>>,
 ) {
     loop {
-        // This comes before the membership lock, because a removal waits for that lock while it
-        // holds the validator's.
+        // The desired number of voters is stored before the membership lock is taken. Storing it
+        // takes the validator's lock, which a node's removal holds while it waits for the
+        // membership lock.
         validator.ensure_voters_stored(proposer).await;
         let membership_guard = proposer.membership_lock.lock().await;
         let image = proposer.publisher.image();
@@ -313,8 +319,8 @@ pub(super) async fn maintain(
     }
 }
 
-/// Lets removed learners receive their removal, which commits without them. They stop when they
-/// apply it, and nodes of a secure cluster delete their keys.
+/// Waits a limited time for removed learners to receive the entry that removes them, which commits
+/// without them. They stop when they apply it, and nodes of a secure cluster delete their keys.
 async fn await_removal_replicated(proposer: &Proposer, ids: &BTreeSet<u64>) {
     let end = proposer.log.last().map(|log_id| log_id.index);
     let has_received = |id: &u64| {

@@ -3,6 +3,9 @@
 //! An error says "not applied" only when that is certain. An entry that was truncated from this
 //! log, or replaced by a snapshot, has an unknown outcome: another member may still hold it, and
 //! commit it.
+//!
+//! Before a planned change of partition leaders, the old leaders drain: they pause writes until
+//! their successors have caught up.
 
 use super::handover::Handovers;
 use crate::Error;
@@ -34,6 +37,7 @@ pub(crate) struct ProposalResult {
 /// Whether a proposal waits for the leaders that it replaces.
 #[derive(Debug)]
 pub(crate) enum HandoverMode {
+    /// The proposal first waits for the partition leaders that it replaces to drain.
     Planned,
     /// The proposal does not wait, and replaces a running leader only if that is drained already.
     Immediate(ApprovedTransfers),
@@ -51,9 +55,11 @@ pub(crate) struct Proposer {
     quorum_ms_max: u64,
     /// Held while a change of the quorum's members is decided and made.
     pub(crate) membership_lock: Mutex<()>,
+    /// Limits the proposals that are pending at once.
     permits: Semaphore,
     stopped: AtomicBool,
-    /// While the node migrates, it does not count as leading, so no duty of the controller runs.
+    /// Set while the node migrates an older release's metadata. It then does not count as leading,
+    /// so no duty of the controller runs.
     paused: AtomicBool,
 }
 
@@ -145,7 +151,7 @@ impl Proposer {
     }
 
     /// Confirms with a majority that this node led the group at most `age_max` ago. Callers share
-    /// rounds, so their number does not grow with the cluster.
+    /// rounds of Raft heartbeats, so the number of rounds does not grow with the cluster.
     ///
     /// # Errors
     /// [`Error::NotController`] when it does not lead, or when no majority responds in time.

@@ -41,7 +41,8 @@ pub trait LocalNode: Send + Sync + fmt::Debug {
     /// The high watermark of this node's replica, if it has one. The call may wait for the disk.
     fn high_watermark(&self, partition: &TopicPartition) -> Option<Offset>;
 
-    /// Responds for a partition that this node leads, if it has that replica. Never blocks.
+    /// Serves one step of a planned leader change, and says whether the successor is ready. Returns
+    /// `None` if this node does not have the replica. Never blocks.
     fn hand_over(&self, request: HandoverRequest, transfer: &Transfer) -> Option<Readiness>;
 
     /// Records that another node is stopping on purpose, under this broker epoch. The call may wait
@@ -59,7 +60,8 @@ pub(crate) struct Rebalancer {
     peers: Arc<dyn Peers>,
     contacts: Arc<Contacts>,
     node: OnceLock<Arc<dyn LocalNode>>,
-    /// The healer's status after its latest step, which is current only on the controller.
+    /// The status of self-healing (replacing dead nodes, relieving full disks and spreading
+    /// replicas over racks) after its latest step. It is current only on the controller.
     healing: Mutex<HealingStatus>,
 }
 
@@ -78,7 +80,7 @@ impl Rebalancer {
         })
     }
 
-    /// Runs for one term of this controller, until it is aborted.
+    /// Runs rebalancing and self-healing for one term of this controller, until it is aborted.
     pub(super) async fn drive(self: Arc<Self>) {
         tokio::join!(self.rebalance(), self.heal());
     }
@@ -136,6 +138,8 @@ impl Rebalancer {
         Ok(written)
     }
 
+    /// The configured value of the setting that enables automatic rebalances, or `None` if it is
+    /// not set.
     fn auto_setting(&self, state: &State) -> Option<bool> {
         let statics = self.statics();
         REBALANCE_AUTO_ENABLE.given(&defaults::layers(state, self.proposer.node_id, &statics))
@@ -175,7 +179,9 @@ impl Rebalancer {
         }
     }
 
-    /// The reports of all active nodes, and of demoted ones, which may hold the only copy.
+    /// Asks every unfenced broker for its replicas' sizes. That includes brokers that were demoted
+    /// for a bad disk, which may hold a partition's only replica. An active broker that gives no
+    /// sizes yields `None`, and any other an empty report.
     async fn size_reports(&self) -> Vec<Option<ReplicaSizes>> {
         let image = self.proposer.publisher.image();
         let mut calls = Vec::new();

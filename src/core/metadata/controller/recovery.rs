@@ -34,6 +34,7 @@ pub(super) struct RecoveryElector {
     clock: Arc<dyn Clock>,
     began: RunningInstant,
     recovery: Mutex<Recovery>,
+    /// Wakes the task when a node has reported its logs.
     reported: Notify,
 }
 
@@ -62,6 +63,7 @@ impl RecoveryElector {
         u64::try_from(self.began.elapsed().as_millis()).unwrap_or(u64::MAX)
     }
 
+    /// Records a node's reports on its logs of leaderless partitions. Fails unless this node leads.
     pub(super) fn report(&self, reports: LogReports) -> Result<(), Error> {
         if !self.proposer.leads() {
             return Err(self.proposer.not_controller());
@@ -146,7 +148,8 @@ impl RecoveryElector {
     async fn elect_when_due(&self) {
         loop {
             if !self.proposer.leads() {
-                // Without a quorum no replica can report, so that time is not part of a wait.
+                // The reports and timers are reset while this node does not lead. No replica can
+                // report then, so that time must not count towards an election's wait for reports.
                 *self.recovery.lock() = Recovery::default();
             }
             let image = self.proposer.publisher.image();
@@ -165,7 +168,8 @@ impl RecoveryElector {
         }
     }
 
-    /// Finds nodes that are still opening their logs: they send no heartbeats yet.
+    /// Probes the fenced brokers, to find those that run but are still opening their logs and so
+    /// send no heartbeats yet. Elections wait longer for their reports.
     async fn probe_fenced(&self, peers: &dyn Peers) {
         loop {
             coalesced_timer::sleep(REPEAT).await;

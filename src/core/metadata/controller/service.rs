@@ -42,6 +42,8 @@ pub(crate) struct Service {
     contacts: Arc<Contacts>,
     clock: Arc<dyn Clock>,
     event_loop: mpsc::Sender<Message>,
+    /// How recently a majority must have confirmed this controller, for it to tell a broker that it
+    /// is not fenced.
     confirmation_age_max: Duration,
     validator: Arc<Validator>,
     elector: Arc<RecoveryElector>,
@@ -158,7 +160,8 @@ impl Service {
             ControlCall::ReportLogs(reports) => {
                 self.elector.report(reports).map(|()| ControlResponse::LogsReported)
             }
-            // A follower's older metadata version would refuse it with another error.
+            // Leadership is checked first. A follower may still have an older metadata version, and
+            // would then report an unsupported feature instead of naming the controller.
             ControlCall::Rebalance(_) if !self.proposer.leads() => {
                 Err(self.proposer.not_controller())
             }
@@ -246,12 +249,14 @@ impl Service {
     }
 
     async fn heartbeat(&self, heartbeat: Heartbeat) -> Result<BrokerHeartbeatResponse, Error> {
-        // This node confirms its own heartbeats where it sends them.
+        // The leadership check below is skipped for this node's own heartbeats, because
+        // `Handle::heartbeat` makes it.
         let is_remote = heartbeat.node_id != self.proposer.node_id;
         let leaving = heartbeat.wants_shutdown;
         let response = self.call_event_loop(|reply| Message::Heartbeat(heartbeat, reply)).await?;
-        // An isolated controller does not know that its successor has fenced the nodes that still
-        // reach it. A node that has handed over its partitions needs no quorum to stop.
+        // Before it answers "not fenced", the controller confirms with a majority that it still
+        // leads. If it is isolated, its successor may have fenced the brokers that still reach it.
+        // A stopping broker that has handed over its partitions needs no such check.
         if let BrokerHeartbeatResponse::Known { fenced: false, may_stop } = response
             && is_remote
             && !(leaving && may_stop)
@@ -301,6 +306,7 @@ impl Service {
         }
     }
 
+    /// Gives a joining node its id, by committing an `AdmitNode` entry.
     async fn admit(&self, admission: Admission) -> Result<ControlResponse, Error> {
         let Admission { directory, wanted, rpc } = admission;
         let now = self.clock.now();

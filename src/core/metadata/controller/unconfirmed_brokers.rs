@@ -1,8 +1,9 @@
 //! After an outage, the brokers that it stopped are fenced in one command.
 //!
-//! If they were fenced one by one, the first would leave the ISR while that still has its minimum
-//! size, and so would not enter the ELR. If another is dead, the third would be the only ELR member
-//! that can report, and its election would wait for minutes.
+//! Take a partition with three replicas and a minimum ISR of two. If its brokers were fenced one by
+//! one, the first would leave an ISR that still has its minimum size, and so would not become an
+//! eligible leader replica (ELR). If the second never returns, the third would be the only ELR
+//! member that can report its log, and the election would wait minutes for another report.
 
 use purlin_base::ordered::CollectTree as _;
 use purlin_base::types::NodeId;

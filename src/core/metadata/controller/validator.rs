@@ -73,7 +73,8 @@ impl Validator {
         Self { validation_lock: Arc::default(), configured_voters, succession }
     }
 
-    /// Stores the number of voters if the controller that raised the metadata version could not.
+    /// Stores the desired number of voters in the metadata, if it is missing. The controller that
+    /// raises the metadata version normally stores it, but may have failed before that.
     pub(super) async fn ensure_voters_stored(&self, proposer: &Proposer) {
         if !voters::is_missing(proposer.publisher.image().state()) {
             return;
@@ -129,7 +130,8 @@ impl Validator {
         if let Command::UpdateFeatures(update) = &command {
             let Err(refusal) = features::check_upgrade(image.state(), update) else {
                 let written = proposer.write(command, TIMEOUT).await?;
-                // Storing it now means that a founder's number is set before another node can join.
+                // The number of voters is stored at once, so that the setting of the cluster's
+                // first node is recorded before another node can join.
                 self.store_voters(proposer).await;
                 return Ok(written);
             };
@@ -153,7 +155,9 @@ async fn catch_up(proposer: &Proposer) -> Result<u64, Error> {
     Ok(log_end)
 }
 
-/// Removes a node, after moving its role and its vote, and storing the defaults that only it kept.
+/// Removes a node. It first moves the controller's role and the node's vote elsewhere. If the
+/// removal would change the effective defaults for retention or cleanup, it stores the present ones
+/// as cluster configs.
 async fn unregister(
     proposer: &Proposer,
     succession: &Succession,
@@ -174,7 +178,8 @@ async fn unregister(
     if response != Response::UnregisterBroker(Ok(())) {
         return Ok(ProposalResult { response, applied_count: image.applied_count() });
     }
-    // A removed node stops at once, so its successor commits the removal.
+    // A controller that is to be removed hands over its role, and the caller retries with the
+    // successor. A removed node stops at once, so it should not commit its own removal.
     if node == proposer.node_id
         && Box::pin(succession.transfer_leadership(SuccessorCriteria::Any)).await
     {
@@ -202,8 +207,8 @@ async fn unregister(
         }
     }
     let written = proposer.write(command, TIMEOUT).await?;
-    // The lock is held until the removal is applied, or `membership` would give the node its vote
-    // back.
+    // The membership lock is held until the removal is applied, or `membership` would give the node
+    // its vote back.
     proposer.publisher.wait_applied(written.applied_count).await;
     Ok(written)
 }
@@ -218,7 +223,8 @@ async fn write_validated(
     let before = state.clone();
     let validate = move || validated::validate(&before, &command);
     let (entry, response) = guard.plan(proposer, validate).await?;
-    // An entry without accepted items is committed too: it proves that the state was current.
+    // The entry is committed even if validation refused every item, because the commit proves that
+    // the refusals were based on the current state.
     let written = proposer.write(growth::with_timestamp(entry, now), TIMEOUT).await?;
     Ok(ProposalResult {
         response: validated::with_conflicts(response, written.response),

@@ -1,4 +1,6 @@
 //! This node's calls to the controller, and the wait until their entries are applied here.
+//!
+//! A node has diverged if it has applied metadata entries that the rest of the cluster has lost.
 
 use crate::Error;
 use crate::controller::{ControlCall, ControlResponse, ControllerClient};
@@ -24,8 +26,8 @@ impl ControllerChannel {
         Self { client, voter, calls: Semaphore::new(METADATA_PROPOSALS_MAX) }
     }
 
-    /// Sends the only call that a diverged node may make. Returns whether the controller accepted
-    /// it.
+    /// Tells the controller that this node has diverged, which is the only call that such a node
+    /// may send it. Returns whether the controller accepted it.
     pub(super) async fn send_divergence(&self, within: Duration) -> bool {
         let call = ControlCall::Diverged(self.client.proposer.node_id);
         self.client.send_request(call, within).await.is_ok()

@@ -62,8 +62,8 @@ impl<'a> HandoverClient<'a> {
         })
     }
 
-    /// As [`Handle::wait_reconciled`], for the many writes that wait for one successor: they share a
-    /// call.
+    /// Waits briefly until the replicas on `node`, a partition's new leader, reflect
+    /// `applied_count` metadata entries. Writes that wait for the same node share one call to it.
     pub fn wait_for_successor(self, node: NodeId, applied_count: u64) -> BoxFuture<'a, ()> {
         Box::pin(async move {
             let confirmed_count = self.proposer.handovers.reconciled_count_of(node);
@@ -76,7 +76,8 @@ impl<'a> HandoverClient<'a> {
         })
     }
 
-    /// Ends a stop's handover, by draining the leaders that this node is to succeed.
+    /// The last step before this node stops: it has the leaders in `collection` pause their writes
+    /// until it has their last records, because it may be elected in their absence after a restart.
     pub fn collect_last_records(self, collection: Collection) -> BoxFuture<'a, ()> {
         Box::pin(async move { self.proposer.handovers.collect_last_records(collection).await })
     }
@@ -93,7 +94,8 @@ impl<'a> HandoverClient<'a> {
         if order.to.is_some_and(|to| to.0 < 0) {
             return Ok(ControllerOutcome::Failed("a node id is never negative".to_owned()));
         }
-        // A controller of the previous release could not decode the call.
+        // The metadata version is checked here, because a controller of the previous release could
+        // not decode the call.
         let version = self.proposer.publisher.image().state().metadata_version();
         if let Err(message) = version.require(Feature::LeaderTransfer, "moving the controller") {
             return Ok(ControllerOutcome::Failed(message));
@@ -115,7 +117,8 @@ impl<'a> HandoverClient<'a> {
         Box::pin(async move {
             let succession = self.service.succession();
             if self.proposer.leads() {
-                // Without a successor, the stop ends the role.
+                // A failure is ignored: the node stops anyway, and the other voters then elect a
+                // controller.
                 let _ =
                     timeout(CALL_MAX, succession.transfer_leadership(SuccessorCriteria::Survivor))
                         .await;
@@ -131,7 +134,8 @@ impl<'a> HandoverClient<'a> {
         if order.from.0 < 0 || order.to.0 < 0 {
             return Ok(MoveOutcome::Refused("a node id is never negative".to_owned()));
         }
-        // An older controller could not decode the call.
+        // The metadata version is checked here, because an older controller could not decode the
+        // call.
         let version = self.proposer.publisher.image().state().metadata_version();
         if let Err(message) = version.require(Feature::StoredVoters, "moving a vote") {
             return Ok(MoveOutcome::Refused(message));

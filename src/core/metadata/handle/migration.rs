@@ -1,8 +1,8 @@
 //! This member's part in migrating an older release's metadata (decision 013), and the query for an
 //! older cluster's version.
 //!
-//! Invariant: a paused member votes and replicates, but is no controller and proposes nothing
-//! except the migration's entry.
+//! A member that needs the migration starts paused. Invariant: a paused member votes and
+//! replicates, but is no controller and proposes nothing except the migration's entry.
 
 use super::Handle;
 use crate::controller::proposer::{HandoverMode, Proposer};
@@ -119,6 +119,7 @@ pub async fn query_version(
     version_in(&results.into_iter().next()?.err()?.message)
 }
 
+/// A request to lower the metadata version to 0, which is sent only for the text of its refusal.
 fn lowering() -> UpdateFeatures {
     UpdateFeatures { validate_only: true, ..features::finalize(MetadataVersion(0)) }
 }
@@ -132,6 +133,7 @@ async fn request_lowering(
     wire::unpack(&peers.control(node, address, call, CALL_MAX).await.ok()?).ok()
 }
 
+/// Parses the current metadata version out of the refusal to lower it.
 fn version_in(refusal: &str) -> Option<MetadataVersion> {
     let level = refusal
         .strip_prefix("metadata version ")?

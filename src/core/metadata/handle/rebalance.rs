@@ -2,6 +2,8 @@
 //!
 //! An `Order` changes the cluster, and is proposed to the controller. A query is served from this
 //! node's image.
+//!
+//! Self-healing replaces dead nodes, relieves full disks and spreads replicas over racks.
 
 use super::Handle;
 use super::channel::ControllerChannel;
@@ -55,7 +57,8 @@ impl RebalanceClient<'_> {
         self.rebalancer.attach(node);
     }
 
-    /// Proposes reassignments that an operator chose, and pins them.
+    /// Proposes reassignments that an operator chose, and pins their partitions, so that
+    /// rebalancing leaves them where they are.
     pub async fn assign(self, command: AlterReassignments) -> Result<Response, Error> {
         self.propose(Change::Assign(command)).await
     }
@@ -75,7 +78,8 @@ impl RebalanceClient<'_> {
             Order::Cancel => Change::Cancel,
             Order::Pin { topic, pinned } => Change::Pin { topic, pinned },
             Order::KeepFactor { topic } => {
-                // Older nodes could not read the command.
+                // The order is skipped until the metadata version supports it, because older nodes
+                // could not read the command.
                 if !self
                     .proposer
                     .publisher

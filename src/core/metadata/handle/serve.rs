@@ -41,7 +41,8 @@ impl Handle {
     /// The call was declined, and had no effect.
     pub async fn serve_control(&self, call: &Payload) -> Result<Payload, Declined> {
         let call: ControlCall = wire::unpack(call)?;
-        // Voters compare their histories in an election.
+        // A node that is migrating its metadata serves only `History` calls, which voters need to
+        // compare their logs in an election.
         if self.0.proposer.is_paused() && !matches!(call, ControlCall::History(_)) {
             return Err(Declined("this node is migrating its metadata".to_owned()));
         }
@@ -66,8 +67,8 @@ impl Handle {
         let ControlCall::Admit(admission) = call else {
             return Err(Declined("only admission can be asked for without an id".to_owned()));
         };
-        // Until the founder has admitted itself, a joiner could take its id, so joiners must retry.
-        // They must also wait for a migration to end.
+        // The joining node is told to retry while this node migrates its metadata, or while the
+        // cluster's first node has not admitted itself, since the joiner could take that node's id.
         if self.0.proposer.is_paused() || self.image().state().nodes().next().is_none() {
             let no_controller =
                 Error::NotController { here: self.0.proposer.node_id, controller: None };

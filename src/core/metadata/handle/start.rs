@@ -28,8 +28,9 @@ pub async fn start(options: MetadataOptions) -> Result<Handle, Error> {
     start_member(options, Pause::Never).await
 }
 
-/// As [`start`], but the member [is paused](super::Migration::is_paused) if its directory or its
-/// state needs a migration. The future is compiled in this crate instead of the caller's.
+/// As [`start`], but the member [is paused](super::Migration::is_paused) if its state needs a
+/// migration, or if `is_directory_old` says that its data directory does. The future is boxed, so
+/// that it is compiled in this crate instead of the caller's.
 pub fn start_node(
     options: MetadataOptions,
     is_directory_old: bool,
@@ -38,7 +39,8 @@ pub fn start_node(
     Box::pin(start_member(options, pause))
 }
 
-/// When a member starts paused.
+/// When a member starts paused for a migration of its metadata. A paused member votes and
+/// replicates, but does not act as the controller.
 #[derive(Debug, Clone, Copy)]
 enum Pause {
     Never,
@@ -179,11 +181,12 @@ impl Handle {
             })
             .await
             .map_err(|error| failed(error.to_string()))?;
-        // A recovering member may be replaying the time when it was alone.
+        // A member that is recovering lost metadata does not stand, even if it seems to be the only
+        // voter: it may be replaying old entries from the time when it was alone.
         if voters != [local_id] || self.0.voter.is_recovering() {
             return Ok(());
         }
-        // A founder leads already, and ignores this.
+        // A node that has just founded the group leads already, and ignores this trigger.
         raft.trigger().elect(false).await.map_err(|error| failed(error.to_string()))?;
         let last = self.0.proposer.log.last().map(|log_id| log_id.index);
         let timeout = Duration::from_millis(METADATA_PROPOSAL_TIMEOUT_MS);

@@ -1,6 +1,9 @@
 //! The timing of polls between voters, and of a member's removal.
+//!
+//! In a poll, a voter asks the other voters for the state of their logs, as in Raft's pre-vote.
 
-/// Pause between two polls, and the first wait for late responses to one.
+/// Milliseconds between two polls. It is also the initial time for which a poll waits for late
+/// responses.
 pub(crate) const POLL_PAUSE_MS: u64 = 40;
 
 /// How long a removed node gets to apply its removal. This is shorter than one attempt to register.

@@ -1,4 +1,5 @@
-//! Bounds of recovery elections.
+//! The limits and delays of recovery elections. When a partition has no in-sync replica left, its
+//! replicas report their logs, and the controller elects the most complete one.
 
 /// How long an election waits for the remaining replicas once two reports confirm each other.
 pub(crate) const WAIT_FOR_ALL_MS: u64 = 2_000;
@@ -6,7 +7,8 @@ pub(crate) const WAIT_FOR_ALL_MS: u64 = 2_000;
 /// How long an election waits for a second report if no absent replica was in sync.
 pub(crate) const WAIT_FOR_SECOND_MS: u64 = 20_000;
 
-/// The same wait while the missing replica's process is up and still opening its logs.
+/// How long an election waits for a second report while the missing replica's process is up and
+/// still opening its logs.
 pub(crate) const WAIT_FOR_STARTING_MS: u64 = 300_000;
 
 /// Interval at which nodes repeat their reports and the controller probes missing nodes.
@@ -25,6 +27,6 @@ const _: () = assert!(REPEAT_MS < WAIT_FOR_ALL_MS && REPEAT_MS < STARTING_VALID_
 /// How long `node recover` waits for another node's response.
 pub const FORCED_CALL_MS_MAX: u64 = 3_000;
 
-/// The default wait for an absent node that may know of a change of voters. It is longer than a
-/// server takes to boot.
+/// How long a starting metadata voter waits by default, before it stands for election, for an
+/// absent node that may know of a change of voters. It is longer than a server takes to boot.
 pub(crate) const WAIT_FOR_ABSENT_NODE_MS: u64 = 300_000;

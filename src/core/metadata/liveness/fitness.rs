@@ -35,7 +35,8 @@ impl Fitness {
         let unmoved = self.0.get(&beat.node_id).filter(|last| last.position == position);
         let since_ms = unmoved.and_then(|last| last.behind_since_ms).unwrap_or(now_ms);
         let behind_since_ms = (beat.applied_index < applied_index).then_some(since_ms);
-        // A hung disk also stalls the metadata, so fencing would mask `BadDiskKeepsLeading`.
+        // `BadDiskKeepsLeading` is a bug that tests inject. It turns stall detection off too,
+        // because a hung disk also stalls the metadata, and fencing the broker would hide the bug.
         let is_ignored =
             Mutant::StalledApplyIgnored.is_active() || Mutant::BadDiskKeepsLeading.is_active();
         let stalled_ms = if is_ignored { 0 } else { now_ms - since_ms };
@@ -63,7 +64,9 @@ impl Fitness {
         }
         let unfenced = || state.brokers().filter(|broker| !broker.fenced);
         let bad_disk_count = unfenced().filter(|broker| has_bad_disk(broker.id)).count();
-        // A demoted broker cannot be elected, and a full disk still serves reads.
+        // The broker is not demoted if most brokers have bad disks, or if a leaderless partition
+        // could elect it. A demoted broker cannot be elected, whereas a leader with a full disk
+        // still serves reads.
         let mut partitions = state.topics().flat_map(|topic| topic.partitions());
         2 * bad_disk_count <= unfenced().count()
             && !partitions.any(|(_, partition)| {

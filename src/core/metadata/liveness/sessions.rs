@@ -12,8 +12,8 @@ use purlin_base::ordered::CollectTree as _;
 use purlin_base::types::{BrokerEpoch, NodeId};
 use std::collections::BTreeMap;
 
-/// Milliseconds for which a controller that misses most voters' heartbeats fences nobody by
-/// timeout. It learns within that time whether they can connect to it.
+/// Milliseconds for which a controller that misses most voters' heartbeats lets no session expire.
+/// That is enough time to learn whether the voters can still connect to the controller.
 pub(crate) const FENCING_HOLD_MS_MAX: u64 = 6_000;
 
 /// The sessions of all brokers. Does nothing outside of a term.
@@ -133,9 +133,9 @@ impl Liveness {
         }
     }
 
-    /// Returns the voters whose heartbeats are overdue. If that is most of them, this controller's
-    /// port may be closed, and it would shrink every ISR to itself just before it resigns. Sessions
-    /// then do not expire for a while.
+    /// Returns the voters whose heartbeats are overdue. If that is most of them, sessions do not
+    /// expire for a while: this controller's own port may be closed, and fencing the others would
+    /// shrink every ISR to this node just before it resigns.
     pub(crate) fn check_voters(&mut self, now_ms: u64, voters: &[NodeId]) -> Vec<NodeId> {
         let is_missed = |(node, age_ms): &(NodeId, u64)| {
             *age_ms >= self.config.session_ms / 2 && voters.contains(node)
@@ -156,7 +156,8 @@ impl Liveness {
         }
     }
 
-    /// Shortens the first session of the previous controller, whose lease is that much shorter.
+    /// Shortens a broker's session by `reduction_ms`, until its next heartbeat. This is for the
+    /// previous controller, which gave itself a shorter lease than other brokers get.
     pub(crate) fn shorten(&mut self, node_id: NodeId, reduction_ms: u64) {
         if let Some(session) = self.session(node_id) {
             session.reduction_ms = reduction_ms;
@@ -185,8 +186,9 @@ impl Liveness {
             Some(session) if session.view.broker_epoch > view.broker_epoch => Vec::new(),
             Some(session) if session.view.broker_epoch == view.broker_epoch => {
                 if same_status(&session.view, &view) {
-                    // The old index stays, because the broker need not apply a state that says
-                    // nothing new of it.
+                    // The session keeps its old view. A newer `index` would only make the broker
+                    // apply more entries before it is unfenced, although its status has not
+                    // changed.
                     return Vec::new();
                 }
                 session.view = view;
@@ -244,7 +246,8 @@ impl Liveness {
             ProbeOutcome::Alive(incarnation) if incarnation != session.view.incarnation => {
                 Some(FenceReason::Replaced)
             }
-            // The session decides, since the probe did not show that the process is gone.
+            // The probe did not show that the process is gone, so only the session's expiry can
+            // fence the broker.
             ProbeOutcome::Alive(_) | ProbeOutcome::Unknown => None,
         };
         propose(session, now_ms, &rules).into_iter().collect()

@@ -1,8 +1,8 @@
 //! Which nodes have been silent for so long that a learner should take their vote.
 //!
-//! Moving a vote copies nothing, so it need not wait for the node timeout. A planned absence keeps
-//! the vote all the same: after a staggered shutdown, the voters must still be the ones that the
-//! operator knows.
+//! Moving a vote copies no data, so it need not wait for the node timeout, after which a dead
+//! node's replicas are rebuilt elsewhere. A node that was stopped on purpose keeps its vote: after
+//! the nodes are shut down one by one, the voters must still be the ones that the operator knows.
 //!
 //! Silence is measured by the sessions. So it begins anew with each controller, and leaves out the
 //! time for which the controller itself was paused.
@@ -13,7 +13,8 @@ use purlin_base::types::NodeId;
 use purlin_base::types::mutant::Mutant;
 use std::collections::BTreeSet;
 
-/// Sessions of silence after which a voter loses its vote. A crashed process restarts sooner.
+/// The number of session timeouts for which a voter must be silent to lose its vote. A crashed
+/// process restarts sooner.
 const SILENT_VOTER_SESSIONS: u64 = 20;
 /// The cap on that silence, in milliseconds, for clusters with long sessions.
 const SILENT_VOTER_MS_MAX: u64 = 40_000;
@@ -28,8 +29,8 @@ pub(crate) struct Silence {
     /// Whether its last heartbeat asked to stop, if this controller has had one under this
     /// registration.
     pub(crate) stop_requested: Option<bool>,
-    /// Whether the metadata shows a controlled shutdown. A broker with a bad disk has this mark
-    /// too.
+    /// Whether the metadata shows a controlled shutdown. That is also set for a running broker with
+    /// a bad disk.
     pub(crate) in_controlled_shutdown: bool,
 }
 
@@ -58,17 +59,20 @@ impl VoterTimeout {
         is_exempt: impl Fn(NodeId) -> bool,
     ) -> BTreeSet<NodeId> {
         let silent = liveness.silences().filter(|(id, silence)| {
-            // A broker that takes no entries is of no use as a voter, whatever it sends.
+            // Time in which the broker applied no entries counts as silence, because such a voter
+            // is of no use even if it sends heartbeats.
             let quiet_ms = silence.quiet_ms.max(fitness.stalled_ms(*id));
             self.is_over(term_ms, Silence { quiet_ms, ..*silence }, is_exempt(*id))
         });
         silent.map(|(id, _)| id).collect_tree()
     }
 
-    /// Whether the wait for one broker is over.
+    /// Whether a broker has been silent for long enough to lose its vote, and has no reason to keep
+    /// it.
     pub(crate) fn is_over(self, term_ms: u64, silence: Silence, is_exempt: bool) -> bool {
         let has_stopped = silence.stop_requested.unwrap_or(silence.in_controlled_shutdown);
-        // No controller saw the last stops of a shutdown, so they look like crashes.
+        // After an outage, a voter that has not been heard from gets time to boot. When a whole
+        // cluster is shut down, no controller records the last stops, so they look like crashes.
         let may_be_booting =
             self.is_after_outage && silence.stop_requested.is_none() && term_ms < LATE_VOTER_MS;
         let keeps_vote = (has_stopped && !Mutant::StoppedVoterReplaced.is_active())

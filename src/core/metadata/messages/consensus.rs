@@ -73,6 +73,7 @@ pub(crate) enum SnapshotPieceResponse {
     Mismatch(Mismatch),
 }
 
+/// Where the receiver expected the next piece of a snapshot to begin, and where it began.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Mismatch {
     pub(crate) expect: Position,
@@ -86,15 +87,17 @@ pub(crate) struct Position {
     pub(crate) offset: u64,
 }
 
-/// Enough of a member's log to tell two histories apart. The order of fields is a format.
+/// A summary of a member's log, from which another member can tell whether their logs have forked.
+/// The order of fields is part of the wire format.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct History {
     pub(crate) last: Option<LogId>,
     pub(crate) applied: Option<LogId>,
-    /// The entry at the index that the other member has applied, unless it is purged.
+    /// The id of this member's entry at the index that the asking member has last applied, unless
+    /// it is purged.
     pub(crate) counterpart: Option<LogId>,
-    /// A broker epoch is the index of a registration, so it is evidence even if that entry is
-    /// purged.
+    /// The broker epoch of each registered node. An epoch is the log index of the registration, so
+    /// it can reveal a fork even after that entry is purged.
     pub(crate) epochs: BTreeMap<NodeId, BrokerEpoch>,
 }
 
@@ -105,8 +108,8 @@ pub(crate) struct Release {
     pub(crate) successor: u64,
 }
 
-/// The bytes are those that openraft 0.9.26 gives its own types, as release 0.1.4 sends and stores
-/// them. If a test fails, the releases no longer understand each other.
+/// These tests pin the bytes that openraft 0.9.26 gives its own types, as release 0.1.4 sends and
+/// stores them. If a test fails, the releases no longer understand each other.
 #[cfg(test)]
 mod tests {
     use super::super::super::state::{AllocateProducerIds, Command};

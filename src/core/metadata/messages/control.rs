@@ -118,7 +118,10 @@ pub(crate) enum ControlCall {
     },
     /// Asks the controller for the digest of its state.
     Digest,
+    /// Reports the sender's logs of leaderless partitions, so that the most complete can be
+    /// elected.
     ReportLogs(LogReports),
+    /// Proposes configs of groups or client metrics. The response is `Proposed`.
     SetNamedConfigs(Vec<NamedUpdate>),
     /// Proposes a step of a rebalance. The response is `Proposed`.
     Rebalance(Change),
@@ -130,17 +133,19 @@ pub(crate) enum ControlCall {
     HighWatermarks(Vec<TopicPartition>),
     /// Proposes log start offsets or compaction horizons. The response is `Proposed`.
     AdvanceBounds(AdvanceBounds),
-    /// Proposes a change of the bucket's state. The response is `Proposed`.
+    /// Proposes a change of the metadata about the object storage bucket. The response is
+    /// `Proposed`.
     Bucket(bucket::Change),
     /// Proposes a change of a mirror. The response is `Proposed`.
     Mirror(super::super::state::mirror::Change),
-    /// Asks the node that leads these partitions after `applied_count` entries to seal and drain
-    /// them.
+    /// Asks the node that leads these partitions after `applied_count` entries to drain them: to
+    /// pause their writes until the next leaders have caught up. The response is `HandingOver`.
     HandOver {
         applied_count: u64,
         transfers: Vec<Transfer>,
     },
-    /// Proposes to record that a node holds a lost history. The response is `Proposed`.
+    /// Proposes to record that a node has applied entries which the cluster has lost. The response
+    /// is `Proposed`.
     Diverged(NodeId),
     /// Tells any node that the sender stops, although no controller has confirmed that.
     Stopping(NodeId, BrokerEpoch),
@@ -154,8 +159,9 @@ pub(crate) enum ControlCall {
     },
     /// Proposes the leader changes that a stopping leader asks for. The response is `Proposed`.
     PassOn(Vec<Transfer>),
-    /// Like `HandOver`, but the successor sends it while it stops under this registration. The
-    /// response is `Approaching`.
+    /// Like `HandOver`, but sent by a stopping follower that wants the last records, because it may
+    /// be elected after a restart. `registration` is its broker epoch. The response is
+    /// `Approaching`.
     Collect {
         applied_count: u64,
         registration: BrokerEpoch,
@@ -176,8 +182,8 @@ pub(crate) enum ControlCall {
 }
 
 impl ControlCall {
-    /// The entry of a call that any leader proposes as it is. `None` for a call that needs its own
-    /// arm in the controller's service.
+    /// Converts a call into the Raft entry that the controller proposes for it without validation.
+    /// Returns `None` for a call that needs its own arm in the controller's service.
     pub(crate) fn into_extension(self) -> Option<Extension> {
         match self {
             Self::AlterAccess(changes) => Some(Extension::AlterAccess(changes)),

@@ -1,5 +1,6 @@
-//! How a node at a new address tells whether it is a copy: it asks its seeds and its stored peers
-//! who they are, in rounds that do not overlap.
+//! How a node that starts at a new address tells whether its data directory is a copy of another
+//! node's. In rounds that do not overlap, it asks which process runs at each seed (a configured
+//! address for finding the cluster) and at each address in its stored metadata.
 
 use super::Process;
 use purlin_base::ordered::CollectTree as _;
@@ -14,6 +15,7 @@ pub struct Round {
     /// The processes at the addresses in the directory's metadata, which include the node's former
     /// address.
     pub at_stored_addresses: BTreeSet<Process>,
+    /// Whether a seed did not respond.
     pub has_silent_seed: bool,
 }
 
@@ -32,6 +34,7 @@ pub enum CopyCheckOutcome {
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct CopyCheck {
     local_process: Process,
+    /// The other processes that responded in the previous round.
     previous: BTreeSet<Process>,
 }
 
@@ -46,15 +49,17 @@ impl CopyCheck {
         let responded = round.at_seeds.union(&round.at_stored_addresses).copied();
         let others: BTreeSet<Process> =
             responded.filter(|process| *process != self.local_process).collect_tree();
-        // This process was alive throughout, so one response proves the overlap.
+        // One response from another process with this node's id proves a duplicate, because this
+        // process was alive during the whole round.
         if others.iter().any(|process| process.node == self.local_process.node) {
             return CopyCheckOutcome::Duplicate(self.local_process.node);
         }
         if Mutant::OnlyOwnIdCompared.is_active() {
             return CopyCheckOutcome::Clear;
         }
-        // A node that restarts during a round responds as two processes. Those that respond in two
-        // rounds were both alive between them.
+        // A duplicate of another node's id counts only if both processes responded in two rounds,
+        // which proves that both were alive in between. A node that merely restarts during a round
+        // also responds as two processes.
         let is_confirmed = |process: &&Process| {
             self.previous.contains(process) || Mutant::RestartTakenForCopy.is_active()
         };
@@ -70,8 +75,9 @@ impl CopyCheck {
         }
     }
 
-    /// Whether the cluster runs at its stored addresses, and no seed leads to it. The silent seeds
-    /// may then be other copies, which are the only evidence while this node's original is down.
+    /// Whether a silent seed may be another copy that is still starting: peers respond at their
+    /// stored addresses, but none of them is at a seed. Waiting matters, because while this node's
+    /// original is down, only a duplicate of another node reveals the copying.
     fn may_have_starting_copies(&self, round: &Round) -> bool {
         let peers =
             || round.at_stored_addresses.iter().filter(|process| **process != self.local_process);

@@ -17,6 +17,8 @@
 //! - A directory at its stored address is never barred.
 //!
 //! All of this is pure. `node::ownership` and the controller's event loop do the I/O.
+//!
+//! A barred directory is one that refuses to start at a new address, because it is probably a copy.
 
 mod copy_check;
 mod record;

@@ -1,4 +1,6 @@
 //! What a data directory remembers of its address, and how it starts at a given one.
+//!
+//! A directory that starts at a new address may be a copy of another node's, which is its original.
 
 use purlin_base::types::mutant::Mutant;
 
@@ -7,6 +9,8 @@ use purlin_base::types::mutant::Mutant;
 pub struct AddressRecord<A> {
     /// Where the node last registered, if that is known.
     stored: Option<A>,
+    /// Whether a start at a new address has found two live processes with one id. The directory may
+    /// then start only at its stored address.
     is_barred: bool,
 }
 

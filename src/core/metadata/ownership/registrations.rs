@@ -12,6 +12,7 @@ use std::collections::BTreeMap;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct Holder {
     pub incarnation: IncarnationId,
+    /// Whether its session has not expired yet, so that it may still be serving.
     pub has_session: bool,
 }
 
@@ -22,6 +23,7 @@ pub enum Presence {
     Absent,
     /// This process of the registered node responds.
     Responds(IncarnationId),
+    /// The probe timed out, or was inconclusive.
     Unknown,
 }
 
@@ -59,7 +61,8 @@ impl Registrations {
         holder: Option<Holder>,
         probe: Option<Probe>,
     ) -> Decision {
-        // The holder is about to change.
+        // Another registration for this id is being committed, so the applicant waits until it is
+        // known who holds the id.
         if self.in_flight.contains_key(&applicant.node) && !Mutant::RegistrationsOverlap.is_active()
         {
             return Decision::Wait;
@@ -87,6 +90,7 @@ impl Registrations {
     }
 }
 
+/// Decides whether `applicant` may take the node id from `holder`, which is a different process.
 fn replace(holder: Holder, applicant: IncarnationId, probe: Option<Probe>) -> Decision {
     let is_current =
         |probe: &Probe| probe.holder == holder.incarnation || Mutant::StaleProbeTrusted.is_active();
@@ -98,7 +102,7 @@ fn replace(holder: Holder, applicant: IncarnationId, probe: Option<Probe>) -> De
         {
             Decision::Admit
         }
-        // It is the holder, or the next run of its directory.
+        // The process that responds is the holder, or a restart of the holder's data directory.
         Some(Presence::Responds(_)) => Decision::Refuse,
         _ if !holder.has_session => Decision::Admit,
         None if Mutant::HolderNotProbed.is_active() => Decision::Admit,

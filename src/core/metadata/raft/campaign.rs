@@ -3,6 +3,9 @@
 //! That timer never backs off, and knows nothing of slow disks or rolled-back voters. Here a voter
 //! polls the others first (a pre-vote), and timeouts grow with its sync time and with every
 //! election that produced no leader.
+//!
+//! The lease is the time after hearing its leader in which a member votes for nobody else. A
+//! rolled-back voter has restarted with less than it had acknowledged.
 
 use super::rules::{self, Candidate, PollResponses, PreVoteOutcome};
 use super::voter::Voter;
@@ -18,9 +21,10 @@ const DISCONNECT_MARGIN_MS: u64 = 20;
 /// Milliseconds between the elections of two members that lost the same leader. This is about what
 /// one election takes, including the syncs of its votes.
 const ELECTION_STAGGER_MS: u64 = 100;
-/// Leases for which a follower believes a leader that responds to polls but sends nothing.
+/// For this many leases, a follower starts no election against a leader that responds to polls but
+/// sends no appends.
 const BUSY_LEADER_LEASES: u32 = 12;
-/// How often an election timeout doubles.
+/// The most times that an election timeout doubles.
 const ELECTION_DOUBLINGS_MAX: u32 = 4;
 /// Polls in which a voter leaves the election to one with a longer log.
 const DEFERRALS_MAX: u32 = 3;
@@ -95,6 +99,7 @@ impl Voter {
         Some((silence + stagger).saturating_sub(leader_contact.at.elapsed()))
     }
 
+    /// Polls the other voters, and stands for election if their responses allow it.
     async fn attempt(&self, attempts: &mut Attempts) {
         let began = Instant::now();
         let voters = self.voters();
@@ -103,7 +108,9 @@ impl Voter {
         };
         let poll = self.poll(backed_off(PAUSE, attempts.polls), enough).await;
         let round_trip = began.elapsed();
-        // A cold start still waits for a longer log, which may have what a rollback has lost.
+        // For the pre-vote, a voter with a longer log may waive its objection to this candidate.
+        // The check of a first election after a start gets the original responses, so it still
+        // waits for the longer log, which may have what a rollback has lost.
         let poll_with_waivers = self.with_waivers(poll.clone()).await;
         let silence = self.leader_contact().at.elapsed();
         let candidate = Candidate {
@@ -118,7 +125,8 @@ impl Voter {
         let is_due = || self.time_left(attempts.elections) == Some(Duration::ZERO);
         let campaigns =
             outcome != PreVoteOutcome::Wait && self.cold_start.permits(self, &poll, is_due).await;
-        // A write in flight is a vote for another candidate, or an entry from a leader.
+        // No election starts while this member writes to its log, because that write is a vote for
+        // another candidate or an entry from a leader.
         let busy = self.log().activity().wrote_within(Duration::ZERO);
         if !campaigns || busy || !is_due() {
             return sleep(backed_off(PAUSE, attempts.polls - 1).min(self.timing().lease() / 2))

@@ -1,4 +1,5 @@
-//! Checksummed files that are replaced atomically: votes, marks and snapshots.
+//! Checksummed files that are replaced atomically. The Raft member keeps its vote, its snapshots
+//! and small records such as that of a clean stop in them.
 //!
 //! ```text
 //!  0  magic            8 bytes, one for each kind of file

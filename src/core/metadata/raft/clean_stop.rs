@@ -1,7 +1,9 @@
-//! The record of a member's clean stop (decision 021).
+//! The file in which a Raft member records that it stopped cleanly (decision 021). It shows the
+//! next start that the directory is not a copy of a running member, which could lack later votes
+//! and entries.
 //!
-//! Invariant: it is the last write of a run, and the next run removes it before it votes or
-//! appends. A copy of a running member therefore has none.
+//! Invariant: the record is the last write of a run of the process, and the next run removes it
+//! before it votes or appends. A copy of a running member therefore has none.
 
 use super::super::MetadataOptions;
 use super::super::state::codec;
@@ -38,15 +40,17 @@ pub(super) struct CleanStop {
 }
 
 impl CleanStop {
-    /// Whether a member that stops cleanly writes a record at all. Until the migration, an old
-    /// release may run again, and would leave the record in place.
+    /// Whether a member that stops cleanly writes a record at all. A faulty member writes none. Nor
+    /// does one whose metadata is not migrated yet, because an old release may run again, and would
+    /// not remove the record.
     pub(super) fn is_recorded(version: MetadataVersion, is_faulty: bool) -> bool {
         !version.needs_migration() && !is_faulty
     }
 
-    /// The record of a run that began with `previous`. A run that is still in its cold start has
-    /// met no leader, and knows no more than the one before it. A restart would otherwise turn any
-    /// old copy into a trusted one.
+    /// The record to write when a run stops that found `previous` at its start. `is_cold` means
+    /// that the run has neither led nor caught up with a leader. It then only updates `previous`,
+    /// if there was one, because a start and a stop would otherwise turn any old copy into a
+    /// trusted one.
     pub(super) fn next(
         previous: Option<Self>,
         is_cold: bool,
@@ -78,9 +82,10 @@ impl CleanStop {
         ]
     }
 
-    /// The term to continue from while a member is absent. If this directory is a restored copy, a
-    /// forgotten run began from the same record. A later start gets a higher term, so that the
-    /// absent member can tell the two histories apart.
+    /// The term to which a candidate skips when another member is absent. It grows with the time
+    /// since the stop. If this directory was restored from a backup, an earlier run may have
+    /// started from the same record. The later start gets a higher term, so that the absent member
+    /// can tell the entries of the two runs apart.
     pub(super) fn fresh_term(self, now: TimestampMs) -> u64 {
         let steps = now.0.abs_diff(self.at.0) / SKIPPED_TERM_MS;
         // There are only 2^31 terms, which a wrong clock must not use up.

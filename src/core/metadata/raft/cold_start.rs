@@ -1,5 +1,6 @@
-//! Asks the other members before a voter stands for election after a start (decision 021).
-//! `vote_check` has the rules.
+//! Asks the other members before a voter stands for election in its cold start, the phase before it
+//! has led or caught up with a leader (decision 021). An absent member may have newer metadata,
+//! such as a change of voters, so the election may have to wait for it. `vote_check` has the rules.
 
 use super::clean_stop::CleanStop;
 use super::log_store::LogView;
@@ -27,6 +28,7 @@ pub(super) struct ColdStart {
     since: OnceLock<RunningInstant>,
     /// The members that the last election attempt had to wait for.
     awaited: Mutex<Vec<u64>>,
+    /// Which members must respond before an election (`purlin.metadata.cold.start.quorum`).
     required_quorum: OnceLock<ColdStartQuorum>,
     /// The nodes that served when this one stopped.
     serving: OnceLock<BTreeSet<u64>>,
@@ -36,8 +38,8 @@ pub(super) struct ColdStart {
     last_candidacy_term: Mutex<Option<u64>>,
 }
 
-/// A vote request for term 0. It is granted once the cold start is over, and the response
-/// names the last change of members.
+/// A probe in the form of a vote request for term 0, which can elect nobody. The receiver grants it
+/// if its own cold start is over, and responds with the log id of its last change of members.
 pub(super) fn request() -> VoteRequest {
     VoteRequest::new(Vote::new(0, 1), None)
 }
@@ -58,7 +60,8 @@ impl ColdStart {
         self.stop.filter(|_| !self.is_over())
     }
 
-    /// The term that a candidate skips to, if any: see [`TermSkip`].
+    /// The term that a candidate skips to, if any, so as not to reuse a term that an absent member
+    /// may know: see [`TermSkip`].
     pub(super) fn fresh_term(
         &self,
         local_id: u64,
@@ -124,8 +127,9 @@ impl ColdStart {
             return true;
         }
         let awaited = poll_members(voter, poll, required_quorum, waited).await;
-        // A candidate that has won meanwhile ends the others' cold starts, so their stops no longer
-        // look clean.
+        // The responses are discarded if the election is no longer due. A candidate that has won
+        // meanwhile ends the others' cold starts, so they no longer report their clean stops and
+        // would seem to have crashed.
         if !is_due() {
             return false;
         }

@@ -98,6 +98,7 @@ impl DiskFullRetry {
     }
 }
 
+/// Whether the error is a lack of disk space, of quota or of file descriptors.
 fn is_full(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
         || matches!(error.raw_os_error(), Some(libc::EMFILE | libc::ENFILE))

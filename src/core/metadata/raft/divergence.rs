@@ -1,5 +1,6 @@
-//! Tells two histories of the metadata apart after a fork (decision 021). Pure: `history` and
-//! `voter` act on it.
+//! Detects a fork of the metadata: two members that have applied different entries, for example
+//! because the voters were restored from old copies and went on from there (decision 021). A
+//! history is one side of such a fork. This module is pure, and `history` and `voter` act on it.
 //!
 //! openraft assumes that every leader holds all that a member has applied. It would merge two
 //! histories without a sign.
@@ -59,15 +60,17 @@ impl LocalView {
             && !Mutant::HistoriesNotCompared.is_active()
     }
 
-    /// Whether to compare histories with a leader before following it. It may have been cut off
-    /// during a fork, and then stops when it hears the leader of this member's quorum.
+    /// Whether to compare histories with a newer leader before following it. That leader may have
+    /// been cut off during a fork, in which case it stops once it hears the leader of this member's
+    /// quorum.
     pub(super) fn must_verify_leader(&self, sender: Vote) -> bool {
         sender.leader_id > self.vote.leader_id
             && self.has_quorum
             && !Mutant::StrangerFollowed.is_active()
     }
 
-    /// The last applied entry, and one of a current leader that cannot be in the same log.
+    /// Checks the `entries` of a current leader against this member's last applied entry. If one of
+    /// them cannot be in the same log, returns the applied entry and that one.
     pub(super) fn contradiction(
         &self,
         sender: Vote,
@@ -78,16 +81,17 @@ impl LocalView {
         Some((applied, entries.find(|entry| rules::diverge(applied, *entry))?))
     }
 
-    /// For a leader of an earlier term, the index of the own entry to compare with what it has
-    /// committed. Its quorum may have gone on without this member, which must not depose it then.
+    /// When a leader of an earlier term calls, returns the index of this member's entry to compare
+    /// with that leader's `committed` entry. The leader's quorum may have gone on without this
+    /// member after a fork, and this member's higher term must then not depose it.
     pub(super) fn index_to_compare(&self, sender: Vote, committed: LogId) -> Option<u64> {
         let is_checked =
             sender < self.vote && !self.has_quorum && !Mutant::EarlierLeaderDeposed.is_active();
         Some(self.applied.filter(|_| is_checked)?.index.min(committed.index))
     }
 
-    /// The own entry that contradicts such a leader. `entry_at_index` is the one at that index,
-    /// unless it is purged.
+    /// This member's entry that cannot be in one log with a leader's `committed` entry, if there is
+    /// one. `entry_at_index` is its entry at `index_to_compare`, or `None` if that is purged.
     pub(super) fn contradicted_entry(
         &self,
         entry_at_index: Option<LogId>,
@@ -96,8 +100,9 @@ impl LocalView {
         entry_at_index.or(self.applied).filter(|local| rules::diverge(*local, committed))
     }
 
-    /// Why a snapshot up to `last` is of another history. The entries that would show it are
-    /// purged.
+    /// Checks that a leader's snapshot, which ends at `last`, is of this member's history. It
+    /// compares the broker registrations in the two states, because the entries that would show a
+    /// fork are purged.
     pub(super) fn check_snapshot(
         &self,
         local: &RegistrationHistory,
@@ -119,7 +124,8 @@ impl LocalView {
         if self.is_recovering || Mutant::SnapshotRegistrationsUnchecked.is_active() {
             return Ok(());
         }
-        // A broker epoch is the index of its entry, so this member would have applied it.
+        // A broker epoch is the log index of a registration. If this member has applied that index,
+        // it must know the same registration.
         let is_applied = |epoch: BrokerEpoch| {
             self.applied.is_some_and(|applied| epoch.0.unsigned_abs() <= applied.index)
         };
@@ -135,9 +141,9 @@ impl LocalView {
 #[derive(Debug, Default)]
 pub(super) struct RegistrationHistory {
     pub(super) registrations: BTreeMap<NodeId, (BrokerEpoch, IncarnationId)>,
-    /// The registration with which that node last served.
+    /// The broker epoch with which the snapshot's receiver last served.
     pub(super) served: Option<BrokerEpoch>,
-    /// Whether that node is recorded as diverged.
+    /// Whether the snapshot's receiver is recorded as diverged.
     pub(super) is_diverged: bool,
 }
 

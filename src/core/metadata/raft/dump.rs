@@ -9,7 +9,8 @@ use openraft::EntryPayload;
 use purlin_base::env::disk::{Disk, OpenMode};
 use std::path::Path;
 
-/// Names and values of what a vote, mark or snapshot holds; nothing for any other file.
+/// The fields of a vote file, a snapshot, a clean-stop record, or a file that stores the log's
+/// purged, committed or flushed position, as names and values. Returns `None` for any other file.
 ///
 /// # Errors
 /// Says why a file that begins like one of ours cannot be read.
@@ -71,10 +72,10 @@ fn vote_fields(vote: crate::messages::types::Vote) -> Vec<(&'static str, String)
     ]
 }
 
-/// The entry of the group that a record's value holds, as text.
+/// Decodes the Raft entry in the value of a metadata log record, and describes it as text.
 ///
 /// # Errors
-/// Says why it is none.
+/// Says why the value is not a valid entry.
 pub fn describe_entry(value: &[u8]) -> Result<String, String> {
     let entry: Entry = codec::decode(entry::VERSION, value).map_err(|error| error.to_string())?;
     Ok(match entry.payload {
@@ -85,7 +86,8 @@ pub fn describe_entry(value: &[u8]) -> Result<String, String> {
     })
 }
 
-/// If `value` is an entry with a login for another cluster, the same entry without it.
+/// If `value` is an entry that holds credentials for another cluster, returns the same entry
+/// without them.
 pub fn without_login(value: &[u8]) -> Option<Vec<u8>> {
     let mut entry: Entry = codec::decode(entry::VERSION, value).ok()?;
     let EntryPayload::Normal(proposal) = &mut entry.payload else { return None };

@@ -45,7 +45,7 @@ pub(crate) struct Raft {
     /// between the check and the vote.
     vote_lock: Arc<RwLock<()>>,
     changes: watch::Receiver<()>,
-    /// The last leadership that was given up, whose lease has therefore ended.
+    /// The last announcement by a leader that it has given up its role, which ends its lease.
     released: watch::Sender<Option<Release>>,
 }
 
@@ -59,14 +59,16 @@ impl Deref for Raft {
 
 fn config(options: &MetadataOptions) -> openraft::Config {
     let timing = options.timing;
-    // Every release has sent its heartbeats at this pace, which the timeouts allow for.
+    // Heartbeats are sent at 1.5 times the configured interval, as in every earlier release. The
+    // election timeouts allow for that.
     let heartbeat_ms = timing.heartbeat_ms * 3 / 2;
     openraft::Config {
         cluster_name: "metadata".to_owned(),
         heartbeat_interval: heartbeat_ms,
         // Entries and confirmations of leadership count as heartbeats.
         heartbeat_min_interval: Some(heartbeat_ms),
-        // The longer one is openraft's lease. `campaign` starts elections, by its own timeouts.
+        // openraft uses `election_timeout_max` as its lease, so both timeouts are set long. They
+        // start no elections: `campaign` does that, by its own timeouts.
         election_timeout_min: RAFT_APPEND_MS_MAX + timing.election_ms_min,
         election_timeout_max: RAFT_APPEND_MS_MAX + timing.election_ms_max,
         enable_elect: false,
@@ -76,11 +78,12 @@ fn config(options: &MetadataOptions) -> openraft::Config {
         // upgrade is finalised the transfer is not announced, and the others elect a leader as if
         // this one had died.
         removed_leader_step_down: StepDownPolicy::After(heartbeat_ms),
-        // `inspect` relies on a leader that syncs each entry before it writes the next.
+        // Entries are written one at a time, because the `inspect` module relies on a leader that
+        // syncs each entry before it writes the next.
         api_batch_capacity: Some(1),
         max_append_entries: Some(1),
-        // A queue of proposals would otherwise hold back replication and heartbeats for all its
-        // syncs.
+        // Each entry is replicated as soon as it is appended. A queue of proposals would otherwise
+        // hold back replication and heartbeats until all of them were synced.
         broadcast_submitted_on_append: Some(true),
         snapshot_policy: SnapshotPolicy::LogsSinceLast(options.snapshots.every_entries),
         max_in_snapshot_log_to_keep: options.snapshots.entries_kept,
@@ -242,8 +245,9 @@ impl Raft {
         self.process_vote(request, Some(self.timing.lease())).await
     }
 
-    /// Durably raises the vote of this member. Neither its lease nor its log may refuse that: a
-    /// late append would otherwise make a candidate stand without having skipped its terms.
+    /// Durably raises this member's own vote to `vote`, which a candidate does to skip terms before
+    /// it stands. The lease and the log comparison are bypassed, or a late append could cause a
+    /// refusal and the candidate would stand in too low a term.
     pub(super) async fn adopt(&self, vote: Vote) {
         // No candidate gets the response, so claiming the longest log elects nobody.
         let longest = log_id(u64::MAX, u64::MAX, u64::MAX);
@@ -251,6 +255,8 @@ impl Raft {
         let _ = self.process_vote(VoteRequest::new(vote, Some(longest)), None).await;
     }
 
+    /// Passes a vote request to openraft. It is refused if this member's vote was renewed within
+    /// `lease`, unless that leader has given up its role. `None` skips this check.
     async fn process_vote(
         &self,
         request: VoteRequest,

@@ -1,4 +1,7 @@
 //! Carries out what `ownership::Registrations` decides about a broker's request to register.
+//!
+//! The holder is the process that is currently registered under the requested node id. It serves on
+//! a lease, which its heartbeats renew.
 
 use super::{JobResult, Registered, Reply, TermState};
 use crate::Error;
@@ -34,6 +37,8 @@ impl TermState {
         self.decide(Box::new(PendingRegistration { command, reply }), None);
     }
 
+    /// Admits, refuses or postpones the request. `probe` is the result of probing the holder's
+    /// address, if that has just been done.
     pub(super) fn decide(&mut self, request: Box<PendingRegistration>, probe: Option<Probe>) {
         let node = request.command.node_id;
         let applicant = Process { node, incarnation: request.command.incarnation };
@@ -54,7 +59,8 @@ impl TermState {
                 }));
             }
             Decision::Probe => self.probe_holder(registered(), request),
-            // The caller's timeout bounds the wait.
+            // The request is dropped once its caller has given up, which is the only limit on the
+            // wait.
             Decision::Wait if request.reply.is_closed() => {}
             Decision::Wait => self.jobs.push(Box::pin(async move {
                 tokio::time::sleep(PAUSE).await;
@@ -112,7 +118,8 @@ async fn write_registration(
 ) -> Result<Registered, Error> {
     let written = proposer.write(Command::RegisterBroker(command), COMMIT_MAX).await?;
     match written.response {
-        // A binary that is too old cannot apply the log, so it must not wait for that.
+        // The applied count is 0, so that the broker does not wait to apply this entry: its binary
+        // is too old to apply the log.
         Response::RegisterBroker(Err(refusal))
             if refusal.kind == RefusalKind::UnsupportedVersion =>
         {

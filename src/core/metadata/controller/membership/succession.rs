@@ -3,6 +3,8 @@
 //!
 //! Invariant: only a stopping controller chooses a drained voter, so the role never goes back and
 //! forth.
+//!
+//! A drained node is one that an operator has drained or put in maintenance.
 
 use super::vote_move::MoveRefusal;
 use super::{View, cluster_view};
@@ -32,7 +34,8 @@ pub(crate) enum SuccessorCriteria {
     Node(u64),
     /// Any voter that is not drained.
     Any,
-    /// The controller stops. A drained voter will do, but the others must be a quorum without it.
+    /// The controller is stopping. A drained voter may succeed it, but the other voters must form a
+    /// quorum without the stopping node.
     Survivor,
 }
 
@@ -124,9 +127,11 @@ impl Succession {
         let within = Duration::from_millis(MEMBERSHIP_CHANGE_MS_MAX);
         let membership_guard = timeout(within, self.proposer.membership_lock.lock()).await;
         let membership_guard = membership_guard.map_err(|_| Error::Overloaded)?;
-        // A deposed controller would validate the request against outdated voters.
+        // Leadership is confirmed first, because a deposed controller would validate the request
+        // against outdated voters.
         self.proposer.confirm_leadership(Duration::ZERO, CALL_MAX).await?;
-        // A new controller would mistake the members that have yet to respond for lagging ones.
+        // This waits until the lag of every live member is known. A new controller would otherwise
+        // mistake the members that have yet to respond for lagging ones.
         let deadline = Instant::now() + CALL_MAX;
         loop {
             let view = self.view();
@@ -164,7 +169,8 @@ impl Succession {
 
     /// Gives up the role if this node should, and can. The caller holds the membership lock.
     pub(super) async fn resign_if_due(&self, view: &View) {
-        // A failed transfer costs an election, which this node may win again.
+        // Attempts are spaced out, because a failed transfer costs an election, which this node may
+        // win again.
         let pause = Duration::from_millis(RESIGN_PAUSE_MS);
         let resigned_recently = self.last_resigned_at.lock().is_some_and(|at| at.elapsed() < pause);
         if should_resign(view)
@@ -187,7 +193,8 @@ impl Succession {
         self.transfer_role_to(successor).await.is_some_and(|next| next != view.local_id)
     }
 
-    /// Checks an operator's request on the controller, and carries it out.
+    /// Serves an operator's request to move the controller's role. A dry run only names the
+    /// successor.
     pub(crate) async fn serve(
         &self,
         order: ControllerMove,

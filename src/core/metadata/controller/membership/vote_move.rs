@@ -53,11 +53,14 @@ pub(crate) enum MoveRefusal {
         "the votes would be uneven over the racks, and the controller would undo the move; choose \
          node {0} instead"
     )]
+    /// The move would make the racks' votes uneven, but a move to this learner would last.
     BetterRack(u64),
     #[error(
         "the votes would be uneven over the racks, and node {0} would get its vote back; add a \
          node to its rack, or run `purlin node drain {0}` first"
     )]
+    /// The move would make the racks' votes uneven, and no other learner could take this voter's
+    /// vote for good.
     LastOfRack(u64),
 }
 
@@ -112,7 +115,8 @@ pub(crate) async fn serve(
         return Ok(MoveOutcome::Unchanged(ids));
     }
     let moves_own_vote = order.from == proposer.node_id;
-    // An only voter has no successor until its vote has moved.
+    // A controller that is to lose its own vote hands over its role first. If it is the only voter,
+    // it has no successor yet, so it hands over after the vote has moved.
     if moves_own_vote && voters.len() > 1 {
         let successor = match succession.find(&view, SuccessorCriteria::Any).await {
             Ok(successor) => successor,
@@ -129,7 +133,8 @@ pub(crate) async fn serve(
     if !is_dry_run && !commit_change(proposer, Change::Voters(voters)).await {
         return Err(Error::Timeout(MEMBERSHIP_CHANGE_MS_MAX));
     }
-    // If this fails, the controller tries again by itself, because it has no vote.
+    // The former only voter now hands over its role. A failure is ignored, because a controller
+    // without a vote keeps trying to resign by itself.
     if moves_own_vote
         && !is_dry_run
         && let Ok(successor) = succession.find(&succession.view(), SuccessorCriteria::Any).await

@@ -12,9 +12,10 @@ use purlin_settings::broker::REBALANCE_NODE_TIMEOUT_MS;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Milliseconds between two steps of replacing nodes and shedding replicas.
+/// Milliseconds between two steps of this task.
 const HEAL_STEP_MS: u64 = 250;
-/// Milliseconds for which those steps reuse the replicas' sizes, and wait after a refused move.
+/// Milliseconds for which the task reuses the replicas' sizes that it has collected. It also waits
+/// this long before it plans again for unchanged metadata, such as after a refused move.
 const SIZES_AGE_MS_MAX: u64 = 5_000;
 
 const SIZES_AGE_MAX: Duration = Duration::from_millis(SIZES_AGE_MS_MAX);
@@ -27,7 +28,8 @@ impl Rebalancer {
         let mut healer = Healer::default();
         let now_ms = || u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX);
         let mut sizes: Option<(RunningInstant, Arc<Sizes>)> = None;
-        // When the metadata was last found to need nothing, and its applied count.
+        // The time and the applied count of the last search for work. The search is skipped while
+        // that count is unchanged, for up to `SIZES_AGE_MAX`.
         let mut idle: Option<(RunningInstant, u64)> = None;
         loop {
             coalesced_timer::sleep(Duration::from_millis(HEAL_STEP_MS)).await;
@@ -122,6 +124,8 @@ impl Rebalancer {
             .is_none()
     }
 
+    /// Copies the healer's findings into the status that tools read, and logs the nodes whose state
+    /// has changed.
     fn publish(&self, healer: &Healer) {
         let image = self.proposer.publisher.image();
         let down = healer.down_nodes(image.state());
@@ -131,7 +135,8 @@ impl Rebalancer {
             let is_known = status.down.iter().any(|old| (old.node, old.state) == (*node, *state));
             match state {
                 _ if is_known => {}
-                // The start and the shutdown of a whole cluster pass through this state too.
+                // This is not a warning, because the start and the shutdown of a whole cluster pass
+                // through this state too.
                 DownState::Paused => {
                     purlin_base::info!(%node, "mass outage; not replacing the node")
                 }
@@ -150,6 +155,8 @@ impl Rebalancer {
         self.node.get().is_some() && state.may_replace(node, self.timeout_setting())
     }
 
+    /// The milliseconds for which a node may be down before it is replaced, if this node's static
+    /// configs set them.
     fn timeout_setting(&self) -> Option<i64> {
         REBALANCE_NODE_TIMEOUT_MS.given(&SingleLayer(Some(&self.statics().0)))
     }
