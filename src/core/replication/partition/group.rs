@@ -20,7 +20,8 @@ use tokio::time::{Instant, timeout_at};
 pub struct Group {
     /// `None` until a write has to wait.
     waiter: Option<Arc<Waiter>>,
-    /// For each row of the waiter, its partition and the high watermark that it needs.
+    /// The partition of each waiting write, and the high watermark that commits it. The waiter has
+    /// one row (a place for an outcome) for each, in the same order.
     rows: SmallVec<(Weak<Partition>, Offset), 1>,
 }
 
@@ -29,7 +30,7 @@ pub struct Group {
 pub struct Written {
     pub appended: Appended,
     /// Whether the write's result comes from [`Group::commit`]. That is so with `acks=all`, and
-    /// during a handover also with `acks=1`.
+    /// during a planned change of leader also with `acks=1`.
     pub waits: bool,
 }
 
@@ -48,8 +49,8 @@ impl Group {
         })
     }
 
-    /// As [`Self::append`], for a batch with an idempotency key. The outer error means that the key
-    /// was refused.
+    /// As [`Self::append`], for a batch with an idempotency key. `admit_new` decides whether a key
+    /// that the log does not know yet is accepted. The outer error means that the key was refused.
     pub fn append_keyed(
         &mut self,
         partition: &Partition,
@@ -97,6 +98,7 @@ impl Group {
         Ok(Written { appended, waits })
     }
 
+    /// Adds an append to the writes whose commit the group waits for.
     fn join(&mut self, partition: &Partition, inner: &mut Inner, appended: &Appended) {
         let waiter = self.waiter.get_or_insert_default();
         let row = waiter.add_row();
@@ -140,7 +142,7 @@ impl Partition {
         group.commit(deadline).await.collect()
     }
 
-    /// Waits until everything that was in the log at `offsets` is committed.
+    /// Waits until every record below `offsets.log_end` is committed.
     pub async fn all_committed(&self, offsets: &Offsets, deadline: Instant) -> Result<(), Error> {
         if offsets.high_watermark >= offsets.log_end {
             return Ok(());

@@ -1,4 +1,9 @@
 //! Planned changes of leader: carries the node's requests to [`HandoverState`].
+//!
+//! A change must lose no `acks=1` write. So the leader *seals* its log: it notes the log end, which
+//! the successor has to reach, and then briefly refuses writes. Records that were acknowledged
+//! before their commit are *promised*. If they must be removed all the same, they are
+//! *quarantined*, which means that a copy is saved outside the log.
 
 use super::{Acks, Error, Inner, Partition};
 use crate::replica::seal::Acknowledged;
@@ -25,7 +30,7 @@ impl Partition {
 }
 
 impl PlannedHandover<'_> {
-    /// Whether `successor` is close enough to take over the leadership of `epoch`. Never blocks.
+    /// Whether `successor` lags little enough to take over the leadership of `epoch`. Never blocks.
     pub fn approach(&self, epoch: LeaderEpoch, successor: NodeId) -> Drain {
         self.poll_drain(|handover, state, now_ms| {
             handover.approach(state, epoch, successor, now_ms)
@@ -41,19 +46,20 @@ impl PlannedHandover<'_> {
         })
     }
 
-    /// As [`Self::hand_over`], for a replica that is stopping. `collector` holds its node id and
-    /// broker epoch.
+    /// As [`Self::hand_over`], for a follower that copies the last records before it stops.
+    /// `collector` holds that follower's node id and broker epoch.
     pub fn collect(&self, epoch: LeaderEpoch, collector: (NodeId, BrokerEpoch)) -> Drain {
         self.poll_drain(|handover, state, now_ms| handover.collect(state, epoch, collector, now_ms))
     }
 
     /// Seals the leadership until the process ends, and returns what the followers lack. The result
-    /// is pending while the partition's lock is held, and `None` if this replica leads no others.
+    /// is pending while the partition's lock is held, and `None` unless this replica is a working
+    /// leader with followers.
     pub fn prepare_stop(&self) -> Poll<Option<Missing>> {
         let stop = |handover: &mut HandoverState, state: &mut State, now_ms| {
             let missing = handover.stop(state, now_ms)?;
-            // The followers' lag is measured from before the stop, so it could remove them from the
-            // ISR and end the wait for them early.
+            // While every follower lacks records, none is removed from the ISR for lagging. Lag
+            // from before the stop could otherwise remove them, and end the wait for them early.
             state.keep_followers(missing.iter().all(|(_, count)| *count > 0));
             Some((state.leader_epoch(), missing))
         };
@@ -95,8 +101,8 @@ impl PlannedHandover<'_> {
         Ok(handover.close(replica, self.0.clock.monotonic_ms(), span_ms))
     }
 
-    /// Must be called before [`Partition::assign`]. A leader that planned stops have left in the
-    /// minority acknowledges only what is committed.
+    /// Sets whether most of the partition's replicas have shut down in a planned way. If so, this
+    /// leader acknowledges only committed writes. It must be called before [`Partition::assign`].
     pub fn set_in_minority(&self, is_in_minority: bool) {
         self.0.lock().handover.set_in_minority(is_in_minority);
     }

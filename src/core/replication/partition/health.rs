@@ -19,8 +19,9 @@ impl Partition {
 }
 
 impl Health<'_> {
-    /// The stall of this leader, if writes have waited at least `waited_ms_min`. `None` below the
-    /// minimum ISR, where new writes are rejected instead.
+    /// How long this leader's writes have waited to commit, and for which replicas. Returns `None`
+    /// if the wait is shorter than `waited_ms_min`, or if the ISR is below its minimum size,
+    /// because new writes are then rejected instead.
     pub fn stall(&self, waited_ms_min: i64) -> Option<Stall> {
         let inner = self.0.lock();
         inner
@@ -29,8 +30,8 @@ impl Health<'_> {
             .filter(|_| inner.replica.has_enough_replicas())
     }
 
-    /// Fails the requests that have waited this long for followers, so that their clients look
-    /// for another leader. The records may still commit.
+    /// Fails the requests that have waited at least `waited_ms_min` for followers, so that their
+    /// clients look for another leader. The records may still commit.
     pub fn release_stalled(&self, waited_ms_min: i64) {
         let mut inner = self.0.lock();
         let stall = inner.progress.stall(

@@ -1,13 +1,16 @@
 //! The log start and the compaction horizon from the metadata, as one replica knows them (decision
 //! 050). The horizon is the offset below which tombstones and transaction markers may be dropped.
 //!
+//! A tiered log has two tiers: the local log, and the remote tier in an object store (the bucket).
+//! To evict records is to delete their local copy after the upload.
+//!
 //! Invariants:
 //! - A leader serves nothing below the decided log start, and assigns no offset below the horizon.
 //! - A replica drops tombstones and markers only below the horizon.
 //! - A replica continues a log that ends below the horizon only if it copied all of it from the
 //!   current leader, and that leader drops nothing until every follower has passed the horizon.
-//! - No repair copies a range from a peer that lies below the horizon, or below what the replica
-//!   has compacted.
+//! - A repair of corrupt records copies no offsets from a peer if they lie below the horizon, or
+//!   below what this replica has compacted.
 
 use purlin_base::types::bounds::{LogBounds, Writers};
 use purlin_base::types::mutant::Mutant;
@@ -18,6 +21,7 @@ use std::ops::Range;
 
 /// The offsets that only the bucket has.
 pub(super) struct RemoteOnlyRange {
+    /// Where the remote tier's manifest is, and what it covers.
     pub(super) pointer: Pointer,
     pub(super) offsets: Range<Offset>,
     pub(super) max_timestamp: TimestampMs,
@@ -27,11 +31,14 @@ pub(super) struct RemoteOnlyRange {
 #[derive(Debug, Default)]
 pub(super) struct History {
     bounds: LogBounds,
-    /// The leader epoch in which all of the log was copied, if there is one.
+    /// The leader epoch in which this follower copied its whole log from the leader, if there is
+    /// one.
     copied_in: Option<LeaderEpoch>,
+    /// Who may append to the partition.
     writers: Writers,
-    /// The tombstone horizon when the leader epoch began. An earlier run, or the leader that this
-    /// log was copied from, may have dropped any tombstone below it.
+    /// The offset below which tombstones could be dropped when the leader epoch began. An earlier
+    /// run of this node, or the leader that this log was copied from, may have dropped any
+    /// tombstone below it.
     inherited_horizon: Offset,
 }
 
@@ -40,8 +47,9 @@ impl History {
         self.writers
     }
 
-    /// Where `log` has to end, if a rewind has withdrawn some of its offsets. `epoch` is the
-    /// replica's leader epoch so far.
+    /// The offset to which `log` must be truncated after a rewind, which is a mirror's decision to
+    /// withdraw the last records that it copied from another cluster. `epoch` is the replica's
+    /// leader epoch before the new metadata is applied.
     pub(super) fn rewind_offset(&self, log: &Log, epoch: LeaderEpoch) -> Option<Offset> {
         let rewind = self.bounds.rewind?;
         let start = log.log_start_offset();
@@ -103,7 +111,8 @@ impl History {
         offset < self.bounds.horizon && !Mutant::RepairMixesCompaction.is_active()
     }
 
-    /// Whether a peer's batches at `offset` would not fit the rest of `log`.
+    /// Whether a peer's batches at `offset` may be compacted to a different extent than the rest of
+    /// `log`.
     pub(super) fn would_mix_compaction(&self, log: &Log, offset: Offset) -> bool {
         let is_compacted = log.config().compact && offset < log.compaction_progress().upto();
         self.may_differ_at(offset) || (is_compacted && !Mutant::RepairMixesCompaction.is_active())
@@ -124,17 +133,19 @@ impl History {
         self.inherited_horizon = self.bounds.tombstone_horizon();
     }
 
-    /// The tombstone horizon when the leader epoch began.
+    /// The offset below which tombstones could be dropped when the leader epoch began.
     pub(super) fn inherited_horizon(&self) -> Offset {
         self.inherited_horizon
     }
 
+    /// The offsets before the local start of `log` that the bucket still has, if there are any.
     pub(super) fn evicted(&self, log: &Log) -> Option<RemoteOnlyRange> {
         let bounds = self.bounds();
         let tier = bounds.tier?;
         let offsets = self.start_across_tiers(log.log_start_offset())..log.log_start_offset();
         let pointer = tier.pointer.filter(|_| !offsets.is_empty())?;
-        // An unclean election moves the local start before the metadata does.
+        // After an unclean election, the local start can be ahead of the one in the metadata. The
+        // metadata's timestamp for evicted records then covers too few of them.
         let is_decided = offsets.end <= bounds.log_start;
         let max_timestamp =
             if is_decided { tier.evicted_max_timestamp } else { pointer.max_timestamp };

@@ -2,7 +2,9 @@
 //! the partition's lock.
 //!
 //! An append leaves its flush job here for the flusher. The result of that flush and the followers'
-//! acknowledgements wait here until one of them completes a commit ([`short`]).
+//! acknowledgements wait here until one of them completes a commit (see `replica::fast_path`). A
+//! leader collects them in a `Tally`, which tells when that is so. A *step* is one transition of
+//! the replica's state machine.
 //!
 //! Invariants:
 //! - The holder of the partition's lock empties the inbox before or along with its own step, so it
@@ -32,7 +34,8 @@ pub(super) struct Inbox {
 
 #[derive(Debug, Default)]
 struct Contents {
-    /// `None` while the partition is not in sync: everything then takes its lock.
+    /// `None` while the partition is not in sync: every flush result and acknowledgement is then
+    /// applied under the partition's lock.
     role: Option<Role>,
     /// The offset that the running flush makes durable. A result for any other offset is refused,
     /// because the log may have been truncated meanwhile.
@@ -75,7 +78,7 @@ impl Inbox {
         self.has_pending.load(Ordering::Acquire)
     }
 
-    /// The flush job that an append has left.
+    /// Takes the flush job that an append has left, for the flusher to run.
     pub(super) fn take_job(&self) -> Option<FlushJob> {
         let is_prepared = |flush: &mut Flush| matches!(flush, Flush::Prepared(_));
         match self.with(|contents| contents.flush.take_if(is_prepared)) {
@@ -84,6 +87,7 @@ impl Inbox {
         }
     }
 
+    /// Offers the result of a finished flush to the inbox.
     pub(super) fn post_flush(&self, flush: LoggedFlush) -> FlushDisposition {
         self.with(|contents| {
             let upto = flush.upto();
@@ -107,6 +111,7 @@ impl Inbox {
         })
     }
 
+    /// Offers a follower's acknowledgement to the inbox, which keeps it if it completes no commit.
     pub(super) fn post_fetch(&self, fetch: CommitInput) -> TallyOutcome {
         self.with(|contents| {
             contents.tally().map_or(TallyOutcome::NeedsSlowPath, |tally| tally.hold(fetch))
@@ -143,8 +148,9 @@ impl Inbox {
     }
 
     /// Runs before the partition's lock is released after a change. It delivers what has arrived
-    /// meanwhile, prepares the flush job if only the new append is unflushed, and records the
-    /// partition's role. Returns whether the replica leads on the fast path of `replica::short`.
+    /// meanwhile, prepares the flush job if the append just made is all that is unflushed, and
+    /// records the partition's role. Returns whether the replica leads on the fast path of
+    /// `replica::fast_path`.
     pub(super) fn refresh(&self, inner: &mut Inner, node: NodeId) -> bool {
         self.with(|contents| {
             contents.deliver(inner, None);
@@ -181,7 +187,8 @@ impl Contents {
         }
     }
 
-    /// Hands the flush back to the log. Returns the flushed offset if it has ended.
+    /// Hands the flush back to the log. Returns the flushed offset if the flush has ended, and
+    /// cancels one that has not begun.
     fn end_flush(&mut self, inner: &mut Inner) -> Option<Offset> {
         let flush = self.flush.take()?;
         let log = inner.log.as_mut()?;

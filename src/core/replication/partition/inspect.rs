@@ -1,4 +1,5 @@
-//! Reads for the replica audit, on a leader or a follower. May wait for the disk.
+//! Reads a leader's or a follower's log for the replica audit, which compares the contents of a
+//! partition's replicas. The calls may wait for the disk.
 
 use super::{Inner, Partition, next_offset};
 use bytes::Bytes;
@@ -25,8 +26,9 @@ pub struct Position {
 pub enum AuditReadError {
     /// The cause is temporary, so the audit can retry.
     Busy(String),
-    /// The log start has moved up to this offset.
+    /// The log start has moved past the requested records, up to this offset.
     Overtaken(Offset),
+    /// The replica cannot be audited, for the given reason.
     Unavailable(String),
 }
 
@@ -34,7 +36,7 @@ pub enum AuditReadError {
 #[derive(Debug)]
 pub struct Chunk {
     pub batches: Bytes,
-    /// The aborted transactions that overlap them.
+    /// The aborted transactions that overlap these batches.
     pub aborted: Vec<AbortedTransaction>,
 }
 
@@ -89,7 +91,8 @@ impl AuditReads<'_> {
         let aborted = {
             let inner = self.partition.lock();
             let log = inner.audited_log(self.epoch)?;
-            // A deleted segment takes its transaction index with it.
+            // The log start is checked again, because a segment that was deleted during the read
+            // has lost its index of aborted transactions.
             if from < log.log_start_offset() {
                 return Err(AuditReadError::Overtaken(log.log_start_offset()));
             }

@@ -38,7 +38,7 @@ pub struct OpenOptions {
     pub config: LogConfig,
     /// The replication settings.
     pub settings: Settings,
-    /// What is known about the log.
+    /// What the node knows about the log before it is recovered.
     pub hints: OpenHints,
     /// The high watermark of the last checkpoint; zero if there is none.
     pub high_watermark: Offset,
@@ -137,7 +137,8 @@ impl Partition {
         let mut inner = self.lock();
         let assigned_replicas = Replicas::new(isr.clone(), elr.clone(), replicas.len());
         let leads = leader == node && is_replica;
-        // A leader adds a replica to its ISR only once that replica has every committed record.
+        // A follower that is back in the ISR forgets that it had lost the end of its log, because a
+        // leader adds only a replica that has every committed record.
         let is_readmitted =
             isr.len() > 1 && isr.contains(&node) && !inner.replicas.is_in_sync(node);
         if is_readmitted
@@ -149,7 +150,7 @@ impl Partition {
             inner.leader_changed_ms = Some(now_ms);
         }
         if epoch > inner.replica.leader_epoch() {
-            // The new leader may have the records that were about to be truncated.
+            // A planned truncation is cancelled, because the new leader may have those records.
             inner.stored_recovery_point.end_truncation();
             inner.enter_epoch(leads);
         }
@@ -183,7 +184,8 @@ impl Partition {
         if let Some(log) = inner.log.as_mut() {
             log.set_config(config);
         }
-        // This check comes first, or write caching would acknowledge batches that were not written.
+        // A failed log stops the replica before the new settings apply. Otherwise turning on
+        // `write.caching` would acknowledge batches that were not written.
         inner.fail_if_log_did();
         inner.step(Input::Configured(settings));
         self.release(inner);
@@ -204,7 +206,8 @@ impl Partition {
         self.retry_flush();
     }
 
-    /// Takes the partition out of `active` if it has had no input for a while and has no work left.
+    /// Takes the partition out of `active`, the set that gets periodic ticks, if it has had no
+    /// input for a while and has no work left.
     pub(super) fn deactivate_if_quiet(&self, active: &Arc<ActivePartitions>) {
         let mut inner = self.lock();
         let now_ms = self.clock.monotonic_ms();
@@ -299,6 +302,8 @@ impl Partition {
 }
 
 impl Inner {
+    /// Whether the replica is healthy and has no replication or log work left, so it needs no
+    /// ticks.
     fn is_settled(&self) -> bool {
         self.condition.is_usable()
             && !self.condition.must_refetch()

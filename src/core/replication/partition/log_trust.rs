@@ -1,5 +1,9 @@
 //! Tracks where a replica's own log is no reliable evidence of what was committed, such as after a
 //! restart, corruption or a missed election (decision 010).
+//!
+//! A *hole* is a range of offsets whose batches were found corrupt. The *tail* is the records above
+//! the high watermark. A commit is *withheld* if the leader must have the metadata record it before
+//! the high watermark advances, because the log alone would not prove it later.
 
 use crate::replica::{self, FetchClaim};
 use purlin_base::env::spawn;
@@ -12,9 +16,13 @@ use std::ops::Range;
 /// How far a replica's log can be trusted as evidence of the partition's history.
 #[derive(Debug)]
 pub(super) struct LogTrust {
+    /// Whether the node proposes withheld commits to the metadata.
     records_commits: bool,
+    /// Whether a leader that may lack acknowledged records was elected while this replica was
+    /// absent.
     missed_election: bool,
-    /// Recovery derived the epochs from batches, of which some were corrupt.
+    /// Whether the log had corrupt batches when it was opened, so that the leader epochs which
+    /// recovery derived from the batches may be wrong.
     was_corrupt: bool,
     /// The records below this offset predate the opening of the log. They may be committed although
     /// the local high watermark does not say so.
@@ -53,7 +61,7 @@ impl LogTrust {
         self.recovered_end = self.recovered_end.min(end);
     }
 
-    /// Returns whether the tail has yet to be verified in this epoch.
+    /// Notes that the tail is being verified in `epoch`. Returns false if that was noted before.
     pub(super) fn begin_verifying(&mut self, epoch: LeaderEpoch) -> bool {
         self.tail_verified_in.replace(epoch) != Some(epoch)
     }
@@ -63,7 +71,8 @@ impl LogTrust {
         self.missed_election
     }
 
-    /// The records that the leader of `epoch` commits only through the metadata.
+    /// The offsets among which the leader of `epoch` withholds commits. `recorded` is the last
+    /// commit that the metadata has recorded.
     pub(super) fn barrier(
         &self,
         log: &Log,

@@ -1,5 +1,5 @@
 //! Offset look-ups for ListOffsets and OffsetForLeaderEpoch: on a leader, on a follower (KIP-392),
-//! and on a node without a quorum.
+//! and on a node that cannot reach the metadata quorum.
 //!
 //! Invariant: the look-ups with `known` in their name report no offset above the local high
 //! watermark. Another replica may have committed more, so the end of the partition is unknown.
@@ -83,8 +83,8 @@ impl Lookups<'_> {
         Ok(inner.replica_log(current_leader_epoch)?.epoch_end_offset(requested_epoch))
     }
 
-    /// As [`Self::list_offset`] in any role. A result that later records could change gives
-    /// [`Error::OffsetNotAvailable`].
+    /// As [`Self::list_offset`] in any role. If later records could change the result, it fails
+    /// with [`Error::OffsetNotAvailable`].
     pub async fn list_known_offset(
         self,
         spec: OffsetSpec,
@@ -110,7 +110,7 @@ impl Lookups<'_> {
     }
 
     /// Looks up a position in this replica's own log, for tools that compare replicas. As in Kafka,
-    /// the latest is the log end offset, which makes no claim that it is committed.
+    /// `Latest` gives the log end offset here, although the records below it may be uncommitted.
     pub async fn list_local_offset(
         self,
         spec: OffsetSpec,

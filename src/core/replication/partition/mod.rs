@@ -15,7 +15,10 @@
 //!               +-- high watermark --+
 //! ```
 //!
-//! Work outside that path goes through views of the partition, such as [`Partition::handover`].
+//! The diagram names submodules. The inbox buffers flush results and followers' acknowledgements,
+//! so that they need not take the partition's lock. A *step* is one transition of the replication
+//! rules. Work outside that path goes through accessors that each group related methods, such as
+//! [`Partition::handover`].
 //!
 //! Invariants:
 //! - Leadership is checked under the same lock as the append or read that it allows.
@@ -135,8 +138,8 @@ pub trait Notices: Send + Sync + fmt::Debug {
     /// was removed, or vouch for bytes that are appended only now.
     fn recovery_point_lowered(&self, _partition: &TopicPartition) {}
 
-    /// The metadata has to record a commit before the high watermark advances: see
-    /// [`Partition::commits`].
+    /// The leader holds back its high watermark until the metadata has recorded the new value,
+    /// because the logs alone would not prove that commit: see [`Partition::commits`].
     fn commit_withheld(&self, _partition: &TopicPartition, _topic_id: TopicId) {}
 }
 
@@ -148,14 +151,21 @@ pub struct Partition {
     node: NodeId,
     inner: Mutex<Inner>,
     inbox: inbox::Inbox,
+    /// The tasks that are woken at every change of the high watermark, log start or leadership.
     watchers: Watchers,
+    /// The watches of consumers' fetches, each of which fires once.
     pub changes: Arc<changes::Changes>,
+    /// The followers' fetch sessions that include this partition.
     sessions: Sessions,
     read_ahead: read_ahead::ReadAhead,
     leader_contact: contact::LeaderContact,
+    /// The reader of the records in object storage.
     pub tiers: remote::RemoteTierAccess,
+    /// The state that a restore point (a snapshot in object storage) needs of this partition.
     pub restore_point: restore_point::RestorePoint,
+    /// The offset from which share groups still need this partition's dead letters.
     pub dead_letter_bound: dead_letters::DeadLetterBound,
+    /// The log start of the partition that this one copies, if it is a copy.
     pub upstream_start: upstream_start::UpstreamStart,
     /// The number of compaction rounds that have ended since the replica was opened.
     compactions: AtomicU64,
@@ -165,6 +175,7 @@ pub struct Partition {
     weak_self: Weak<Partition>,
 }
 
+/// The state that the partition's lock protects.
 #[derive(Debug)]
 struct Inner {
     /// `None` once the partition was closed or deleted.
@@ -177,14 +188,20 @@ struct Inner {
     deferred: DeferredActions,
     waiters: Waiters,
     changes: Arc<changes::Changes>,
+    /// Where the local log is no reliable evidence of what was committed.
     log_trust: log_trust::LogTrust,
+    /// The state that detects delayed writes of transactional producers.
     writers: late::TxnWriters,
+    /// The log start and the compaction horizon that the metadata has decided.
     history: history::History,
+    /// Whether the replica has failed, is closing, or must fetch its log again.
     condition: condition::ReplicaCondition,
+    /// Whether the partition has had input lately, and so needs ticks.
     activity: activity::Activity,
     replicas: replicas::Replicas,
     stored_recovery_point: recovery_point::StoredRecoveryPoint,
     follower_starts: replicas::FollowerStarts,
+    /// Times how long writes wait for their commit.
     progress: progress::CommitTimer,
     /// When the leader last changed, on the monotonic clock.
     leader_changed_ms: Option<i64>,
@@ -216,9 +233,11 @@ struct DeferredActions {
     isr: Option<Box<IsrProposal>>,
     /// The storage failure to report to the node.
     failed: Option<String>,
+    /// A follower's flushed offset, to be sent to its leader.
     report: Option<FlushReport>,
     /// The log was truncated, or is about to be, below what the last checkpoint says is on disk.
     recovery_point_lowered: bool,
+    /// Whether to call `Notices::commit_withheld`.
     commit_withheld: bool,
     /// What a follower has to do to its log. The caller that gave the input carries these out.
     log_actions: smallvec::SmallVec<LogAction, 1>,
@@ -246,7 +265,7 @@ enum LogAction {
     },
     RaiseStart(Offset),
     /// Restarts the log at `at`, because it ends below the compaction horizon. Unlike `Restart`, it
-    /// never quarantines records.
+    /// never saves a copy of the dropped records.
     CopyFromScratch {
         at: Offset,
     },
@@ -326,7 +345,7 @@ impl Partition {
         }
     }
 
-    /// Takes the lock without emptying the inbox. The caller does that along with its own step.
+    /// Takes the lock without emptying the inbox. The caller must empty it along with its own step.
     fn lock_without_delivery(&self) -> MutexGuard<'_, Inner> {
         self.halt_if_poisoned(spawn::lock_in_place(&self.inner))
     }
@@ -523,6 +542,7 @@ impl Inner {
         }
     }
 
+    /// Updates the replica after its log start has moved up to `start`.
     fn start_raised(&mut self, start: Offset) {
         self.end_refetch_if_intact();
         self.step(Input::StartRaised { start });

@@ -1,15 +1,16 @@
 //! How a follower and its leader begin a fetch session. Every session is pipelined.
 //!
-//! Several fetches wait at the leader, and the oldest gets the next records. A fetch that lists a
-//! partition with its position only acknowledges what has arrived, and the leader continues after
-//! what it has sent. To be served from its own log end again, the follower also lists the partition
-//! as forgotten.
+//! Several fetches wait at the leader, and the oldest gets the next records. When a fetch lists a
+//! partition, the follower's position only acknowledges the records that have arrived. The leader
+//! continues after the last record that it has sent. To make the leader resend from the follower's
+//! log end, the fetch also names the partition in its list of forgotten partitions (KIP-227).
 
-/// The epoch of a session's first request. A leader of release 0.1.4 pipelines only after this one.
+/// The session epoch of a session's first request. A leader that runs Purlin 0.1.4 pipelines a
+/// session only if it began with this epoch.
 pub(super) const FIRST_EPOCH: i32 = 1;
 
-/// The id of a leader's session with this positive number. A follower of release 0.1.4 pipelines
-/// only if it is negative.
+/// Turns a leader's positive session counter into a session id. The id is negative, because a
+/// follower that runs Purlin 0.1.4 pipelines only such sessions.
 pub(super) fn session_id(number: i32) -> i32 {
     -number
 }

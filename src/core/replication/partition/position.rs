@@ -26,14 +26,16 @@ pub struct FetchPosition {
 #[derive(Debug, Clone, Copy)]
 pub(super) struct FollowerStatus {
     pub(super) position: FetchPosition,
-    /// The leader has confirmed the log, and it has no corruption.
+    /// Whether the leader has found this log to be a prefix of its own, and the log has no
+    /// corruption.
     pub(super) is_verified: bool,
     /// The log end offset, if it is not yet flushed and the leader waits for that.
     pub(super) flush_target: Option<Offset>,
 }
 
 impl FollowerStatus {
-    /// Notes a finished flush. Returns the report that a confirmed and intact replica sends for it.
+    /// Notes a finished flush. Returns the report to send to the leader, which is valid only if
+    /// `is_verified` is set.
     pub(super) fn note_flushed(&mut self, upto: Offset) -> FlushReport {
         let position = &mut self.position;
         position.flushed = position.flushed.max(upto).min(position.end);

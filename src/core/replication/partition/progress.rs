@@ -20,13 +20,14 @@ struct Mark {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Stall {
     pub waited_ms: i64,
-    /// The replicas that have not confirmed the writes. The leader is among them if its own flush
-    /// is late.
+    /// The replicas that have not yet flushed the writes (or appended them, with `write.caching`).
+    /// The leader is among them if its own flush is late.
     pub awaited: Vec<NodeId>,
 }
 
 impl CommitTimer {
-    /// Marks the log end for timing, unless an earlier mark still waits. It runs after each step.
+    /// Marks the log end for timing, unless an earlier mark still waits. It runs after each
+    /// transition of the replica's state machine.
     pub(super) fn mark(&mut self, replica: &State, clock: &dyn Clock) {
         let epoch = replica.leader_epoch();
         let committed = replica.high_watermark();
@@ -38,6 +39,8 @@ impl CommitTimer {
         }
     }
 
+    /// Describes the wait of the marked writes, if it has lasted at least `waited_ms_min`. `node`
+    /// is this node.
     pub(super) fn stall(
         &self,
         replica: &State,

@@ -1,8 +1,8 @@
-//! Consumers' reads. Records in the tail cache or the page cache are returned at once. Others are
-//! read from the disk outside the async workers.
+//! Serves consumers' reads. Records in the tail cache (the newest batches, kept in memory) or the
+//! page cache are returned at once. Others are read from the disk outside the async workers.
 //!
-//! A node without a quorum serves only the prefix that it knows to be committed:
-//! [`Reads::read_known`].
+//! A node that cannot reach the metadata quorum serves only the prefix that it knows to be
+//! committed: [`Reads::read_known`].
 
 use super::read_ahead::READ_AHEAD_MS_MAX;
 use super::tiers::ReadCheck;
@@ -93,7 +93,8 @@ pub struct ReadResult {
 }
 
 impl ReadResult {
-    /// Copies cached batches into one buffer, which is not done under the partition's lock.
+    /// Copies cached batches into one buffer. It is a separate call so that the copy happens after
+    /// the partition's lock is released.
     pub(super) fn joined(mut self) -> Self {
         if let Records::Cold(plan) = &self.records
             && let Some(batches) = plan.bytes_if_cached()
@@ -111,25 +112,27 @@ impl Partition {
         self.reads_for(ReaderKind::Consumer)
     }
 
+    /// As `reads`, for the given kind of client.
     pub fn reads_for(&self, audience: ReaderKind) -> Reads<'_> {
         Reads { partition: self, audience, cursors: None }
     }
 }
 
-/// A partition's reads on behalf of one `Audience`, which decides how batches without records are
-/// treated.
+/// A partition's reads on behalf of one kind of client, which decides which of the batches without
+/// records are returned.
 #[derive(Debug, Clone, Copy)]
 pub struct Reads<'a> {
     partition: &'a Partition,
     audience: ReaderKind,
-    /// Set for a reader that takes its records in parts.
+    /// The connection's state for streaming records. It is set if the response can be sent in
+    /// several parts instead of one buffer.
     cursors: Option<&'a Cursors>,
 }
 
 impl<'a> Reads<'a> {
     /// Reads for a connection that can send records in parts, if `cursors` is set. Cached batches
     /// then come back as [`Records::Cold`] too, unless there is only one, and [`Self::load_parts`]
-    /// shares them.
+    /// returns them without a copy.
     #[must_use]
     pub fn in_parts(self, cursors: Option<&'a Cursors>) -> Self {
         Self { cursors, ..self }
@@ -137,7 +140,8 @@ impl<'a> Reads<'a> {
 
     /// Reads whole batches from `request.offset` on. Never waits for the disk's contents: what is
     /// not in the tail cache comes back as [`Records::Cold`]. Records of the remote tier are
-    /// missing until they are downloaded, which wakes the watchers.
+    /// missing until they are downloaded, and the end of the download wakes the fetches that wait
+    /// for this partition.
     ///
     /// # Errors
     /// [`Error::NotLeader`], [`Error::FencedEpoch`], [`Error::UnknownEpoch`], [`Error::Storage`],
@@ -244,7 +248,8 @@ impl<'a> Reads<'a> {
     }
 
     /// Starts reading from `next` in the background, if `finished_plan` continued the previous
-    /// read.
+    /// read. With `may_stream`, records that can be streamed from the page cache are not read
+    /// ahead.
     fn read_ahead(self, finished_plan: &ReadPlan, next: Offset, may_stream: bool) {
         if !self.partition.read_ahead.note_read(finished_plan.from(), next) {
             return;
@@ -293,12 +298,14 @@ impl Inner {
         let log = self.replica_log(request.current_leader_epoch)?;
         let start = self.visible(log).log_start();
         let end = log.log_end_offset();
-        // A follower can learn of an eviction before it learns that the tier has those records.
+        // An offset is out of range only if the metadata says that it is deleted. A follower can
+        // drop its local copy of records before it learns that the remote tier has them.
         let is_decided = request.offset < self.history.bounds().start();
         if request.offset < start && is_decided {
             return Err(Error::OffsetOutOfRange { requested: request.offset, start, end });
         }
-        // A follower may also not have learnt yet that remote records are deleted.
+        // Reads below the local log are left to the leader, because a follower may not have learnt
+        // yet that remote records are deleted.
         if request.offset < log.log_start_offset() {
             return Err(Error::NotLeader);
         }
@@ -324,6 +331,7 @@ impl Inner {
         committed.contains(&request.offset).then_some(log).ok_or(Error::NotLeader)
     }
 
+    /// The log in any role, without a check of the leader epoch.
     pub(super) fn readable_log(&self) -> Result<&Log, Error> {
         self.replica_log(LeaderEpoch::NONE)
     }

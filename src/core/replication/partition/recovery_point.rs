@@ -31,6 +31,7 @@ impl StoredRecoveryPoint {
         self.checkpointed = recovery_point;
     }
 
+    /// Whether the checkpointed recovery point is above `offset`.
     pub(super) fn exceeds(&self, offset: Offset) -> bool {
         offset < self.checkpointed
     }

@@ -5,6 +5,9 @@
 //! from a producer that is new to the log, be appended ahead of it.
 //!
 //! The node keeps this state, because the first batch may arrive before the partition exists here.
+//!
+//! The sequences that a producer has to send again are its *gap*. A later batch is *held back* by
+//! refusing it with a retriable error. It is not stored.
 
 use super::{Inner, Partition};
 use purlin_base::env::sync::{Mutex, MutexGuard};
@@ -19,7 +22,7 @@ use std::sync::atomic::{AtomicI64, Ordering};
 /// The size of each of a shard's two maps. When the newer one is full, the older one is dropped.
 const REJECTED_BATCHES_KEPT: usize = 2_048;
 
-/// Shards of a node's rejected batches, by producer id.
+/// The number of shards over which a node spreads its rejected batches, by producer id.
 const REJECTED_SHARDS: usize = 16;
 
 /// Milliseconds after an election or an outage in which a batch may still go to the wrong node.
@@ -79,13 +82,13 @@ struct Gap {
     first: Sequence,
     last: Sequence,
     code: ErrorCode,
-    /// The sequence of the first batch that was held back since `first` was seen, and how often it
-    /// was. It passes after `holds_max` times, because the producer may have dropped the rejected
-    /// batch.
+    /// The sequence of the first batch that was held back since the batch at `first` last arrived,
+    /// and how often it was held back. It is let through after `holds_max` times, because the
+    /// producer may have dropped the rejected batch.
     held: Option<(Sequence, usize)>,
     holds_max: usize,
-    /// How often any batch was held back since then. That is limited too, because the producer may
-    /// also drop the first held batch.
+    /// How often any batch was held back since the batch at `first` last arrived. That is limited
+    /// too, because the producer may also drop the first held batch.
     all_holds: usize,
 }
 
@@ -99,6 +102,7 @@ impl Gap {
         Self { first, last, code, held: None, all_holds: 0, holds_max: 2 * PRODUCER_BATCHES_KEPT }
     }
 
+    /// Whether `batch` must be held back: it comes after the gap's start, and no limit is reached.
     fn holds(&self, batch: &ProducerBatch) -> bool {
         is_after(batch.first, self.first)
             && self.held != Some((batch.first, self.holds_max))
@@ -152,8 +156,8 @@ impl RejectedBatches {
         is_known || !shard.get(&batch.key).is_some_and(|gap| gap.holds(batch))
     }
 
-    /// The start of a gap before the batch, if another node may have rejected it. librdkafka can
-    /// send later batches to a new leader before it retries those.
+    /// The start of a gap before the batch, if another node may have rejected the missing batches.
+    /// librdkafka can send later batches to a new leader before it retries the rejected ones.
     fn rejected_elsewhere(&self, batch: &ProducerBatch, inner: &Inner) -> Option<Sequence> {
         let (next, oldest) =
             inner.log.as_ref()?.producer_state().next_sequence(batch.key.0, batch.key.1).unzip();
@@ -170,8 +174,8 @@ impl RejectedBatches {
         is_rerouted.then_some(first)
     }
 
-    /// Notes that a node is, or may be, without a quorum. Such a node reports substitute leaders,
-    /// so clients may send batches to the wrong node.
+    /// Notes that a node is, or may be, cut off from the metadata quorum. Such a node may tell
+    /// clients of other leaders than the real ones, so clients may send batches to the wrong node.
     pub fn note_outage(&self, monotonic_ms: i64) {
         self.rerouting_until_ms.store(monotonic_ms + REROUTING_MS, Ordering::Relaxed);
     }

@@ -1,4 +1,5 @@
-//! A partition's reader of the remote tier, and the last read from it that failed.
+//! A partition's reader of the remote tier, and the last read from it that failed. The remote tier
+//! is the part of the log that has been uploaded to object storage.
 
 use super::Error;
 use purlin_base::env::sync::Mutex;
@@ -30,7 +31,8 @@ impl RemoteTierAccess {
         Ok(reader.ok_or_else(remote_tier::Error::no_access)?.as_ref())
     }
 
-    /// Fails if the last download of `offset` did, even while it is being repeated.
+    /// Returns the error of the last failed read if that read was at `offset`, even while a retry
+    /// is under way.
     pub fn check_download(&self, offset: Offset) -> Result<(), Error> {
         let fault = self.fault.lock();
         let matching = fault.as_ref().filter(|fault| fault.offset == offset);
@@ -42,7 +44,7 @@ impl RemoteTierAccess {
         self.fault.lock().as_ref().map(|fault| format!("offset {}: {}", fault.offset, fault.error))
     }
 
-    /// Records a failed read. Returns whether no earlier one was known.
+    /// Records a failed read. Returns true if no failure was on record before.
     pub(super) fn set_fault(&self, offset: Offset, error: remote_tier::Error) -> bool {
         let fault = Fault { offset, error };
         self.fault.lock().replace(Box::new(fault)).is_none()
@@ -53,6 +55,7 @@ impl RemoteTierAccess {
         self.fault.lock().as_ref().map(|fault| fault.offset)
     }
 
+    /// Forgets the recorded failure if its offset lies in `read`.
     pub(super) fn clear_fault(&self, read: Range<Offset>) {
         self.fault.lock().take_if(|fault| read.contains(&fault.offset));
     }

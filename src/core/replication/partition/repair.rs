@@ -1,4 +1,7 @@
-//! Scrubbing a replica, and repairing its holes with batches from peers.
+//! Scrubbing a replica, and repairing its holes with batches from peers. A scrub reads the log to
+//! verify its checksums. A hole is a range of offsets whose corrupt batches were isolated, so that
+//! they are not served. A refetch is the alternative to a repair: the follower drops records and
+//! fetches them again from the leader.
 //!
 //! Two replicas exchange a range only while both are known to be prefixes of the same leader's log,
 //! so a repair never mixes two histories. Everything here is synchronous and may wait for the disk.
@@ -17,8 +20,7 @@ use purlin_storage::{Log, Queueing, RepairJob, is_filler};
 /// paced too.
 const SCRUB_SEGMENT_COST_BYTES: u64 = 64 * 1024;
 
-/// Scrubs and repairs a replica. That work is called off once the replica stops, or must fetch
-/// again.
+/// Scrubs and repairs a replica. That work is cancelled once the replica stops, or needs a refetch.
 #[derive(Debug)]
 pub struct Repair<'a>(&'a Partition);
 
@@ -45,9 +47,9 @@ impl Repair<'_> {
         self.rebuild_txn_indexes()
     }
 
-    /// Locates reported corruption, and repairs each hole for which `fetch` finds a peer to respond
-    /// with [`Self::read_range`]. Rebuilds corrupt transaction indexes. Returns the number of holes
-    /// that were repaired.
+    /// Locates reported corruption, and repairs each hole whose batches `fetch` can get from a
+    /// peer, which serves them with [`Self::read_range`]. Rebuilds corrupt transaction indexes.
+    /// Returns the number of holes that were repaired.
     ///
     /// # Errors
     /// [`Error::Storage`]; the hole stays, and the repair can be repeated.
@@ -68,7 +70,8 @@ impl Repair<'_> {
     /// The first batches of a range, for a peer's repair. Empty if no records remain in the range.
     ///
     /// # Errors
-    /// Why this replica cannot supply the range. One that splits a batch is out of range.
+    /// Why this replica cannot supply the range. A range that begins or ends inside a batch gives
+    /// `OffsetOutOfRange`.
     pub fn read_range(&self, request: &RangeRequest) -> Result<Bytes, ReplicaError> {
         let inner = self.0.lock();
         let agrees = inner.replica.agreed_epoch() == Some(request.leader_epoch);
@@ -76,7 +79,8 @@ impl Repair<'_> {
         let start = log.log_start_offset();
         let end = log.log_end_offset();
         let out_of_range = ReplicaError::OffsetOutOfRange { start, end };
-        // A read that stopped at `upto` would not show a batch that reaches across it.
+        // The read is bounded by the log end, because one that stopped at `upto` would not show a
+        // batch that reaches across `upto`.
         let plan = log.read(request.from, end, REPAIR_READ_BYTES_MAX, true).ok();
         let plan = plan.filter(|_| request.from < request.upto && request.upto <= end);
         let plan = plan.filter(|_| !inner.history.may_differ_at(request.from));
@@ -146,7 +150,7 @@ impl Repair<'_> {
         error.into()
     }
 
-    /// Returns the base offset of the next segment.
+    /// Scrubs the segment that holds `offset`. Returns the base offset of the next segment.
     fn scrub_segment(
         &self,
         offset: Offset,
@@ -197,7 +201,9 @@ impl Repair<'_> {
         let (holes, epoch) = {
             let mut inner = self.0.lock();
             if !inner.repairs_in_place() {
-                // The corruption may be older than this role, or than the compaction horizon.
+                // This replica cannot repair holes now, so the response to its corruption is
+                // decided again. Its role or its compaction bounds may have changed since the
+                // corruption was found.
                 inner.corruption_changed();
                 self.0.release(inner);
                 return Ok(0);
@@ -229,11 +235,11 @@ impl Repair<'_> {
         Ok(repaired)
     }
 
-    /// Fetches a range, or begins a refetch if it may end inside a batch of the leader.
+    /// Fetches a range, or begins a refetch if the range may end inside a batch of the leader.
     ///
     /// A follower's hole can hide a divergent epoch, so only an intact batch after the hole proves
-    /// that it ends on one of the leader's batch boundaries. A peer of release 0.1.4 reports a
-    /// range as empty if it does not.
+    /// that the hole ends on one of the leader's batch boundaries. A peer that runs release 0.1.4
+    /// reports a range that ends inside a batch as empty.
     fn fetch_unless_split(
         &self,
         request: &RangeRequest,
@@ -280,7 +286,8 @@ impl Repair<'_> {
     ) -> Result<(), purlin_storage::Error> {
         let mut job: RepairJob =
             self.change_log(|log| log.repairer().start_repair(request.from))?;
-        // From here on, the job itself notices a truncation.
+        // The leader epoch is checked once, in case the log was truncated before the job started.
+        // The job itself notices any later truncation.
         if self.0.leader_epoch() != request.leader_epoch {
             return Err(purlin_storage::Error::Moved);
         }

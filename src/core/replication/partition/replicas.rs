@@ -4,7 +4,8 @@
 use purlin_base::types::{LeaderEpoch, NodeId, Offset};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The ISR, the ELR and the number of replicas. All are empty until the first assignment.
+/// The ISR, the eligible leader replicas (the ELR, KIP-966) and the number of replicas. All are
+/// empty until the first assignment.
 #[derive(Debug, Default)]
 pub(super) struct Replicas {
     isr: BTreeSet<NodeId>,
@@ -61,6 +62,7 @@ impl FollowerStarts {
         self.0.insert(follower, reported) != Some(reported)
     }
 
+    /// The log start that `follower` reported in `epoch`, or zero if it reported none.
     pub(super) fn of(&self, follower: NodeId, epoch: LeaderEpoch) -> Offset {
         self.0
             .get(&follower)

@@ -1,5 +1,9 @@
-//! A leader's part in restore points: the pause of compaction, and the snapshot that
-//! repairs may read.
+//! A leader's part in restore points: the pause of compaction, and the snapshot that repairs may
+//! read.
+//!
+//! A restore point is a set of offsets to which topics can later be restored. A partition's
+//! snapshot is the copy of its records in object storage. A repair of corrupt local records can
+//! read them from there.
 
 use purlin_base::env::sync::Mutex;
 use purlin_base::types::point::Snapshot;
@@ -26,7 +30,8 @@ struct RestorePointState {
 }
 
 impl RestorePoint {
-    /// Offers a snapshot for repairs.
+    /// Sets or clears the snapshot that repairs may read. It matched the log in `epoch`, and is
+    /// stored under the cluster id `prefix`.
     pub fn set_snapshot(&self, epoch: LeaderEpoch, prefix: ClusterId, snapshot: Option<Snapshot>) {
         self.0.lock().snapshot = snapshot.map(|snapshot| Box::new((epoch, prefix, snapshot)));
     }

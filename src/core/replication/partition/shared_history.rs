@@ -1,5 +1,8 @@
 //! Applies the log start and the compaction horizon from the metadata to one replica, and computes
 //! the next ones on a leader. [`super::history`] has the invariants.
+//!
+//! The horizon is the offset below which compaction may drop tombstones and transaction markers. A
+//! value is *decided* once the metadata has recorded it.
 
 use super::follow::view_of;
 use super::{DeferredActions, Error, Inner, Partition};
@@ -30,8 +33,10 @@ impl SharedHistory<'_> {
         self.0.run_deferred(DeferredActions { wake, ..DeferredActions::default() });
     }
 
-    /// Applies what the metadata says about a copy of an upstream partition: who may write, the
-    /// fork offset, and any rewind. Call it before the replica is assigned. May wait for the disk.
+    /// Applies what the metadata says about a partition that mirrors one in another cluster: who
+    /// may write, the offset at which the two logs diverge (`fork`), and any decision to withdraw
+    /// copied records (a rewind), which truncates the log. Call it before the replica is assigned.
+    /// May wait for the disk.
     pub fn apply_upstream_state(&self, writers: Writers, fork: Option<Offset>) {
         let mut inner = self.0.lock();
         inner.history.set_writers(writers);
@@ -75,8 +80,9 @@ impl SharedHistory<'_> {
         inner.replica.log().end < inner.history.bounds().committed()
     }
 
-    /// The log start that retention allows, with the leader epoch. `None` unless this replica
-    /// leads and that offset has yet to be decided. May wait for the disk.
+    /// The log start that retention allows, with the leader epoch. `None` unless this replica leads
+    /// and that offset has yet to be decided. `pauses` are the periods in which the records'
+    /// retention was paused. May wait for the disk.
     pub fn retention_start(
         &self,
         pauses: &PartitionPauses,
@@ -86,7 +92,8 @@ impl SharedHistory<'_> {
         let Ok(log) = inner.leader_log(LeaderEpoch::NONE) else { return Ok(None) };
         let start =
             log.retention(now, inner.replica.high_watermark()).with_pauses(pauses).start()?;
-        // The local start says nothing about a remote tier.
+        // A log with records in object storage gets no result, because local retention does not
+        // decide where such a log starts.
         let is_new =
             start > inner.history.log_start() && inner.history.bounds().pointer().is_none();
         Ok(is_new.then_some((start, inner.replica.leader_epoch())))
@@ -138,7 +145,7 @@ impl SharedHistory<'_> {
     }
 
     /// Discards this replica's contents, because they differ from those of the others. A leader
-    /// resigns if another replica is in sync. A follower leaves the ISR, quarantines its log, and
+    /// resigns if another replica is in sync. A follower leaves the ISR, moves its log aside, and
     /// copies the leader's.
     pub fn copy_afresh(&self, reason: &str) {
         let mut inner = self.0.lock();
@@ -183,7 +190,8 @@ impl Inner {
         }
     }
 
-    /// Brings the log within the bounds, before the replica takes its role in a new leader epoch.
+    /// Applies the decided log start and horizon to the log, before the replica takes its role in a
+    /// new leader epoch.
     pub(super) fn enter_epoch(&mut self, leads: bool) {
         self.history.begin_epoch();
         if !Mutant::LogStartForgotten.is_active() {
@@ -196,7 +204,8 @@ impl Inner {
 
     fn adopt_log_start(&mut self, is_elected: bool) {
         // Above its high watermark, a follower or a deposed leader may hold records that were never
-        // committed. A log start above them would acknowledge them.
+        // committed. Raising the log start past them would raise the high watermark too, and
+        // acknowledge them. So only a newly elected leader goes beyond its high watermark.
         let limit = if is_elected { Offset(i64::MAX) } else { self.replica.high_watermark() };
         let elected = self.log.as_ref().filter(|_| is_elected);
         let uploaded = elected.and_then(|log| self.history.uploaded_beyond(log));

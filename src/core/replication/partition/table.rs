@@ -1,4 +1,7 @@
-//! The partitions that live on this node.
+//! The table of the partitions that have a replica on this node.
+//!
+//! A partition is *active* if it has changed lately or has work left. Periodic work visits all
+//! active partitions, and a *sweep* adds a slice of the inactive ones each time.
 
 use super::Partition;
 use super::activity::ActivePartitions;
@@ -60,13 +63,14 @@ impl Table {
         }
     }
 
-    /// The batches that this node has rejected, also of partitions that it lacks.
+    /// The idempotent producers' batches that this node has rejected and expects again, including
+    /// those for partitions that it does not host.
     pub fn rejected(&self) -> &RejectedBatches {
         &self.rejected
     }
 
-    /// Lets all partitions, present and future, read their remote tiers. Only the first call
-    /// counts.
+    /// Lets all partitions, present and future, read their records in object storage. Only the
+    /// first call counts.
     pub fn set_remote_reader(&self, reader: Box<dyn RemoteReader>) {
         self.remote.get_or_init(|| reader);
     }
@@ -102,13 +106,14 @@ impl Table {
         partitions
     }
 
-    /// False only if [`Self::active`] is empty.
+    /// Whether any partition may be active. It can be true although [`Self::active`] is empty.
     pub fn has_active(&self) -> bool {
         !self.active.keys().is_empty()
     }
 
-    /// [`Self::active`], and the next slice of the inactive partitions. A reader only flags the
-    /// faults that it finds, so inactive partitions need a visit too.
+    /// [`Self::active`], and the next slice of the inactive partitions. Inactive partitions need a
+    /// visit too, because a read that finds a fault, such as corruption, only flags it and does not
+    /// make the partition active.
     pub fn sweep(&self, sweep: &mut Sweep) -> Vec<Arc<Partition>> {
         let mut partitions = self.active();
         let inner = self.inner.read();

@@ -1,7 +1,9 @@
 //! Joins the local log and the remote tier for readers (decision 080).
 //!
 //! Replication and the [`Log`] know only the *local start*. Readers see the *log start*, and the
-//! offsets between the two come from the bucket.
+//! offsets between the two come from the bucket. The bucket is the object store that holds the
+//! remote tier, and it is read in blocks. Records are *evicted* once only the bucket has them. A
+//! `Pointer` names the manifest that lists a partition's remote objects.
 //!
 //! Invariants:
 //! - No request to the bucket is awaited under the lock, or by a fetch.
@@ -66,6 +68,7 @@ impl TieredLog<'_> {
         self.0.tiers.reader()?.read(self.at(pointer), offsets, bytes_max, at_least_one)
     }
 
+    /// The offsets that only the bucket has, if there are any.
     fn evicted(self) -> Option<RemoteOnlyRange> {
         let inner = self.0.lock();
         inner.history.evicted(inner.log.as_ref()?)
@@ -103,8 +106,9 @@ impl TieredLog<'_> {
         Some(read.ok()?.bytes).filter(|batches| !batches.is_empty())
     }
 
-    /// The first batches of a range from the restore point's snapshot. It is not used below the
-    /// compaction horizon, where it could bring back a deleted value.
+    /// The first batches of a range from the snapshot that was uploaded for a restore point. The
+    /// snapshot is not used below the compaction horizon, where tombstones may be gone and it could
+    /// bring back a deleted value.
     async fn read_snapshot(self, offsets: Range<Offset>) -> Option<Bytes> {
         let (epoch, prefix, Snapshot { pointer, .. }) = self.0.restore_point.snapshot()?;
         let first = self.0.history().horizon()?.offset.max(pointer.first.0);
@@ -169,7 +173,8 @@ impl TieredLog<'_> {
         }
     }
 
-    /// Completes a look-up by time, whose result in the local log was `local`.
+    /// Completes a look-up by time by searching the evicted records. `local` is the result from the
+    /// local log, which is returned if they have no better match.
     pub(super) async fn search_evicted(
         self,
         spec: OffsetSpec,
@@ -196,7 +201,8 @@ impl TieredLog<'_> {
             |(timestamp, offset, leader_epoch)| ListedOffset { offset, timestamp, leader_epoch };
         match matched {
             Ok(matched) => Ok(matched.map_or(local, listed)),
-            // Expiry may have deleted what the older manifest lists.
+            // The manifest changed during the search, and retention may have deleted objects that
+            // the older one lists. So the client retries, and no fault is recorded.
             Err(_) if self.evicted().is_none_or(|current| current.pointer != evicted.pointer) => {
                 Err(Error::OffsetNotAvailable)
             }
@@ -205,8 +211,8 @@ impl TieredLog<'_> {
     }
 
     /// Looks up the end of a leader epoch in the remote tier, if the local log no longer has it. If
-    /// the bucket fails or is slow, `local` is returned, which makes no reader of committed records
-    /// rewind.
+    /// the bucket fails or is slow, `local` is returned, which is safe: it makes no consumer of
+    /// committed records move its position back.
     pub async fn epoch_end_in_tiers(
         self,
         requested: LeaderEpoch,
@@ -226,7 +232,8 @@ impl TieredLog<'_> {
         }
     }
 
-    /// Records a failed remote read, which health reports until that offset can be read.
+    /// Records a failed remote read, which the node's health check reports until that offset can be
+    /// read.
     pub fn note_fault(self, offset: Offset, error: remote_tier::Error) -> Error {
         if self.0.tiers.set_fault(offset, error.clone()) {
             // This wakes the leader's task, which repeats the read.
@@ -236,7 +243,8 @@ impl TieredLog<'_> {
         error.into()
     }
 
-    /// Tries the bucket once, so that health knows before a reader does that it cannot be read.
+    /// Tries the bucket once, so that the health check reports an unreadable bucket before a
+    /// consumer needs it.
     pub async fn probe_reads(self) {
         if let Some(RemoteOnlyRange { pointer, offsets, .. }) =
             self.evicted().filter(|_| self.0.tiers.fault_offset().is_none())
@@ -247,7 +255,8 @@ impl TieredLog<'_> {
         }
     }
 
-    /// Repeats the last failed read, so that health recovers without a client.
+    /// Repeats the last failed read, so that the health check recovers even if no client reads that
+    /// offset.
     pub fn retry_unreadable(self) {
         let Some(offset) = self.0.tiers.fault_offset() else {
             return;

@@ -1,7 +1,9 @@
 //! Transactional appends and markers.
 //!
-//! A leader asks the coordinator about a batch without holding the lock. A [`TxnGuard`] taken
-//! before that, and checked with the append, detects a marker that landed in between.
+//! A leader asks the coordinator whether a batch belongs to an open transaction, without holding
+//! the partition's lock. A [`TxnGuard`] taken before that, and checked with the append, detects a
+//! marker that landed in between. A write is *late* if the network has delayed it behind later
+//! requests of its producer.
 
 use super::late::{
     COMPARED_BYTES_MAX, Connection, LastTransaction, LateRequest, Moment, Sender, Write,
@@ -21,7 +23,7 @@ pub struct Marker {
     pub producer_epoch: ProducerEpoch,
     pub commit: bool,
     pub coordinator_epoch: i32,
-    /// Whether its epoch is above that of the transaction's batches.
+    /// Whether the marker's producer epoch is above that of the transaction's batches.
     pub bumps_epoch: bool,
 }
 
@@ -48,8 +50,9 @@ pub struct TxnGuard {
     leader_epoch: LeaderEpoch,
     log_end: Offset,
     is_open: bool,
+    /// Whether `trust_opening` was called.
     trusts_opening: bool,
-    /// Set once the write has passed [`Transactions::screen`].
+    /// The write's connection. It is set by [`Transactions::screen`].
     sender: Option<Sender>,
 }
 
@@ -115,20 +118,23 @@ impl Transactions<'_> {
         })
     }
 
-    /// Fails if a verified write may belong to an earlier transaction, or may undo a later write.
-    /// `repeats` tells whether the write has the contents of a stored batch.
+    /// Fails if a write that the coordinator has verified may belong to an earlier transaction, or
+    /// may undo a later write. `repeats` tells whether the write has the contents of a stored
+    /// batch.
     pub fn screen(
         &self,
         guard: &mut TxnGuard,
         connection: &Connection,
         repeats: &dyn Fn(&Bytes) -> bool,
     ) -> Result<(), LateRequest> {
-        // The epoch and the sequence already order such a batch. Offset commits have no sequence.
+        // A batch of transaction version 2 needs no check, because its epoch and sequence order it.
+        // Offset commits have no sequence, so they are checked in both versions.
         if guard.is_version_2 && guard.sequence.is_some() {
             return Ok(());
         }
         let inner = &mut *self.0.lock();
-        // If the guard is broken, the append fails and reports why.
+        // If the transaction or the leadership has changed since the guard was taken, the write
+        // passes here, because the append will fail and report why.
         let is_same_transaction = inner.check_same_transaction(guard).is_ok();
         let Some(log) = inner.log.as_ref().filter(|_| is_same_transaction) else { return Ok(()) };
         let (id, epoch) = guard.producer();
@@ -139,7 +145,8 @@ impl Transactions<'_> {
             Some(_) if log.producer_state().is_in_transaction(id, epoch) => {
                 LastTransaction::Open { opening: opening.map(|(sequence, _)| sequence) }
             }
-            // The marker has this epoch, but the transaction that it ended had an older one.
+            // In version 2 a marker bumps the epoch, so the last marker has this epoch although it
+            // ended a transaction of an older one.
             Some(_) if guard.is_version_2 => LastTransaction::Nothing,
             Some(false) => LastTransaction::Committed,
             Some(true) => LastTransaction::Aborted {

@@ -1,5 +1,5 @@
-//! The reads of a leader's log for uploads to the remote tier. Each is tied to one leader epoch,
-//! and may wait for the disk.
+//! The reads of a leader's log for uploads to the remote tier (object storage). Each is tied to one
+//! leader epoch, and may wait for the disk.
 
 use super::{CompactionPause, Error, Partition};
 use bytes::Bytes;
@@ -15,7 +15,8 @@ use std::ops::Range;
 #[derive(Debug, Clone, Copy)]
 pub struct LocalLog {
     pub start: Offset,
-    /// Records below this may be uploaded: they are stable, and past the copy lag.
+    /// Records below this may be uploaded: they are below the last stable offset, and any delay
+    /// that `remote.copy.lag.*` sets for them is over.
     pub copy_upto: Offset,
     /// The local start that local retention asks for.
     pub evict_upto: Offset,
@@ -34,8 +35,9 @@ pub struct Uploads<'a> {
 }
 
 impl Uploads<'_> {
-    /// Measures the local log against `config`. `position` caches where `uploaded` lies in the
-    /// segments.
+    /// Measures the local log against `config`. `uploaded` is the offset up to which the log is
+    /// uploaded, and `pauses` are the periods in which retention was paused. `position` caches
+    /// where `uploaded` lies in the segments.
     pub fn local_log(
         &self,
         config: &TierConfig,
@@ -75,8 +77,8 @@ impl Uploads<'_> {
         Ok((from, log.segments().bytes_from(log.segments().position_of(from)?)))
     }
 
-    /// Reads verified batches, including those without records. `None` if other jobs hold the
-    /// memory.
+    /// Reads verified batches, including those without records. `None` if other background jobs
+    /// have used up the memory budget for such reads.
     pub fn read(
         &self,
         offsets: Range<Offset>,
@@ -91,7 +93,8 @@ impl Uploads<'_> {
         Ok(read.inspect_err(|error| self.partition.integrity().record_corruption(error))?)
     }
 
-    /// The aborted transactions that overlap stable offsets.
+    /// The aborted transactions that overlap `offsets`, which must lie below the last stable
+    /// offset.
     pub fn aborted_among(&self, offsets: Range<Offset>) -> Result<Vec<Aborted>, Error> {
         let inner = self.partition.lock();
         let log = inner.leader_log(self.epoch)?;
@@ -104,7 +107,9 @@ impl Uploads<'_> {
         Ok(aborted.collect())
     }
 
-    /// The leader's current offsets, for a restore point.
+    /// The leader's current offsets, for a restore point (a state to which the topic can later be
+    /// restored). With `pauses_compaction`, no round of compaction begins until the returned pause
+    /// is dropped.
     pub fn snapshot_offsets(
         &self,
         pauses_compaction: bool,
@@ -117,8 +122,8 @@ impl Uploads<'_> {
         let start = inner.visible(log).log_start();
         let end = inner.replica.high_watermark();
         let offsets = OffsetSnapshot { start, stable: log.last_stable_offset(end), end };
-        // The pause is set under the log's lock, so a round that misses it has read an earlier
-        // stable offset.
+        // The pause is set under the log's lock, so a round of compaction that began before it has
+        // read a last stable offset no higher than this one, and uses no later record.
         let pause = pauses_compaction.then(|| self.partition.restore_point.pause_compaction());
         Ok((offsets, pause))
     }

@@ -1,5 +1,5 @@
-//! A log as clients see it: it starts in the remote tier, if there is one, and ends at the high
-//! watermark or the last stable offset.
+//! A log as clients see it: it starts in the remote tier (object storage), if there is one, and
+//! ends at the high watermark or the last stable offset.
 //!
 //! The caller holds the partition's lock, and has checked the replica's role and leader epoch.
 
@@ -30,7 +30,7 @@ impl Inner {
 }
 
 impl VisibleLog<'_> {
-    /// The first offset of both tiers.
+    /// The first offset that either the remote tier or the local log has.
     pub(super) fn log_start(&self) -> Offset {
         let log = self.log;
         self.history.start_across_tiers(log.log_start_offset())
@@ -95,8 +95,8 @@ impl VisibleLog<'_> {
         }
     }
 
-    /// Reads below the high watermark. Several cached batches are returned as a plan, so that they
-    /// are not copied under the lock.
+    /// Reads below the high watermark. Several cached batches are returned as `Records::Cold`,
+    /// which the caller loads later, so that they are not copied under the lock.
     pub(super) fn read(
         &self,
         request: ReadRequest,
@@ -133,7 +133,8 @@ impl VisibleLog<'_> {
                 }
             }
         };
-        // Later transactions are listed by the fetch that returns their records.
+        // Aborted transactions are listed only up to the end of the returned records. Later ones
+        // are listed by the fetch that returns their records.
         let upto = match &records {
             Records::Ready(bytes) => next_offset(bytes).unwrap_or(upto),
             Records::Cold(_) => upto,

@@ -48,7 +48,8 @@ impl Outcome {
 /// For each write of a request, its outcome once that is known.
 type Outcomes = SmallVec<Option<Outcome>, 16>;
 
-/// The one waiter of a request. Each of its writes is a row.
+/// Collects the outcomes of one produce request's writes, and wakes the request after the last. A
+/// *row* is the index of one write among them.
 #[derive(Debug, Default)]
 pub(super) struct Waiter(Mutex<Rows>);
 
@@ -118,8 +119,8 @@ impl Waiters {
     /// Finishes the row once the high watermark is `needed`.
     pub(super) fn add(&mut self, needed: Offset, waiter: &Arc<Waiter>, row: usize) {
         if self.0.len() >= COMMIT_WAITERS_PER_PARTITION_MAX {
-            // A timeout is the error that a client may retry without knowing what became of the
-            // write.
+            // The queue is full, so the write fails at once. The error is a timeout, which tells
+            // the client that the outcome is unknown and that it may retry.
             return waiter.finish(row, Outcome::TimedOut);
         }
         let waiting = Waiting { needed, waiter: Arc::clone(waiter), row };
@@ -187,8 +188,10 @@ impl<T> Listeners<T> {
         Self(Mutex::default())
     }
 
+    /// Adds a listener and returns its id, or `None` if there are `count_max` already.
     pub(super) fn add(&self, listener: T, count_max: usize) -> Option<usize> {
-        // A panic under this lock leaves the list whole: it only inserts, removes and walks.
+        // A panic under this lock cannot leave the list half changed, because its holders only
+        // insert, remove and iterate.
         let mut listeners = self.0.lock();
         (listeners.len() < count_max).then(|| listeners.insert(listener))
     }
@@ -196,7 +199,8 @@ impl<T> Listeners<T> {
     pub(super) fn remove(&self, id: usize) {
         let mut listeners = self.0.lock();
         listeners.remove(id);
-        // A walk also visits the slots that a burst has left vacant.
+        // The slab is shrunk after a burst of listeners, because iteration also visits its vacant
+        // slots.
         if listeners.capacity() > LISTENER_SLOTS_KEPT.max(4 * listeners.len()) {
             listeners.shrink_to_fit();
         }

@@ -3,15 +3,17 @@
 //! A follower joins when it has reached the high watermark. One that is further away than the ISR's
 //! members is always a round trip behind that, so the high watermark waits for it.
 //!
-//! Invariant: a wait lasts one tick at most, and is only for a follower that should need a tenth of
-//! that time.
+//! Invariant: a wait lasts at most one tick (the interval of the leader's periodic ISR check), and
+//! is only for a follower that should need a tenth of that time.
 
 use purlin_base::types::Offset;
 use purlin_base::types::mutant::Mutant;
 
-/// A follower keeps up if a tick committed this many times the records that it lacks.
+/// A follower keeps up if the records committed since the last tick are at least this many times
+/// those that it lacks.
 const KEEP_UP_FACTOR: i64 = 10;
-/// Waits that lead to no join, as when the controller refuses a demoted node, back off to this.
+/// The most ticks between two waits for a follower that keeps up. The interval doubles up to this
+/// while the follower does not join, as when the controller refuses to add it.
 const TICKS_BETWEEN_WAITS_MAX: u32 = 64;
 
 /// How a follower outside the ISR keeps up with the high watermark.
@@ -19,7 +21,9 @@ const TICKS_BETWEEN_WAITS_MAX: u32 = 64;
 pub(super) struct CatchUp {
     /// The high watermark at the last tick, if the follower was below it.
     before: Option<Offset>,
+    /// The number of ticks at which the follower kept up, which spaces the waits.
     ticks_kept_up: u32,
+    /// Whether the high watermark waits for this follower until the next tick.
     is_awaited: bool,
 }
 

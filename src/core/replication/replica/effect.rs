@@ -1,4 +1,5 @@
-//! The actions that a step requires of its caller, because the rules do no I/O themselves.
+//! The actions that a step of the replica's state machine requires of its caller, because the state
+//! machine does no I/O itself.
 //!
 //! The caller must carry them out in order, and report each change of the log as an input.
 
@@ -32,8 +33,8 @@ pub enum Effect {
     AppendFetched,
     /// Tell the leader at once how much is on disk here.
     ReportFlushed(FlushReport),
-    /// As [`Effect::ReportFlushed`], but by a fetch, which the leader checks: it has not said yet
-    /// that the logs agree.
+    /// As [`Effect::ReportFlushed`], but send the offsets in a fetch. The leader has not yet found
+    /// that the logs agree, and it checks only fetches for divergence.
     FetchAgain(FlushReport),
     /// Truncate the local log and its epochs to `to` (at the log's end, only the epochs), then
     /// report [`super::Input::Truncated`].

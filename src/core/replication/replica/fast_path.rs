@@ -1,4 +1,5 @@
-//! The fast path: a partition that is in sync takes one step at an append, and one at its commit.
+//! The fast path: a partition that is in sync takes one step of its state machine at an append, and
+//! one at its commit.
 //!
 //! A leader's commit needs its own flush and an acknowledgement from each follower. A [`Tally`]
 //! holds all but the last of these events, and [`settle`] applies them in one step. A follower
@@ -31,7 +32,8 @@ pub enum CommitInput {
 pub enum TallyOutcome {
     /// The tally keeps the input until the next step.
     Held,
-    /// The input was not taken, as it may complete a commit. [`Tally::add`] it, and [`settle`].
+    /// The input was not taken, as it may complete a commit. The caller must pass it to
+    /// [`Tally::add`], and then call [`settle`].
     Due,
     /// The input was not taken, because it needs the slow path.
     NeedsSlowPath,
@@ -58,7 +60,7 @@ struct Member {
     node: NodeId,
     broker_epoch: BrokerEpoch,
     position: LogOffsets,
-    /// When it fetched, if that fetch has yet to be applied to the state.
+    /// When this follower fetched, if that fetch has yet to be applied to the state.
     fetched_ms: Option<i64>,
 }
 
@@ -113,7 +115,7 @@ impl Tally {
             .is_some()
     }
 
-    /// Whether it holds a follower's fetch.
+    /// Whether the tally holds a follower's fetch.
     #[must_use]
     pub fn has_fetches(&self) -> bool {
         self.members.iter().any(|member| member.fetched_ms.is_some())
@@ -181,7 +183,8 @@ pub fn settle(
 }
 
 /// Whether a follower can take a response with records, or with none, by [`extend`]: its leader has
-/// confirmed the log in this epoch, the log ends at `fetch_offset`, and nothing is to be deleted.
+/// found in this epoch that the log is a prefix of its own, the log ends at `fetch_offset`, and
+/// nothing is to be deleted.
 #[must_use]
 pub fn continues(
     state: &State,
@@ -204,7 +207,7 @@ pub struct Extension {
     pub high_watermark: Offset,
 }
 
-/// Takes an [`Extension`] in one step.
+/// Applies a follower's new log end, flushed offset and high watermark in one step.
 pub fn extend(state: &mut State, extension: Extension, effects: &mut Vec<Effect>) {
     let Role::Follower(follower) = &mut state.role else { return };
     follower.leader_watermark = follower.leader_watermark.max(Some(extension.high_watermark));

@@ -25,7 +25,8 @@ pub struct FetchClaim {
 /// The result of validating a fetch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum FetchValidation {
-    /// The follower's log is a prefix of this one: count it, and serve what comes next.
+    /// The follower's log is a prefix of this one: count its offset towards the high watermark, and
+    /// serve what comes next.
     Serve,
     /// The logs diverge: nothing is counted, and the response says where (KIP-595).
     Diverging {
@@ -90,8 +91,8 @@ impl State {
     /// Whether a fetch that [`Self::validate_fetch`] would serve comes from a log that cannot be
     /// compared with this one.
     ///
-    /// Its records end at this log's start, in an epoch that this log has forgotten. They may be
-    /// divergent, and an open transaction among them would outlive their deletion.
+    /// The follower's records end at this log's start, in an epoch that this log has forgotten.
+    /// They may be divergent, and an open transaction among them would outlive their deletion.
     pub(crate) fn cannot_compare(
         &self,
         claim: &FetchClaim,

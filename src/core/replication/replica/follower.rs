@@ -63,8 +63,9 @@ pub(super) fn follow(
     if Mutant::TruncateToHighWatermark.is_active() {
         effects.push(Effect::Truncate { to: state.high_watermark, unclean: false });
     }
-    // What an earlier role left unflushed holds up the leader's high watermark until it is. With
-    // `write.caching`, an earlier process may have left a transaction marker there.
+    // Records that an earlier role left unflushed are flushed now, because they hold up the
+    // leader's high watermark. That is done even with `write.caching`, because an earlier process
+    // may have left a transaction marker among them, and markers must be flushed.
     if state.log.flushed < state.log.end {
         effects.push(Effect::RequestFlush);
     }
@@ -90,7 +91,8 @@ pub(super) fn on_response(
     // otherwise is about another position, and must truncate nothing.
     let claims_divergence = match reply {
         FetchReply::Records { .. } => false,
-        // A restart at the end of a log that the leader has deleted whole loses nothing.
+        // If the leader's log starts exactly where this non-empty one ends, the reply only restarts
+        // the log there. That drops only deleted records, so it is no divergence.
         FetchReply::Diverging { log_start, .. } => log.start == log.end || log.end != log_start,
         FetchReply::OutOfRange { end, .. } => log.end > end,
     };
@@ -101,7 +103,8 @@ pub(super) fn on_response(
         FetchReply::Records { high_watermark, log_start } => {
             follower.matched = true;
             follower.leader_watermark = follower.leader_watermark.max(Some(high_watermark));
-            // This comes first, so that deleted records disappear even if the append fails.
+            // The log start is raised before the append, so that deleted records disappear even if
+            // the append fails.
             if log_start > log.start && log_start <= log.end {
                 effects.push(Effect::RaiseStart(log_start));
             }
@@ -119,15 +122,16 @@ pub(super) fn on_response(
             effects.push(if to > log_start {
                 Effect::Truncate { to, unclean: to < state.high_watermark }
             } else {
-                // What would be left lies where the leader has deleted everything, and cannot be
-                // compared any more.
+                // The whole log is dropped, because the records that a truncation would leave lie
+                // below the leader's log start, and cannot be compared with its log.
                 Effect::Restart { at: log_start, unclean: log_start < state.high_watermark }
             });
         }
         FetchReply::OutOfRange { start, end } => {
             follower.matched = false;
             if log.end < start {
-                // What lies between was deleted everywhere: nothing is lost by leaving it out.
+                // The log restarts at the leader's log start. Nothing is lost, because the records
+                // between this log's end and that offset have been deleted.
                 effects.push(Effect::Restart { at: start, unclean: false });
             } else if log.end > end {
                 let to = end.max(start);

@@ -14,7 +14,7 @@ pub enum Input {
     Lead {
         /// The epoch of this leadership.
         epoch: LeaderEpoch,
-        /// Version of replicas and ISR.
+        /// The version of the replica list and the ISR.
         partition_epoch: PartitionEpoch,
         /// All replicas, this node included, with their broker epochs; `None` for a broker that is
         /// fenced or unknown.
@@ -71,7 +71,8 @@ pub enum Input {
     /// The controller refused an ISR proposal for certain, and it will never be applied. A timeout
     /// is no refusal, nor is "the partition epoch is old": that may be the second copy of a
     /// proposal whose first copy was applied. Without this input the leader keeps waiting for the
-    /// maximal ISR, until the metadata shows a newer partition epoch.
+    /// members of both the old and the proposed ISR, until the metadata shows a newer partition
+    /// epoch.
     IsrRefused {
         /// The partition epoch that the proposal was made against.
         partition_epoch: PartitionEpoch,
@@ -132,7 +133,7 @@ pub enum FetchReply {
         epoch: LeaderEpoch,
         /// Where that epoch ends in the leader's log.
         end: Offset,
-        /// The leader's log start offset. It cannot vouch for anything below.
+        /// The leader's log start offset. The logs cannot be compared below it.
         log_start: Offset,
         /// The follower's own largest epoch that is not above `epoch`, and where it ends in the
         /// local log; both "none" when the local log knows no epochs.

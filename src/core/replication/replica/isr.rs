@@ -2,6 +2,10 @@
 //!
 //! Only the controller changes the ISR. At most one proposal is pending, and until its outcome is
 //! known commits wait for the members of both sets, because a leader may be elected from either.
+//!
+//! The ELR holds the eligible leader replicas (KIP-966), which are outside the ISR but have every
+//! committed record. Its members are *retained* if the ISR has its minimum size without them.
+//! Commits then wait for them, until the leader has the controller *release* them from the ELR.
 
 use super::catch_up::CatchUp;
 use super::{CommitRule, Effect, Leader, Role, State, retained, watermark};
@@ -18,8 +22,8 @@ pub(super) struct Isr {
     pub(super) elr: BTreeSet<NodeId>,
     pub(super) proposed: Option<BTreeSet<NodeId>>,
     pub(super) partition_epoch: PartitionEpoch,
-    /// Whether a proposal was refused since the last tick or change of a follower's registration:
-    /// the same one would be refused again.
+    /// Whether a proposal was refused since the last tick or change of a follower's broker epoch.
+    /// No proposal is made meanwhile, because the same one would be refused again.
     pub(super) refused: bool,
     /// The first tick at which a commit waited for a retained replica.
     pub(super) retained_since_ms: Option<i64>,
@@ -181,6 +185,8 @@ pub(super) fn tick(state: &mut State, now_ms: i64, effects: &mut Vec<Effect>) {
     propose_changes(leader, new_isr, high_watermark, effects);
 }
 
+/// Decides, for each follower outside the ISR, whether commits wait for it until the next tick so
+/// that it can catch up and join.
 fn tick_catch_ups(state: &mut State, effects: &mut Vec<Effect>) {
     let commit_rule = state.commit_rule();
     let Role::Leader(leader) = &mut state.role else { return };
@@ -199,7 +205,7 @@ fn tick_catch_ups(state: &mut State, effects: &mut Vec<Effect>) {
     }
 }
 
-/// The controller refused the open proposal: the decided ISR alone counts again.
+/// Handles the controller's refusal of the open proposal: the decided ISR alone counts again.
 pub(super) fn refused(
     state: &mut State,
     partition_epoch: PartitionEpoch,
@@ -211,7 +217,8 @@ pub(super) fn refused(
         leader.isr.refused = true;
         watermark::advance(state, effects);
         if !was_release {
-            // A stopping follower keeps asking to join, which must not delay its release.
+            // A release is proposed at once if one is due. A stopping follower keeps fetching, and
+            // the refused proposals to add it to the ISR must not delay its release.
             retained::release_if_blocking(state, None, effects);
         }
     }
@@ -291,7 +298,7 @@ fn propose(
     send(leader, new_isr, lost, effects);
 }
 
-/// Proposes the same ISR without an ELR.
+/// Proposes to release the retained replicas: the ISR stays the same, and the ELR is emptied.
 pub(super) fn propose_release(leader: &mut Leader, effects: &mut Vec<Effect>) {
     let new_isr = leader.isr.decided.clone();
     let released = leader.isr.elr.iter().copied().collect();

@@ -34,20 +34,21 @@ pub struct Progress {
     pub flushed: Option<Offset>,
     /// When it last had everything that the leader had.
     pub caught_up_ms: i64,
-    /// The leader's end at one of its fetches, and when that was: a follower that now has it was
-    /// caught up then, even if the leader has gone on since.
+    /// The leader's log end at an earlier fetch of this follower, and the time of that fetch. Once
+    /// the follower reaches that offset, it counts as having been caught up at that time.
     last_fetch: Option<(Offset, i64)>,
     /// The follower fetched from below its earlier end. A report from before that may still arrive,
     /// so reports are ignored until a fetch has shown progress.
     fell_back: bool,
     /// The first tick that saw unflushed records since `flushed` last changed.
     unflushed_since_ms: Option<i64>,
-    /// Whether that tick is longer ago than the lag limit.
+    /// Whether `unflushed_since_ms` is longer ago than `replica.lag.time.max.ms`.
     pub(super) flush_overdue: bool,
+    /// Whether commits briefly wait for this follower, so that it can join the ISR.
     pub(super) catch_up: CatchUp,
 }
 
-/// One follower's report.
+/// The offsets that a follower sent in a fetch, or in a flush report between fetches.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Report {
     pub(super) broker_epoch: BrokerEpoch,
@@ -89,8 +90,8 @@ impl Leader {
     }
 
     /// The log end offset of a follower that cannot be elected, because it is in neither the ISR,
-    /// nor a pending proposal, nor the ELR. No commit depends on what it has above that offset.
-    /// `None` for any other follower, or if the offset is unknown.
+    /// nor a pending proposal, nor the eligible leader replicas (KIP-966). No commit depends on
+    /// what it has above that offset. `None` for any other follower, or if the offset is unknown.
     #[must_use]
     pub fn unneeded_above(&self, follower: NodeId) -> Option<Offset> {
         let counts = self.waits_for(follower) || self.isr.elr.contains(&follower);
@@ -143,7 +144,9 @@ impl Progress {
         self.end.is_some() && (!self.fell_back || Mutant::ReportAfterLossCounted.is_active())
     }
 
-    /// A follower that fetches but does not flush holds the high watermark back, so it lags too.
+    /// Sets `flush_overdue` if the follower's flush has made no progress for `lag_ms_max`. A
+    /// follower that fetches but does not flush holds the high watermark back, so it counts as
+    /// lagging.
     pub(super) fn check_flush(&mut self, now_ms: i64, lag_ms_max: i64, commit_rule: CommitRule) {
         let awaited = self.flushed < self.end && commit_rule.awaits(self.flushed);
         let since_ms = self.unflushed_since_ms.unwrap_or(now_ms);
@@ -168,8 +171,8 @@ impl Progress {
             (self.unflushed_since_ms, self.flush_overdue) = (None, false);
         }
         if report.fetch {
-            // The earlier end is kept, because a pipelined follower reaches it several fetches
-            // later.
+            // `last_fetch` is kept until the follower reaches its offset, which takes several
+            // fetches if they are pipelined.
             let unreached = self.last_fetch.filter(|(earlier_end, _)| report.end < *earlier_end);
             self.last_fetch = unreached.or(Some((log.end, report.now_ms)));
             let is_truncated = self.end > Some(report.end);
@@ -217,7 +220,8 @@ pub(super) fn lead(
                 (*node, kept_progress(node, *broker_epoch).unwrap_or_else(unknown))
             })
             .collect_tree();
-        // The controller refuses to add a stopping follower, but may accept it after its restart.
+        // An earlier refusal of an ISR change is forgotten if a broker epoch has changed. The
+        // controller refuses to add a stopping follower, but may accept it after its restart.
         let was_registered = |(node, updated): (&NodeId, &Progress)| {
             leader
                 .followers
@@ -250,7 +254,8 @@ pub(super) fn lead(
     }
     watermark::advance(state, effects);
     if same_leadership {
-        // A follower that caught up while another proposal was pending will not report again.
+        // All followers are reconsidered for the ISR, because one that caught up while another
+        // proposal was pending will not report again.
         isr::consider_all(state, effects);
     }
 }

@@ -7,12 +7,12 @@
 use purlin_base::types::Offset;
 use purlin_base::types::mutant::Mutant;
 
-/// The transaction markers at the end of the local log.
+/// The range of offsets in the local log that may hold uncommitted transaction markers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(super) struct Markers {
     /// Every marker below this is committed.
     pub(super) from: Offset,
-    /// The offset after the last one.
+    /// The offset after the last marker.
     pub(super) end: Offset,
 }
 
@@ -23,6 +23,7 @@ impl Markers {
 /// Decides whether a replica's appended or flushed offset counts, given the current markers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) struct CommitRule {
+    /// Whether the topic has `write.caching` on.
     pub(super) is_cached: bool,
     pub(super) markers: Markers,
 }
@@ -38,7 +39,9 @@ impl CommitRule {
         self.needs_flush(flushed.unwrap_or(Offset::ZERO))
     }
 
-    /// How far a replica outside the ISR has come. It may lack markers that are committed.
+    /// The offset that counts for a replica outside the ISR. Unlike `counted`, it gives no credit
+    /// for unflushed records below `markers.from`, because such a replica may not have flushed the
+    /// committed markers among them.
     pub(super) fn reached(self, end: Option<Offset>, flushed: Option<Offset>) -> Option<Offset> {
         if self.awaits(flushed) { flushed } else { end }
     }

@@ -5,7 +5,8 @@
 //!
 //! The caller owns the log, the clock and the network. It passes each event to [`step`] as an
 //! [`Input`], and carries out the returned [`Effect`]s in order. So the same code runs in
-//! production, in the simulator and in the model. [`short`] merges the steps of the usual write.
+//! production, in the simulator and in the model checker. `fast_path` merges the steps of the usual
+//! write.
 //!
 //! ```text
 //!                    State::new
@@ -134,9 +135,13 @@ pub struct State {
     log: LogView,
     high_watermark: Offset,
     role: Role,
+    /// The records of old leader epochs among which the high watermark may stop only at an offset
+    /// that the metadata has recorded.
     barrier: Barrier,
+    /// The range of the log that may hold uncommitted transaction markers.
     markers: Markers,
-    /// The leader is stopping, and needs one of its in-sync followers to succeed it.
+    /// Whether lagging followers stay in the ISR, because the leader is stopping and needs one of
+    /// its in-sync followers to succeed it.
     keeps_followers: bool,
 }
 
@@ -228,8 +233,9 @@ impl State {
         })
     }
 
-    /// Sets the records that may be committed only through the metadata (see [`unrecorded`]). The
-    /// barrier applies from the next input on.
+    /// Sets the records of old leader epochs among which the high watermark may stop only at an
+    /// offset that the metadata has recorded (see [`unrecorded`]). This barrier applies from the
+    /// next input on.
     pub fn set_barrier(&mut self, unrecorded: std::ops::Range<Offset>) {
         self.barrier = Barrier::over(unrecorded);
     }
@@ -256,12 +262,14 @@ impl State {
         self.log.flushed < self.log.end && self.commit_rule().needs_flush(self.log.flushed)
     }
 
-    /// The high watermark that this leader will show once the metadata has recorded it.
+    /// The high watermark that this leader will show once the metadata has recorded it, if the
+    /// barrier (see `set_barrier`) holds it back.
     pub fn withheld(&self) -> Option<Offset> {
         self.leader().and(self.barrier.withheld()).filter(|end| *end > self.high_watermark)
     }
 
-    /// Whether no tick has anything to do before another input arrives.
+    /// Whether the replica is at rest, so that `Input::Tick` has nothing to do until another input
+    /// arrives.
     pub(crate) fn is_settled(&self) -> bool {
         let end = Some(self.log.end);
         self.high_watermark == self.log.end

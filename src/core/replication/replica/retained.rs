@@ -1,5 +1,5 @@
-//! Retained replicas: those that stay in the ELR after a controlled shutdown, although the ISR has
-//! its minimum size.
+//! Retained replicas: those that stay among the eligible leader replicas (the ELR, KIP-966) after a
+//! controlled shutdown, although the ISR has its minimum size.
 //!
 //! While nothing is written they have every record, so they can lead after a stop of the whole
 //! cluster. A leader that must commit without them first has the controller release them, which
@@ -11,7 +11,7 @@ use super::{Effect, Leader, Progress, Role, State, isr};
 use purlin_base::types::NodeId;
 use purlin_base::types::mutant::Mutant;
 
-/// How long commits wait for a retained replica whose node is neither fenced nor keeps up.
+/// How long commits wait for a retained replica that lacks records, if its node is not fenced.
 pub(super) const RETAINED_WAIT_MS: i64 = 5_000;
 
 impl State {
@@ -44,8 +44,9 @@ pub(super) fn release_if_blocking(
     if behind().next().is_none() || Mutant::RetainedNeverReleased.is_active() {
         return;
     }
-    // A stop that leaves a minority may end the quorum. A release in its last moments would gain
-    // no time for writes, and would keep the majority from resuming without this leader.
+    // The release is delayed if the ISR is a minority of the replicas, because the shutdowns may be
+    // about to end the metadata quorum too. Writes would then stop anyway, and the released
+    // replicas could not elect one of themselves when they return without this leader.
     let is_minority = 2 * leader.isr().len() < leader.replica_count()
         && !Mutant::RetainedReleasedEarly.is_active();
     let since_ms = leader.isr.retained_since_ms.or(tick_ms);

@@ -1,22 +1,25 @@
 //! A leader's part in a planned change of leader, which must lose no `acks=1` write.
 //!
-//! Once the successor is close, the leader seals its log: it notes the log end offset, and the
-//! change waits until the successor has everything below it. For a moment writes are refused, so
-//! that none is left behind and then repeated. If the change takes longer or never comes, writes
-//! resume, but each is acknowledged only once it is committed.
+//! Once the successor has nearly caught up (it is *close*), the leader seals its log: it notes the
+//! log end offset, and the change waits until the successor has everything below it. For a moment
+//! writes are refused, so that none stays only in the old leader's log and has to be sent again. If
+//! the change takes longer or never comes, writes resume, but each is acknowledged only once it is
+//! committed.
 //!
 //! ```text
 //!  Open ── seal ──► Paused ── PAUSE_MS ──► CommitFirst ── SEAL_MS after the seal ──► Open
 //! ```
 //!
-//! Invariant: while a seal lasts, every record acknowledged before its commit lies below it.
+//! Invariant: while a seal lasts, every record that was acknowledged before its commit lies below
+//! the sealed offset.
 
 use super::{Leader, State};
 use purlin_base::types::mutant::Mutant;
 use purlin_base::types::{BrokerEpoch, LeaderEpoch, NodeId, Offset};
 use std::collections::BTreeMap;
 
-/// A successor is close if it fetches in this time what the log held at its beginning.
+/// A successor is close if it needs no more than this time to reach the log end that the leader
+/// noted when it began to check.
 pub const CLOSE_MS: i64 = 1_000;
 /// How long a sealed leader refuses writes.
 pub const PAUSE_MS: i64 = 1_000;
@@ -60,13 +63,15 @@ pub struct HandoverState {
     seal: Option<LogEndMark>,
     shutdown_seal: Option<ShutdownSeal>,
     write_block: Option<WriteBlock>,
+    /// The end of the records that were acknowledged without waiting for their commit.
     acknowledged: Option<Acknowledged>,
-    /// The records that were acknowledged when a planned change began. To truncate below it is a
-    /// loss.
+    /// The records that were acknowledged when a planned change began. Truncating any of them loses
+    /// acknowledged writes.
     promised: Option<Acknowledged>,
     /// How far the furthest follower had come when a stopping leader last looked.
     handed_over: Option<Offset>,
-    /// The node is stopping, which also covers leaderships that it gains meanwhile.
+    /// Whether the node is stopping. It then acknowledges only committed writes, even in a leader
+    /// epoch that it gains meanwhile.
     is_stopping: bool,
     /// Most replicas have stopped, and may elect one of themselves when they return.
     is_in_minority: bool,
@@ -135,7 +140,8 @@ impl HandoverState {
                 return Drain::Done;
             }
             let is_old = |target: &LogEndMark| now_ms - target.at_ms > CLOSE_MS;
-            // A target that was reached late says nothing about the records since.
+            // An old target that the successor has reached is replaced, because it does not show
+            // how far the successor lags now.
             self.target
                 .take_if(|target| target.epoch != epoch || (is_old(target) && !lacks(target.end)));
             let target =
@@ -179,8 +185,8 @@ impl HandoverState {
                 previous.stopping_replicas.get(&node) >= Some(&registration)
                     && now_ms - previous.seal.at_ms < RETRY_MS
             };
-            // No other leader would take the writes of a pause while this one can commit without
-            // the stopping replica, so the seal begins after that.
+            // If this leader can commit without the stopping replica, the seal is backdated to skip
+            // its pause, because no other leader would take the refused writes.
             let can_commit = state.has_enough_replicas() && !leader.waits_for(node);
             let at_ms = if can_commit { now_ms - PAUSE_MS } else { now_ms };
             let new = LogEndMark { epoch, end: state.log.end, at_ms };
@@ -197,7 +203,7 @@ impl HandoverState {
     }
 
     /// Seals until the process ends. Returns how many offsets each follower that may lead next
-    /// lacks below the seal, or `None` if this replica leads no others.
+    /// lacks below the seal, or `None` unless this replica is a leader with followers.
     pub fn stop(&mut self, state: &State, now_ms: i64) -> Option<Vec<(NodeId, i64)>> {
         let lacking = state.leader().filter(|leader| leader.replica_count() > 1).map(|leader| {
             let end = self.seal(state, now_ms);
@@ -206,8 +212,9 @@ impl HandoverState {
             let mut lacking: Vec<_> =
                 in_sync.map(|node| (node, missing(state, leader, node, end))).collect();
             self.handed_over = lacking.iter().map(|(_, count)| end.plus(-count)).max();
-            // An eligible replica may lead next. One that has left this leader in the minority may
-            // still be copying its last records, and its clean stop will vouch for them.
+            // The eligible leader replicas (the ELR) may be waited for too, because one may lead
+            // next. If their shutdowns left this leader in the minority, they may still be copying
+            // its last records, and a clean shutdown will prove that they kept them.
             let may_still_copy =
                 self.is_in_minority && !Mutant::LastRecordsNotCollected.is_active();
             let must_rejoin = lacking.is_empty() && !self.is_in_minority;
@@ -215,7 +222,8 @@ impl HandoverState {
             let eligible = leader.followers().filter(|(node, progress)| {
                 has_tail && leader.isr.elr.contains(node) && progress.broker_epoch.is_some()
             });
-            // One that fell behind can take over only once it is in sync again.
+            // With `must_rejoin`, an eligible replica is reported as lacking at least one offset,
+            // because it can take over only once it is in the ISR again.
             let lacks = |node| missing(state, leader, node, end).max(i64::from(must_rejoin));
             lacking.extend(eligible.map(|(node, _)| (node, lacks(node))));
             // The previous leader may have acknowledged records that are still not committed.
@@ -237,7 +245,7 @@ impl HandoverState {
         self.promised.filter(|(_, end)| *end > state.high_watermark)
     }
 
-    /// Where the records begin that a stop could hand to no follower.
+    /// The offset from which no in-sync follower had this leader's records when it stopped.
     pub(crate) fn handed_over(&self) -> Option<Offset> {
         self.handed_over
     }
@@ -247,7 +255,8 @@ impl HandoverState {
         self.promised = self.promised.max(Some(promised));
     }
 
-    /// A leader that planned stops have left in the minority acknowledges only what is committed.
+    /// Sets whether most replicas have shut down in a planned way. If so, this leader acknowledges
+    /// only committed writes.
     pub fn set_in_minority(&mut self, is_in_minority: bool) {
         self.is_in_minority = is_in_minority;
     }
@@ -285,10 +294,12 @@ impl HandoverState {
         Some((seal.epoch, u64::try_from(seal.at_ms + PAUSE_MS - now_ms).ok()?))
     }
 
-    /// Returns the offset below which the successor needs every record.
+    /// Seals the log, or reuses a recent seal of this epoch. Returns the offset below which the
+    /// successor needs every record.
     fn seal(&mut self, state: &State, now_ms: i64) -> Offset {
         let epoch = state.leader_epoch();
-        // A stopping leader has acknowledged only committed records since its seal.
+        // A stopping leader never replaces its seal, because it has acknowledged only committed
+        // records since then.
         let is_old = |seal: &LogEndMark| !self.is_stopping && now_ms - seal.at_ms >= RETRY_MS;
         self.seal.take_if(|seal| seal.epoch != epoch || is_old(seal));
         self.promised = self.promised.max(self.acknowledged);
@@ -296,6 +307,8 @@ impl HandoverState {
     }
 }
 
+/// Calls `inspect` if this replica leads in `epoch`. Returns `Pending` if that epoch has yet to
+/// begin here, and otherwise `Done`.
 fn with_leader(state: &State, epoch: LeaderEpoch, inspect: impl FnOnce(&Leader) -> Drain) -> Drain {
     match state.leader() {
         _ if state.leader_epoch() < epoch => Drain::Pending,

@@ -1,5 +1,6 @@
 //! Orders the events that decide whether a request is late: accepted connections, new leaderships
-//! and aborts.
+//! and aborts. A request is late if the network has delayed it behind later requests of the same
+//! transactional producer.
 
 use super::{LateRequest, Sender};
 use std::fmt;
@@ -12,7 +13,7 @@ pub struct Moment(pub(super) u64);
 impl Moment {
     pub(super) const NEVER: Self = Self(u64::MAX);
 
-    /// A moment after all earlier results.
+    /// Returns a moment that is later than every one returned before.
     pub fn now() -> Self {
         static NEXT: AtomicU64 = AtomicU64::new(1);
         Self(NEXT.fetch_add(1, SeqCst))
@@ -22,7 +23,10 @@ impl Moment {
 /// A client's connection, as transactions see it. The default one has just been accepted.
 pub struct Connection {
     opened: Moment,
+    /// The `Moment` at which a coordinator last acted on a request of this connection, or else
+    /// `opened`.
     confirmed: AtomicU64,
+    /// Whether a request was rejected because its producer has used a newer connection.
     is_superseded: AtomicBool,
 }
 
@@ -34,11 +38,13 @@ impl Default for Connection {
 }
 
 impl Connection {
+    /// When this connection was opened, and when it was last known to be in use.
     pub fn sender(&self) -> Sender {
         Sender { opened: self.opened, confirmed: Moment(self.confirmed.load(SeqCst)) }
     }
 
-    /// Notes that a coordinator has acted on its request, and so found that it is not late.
+    /// Notes that a coordinator has acted on a request of this connection, which shows that the
+    /// client was still using the connection.
     pub fn confirm(&self) {
         self.confirmed.store(Moment::now().0, SeqCst);
     }
@@ -54,7 +60,8 @@ impl Connection {
     }
 }
 
-/// Moments differ between two runs of one simulation, so its trace must not show them.
+/// Omits the moments, because they differ between two runs of one simulation, whose traces must be
+/// equal.
 impl fmt::Debug for Connection {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Connection").finish_non_exhaustive()

@@ -3,12 +3,13 @@
 use bytes::Bytes;
 use purlin_base::protocol::records::{BatchHeader, Record, TimestampKind, decode_records};
 
-/// Bytes that a comparison reads, copies or unpacks of each batch. It runs under a partition's
-/// lock.
+/// The most bytes of each batch that a comparison reads, copies or decompresses. They are limited
+/// because the comparison runs under a partition's lock.
 pub(in crate::partition) const COMPARED_BYTES_MAX: usize = 8 * 1024 * 1024;
 
 /// Whether two batches hold the same records. The broker may have changed the codec and the
-/// timestamps of the stored one. Without `keeps_times`, as in KafkaJS, a retry has new timestamps.
+/// timestamps of the stored one. `keeps_times` says that the client repeats its timestamps in a
+/// retry, which KafkaJS does not. Timestamps are ignored if it is false.
 pub fn have_same_records(sent: &[u8], stored: &Bytes, keeps_times: bool) -> bool {
     let header = |batch: &[u8]| BatchHeader::parse(batch).ok();
     let Some((sent_header, stored_header)) = header(sent).zip(header(stored)) else { return false };

@@ -1,14 +1,16 @@
 //! Recognises requests that the network has delayed behind later ones of their producer.
 //!
-//! In transaction version 1, one producer epoch spans many transactions, so only its connection
-//! tells a late request from a new one. A client that gives up on a request leaves its connection
+//! In transaction version 1, one producer epoch spans many transactions, so only a request's
+//! connection tells whether it is late. A client that gives up on a request leaves its connection
 //! for good, and never reads the response. Three rules follow:
 //!
 //! - Once the producer has used a newer connection, an older one is [`LateRequest::Superseded`].
-//! - Where this node may have missed the newer connection, a request must be repeated. Until then
-//!   it is [`LateRequest::Unproven`]. So is the first offset commit after an abort.
-//! - If the first write after an abort was late all the same, the producer's own write contradicts
-//!   it. That one is [`LateRequest::Contradicted`], so the transaction cannot commit.
+//! - Where this node may not have seen the newer connection, it refuses a request until the client
+//!   repeats it, which only a live client does. Until then the request is
+//!   [`LateRequest::Unproven`]. So is the first offset commit after an abort.
+//! - If the first write after an abort was late all the same, the producer's real first write has
+//!   different contents. The real write is refused as [`LateRequest::Contradicted`], so the
+//!   transaction cannot commit.
 //!
 //! In version 2, the epoch fences earlier transactions, and sequences order the batches of one.
 //! Offset commits have no sequence, so the first two rules keep a late copy from undoing a later
@@ -47,15 +49,18 @@ pub enum LateRequest {
 pub struct Sender {
     /// When it was accepted. No two connections share this.
     pub opened: Moment,
-    /// When a coordinator last acted on it, or else `opened`.
+    /// When a coordinator last acted on a request of the connection, or else `opened`.
     pub confirmed: Moment,
 }
 
-/// Makes clients that were last known to be alive before some moment repeat a request.
+/// Refuses a request until its client repeats it, if the client has not been known to be alive
+/// since some moment. A late request is never repeated, because its connection is abandoned.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct RetryChallenge {
+    /// A client that was last known to be alive before this moment is challenged.
     before: Moment,
-    /// The connection that was last challenged, and the highest position that it had sent.
+    /// The connection that was last challenged, and the highest position (such as a batch's
+    /// sequence) that it had sent.
     requested: Option<(Moment, i32)>,
 }
 
@@ -65,7 +70,8 @@ impl RetryChallenge {
     }
 
     /// Passes the request if its client is known to be alive: `alive` is recent enough, or the
-    /// client has repeated an earlier request. Pipelined requests must have rising `position`s.
+    /// client has repeated an earlier request. `opened` identifies the connection. `position`, such
+    /// as a batch's sequence, identifies the request, and must rise across pipelined requests.
     pub fn check(
         &mut self,
         opened: Moment,

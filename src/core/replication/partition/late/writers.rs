@@ -1,11 +1,17 @@
-//! The rules for the writes to one partition, during one leadership.
+//! Rejects late transactional writes to one partition, during one leadership.
+//!
+//! A write is late if the network has delayed it behind later requests of its producer, so that it
+//! could join the wrong transaction. Writes on a connection older than the producer's newest are
+//! rejected. Where that cannot be known, the client is *challenged*: its write is refused until it
+//! repeats it, which it does only on a connection that it still uses.
 
 use super::{LateRequest, Moment, NewestConnection, RetryChallenge, Sender};
 use purlin_base::types::mutant::Mutant;
 use purlin_base::types::{ProducerEpoch, ProducerId, Sequence};
 use std::collections::BTreeMap;
 
-/// Transactional producers whose connection one partition remembers, at about 100 bytes each.
+/// The most transactional producers whose connection one partition remembers, at about 100 bytes
+/// each.
 pub(crate) const TXN_WRITERS_MAX: usize = 16_384;
 /// Milliseconds for which a partition remembers an idle producer. By default, an abandoned
 /// connection is closed sooner.
@@ -38,10 +44,11 @@ pub(in crate::partition) enum LastTransaction {
 /// The producers that have lately committed offsets, or written in transaction version 1.
 #[derive(Debug, Default)]
 pub(in crate::partition) struct TxnWriters {
-    /// When the leadership began. What producers did before, they may have done on another node.
+    /// When the leadership began. Before that, producers may have used connections to another node,
+    /// which this one has not seen.
     since: Moment,
     by_id: BTreeMap<ProducerId, Writer>,
-    /// The count at which idle producers are dropped next.
+    /// The size of `by_id` at which idle producers are dropped next.
     sweep_at: usize,
 }
 
@@ -53,7 +60,7 @@ struct Writer {
     /// The connection that opened the transaction, until the producer continues it on a newer one.
     /// A connection to an earlier leader counts as older than all.
     opener: Option<Moment>,
-    /// When its last transaction here was aborted, until the next write.
+    /// When the producer's last transaction here was aborted. The next write clears it.
     aborted: Option<Moment>,
     used_ms: i64,
 }
@@ -88,8 +95,9 @@ impl TxnWriters {
             writer.challenge = RetryChallenge::before(aborted);
         }
         let is_newer = writer.opener.is_some_and(|opener| opener < opened);
-        // A client reuses the sequence of a batch that it has abandoned. An offset commit has no
-        // sequence, so it is compared if it comes on a newer connection.
+        // If a late batch opened the transaction, the producer's real first batch has the same
+        // sequence, so their contents are compared. An offset commit has no sequence, so it is
+        // compared if it comes on a newer connection.
         if let LastTransaction::Open { opening: Some(first) } = last_transaction
             && sequence.map_or(is_newer, |current| current == first)
             && !Mutant::LateRequestsTrusted.is_active()
@@ -97,8 +105,9 @@ impl TxnWriters {
         {
             return Err(LateRequest::Contradicted);
         }
-        // The log lets sequences restart after an abort, so it would take a copy of the first
-        // batch.
+        // The log lets sequences restart after an abort, so it would accept a late copy of the
+        // aborted transaction's first batch. A batch with sequence 0 is therefore always
+        // challenged.
         if last_transaction == (LastTransaction::Aborted { has_batches: true })
             && sequence == Some(Sequence(0))
         {

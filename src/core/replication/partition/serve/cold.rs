@@ -1,7 +1,9 @@
-//! Reads the records of a follower's response that are not cached.
+//! Reads from disk the *cold* records, those that are not cached, of a leader's response to a
+//! follower's fetch. A `Part` is one partition's share of that response.
 //!
 //! Invariant: memory is reserved for a large batch from before it is read until it is sent, and a
-//! response has at most one. So a leader's memory does not grow with the number of its followers.
+//! response has at most one such batch. So a leader's memory does not grow with the number of its
+//! followers.
 
 use super::session::Part;
 use crate::limits::{REPLICA_FETCH_WAIT_MS, REPLICA_PARTITION_BYTES_MAX};
@@ -32,7 +34,8 @@ impl ColdReads {
     }
 
     /// Reads the cold parts. Of those with a large batch, `next_turn` chooses one, and the others
-    /// get `ResendPosition`. Returns `None` if the read was abandoned.
+    /// get the error `ResendPosition`, which makes the follower ask again. Returns `None` if the
+    /// read was abandoned.
     pub(super) async fn load(
         &self,
         mut parts: Vec<Part>,
@@ -65,8 +68,9 @@ impl ColdReads {
 }
 
 impl Part {
-    /// Reads cold records. If their first batch exceeds `allowed`, they stay cold and its size is
-    /// the error.
+    /// Reads cold records. If their first batch exceeds `allowed` bytes, nothing is read and the
+    /// error is that batch's size. `wrap` is applied to the bytes that were read, to attach a
+    /// memory reservation.
     pub(super) fn load(
         &mut self,
         allowed: usize,

@@ -3,6 +3,10 @@
 //! [`ReplicaServer::begin`] and [`ReplicaServer::poll`] are synchronous, for the simulator;
 //! [`ReplicaServer::fetch`] waits for changes in between.
 //!
+//! Sessions are pipelined: several requests of one follower wait at once, and the oldest gets the
+//! next changes. A `Part` is one partition's share of a response. Its records are *cold* if they
+//! still have to be read from disk.
+//!
 //! Invariants:
 //! - After a response for a partition, the next one either continues its records, or waits until
 //!   the follower has listed the partition again. So nothing is sent twice.
@@ -44,7 +48,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::sync::Notify;
 
-/// Fetch sessions of followers: one per node of the largest cluster.
+/// The most fetch sessions that a leader keeps: one per node of the largest cluster.
 const REPLICA_SESSIONS_MAX: usize = METADATA_BROKERS_MAX;
 
 /// Serves the followers of this node's partitions.
@@ -137,7 +141,8 @@ impl ReplicaServer {
         for key in request.forgotten {
             locked.forget(key);
         }
-        // The follower's flushed offsets may commit many partitions.
+        // The wake-ups of waiting requests are batched, because the flushed offsets in this request
+        // may commit writes in many partitions.
         let was_response_small = locked.was_response_small();
         let list_all = || {
             request.partitions.into_iter().all(|requested| {
@@ -152,7 +157,8 @@ impl ReplicaServer {
         locked.enqueue(request.session_epoch);
         let ready = Arc::clone(&locked.ready);
         drop(locked);
-        // The requests that wait in this session may have to give way to this one.
+        // The session's waiting requests are woken, because this one may have displaced them from
+        // the queue, and they must then respond at once.
         ready.notify.notify_waiters();
         self.request_accepted.notify_waiters();
         let wait_ms = request.wait_ms_max.min(REPLICA_FETCH_WAIT_MS_MAX);
@@ -219,6 +225,8 @@ impl ReplicaServer {
         }
     }
 
+    /// Collects the response to a fetch without reading cold records. `None` means that the fetch
+    /// must keep waiting.
     fn gather(&self, fetching: &PendingFetch) -> Option<Result<UnsentResponse, ReplicaError>> {
         let now_ms = self.clock.monotonic_ms();
         let mut session = lock(&fetching.session);
@@ -311,6 +319,7 @@ impl ReplicaServer {
         let _ = tokio::time::timeout(timeout, in_turn).await;
     }
 
+    /// Whether the request has arrived just ahead of the one that its session expects next.
     fn is_out_of_order(&self, request: &FetchRequest) -> bool {
         let session = lock(&self.sessions).by_replica.get(&request.replica).cloned();
         request.session_id != 0
@@ -343,8 +352,7 @@ impl ReplicaServer {
         ReportResponse { error: None, failed }
     }
 
-    /// Serves a peer that repairs its copy: see
-    /// `Repair::read_range`.
+    /// Reads batches for a peer that replaces corrupt records in its log: see `Repair::read_range`.
     ///
     /// # Errors
     /// Why this node cannot supply the range.
@@ -407,7 +415,7 @@ impl UnsentResponse {
 }
 
 impl Part {
-    /// Builds the part's row of the response, and moves its bytes to the end of `raw`.
+    /// Builds this partition's entry in the response, and moves its bytes to the end of `raw`.
     fn finish(&mut self, raw: &mut Vec<Bytes>) -> Result<Fetched, ReplicaError> {
         let producer_snapshot = self.producer_snapshot.as_mut_slice();
         let (high_watermark, log_start, diverging, unneeded_above, chunks) = match self.outcome {
@@ -426,8 +434,9 @@ impl Part {
             Ok(PartitionResponse::Diverging { high_watermark, log_start, epoch, end }) => {
                 (high_watermark, log_start, Some((epoch, end)), None, producer_snapshot)
             }
-            // An error cannot carry the producer snapshot, so this is sent as a divergence without
-            // an epoch.
+            // A follower that must restart its log needs the leader's snapshot of producer state.
+            // An error cannot carry that, so the out-of-range result is sent as a divergence
+            // without an epoch.
             Err(ReplicaError::OffsetOutOfRange { start, end }) if !producer_snapshot.is_empty() => {
                 (start, start, Some((LeaderEpoch::NONE, end)), None, producer_snapshot)
             }

@@ -1,5 +1,6 @@
-//! Tracks which partitions of a fetch session have changed, so that a fetch need not visit the
-//! rest.
+//! Tracks, on a leader, which partitions of a follower's fetch session have changed, so that a
+//! fetch need not visit the rest. A change may come with an `Update`: the new offsets and batch,
+//! from which the response can be built without the partition's lock.
 
 use super::Update;
 use crate::limits::REPLICA_PARTITION_BYTES_MAX;
@@ -13,8 +14,8 @@ use tokio::sync::Notify;
 /// Milliseconds for which a new high watermark waits for a response with records to carry it.
 pub(crate) const REPLICA_WATERMARK_DELAY_MS: i64 = 10;
 
-/// The partitions of one session that have something for its follower. Bounded by the session's
-/// partitions: each is in at most once.
+/// The partitions of one session that have something for its follower. Each partition is queued at
+/// most once, which bounds the queue.
 #[derive(Debug, Default)]
 pub(crate) struct ReadyQueue {
     queue: Mutex<Queue>,
@@ -34,10 +35,12 @@ pub(super) type DuePartition = (Index, Option<Update>);
 struct Queue {
     /// The partitions whose changes must be sent at once, in the order in which they are served.
     urgent: VecDeque<Index>,
-    /// Whether `urgent` has more than acknowledgements, which need no response.
+    /// Whether `urgent` has a change to send. A partition that is queued only for the follower's
+    /// acknowledgement needs no response.
     has_response: bool,
-    /// The partitions in which only a watermark has moved, which waits briefly to be sent with
-    /// another response. Those that have become urgent since are skipped.
+    /// The partitions in which only the high watermark or the log start has moved. Such a change
+    /// waits briefly to be sent with another response. Those that have become urgent since are
+    /// skipped.
     deferred: Vec<Index>,
     deferred_since_ms: Option<i64>,
     by_index: Vec<Entry>,
@@ -88,8 +91,8 @@ impl Wake for ReadyQueue {
 }
 
 impl ReadyQueue {
-    /// Queues a partition that has changed. The clock is read only for the first change that can
-    /// wait.
+    /// Queues a partition that has changed. Unless `at_once` is set, the change waits briefly for
+    /// another response to carry it. The clock is read only for the first change that can wait.
     pub(crate) fn push(
         self: &Arc<Self>,
         index: Index,
@@ -120,7 +123,8 @@ impl ReadyQueue {
         }
     }
 
-    /// The follower has acknowledged records. The caller wakes the session's requests.
+    /// Queues a partition whose records the follower has acknowledged, so that the leader counts
+    /// the new position. The caller must wake the session's requests.
     pub(super) fn push_acknowledged(&self, index: Index) {
         let mut queue = self.queue.lock();
         if queue.raise(index, Urgency::Urgent, None) {
@@ -128,7 +132,8 @@ impl ReadyQueue {
         }
     }
 
-    /// Puts partitions back that had to wait, before all others.
+    /// Returns partitions to the front of the queue, because the last response could not take all
+    /// their records.
     pub(super) fn put_back(&self, indexes: Vec<Index>) {
         if indexes.is_empty() {
             return;
@@ -176,7 +181,7 @@ impl ReadyQueue {
         !queue.urgent.is_empty() || queue.deferred_since_ms.is_some()
     }
 
-    /// When waiting watermarks are due.
+    /// The time by which the deferred changes must be sent, if there are any.
     pub(super) fn due_at_ms(&self) -> Option<i64> {
         Some(self.queue.lock().deferred_since_ms?.saturating_add(REPLICA_WATERMARK_DELAY_MS))
     }

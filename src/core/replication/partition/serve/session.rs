@@ -1,5 +1,9 @@
 //! The leader's state of one follower's fetch session: the position that the follower requested for
 //! each partition, and what was sent. Requests and responses can therefore omit what is unchanged.
+//!
+//! Sessions are pipelined: several requests wait at once. A follower *lists* a partition by
+//! including its position in a request, which acknowledges the records that have arrived. A `Part`
+//! is one partition's share of a response. Its records are *cold* if they must be read from disk.
 
 use super::ready::DuePartition;
 use super::{Index, ReadyQueue, Update};
@@ -31,14 +35,16 @@ struct SessionPartition {
     partition: Arc<Partition>,
     /// The high watermark and log start that were last sent to the follower.
     reported: (Offset, Offset),
-    /// Whether the partition has seen the requested position.
+    /// Whether the position in `requested` has been counted towards the partition's high watermark.
     counted: bool,
     /// Whether a response was sent. The follower must then list the partition again to get more.
     responded: bool,
-    /// Where the next records begin, once the follower has acknowledged it. From then on, the
-    /// follower takes only records that continue its log, so they can be sent ahead.
+    /// Where the next records begin, or `None` until the follower lists the partition a second
+    /// time. From then on, the follower takes only records that continue its log, so they can be
+    /// sent before earlier ones are acknowledged.
     cursor: Option<Offset>,
-    /// Whether the leader relied on this follower's log when the session last read the partition.
+    /// Whether this follower could be elected, so that commits depended on its log, when the
+    /// session last read the partition.
     is_needed: bool,
     _guard: WatchGuard,
 }
@@ -48,7 +54,8 @@ impl SessionPartition {
         let cursor = self.cursor.unwrap_or(self.requested.end);
         self.responded &= requested.end <= cursor;
         self.cursor = Some(cursor.max(requested.end));
-        // A newer high watermark may be on its way.
+        // The higher value is kept, because a response with a newer high watermark may still be on
+        // its way to the follower.
         self.reported = (self.reported.0.max(requested.high_watermark), requested.log_start);
         (self.requested, self.counted) = (requested, false);
     }
@@ -67,6 +74,7 @@ impl SessionPartition {
             && requested.log_start == self.reported.1
     }
 
+    /// The follower's epochs and log end, in the form that the leader validates.
     fn claim(&self, follower: NodeId, broker_epoch: BrokerEpoch) -> FetchClaim {
         let FetchPartition { leader_epoch, end, last_epoch, .. } = self.requested;
         FetchClaim { follower, broker_epoch, leader_epoch, end, last_epoch }
@@ -85,7 +93,7 @@ impl SessionPartition {
             Some(_) => return None,
         };
         Some(PartitionResponse::Records {
-            // Updates may overtake one another.
+            // The high watermark must not go back, although updates may arrive out of order.
             high_watermark: update.high_watermark.max(self.reported.0),
             log_start: update.log_start,
             log_end,
@@ -126,16 +134,17 @@ pub(super) struct Session {
     pub(super) broker_epoch: BrokerEpoch,
     /// The session epoch that the next request must have.
     pub(super) next_epoch: i32,
-    /// The session epochs of the waiting requests. The first gets the changes. A request that is no
-    /// longer listed gets an empty response at once.
+    /// The session epochs of the waiting requests. The first gets the changes. A request that was
+    /// dropped from this queue gets an empty response at once.
     waiting: VecDeque<i32>,
     pub(super) closed: bool,
     pub(super) used_ms: i64,
     pub(super) ready: Arc<ReadyQueue>,
     partitions: Slab<SessionPartition>,
-    /// The keys' indexes in `partitions`. Only the rows of a request are looked up here.
+    /// Each partition's index in `partitions`. It is used only for those that a request names.
     indexes: FxHashMap<PartitionId, Index>,
-    /// This list is empty between rounds, which reuse its memory.
+    /// The changed partitions that `gather` is working through. It is a field only so that its
+    /// memory is reused.
     due: Vec<DuePartition>,
     /// The partitions that the follower listed and that were refused.
     refused_parts: Vec<Part>,
@@ -164,7 +173,8 @@ impl Session {
         }
     }
 
-    /// Counts the responses in which large batches competed, so that none always loses.
+    /// Advances and returns a counter that picks which partition's large batch a response carries,
+    /// so that the partitions take turns.
     pub(super) fn next_turn(&mut self) -> usize {
         self.turns = self.turns.wrapping_add(1);
         self.turns
@@ -232,12 +242,14 @@ impl Session {
             }
             return;
         }
-        // The follower would ignore what an older request brings for this position.
+        // The partition is new to the session, so the older requests are ended. The follower would
+        // ignore this partition's records in a response to one of them.
         self.waiting.clear();
         let partition = match table.by_id(key.topic_id, key.partition) {
             None => Err(ReplicaError::UnknownPartition),
-            // Only a session's first request can be a delayed old one. Its low position would look
-            // as if the follower had lost records.
+            // The follower must resend a position below one that the leader has seen. A session's
+            // first request may be a delayed old one, whose low position would look like a loss of
+            // records.
             Some(partition)
                 if is_first
                     && partition.followers().has_seen_beyond(self.replica, requested.end) =>
@@ -287,7 +299,8 @@ impl Session {
         let mut parts = std::mem::take(&mut self.refused_parts);
         self.ready.take(now_ms, include_deferred || !parts.is_empty(), &mut self.due);
         if !self.due.is_empty() {
-            // The follower's flushed offsets may commit many partitions.
+            // The wake-ups of waiting requests are batched, because the follower's flushed offsets
+            // may commit writes in many partitions.
             wakeups::batched(|| self.plan_due_parts(now_ms, bytes_max, &mut parts));
         }
         parts
@@ -299,7 +312,8 @@ impl Session {
         let mut postponed = Vec::new();
         due.retain(|(index, _)| {
             let Some(entry) = self.partitions.get(*index) else { return false };
-            // A follower stops acknowledging once it is behind.
+            // A partition with a cursor is taken to be in sync, because a follower that is behind
+            // stops acknowledging, which leaves the partition without one.
             let is_in_sync =
                 entry.cursor.is_some() || entry.partition.followers().counts_replica(self.replica);
             if !is_in_sync {
@@ -323,7 +337,8 @@ impl Session {
         if budget.total < bytes_max {
             self.sent_bytes = bytes_max - budget.total;
         }
-        // Later responses would overtake one that waits for the disk.
+        // The cursors stay put if this response waits for the disk, because later responses would
+        // overtake it.
         if !parts.iter().any(Part::is_cold) {
             postponed.extend(parts.iter().filter_map(|part| self.move_cursor(part)));
         }
@@ -411,7 +426,8 @@ impl Session {
             } else if entry.reported == reported {
                 return PartPlan::Nothing;
             } else if is_acknowledged {
-                // The high watermark that this follower has moved can travel with the next records.
+                // Only the watermarks have changed since this follower's acknowledgement. Sending
+                // them is deferred, so that they can travel with the next records.
                 self.ready.push(index, false, None, || now_ms);
                 return PartPlan::Nothing;
             }
@@ -435,6 +451,7 @@ impl ResponseRecords {
     }
 }
 
+/// What one partition adds to a response.
 enum PartPlan {
     Nothing,
     /// The partition has something to send, but this response has no capacity left for it.
@@ -445,6 +462,7 @@ enum PartPlan {
 /// The bytes that a response may still take.
 struct ReplicaFetchBudget {
     total: usize,
+    /// The bytes that are left for partitions in which the follower lags.
     behind: usize,
     has_in_sync_batch: bool,
     has_lagging_batch: bool,
