@@ -1,6 +1,7 @@
 //! The ids of recently deleted topics, for nodes that missed the deletion.
 //!
-//! That the metadata lacks a topic proves nothing: it may have been rolled back.
+//! A node cannot conclude that a topic was deleted just because the metadata lacks it: the metadata
+//! may have been rolled back to before the topic's creation.
 
 use super::codec::{self, CodecError};
 use super::migration::OldRule;
@@ -10,10 +11,11 @@ use purlin_base::types::TopicId;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// The first byte of the records' keys.
+/// The first byte of the keys under which snapshots and the state store hold these ids.
 pub(super) const KEY: u8 = b'd';
 
-/// How many ids are kept while all brokers are active, in case one has failed unnoticed.
+/// How many ids are remembered while all brokers are active. Some are needed even then, because a
+/// broker may have failed without being fenced yet.
 const KEPT_MIN: usize = 1_024;
 
 /// How many ids are kept while a broker is not active.
@@ -24,7 +26,7 @@ const KEPT_MAX: usize = 16_384;
 pub(super) struct Deletions(Arc<BTreeMap<TopicId, u64>>);
 
 impl Deletions {
-    /// The records that differ from those of `before`.
+    /// The stored key-value records, one per id, that differ from those of `before`.
     pub(super) fn changes_since(&self, before: &Self) -> Vec<RecordChange> {
         if Arc::ptr_eq(&self.0, &before.0) {
             return Vec::new();
@@ -42,6 +44,7 @@ impl Deletions {
         changed.map(|(id, _)| id).chain(added).map(record).collect()
     }
 
+    /// Restores one id from the value of its stored record.
     pub(super) fn load(&mut self, id: TopicId, value: &[u8]) -> Result<(), CodecError> {
         Arc::make_mut(&mut self.0).insert(id, codec::decode(VERSION, value)?);
         Ok(())

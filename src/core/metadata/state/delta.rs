@@ -25,7 +25,7 @@ pub struct Delta {
     pub features: bool,
     /// Whether producer ids were handed out.
     pub producer_ids: bool,
-    /// Whether the controller changed.
+    /// Whether another node, or none, is now the controller.
     pub controller: bool,
 }
 

@@ -1,7 +1,8 @@
-//! Nodes that returned with committed entries which the cluster has lost (decision 021).
+//! Tracks *diverged* nodes: those that returned with committed Raft entries which the rest of the
+//! cluster has lost in a rollback (decision 021).
 //!
 //! Invariant: such a node never registers again, so its logs are never truncated to match the
-//! cluster's. Only its removal ends the record.
+//! cluster's. It stays listed as diverged until it is removed from the cluster.
 
 use super::model::State;
 use super::response::{Refusal, RefusalKind};
@@ -22,13 +23,13 @@ pub(super) fn refuse_registration(state: &State, id: NodeId) -> Result<(), Refus
 }
 
 impl State {
-    /// The nodes that hold a history which this one has lost.
+    /// The nodes that hold committed entries which this cluster has lost.
     pub fn diverged_nodes(&self) -> Vec<NodeId> {
         self.diverged.iter().copied().collect()
     }
 }
 
-/// What has happened if these nodes have diverged, and what to do.
+/// The message that tells an operator what the divergence of these nodes means, and what to do.
 pub fn divergence_advice(nodes: &[NodeId]) -> String {
     let nodes: Vec<String> = nodes.iter().map(|id| format!("node {id}")).collect();
     format!(

@@ -32,9 +32,10 @@
 //! - The ELR is empty while the ISR has `min.insync.replicas` members. Below that it takes in the
 //!   replicas that leave the ISR, so that the committed records stay on a replica that may lead.
 //!
-//! The last rule has one exception. An ISR that has its minimum but no majority of the replicas
-//! *retains* in the ELR those that leave by a controlled shutdown. Its leader commits nothing
-//! without them until it has released them, so they can lead after a stop of the whole cluster.
+//! The last rule has one exception. While an ISR has its minimum but no majority of the replicas,
+//! the ELR *retains* the replicas that leave it by a controlled shutdown. The leader commits no
+//! further records until it has had them removed from the ELR, so they can lead after a stop of the
+//! whole cluster.
 
 use super::command::LeaderRecoveryState;
 use super::configs::condition::Condition;
@@ -68,16 +69,18 @@ impl BrokerStatus {
     }
 }
 
-/// The status of every broker, and the election rules that apply to the current entry.
+/// The status of every broker, and the election rules for the Raft entry that is being applied.
 #[derive(Debug, Clone, Default)]
 pub(super) struct BrokerStatuses {
     brokers: BTreeMap<NodeId, BrokerStatus>,
-    /// Whether a replica outside the ISR must report its log before it may lead.
+    /// Whether a replica outside the ISR must report its log's end to the controller before it may
+    /// lead.
     pub(super) need_reports: bool,
     /// Whether the ELR retains replicas after a controlled shutdown. Leaders of old metadata
     /// versions do not wait for such replicas.
     retains_stopped: bool,
-    /// If this is set, an active leader is replaced only by a successor that it names.
+    /// The leadership transfers that the entry allows. If this is set, an active leader is replaced
+    /// only by a successor that is listed here.
     pub(super) approved_transfers: Option<Arc<ApprovedTransfers>>,
 }
 
@@ -194,7 +197,8 @@ impl Election<'_> {
         }
         let enough = partition.isr.len() >= self.insync_min(partition);
         if enough && !had_isr && !Mutant::ElrNotCleared.is_active() {
-            // A leader that was elected from the ELR can meet the minimum alone.
+            // The ISR was empty, and its new leader alone meets the minimum, so the ELR is no
+            // longer needed.
             partition.elr.clear();
         }
         if partition.leader.is_some() {
@@ -220,8 +224,9 @@ impl Election<'_> {
         true
     }
 
-    /// Removes the replicas that are fenced, offline or in controlled shutdown. A stopping leader
-    /// stays if no other member could lead, so that the partition is served until it stops.
+    /// Removes from the ISR the replicas that are fenced, offline or in controlled shutdown. A
+    /// stopping leader stays if no other member could lead, so that the partition is served until
+    /// it stops.
     fn settle_isr(&self, partition: &mut Partition, before: &Partition) {
         let offline = &partition.offline;
         let isr = in_order_of(&partition.replicas, &partition.isr);
@@ -252,8 +257,9 @@ impl Election<'_> {
     }
 
     /// Completes a reassignment once the added replicas are in sync and the removed ones are not
-    /// needed. The target must have its minimum in sync, and as many as the original replicas have,
-    /// as far as its size allows. Beyond that, a replica that stays and is down delays nothing.
+    /// needed. For that, the target replicas must have `min.insync.replicas` members in sync, and
+    /// no fewer than the original replicas have (or all, if the target is smaller). Once that
+    /// holds, a replica that is in both sets and is down does not delay the completion.
     pub(super) fn complete_reassignment(&self, partition: &mut Partition) {
         if !partition.is_reassigning() {
             return;
@@ -294,8 +300,9 @@ impl Election<'_> {
         partition.elr = partition.replicas.iter().copied().filter(eligible).collect();
     }
 
-    /// Whether an ISR that has its minimum keeps stopped replicas eligible. One with a majority
-    /// need not, because any majority that starts again includes one of its members.
+    /// Whether replicas that left by a controlled shutdown stay in the ELR although the ISR has its
+    /// minimum. That is needless if the ISR is a majority of the replicas, because any majority
+    /// that starts again then includes one of its members.
     fn retains(&self, partition: &Partition, before: &Partition) -> bool {
         self.statuses.retains_stopped
             && 2 * partition.isr.len() <= partition.replicas.len()

@@ -1,8 +1,8 @@
 //! ElectLeaders: the preferred and unclean elections that are requested by a command (KIP-460).
 //!
-//! Each partition succeeds or fails by itself. An unclean election here compares no logs, so for a
-//! replicated partition it is recorded as a risk. [`super::election`] has the rules that choose the
-//! leader.
+//! Each partition succeeds or fails by itself. An unclean election here does not compare the
+//! replicas' logs, so for a replicated partition it is recorded as a `RiskyElection`: one that may
+//! have lost records. [`super::election`] has the rules that choose the leader.
 
 use super::command::{ElectLeaders, ElectionKind};
 use super::delta::Delta;
@@ -21,8 +21,9 @@ pub(super) fn elect(
     delta: &mut Delta,
 ) -> Vec<ElectionResult> {
     let mut statuses = BrokerStatuses::of(state);
-    // An unclean election cannot wait for log reports: the controller has already elected a leader
-    // wherever a replica had reported.
+    // Normally a replica outside the ISR must report its log to the controller before it may lead.
+    // An unclean election waives that, because the controller has already elected a leader wherever
+    // a replica had reported.
     statuses.need_reports &= command.kind != ElectionKind::Unclean;
     let mut elect = |topic: &str, partition| ElectionResult {
         topic: topic.to_owned(),
@@ -86,7 +87,8 @@ fn elect_one(
             "no replica is on an active broker with storage that works",
         ));
     }
-    // No replica has reported its log, so nothing confirms this one.
+    // Nothing shows that an uncleanly elected leader has all committed records, so the election is
+    // recorded as risky, except in entries of old metadata versions.
     let is_recorded = !state.old_rules().has(OldRule::WitnessesIgnored);
     let risky = next.leader.filter(|_| is_unclean && next.replicas.len() > 1 && is_recorded);
     let risky = risky.and_then(|id| state.broker(id)).map(|leader| RiskyElection {
@@ -106,7 +108,8 @@ fn elect_one(
 }
 
 impl State {
-    /// Keeps the partitions whose preferred election would succeed if the transfer were approved.
+    /// Keeps the partitions whose preferred replica may be elected. It does not check that the
+    /// replica has the current leader's newest records.
     pub(crate) fn retain_electable(&self, partitions: &mut Vec<(String, PartitionIndex)>) {
         let statuses = BrokerStatuses::of(self);
         partitions.retain(|(topic, index)| {

@@ -14,7 +14,8 @@ use std::ops::RangeInclusive;
 /// The most features that can be finalised.
 pub const FEATURES_MAX: usize = 1_000;
 
-/// A registration holds one level per name, so the low end of the range has a name of its own.
+/// The pseudo-feature under which a broker registers the lowest metadata version that it supports.
+/// A registration holds only one level per name, so the minimum needs a name of its own.
 const MINIMUM_NAME: &str = "purlin.metadata.version.min";
 
 /// The features that this binary registers with.

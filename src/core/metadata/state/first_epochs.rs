@@ -11,16 +11,17 @@ use purlin_base::types::LeaderEpoch;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// The first byte of the records' keys.
+/// The first byte of the keys under which snapshots and the state store hold these epochs.
 pub(super) const KEY: u8 = b'e';
 
-/// The entry that covers every name. No topic is called that.
+/// The map key whose epoch applies to every name without an entry of its own. No topic has this
+/// name.
 const ANY_NAME: &str = "";
 
 /// Beyond this many entries, the lowest are merged into [`ANY_NAME`].
 const NAMES_MAX: usize = 512;
 
-/// The lowest unused epoch by name.
+/// For each name of a deleted topic, the lowest leader epoch above those that it used.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 pub(super) struct FirstEpochs(Arc<BTreeMap<String, LeaderEpoch>>);
 
@@ -30,7 +31,8 @@ impl FirstEpochs {
         self.0.get(name).or(self.0.get(ANY_NAME)).copied().unwrap_or(LeaderEpoch::ZERO)
     }
 
-    /// Skips the epochs that a lost part of the history may have used.
+    /// Raises every first epoch by `gap` in a forced recovery, because the metadata entries that
+    /// were lost with the quorum may have used the epochs in between.
     pub(super) fn skip(&mut self, gap: i32) {
         let all = Arc::make_mut(&mut self.0);
         all.entry(ANY_NAME.to_owned()).or_insert(LeaderEpoch::ZERO);
@@ -51,7 +53,7 @@ impl FirstEpochs {
         }
     }
 
-    /// The records that differ from those of `before`.
+    /// The stored key-value records, one per name, that differ from those of `before`.
     pub(super) fn changes_since(&self, before: &Self) -> Vec<RecordChange> {
         if Arc::ptr_eq(&self.0, &before.0) {
             return Vec::new();
@@ -66,6 +68,7 @@ impl FirstEpochs {
         changed.chain(added).map(record).collect()
     }
 
+    /// Restores one name's epoch from the value of its stored record.
     pub(super) fn load(&mut self, name: &str, value: &[u8]) -> Result<(), CodecError> {
         Arc::make_mut(&mut self.0).insert(name.to_owned(), codec::decode(VERSION, value)?);
         Ok(())

@@ -30,7 +30,7 @@ pub enum SurvivingData {
     Lost,
 }
 
-/// What remains of a partition if only the replicas on `holders` survive.
+/// What remains of a partition if only the nodes for which `holders` returns true survive.
 pub fn surviving_data(partition: &Partition, holders: impl Fn(NodeId) -> bool) -> SurvivingData {
     let any = |ids: &[NodeId]| ids.iter().copied().any(&holders);
     if any(&partition.isr) || any(&partition.elr) {
@@ -57,7 +57,9 @@ pub fn recover(before: &State, local_node: NodeId, survivors: &BTreeSet<NodeId>)
             Broker { fenced: true, in_controlled_shutdown: false, ..Broker::clone(broker) };
         state.brokers.insert_mut(broker.id, Arc::new(fenced));
     }
-    // These are stored unchecked, because a state that has yet to migrate would refuse their key.
+    // Topic defaults can depend on the removed nodes' settings, so those that would change are
+    // stored as cluster configs. This skips validation, because a state at an old metadata version
+    // would refuse their key.
     let retained_defaults = defaults::kept_by_removal(before, &state);
     let mut cluster = state.configs(&ConfigResource::BrokerDefault).cloned().unwrap_or_default();
     cluster.extend(retained_defaults.into_iter().map(|(name, value)| (name.to_owned(), value)));
@@ -67,7 +69,8 @@ pub fn recover(before: &State, local_node: NodeId, survivors: &BTreeSet<NodeId>)
         let shrunk = |(_, partition)| Arc::new(shrink(partition, local_node, survivors));
         let mut next = Topic {
             partitions: topic.partitions().map(shrunk).collect(),
-            // The topic may not have regained the replicas that an earlier recovery removed.
+            // The topic grows back to its replication factor as nodes join. A higher target from an
+            // earlier recovery stays, because the topic may not have reached it yet.
             replenish_to: topic.replenish_to.max(Some(topic.replication_factor())),
             ..topic.clone()
         };
@@ -86,9 +89,9 @@ pub fn recover(before: &State, local_node: NodeId, survivors: &BTreeSet<NodeId>)
     state
 }
 
-/// As [`recover`], for a copy that becomes the cluster `cluster_id` while its original lives on.
-/// The result has no address of the original's nodes or of its mirrors' sources, and owns none of
-/// its objects in the bucket.
+/// As [`recover`], for a copy of a cluster's data that becomes the new cluster `cluster_id` while
+/// the original lives on. The result has no address of the original's nodes or of the clusters that
+/// it mirrors, and owns none of the original's objects in the object store.
 pub fn separate(
     before: &State,
     local_node: NodeId,
@@ -110,8 +113,9 @@ pub fn separate(
     state
 }
 
-/// Keeps nodes from deleting unassigned copies of the partition. The operator accepted this loss,
-/// so health does not report it.
+/// The record of a possibly lossy election, for a partition without a complete survivor. It keeps
+/// nodes from deleting unassigned copies of the partition. It is marked as acknowledged, so that
+/// health checks do not report a loss that the operator has accepted.
 fn accepted_loss(partition: &Partition, local_node: NodeId) -> RiskyElection {
     RiskyElection {
         risk: Risk::NoEligibleLog,
@@ -137,7 +141,7 @@ fn shrink(before: &Partition, local_node: NodeId, survivors: &BTreeSet<NodeId>) 
     };
     let mut adding = surviving(&before.adding);
     let mut removing = surviving(&before.removing);
-    // A reassignment needs both a source and a target.
+    // A reassignment is dropped if none of its original or none of its target replicas survive.
     if adding.len() == replicas.len() || removing.len() == replicas.len() {
         (adding, removing) = (Vec::new(), Vec::new());
     }

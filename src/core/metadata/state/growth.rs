@@ -1,6 +1,7 @@
 //! Records when partitions were added to a topic, in a config of that topic.
 //!
-//! The retry of an HTTP write must go to the partitions of its first attempt, from any node.
+//! The retry of an HTTP write must go to the same partitions as its first attempt, whichever node
+//! handles it. So every node must know how many partitions the topic had at that time.
 
 use super::configs::ConfigResource;
 use super::proposal::Extension;
@@ -18,6 +19,8 @@ pub(crate) fn with_timestamp(entry: Extension, now: TimestampMs) -> Extension {
     }
 }
 
+/// Adds partitions, and records each topic's former partition count with the time `at`. The `bool`
+/// of an item says whether its new partitions are pinned against rebalancing.
 pub(super) fn add_partitions(
     state: &mut State,
     at: TimestampMs,
@@ -29,7 +32,8 @@ pub(super) fn add_partitions(
         let Some(topic) = state.topic_by_id(item.topic) else { continue };
         let earlier = of(state, topic);
         let resource = ConfigResource::Topic(topic.name.clone());
-        // A mirror copies its source's list, and would see another as a difference.
+        // A mirrored topic may already have this addition in the config that it copied from its
+        // source. It is not recorded again, because the config would then differ from the source's.
         if state.mirrors().is_mirrored(item.topic)
             && earlier.iter().any(|growth| growth.former_count == item.first)
         {
@@ -43,7 +47,8 @@ pub(super) fn add_partitions(
     outcomes
 }
 
-/// The latest additions to a topic, oldest first. Those of a copy include its original's.
+/// The latest additions of partitions to a topic, oldest first. A mirrored or restored topic also
+/// lists those of the topic that it was copied from.
 pub fn of(state: &State, topic: &Topic) -> Vec<Growth> {
     let configs = state.configs(&ConfigResource::Topic(topic.name.clone()));
     configs

@@ -54,7 +54,8 @@ fn alter_one(
         sweep::put(state, delta, &topic, vec![(change.partition, next.clone())]);
     } else if let Some(id) = isr.iter().find(|id| statuses.get(**id).slow && !next.isr.contains(id))
     {
-        // Without a new partition epoch, only a refusal ends the leader's proposal.
+        // The slow replica was left out, so nothing changed. The request is refused, or the leader
+        // would keep waiting for a new partition epoch.
         return Err(Refusal::new(
             RefusalKind::IneligibleReplica,
             format!("the disk of broker {id} is slow"),
@@ -160,7 +161,8 @@ fn check_eligible(
 }
 
 /// Takes failed replicas out of the ISR and the ELR, and elects other leaders where it can
-/// (KIP-858).
+/// (KIP-858). If the command has `usable` set, the replicas are no longer marked offline, but still
+/// leave the ELR.
 pub(super) fn replicas_failed(
     state: &mut State,
     command: &ReplicasFailed,

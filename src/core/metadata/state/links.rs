@@ -1,6 +1,8 @@
-//! Moves leadership away from nodes with broken network links, to other nodes or to the bucket. The
-//! controller keeps the links between nodes only in memory. The moves are stored in the Raft log,
-//! so their fields' order is a format.
+//! Moves leadership away from nodes that have a broken network link to other nodes or to the bucket
+//! (the object store). Two nodes whose direct link is broken talk through a third node, a *relay*.
+//!
+//! The controller keeps the state of the links between nodes only in memory. Each `LeaderMove` is
+//! stored in the Raft log, so the order of its fields must not change.
 
 use super::configs::tier;
 use super::delta::Delta;
@@ -84,8 +86,9 @@ impl Links {
         })
     }
 
-    /// An in-sync replica that could commit without a relay, if `leader` could not. That replica
-    /// never has a better one in turn, so leadership does not move back and forth.
+    /// If `leader` reaches too few in-sync replicas directly to commit, returns an in-sync replica
+    /// that reaches enough. That replica never has a better one in turn, so leadership does not
+    /// move back and forth.
     fn better_connected(
         &self,
         state: &State,
@@ -121,6 +124,7 @@ impl Links {
     }
 }
 
+/// The in-sync replicas that may take over the leadership.
 fn candidates(state: &State, partition: &Partition) -> impl Iterator<Item = NodeId> {
     partition.isr.iter().copied().filter(|node| state.is_active(*node) && !state.is_avoided(*node))
 }

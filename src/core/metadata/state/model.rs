@@ -29,31 +29,39 @@ use std::sync::Arc;
 pub struct State {
     pub(super) nodes: NodeRegistry,
     pub(super) brokers: RedBlackTreeMapSync<NodeId, Arc<Broker>>,
-    /// Each broker's latest registration that was unfenced.
+    /// For each broker, the epoch of its latest registration that was unfenced.
     pub(super) served: RedBlackTreeMapSync<NodeId, BrokerEpoch>,
     pub(super) topics: RedBlackTreeMapSync<TopicName, Topic>,
     pub(super) topic_names: RedBlackTreeMapSync<TopicId, TopicName>,
     /// The topic that owns each name when `.` and `_` count as equal. It is derived from `topics`.
     pub(super) collision_keys: RedBlackTreeMapSync<String, TopicName>,
     pub(super) configs: RedBlackTreeMapSync<ConfigResource, Arc<ConfigMap>>,
+    /// The configs of resources other than topics and brokers, such as groups.
     pub(super) named_configs: RedBlackTreeMapSync<NamedResource, Arc<ConfigMap>>,
     pub(super) features: RedBlackTreeMapSync<String, i16>,
     pub(super) producer_id_next: ProducerId,
     pub(super) rebalancing: Arc<Rebalancing>,
-    /// Whether soft pins and Confluent's bytes are on by default. See [`super::migration`].
+    /// Whether the two settings that came with metadata version 11 are on by default:
+    /// `REBALANCE_SOFT_PINS_ENABLE` and `HTTP_CONFLUENT_BYTES_ENABLE`. See [`super::migration`].
     pub(super) has_defaults_of_version_11: bool,
+    /// The nodes' downtimes and disk reports, by which replicas are moved off dead or full nodes.
     pub(super) healing: Arc<Healing>,
+    /// What the cluster has decided about its bucket, which is its object store.
     pub(super) bucket: Arc<BucketState>,
+    /// The ids of recently deleted topics.
     pub(super) deletions: super::deletions::Deletions,
+    /// The leader epoch at which a new topic starts, above those of deleted topics of its name.
     pub(super) first_epochs: super::first_epochs::FirstEpochs,
+    /// The nodes that returned with committed entries which the cluster has lost.
     pub(super) diverged: BTreeSet<NodeId>,
+    /// For each recent deletion, whether the removed records had reached the bucket.
     pub(super) receipts: Arc<Receipts>,
     pub(super) access: Arc<Rules>,
     pub(super) mirrors: super::mirror::Mirrors,
     /// The number of partitions of all topics. It is derived from `topics`.
     pub(super) partition_count: usize,
-    /// The approved transfers of the entry that is being applied, if it has any. They are never
-    /// stored.
+    /// The changes of leader that the Raft entry being applied allows, if it restricts them. The
+    /// field is set only while that entry is applied, and is never stored.
     pub(super) approved_transfers: Option<Arc<super::handover::ApprovedTransfers>>,
 }
 
@@ -139,8 +147,9 @@ pub struct Topic {
     pub(super) first_epoch: LeaderEpoch,
     pub(super) partitions: VectorSync<Arc<Partition>>,
     pub(super) risky_elections: RedBlackTreeMapSync<PartitionIndex, RiskyElection>,
-    /// The [target](super::replenish) of its replication factor.
+    /// The replication factor that the topic [grows to](super::replenish) as nodes join.
     pub(super) replenish_to: Option<i16>,
+    /// The partitions that a rebalance must not move.
     pub(super) pins: Arc<Pins>,
     pub(super) bounds: RedBlackTreeMapSync<PartitionIndex, LogBounds>,
 }
@@ -377,7 +386,8 @@ impl State {
         &self.bucket
     }
 
-    /// The receipts of the deletions that are within their grace period.
+    /// For each deletion within its grace period, whether the removed records had reached the
+    /// bucket.
     pub fn receipts(&self) -> &Receipts {
         &self.receipts
     }

@@ -1,6 +1,8 @@
-//! The throttles of single moves, which a topic lists in `purlin.move.throttles`.
+//! The throttles of single partition reassignments (*moves*), which a topic lists in its config
+//! `purlin.move.throttles` as `PARTITION:RATE` entries.
 //!
-//! Invariant: the change that ends a move deletes its entry, so no client has to outlive the move.
+//! Invariant: the change that ends a move also deletes its entry, so no client has to wait for the
+//! move in order to remove the throttle.
 
 use super::configs;
 use super::configs::ConfigResource;

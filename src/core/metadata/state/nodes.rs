@@ -106,8 +106,9 @@ fn check_requested_id(state: &State, id: NodeId) -> Result<NodeId, Refusal> {
     }
 }
 
-/// The text that marks a removal. On the wire this refusal has the same kind as that of an unknown
-/// node, so every release must keep these words.
+/// The words by which `Refusal::is_removal` recognises the refusal of a removed node. On the wire
+/// that refusal has the same kind as that of an unknown node, so every release must keep these
+/// words.
 const REMOVED: &str = "was removed from this cluster";
 
 impl Refusal {

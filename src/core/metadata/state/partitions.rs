@@ -72,6 +72,7 @@ fn create_one(
     Ok(())
 }
 
+/// Appends the `added` partitions to the topic, without any check.
 pub(super) fn append(state: &mut State, topic: &Topic, added: Vec<Partition>, delta: &mut Delta) {
     let first = i32::try_from(topic.partition_count()).unwrap_or(i32::MAX);
     let indexes: Vec<PartitionIndex> = (first..).take(added.len()).map(PartitionIndex).collect();
@@ -84,6 +85,7 @@ pub(super) fn append(state: &mut State, topic: &Topic, added: Vec<Partition>, de
     delta.change_partitions(topic.id, indexes);
 }
 
+/// Validates the request `more`, and returns the partitions that it adds.
 fn added_partitions(
     state: &State,
     load: &mut ReplicaCounts,
@@ -129,7 +131,7 @@ fn added_partitions(
     }
 }
 
-/// Partitions `first .. first + count` of a topic.
+/// A request to choose `factor` replicas for each of a topic's partitions `first .. first + count`.
 pub(super) struct PlacementRequest<'a> {
     pub(super) topic: &'a str,
     pub(super) id: TopicId,
@@ -138,7 +140,8 @@ pub(super) struct PlacementRequest<'a> {
     pub(super) factor: usize,
 }
 
-/// New partitions on replicas chosen by the topic's id, leaving out nodes that are too full.
+/// Builds new partitions on automatically chosen brokers, with the topic's id as the seed. Cordoned
+/// nodes are left out, and so are nodes that would exceed their limit of replicas.
 pub(super) fn place_new(
     state: &State,
     load: &mut ReplicaCounts,
@@ -180,7 +183,8 @@ fn place_on(
     &PlacementRequest { id, first, count, factor, .. }: &PlacementRequest<'_>,
 ) -> Result<Vec<Partition>, Refusal> {
     let statuses = BrokerStatuses::of(state);
-    // Old entries are placed while they are applied, so earlier versions keep their placement.
+    // Replaying an old Raft entry runs this placement again and must give the same result, so the
+    // even spread over racks is used only from the metadata version that introduced it.
     let spreads_over_racks = state.metadata_version().supports(Feature::RackSpread)
         && candidates.iter().any(|node| node.rack.is_some());
     let earlier: Option<Vec<Vec<NodeId>>> = spreads_over_racks.then(|| {
@@ -200,6 +204,7 @@ fn place_on(
         .collect()
 }
 
+/// Builds the `additional` partitions from a manual assignment, which must cover exactly those.
 fn assigned(
     state: &State,
     assignments: &[Vec<NodeId>],
@@ -245,7 +250,8 @@ fn cordon_advice(id: NodeId) -> String {
     )
 }
 
-/// Checks the replicas that a person chose for one partition, which is on the `current` ones.
+/// Checks a manual assignment of one partition. `current` are the replicas that it has now, which
+/// may stay on cordoned brokers. `factor` is the required number of replicas, if any.
 pub(super) fn check_assignment(
     state: &State,
     replicas: &[NodeId],

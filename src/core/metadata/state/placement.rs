@@ -6,9 +6,9 @@
 //! the first partition starts is decided by the topic's id, which is random, so that topics with
 //! one partition do not all land on the same broker.
 //!
-//! If the disks differ in size, or one has passed its threshold, [`WeightedPlacement`] chooses
-//! instead. Otherwise [`EvenPlacement`] does in a cluster with several racks, from metadata version
-//! 12 on.
+//! Two cases replace that rotation. [`WeightedPlacement`] chooses if the disks differ in size, or
+//! some have passed their usage threshold. Otherwise [`EvenPlacement`] chooses if the cluster has
+//! several racks and is at metadata version 12 or later.
 //!
 //! Invariant: the same brokers, counts and seed give the same placement on every node.
 
@@ -29,9 +29,10 @@ pub(super) struct Candidate {
     pub(super) id: NodeId,
     pub(super) rack: Option<String>,
     pub(super) active: bool,
+    /// The broker is a last resort, because it is drained or its storage is slow or has failed.
     pub(super) draining: bool,
     pub(super) disk_bytes: Option<u64>,
-    /// Its disk has passed the threshold.
+    /// Its disk's usage has passed the threshold above which it should get no more replicas.
     pub(super) crowded: bool,
 }
 
@@ -51,7 +52,7 @@ impl Candidate {
 
 /// The replicas of partitions `first .. first + count` of a topic. The first replica of each is an
 /// active broker, because it is to lead. `earlier` are the replicas of the partitions before
-/// `first`, or `None` if the rotation of earlier releases must decide.
+/// `first`. Passing `None` turns `EvenPlacement` off, as old metadata versions require.
 pub(super) fn place(
     candidates: &[Candidate],
     seed: u64,
@@ -122,13 +123,15 @@ struct WeightedPlacement<'a>(Vec<StrideState<'a>>);
 struct StrideState<'a> {
     candidate: &'a Candidate,
     seed: u64,
+    /// How far each replica delays the broker's next turn. A larger disk has a smaller stride.
     stride: u64,
     replicas: u64,
     leaders: u64,
 }
 
 impl StrideState<'_> {
-    /// Spreads topics that have few partitions, and varies which brokers share a partition.
+    /// A pseudo-random delay below one stride. It spreads topics that have few partitions, and
+    /// varies which brokers share a partition.
     fn jitter(&self) -> u64 {
         fingerprint(&self.seed.to_le_bytes(), &self.replicas.to_le_bytes()) % self.stride
     }
@@ -159,7 +162,8 @@ impl<'a> WeightedPlacement<'a> {
         let mut turns: Vec<_> =
             self.0.iter_mut().filter(|turn| chosen.contains(&turn.candidate.id)).collect();
         turns.iter_mut().for_each(|turn| turn.replicas += 1);
-        // Leading costs network and CPU, not disk space.
+        // The leader is chosen by count, without weights, because leading costs network and CPU,
+        // not disk space.
         if let Some(leader) = turns.into_iter().min_by_key(|turn| (turn.leaders, turn.seed)) {
             leader.leaders += 1;
             chosen.sort_by_key(|id| *id != leader.candidate.id);

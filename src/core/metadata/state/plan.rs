@@ -25,7 +25,8 @@ pub struct LayoutBroker {
     pub rack: Option<String>,
     /// Whether it is registered, unfenced and not about to stop.
     pub active: bool,
-    /// Whether it is being drained.
+    /// Whether it should get no replicas: it is drained or cordoned, or its storage is slow or has
+    /// failed.
     pub draining: bool,
 }
 
@@ -117,12 +118,14 @@ impl<'a> ClusterLoad<'a> {
         self.total.subtract(replicas);
     }
 
-    /// A count for the topic, then for all topics: the topic's own spread matters most.
+    /// Applies `count` to the topic's replicas and to those of all topics. The topic's result comes
+    /// first, because its own spread matters most when the pairs are compared.
     fn count(&self, topic: &str, count: impl Fn(&BrokerCounts) -> usize) -> (usize, usize) {
         (self.topics.get(topic).map_or(0, &count), count(&self.total))
     }
 }
 
+/// For each broker, how many replicas it holds and how many partitions prefer it as their leader.
 #[derive(Debug, Default)]
 struct BrokerCounts {
     replicas: BTreeMap<NodeId, usize>,
@@ -157,7 +160,8 @@ impl BrokerCounts {
     }
 }
 
-/// Ranks a broker for one more replica beside these. The lowest rank is the best.
+/// Ranks a broker as the place for one more replica of a partition that has `other_replicas`. The
+/// lowest rank is the best.
 fn rank(
     broker: &LayoutBroker,
     topic: &str,

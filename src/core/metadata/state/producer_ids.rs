@@ -31,15 +31,17 @@ pub(super) fn allocate(
     Ok(ProducerIdBlock { first, count: PRODUCER_ID_BLOCK })
 }
 
-/// How many ids to skip. A producer that outlives its cluster must not share its id with a new one,
-/// whose batches would be taken for its duplicates. The gap depends on the incarnation, because
-/// only that differs after a snapshot is restored.
+/// How many ids to skip before the next block, chosen pseudo-randomly. A producer can outlive a
+/// cluster that is recreated or restored. It must not share its id with a new producer, or the
+/// batches of one would be taken for duplicates of the other's. The gap depends on the broker's
+/// incarnation id, because only that differs after a snapshot is restored.
 fn gap(state: &State, process: IncarnationId) -> i64 {
     if state.old_rules().has(OldRule::ProducerIdsConsecutive) {
         return 0;
     }
     let next = state.producer_id_next.0;
-    // Billions of ids stay below 2^53, which JavaScript holds exactly.
+    // The first gap is below 2^50 and later ones below 2^32, so that even billions of ids stay
+    // below 2^53, which JavaScript holds exactly.
     let bits = if next == 0 { 50 } else { 32 };
     (fingerprint(&process.0, &next.to_be_bytes()) >> (64 - bits)).cast_signed()
 }

@@ -1,7 +1,9 @@
-//! The payload of a Raft entry: a released [`Command`], or an [`Extension`] of a later version.
+//! The payload of a Raft entry: a [`Command`] of metadata version 1, or an [`Extension`], which is
+//! a command that a later version added.
 //!
-//! Stored entries fix both encodings: a `Proposal` encodes a `Command` byte for byte as that type
-//! does, and puts extensions under one variant index that `Command` does not use.
+//! Neither encoding may change, because entries are stored. A `Proposal` encodes a `Command` byte
+//! for byte as that type does, and puts extensions under one variant index that `Command` does not
+//! use.
 
 use super::bounds::{self, AdvanceBounds};
 use super::configs::ConfigUpdate;
@@ -37,23 +39,28 @@ pub(crate) enum Extension {
     AddTopics(Vec<AddedTopic>),
     AddPartitions(Vec<AddedPartitions>),
     SetConfigs(Vec<ConfigUpdate>),
+    /// Elects leaders for partitions with an empty ISR, after their replicas' logs were compared.
     ElectRecovered(ElectRecovered),
+    /// Sets the configs of resources other than topics and brokers, such as groups.
     SetNamedConfigs(Vec<NamedUpdate>),
+    /// New topics, each with whether its partitions are pinned, so that no rebalance moves them.
     AddTopicsWithPins(WithPins<AddedTopic>),
     AddPartitionsWithPins(WithPins<AddedPartitions>),
     Rebalance(rebalance::Change),
     AlterAccess(Vec<Change>),
+    /// Advances partitions' log bounds, such as the log start and the compaction horizon.
     AdvanceBounds(AdvanceBounds),
     MoveLeaders(Vec<LeaderMove>),
+    /// Changes what the metadata records about the object store.
     Bucket(bucket::Change),
     Mirror(super::mirror::Change),
     /// This node has committed entries that the cluster has lost.
     Diverged(NodeId),
     /// New partitions, with the time at which they were added.
     AddPartitionsAt(TimestampMs, WithPins<AddedPartitions>),
-    /// A proposal with the leadership transfers that it may make.
+    /// A proposal with the leadership transfers that it is cleared (allowed) to make.
     Cleared(ApprovedTransfers, Box<Proposal>),
-    /// New topics, with the target of each one's replication factor.
+    /// New topics, each with the replication factor that it grows to as nodes join, if any.
     AddTopicsThatGrow(WithPins<AddedTopic>, Vec<Option<i16>>),
     /// Raises a metadata version that is too old to run. See [`super::migration`].
     Migrate,
@@ -220,7 +227,8 @@ impl<'de> Visitor<'de> for ProposalVisitor {
         let (index, body) = data.variant::<u32>()?;
         if index == EXTENSION_INDEX {
             let extension = body.newtype_variant()?;
-            // Configs and disk reports stay readable, because a node gets those before it is ready.
+            // A test mutant (a deliberate bug) makes extensions fail to decode. It spares these,
+            // because a node must apply them to become ready.
             let precedes_readiness = matches!(
                 extension,
                 Extension::SetConfigs(_)

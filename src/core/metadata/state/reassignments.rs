@@ -4,8 +4,8 @@
 //! those that are being removed. Each election checks whether the move is complete
 //! ([`Election::settle`](super::election::Election::settle)).
 //!
-//! Invariant: no phase leaves fewer replicas that hold what was committed than an acknowledgement
-//! needs, unless there were fewer before.
+//! Invariant: no step of a reassignment leaves fewer than `min.insync.replicas` replicas with all
+//! committed records, unless there were fewer before.
 
 use super::capacity::ReplicaCounts;
 use super::command::{AlterReassignments, Reassignment};
@@ -40,12 +40,15 @@ pub(super) fn alter(
             }
         };
         check_enough_copies(&election, &next, &before)?;
-        // A topic gets the replicas that it lacks, whatever the limit.
+        // The limit of replicas per node is not checked if the topic is growing toward its target
+        // replication factor.
         if !topic.may_grow(&before, state.metadata_version()) {
             load.check_move(state, &request.topic, &before, &next)?;
         }
         let changed = election.settle(&mut next, &before, &[]);
-        // A cancellation drops the added replicas at once, and one of them may lead by now.
+        // The change is refused if it would replace the leader by a replica that may lack its
+        // newest records. A cancellation can do that, because it drops the added replicas at once,
+        // and one of them may lead by now.
         election.check_successor(&before, next.leader, RefusalKind::ReassignmentInProgress)?;
         let moves = i8::from(next.is_reassigning()) - i8::from(before.is_reassigning());
         if moves > 0 && under_way >= REASSIGNMENTS_MAX {

@@ -1,9 +1,9 @@
 //! The configs that govern replication, of which all nodes must read the same value.
 //!
-//! The state machine keeps the ELR by `min.insync.replicas`, and the leader acknowledges writes by
-//! it. If their values differed, a record could be acknowledged that an ELR member lacks. So these
-//! configs are set for a topic or for the whole cluster, never for one broker (KIP-966), and a
-//! process's static settings do not count.
+//! The state machine uses `min.insync.replicas` to maintain the ELR (eligible leader replicas), and
+//! the leader uses it to acknowledge writes. If their values differed, a record could be
+//! acknowledged that an ELR member lacks. So these configs are set for a topic or for the whole
+//! cluster, never for one broker (KIP-966), and a process's static settings do not count.
 
 use super::resource::ConfigMap;
 use purlin_settings::topic::{MIN_INSYNC_REPLICAS, UNCLEAN_LEADER_ELECTION_ENABLE, WRITE_CACHING};
@@ -23,7 +23,7 @@ pub struct SharedConfig {
     pub insync_replicas_min: Option<i32>,
     /// `unclean.leader.election.enable`
     pub unclean_leader_election: bool,
-    /// `write.caching`
+    /// `write.caching`: whether `acks=all` is acknowledged from the page cache.
     pub write_caching: bool,
 }
 
@@ -40,7 +40,8 @@ impl SharedConfig {
     }
 }
 
-/// The two layers that all nodes share. These configs have the same name in both.
+/// The topic's configs, then the cluster-wide broker defaults. The shared configs have the same
+/// name in both.
 struct SharedLayers<'a>([Option<&'a ConfigMap>; 2]);
 
 impl Source<Topic> for SharedLayers<'_> {

@@ -6,7 +6,8 @@ use crate::state::delta::Delta;
 use crate::state::model::State;
 use std::sync::Arc;
 
-/// Replaces a resource's configs without any check. The delta names it only if they differ.
+/// Replaces a resource's configs without validating them. If they differ from the old ones, the
+/// resource is added to `delta`, the list of changes for the state's readers.
 pub(in crate::state) fn store(
     state: &mut State,
     resource: &ConfigResource,

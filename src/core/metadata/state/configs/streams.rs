@@ -6,6 +6,7 @@ use super::group_layers::GroupLayers;
 use purlin_settings::broker::{GROUP_STREAMS_MAX_SIZE, GROUP_STREAMS_MAX_STANDBY_REPLICAS};
 use purlin_settings::group::{self, STREAMS_ASSIGNOR_NAME};
 
+/// The only task assignor that a streams group can use.
 pub const ASSIGNOR: &str = "sticky";
 
 #[derive(Debug, Clone, Default)]
@@ -13,12 +14,15 @@ pub struct StreamsSettings {
     pub session_timeout_ms: i32,
     pub heartbeat_interval_ms: i32,
     pub assignment_interval_ms: i64,
+    /// How long the group's first rebalance is delayed.
     pub initial_delay_ms: i64,
+    /// The number of standby replicas of each task.
     pub standbys: usize,
     /// The client tags in which the copies of a task should differ.
     pub tags: Vec<String>,
     pub members_max: usize,
     pub task_offset_interval_ms: i32,
+    /// The acceptable recovery lag: how many offsets a task may lag and still count as caught up.
     pub recovery_lag: i64,
 }
 
@@ -26,7 +30,8 @@ impl StreamsSettings {
     pub fn of(state: &State, broker: &ConfigLayers<'_>, group: &str) -> Self {
         let layers = &GroupLayers::of(state, broker, group);
         let delay = group::STREAMS_INITIAL_REBALANCE_DELAY_MS;
-        // As with classic groups, tests and development should not wait.
+        // A single broker is usually for tests or development, so it skips the initial delay unless
+        // one is configured. Classic groups do the same.
         let waits = state.broker_count() > 1 || delay.given(layers).is_some();
         let standbys_max = GROUP_STREAMS_MAX_STANDBY_REPLICAS.get(broker);
         Self {
@@ -43,6 +48,7 @@ impl StreamsSettings {
     }
 }
 
+/// Validates those of a group's `streams.` configs that differ from `before`.
 pub(super) fn check(layers: &GroupLayers<'_>, before: &ConfigMap) -> Result<(), String> {
     let standbys = group::STREAMS_NUM_STANDBY_REPLICAS;
     let limit = GROUP_STREAMS_MAX_STANDBY_REPLICAS;

@@ -1,4 +1,7 @@
 //! The configs of tiered storage, and Kafka's rules between them (KIP-405, KIP-950, KIP-1241).
+//!
+//! The *bucket* is the cluster's object store. A *restore point* is a state of the cluster that is
+//! saved there. It can also include a *snapshot* of a topic that is not tiered.
 
 use super::super::migration::OldRule;
 use super::super::response::{Refusal, RefusalKind};
@@ -18,7 +21,7 @@ use purlin_settings::topic::{
 use purlin_settings::{Key, SingleLayer, Topic, topic};
 
 const UNLIMITED: i64 = -1;
-/// A local retention that follows the total one.
+/// The value of `local.retention.*` that means "the same as `retention.*`".
 const AS_TOTAL: i64 = -2;
 
 /// Whether a topic with these configs is tiered.
@@ -30,26 +33,29 @@ pub(crate) fn is_tiered(state: &State, topic: &TopicName) -> bool {
     is_enabled(state.configs(&ConfigResource::Topic(topic.clone())))
 }
 
+/// Whether the topic's records are uploaded, by tiering or as snapshots.
 pub(crate) fn uses_bucket(state: &State, topic: &TopicName) -> bool {
     is_tiered(state, topic) || has_snapshots(state, topic)
 }
 
-/// Whether restore points copy the topic.
+/// Whether restore points include a snapshot of the topic. A tiered topic has none.
 pub fn has_snapshots(state: &State, topic: &TopicName) -> bool {
     let configs = state.configs(&ConfigResource::Topic(topic.clone()));
     let by_default = topic.as_str() == PIPELINES_TOPIC;
     SNAPSHOT.given(&SingleLayer(configs)).unwrap_or(by_default) && !is_enabled(configs)
 }
 
+/// Whether retention also deletes the objects that a restore attached from another cluster.
 pub(crate) fn deletes_attached(configs: Option<&ConfigMap>) -> bool {
     topic::REMOTE_DELETE_ATTACHED.get(&SingleLayer(configs))
 }
 
-/// The three limits by age, or the three by size.
+/// A topic's retention limits, either all in milliseconds or all in bytes.
 #[derive(Clone, Copy)]
 struct RetentionLimits {
     total: i64,
     local: i64,
+    /// How far uploads may lag behind the log (`remote.copy.lag.*`).
     lag: i64,
 }
 
@@ -58,7 +64,8 @@ impl RetentionLimits {
         Self { total: total.get(layers), local: local.get(layers), lag: lag.get(layers) }
     }
 
-    /// Defaults can change after a topic was validated, so each limit is capped by the next.
+    /// Caps `local` at `total`, and `lag` at `local`. Validation does not ensure that order,
+    /// because defaults can change after a topic was validated.
     fn resolved(self) -> Self {
         let lower = |a: i64, b: i64| [a, b].into_iter().filter(|limit| *limit >= 0).min();
         let local = lower(self.local, self.total).unwrap_or(UNLIMITED);
@@ -67,6 +74,7 @@ impl RetentionLimits {
     }
 }
 
+/// The config keys of the total retention, the local retention and the copy lag, in that order.
 type LimitKeys = &'static [Key<i64, Topic>; 3];
 const BY_AGE: LimitKeys =
     &[topic::RETENTION_MS, topic::LOCAL_RETENTION_MS, topic::REMOTE_COPY_LAG_MS];
@@ -140,11 +148,12 @@ pub(super) fn check(
         (false, true) if upload_refusal(state, topic, ENABLE.name).is_some() => {
             upload_refusal(state, topic, ENABLE.name)
         }
-        // A restored topic's source may have got conflicting defaults after the topic was
-        // validated.
+        // Conflicts between limits are accepted for a topic that is being restored. In its source
+        // cluster, they may have come from defaults that changed after it was validated.
         (_, true) if is_restored && !is_compacted => None,
         (false, true) => conflicts(next).into_iter().next(),
-        // A conflict that came from a later default must not block other changes.
+        // Only new conflicts are refused, so that one caused by a changed default does not block
+        // unrelated changes.
         (true, true) => {
             let existing = conflicts(current);
             conflicts(next).into_iter().find(|conflict| !existing.contains(conflict))

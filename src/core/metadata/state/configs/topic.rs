@@ -57,7 +57,8 @@ impl TopicConfig {
         let internal_segment_bytes = topic::INTERNAL_SEGMENT_BYTES.get(layers);
         Self {
             delete: topic::CLEANUP_POLICY.has(layers, "delete"),
-            // The default policy can change after a topic was tiered.
+            // A tiered topic is never compacted, even if the default policy has since become
+            // `compact`.
             compact: topic::CLEANUP_POLICY.has(layers, "compact")
                 && !tier::is_enabled(layers.topic),
             delete_retention_ms: topic::DELETE_RETENTION_MS.get(layers),

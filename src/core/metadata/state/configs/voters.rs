@@ -17,8 +17,8 @@ pub fn stored(state: &State) -> Option<usize> {
     METADATA_VOTERS_TARGET.get(&SingleLayer(state.configs(&ConfigResource::BrokerDefault)))
 }
 
-/// The number that a controller aims at, if its own setting is `local_setting` and `voter_count`
-/// members vote.
+/// The number of voters that a controller aims at: the stored number, or else the larger of its own
+/// setting (`local_setting`) and the current number of voters (`voter_count`).
 pub(crate) fn target(state: &State, local_setting: usize, voter_count: usize) -> usize {
     let fallback = if Mutant::OwnSettingShrinksQuorum.is_active() {
         local_setting
@@ -28,7 +28,7 @@ pub(crate) fn target(state: &State, local_setting: usize, voter_count: usize) ->
     stored(state).filter(|_| !Mutant::StoredVotersIgnored.is_active()).unwrap_or(fallback)
 }
 
-/// Whether the cluster can store a number, and has none.
+/// Whether the metadata version supports a stored number of voters, and none is stored yet.
 pub(crate) fn is_missing(state: &State) -> bool {
     state.metadata_version().supports(Feature::StoredVoters) && stored(state).is_none()
 }

@@ -1,7 +1,9 @@
 //! Keeps a running leader in place, unless its successor is known to have its records.
 //!
-//! Every entry that can change a leader carries [`ApprovedTransfers`]. The rule is applied with the
-//! entry, so it also holds if the state changed after the controller's dry run.
+//! A *transfer* passes a partition from its leader to a successor. The controller *approves* it
+//! once the successor has the leader's whole log. Every Raft entry that can change a leader carries
+//! [`ApprovedTransfers`]. They are checked when the entry is applied, so the rule also holds if the
+//! state has changed since the controller approved them.
 //!
 //! Invariant: such an entry takes a partition from an active leader with working storage only if
 //! its approved transfers name that leader epoch and that successor.
@@ -37,8 +39,8 @@ impl FromIterator<Transfer> for ApprovedTransfers {
     }
 }
 
-/// A leadership that is about to end. It travels in a control call, so the order of fields is a
-/// format.
+/// The planned change of one partition's leader. It is sent between nodes, so the order of fields
+/// is part of the wire format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Transfer {
     /// The present leader.
@@ -54,6 +56,8 @@ pub struct Transfer {
 }
 
 impl Transfer {
+    /// The transfer to `successor`, or `None` if the partition has no leader or `successor` leads
+    /// already.
     pub(super) fn of(
         topic_id: TopicId,
         partition: PartitionIndex,

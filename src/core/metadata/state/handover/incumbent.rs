@@ -1,4 +1,8 @@
 //! The rule of an election that keeps a running leader, unless an approved transfer replaces it.
+//!
+//! A *transfer* passes a partition from its leader to a successor. The controller *approves* it
+//! once the successor has the leader's whole log, and lists it in the Raft entry. In the functions
+//! here, `before` is the partition before that entry, and `partition` has the entry's change.
 
 use super::Transfer;
 use crate::state::election::Election;
@@ -6,12 +10,14 @@ use crate::state::{Partition, Refusal, RefusalKind};
 use purlin_base::types::{NodeId, PartitionId, PartitionIndex, TopicId};
 
 impl Election<'_> {
-    /// The election of one partition, which an approved transfer may name.
+    /// This election for one specific partition, so that its approved transfers can be looked up.
     pub(in crate::state) fn of(&self, topic_id: TopicId, partition: PartitionIndex) -> Self {
         Self { partition_id: Some(PartitionId::new(topic_id, partition)), ..*self }
     }
 
-    /// The replica that must lead after this change, whatever the other rules prefer.
+    /// The replica that must lead after this change: an approved successor that the change chose,
+    /// or else the current leader if the ordinary rules would replace it without approval. `None`
+    /// leaves the choice to those rules. The `excluded` replicas may lack committed records.
     pub(in crate::state) fn required_leader(
         &self,
         partition: &Partition,
@@ -28,7 +34,8 @@ impl Election<'_> {
         (!unconstrained.leader.is_some_and(is_allowed)).then_some(incumbent)
     }
 
-    /// Refuses an item of a command that needs `successor` to lead, if the leader must stay.
+    /// Returns a refusal of this `kind` if a change needs `successor` to lead, but the current
+    /// leader must stay because that transfer is not approved.
     pub(in crate::state) fn check_successor(
         &self,
         before: &Partition,

@@ -7,8 +7,9 @@
 //! the leaders. So no command needs a rule of its own, and one that moves a leader only as a side
 //! effect is covered too.
 //!
-//! `preparation` decides the calls to those leaders, and `approved_transfers` lists the successors
-//! that are ready. `incumbent` keeps the other leaders. `stop` is the sequence of a controlled
+//! A transfer is *approved* once its successor has reached the seal. `preparation` decides the
+//! calls to the leaders, and `approved_transfers` lists the approved transfers in the Raft entry.
+//! `incumbent` keeps every other running leader in place. `stop` is the sequence of a controlled
 //! shutdown.
 
 mod approved_transfers;
@@ -63,9 +64,9 @@ impl From<Command> for PlannedChange {
 }
 
 impl PlannedChange {
-    /// Another attempt at the moves that earlier changes left undone: those of drained leaders, and
-    /// of leaders that a reassignment removes. Each `attempt` tries another of the possible
-    /// successors.
+    /// Another attempt at the leader moves that earlier changes left undone for lack of approval.
+    /// They concern leaders on brokers that should not lead (`State::is_avoided`), and leaders that
+    /// a reassignment removes. Each `attempt` tries another of the possible successors.
     #[must_use]
     pub fn postponed(state: &State, attempt: usize) -> Option<Self> {
         state.can_hand_over().then_some(())?;
@@ -91,7 +92,8 @@ impl PlannedChange {
                 moves.extend(successor.map(|id| LeaderMove::new(topic.id, index, current, *id)));
             }
         }
-        // Slow partitions at the front must not keep the others out of every entry.
+        // One entry holds a limited number of moves. Each attempt starts at another position, so
+        // that partitions whose moves keep failing do not crowd out the rest.
         let skipped = attempt.wrapping_mul(BATCH_PARTITIONS_MAX).checked_rem(moves.len())?;
         moves.rotate_left(skipped);
         moves.truncate(BATCH_PARTITIONS_MAX);
@@ -162,9 +164,9 @@ impl Proposal {
         )
     }
 
-    /// The entry for this proposal. Registrations and replica failures carry approved transfers
-    /// too, because the elections that follow them would otherwise make the moves that were
-    /// postponed.
+    /// Wraps the proposal with its approved transfers, if it can cause an election. Registrations
+    /// and replica failures are wrapped too, because their elections would otherwise move leaders
+    /// whose transfers were never approved.
     pub(crate) fn with_approved_transfers(
         self,
         state: &State,

@@ -1,5 +1,9 @@
-//! The state machine for the calls to leaders that precede one planned change. It is pure, and
-//! takes time as an input.
+//! The state machine for the calls to partition leaders that precede a planned change of leaders.
+//! It is pure, and takes time as an input.
+//!
+//! A *transfer* passes a partition from its leader to a successor. Once the successor is *close*
+//! (nearly caught up), the leader *seals* its log (stops appending). The transfer is *drained* when
+//! the successor has fetched up to the seal. The transfers of a stopping leader are *forced*.
 //!
 //! ```text
 //! Approaching ──close──▶ Draining ──drained──▶ Drained (the transfer is approved)
@@ -17,11 +21,13 @@ use purlin_base::types::mutant::Mutant;
 use purlin_base::types::{BrokerEpoch, NodeId};
 use std::collections::BTreeMap;
 
-/// How long successors may take to nearly catch up. A leader that responds decides a little sooner.
+/// How long successors may take to nearly catch up. A leader that responds gives its verdict a
+/// little before this timeout.
 pub const APPROACH_MS: u64 = 1_500;
 /// How long a close successor may take to reach the seal.
 pub const DRAIN_MS: u64 = 2_000;
-/// How long a forced transfer waits, unless the caller has more time and the leader responds.
+/// How long a forced transfer waits to be drained. `Preparation::collecting` can allow longer, but
+/// only while the leader has responded within this time.
 pub const FORCED_MS: u64 = 6_000;
 /// How long a leader's response stays valid. Its seal lasts at least twice as long.
 pub const RESPONSE_VALID_MS: u64 = 10_000;
@@ -38,7 +44,8 @@ pub enum HandoverRequest {
     Collect(BrokerEpoch),
 }
 
-/// A leader's response for one transfer. It travels in a control call, so the order is a format.
+/// A leader's response for one transfer. It is sent between nodes, so the order of variants is part
+/// of the wire format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, serde::Serialize, serde::Deserialize)]
 pub enum Readiness {
     /// The successor is close, or has reached the seal, whichever was requested.
@@ -63,7 +70,8 @@ pub struct LeaderCall {
 /// What the caller does next.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum Next {
-    /// Make these calls, report the responses, and repeat the dry run.
+    /// Make these calls, pass the responses to `record_response`, compute the due transfers again,
+    /// and call `next`.
     Query(Vec<LeaderCall>),
     /// Write the change with these approved transfers.
     Write(ApprovedTransfers),
@@ -81,9 +89,11 @@ enum Stage {
 /// The progress of one planned change.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Preparation {
+    /// How long forced transfers may take to drain.
     forced_ms_max: u64,
     /// Whether a stopping node prepares the transfers, as the successor of all of them.
     is_collecting: bool,
+    /// When `next` was first called.
     began_ms: Option<u64>,
     /// When leaders were first asked to seal.
     sealed_ms: Option<u64>,
@@ -121,7 +131,8 @@ impl Preparation {
         }
         for transfer in &due.forced {
             let stage = self.stages.entry(*transfer).or_insert(draining);
-            // The transfer was optional until its leader began to stop.
+            // A transfer that is still approaching was optional until its leader began to stop. Now
+            // that it is forced, it skips to draining.
             if *stage == Stage::Approaching {
                 *stage = draining;
             }

@@ -4,9 +4,11 @@
 //! Draining ─▶ (Moving ─▶ Saving) ─▶ RequestingStop ─▶ Leaving ─▶ collect
 //! ```
 //!
-//! A stop is not optional. Each partition therefore waits for a follower for as long as the stop
-//! allows, and then goes to the follower with the longest log. *Saving* is the last upload to the
-//! bucket. In the last step, the node *collects* (fetches) the newest records of other leaders.
+//! The node first *seals* the partitions that it leads (stops appending), and *drains* them (lets
+//! the followers catch up). A stop cannot be called off, so each partition waits for a follower
+//! until the deadline, and then goes to the follower with the longest log. *Saving* is the last
+//! upload to the bucket (the object store). In the last step, the node *collects* (fetches) the
+//! newest records of other leaders, in case it is elected after a stop of the whole cluster.
 
 use super::super::{Partition, State};
 use super::{Transfer, preparation};
@@ -15,20 +17,21 @@ use purlin_base::types::mutant::Mutant;
 use purlin_base::types::{LeaderEpoch, NodeId, PartitionId, PartitionIndex, TopicId};
 use std::collections::BTreeMap;
 
-/// After this long, the partitions that one follower has in full no longer wait for the others.
+/// After draining for this long, a partition is passed on as soon as one follower has all of its
+/// records, without waiting for the other followers.
 pub const TRANSFER_AFTER_MS: u64 = 250;
 /// How long the controller may take to move leaders, or to show that the node has left.
 const COMMIT_MS: u64 = 2_000;
 /// How long the node stays in its ISRs for the last upload, once its leaderships have moved. It
 /// leaves them before the 10 s after which `docker stop` kills.
 const SAVE_MS: u64 = 8_000;
-/// How long the node waits for followers without a quorum, when the ISRs may list some that have
-/// stopped.
+/// How long the node waits for followers once the metadata quorum is lost. It is short, because the
+/// ISRs can then list followers that have already stopped.
 const WITHOUT_QUORUM_MS: u64 = 1_000;
 /// Without a quorum, followers that made progress this recently are still awaited.
 const PROGRESS_MS: u64 = 5_000;
 
-/// A partition that the node has sealed.
+/// How far the followers lag in one partition that the node has sealed.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Backlog {
     /// The topic.
@@ -41,12 +44,13 @@ pub struct Backlog {
 }
 
 impl Backlog {
-    /// Whether any in-sync follower could lead without a loss.
+    /// Whether every in-sync follower has reached the seal, so that each could lead without a loss.
     #[must_use]
     pub fn is_drained(&self) -> bool {
         self.missing.as_ref().is_some_and(|(_, all)| all.iter().all(|(_, count)| *count == 0))
     }
 
+    /// The number of offsets that the followers lack, summed over all of them.
     fn offsets(&self) -> i64 {
         self.missing.iter().flat_map(|(_, all)| all).map(|(_, count)| count).sum()
     }
@@ -96,11 +100,13 @@ pub enum StopStep {
     Collect(Collection),
 }
 
-/// The leaders that can no longer hand over once the node has stopped. It may be elected in their
-/// absence when the cluster starts again.
+/// The last step of a stop: fetching the newest records from leaders that can no longer hand over
+/// once this node has stopped. The node may be elected in their absence when the cluster starts
+/// again.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Collection {
-    /// Forced transfers to the node. They are drained, but never written.
+    /// The partitions to fetch, as transfers to this node. Their logs are drained to it, but no
+    /// change of leader is written to the metadata.
     pub transfers: Vec<Transfer>,
     /// How long that may take.
     pub within_ms: u64,
@@ -112,7 +118,8 @@ pub struct Collection {
 enum Stage {
     /// The followers catch up.
     Draining,
-    /// The leaderships move ahead of the upload, which needs full ISRs for its restore point.
+    /// The leaderships move to other nodes. The node stays in the ISRs until after the upload,
+    /// because the restore point that it saves in the bucket needs full ISRs.
     Moving,
     /// The node makes its last upload to the bucket.
     Saving,
@@ -128,16 +135,20 @@ pub struct StopSequence {
     node: NodeId,
     /// When the node stops waiting for followers.
     deadline_ms: u64,
+    /// How long the node waits for the controller's permission to stop.
     request_ms_max: u64,
     stage: Stage,
     /// When the stage began.
     since_ms: u64,
+    /// Since when the node has been without a metadata quorum.
     without_quorum_ms: Option<u64>,
-    /// The offsets that followers lacked at the last step, and when that number last fell.
+    /// How many offsets the followers lacked in total at the last step.
     missing: i64,
+    /// When `missing` last fell.
     progress_ms: Option<u64>,
-    /// The epoch in which each partition was passed on. One that comes back from another stopping
-    /// node stays, or the two would pass it back and forth.
+    /// The leader epoch in which each partition was first passed on. A partition that comes back
+    /// from another stopping node is not passed on again before the deadline, or the two nodes
+    /// would pass it back and forth.
     transferred_in_epoch: BTreeMap<PartitionId, LeaderEpoch>,
 }
 
@@ -240,7 +251,8 @@ impl StopSequence {
         })
     }
 
-    /// The transfers that lose nothing, or when it is late, those that lose the least.
+    /// The transfers whose successors have all records. Once the deadline has passed (`is_late`),
+    /// each partition goes to its furthest follower, even if that one lacks records.
     fn transfers(&mut self, facts: &StopFacts<'_>, is_late: bool) -> Vec<Transfer> {
         let can_transfer = facts.has_quorum && facts.state.can_hand_over();
         if !can_transfer || Mutant::StopIgnoresFurthest.is_active() {
@@ -261,9 +273,10 @@ impl StopSequence {
         due.map(|(transfer, _)| transfer).take(BATCH_PARTITIONS_MAX).collect()
     }
 
-    /// Chooses the leaders that drain to this node before it stops. All do if the quorum ends with
-    /// this stop, or if no controller has confirmed the stop. Otherwise only those do whose ISR the
-    /// stop leaves in a minority.
+    /// Chooses the partitions whose leaders drain to this node before it stops. All that it could
+    /// inherit are chosen if the metadata quorum ends with this stop, or if the metadata does not
+    /// show the stop (`has_left` is false). Otherwise only those are chosen whose remaining ISR is
+    /// a minority of the replicas.
     fn collect(&self, now_ms: u64, facts: &StopFacts<'_>, has_left: bool) -> StopStep {
         let StopFacts { state, voters, .. } = *facts;
         let staying = voters.iter().filter(|id| **id != self.node && state.is_active(**id));

@@ -1,8 +1,9 @@
 //! The four stored flags that turn six settings on by default.
 //!
-//! Up to version 11, a cluster has only the flags of the version at which it was founded. From
-//! `Feature::UniformDefaults` on, every cluster has all of them. Until then, the code reads these
-//! settings with `given`, and takes the table's default only if the cluster has the flag.
+//! Up to metadata version 11, a cluster has only the flags of the version at which it was founded
+//! (created). From `Feature::UniformDefaults` on, every cluster has all of them. Until then, if
+//! such a setting is not set explicitly, its default from the settings table (`purlin_settings`)
+//! applies only if the cluster has the flag.
 
 use super::super::{Delta, State};
 use super::{OldRule, preserved_defaults};
@@ -30,7 +31,7 @@ impl State {
     }
 }
 
-/// Gives a cluster without nodes the defaults of its version.
+/// Sets the flags that a cluster gets if it is founded at the current metadata version.
 fn note_founded(state: &mut State) {
     let old_rules = state.old_rules();
     Arc::make_mut(&mut state.rebalancing).auto_by_default |=

@@ -6,9 +6,9 @@
 //! no node yet ───────── UpdateFeatures ────────┘
 //! ```
 //!
-//! `old_rules` and `old_keys` say how the entries of those versions apply, because any log can
+//! `old_rules` and `old_keys` say how the Raft entries of those versions apply, because any log can
 //! still hold some. `defaults` has the defaults that depend on a cluster's age until version 12,
-//! and `kept` the configs that take their place.
+//! and `preserved_defaults` the configs that keep some of them in force afterwards.
 //!
 //! Invariant: nothing outside this module compares a version below 11 to decide how an entry
 //! applies.
@@ -27,8 +27,9 @@ use super::proposal::{Extension, Proposal};
 use super::{Delta, State};
 use purlin_base::types::version::{FEATURE_NAME, MetadataVersion};
 
-// The entry is replayed for good, so these do not follow `PREVIOUS` and `LATEST`. A release that
-// migrates further needs an entry of its own.
+// An `Extension::Migrate` entry must have the same effect whenever it is replayed, so these
+// versions are fixed, unlike `MetadataVersion::PREVIOUS` and `LATEST`. A release that migrates
+// further needs an entry of its own.
 const MIGRATES_BELOW: MetadataVersion = MetadataVersion(11);
 const MIGRATES_TO: MetadataVersion = MetadataVersion(12);
 
@@ -37,11 +38,13 @@ pub(crate) fn entry(state: &State) -> Option<Proposal> {
     state.metadata_version().needs_migration().then(|| Extension::Migrate.into())
 }
 
-/// Applies the entry. Unlike finalising, it ignores what brokers have registered, because they all
-/// did so under an old release, and a dead one never registers again.
+/// Applies `Extension::Migrate`. Unlike UpdateFeatures, it ignores the versions that brokers
+/// support, because they all registered under an old release, and a dead broker never registers
+/// again.
 pub(super) fn apply(state: &mut State, delta: &mut Delta) {
-    // The proposer may not have applied an earlier entry that finalised version 11. Such a cluster
-    // can still roll back, and only its operator may end that.
+    // The version is checked again, because the proposer may not have applied an earlier entry that
+    // finalised version 11. A cluster at 11 is left alone: it can still roll back to the previous
+    // release, and only its operator may give that up.
     if state.metadata_version() < MIGRATES_BELOW {
         state.features.insert_mut(FEATURE_NAME.to_owned(), MIGRATES_TO.level());
         delta.features = true;

@@ -1,7 +1,8 @@
-//! The metadata version that brought each config key of a release.
+//! The metadata version that introduced each config key.
 //!
-//! A command that reached the log unvalidated is validated whenever it is replayed. It must then be
-//! refused for every key that its release refused. These tables never change.
+//! Some config commands in the Raft log are validated when they are applied, and so again at every
+//! replay. A replay must refuse each key that did not exist yet when the command was first applied.
+//! These tables therefore never change.
 
 use crate::state::configs::ConfigResource;
 use purlin_base::types::version::MetadataVersion;
@@ -9,7 +10,7 @@ use purlin_settings::broker::names as broker;
 use purlin_settings::topic::names as topic;
 
 /// The metadata version that introduced a key. Keys of the latest version are not listed, because
-/// their rows have `since`.
+/// their definitions in the settings table give the version as `since`.
 pub(super) fn first_version(resource: &ConfigResource, name: &str) -> MetadataVersion {
     MetadataVersion(match resource {
         ConfigResource::Topic(_) => first_version_of_topic_key(name),

@@ -1,7 +1,11 @@
 //! The rules by which entries applied before metadata version 11.
 //!
-//! The state store is only a cache, so a node may replay its log from the first entry at any time.
-//! These rules therefore stay for good, and `tests/system/upgrade/replay` pins both sides of each.
+//! A *pin* keeps rebalancing from moving a partition. A *hard* pin also stops self-healing, and a
+//! *soft* one does not. The *bucket* is the cluster's object store.
+//!
+//! The state store is only a cache, so a node may replay its Raft log from the first entry at any
+//! time. These rules therefore stay for good, and `tests/system/upgrade/replay` tests the behaviour
+//! with and without each.
 
 use super::super::{Refusal, RefusalKind, State};
 use super::old_keys;
@@ -18,7 +22,7 @@ pub(in crate::state) enum OldRule {
     ServedEpochsForgotten,
     /// Partitions that were created with a manual assignment got no pin.
     AssignmentsUnpinned,
-    /// Creating the first topic did not record the nodes that need no rebalance.
+    /// Creating the first topic did not record the nodes of that time as already balanced.
     FirstNodesUnnoted,
     /// Automatic rebalancing was off by default in a cluster that was founded then.
     FoundedWithoutRebalancing,
@@ -37,25 +41,29 @@ pub(in crate::state) enum OldRule {
     DeletedTiersUnlisted,
     /// Each block of producer ids began where the last one ended.
     ProducerIdsConsecutive,
-    /// A risky election replaced the earlier one unless that was worse and recent. Replicas that
-    /// returned stayed on record as absent, and an operator's unclean election was not recorded.
+    /// The record of a risky election (one that may have lost records) replaced the earlier record,
+    /// unless that was worse and recent. Replicas that returned stayed on record as absent, and an
+    /// operator's unclean election was not recorded.
     WitnessesIgnored,
     /// Deletions in the bucket had no grace period by default in a cluster that was founded then.
     FoundedWithoutGrace,
-    /// `write.caching` applied to internal topics too, so an unclean stop cost their replicas the
-    /// ELR.
+    /// `write.caching` applied to internal topics too, so their replicas were removed from the ELR
+    /// after an unclean stop.
     InternalTopicsCached,
     /// The ids of deleted topics were not recorded.
     DeletionsUnlisted,
     /// A topic started at leader epoch 0, even after a deleted one of its name.
     EpochsRestart,
-    /// Deleting the copy of a topic without an id retired the zero id, instead of the topic's name.
+    /// When a mirrored topic whose source has no topic id was deleted, the mirror noted the zero id
+    /// as not to be copied again, instead of an id derived from the topic's name.
     ZeroIdRetired,
-    /// A replica that stopped by plan left the ELR whenever the ISR had its minimum.
+    /// A replica that had a controlled shutdown left the ELR whenever the ISR had its minimum.
     StoppedReplicasDropped,
-    /// A hard pin kept a dead node's replica from that node's successor too.
+    /// A hard pin also kept a dead node's replica from moving to the new node that joined at the
+    /// same address.
     PinsStopSuccessors,
-    /// Soft pins and Confluent's bytes were off by default in a cluster that was founded then.
+    /// `purlin.http.confluent.bytes.enable` and soft pins were off by default in a cluster that was
+    /// founded then.
     FoundedWithoutSoftPins,
 }
 
@@ -87,7 +95,8 @@ impl OldRule {
     }
 }
 
-/// The old rules that apply to one state. A cluster that runs has none.
+/// The old rules that apply to one state. They apply only during a replay, because a running
+/// cluster is at version 11 or later.
 #[derive(Debug, Clone, Copy)]
 pub(in crate::state) struct OldRules(MetadataVersion);
 

@@ -1,12 +1,15 @@
 //! The old defaults that stored data depends on, which an upgrade stores as configs of the cluster.
 //!
-//! The other old defaults are not preserved. Soft pins affect only later assignments, a grace
-//! period only delays deletions, and self-healing respects the pins that clusters have had since
-//! version 4.
+//! A *pin* marks a partition that was assigned manually, so that a rebalance does not move it.
 //!
-//! Invariant: a value that a user has set stays in force. The metadata does not know the nodes' own
-//! settings, which a config of the cluster would override. So [`KEPT_SETTINGS`] lists the stored
-//! configs, which the nodes' settings override until a user sets or deletes such a config by name.
+//! The other old defaults need no preserving. Soft pins affect only later assignments, the grace
+//! period only delays deletions in the object store, and self-healing respects the pins that
+//! clusters have had since version 4.
+//!
+//! Invariant: a value that a user has set stays in force. A config of the cluster normally
+//! overrides a node's own setting, which the metadata does not know. So the config
+//! [`KEPT_SETTINGS`] lists the configs that the upgrade stored. A node's own setting overrides a
+//! listed config, until a user sets or deletes that config by name.
 
 use crate::state::configs::ConfigResource;
 use crate::state::{ConfigChange, ConfigMap, Delta, State, configs};
@@ -31,6 +34,7 @@ impl fmt::Display for PreservedDefault {
     }
 }
 
+/// Keeps the HTTP routes on Purlin's own encoding of records, not that of Confluent's REST proxy.
 const NATIVE_BYTES: PreservedDefault = PreservedDefault {
     name: names::HTTP_CONFLUENT_BYTES_ENABLE,
     value: "false",
@@ -44,19 +48,22 @@ const NO_REBALANCING: PreservedDefault = PreservedDefault {
     reason: "a rebalance would move manual assignments that are too old to be pinned",
 };
 
+/// Keeps replicas from being moved off a disk that fills up.
 const NO_SHEDDING: PreservedDefault = PreservedDefault {
     name: names::REBALANCE_DISK_THRESHOLD_PERCENT,
     value: "-1",
     reason: "a full disk would shed manual assignments that are too old to be pinned",
 };
 
+/// Keeps the replicas of a node that stays down from being rebuilt on other nodes.
 const NO_REPLACEMENT: PreservedDefault = PreservedDefault {
     name: names::REBALANCE_NODE_TIMEOUT_MS,
     value: "-1",
     reason: "replacing a node would move manual assignments that are too old to be pinned",
 };
 
-/// What the migration or the finalising would store for this state. Afterwards it is empty.
+/// The old defaults that an upgrade of this state's metadata version would store. The list is empty
+/// after the upgrade.
 #[must_use]
 pub fn defaults_to_preserve(state: &State) -> Vec<PreservedDefault> {
     if state.nodes.is_empty() {
@@ -66,7 +73,8 @@ pub fn defaults_to_preserve(state: &State) -> Vec<PreservedDefault> {
     if !state.has_defaults_of_version_11 {
         kept.push(NATIVE_BYTES);
     }
-    // Pins came with the same version as this flag.
+    // A cluster without this flag was founded before pins existed, so it may have manual
+    // assignments that are not pinned.
     if !state.rebalancing.auto_by_default {
         kept.extend([NO_REBALANCING, NO_SHEDDING, NO_REPLACEMENT]);
     }
@@ -93,8 +101,8 @@ pub(in crate::state) fn yields(cluster: Option<&ConfigMap>, name: &str) -> bool 
     is_kept(cluster, name) && purlin_settings::owner(name) == Owner::Node
 }
 
-/// Whether these configs have the key only from an upgrade, so that replacing them all must keep
-/// it.
+/// Whether an upgrade stored the config `name`, not a user. A request that replaces all configs
+/// must then keep it.
 pub(in crate::state) fn outlasts_replacement(configs: &ConfigMap, name: &str) -> bool {
     name == KEPT_SETTINGS.name || is_kept(Some(configs), name)
 }
@@ -104,7 +112,8 @@ fn is_kept(cluster: Option<&ConfigMap>, name: &str) -> bool {
     list.is_some_and(|list| purlin_settings::entries(list).any(|kept| kept == name))
 }
 
-/// Makes the configs that a change names the user's own, even if their values stay.
+/// Removes the configs that `change` names from the list in `KEPT_SETTINGS`. They then count as set
+/// by the user, even if their values stay.
 pub(in crate::state) fn note_chosen(configs: &mut ConfigMap, change: &ConfigChange) {
     let is_named = |name: &str| match change {
         ConfigChange::Incremental(ops) => ops.iter().any(|op| op.name == name),

@@ -1,5 +1,11 @@
-//! The commands of mirrors. One that no longer fits the state is skipped, so its proposer reads the
-//! outcome from the image.
+//! The metadata commands of mirrors, which copy topics from a source cluster into this one. A
+//! command that no longer fits the state is skipped without an error, so its proposer reads the
+//! outcome from the metadata.
+//!
+//! A *link* ties a local topic to its source topic. The copying ends by a *promotion* (planned) or
+//! a *failover* (without waiting for the source). The topic is then *open*: clients may write to
+//! it. A *fence* makes the source topic refuse writes. A *failback* turns the former source topic
+//! into a copy of the topic that replaced it.
 
 use super::truncation::truncated;
 use super::{Checkpoint, Fence, Fork, Intake, Link, Login, Mirror, NoteKind, Phase, Settings};
@@ -31,13 +37,15 @@ pub struct Change {
 pub struct Origin {
     pub local_id: TopicId,
     pub source_id: TopicId,
+    /// The clusters that the topic has come through.
     pub lineage: BTreeSet<String>,
     /// The highest leader epoch of its partitions.
     pub leader_epoch: LeaderEpoch,
+    /// The names of the configs that are copied from the source.
     pub config_keys: BTreeSet<String>,
 }
 
-/// A topic that becomes a mirror of its former copy.
+/// A local topic that a failback turns into a copy of the topic that replaced it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Return {
     pub origin: Origin,
@@ -52,7 +60,8 @@ pub enum Step {
     Create(Box<Mirror>, Vec<Return>),
     Configure(Settings),
     Pause,
-    /// Resumes the mirror, and lets stopped partitions check their source again.
+    /// Resumes the mirror. Partitions that stopped copying because of a mismatch with the source
+    /// check the source again.
     Resume,
     /// Deletes the mirror, if every one of its topics is open.
     Delete,
@@ -84,24 +93,29 @@ pub enum Step {
     Fork(Vec<(PartitionId, LeaderEpoch, Fork)>),
     /// Lets clients write to these topics.
     Open(Vec<TopicId>),
-    /// On a source: the topics move to this cluster, or with `None` stay after all.
+    /// On a source: records that the topics move to the named cluster, which makes them read-only.
+    /// `None` undoes that.
     Move(Vec<TopicId>, Option<String>),
-    /// The source of these promoted topics has got more records.
+    /// Records that the sources of these topics got more records after their promotion.
     Overrun(Vec<TopicId>),
-    /// A group, the change of its configs, and which values are copied ones afterwards.
+    /// Copies the configs of groups. Each item has a group, the change of its configs, and the
+    /// values that count as copied from the source afterwards.
     GroupConfigs(Vec<(String, NamedUpdate, ConfigMap)>),
     /// As `Create`, but it can also truncate below a log start or within a remote tier, for which
     /// it carries shortened manifests. It applies to all topics or to none.
     FailBack(Box<Mirror>, Vec<Return>, BTreeMap<PartitionId, Pointer>),
     /// Records whether a failover fences the sources of these topics.
     OrderFences(Vec<TopicId>, Fence),
-    /// A topic, the state that its fence must still be in, and the next one.
+    /// Updates fences. Each item has a topic, the state that its fence must still be in, and the
+    /// next state (`None` removes the fence).
     AdvanceFences(Vec<(TopicId, Fence, Option<Fence>)>),
-    /// On a source: the topics have failed over to this cluster.
+    /// On a source: fences the topics, because they have failed over to the named cluster.
     Fenced(Vec<TopicId>, String),
-    /// A topic, and the id that its source has got meanwhile.
+    /// Records the ids of source topics that had none when they were linked. Each item has the
+    /// local id and the source's id.
     Identify(Vec<(TopicId, TopicId)>),
-    /// Sets or removes the notes of these items.
+    /// Sets or, with `None`, removes the texts that the mirror keeps about named items, such as
+    /// users or schema subjects.
     Note(NoteKind, Vec<(String, Option<String>)>),
 }
 
@@ -212,7 +226,8 @@ impl MirrorEditor<'_> {
                         link.phase == Ending && link.fork(partition_id.partition).is_none()
                     }) {
                         link.forks.insert(partition_id.partition, fork);
-                        // A later leader may have more than was committed.
+                        // The replicas truncate to where the copy ended, because a later leader may
+                        // hold uncommitted records beyond it.
                         self.rewind(partition_id, end);
                     }
                 }
@@ -348,6 +363,8 @@ impl MirrorEditor<'_> {
         Some(())
     }
 
+    /// A link in the `Copying` phase. Its range of source epochs ends above both the source's epoch
+    /// and `used_below`, the local topic's lowest unused leader epoch.
     fn new_link(&self, origin: Origin, since: TimestampMs, used_below: i32) -> Link {
         let Origin { source_id, lineage, leader_epoch, config_keys, .. } = origin;
         Link {
@@ -459,6 +476,7 @@ impl MirrorEditor<'_> {
         }
     }
 
+    /// Stores the source's id in each link that still has the zero id.
     fn identify(&mut self, rows: Vec<(TopicId, TopicId)>) {
         for (id, source_id) in rows {
             if let Some(link) =
@@ -545,6 +563,8 @@ impl MirrorEditor<'_> {
         Some(())
     }
 
+    /// Applies one copied change of access rights, and tracks which ACLs and users the mirror
+    /// added.
     fn access(&mut self, change: access::Change) -> Option<()> {
         let mirror = self.mirror().filter(|mirror| mirror.intake != Intake::Closed)?;
         match &change {
@@ -577,6 +597,7 @@ impl MirrorEditor<'_> {
     }
 }
 
+/// A leader epoch far above `epoch`, which leaves room for further elections at the source.
 fn epoch_above(epoch: i32) -> i32 {
     epoch.min(i32::MAX / 2) + EPOCH_GAP
 }
@@ -598,7 +619,8 @@ pub(crate) fn note_added(state: &mut State, id: TopicId, first: usize, delta: &m
     let Some(was_deleted) = state.mirrors.link(id).map(|link| link.was_deleted) else { return };
     let mut editor = MirrorEditor { state, delta, name: "" };
     for partition_id in editor.partition_ids(id).into_iter().skip(first) {
-        // A leftover directory of the deleted topic would be mistaken for this topic's.
+        // A deleted topic had the same id, so the replicas truncate to zero. Otherwise a leftover
+        // directory would be mistaken for this topic's.
         if was_deleted {
             editor.rewind(partition_id, Offset::ZERO);
         } else {
@@ -607,9 +629,12 @@ pub(crate) fn note_added(state: &mut State, id: TopicId, first: usize, delta: &m
     }
 }
 
+/// Resets the link of a deleted topic. If its copying had ended, the mirror *retires* the source
+/// topic, so that it is not copied again.
 pub(crate) fn note_deleted(state: &mut State, topic: &Topic) {
     state.mirrors.fences.remove_mut(&topic.id);
-    // The zero id would retire every topic of a source that has no ids.
+    // A source topic without an id is retired under an id derived from its name, because the zero
+    // id would match every topic of that source.
     let uses_substitute_ids = !state.old_rules().has(OldRule::ZeroIdRetired);
     let retired_id = |id: TopicId| match id.is_zero() && uses_substitute_ids {
         true => placeholder_topic_id(topic.name.as_str()),

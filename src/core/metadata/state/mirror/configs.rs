@@ -1,4 +1,7 @@
 //! Refuses changes of a topic's configs that its mirror would revert.
+//!
+//! A *mirror* keeps copying a topic's records and configs from a source cluster, until the cut-over
+//! makes the local topic writable.
 
 use super::Phase;
 use crate::state::configs::ConfigResource;
@@ -26,6 +29,7 @@ impl State {
     }
 }
 
+/// Whether `change` would give the config `key` another value than `current`.
 fn alters(change: &ConfigChange, key: &str, current: Option<&String>) -> bool {
     match change {
         ConfigChange::Incremental(ops) => ops.iter().any(|op| {

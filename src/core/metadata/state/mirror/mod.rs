@@ -1,5 +1,11 @@
-//! Mirrors and their topics (decision 090). They are stored, so the order of fields and variants is
-//! a format.
+//! The state of mirrors, which copy topics from a source cluster into this one (decision 090).
+//! These types are stored, so the order of fields and variants must not change.
+//!
+//! A *cut-over* ends a topic's copying, either by a *promotion* (planned) or by a *failover*
+//! (without waiting for the source). A partition's *fork* is the offset at which its copy ended.
+//! The topic is then *open*: clients may write to it. A *failback* turns the former source topic
+//! into a copy of the topic that replaced it. A source is *fenced* when it is made to refuse
+//! writes.
 //!
 //! ```text
 //! Returning --> Copying <--> Promoting --> Ending --> Open
@@ -54,7 +60,9 @@ pub struct Settings {
     pub patterns: Vec<String>,
     /// The limit in bytes per second, over all nodes.
     pub max_rate: Option<u64>,
+    /// Whether ACLs and users are not copied.
     pub without_access: bool,
+    /// Whether the schemas of the source's registry are not copied.
     pub without_schemas: bool,
 }
 
@@ -91,8 +99,9 @@ pub struct Mirror {
     pub refusal: Option<String>,
     /// Whether the mirror has put the schema registry into import mode.
     pub holds_registry: bool,
-    /// The ACLs and users that the mirror added, and may therefore change.
+    /// The ACLs that the mirror added, and may therefore change.
     pub acls: BTreeSet<Acl>,
+    /// The users that the mirror added, and may therefore change.
     pub users: BTreeSet<String>,
     /// The source's ids of the topics that were deleted here after their cut-over.
     pub retired: BTreeSet<TopicId>,
@@ -104,7 +113,8 @@ pub struct Mirror {
 impl Mirror {
     /// Whether the copy of this topic of the source was deleted here after its cut-over.
     pub fn has_retired(&self, name: &str, id: TopicId) -> bool {
-        // Old entries have stored the zero id too, which names no topic.
+        // `retired` can hold the zero id from old metadata versions. That id names no topic, so it
+        // is ignored.
         (!id.is_zero() && self.retired.contains(&id))
             || self.retired.contains(&placeholder_topic_id(name))
     }
@@ -125,6 +135,7 @@ pub enum Phase {
 }
 
 impl Phase {
+    /// Whether records are being copied from the source in this phase.
     pub fn copies(self) -> bool {
         matches!(self, Self::Copying | Self::Promoting)
     }
@@ -134,13 +145,15 @@ impl Phase {
 /// checkpoint.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Checkpoint {
+    /// The offset up to which the partition has been copied.
     pub copied: Offset,
     /// The source's epoch of the last copied batch, and the offset after it.
     pub tail: Option<(LeaderEpoch, Offset)>,
     pub source_end: Option<Offset>,
     /// The copy has every record that the source had at this time.
     pub synced_at: Option<TimestampMs>,
-    /// Until then, the source keeps the tombstones and markers that the copy lacks.
+    /// The time until which the source's compaction keeps the tombstones and transaction markers
+    /// that the copy still lacks.
     pub safe_until: Option<TimestampMs>,
     /// Whether the source's compaction may have removed such a tombstone or marker, so that the
     /// copy has to be compared with the source.
@@ -163,6 +176,7 @@ pub struct Fork {
 /// again.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Link {
+    /// The name of the mirror that copies or copied the topic, if that mirror still exists.
     pub mirror: Option<String>,
     pub phase: Phase,
     pub source_id: Option<TopicId>,
@@ -170,6 +184,7 @@ pub struct Link {
     pub lineage: BTreeSet<String>,
     /// The leader epochs that clients can only have seen at the source.
     pub source_epochs: Range<i32>,
+    /// When the copying began.
     pub since: TimestampMs,
     /// The configs that came from the source.
     pub config_keys: BTreeSet<String>,
@@ -180,6 +195,7 @@ pub struct Link {
     /// The source was written after the promotion, so offsets past a fork are ambiguous.
     pub is_overrun: bool,
     pub is_failback: bool,
+    /// Whether a local topic with this id was deleted earlier.
     pub was_deleted: bool,
     /// The name of the mirror that took the topic to another cluster, and that cluster's id.
     pub moved: Option<(String, String)>,
@@ -279,7 +295,8 @@ impl Mirrors {
             .any(|mirror| mirror.intake != Intake::Closed && mirror.settings.selects(topic))
     }
 
-    /// Where `epoch` ends, if it is one of the source's. Before a cut-over, more may arrive.
+    /// The end offset of `epoch`, if it is one of the source's leader epochs. Before a cut-over it
+    /// is `i64::MAX`, because more records of that epoch may arrive.
     pub fn source_epoch_end(
         &self,
         PartitionId { topic_id: topic, partition: index }: PartitionId,
@@ -295,7 +312,7 @@ impl State {
         &self.mirrors
     }
 
-    /// The topics of a mirror, also those that it has opened.
+    /// The topics of a mirror with their links, including those whose copying has ended.
     pub fn mirrored<'a>(&'a self, mirror: &'a str) -> impl Iterator<Item = (&'a Topic, &'a Link)> {
         let links =
             self.mirrors.links().filter(move |(_, link)| link.mirror.as_deref() == Some(mirror));

@@ -1,4 +1,7 @@
-//! What mirrors remember about single items, by the items' names.
+//! The notes of mirrors, which copy topics, access rights and schemas from a source cluster.
+//!
+//! A *note* is a text that a mirror stores in the metadata under the name of an *item*, such as a
+//! user, an ACL or a schema subject.
 
 use super::Mirrors;
 use serde::{Deserialize, Serialize};
@@ -25,13 +28,16 @@ pub enum NoteKind {
     /// The users and ACLs that both clusters have had. All mirrors of a source share these notes,
     /// which outlive them.
     SharedRights,
-    /// The subjects whose versions all came from the source. Only those may be replaced.
+    /// The schema subjects whose versions all came from the source. The mirror may replace only
+    /// those.
     CopiedSubjects,
     /// The keys of the memberships that the mirror has added, and may therefore remove.
     AddedMemberships,
 }
 
 impl Mirrors {
+    /// The key of a set of notes: its kind, with the source's cluster id for `SharedRights` and the
+    /// mirror's name otherwise.
     fn notes_key(&self, mirror: &str, note_kind: NoteKind) -> Option<(NoteKind, String)> {
         let source = &self.get(mirror)?.source;
         Some((
@@ -54,6 +60,7 @@ impl Mirrors {
         key.and_then(|key| self.notes.get(&key)).unwrap_or(&NONE)
     }
 
+    /// Sets the note of each item in `rows`, or removes it if the text is `None`.
     pub(super) fn note(
         &mut self,
         mirror: &str,

@@ -1,4 +1,6 @@
-//! Mirrors, links, fences and notes as records, for snapshots and for the state store.
+//! Encodes the state of cross-cluster mirroring as key-value records, for snapshots and for the
+//! state store. Each of the four maps of `Mirrors` has a `_KEY` constant, the first byte of its
+//! records' keys.
 
 use super::Mirrors;
 use crate::state::codec::{self, CodecError};
@@ -11,6 +13,7 @@ pub(crate) const LINK_KEY: u8 = b'y';
 pub(crate) const FENCE_KEY: u8 = b'Y';
 pub(crate) const NOTES_KEY: u8 = b'N';
 
+/// The records that differ between `before` and `after`.
 pub(crate) fn changes(before: &Mirrors, after: &Mirrors) -> Vec<RecordChange> {
     [
         diff(MIRROR_KEY, &before.by_name, &after.by_name),
@@ -21,6 +24,7 @@ pub(crate) fn changes(before: &Mirrors, after: &Mirrors) -> Vec<RecordChange> {
     .concat()
 }
 
+/// The records that differ between two versions of one map. `kind` is the first byte of their keys.
 fn diff<K: Ord + Serialize, V: Eq + Serialize>(
     kind: u8,
     before: &RedBlackTreeMapSync<K, V>,
@@ -47,6 +51,7 @@ fn diff<K: Ord + Serialize, V: Eq + Serialize>(
         .collect()
 }
 
+/// Decodes one stored record into the map that its key's first byte selects.
 pub(crate) fn load(all: &mut Mirrors, key: &[u8], value: &[u8]) -> Result<(), CodecError> {
     if key.starts_with(&[MIRROR_KEY]) {
         all.by_name.insert_mut(codec::decode(MIRROR_KEY, key)?, codec::decode(VERSION, value)?);

@@ -1,4 +1,8 @@
-//! A partition's bounds after a failback has truncated both of its tiers.
+//! Computes a partition's `LogBounds` after a failback has truncated its local log and remote tier.
+//!
+//! A *failback* turns a former source topic into a mirror of the topic that replaced it, and drops
+//! the records that only the former source has. A *manifest* lists the partition's objects in the
+//! remote tier, and a `Pointer` locates it. Each new manifest has the next *generation* number.
 
 use purlin_base::types::Offset;
 use purlin_base::types::bounds::LogBounds;

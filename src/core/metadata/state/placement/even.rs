@@ -1,8 +1,9 @@
-//! Even placement in a cluster with several racks.
+//! Chooses the brokers for the replicas of new partitions in a cluster with several racks.
 //!
-//! A rotation skips the brokers whose rack is taken, and so loads their neighbours twice. Here each
-//! replica goes to the broker that holds the fewest of the topic, in a rack that holds the fewest
-//! of the partition. The brokers of one rack then differ by one replica at most.
+//! Round-robin placement skips a broker whose rack already has a replica of the partition, and so
+//! loads the next broker twice. Here each replica goes to the broker with the fewest replicas of
+//! the topic, in a rack with the fewest replicas of the partition. The brokers of one rack then
+//! differ by one replica at most.
 
 use super::super::plan::LayoutBroker;
 use super::super::rebalance::planner::{Item, balance_leaders};
@@ -32,8 +33,8 @@ impl<'a> BrokerLoad<'a> {
 }
 
 impl<'a> EvenPlacement<'a> {
-    /// Returns `None` if all of `ring` is in one rack. `earlier` are the replicas of the topic's
-    /// partitions so far.
+    /// Returns `None` if all candidate brokers (`ring`) are in one rack. `earlier` are the replicas
+    /// of the topic's partitions so far.
     pub(super) fn new(
         ring: &[&'a Candidate],
         seed: u64,
@@ -78,8 +79,8 @@ impl<'a> EvenPlacement<'a> {
         chosen
     }
 
-    /// Reorders the new partitions' replicas, because the brokers that lead least may hold none of
-    /// the last ones.
+    /// Reorders the new partitions' replicas so that the leaders are even. `next` alone cannot
+    /// ensure that, because the brokers that lead least may hold no replica of the last partitions.
     pub(super) fn with_even_leaders(self, new: Vec<Vec<NodeId>>) -> Vec<Vec<NodeId>> {
         let broker = |load: &BrokerLoad<'_>| LayoutBroker {
             id: load.candidate.id,
@@ -101,6 +102,7 @@ impl<'a> EvenPlacement<'a> {
         balance_leaders(&brokers, &items).split_off(self.earlier.len())
     }
 
+    /// Adds one partition's replicas, the first of which leads, to the brokers' loads.
     fn count(&mut self, replicas: &[NodeId]) {
         for load in self.loads.iter_mut().filter(|load| replicas.contains(&load.candidate.id)) {
             load.replicas += 1;

@@ -1,7 +1,7 @@
 //! Plans how a node gives up its replicas, or finds what prevents that.
 //!
-//! Invariant: a partition loses a replica only if it has one on every node. A node that is merely
-//! down or drained never lowers a replication factor.
+//! Invariant: a plan lowers a partition's replication factor only if the partition has a replica on
+//! every node. Another node that is merely down or drained blocks the plan instead.
 
 use super::super::command::Reassignment;
 use super::super::response::{Refusal, RefusalKind};
@@ -116,7 +116,9 @@ fn target(
             .map(|id| if *id == leaving.id { best.id } else { *id })
             .collect());
     }
-    // The controller gives up an in-sync replica only once all that stay are in sync.
+    // Every node already has a replica, so the leaving one can only be dropped. If it is in sync, a
+    // remaining replica that is down blocks that, because the controller would wait for it to catch
+    // up.
     let down =
         layout.brokers.iter().find(|broker| !broker.active && remaining.contains(&broker.id));
     match down {

@@ -1,5 +1,8 @@
 //! The nodes' disks: what they report, their shares of the replicas, and their usage after moves.
 //!
+//! A disk's *share* is its weight when replicas are distributed, and follows from its size. An
+//! *optional* move is any that does not rebuild a lost replica.
+//!
 //! A disk is *crowded* once its usage has passed its threshold. To *shed* is to move replicas off
 //! it.
 
@@ -26,7 +29,8 @@ const DISK_SIZE_TOLERANCE_PERCENT: u64 = 10;
 const SHARE_MAX: u64 = 1_000;
 
 impl Disk {
-    /// A measurement of node `id`, given its threshold setting. The caller fills in `log_bytes`.
+    /// A measurement of the disk of node `id`. `threshold` is its setting in percent, and a
+    /// negative one turns shedding off. The caller fills in `log_bytes`.
     pub fn measured(
         state: &State,
         id: NodeId,
@@ -103,7 +107,7 @@ pub(in crate::state) fn shares(
     let mut known: Vec<u64> = sizes.iter().filter_map(|(_, size)| *size).collect();
     known.sort_dyn();
     let Some(median) = known.get(known.len() / 2).copied() else { return BTreeMap::new() };
-    // Each class is named by its smallest size.
+    // Sizes within the tolerance form one class, which is represented by its smallest size.
     let mut classes = known;
     classes.dedup_by(|size, class| *size - *class <= *class / 100 * DISK_SIZE_TOLERANCE_PERCENT);
     let [_, .., largest] = classes[..] else { return BTreeMap::new() };
@@ -155,7 +159,8 @@ impl<'a> Usage<'a> {
         self.used_bytes(id) / (total / 1_000).max(1)
     }
 
-    /// The bytes that optional moves may add. `None` if the node should get nothing at all.
+    /// The bytes that optional moves may add to the node. `None` if its disk is crowded or above
+    /// its low watermark, so that it should not even get empty replicas.
     pub(super) fn spare_bytes(&self, id: NodeId) -> Option<u64> {
         let Some(disk) = self.state.healing.disk(id) else { return Some(u64::MAX) };
         disk.low_watermark_bytes().checked_sub(self.used_bytes(id)).filter(|_| !disk.crowded)

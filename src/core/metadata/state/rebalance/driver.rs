@@ -1,7 +1,8 @@
 //! Decides the controller's next step of a rebalance.
 //!
-//! Only the rest of the plan and the timers live here. A new controller plans again from the
-//! replicated state.
+//! A *run* is one rebalance, from its start to its finish. A node is *usable* if it may be given
+//! replicas. Only the moves that have not started and the timers are kept here, in memory. A new
+//! controller plans again from the replicated state.
 
 use super::super::State;
 use super::super::links::Links;
@@ -29,7 +30,9 @@ pub(crate) enum Action {
 /// The controller's memory of a rebalance.
 #[derive(Debug, Default)]
 pub(crate) struct Driver {
+    /// The number of the run that the other fields belong to.
     run: u64,
+    /// The planned moves that have not started.
     queue: Vec<Move>,
     /// How many plans were made for the current nodes.
     passes: u32,
@@ -38,7 +41,8 @@ pub(crate) struct Driver {
     membership_change: Option<MembershipChange>,
 }
 
-/// Pauses an automatic rebalance while a broken link is new, since that moves leaders too.
+/// Pauses an automatic rebalance for a while after a network link between nodes breaks, because the
+/// controller then moves leaders away from that link.
 #[derive(Debug, Default)]
 pub(crate) struct LinkPause {
     broken_since_ms: Option<u64>,
@@ -66,6 +70,7 @@ struct MembershipChange {
 }
 
 impl Driver {
+    /// Decides the next action. `automatic` says whether a new node starts a rebalance by itself.
     pub(crate) fn next(&mut self, now_ms: u64, state: &State, automatic: bool) -> Action {
         let Rebalancing { nodes, run, .. } = &*state.rebalancing;
         if run.number != self.run {
@@ -85,7 +90,8 @@ impl Driver {
             self.membership_change = None;
             return self.advance(state);
         }
-        // A node that is restarting stays in the plan for longer.
+        // If a node of the plan is down, the driver waits longer before it plans without that node,
+        // which may only be restarting.
         let is_down = |id: &NodeId| state.broker(*id).is_some() && !state.is_active(*id);
         let settle_ms = if nodes.iter().any(is_down) { SETTLE_MS_MAX } else { SETTLE_MS };
         if !self.has_settled(now_ms, usable.clone(), settle_ms) {
@@ -123,6 +129,8 @@ impl Driver {
             || now_ms.saturating_sub(change.first_change_ms) >= SETTLE_MS_MAX
     }
 
+    /// The next action of a running rebalance whose usable nodes are still those that it planned
+    /// for.
     fn advance(&mut self, state: &State) -> Action {
         let Rebalancing { nodes, run, .. } = &*state.rebalancing;
         if self.passes == 0 {

@@ -1,9 +1,10 @@
-//! Rebalancing: even replicas, bytes and leaders on all usable nodes.
+//! Rebalancing: evens out replicas, bytes and leaders over the nodes that may be given replicas.
 //!
 //! `planner` computes a layout, `plan` turns it into moves, and `driver` decides when the
-//! controller starts which. `stored` is the replicated state, so a new controller carries on, and
-//! `run` and `pins` change it. `heal` moves replicas off dead nodes, disks that fill and shared
-//! racks; `disks` and `racks` describe the nodes' disks and racks.
+//! controller starts which. `stored` is the replicated state, from which a new controller carries
+//! on. `run` applies the commands of a rebalance to that state, and `pins` marks the partitions
+//! that must not move. `heal` moves replicas off dead nodes, off disks that fill, and out of racks
+//! that hold too many of a partition. `disks` and `racks` describe the nodes' disks and racks.
 
 mod disks;
 mod driver;

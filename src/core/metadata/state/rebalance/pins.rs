@@ -1,7 +1,9 @@
 //! Pins: partitions whose replicas were assigned explicitly.
 //!
-//! A rebalance leaves every pinned partition alone. A hard pin also stops self-healing. A soft one
-//! does not, because Kafka's tools must name the nodes even to change a replication factor.
+//! A rebalance leaves every pinned partition alone. A *hard* pin also stops self-healing, which
+//! moves replicas off dead nodes and full disks. A *soft* pin does not. It exists because Kafka's
+//! tools must name the nodes even to change a replication factor, so an explicit assignment need
+//! not mean that the replicas must stay there.
 
 use super::super::migration::OldRule;
 use super::super::response::{Refusal, RefusalKind};
@@ -59,7 +61,8 @@ fn pins_mut(state: &mut State, id: TopicId, strength: PinStrength) -> Option<&mu
     })
 }
 
-/// Pins a topic's manually assigned partitions from `first` on. The caller's delta names the topic.
+/// Pins a topic's manually assigned partitions from index `first` on. The caller must record the
+/// topic's change in its `Delta`.
 pub(in crate::state) fn pin_new(state: &mut State, id: TopicId, first: usize) {
     if !state.old_rules().has(OldRule::AssignmentsUnpinned) {
         pin_from(state, id, first, PinStrength::of_assignments(state));
@@ -73,7 +76,8 @@ fn pin_from(state: &mut State, id: TopicId, first: usize, strength: PinStrength)
     }
 }
 
-/// Gives all partitions of a topic a hard pin, or removes all their pins.
+/// Gives all partitions of a topic a hard pin if `pinned` is true, and otherwise removes all their
+/// pins.
 pub(super) fn set(
     state: &mut State,
     topic: &str,

@@ -1,7 +1,8 @@
 //! Turns the planner's balanced layout into the moves that lead to it from the current state.
 //!
-//! A plan copies no replica of a partition that is pinned, leaderless, partly offline or already
-//! moving.
+//! A plan copies no replica of a partition that is pinned (manually assigned), leaderless, partly
+//! offline or already moving. A move that adds no replica is an *election*: it changes only the
+//! leader.
 
 use super::super::plan::LayoutBroker;
 use super::super::{Partition, State, Topic};
@@ -23,16 +24,19 @@ pub(crate) struct Plan {
     pub(super) provisional: bool,
 }
 
+/// Whether the partition can be moved now: it has a leader, no offline replica and no reassignment.
 fn is_available(partition: &Partition) -> bool {
     partition.leader.is_some() && partition.offline.is_empty() && !partition.is_reassigning()
 }
 
-/// The leader of a partition after it has moved to `to`, if that is its preferred replica.
+/// The first replica of `to`, if it will be able to lead once the partition has moved to `to`.
 fn preferred_leader(state: &State, partition: &Partition, to: &[NodeId]) -> Option<NodeId> {
     let in_sync = |id: &NodeId| partition.isr.contains(id) || !partition.replicas.contains(id);
     to.first().copied().filter(|id| state.takes_replicas(*id) && in_sync(id))
 }
 
+/// Every partition, with its topic's position in the list of topics, which the planner uses as an
+/// id.
 fn partitions(state: &State) -> impl Iterator<Item = (usize, &Topic, PartitionIndex, &Partition)> {
     state.topics().enumerate().flat_map(|(number, topic)| {
         topic.partitions().map(move |(index, partition)| (number, topic, index, partition))
@@ -45,7 +49,8 @@ fn capacity(state: &State, sizes: &Sizes) -> Capacity {
     let usage = Usage::of(state, sizes);
     let known = nodes.iter().filter_map(|id| Some((*id, state.healing.disk(*id)?)));
     let spare = |id: NodeId| usage.spare_bytes(id);
-    // Nodes that share one well-filled file system must still be able to even out.
+    // If all disks are nearly full, as when the nodes share one file system, each may still use a
+    // quarter of its free space, so that the nodes can even out.
     let all_nearly_full = usage.are_all_nearly_full(&nodes);
     let free = known.map(|(id, disk)| {
         (id, if all_nearly_full { Some(disk.available_bytes / 4) } else { spare(id) })
@@ -82,7 +87,8 @@ impl Plan {
         Self { moves: moves.collect(), provisional }
     }
 
-    /// Drops the plan's elections if the controller would undo one of them because of broken links.
+    /// Drops the plan's elections if the controller would undo one of them, because that leader has
+    /// a broken network link.
     pub(crate) fn avoiding_broken_links(mut self, links: &Links, state: &State) -> Self {
         let is_undone = |planned_move: &Move| {
             let (topic, partition) =
@@ -90,7 +96,8 @@ impl Plan {
             links.better_leader(state, topic, partition, *planned_move.to.first()?)
         };
         if self.moves.iter().any(|planned_move| is_undone(planned_move).is_some()) {
-            // Elections balance only together. The next pass would reverse a part of them.
+            // All elections are dropped, because they balance the leaders only as a whole. If only
+            // some were held, the next plan would reverse them.
             self.moves.retain(|planned_move| planned_move.added().next().is_some());
         }
         self
@@ -143,6 +150,7 @@ impl Plan {
     }
 }
 
+/// Adds one partition's replicas, leader and bytes to the nodes' `loads`.
 fn count(
     loads: &mut BTreeMap<NodeId, NodeLoad>,
     replicas: &[NodeId],

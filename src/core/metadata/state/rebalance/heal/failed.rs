@@ -1,5 +1,6 @@
-//! Decides which offline replicas of running nodes are replaced. A new controller restarts the
-//! timers.
+//! Decides when self-healing rebuilds an offline replica (one whose storage failed on a running
+//! node) on another node: once it has been offline for the node timeout, the time after which a
+//! node that is down is replaced. The timers are in memory, so a new controller restarts them.
 
 use super::timers::timeout_ms;
 use crate::state::State;
@@ -15,7 +16,8 @@ pub(super) struct FailedReplicas {
 }
 
 impl FailedReplicas {
-    /// Updates the timers of offline replicas. It visits every partition.
+    /// Updates the timers of offline replicas. It visits every partition. `setting` is the node
+    /// timeout in the controller's own settings, in milliseconds.
     pub(super) fn update(&mut self, now_ms: u64, state: &State, setting: Option<i64>) {
         let before = std::mem::take(self).since_ms;
         for topic in state.topics() {

@@ -1,6 +1,10 @@
 //! Self-healing: replicas leave nodes that stay down, failed storage, disks that pass their
 //! threshold, and racks that hold more than their part of a partition.
 //!
+//! A node is *dead* once it has been down for the *node timeout*, or has a *successor*: a new node
+//! at the same address. A disk past its usage threshold is *crowded*, and *sheds* replicas to other
+//! nodes. A *hard pin* marks a partition whose replicas an operator has fixed.
+//!
 //! `timers` decides which nodes are dead, `spread` which partitions need another rack, and `moves`
 //! where the replicas go. A move is an ordinary reassignment, and each step is planned from the
 //! partitions as they are. So only the timers and the disks are replicated, and a new controller
@@ -29,7 +33,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use timers::Timers;
 
-/// Milliseconds between two rounds of shedding, in which the node deletes the moved replicas.
+/// The pause between two rounds of shedding, which gives the node time to delete the replicas that
+/// were moved away.
 pub(crate) const SHED_PAUSE_MS: u64 = 10_000;
 
 /// A command of self-healing.
@@ -39,14 +44,16 @@ pub(crate) enum Heal {
     Disk(NodeId, Disk),
     /// Replaces the recorded downtimes of all nodes.
     Absences(BTreeMap<NodeId, Downtime>),
-    /// Moves that replace or shed replicas. Each `from` is the partition's target so far.
+    /// Moves that replace or shed replicas. The `from` of each is the partition's target replicas
+    /// at the time of planning.
     Moves(Vec<Move>),
     /// Moves to other racks. Needs `Feature::RackSpread`.
     Spread(Vec<Move>),
 }
 
 impl State {
-    /// Whether the node's replicas and its vote go to other nodes.
+    /// Whether the node is dead, so that its replicas and its vote in the metadata quorum go to
+    /// other nodes.
     pub(crate) fn is_dead(&self, id: NodeId) -> bool {
         self.healing.absences.get(&id) == Some(&Downtime::Dead) && self.is_missing(id)
     }
@@ -58,7 +65,7 @@ impl State {
             && timers::timeout_ms(self, Some(id), setting).is_some()
     }
 
-    /// Whether the node is down, and nobody announced that.
+    /// Whether the node is down without being marked as in maintenance.
     fn is_missing(&self, id: NodeId) -> bool {
         self.broker(id).is_some_and(|broker| !broker.is_active())
             && !self.broker_flags(id).is_in_maintenance()
@@ -72,7 +79,8 @@ impl State {
             && !self.is_dead(id)
     }
 
-    /// The part of the status that every node knows. `setting` is its own node timeout.
+    /// The part of the self-healing status that any node can tell from the metadata. `setting` is
+    /// the node timeout in the calling node's own settings.
     pub(crate) fn healing_status(&self, setting: Option<i64>) -> HealingStatus {
         let ids = self.brokers().map(|broker| broker.id);
         HealingStatus {
@@ -154,7 +162,8 @@ fn start(
         .filter_map(|planned_move| planned_move.reassignment(state, Some(&planned_move.to)))
         .collect();
     let outdated = (partitions.len() < moves.len()).then(|| Err(conflict("a partition")));
-    // A move keeps the number of target replicas, but the target may be one of a larger factor.
+    // A change of the replication factor is allowed, because a move may replace a reassignment that
+    // was already raising it. The move itself keeps the number of target replicas.
     let command = AlterReassignments { partitions, allow_replication_factor_change: true };
     reassignments::alter(state, command, delta).into_iter().chain(outdated).collect()
 }
@@ -245,6 +254,7 @@ impl Healer {
         Some(if is_spreading { Heal::Spread(moves) } else { Heal::Moves(moves) })
     }
 
+    /// The status of each broker that is not active.
     pub(crate) fn down_nodes(&self, state: &State) -> Vec<DownNode> {
         let row = |node: NodeId| {
             let progress = self.progress.get(&node).filter(|_| state.is_dead(node));
@@ -260,6 +270,7 @@ impl Healer {
         state.brokers().filter(|broker| !broker.is_active()).map(|broker| row(broker.id)).collect()
     }
 
+    /// The status of each unfenced broker whose disk is crowded.
     pub(crate) fn full_disks(&self, state: &State) -> Vec<FullDisk> {
         let row = |node: NodeId| {
             let disk = state.healing.disk(node).filter(|disk| disk.crowded)?;

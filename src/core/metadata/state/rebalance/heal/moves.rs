@@ -1,7 +1,11 @@
-//! Chooses new nodes for the replicas of dead nodes, of crowded disks and of shared racks.
+//! Plans one step of self-healing. It chooses new nodes for replicas that are on dead nodes, on
+//! *crowded* disks (past their usage threshold), or in a rack that holds too many of their
+//! partition.
 //!
-//! Replicas of dead nodes are planned first, because those partitions lack a copy. The copies in
-//! flight to one node are limited, so a step can leave moves queued.
+//! Replicas of dead nodes are planned first, because those partitions lack a replica. A *copy* is
+//! the transfer of a replica to a new node. Each node has a limited number of *slots* for copies in
+//! flight, so a step can leave moves queued. A parameter `to` is a partition's planned replica
+//! list.
 
 use super::super::super::{Partition, State, Topic, succession};
 use super::super::disks::{self, Usage};
@@ -23,6 +27,7 @@ pub(super) struct PartitionView<'a> {
 }
 
 impl PartitionView<'_> {
+    /// Why the partition cannot move: it has no leader, or an operator has pinned its replicas.
     fn blocker(&self) -> Option<BlockReason> {
         let pinned = self.topic.is_hard_pinned(self.index).then_some(BlockReason::Pinned);
         self.partition.leader.map_or(Some(BlockReason::NoLeader), |_| pinned)
@@ -38,7 +43,7 @@ pub(super) fn partition_views(state: &State) -> impl Iterator<Item = PartitionVi
 /// Why a replica does not move in this step.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Delay {
-    /// The replica waits for a copy slot, or for a report.
+    /// The replica waits for a free slot, or for a report of its size or of the target's disk.
     Queued,
     Blocked(BlockReason),
 }
@@ -52,11 +57,14 @@ pub(super) struct Planner<'a> {
     dead: BTreeSet<NodeId>,
     /// The nodes that lose replicas, because they are dead or their disks are too full.
     sources: BTreeSet<NodeId>,
+    /// The nodes that may be given replicas.
     usable: BTreeSet<NodeId>,
+    /// Each usable node's weight, by the size of its disk. It is empty if the sizes are alike.
     shares: BTreeMap<NodeId, u64>,
-    /// Copies in flight from `sources`. Other moves do not count, so that they cannot starve these.
+    /// For each receiving node, the self-healing copies in flight. Other reassignments do not
+    /// count, so that they cannot starve self-healing.
     copies: BTreeMap<NodeId, usize>,
-    /// Replicas by topic, and under `None` of all topics.
+    /// The number of replicas on each node by topic, and under `None` for all topics together.
     counts: BTreeMap<(Option<TopicId>, NodeId), u64>,
     /// Preferred leaders by topic, once [`Self::prepare_to_spread`] has counted them.
     leaders: BTreeMap<(TopicId, NodeId), u64>,
@@ -115,7 +123,8 @@ impl<'a> Planner<'a> {
     }
 
     /// Replaces `failed` replicas and those on dead nodes, starting with the partitions that have
-    /// the fewest in sync. A copy to an `overdue` node does not wait for that node's own timeout.
+    /// the fewest in sync. `overdue` nodes have been down for longer than a restart takes. A copy
+    /// to such a node is redirected without waiting until the node counts as dead.
     pub(super) fn rebuild(&mut self, overdue: &BTreeSet<NodeId>, failed: &BTreeSet<Replica>) {
         let lost = |view: &PartitionView<'_>| -> Vec<NodeId> {
             let partition = view.partition;
@@ -197,8 +206,9 @@ impl<'a> Planner<'a> {
         self.has_slot(best).then_some(best).ok_or(Delay::Queued)
     }
 
-    /// Whether the lost replica can be dropped. One that was being added goes at once, which a
-    /// reassignment refuses if too few replicas with the committed records would remain.
+    /// Whether the lost replica can be dropped. A replica that was still being added is dropped at
+    /// once, and the reassignment is refused if too few replicas with the committed records would
+    /// remain.
     fn can_drop(&self, view: PartitionView<'_>, to: &[NodeId], lost: NodeId) -> bool {
         let partition = view.partition;
         let holders = || partition.isr.iter().chain(&partition.elr);
@@ -218,7 +228,8 @@ impl<'a> Planner<'a> {
         else {
             return is_moving(self);
         };
-        // The goal is a little lower, because the report of the other files may be out of date.
+        // The goal is one percent below the low watermark, because the reported size of the disk's
+        // other files may be out of date.
         let goal = disk.low_watermark_bytes().saturating_sub(disk.percent_bytes(1));
         let mut excess = self.usage.used_bytes(node).saturating_sub(goal);
         let held = partition_views(self.state).filter(|view| {
@@ -283,8 +294,8 @@ impl<'a> Planner<'a> {
         self.has_slot(best).then_some(best).ok_or(Delay::Queued)
     }
 
-    /// Counts copies and leaders for [`Self::spread`]. Its moves can wait, so every copy in flight
-    /// takes a slot from them.
+    /// Counts copies and leaders for [`Self::spread`]. Moves between racks are not urgent, so for
+    /// them every copy in flight occupies a slot, not only those of self-healing.
     pub(super) fn prepare_to_spread(&mut self) {
         self.copies.clear();
         for PartitionView { topic, partition, .. } in partition_views(self.state) {
@@ -307,7 +318,8 @@ impl<'a> Planner<'a> {
         let topic = view.topic.id;
         let replicas = &view.partition.replicas;
         let bytes = self.sizes.get(topic, view.index).ok_or(Delay::Queued)?;
-        // Nodes on a file system that other files have filled must still get their replicas.
+        // If all disks are nearly full, as when other files fill a shared file system, a node may
+        // still use a quarter of its free space.
         let fits = |id: NodeId| {
             self.usage.spare_bytes(id) >= Some(bytes)
                 || (self.are_all_nearly_full && self.usage.fits_quarter_of_free(id, bytes))
@@ -331,8 +343,8 @@ impl<'a> Planner<'a> {
         Ok(())
     }
 
-    /// Prefers the replica that leads the fewest of the topic, because a rack that had no replica
-    /// leads nothing.
+    /// Puts the replica that leads the fewest of the topic's partitions first in `to`. Otherwise a
+    /// rack that had no replica so far would lead nothing.
     fn choose_preferred_leader(&mut self, topic: TopicId, from: &[NodeId], to: &mut [NodeId]) {
         if let Some(led) = from.first().and_then(|id| self.leaders.get_mut(&(topic, *id))) {
             *led = led.saturating_sub(1);
@@ -343,6 +355,7 @@ impl<'a> Planner<'a> {
         *self.leaders.entry((topic, leader)).or_default() += 1;
     }
 
+    /// Whether a reassignment is removing a replica that is offline or on one of the `sources`.
     fn is_healing(&self, partition: &Partition) -> bool {
         partition
             .removing
@@ -365,12 +378,14 @@ impl<'a> Planner<'a> {
         others.filter(|id| rack(**id) == rack(node)).count()
     }
 
-    /// The node's replicas with one more, relative to its share.
+    /// The node's number of replicas relative to its weight, for ranking. The replica to be added
+    /// counts as half.
     fn load(&self, topic: Option<TopicId>, id: NodeId) -> u64 {
         let count = self.counts.get(&(topic, id)).copied().unwrap_or(0);
         ((2 * count + 1) << 20) / self.shares.get(&id).copied().unwrap_or(1)
     }
 
+    /// Adds one replica of the topic on the node to `counts`.
     fn count(&mut self, topic: TopicId, id: NodeId) {
         for scope in [Some(topic), None] {
             *self.counts.entry((scope, id)).or_default() += 1;
@@ -386,6 +401,7 @@ impl<'a> Planner<'a> {
         }
     }
 
+    /// Adds the partition's move to the step, if `to` differs from its current target.
     fn push(&mut self, view: PartitionView<'_>, to: Vec<NodeId>) {
         let topic = view.topic.id;
         let partition = view.index;

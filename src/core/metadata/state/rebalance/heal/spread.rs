@@ -1,9 +1,10 @@
-//! Decides which partitions give a replica to a rack that holds fewer of them, and when.
+//! Rack repair: decides which partitions move a replica to a rack that holds fewer of their
+//! replicas, and when.
 //!
-//! No replica is missing meanwhile, so these moves come after all others. They keep the rules of a
-//! rebalance on pins and disks, and neither a rebalance nor shedding makes racks worse, so no
-//! replica moves back. A move is not reverted if its target goes down: it goes on when the node
-//! returns.
+//! These partitions lack no replica, so their moves come after all other self-healing. Like a
+//! rebalance, they skip pinned (manually assigned) partitions and nearly full disks. Neither a
+//! rebalance nor the relief of a full disk worsens the spread over racks, so no replica moves back.
+//! A move is not reverted if its target goes down: it goes on when the node returns.
 
 use super::super::super::State;
 use super::super::racks::Racks;
@@ -18,14 +19,15 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The controller's memory of the repair of racks, for one term.
 #[derive(Debug, Default)]
 pub(super) struct RackRepair {
-    /// Since when each node has taken replicas. A restart, which may change its rack, resets the
-    /// time.
+    /// The nodes that may be given replicas, each with its broker epoch and the time since which it
+    /// may. A restart, which can change the node's rack, resets the time.
     usable: BTreeMap<NodeId, (BrokerEpoch, u64)>,
     /// The usable nodes that have stayed long enough to get replicas.
     settled: BTreeSet<NodeId>,
+    /// Whether the repair may start moves by itself.
     is_automatic: bool,
-    /// The number of a cancelled rebalance that no longer blocks the repair, because no replicas
-    /// shared a rack after it.
+    /// A cancelled rebalance blocks the repair until a scan finds nothing to repair. This is the
+    /// number of the cancelled rebalance for which that has happened.
     resolved_cancelled_run: Option<u64>,
     /// Whether some partition waits only for [`Self::plan`].
     is_due: bool,
@@ -33,8 +35,8 @@ pub(super) struct RackRepair {
 }
 
 impl RackRepair {
-    /// Notes which nodes have settled. Those of one rack that return together settle together, or
-    /// the first would get all replicas.
+    /// Updates `usable` and `settled`. Nodes of one rack that return together count as settled
+    /// together, or the first of them would get all replicas.
     pub(super) fn tick(&mut self, now_ms: u64, state: &State) {
         let before = std::mem::take(&mut self.usable);
         let mut uptimes = Vec::new();
@@ -53,11 +55,13 @@ impl RackRepair {
         self.settled = settled.map(|(broker, _)| broker.id).collect_tree();
     }
 
-    /// Finds the partitions that share a rack. Visits every partition, unless the cluster has no
-    /// racks.
+    /// Finds the partitions with too many replicas in one rack. It visits every partition, unless
+    /// the cluster has no racks. `rebalances_on_join` says whether automatic rebalancing is on,
+    /// without which the repair starts no moves.
     pub(super) fn scan_racks(&mut self, state: &State, rebalances_on_join: bool) {
         let run = &state.rebalancing.run;
-        // Otherwise the moves that an operator has just reverted would start again at once.
+        // A cancelled rebalance suspends the repair, or the moves that an operator has just
+        // reverted would start again at once.
         let is_cancelled =
             run.phase == Phase::Cancelled && self.resolved_cancelled_run != Some(run.number);
         self.is_automatic = rebalances_on_join
@@ -74,7 +78,8 @@ impl RackRepair {
         }
     }
 
-    /// Whether the last scan found a partition for which only the sizes are missing.
+    /// Whether the last scan found a partition that may move now, so that the caller should get the
+    /// partitions' sizes and call `plan`.
     pub(super) fn is_due(&self) -> bool {
         self.is_due
     }
@@ -98,7 +103,8 @@ impl RackRepair {
         if !racks.can_spread() {
             return progress;
         }
-        // A rebalance spreads the replicas itself.
+        // The repair waits while a rebalance runs or is about to, because that spreads the replicas
+        // over racks too.
         let is_rebalancing = state.rebalancing.run.phase == Phase::Running
             || (self.is_automatic && state.has_new_nodes());
         for view in moves::partition_views(state) {

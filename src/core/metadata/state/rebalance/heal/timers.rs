@@ -1,8 +1,10 @@
-//! Decides which nodes are dead.
+//! Decides which nodes are *dead*: down for longer than the node timeout, so that self-healing
+//! rebuilds their replicas on other nodes.
 //!
 //! Time counts only while a controller runs, so an outage of the whole cluster marks no node as
-//! dead. In a mass outage the timers stop at half the timeout, so that nodes which boot later than
-//! the others still have the second half. A node that has a successor is dead at once.
+//! dead. In a *mass outage* (a third of the nodes or a whole rack is down) the timers stop at half
+//! the timeout, so that nodes which boot later than the others still have the second half. A node
+//! is dead at once if it has a *successor*: a new node that joined at the same address.
 
 use super::super::super::{State, migration, succession};
 use crate::limits::rebalance::SETTLE_MS_MAX;
@@ -21,7 +23,8 @@ const NODE_TIMEOUT_MS_MIN: u64 = 1_000;
 /// [`NODE_TIMEOUT_MS_MIN`]. A change of controller loses no more than that.
 const DOWN_CHECKPOINTS: u64 = 10;
 
-/// The timeout of one node or of the cluster, unless replacement is off.
+/// The node timeout for `node`, or with `None` for the cluster. `setting` is the value in this
+/// process's own settings. Returns `None` if the replacement of dead nodes is off.
 pub(super) fn timeout_ms(state: &State, node: Option<NodeId>, setting: Option<i64>) -> Option<u64> {
     let stored = |configs| REBALANCE_NODE_TIMEOUT_MS.given(&SingleLayer(configs));
     let own = node.and_then(|id| stored(state.configs(&ConfigResource::Broker(id))));
@@ -32,12 +35,14 @@ pub(super) fn timeout_ms(state: &State, node: Option<NodeId>, setting: Option<i6
     u64::try_from(ms).ok().map(|ms| ms.max(NODE_TIMEOUT_MS_MIN))
 }
 
-/// The nodes that are missing and not yet dead.
+/// The timers of the nodes that are down, not in maintenance, and not yet dead.
 #[derive(Debug, Default)]
 pub(super) struct Timers {
     running: BTreeMap<NodeId, Timer>,
+    /// When `tick` was last called.
     ticked_ms: u64,
-    /// A timer with at least this much time left will not expire, unless a node returns.
+    /// The time from now until a mass outage is predicted to stop the timers. A timer with at least
+    /// this much time left will not expire, unless a node returns.
     first_paused_ms: Option<u64>,
 }
 
@@ -54,7 +59,8 @@ impl Timer {
 }
 
 impl Timers {
-    /// Returns the absences to commit, if they differ from the committed ones.
+    /// Advances the timers. Returns the nodes' downtimes for the metadata, if they differ from the
+    /// committed ones.
     pub(super) fn tick(
         &mut self,
         now_ms: u64,

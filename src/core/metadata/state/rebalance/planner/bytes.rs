@@ -1,4 +1,7 @@
-//! Evens out bytes by exchanging large replicas for small ones, which keeps the counts even.
+//! The step of rebalance planning that evens out the nodes' bytes. It exchanges large replicas for
+//! small ones, which keeps the nodes' replica counts even.
+//!
+//! An *item* is a partition, given by its index in the layout. A node's *weight* is its bytes.
 
 use super::CountBalancer as _;
 use super::replicas::WorkingLayout;
@@ -11,10 +14,11 @@ const BYTES_TOLERANCE_PERCENT: u64 = 10;
 /// Two nodes also hold even bytes if they differ by at most this many.
 const BYTES_TOLERANCE_MIN: u64 = 8_000_000;
 
-/// An exchange must narrow the gap between two nodes by at least 1/N of the bytes that it copies.
+/// The most bytes that an exchange may copy for each byte by which it narrows the gap between two
+/// nodes.
 const COPIED_PER_GAIN_MAX: u64 = 5;
 
-/// A replica that leaves the heavier node, and the one that comes back, if any.
+/// The item whose replica leaves the heavier node, and the item whose replica comes back, if any.
 type Exchange = (usize, Option<usize>);
 
 impl WorkingLayout<'_> {
@@ -40,6 +44,8 @@ impl WorkingLayout<'_> {
         }
     }
 
+    /// The heaviest node and the lightest partner for it whose weights differ by more than
+    /// `tolerance`. It skips the `blocked` pairs, for which no exchange was found.
     fn widest_gap(
         &self,
         tolerance: u64,
@@ -53,6 +59,7 @@ impl WorkingLayout<'_> {
         })
     }
 
+    /// The items whose replica on `from` may move to `to`.
     fn movable(&self, from: NodeId, to: NodeId) -> impl Iterator<Item = usize> {
         let held = self.held.by_topic.iter().filter_map(move |topic| topic.get(&from)).flatten();
         held.copied().filter(move |item| self.can_move(*item, from, to))
@@ -61,7 +68,8 @@ impl WorkingLayout<'_> {
     fn best_exchange(&self, heavy: NodeId, light: NodeId) -> Option<Exchange> {
         let gap = self.weight(heavy) - self.weight(light);
         let size = |item: usize| self.items[item].bytes;
-        // Two replicas may be exchanged if they are of one topic, or if both topics can spare one.
+        // Two replicas may be exchanged if they are in the same group. Each is in its topic's
+        // group, and also in the group `None` if moving it keeps its topic evenly spread.
         let groups = |item: usize, from, to| {
             let topic = self.items[item].topic;
             [Some(topic)].into_iter().chain(self.held.can_spare(topic, from, to).then_some(None))
