@@ -1,4 +1,5 @@
-//! Typed calls between the parts that one feature has on different nodes.
+//! Typed rpc calls, by which a feature such as mirroring or transactions talks to its counterpart
+//! on another node.
 //!
 //! A feature declares its calls as an enum. Each variant has a [`Reply`] field, which takes no
 //! bytes on the wire, and ties the caller and the handler to one type of response.
@@ -32,6 +33,7 @@ pub trait Message: Serialize {
 pub struct Reply<T>(PhantomData<fn(T) -> T>);
 
 impl<T: Serialize> Reply<T> {
+    /// Encodes `response` as the payload that the handler returns.
     pub fn with(self, response: &T) -> Payload {
         Payload::encode(response)
     }
@@ -47,7 +49,9 @@ impl<T> fmt::Debug for Reply<T> {
 pub struct Request<T> {
     service: Service,
     payload: Payload,
+    /// How long the caller waits for the response.
     limit: Duration,
+    /// A guard, such as a permit of a concurrency limit, that is dropped when the call ends.
     slot: Option<Box<dyn Send + Sync>>,
     response: PhantomData<fn() -> T>,
 }
@@ -66,7 +70,8 @@ impl<T: DeserializeOwned> Request<T> {
         Self { limit: limit.min(self.limit), ..self }
     }
 
-    /// Keeps `slot` while the call is in flight, even if its caller has stopped waiting.
+    /// Keeps `slot`, a guard such as a permit of a concurrency limit, alive while the call is in
+    /// flight, even if its caller has stopped waiting.
     #[must_use]
     pub fn holding(self, slot: impl Send + Sync + 'static) -> Self {
         Self { slot: Some(Box::new(slot)), ..self }
@@ -81,7 +86,7 @@ impl<T: DeserializeOwned> Request<T> {
     }
 }
 
-/// Where nodes have registered their rpc ports.
+/// Looks up the rpc address that a node has registered with the cluster.
 pub trait Addresses: fmt::Debug + Send + Sync {
     fn rpc_address(&self, node: NodeId) -> Option<String>;
 }
@@ -147,7 +152,8 @@ impl Peers {
         })
     }
 
-    /// Has `delegate` serve the connections of [`Self::open_as`], from this node and from others.
+    /// Sets `delegate` as the server of the connections that any node, including this one, opens to
+    /// this node with [`Self::open_as`].
     pub fn delegate_to(&self, delegate: Weak<dyn Delegate>) {
         self.pool.tunnels.delegate.get_or_init(|| delegate);
     }

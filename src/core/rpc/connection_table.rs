@@ -1,5 +1,7 @@
 //! Tracks which process incarnation holds each node id, and its open connections.
 //!
+//! An incarnation is one run of a node's process. Its id is new at each start.
+//!
 //! Invariant: all registered connections of a node id are with one incarnation, so a node never
 //! talks to two processes with the same id.
 
@@ -47,8 +49,10 @@ pub(super) struct ConnectionTable {
 
 #[derive(Debug, Default)]
 struct Table {
+    /// The number that was given to the most recent connection.
     next: u64,
-    /// The budget that the frame semaphores of all connections share.
+    /// The memory budget by which connections take turns to receive frames that exceed it. With
+    /// `None`, they do not wait for each other.
     huge_frames: Option<Budget>,
     nodes: BTreeMap<NodeId, Entry>,
 }
@@ -72,6 +76,7 @@ pub(super) struct CompetingIncarnation {
 pub(super) struct ConnectionSlot {
     connection_table: Arc<ConnectionTable>,
     number: u64,
+    /// The event to report if the connection is lost.
     disconnection: Disconnected,
 }
 
@@ -143,7 +148,8 @@ impl ConnectionTable {
         self.table.lock().nodes.keys().copied().collect()
     }
 
-    /// Closes all connections of one incarnation of `node`, or of whichever there is.
+    /// Closes all connections with `node`. If `incarnation` is given, it does so only if the
+    /// connections are with that incarnation.
     pub(super) fn evict(&self, node: NodeId, incarnation: Option<IncarnationId>) {
         let evicted = {
             let mut table = self.table.lock();
@@ -161,6 +167,8 @@ impl ConnectionTable {
 }
 
 impl ConnectionSlot {
+    /// The handle by which this connection waits for other connections before it receives a huge
+    /// frame.
     pub(super) fn frame_semaphore(&self) -> FrameSemaphore {
         FrameSemaphore::new(self.connection_table.table.lock().huge_frames.clone())
     }

@@ -1,4 +1,4 @@
-//! Passes each call that arrives to its handler.
+//! Passes each rpc call that arrives from another node to its handler.
 //!
 //! Invariant: a process without a node id can make only two control calls, `identify` and `admit`.
 
@@ -14,7 +14,9 @@ use tarpc::context::Context;
 pub(super) struct Calls<H> {
     pub(super) handler: Arc<H>,
     pub(super) caller: Caller,
+    /// This node's identity, which is the response to `identify`.
     pub(super) local: Arc<Identity>,
+    /// Issues the one-time tickets with which a caller has this node relay a connection.
     pub(super) relay: Arc<Relay>,
 }
 

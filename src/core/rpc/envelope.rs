@@ -16,6 +16,7 @@ use serde::de::DeserializeOwned;
 /// ```
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Payload {
+    /// The version byte and the encoded value.
     head: Bytes,
     raw: Vec<Bytes>,
 }
@@ -30,7 +31,7 @@ impl Payload {
     /// Encodes a value.
     ///
     /// # Panics
-    /// When the type cannot be encoded at all, which a test of it would show.
+    /// If bincode cannot encode the type `T`, which is a programming error.
     #[must_use]
     pub fn encode<T: Serialize>(value: &T) -> Self {
         let mut writer = Vec::with_capacity(USUAL_HEAD_BYTES);

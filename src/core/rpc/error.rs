@@ -129,8 +129,8 @@ impl Error {
             | Self::ProtocolVersion { .. }
             | Self::TooLarge { .. }
             | Self::Declined { .. } => true,
-            // After `Version` and `Malformed` the other node has responded, so it has carried out
-            // the call.
+            // `Version` and `Malformed` mean that a response arrived but could not be decoded, so
+            // the other node has carried out the call.
             Self::Unknown { .. } | Self::Version { .. } | Self::Malformed(_) => false,
         }
     }

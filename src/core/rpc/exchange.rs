@@ -1,4 +1,6 @@
-//! The two exchanges that carry the CA's key: a join, and an update during a rotation.
+//! The two exchanges between nodes that carry the private key of the cluster's built-in certificate
+//! authority (CA). In a join, a new node shows a token or the cluster secret and gets the
+//! *keyring*, which holds the CAs. During a CA rotation, a member offers its keyring to another.
 //!
 //! Each has a TLS connection of its own, chosen by ALPN, so neither can happen in plaintext.
 //! Request and response are a big-endian `u16` length and a [`Payload`].
@@ -61,11 +63,14 @@ async fn receive<T: DeserializeOwned>(
     Payload::from_parts(head.into(), Vec::new()).decode().map_err(io::Error::other)
 }
 
+/// A value that is unique to this TLS session. The proofs of a join include it, so that they cannot
+/// be replayed on another connection.
 fn binding<Side>(session: &ConnectionCommon<Side>) -> io::Result<[u8; 32]> {
     session.export_keying_material([0; 32], BINDING_LABEL, None).map_err(io::Error::other)
 }
 
-/// Gets the cluster's CAs from the member at `seed`.
+/// Gets the cluster's CAs from the member at `seed`. `pass` is the join token or the cluster
+/// secret.
 ///
 /// # Errors
 /// [`Error::Refused`] and [`Error::NotANode`] are final; after others, try again.
@@ -163,7 +168,7 @@ pub(super) async fn serve_join(
     send(&mut stream, &response).await
 }
 
-/// Sends `keyring` to a member, and returns the revision that the member then has.
+/// Sends `keyring` to a member, and returns the revision of the keyring that the member then has.
 pub async fn offer(
     trust: &Trust,
     keyring: &Keyring,

@@ -31,8 +31,8 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite};
 
 /// Frames up to this size share the connection's read buffer. Larger frames get a buffer each.
 const RPC_READ_CHUNK_BYTES: usize = 16 * 1024;
-/// How far the buffer of a large frame may grow ahead of the bytes that have arrived, until more
-/// than this has arrived.
+/// How many bytes the buffer of a large frame may reserve beyond those that have arrived. Once more
+/// than this has arrived, the buffer doubles instead.
 pub const RPC_FRAME_BYTES_AHEAD_MAX: usize = 1024 * 1024;
 /// Bytes of buffers that a busy connection between nodes keeps, to fill them again.
 const RPC_KEPT_BUFFER_BYTES_MAX: usize = 8 * 1024 * 1024;
@@ -173,6 +173,7 @@ pub struct FrameReader {
     chunk: BytesMut,
     /// A large frame: its bytes so far, and how many there will be.
     large: Option<(Vec<u8>, usize)>,
+    /// The buffers of earlier large frames, which are kept for reuse.
     buffers: Arc<Buffers>,
 }
 
@@ -228,8 +229,8 @@ impl FrameReader {
         }
     }
 
-    /// Takes bytes that were not read from a socket, as many as the next frame needs. Returns how
-    /// many it took.
+    /// Reads from `bytes` in place of a socket. Returns how many bytes it took, which may be fewer
+    /// than all.
     pub fn feed(&mut self, bytes: &[u8]) -> usize {
         let mut source = bytes;
         let waker = futures::task::noop_waker();
@@ -263,7 +264,8 @@ impl FrameReader {
             return Frame::parse(frame).map(Some);
         }
         if wanted > RPC_READ_CHUNK_BYTES {
-            // All that is in the chunk is the beginning of this frame.
+            // The frame is large, so it gets its own buffer. All of `chunk` moves there, because
+            // `chunk` holds only the beginning of this frame.
             let mut buffer = self.buffers.take(wanted).unwrap_or_else(|| {
                 let ahead = self.chunk.len() + RPC_FRAME_BYTES_AHEAD_MAX;
                 Vec::with_capacity(wanted.min(ahead))

@@ -1,6 +1,9 @@
 //! Lets the connections of a node receive huge frames one after the other, so that a follower's
 //! memory does not grow with the number of its leaders.
 //!
+//! A frame is one message on a connection between nodes. It is *huge* if it exceeds the memory
+//! budget that the connections share. A *lease* reserves bytes of that budget until it is dropped.
+//!
 //! Invariant: a frame waits for less time than its sender allows a write to stall.
 
 use super::frame::Frame;
@@ -11,6 +14,7 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 use tokio::time::timeout;
 
+/// How long a huge frame waits for its lease. After that, it is read without one.
 const WAIT_MAX: Duration = Duration::from_millis(RPC_WRITE_STALL_MS_MAX / 5 * 4);
 
 /// One connection's handle on the node's semaphore for huge frames. The default admits every frame
@@ -28,6 +32,7 @@ enum Admission {
     #[default]
     NotRequested,
     Waiting(BoxFuture<'static, Option<Lease>>),
+    /// The frame may be read. It has no lease if the wait timed out.
     Admitted(Option<Lease>),
 }
 

@@ -1,5 +1,5 @@
-//! Lets `tests/simulation/fuzz` reach the crate-private parsers of node trust. Not a stable
-//! interface.
+//! Lets `tests/simulation/fuzz` reach the crate-private parsers of the inputs that authenticate
+//! nodes, such as join tokens, CA keyrings and certificates. Not a stable interface.
 
 use super::Payload;
 use bytes::Bytes;
@@ -8,6 +8,7 @@ use purlin_security::trust::join::{Grant, JoinCredential, Request};
 use purlin_security::trust::{AdminLogin, Keyring, Subject, Token, control};
 use std::sync::LazyLock;
 
+/// The CAs of a sample cluster, and a valid token for joining it.
 static CLUSTER: LazyLock<(Keyring, JoinCredential)> = LazyLock::new(|| {
     let keyring = Keyring::generate("fuzz", 0).expect("invariant: a CA can be generated");
     let token = Token::issue(&keyring, i64::MAX);
@@ -37,7 +38,8 @@ pub fn trust_samples() -> Vec<Vec<u8>> {
 /// Gives `data` to each parser.
 ///
 /// # Panics
-/// If an accepted input does not survive a round trip, or a proof passes on another connection.
+/// If an accepted input does not survive a round trip, or if a join request or its grant is
+/// accepted on a TLS session other than the one that it was made for.
 pub fn trust(data: &[u8]) {
     let (keyring, pass) = &*CLUSTER;
     if let Ok(token) = Token::parse(&String::from_utf8_lossy(data)) {

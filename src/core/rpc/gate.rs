@@ -1,4 +1,5 @@
-//! The TLS checks that a secure node applies to a connection before it reads the hello.
+//! The TLS checks that a secure node applies to a connection on its rpc port before it reads the
+//! hello, the message in which the caller identifies itself.
 
 use super::exchange;
 use super::handshake::{Identity, Refusal, read_hello, write_response};
@@ -47,7 +48,9 @@ impl TlsGate {
     }
 
     /// Applies these checks to a new connection. Returns `Ok(None)` if the connection is over,
-    /// because it was closed unused or carried one exchange of CAs.
+    /// because it was closed unused, or only served to hand the cluster's CAs to a joining node or
+    /// to receive updated CAs. `is_refused` says whether a node is barred from sending such an
+    /// update.
     pub(super) async fn pass(
         &self,
         mut socket: TcpStream,

@@ -1,4 +1,4 @@
-//! The traits that other crates implement to respond to calls.
+//! The traits that other crates implement to respond to rpc calls from other nodes.
 //!
 //! Invariant: a handler returns [`Declined`] only if the call had no effect, because the caller may
 //! then send it again.
@@ -85,7 +85,8 @@ pub trait ControlHandler: Send + Sync + 'static {
         std::future::ready(Err(Declined("this node serves no transactions".to_owned())))
     }
 
-    /// A partition leader's call in a replica audit. Declined by default.
+    /// A partition leader's call in a replica audit, which compares the logs of a partition's
+    /// replicas. Declined by default.
     fn audit(
         &self,
         _caller: Caller,
@@ -106,7 +107,7 @@ pub trait ControlHandler: Send + Sync + 'static {
     /// Another node checks its link to this one. Declined by default.
     ///
     /// # Errors
-    /// Why there is no response.
+    /// Returns the reason if the ping is declined.
     fn ping(&self, _caller: Caller, _request: Payload) -> Result<Payload, Declined> {
         Err(Declined("this node monitors no links".to_owned()))
     }
@@ -120,7 +121,7 @@ pub trait ControlHandler: Send + Sync + 'static {
         std::future::ready(Err(Declined("this node serves no schemas".to_owned())))
     }
 
-    /// A call about mirrors. Declined by default.
+    /// A call about mirrors, which copy topics from another cluster. Declined by default.
     fn mirror(
         &self,
         _caller: Caller,
@@ -129,7 +130,8 @@ pub trait ControlHandler: Send + Sync + 'static {
         std::future::ready(Err(Declined("this node has no mirrors".to_owned())))
     }
 
-    /// A call about the bucket or a restore point. Declined by default.
+    /// A call that probes the object storage bucket, or takes a step in creating a restore point (a
+    /// backup in that bucket). Declined by default.
     fn bucket(
         &self,
         _caller: Caller,
@@ -138,7 +140,8 @@ pub trait ControlHandler: Send + Sync + 'static {
         std::future::ready(Err(Declined("this node has no bucket".to_owned())))
     }
 
-    /// A call for the positions of groups. Declined by default.
+    /// A call that reads the end offsets and next records of partitions, to work out the positions
+    /// and lag of consumer groups. Declined by default.
     fn lag(
         &self,
         _caller: Caller,
@@ -147,7 +150,7 @@ pub trait ControlHandler: Send + Sync + 'static {
         std::future::ready(Err(Declined("this node has no partitions".to_owned())))
     }
 
-    /// A call for the administrator's login. Declined by default.
+    /// A node that lacks the administrator's login asks this node for it. Declined by default.
     fn login(
         &self,
         _caller: Caller,
@@ -183,7 +186,8 @@ pub trait ReplicaHandler: Send + Sync + 'static {
     fn report(&self, caller: Caller, report: Report)
     -> impl Future<Output = ReportResponse> + Send;
 
-    /// A peer repairs its copy. By default there is nothing to supply.
+    /// Another replica asks for batches, to repair a range of its log that it cannot read. By
+    /// default there is nothing to supply.
     fn read_range(
         &self,
         _caller: Caller,

@@ -1,4 +1,5 @@
-//! The first bytes of every connection: who calls whom, for what, and in which version.
+//! The first bytes of every connection between nodes: who calls whom, for what, and in which
+//! version.
 //!
 //! ```text
 //! the caller                          the called node
@@ -38,8 +39,8 @@ pub const VERSIONS: (u16, u16) = (1, 3);
 /// Bytes before the hello, and before its response.
 const PREAMBLE_BYTES: usize = 8;
 
-/// What a connection is for. Each class has its own TCP connection, so that bulk never delays a
-/// heartbeat.
+/// What a connection is for. Each class has its own TCP connection, so that replication never
+/// delays a heartbeat.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Class {
     /// The Raft group's calls.
@@ -82,7 +83,7 @@ pub struct Identity {
     pub node_id: NodeId,
     /// The incarnation, which is new at each start of the process.
     pub incarnation: IncarnationId,
-    /// Its release, which only messages show.
+    /// Its software release, which is used only in messages for the operator.
     pub version: String,
 }
 
@@ -97,7 +98,7 @@ pub struct Hello {
     pub incarnation: IncarnationId,
     /// Where other nodes reach it, as `host:port`.
     pub rpc: String,
-    /// The caller's release, which only messages show.
+    /// The caller's software release, which is used only in messages for the operator.
     pub release: String,
     /// The protocol versions that it speaks, oldest and newest.
     pub versions: (u16, u16),
@@ -251,6 +252,7 @@ pub async fn read_hello<Io: AsyncRead + Unpin>(io: &mut Io) -> Result<(Class, He
     Ok((class, hello))
 }
 
+/// Reads the `length` bytes of an encoded hello, welcome or refusal.
 async fn read_head<Io: AsyncRead + Unpin>(io: &mut Io, length: u16) -> io::Result<Bytes> {
     let length = usize::from(length);
     if length > RPC_HELLO_BYTES_MAX {
@@ -261,6 +263,7 @@ async fn read_head<Io: AsyncRead + Unpin>(io: &mut Io, length: u16) -> io::Resul
     Ok(head.into())
 }
 
+/// Puts the preamble before `payload`. `tag` is the class of a hello, or the outcome of a response.
 fn message(tag: u8, payload: Payload) -> Vec<u8> {
     let (head, _) = payload.into_parts();
     assert!(head.len() <= RPC_HELLO_BYTES_MAX, "invariant: the parts of a hello are bounded");

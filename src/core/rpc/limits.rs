@@ -15,15 +15,15 @@ pub const RPC_FRAME_BYTES_MAX: usize = METADATA_ENTRY_BYTES_MAX + 8 * 1024 * 102
 /// Bytes of one frame on a connection for records: the largest batch that a client can send, plus
 /// overhead.
 pub const RPC_BULK_FRAME_BYTES_MAX: usize = REQUEST_BYTES_MAX + 8 * 1024 * 1024;
-/// Bytes of the hello of a connection between nodes, and of its response.
+/// Bytes of the hello, the first message of a connection between nodes, and of its response.
 pub const RPC_HELLO_BYTES_MAX: usize = 1024;
 /// Bytes of an rpc address, as `host:port`.
 pub const RPC_ADDRESS_BYTES_MAX: usize = 300;
 /// Bytes of the reason of a refusal between nodes.
 pub const RPC_REASON_BYTES_MAX: usize = 500;
-/// The most record bytes of a fetch response that counts as a small commit group, whose cost is
-/// mostly wake-ups. A larger one is bulk traffic, whose transfers, flushes and reads should
-/// overlap.
+/// A replica fetch response with at most this many record bytes counts as a small group of records
+/// to commit, whose cost is mostly that of waking threads. A larger response is bulk traffic, whose
+/// transfers, flushes and reads should overlap.
 pub const SMALL_GROUP_BYTES_MAX: usize = 64 * 1024;
 /// The most connections from one address. It is generous, because all nodes of a local cluster
 /// share an address.
@@ -46,7 +46,7 @@ pub const RPC_PROBE_MS: u64 = 250;
 pub const RPC_DEADLINE_MS_MAX: u64 = 600_000;
 /// The first pause after a connection could not be made; it doubles with each further failure.
 pub const RPC_BACKOFF_MS_MIN: u64 = 20;
-/// The longest such pause.
+/// The longest pause between two attempts to connect.
 pub const RPC_BACKOFF_MS_MAX: u64 = 500;
 /// A connection that has sent nothing for this long sends a ping.
 pub const RPC_PING_MS: u64 = 500;
@@ -54,7 +54,8 @@ pub const RPC_PING_MS: u64 = 500;
 pub const RPC_SILENCE_MS_MAX: u64 = 3_000;
 /// A connection whose queued bytes have not moved for this long is closed.
 pub const RPC_WRITE_STALL_MS_MAX: u64 = 5_000;
-/// How long a joining node asks its seeds before it gives up.
+/// How long a joining node asks its seeds, the member addresses that it was given, before it gives
+/// up.
 pub const JOIN_MS_MAX: u64 = 15_000;
 const _: () = assert!(RPC_PING_MS * 3 <= RPC_SILENCE_MS_MAX);
 const _: () = assert!(RPC_PROBE_MS * 3 < RPC_CONNECT_MS_MAX);

@@ -1,8 +1,8 @@
 //! The rpc port of a node that has no cluster yet, and the query by which other new nodes find that
 //! out.
 //!
-//! Such a node refuses each hello as busy, with a cluster id of zero. Callers other than new nodes
-//! therefore just try again later.
+//! Such a node refuses each hello (a caller's first message) as busy, with a cluster id of zero.
+//! Callers other than new nodes therefore just try again later.
 
 use super::connect::dial::{
     self, anonymous_hello, detect_kafka_port, exchange_hello_in_time, refused,
@@ -14,8 +14,10 @@ use futures::future::BoxFuture;
 use purlin_base::types::{ClusterId, IncarnationId, NodeId};
 use tokio::net::{TcpListener, TcpStream};
 
-/// A newcomer has no node id, so that field of its response says what it waits for.
+/// A newcomer has no node id, so it sends this value as its node id if it waits to create a
+/// cluster.
 const WOULD_FOUND: NodeId = NodeId(-2);
+/// The value that a newcomer sends as its node id if it waits to join a cluster.
 const WOULD_JOIN: NodeId = NodeId(-1);
 
 /// A process that belongs to no cluster.
@@ -26,7 +28,7 @@ pub struct Newcomer {
     pub would_create_cluster: bool,
 }
 
-/// Whether a seed belongs to a cluster.
+/// Whether the process at a queried address belongs to a cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ClusterMembership {
     Member(ClusterId),
@@ -43,7 +45,8 @@ impl Newcomer {
 
     async fn serve_connection(self, mut socket: TcpStream) -> Option<()> {
         let (class, hello) = read_hello(&mut socket).await.ok()?;
-        // Members probe without an incarnation, and would take any response for that of a node.
+        // A probe with a zero incarnation id is not from another newcomer, and gets no response.
+        // Its sender would take even a refusal as proof that a node runs here.
         if class == Class::Probe && hello.incarnation == IncarnationId::ZERO {
             return None;
         }
@@ -60,7 +63,7 @@ impl Newcomer {
     /// Asks the process at `address` for its cluster. The response is not authenticated.
     ///
     /// # Errors
-    /// See [`Error`]. No error says whether there is a cluster.
+    /// See [`Error`]. After an error, it is unknown whether the process has a cluster.
     pub fn query(self, address: &str) -> BoxFuture<'_, Result<ClusterMembership, Error>> {
         Box::pin(async move {
             let hello = anonymous_hello(self.incarnation, "");

@@ -1,5 +1,8 @@
 //! A node's connections to other nodes, which are opened when they are first used.
 //!
+//! A connection's *class* says whether it carries Raft, control or bulk (replication) calls. If a
+//! node cannot be reached directly, other nodes *relay* the connections to it.
+//!
 //! Invariant: the pool has at most one connection of each class to a node, apart from the direct
 //! ones that relaying needs.
 
@@ -34,10 +37,12 @@ pub struct Pool {
     local: Arc<LocalIdentity>,
     pub(super) connection_table: Arc<ConnectionTable>,
     pub(super) relay: Arc<Relay>,
+    /// The connections that carry requests which this node makes on behalf of its HTTP callers.
     pub(super) tunnels: Arc<Tunnels>,
     slots: Arc<Slots>,
 }
 
+/// For each class, the connection to each node and the state for opening it again.
 #[derive(Debug, Default)]
 struct Slots {
     raft: PeerSlots<RaftRequest, RaftResponse>,
@@ -49,8 +54,8 @@ impl Pool {
     /// Makes new bulk connections receive responses one at a time if they exceed their share of
     /// `budget`.
     pub fn limit_memory(&self, budget: MemoryBudget) {
-        // Such a frame is too large to be cached, so the next one is admitted once its records are
-        // appended.
+        // The next such response is read once the previous one is dropped. That happens as soon as
+        // its records are appended, because they are too large to be cached.
         self.connection_table.serialize_frames_above(budget.share(memory::Pool::RESPONSES));
     }
 
@@ -113,7 +118,7 @@ impl Pool {
         &self.local
     }
 
-    /// The identity that this process sends in a welcome.
+    /// The identity that this process sends when it accepts a connection.
     #[must_use]
     pub fn identity(&self) -> Identity {
         Identity {

@@ -1,5 +1,9 @@
 //! Which protocol versions a node offers, and what they tell others about it.
 //!
+//! A *migration* converts the metadata of an older release to this release's format. A cluster is
+//! *finalised* once it uses a metadata version that older releases cannot run. A *probe* is a
+//! connection that only asks which node is at an address.
+//!
 //! | Version | Offered by |
 //! |---|---|
 //! | 1 | releases up to 0.1.4, and this one while they may be its peers |
@@ -18,6 +22,7 @@ use purlin_base::types::version::{MetadataVersion, VersionGate};
 const OLDER: u16 = VERSIONS.0;
 /// The newest version that a node offers before it serves.
 pub(super) const STARTING: u16 = 2;
+/// The newest version that a node offers once it serves, and its cluster needs no migration.
 const SERVING: u16 = VERSIONS.1;
 
 /// The state of a node's metadata migration, which decides the protocol versions that it offers.
@@ -27,7 +32,8 @@ pub enum Protocol {
     Migrating,
     /// Its own metadata needs a migration, but its cluster's does not.
     CatchingUp,
-    /// It accepts older releases until its directory records a version that they cannot run.
+    /// No migration is needed. The node accepts older releases until its data directory records a
+    /// metadata version that they cannot run.
     Serving(VersionGate),
 }
 
@@ -74,8 +80,8 @@ impl ProbedNode {
     pub(super) fn of(response: Result<Welcome, Refusal>) -> Self {
         let (identity, newest) = match response {
             Ok(welcome) => (welcome.identity, welcome.version),
-            // A refusal may list every version of its release, so it does not prove that the node
-            // serves.
+            // The version is capped at `STARTING`, because a refusal may list every version of the
+            // node's release, and so does not prove that the node serves.
             Err(refusal) => (refusal.identity, refusal.versions.1.min(STARTING)),
         };
         let stage = match newest {

@@ -105,13 +105,13 @@ pub struct Fetched {
     /// How many of the response's record bytes belong to this partition.
     pub record_bytes: u32,
     /// Set if the logs diverge: the leader's largest epoch that is not above the follower's last
-    /// one, and that epoch's end offset on the leader. No records come with it. Any record bytes
-    /// are a producer snapshot as of `log_start`, and an unknown epoch means that the follower is
-    /// out of range.
+    /// one, and that epoch's end offset on the leader. No records come with it. If `record_bytes`
+    /// is not zero then, those bytes hold a snapshot of the producer state as of `log_start`. An
+    /// unknown epoch here means that the follower's fetch offset is outside the leader's log.
     pub diverging: Option<(LeaderEpoch, Offset)>,
-    /// The follower's end offset as the leader counts it, if the follower is in neither the maximal
-    /// ISR nor the ELR. Nobody depends on its records above that offset, so it may truncate them if
-    /// they are corrupt.
+    /// The follower's end offset as the leader counts it, if the follower is in neither the ISR,
+    /// with its proposed additions, nor the eligible leader replicas (ELR). Nobody depends on its
+    /// records above that offset, so it may truncate them if they are corrupt.
     pub unneeded_above: Option<Offset>,
 }
 
@@ -226,7 +226,7 @@ pub enum ReplicaError {
 }
 
 impl Report {
-    /// Decodes a report. It is compiled here for the same reason as [`FetchRequest::decode`].
+    /// Decodes a report. It is never inlined, so that it is optimised for speed with this crate.
     #[inline(never)]
     pub(super) fn decode(payload: &Payload) -> Result<Self, Error> {
         payload.decode()
@@ -234,8 +234,8 @@ impl Report {
 }
 
 impl FetchRequest {
-    /// Decodes a request. This wrapper is compiled here, and not with the generic server in a crate
-    /// that is optimised for size.
+    /// Decodes a request. It is never inlined, so that it is optimised for speed with this crate.
+    /// The generic server that calls it is compiled in a crate that is optimised for size.
     #[inline(never)]
     pub(super) fn decode(payload: &Payload) -> Result<Self, Error> {
         payload.decode()
@@ -300,7 +300,8 @@ impl FetchResponse {
     /// [`Error::Malformed`] when there are fewer bytes than the partitions say.
     pub fn into_partitions(self) -> Result<Vec<(FetchedPartition, Bytes)>, Error> {
         let frame_bytes: usize = self.records.iter().map(Bytes::len).sum();
-        // A large batch may be too large to be cached, and its neighbours must not keep it in
+        // If one partition's records may be too large for the cache of recent batches, the smaller
+        // partitions are copied out. Their cached slices would otherwise keep the whole frame in
         // memory.
         let mut fetched = self.partitions.iter().flat_map(|partition| &partition.outcome);
         let has_large = fetched.any(|partition| partition.record_bytes > CACHED_RECORD_BYTES_MAX);
@@ -314,7 +315,8 @@ impl FetchResponse {
             })?;
             let should_copy =
                 bytes.len() <= RPC_COPIED_RECORD_BYTES_MAX && bytes.len() * 8 < frame_bytes;
-            // A small frame is not copied from, because its batches leave the tail cache together.
+            // A small frame is not copied from, because its batches are evicted from the cache of
+            // recent batches together.
             let should_copy = should_copy && frame_bytes > SMALL_GROUP_BYTES_MAX;
             let should_copy = should_copy || (has_large && bytes.len() * 2 <= frame_bytes);
             partitions.push((
@@ -347,7 +349,8 @@ mod whole_id {
     }
 }
 
-/// Records of one partition that fit the tail cache with any memory budget.
+/// Up to this many record bytes of one partition fit into the cache of recent batches, whatever the
+/// node's memory budget.
 const CACHED_RECORD_BYTES_MAX: u32 = 4 * 1024 * 1024;
 
 /// A run of bytes in pieces.

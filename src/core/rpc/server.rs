@@ -1,6 +1,10 @@
 //! The rpc port: accepts connections, checks their handshakes and passes their calls to the
 //! handlers.
 //!
+//! A caller first sends a *hello*, which names its node, its *incarnation* (one run of its process)
+//! and the connection's *class*: Raft, control, bulk (replication) or probe. A probe only asks
+//! which node this is.
+//!
 //! Invariants:
 //! - No call is read before the caller's hello and certificate have been checked.
 //! - Connections are limited in total and per address, and more tightly until they have identified
@@ -59,6 +63,7 @@ struct Inner<R, C, P> {
     pool: Pool,
     identity: Arc<Identity>,
     handlers: Handlers<R, C, P>,
+    /// The runtime for bulk connections, if they have a separate one.
     bulk: Option<runtime::Handle>,
     counts: Mutex<ConnectionCounts>,
     gate: TlsGate,
@@ -75,7 +80,7 @@ struct Count {
 /// The counts of open connections, by which the port enforces its limits.
 #[derive(Debug, Default)]
 struct ConnectionCounts {
-    /// The port's share of the descriptors, if it has one.
+    /// How many of the process's file descriptors are allotted to this port, if that was set.
     share: Option<usize>,
     all: Count,
     by_address: BTreeMap<IpAddr, Count>,
@@ -179,8 +184,9 @@ impl<R, C, P> ConnectionPermit<R, C, P> {
         let mut counts = inner.counts.lock();
         let of_address = counts.by_address.get(&address).copied().unwrap_or_default();
         let share = counts.share.unwrap_or(RPC_CONNECTIONS_MAX);
-        // Pings and relays need connections beyond the share. Unidentified callers cannot use
-        // those.
+        // The limit is 1.5 times the share, because pings and relaying need extra connections.
+        // Unidentified callers cannot use up those, because they are limited to half the share
+        // below.
         if counts.all.open >= share + share / 2 {
             return Err("there are too many connections of nodes");
         }
@@ -369,8 +375,8 @@ impl<R: RaftHandler, C: ControlHandler, P: ReplicaHandler> Inner<R, C, P> {
             return self.serve(socket, class, caller, slot, close_signal, permit, shutdown).await;
         };
         let _runtime_guard = runtime.enter();
-        // The socket is registered again, or this runtime would have to wake the other one for each
-        // frame.
+        // The socket moves to the bulk runtime. Otherwise the runtime that accepted it would have
+        // to wake the bulk runtime for each frame.
         match socket.move_to_current_runtime() {
             Ok(()) => {
                 let connection =
@@ -407,7 +413,8 @@ impl<R: RaftHandler, C: ControlHandler, P: ReplicaHandler> Inner<R, C, P> {
                 return Err(hello_error.to_string());
             }
         };
-        // A tunnel passes the checks of any other connection between members.
+        // A tunnel, which carries requests on behalf of a member's HTTP callers, arrives with the
+        // probe class. It is checked as a bulk connection, because the checks of probes are weaker.
         let checked = if tunnel::is_requested(class, &hello) { Class::Bulk } else { class };
         let admitted = match self.check_hello(checked, &hello, peer) {
             Ok(version) => self

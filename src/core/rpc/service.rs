@@ -1,4 +1,4 @@
-//! The services, as tarpc knows them, and the numbers of their calls on the wire.
+//! The rpc services between nodes, as tarpc knows them, and the numbers of their calls on the wire.
 //!
 //! tarpc keeps track of calls, deadlines and cancellations, but the wire format is this crate's
 //! ([`super::frame`]). tarpc's own encoding of deadlines would let a peer panic the receiver, and
@@ -15,7 +15,8 @@ use std::time::{Duration, Instant};
 use tarpc::context::{self, Context};
 use tarpc::{ClientMessage, Request, Response};
 
-/// The handler that gets a call.
+/// The feature whose handler gets a call. Each variant stands for the method of the same name in
+/// the `Cluster` service below.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Service {
     Audit,
@@ -38,6 +39,8 @@ const SENT: u8 = 1;
 const WITHDRAWN: u8 = 2;
 
 impl Ticket {
+    /// Moves the state from `WAITING` to `to`. Returns false if the call was already sent or
+    /// withdrawn.
     fn change(&self, to: u8) -> bool {
         self.0.compare_exchange(WAITING, to, Ordering::AcqRel, Ordering::Acquire).is_ok()
     }
@@ -71,23 +74,25 @@ pub(super) trait Cluster {
     async fn transaction(call: Call) -> CallResponse;
     /// A request to the schema registry's leader.
     async fn registry(call: Call) -> CallResponse;
-    /// A step of a restore point, or a probe of the bucket.
+    /// A step in creating a restore point (a moment to restore to), or a probe of the bucket.
     async fn bucket(call: Call) -> CallResponse;
-    /// A step of a mirror, or its status.
+    /// A step or the status of a mirror, which copies topics from another cluster.
     async fn mirror(call: Call) -> CallResponse;
     /// The node's wall clock.
     async fn clock(call: Call) -> CallResponse;
-    /// A step of a replica audit.
+    /// A step of an audit, which compares the logs of a partition's replicas.
     async fn audit(call: Call) -> CallResponse;
-    /// A check of the link, and an exchange of routes.
+    /// Checks that the node can be reached, and exchanges the routes for relaying.
     async fn ping(call: Call) -> CallResponse;
-    /// A ticket for one relayed connection.
+    /// Issues a one-time token with which the called node relays a connection. It is unrelated to
+    /// the `Ticket` type above.
     async fn ticket(call: Call) -> CallResponse;
-    /// Dead letters and figures of share groups.
+    /// A call about the dead-letter records or the statistics of share groups.
     async fn delivery(call: Call) -> CallResponse;
     /// The administrator's login, for a node that has none.
     async fn login(call: Call) -> CallResponse;
-    /// The ends and the next records of partitions, for the positions of groups.
+    /// The end offsets and next records of partitions, for the positions and lag of consumer
+    /// groups.
     async fn lag(call: Call) -> CallResponse;
 }
 
@@ -115,6 +120,7 @@ pub(super) trait Replica {
 
 /// A service's requests on the wire.
 pub(super) trait WireRequest: tarpc::RequestName + Sized + Send + 'static {
+    /// The wire numbers of all calls of the service.
     const NUMBERS: &[u8];
     fn into_parts(self) -> (u8, Call);
     fn from_parts(number: u8, call: Call) -> Option<Self>;
@@ -261,7 +267,8 @@ impl<R: WireResponse> Incoming for Response<R> {
 
 /// A call's context with its own deadline.
 pub(super) fn context_until(deadline: Instant) -> Context {
-    // Nothing sets a trace context, and looking for one is costly.
+    // One empty context is reused, because nothing sets a trace context and looking for one is
+    // costly.
     static EMPTY: LazyLock<Context> = LazyLock::new(context::current);
     let mut context = *EMPTY;
     context.deadline = deadline;

@@ -21,7 +21,8 @@ use tokio::time::{sleep, timeout};
 /// The pause after a failed accept, which most likely lacked a file descriptor.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-/// Responds to probes, and refuses other connections as busy, until it is dropped.
+/// Responds to probes, which only ask for the node's identity, and refuses other connections as
+/// busy, until it is dropped.
 pub fn respond_while_starting<'a>(
     listener: &'a TcpListener,
     local: &'a Identity,
@@ -63,7 +64,8 @@ async fn respond(
 ) -> Option<()> {
     socket.set_nodelay(true).ok()?;
     let mut socket: Socket = match trust {
-        // Without its metadata, this node cannot tell who is a member.
+        // The closure refuses CA updates from every node, because this node cannot tell who is a
+        // member until it has its metadata.
         Some(trust) => gate.pass(socket, from, trust, local, |_| true).await.ok()??.0,
         None => Box::new(socket),
     };

@@ -12,13 +12,15 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio_rustls::{LazyConfigAcceptor, TlsConnector, client, server};
 
-/// Begins a second ALPN entry with the caller's rpc address, which the server never selects. It is
-/// unauthenticated, and lets a relay tell callers apart.
+/// The prefix of an extra ALPN entry in which the caller states its rpc address. The server never
+/// selects that entry. It is unauthenticated, and lets a proxy between the nodes tell callers
+/// apart.
 pub const FROM_PREFIX: &str = "purlin-from/";
 
 /// A connection, with or without TLS.
 pub(super) type Socket = Box<dyn Io>;
 
+/// A byte stream over a TCP socket, with or without TLS.
 pub(super) trait Io: AsyncRead + AsyncWrite + Unpin + Send {
     fn tcp(&mut self) -> &mut TcpStream;
 
@@ -48,7 +50,7 @@ impl Io for server::TlsStream<TcpStream> {
     }
 }
 
-/// Counts a failure, and returns its message.
+/// Counts a TLS failure in the metrics under `reason`, and returns its message.
 pub(super) fn count_failure(reason: &'static str, message: impl std::fmt::Display) -> String {
     metrics::tls_failed("rpc", reason);
     message.to_string()
@@ -72,7 +74,7 @@ pub(super) async fn connect(
     socket: TcpStream,
     config: Arc<ClientConfig>,
 ) -> io::Result<client::TlsStream<TcpStream>> {
-    // No verifier looks at the name.
+    // The IP address serves as the server name, because the certificate verifiers ignore the name.
     let name = ServerName::from(socket.peer_addr()?.ip());
     TlsConnector::from(config).connect(name, socket).await
 }

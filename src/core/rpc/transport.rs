@@ -1,4 +1,5 @@
-//! Frames over a socket, as the stream and sink that tarpc works on.
+//! Carries the frames (messages) of a connection between nodes over a socket, as the stream and
+//! sink that tarpc works on.
 //!
 //! Each side sends a ping when it has nothing else to send. It ends the connection if it receives
 //! nothing for `RPC_SILENCE_MS_MAX`, or can write nothing for `RPC_WRITE_STALL_MS_MAX`. Both sides
@@ -60,6 +61,7 @@ impl CloseSignal {
 pub(super) struct Transport<Io, In, Out> {
     io: Io,
     reader: FrameReader,
+    /// Makes the node's connections receive huge frames one at a time, to bound its memory.
     frame_semaphore: FrameSemaphore,
     writer: FrameWriter,
     length_max: usize,
@@ -104,6 +106,7 @@ impl<Io: AsyncRead + AsyncWrite + Unpin, In, Out> Transport<Io, In, Out> {
         self.reader.arriving_bytes() > 0
     }
 
+    /// Whether the write queue has reached its limit.
     pub(super) fn is_full(&self) -> bool {
         self.writer.bytes() >= RPC_WRITE_QUEUE_BYTES_MAX
     }
@@ -137,7 +140,8 @@ impl<Io: AsyncRead + AsyncWrite + Unpin, In, Out> Transport<Io, In, Out> {
             self.has_written = true;
             self.stalled_intervals = 0;
         }
-        // TLS holds back records that the socket did not take.
+        // The stream is flushed too, because TLS buffers the encrypted bytes that the socket did
+        // not take.
         let outcome = match outcome {
             Poll::Ready(Ok(())) => Pin::new(&mut self.io).poll_flush(cx),
             other => other,
@@ -213,7 +217,8 @@ fn describe(error: &io::Error) -> String {
         io::ErrorKind::ConnectionReset | io::ErrorKind::BrokenPipe => {
             "the connection was reset".to_owned()
         }
-        // Nodes close without TLS's close_notify: frames have lengths, so truncation shows.
+        // This is an ordinary close, because nodes send no TLS close_notify. They need none, since
+        // each frame's length reveals a truncation.
         io::ErrorKind::UnexpectedEof => "the other side closed the connection".to_owned(),
         _ => error.to_string(),
     }
@@ -279,7 +284,8 @@ where
     fn start_send(self: Pin<&mut Self>, message: Out) -> Result<(), Infallible> {
         let this = self.get_mut();
         if this.close_signal.reason().is_some() {
-            // The message is dropped before its ticket is marked, so a call counts as not sent.
+            // The connection has ended, so the message is dropped. Only `into_frame` marks a call
+            // as sent, so its caller learns that it was never sent.
             return Ok(());
         }
         let Some(frame) = message.into_frame() else { return Ok(()) };

@@ -9,11 +9,15 @@ use purlin_base::types::mutant::Mutant;
 use purlin_base::types::{LeaderEpoch, NodeId, Offset};
 use std::ops::Range;
 
-/// Records of old epochs. The high watermark may pass them together with a newer record, but stops
-/// among them only where the metadata has recorded it.
+/// Keeps a leader's high watermark from stopping among records of old epochs, unless the cluster
+/// metadata has recorded a commit up to that offset. The high watermark may still pass all of them
+/// together with a newer record.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 pub(super) struct Barrier {
+    /// The offsets of the old records for which the metadata has recorded no commit yet.
     unrecorded: Range<Offset>,
+    /// The offset within `unrecorded` that the replicas have reached. It becomes the high watermark
+    /// once the metadata has recorded it.
     withheld: Option<Offset>,
 }
 
@@ -26,6 +30,7 @@ impl Barrier {
         self.withheld
     }
 
+    /// Returns how far the high watermark may go, given that the replicas have reached `committed`.
     fn limit(&mut self, committed: Offset) -> Offset {
         let is_inside = self.unrecorded.start < committed && committed <= self.unrecorded.end;
         self.withheld = is_inside.then_some(committed);
@@ -33,12 +38,14 @@ impl Barrier {
     }
 }
 
-/// The records that the leader of `epoch` commits only through the metadata. A rolled-back replica
-/// could outrank them with an epoch that lies in between. Raft has a similar rule against
-/// committing entries of earlier terms by counting replicas.
+/// The offsets of the records that the leader of `epoch` may commit only by recording the commit in
+/// the metadata. They are at least two epochs old, so a replica whose disk was rolled back could
+/// have records of an epoch in between, and its log would then count as newer. Raft has a similar
+/// rule against committing entries of earlier terms by counting replicas.
 ///
-/// `end_of` gives the offset below which the log has no later epoch than its argument, and
-/// `epoch_before` the epoch of the record before an offset.
+/// `recorded` is the commit that the metadata already has. `end_of` gives the offset below which
+/// the log has no later epoch than its argument, and `epoch_before` the epoch of the record before
+/// an offset.
 pub fn unrecorded(
     epoch: LeaderEpoch,
     recorded: Option<Commit>,
@@ -53,7 +60,9 @@ pub fn unrecorded(
     recorded.map_or(Offset::ZERO, |commit| commit.end)..end
 }
 
-/// Moves the leader's high watermark to the least counted offset over the maximal ISR.
+/// Moves the leader's high watermark to the lowest offset that the awaited replicas have reached.
+/// These are the maximal ISR (the ISR with its proposed additions), followers that are about to
+/// join it, and the eligible leader replicas (ELR) that the leader still waits for.
 ///
 /// A shrink that is only proposed still counts the member that is to leave: a leader that is cut
 /// off from the controller must not commit on the smaller set.
@@ -68,7 +77,9 @@ pub(super) fn advance(state: &mut State, effects: &mut Vec<Effect>) {
     let leader_offset =
         commit_rule.counted(Some(log.end), Some(log.flushed)).unwrap_or(log.flushed);
     let lowest = if Mutant::AckBeforeFlush.is_active() { log.end } else { leader_offset };
-    // The other members can only lower it, and there is nothing to withhold.
+    // The search ends early once `lowest` is not above the high watermark, because further replicas
+    // can only lower it. It goes on if the barrier has records, so that the barrier's withheld
+    // offset is updated.
     let is_stuck =
         |lowest: Offset| lowest <= state.high_watermark && state.barrier.unrecorded.is_empty();
     if is_stuck(lowest) {
@@ -99,7 +110,8 @@ pub(super) fn advance(state: &mut State, effects: &mut Vec<Effect>) {
     let lowest =
         leader.isr.maximal().chain(joining).chain(state.retained()).try_fold(lowest, lower);
     let Some(lowest) = lowest else { return };
-    // Unflushed records may be lost, whatever the metadata says.
+    // The barrier is skipped if the partition commits records before they are flushed, because
+    // those may be lost even if the metadata records the commit.
     let lowest = if commit_rule.is_cached { lowest } else { state.barrier.limit(lowest) };
     set(state, lowest, effects);
 }

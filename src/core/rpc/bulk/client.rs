@@ -1,6 +1,9 @@
 //! The client side of a bulk connection: each caller writes its own request, and the connection's
 //! task reads the responses.
 //!
+//! A bulk connection carries partition replication between two nodes: fetches, flush reports and
+//! reads for repairs.
+//!
 //! The time in which a large response trickles in does not count against any call. Otherwise a
 //! follower on a slow link would give up responses that are on their way, and its retries would
 //! queue behind them.
@@ -25,7 +28,8 @@ use tokio::time::{Instant, timeout_at};
 
 type Wire<Req, Resp> = Transport<Socket, Response<Resp>, ClientMessage<Req>>;
 
-/// A response that arrives faster than this extends no deadline, so a busy link hides no lost call.
+/// A response that takes at least this long to arrive extends the deadlines of the other calls.
+/// Faster ones do not, so that an unanswered call still times out on a busy connection.
 const SLOW_RESPONSE: Duration = Duration::from_millis(250);
 
 /// The most by which slow responses extend a call's deadline.
@@ -34,7 +38,7 @@ const EXTENSION_MAX: Duration = Duration::from_secs(120);
 struct Call<Resp> {
     id: u64,
     deadline: Instant,
-    /// No extension goes beyond this.
+    /// The latest time to which slow responses may extend `deadline`.
     deadline_max: Instant,
     caller: oneshot::Sender<Result<Resp, RpcError>>,
 }
@@ -50,6 +54,7 @@ struct State<Req, Resp> {
     next_id: u64,
     /// When the large response that is being received began to arrive.
     receiving_since: Option<Instant>,
+    /// The one timer for all calls, which is set to the earliest deadline.
     alarm: Alarm,
     close_signal: CloseSignal,
 }
@@ -57,6 +62,7 @@ struct State<Req, Resp> {
 /// Makes calls on one bulk connection. Dropping it ends the connection.
 pub(crate) struct Client<Req, Resp> {
     state: Weak<Mutex<State<Req, Resp>>>,
+    /// Limits the number of calls in flight.
     permits: Semaphore,
     close_signal: CloseSignal,
 }
@@ -118,6 +124,7 @@ impl<Req: WireRequest, Resp: WireResponse> Client<Req, Resp> {
         response.unwrap_or(Err(RpcError::Shutdown))
     }
 
+    /// Runs `work` on the locked state. Returns `None` if the connection has ended.
     fn with<T>(&self, work: impl FnOnce(&mut State<Req, Resp>) -> T) -> Option<T> {
         self.state.upgrade().map(|state| work(&mut state.lock()))
     }
@@ -133,6 +140,7 @@ impl<Req: WireRequest, Resp: WireResponse> Drop for Cancellation<'_, Req, Resp> 
 }
 
 impl<Req: WireRequest, Resp: WireResponse> State<Req, Resp> {
+    /// Registers a call, starts to write its request, and returns its id.
     fn begin(
         &mut self,
         context: context::Context,
@@ -159,8 +167,8 @@ impl<Req: WireRequest, Resp: WireResponse> State<Req, Resp> {
     }
 
     fn cancel(&mut self, request_id: u64) {
-        // A cancelled call no longer counts as in flight while its request stays queued, so the
-        // queue could grow without bound.
+        // The connection is closed if its write queue is full. A cancelled call no longer counts as
+        // in flight while its request stays queued, so the queue could grow without bound.
         if self.transport.is_full() {
             self.close_signal.set("the peer reads requests too slowly".to_owned());
         }
@@ -175,7 +183,8 @@ impl<Req: WireRequest, Resp: WireResponse> State<Req, Resp> {
     /// Writes what is queued, and ends the overdue calls.
     fn advance(&mut self, cx: &mut Context<'_>) {
         let _ = self.transport.poll_flush_unpin(cx);
-        // If the response stops arriving, the transport ends the connection.
+        // While a large response is arriving, calls expire only at `deadline_max`. They do not wait
+        // that long for a response that stalls, because the transport then ends the connection.
         let is_receiving = self.receiving_since.is_some();
         let due = |call: &Call<Resp>| {
             (if is_receiving { call.deadline_max } else { call.deadline }, call.id)

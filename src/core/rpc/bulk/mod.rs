@@ -1,8 +1,9 @@
-//! Runs tarpc's replica service without its channels, which cost each call a task, a span and
+//! The client and server of bulk connections, which carry partition replication between nodes. They
+//! run the `Replica` service without tarpc's channels, which cost each call a task, a span and
 //! timers.
 //!
-//! A bulk connection has few calls, so each side keeps them in a list, with one timer for all.
-//! The frames are those of the other classes.
+//! A bulk connection has few calls, so each side keeps them in a list, with one timer for all. The
+//! frames have the same format as on Raft and control connections.
 
 mod client;
 mod server;

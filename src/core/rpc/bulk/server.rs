@@ -1,5 +1,5 @@
-//! The server side of a bulk connection. The connection's task polls the calls itself, instead of
-//! spawning them.
+//! The server side of a bulk connection, which carries partition replication between two nodes. The
+//! connection's task polls the calls itself, instead of spawning them.
 
 use crate::frame_bytes_max;
 use crate::handshake::Class;
@@ -20,7 +20,7 @@ use std::task::{Context, Poll};
 use tarpc::{ClientMessage, Request, Response, ServerError};
 use tokio::time::Instant;
 
-/// Rounds over the socket and the calls before other tasks get a turn.
+/// How many times the task polls the socket and the calls before it yields to other tasks.
 const ROUNDS_MAX: usize = 32;
 
 type Outcome = Result<ReplicaResponse, ServerError>;
@@ -41,8 +41,9 @@ pub(crate) struct Connection {
     /// The responses that were queued since the write queue last had capacity. They count as calls
     /// in flight.
     unsent: usize,
-    /// The waker of all calls.
+    /// The waker that all calls share. When it is woken, every call is polled again.
     signal: Arc<RepollWaker>,
+    /// The one timer for all calls, which is set to the earliest deadline.
     alarm: Alarm,
 }
 
@@ -80,7 +81,7 @@ impl Connection {
         self.unsent += 1;
     }
 
-    /// Returns whether the call is still open.
+    /// Polls the call at `index`, and removes it if it has ended. Returns whether it is still open.
     fn poll_call(&mut self, index: usize) -> bool {
         let Some(Call { id, future, .. }) = self.calls.get_mut(index) else { return false };
         let id = *id;
@@ -90,7 +91,8 @@ impl Connection {
         })) {
             Ok(Poll::Pending) => return true,
             Ok(Poll::Ready(outcome)) => self.respond(id, outcome),
-            // The call gets no response, because a refusal would claim that it had no effect.
+            // A call that panicked gets no response, because a refusal would tell the caller that
+            // the call had no effect.
             Err(panic) => spawn::count_panic("rpc call", &*panic),
         }
         self.calls.remove(index);
@@ -109,7 +111,9 @@ impl Connection {
             if self.transport.poll_ready_unpin(cx).is_ready() {
                 self.unsent = 0;
             }
-            // Acknowledgements are read while large responses are still being written.
+            // Requests are read even while large responses are still being written, so that a
+            // follower's acknowledgements are not delayed. Reading stops when too many calls are in
+            // flight.
             if (self.unsent == 0 || self.calls.len() + self.unsent < CALLS_MAX)
                 && let Poll::Ready(next) = self.transport.poll_next_unpin(cx)
             {

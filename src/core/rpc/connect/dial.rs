@@ -1,5 +1,9 @@
 //! Opens a connection to another node: resolves its name, connects and runs the handshake.
 //!
+//! In the handshake, the caller sends a *hello* that identifies it, and gets a *welcome* or a
+//! refusal. A *probe* is a handshake that only finds out which process is at an address. A `trust`
+//! argument holds this node's certificates, and turns on TLS.
+//!
 //! Invariant: no call is sent here, so after any error the caller knows that its call was not
 //! carried out.
 
@@ -44,12 +48,12 @@ pub enum ProbeResponse {
     Unknown,
 }
 
-/// This node's release, which the other side shows in messages.
+/// This node's release, which the other node quotes in its error messages.
 pub(crate) fn release() -> String {
     env!("CARGO_PKG_VERSION").to_owned()
 }
 
-/// The hello of a member of a cluster.
+/// The hello of a member of a cluster. `wanted` is the node that it expects to reach.
 pub(crate) fn member_hello(local: &LocalIdentity, wanted: Option<NodeId>) -> Hello {
     Hello {
         cluster_id: Some(local.cluster_id),
@@ -114,10 +118,12 @@ enum HelloError {
     Connect(io::Error),
     /// The connection ended during the TLS handshake, as that of a plaintext node does.
     Closed(io::Error),
+    /// TLS failed, or the certificate does not match the node. The text says why.
     Untrusted(String),
     Response(NoResponse),
 }
 
+/// Runs `exchange_hello` within the connect timeout, and describes a failure for the operator.
 pub(crate) async fn exchange_hello_in_time(
     address: &str,
     class: Class,
@@ -202,7 +208,8 @@ async fn exchange_hello_over_tls(
         tls::explain(&error).map_or(HelloError::Closed(error), HelloError::Untrusted)
     })?;
     let peer = tls::peer(&credentials, stream.get_ref().1).map_err(HelloError::Untrusted)?;
-    // TLS 1.3 rejects a client certificate after the handshake. Only the read tells why.
+    // Write errors are ignored. A TLS 1.3 server rejects a client certificate after the handshake,
+    // and only the read below returns its reason.
     if stream.write_all(hello).await.is_ok() {
         let _ = stream.flush().await;
     }
@@ -332,13 +339,15 @@ pub async fn identify(address: &str, trust: Option<&Trust>) -> Result<Identity, 
     }
 }
 
-/// The process at `address`, also if it refuses the connection. An address that drops packets costs
-/// little time, while a busy process that has accepted the connection gets `RPC_CONNECT_MS_MAX`.
+/// Returns the identity of the process at `address`, even if it responds with a refusal. An address
+/// that drops packets costs little time, while a busy process that has accepted the connection gets
+/// `RPC_CONNECT_MS_MAX`.
 pub async fn who_responds(address: &str, trust: Option<&Trust>) -> Option<Identity> {
     Some(probe_stage(address, trust).await?.identity)
 }
 
-/// As [`who_responds`], with what the process's protocol versions say about it.
+/// As [`who_responds`], but also returns the release and migration stage that the process's
+/// protocol versions show.
 pub async fn probe_stage(address: &str, trust: Option<&Trust>) -> Option<ProbedNode> {
     let hello = anonymous_hello(IncarnationId::ZERO, "");
     let connected_by = Instant::now() + Duration::from_millis(2 * RPC_PROBE_MS);
@@ -368,6 +377,7 @@ pub(crate) async fn probe(address: &str, trust: Option<&Trust>) -> ProbeResponse
     timeout(time_limit, probe_now(address, trust, until)).await.unwrap_or(ProbeResponse::Unknown)
 }
 
+/// Does the work of `probe`, whose timeout bounds it.
 async fn probe_now(address: &str, trust: Option<&Trust>, until: Instant) -> ProbeResponse {
     let hello = anonymous_hello(IncarnationId::ZERO, "");
     // A dying process resets the connections that wait to be accepted, and only the next attempt is

@@ -1,5 +1,9 @@
 //! Calls to one node over one connection, which is made again when it is lost.
 //!
+//! A connection's *class* says whether it carries Raft, control or bulk (replication) calls. An
+//! *incarnation* identifies one run of a node's process. A *route* says which other node, if any,
+//! relays the connection.
+//!
 //! Invariants:
 //! - One attempt to connect runs at a time, and failed attempts back off.
 //! - A call is retried only if it was never sent, so this module delivers no call twice.
@@ -69,6 +73,7 @@ pub(crate) struct Slot<Req, Resp> {
 struct State<Req, Resp> {
     phase: Phase<Req, Resp>,
     backoff: Backoff,
+    /// The earliest time for the next attempt to connect.
     not_before: Instant,
 }
 
@@ -82,7 +87,9 @@ enum Phase<Req, Resp> {
 /// What a call does to get its connection.
 enum ConnectStep<Req, Resp> {
     Use(Arc<Link<Req, Resp>>),
+    /// Wait for the result of the attempt to connect that is running.
     Await(watch::Receiver<Option<DialResult<Req, Resp>>>),
+    /// Back off until this time, and then ask again.
     Pause(Instant),
 }
 
@@ -169,6 +176,7 @@ impl<Req: WireRequest, Resp: WireResponse> Slot<Req, Resp> {
         }
     }
 
+    /// Decides how a call gets its connection, and starts an attempt to connect if one is due.
     fn step(self: &Arc<Self>) -> ConnectStep<Req, Resp> {
         let mut state = self.state.lock();
         match &state.phase {
@@ -176,8 +184,9 @@ impl<Req: WireRequest, Resp: WireResponse> Slot<Req, Resp> {
                 return ConnectStep::Use(Arc::clone(link));
             }
             Phase::Open(link) => {
-                // A connection that ended early counts as a failure, or it would cause a storm of
-                // attempts.
+                // A connection that ended soon after it opened counts as a failed attempt.
+                // Otherwise a peer that closes each connection at once would be redialled without
+                // any backoff.
                 let lasted = link.since.elapsed() >= Duration::from_millis(RPC_BACKOFF_MS_MAX);
                 state.phase = Phase::Idle;
                 if lasted {
@@ -294,6 +303,7 @@ impl<Req: WireRequest, Resp: WireResponse> Slot<Req, Resp> {
 }
 
 impl<Req, Resp> State<Req, Resp> {
+    /// Records a failed attempt to connect, which postpones the next one.
     fn fail(&mut self) {
         let pause_ms = self.backoff.step().as_millis() as u64;
         // Jitter shortens the pause by up to a quarter, so that nodes do not all reconnect at once.
@@ -369,8 +379,8 @@ pub(crate) fn check_size(payload: &Payload, class: Class) -> Result<(), Error> {
     if bytes > bytes_max { Err(Error::TooLarge { bytes, bytes_max }) } else { Ok(()) }
 }
 
-/// The text by which a duplicate node id is recognised. Two other refusals share its reason number
-/// without proving a duplicate. Every release uses these words.
+/// The text by which a duplicate node id is recognised. The refusal's reason number is not enough,
+/// because two other refusals share it without proving a duplicate. Every release uses these words.
 const DUPLICATE: &str = "another process with that id responds at";
 
 /// Whether a connection was refused because two live processes have one node id.
@@ -388,7 +398,8 @@ pub(crate) async fn claim(
     class: Class,
     close_signal: &CloseSignal,
 ) -> Result<ConnectionSlot, String> {
-    // The claim is repeated, because another incarnation may register during the probe.
+    // The registration is tried several times, because another incarnation may register during the
+    // probe.
     for _ in 0..3 {
         let competitor =
             match connection_table.claim(node, incarnation, rpc, class, close_signal.clone()) {
@@ -430,7 +441,8 @@ pub(crate) fn start_client<Req: WireRequest, Resp: WireResponse>(
     };
     spawn::spawn("rpc connection", async move {
         tokio::select! {
-            // The transport never fails: a broken connection is one that ended.
+            // There is no error to handle, because the transport reports a broken connection as the
+            // end of its stream.
             () = dispatch => {}
             () = close_signal.wait() => {}
         }
@@ -580,7 +592,7 @@ impl ControlPeer {
         call!(self.0, nothing, deadline, ClusterRequest, ClusterResponse, Clock)?.decode()
     }
 
-    /// Checks the link, and exchanges routes.
+    /// Checks that the node can be reached, and exchanges the routes for relaying with it.
     pub async fn ping(&self, request: Payload, deadline: Duration) -> Result<Payload, Error> {
         call!(self.0, request, deadline, ClusterRequest, ClusterResponse, Ping)
     }
@@ -595,6 +607,7 @@ impl ControlPeer {
         call!(self.0, relay_request, deadline, ClusterRequest, ClusterResponse, Ticket)?.decode()
     }
 
+    /// Makes a call to the node's handler of one feature, which `service` selects.
     pub(crate) async fn service(
         &self,
         service: Service,
@@ -646,7 +659,7 @@ impl BulkPeer {
         replica::FetchResponse::decode(reply)
     }
 
-    /// Reports what was flushed.
+    /// Reports to a leader how far this follower has flushed its logs.
     ///
     /// # Errors
     /// As [`RaftPeer::append_entries`].
@@ -659,7 +672,8 @@ impl BulkPeer {
         call!(self.0, report, deadline, ReplicaRequest, ReplicaResponse, Report)?.decode()
     }
 
-    /// Reads batches for a repair. A peer that cannot supply them declines.
+    /// Reads batches from another replica, to repair a range that this replica cannot read. A peer
+    /// that cannot supply them declines.
     pub async fn read_range(
         &self,
         request: &replica::RangeRequest,

@@ -1,8 +1,9 @@
 //! Connections through other nodes, for peers that cannot be reached directly.
 //!
-//! The caller gets a ticket from the next node over an authenticated call, and presents it on a new
-//! connection. That node connects onwards in the same way, and copies bytes. The last node treats
-//! what follows as a new connection, so TLS and the handshake stay end to end.
+//! The caller gets a ticket (a random one-time token) from the next node over an authenticated
+//! call, and presents it on a new connection. That node connects onwards in the same way, and
+//! copies bytes. The last node treats what follows as a new connection, so TLS and the handshake
+//! stay end to end.
 //!
 //! ```text
 //! 0   magic   0xF7 "PRL"
@@ -38,16 +39,18 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout};
 
-/// Tickets for relayed connections that were issued and not used yet.
+/// The most tickets that may be issued and not yet used at one time.
 const TICKETS_MAX: usize = 1_024;
 /// Milliseconds for which a ticket is valid.
 const TICKET_MS: u64 = 3_000;
 /// Bytes that a relayed connection buffers in each direction.
 const RELAY_BUFFER_BYTES: usize = 64 * 1024;
-/// Milliseconds without progress after which a relayed connection is closed. Both ends ping.
+/// Milliseconds without progress after which a relayed connection is closed. A healthy idle
+/// connection stays open, because both ends send pings.
 const RELAY_SILENCE_MS: u64 = 10_000;
 
-/// The first byte differs from that of a hello and of a TLS handshake.
+/// Begins a relayed connection. Its first byte differs from that of a direct connection, whether
+/// plaintext or TLS, so the rpc port can tell them apart.
 const MAGIC: [u8; 4] = *b"\xF7PRL";
 
 pub(crate) type Ticket = [u8; 16];
@@ -63,6 +66,7 @@ pub struct Hop {
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub(crate) struct RelayRequest {
     pub(crate) target: NodeId,
+    /// Whether the connection carries bulk traffic, such as replicated records.
     pub(crate) is_bulk: bool,
     /// How many more nodes may relay it. Routes can form a loop for a moment.
     relays_left: u8,
@@ -135,7 +139,8 @@ impl Relay {
         Ok(ticket)
     }
 
-    /// A socket that ends at the request's target. Boxed, because connecting makes a call.
+    /// Opens a relayed connection to the request's target. The future is boxed because it is
+    /// recursive: fetching the ticket is a call, which itself connects.
     pub(crate) fn connect(
         &self,
         relay_request: RelayRequest,
@@ -155,8 +160,8 @@ impl Relay {
                 socket.write_all(&preface(&ticket, &self.local.rpc)).await?;
                 match socket.read_u8().await? {
                     0 => Ok(socket),
-                    // Any other byte begins a refusal, which a port sends unasked only if it is
-                    // full.
+                    // Any other byte begins a handshake refusal. An rpc port sends one before the
+                    // handshake only if it has reached its connection limit.
                     _ => {
                         Err(io::Error::other("it is out of connections; raise its open file limit"))
                     }

@@ -1,8 +1,9 @@
-//! Connections that a node opens for a caller of its HTTP port or console.
+//! *Delegated* connections, which a node opens to itself or another node on behalf of a caller of
+//! its HTTP port or console.
 //!
-//! Each carries the caller's principal, address and token groups. All such connections to one node
-//! are streams in a single connection to its rpc port, the *tunnel*, so they need no file
-//! descriptors or TLS handshakes of their own.
+//! Each carries the caller's principal, address and the user groups that its login token lists. All
+//! such connections to one node are streams in a single connection to its rpc port, the *tunnel*,
+//! so they need no file descriptors or TLS handshakes of their own.
 //!
 //! Invariant: only a peer that passes the handshake as a member can state a principal.
 
@@ -39,20 +40,22 @@ pub enum DelegatedProtocol {
 
 /// Serves delegated connections.
 pub trait Delegate: Send + Sync {
-    /// Dropping `pipe` refuses the connection.
+    /// Serves the connection in `pipe` as if `caller` had connected. Dropping `pipe` refuses it.
     fn accept(self: Arc<Self>, protocol: DelegatedProtocol, caller: Session, pipe: Pipe);
 }
 
 /// An attempt to open a tunnel, which all waiting callers share.
 type Dialling = Shared<BoxFuture<'static, Result<Arc<Tunnel>, String>>>;
 
+/// This node's tunnels to other nodes, and the server of the delegated connections to this node.
 #[derive(Debug, Default)]
 pub(super) struct Tunnels {
     pub(super) delegate: OnceLock<Weak<dyn Delegate>>,
     outgoing: Mutex<BTreeMap<NodeId, (CloseSignal, Dialling)>>,
 }
 
-/// On the wire, a tunnel is a probe by a member. Real probes are anonymous.
+/// Whether a handshake asks for a tunnel. It does if it has the probe class and names a cluster and
+/// a node. Real probes, which only ask who listens, name neither.
 pub(super) fn is_requested(class: Class, hello: &Hello) -> bool {
     class == Class::Probe && hello.cluster_id.is_some() && hello.node_id.is_some()
 }
@@ -60,7 +63,8 @@ pub(super) fn is_requested(class: Class, hello: &Hello) -> bool {
 /// The first message of a stream: its `DelegatedProtocol`, and the caller's user name, address and listener.
 type Opening = (u8, String, IpAddr, String);
 
-/// The groups follow the opening only if the caller has any.
+/// Encodes the first message of a stream. The caller's token groups follow the `Opening` only if
+/// there are any.
 fn encode(protocol: DelegatedProtocol, caller: &Session) -> Bytes {
     let Session { principal, address, listener, groups } = caller;
     let opening = (protocol as u8, principal.name(), address, &**listener);

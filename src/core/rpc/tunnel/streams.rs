@@ -1,5 +1,9 @@
 //! Multiplexes byte streams over one connection, with flow control for each stream.
 //!
+//! The connection, a *tunnel*, links two nodes. Each stream carries a connection that one of them
+//! opens on behalf of an HTTP caller. A stream's *user* is the local code that reads and writes its
+//! `Pipe`. *Credit* is the number of bytes that a side may still send.
+//!
 //! ```text
 //! 0   kind    u8   1 open, 2 data, 3 credit, 4 close, 5 ping
 //! 1   stream  u64  chosen by the node that dialled; 0 in pings
@@ -38,7 +42,9 @@ const STREAMS_MAX: usize = 100_000;
 const FRAMES_QUEUED_MAX: usize = 64;
 
 const PING_INTERVAL: Duration = Duration::from_secs(1);
+/// The tunnel closes after this many ping intervals in which no frame arrived.
 const SILENT_INTERVALS_MAX: u32 = 10;
+/// The tunnel closes after this many ping intervals without any stream.
 const UNUSED_INTERVALS_MAX: u32 = 60;
 
 pub(super) struct Frame {
@@ -47,12 +53,16 @@ pub(super) struct Frame {
     bytes: Bytes,
 }
 
-/// Takes the opening bytes and the pipe of a new stream.
+/// The callback that gets the opening bytes and the pipe of each stream that the peer opens. It is
+/// `None` on the side that dialled, which accepts no streams.
 type Accept<'a> = Option<&'a (dyn Fn(Bytes, Pipe) + Sync)>;
 
 pub(super) struct Tunnel {
+    /// The frames that wait to be written to the socket.
     outbox: mpsc::Sender<Frame>,
     streams: Mutex<BTreeMap<u64, Stream>>,
+    /// The id of the next stream that this side opens. It also advances when the peer opens one, so
+    /// that a change shows that the tunnel was used.
     next_stream: AtomicU64,
     silent_intervals: AtomicU32,
     close_signal: CloseSignal,
@@ -65,7 +75,9 @@ struct Stream {
 }
 
 struct Flow {
+    /// One permit for each byte that this side may still send.
     credit: Semaphore,
+    /// The bytes that have arrived, and for which no credit was returned yet.
     unread: AtomicUsize,
 }
 
@@ -159,9 +171,12 @@ impl Tunnel {
         }
     }
 
+    /// Applies a data or credit frame to its stream. Returns `None` if the peer violated the
+    /// protocol.
     fn deliver(&self, kind: u8, stream: u64, bytes: Bytes) -> Option<()> {
         let streams = self.streams.lock();
-        // This side may have closed it meanwhile.
+        // A frame for an unknown stream is ignored, because this side may just have closed the
+        // stream.
         let Some(Stream { inbox, flow }) = streams.get(&stream) else { return Some(()) };
         if kind == CREDIT {
             flow.credit.add_permits(CREDIT_BYTES);
@@ -230,7 +245,8 @@ impl Tunnel {
     }
 
     async fn send(&self, kind: u8, stream: u64, bytes: Bytes) {
-        // If the tunnel has ended, so will the stream.
+        // The error is ignored, because it means that the tunnel has ended, which ends the stream
+        // too.
         let _ = self.outbox.send(Frame { kind, stream, bytes }).await;
     }
 }

@@ -1,15 +1,16 @@
 //! Distinguishes a user whose password has changed from one who was deleted and created again.
 //!
-//! A session survives a new password, but not a deletion. A node may apply a deletion and a
-//! creation at once, so the credentials alone cannot tell the two apart.
+//! A client's logged-in session survives a new password, but not a deletion. A node may apply a
+//! deletion and a creation at once, so the credentials alone cannot tell the two apart.
 
 use rpds::RedBlackTreeMapSync as Map;
 use std::hash::{Hash, Hasher};
 
-/// The creations and deletions of users that one process has seen. This is not replicated, so all
-/// values compare as equal.
+/// The creations and deletions of users that one process has seen. This is not replicated, so any
+/// two `Accounts` compare as equal, and do not make the replicated state of nodes differ.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Accounts {
+    /// How many users this process has seen deleted.
     deletions: u64,
     /// For each user, the number of deletions before its creation.
     created_after: Map<String, u64>,

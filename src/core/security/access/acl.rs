@@ -187,7 +187,8 @@ impl Acl {
         }
     }
 
-    /// Rejects an ACL that Kafka's API would accept, but that decides no request.
+    /// Rejects an ACL that Kafka's API would accept but that would have no effect, such as one
+    /// whose operation no request needs on that type of resource.
     pub fn check_effect(&self) -> Result<(), String> {
         use Operation as O;
         if self.pattern_type == PatternType::Prefixed && self.name.ends_with(WILDCARD) {
@@ -257,6 +258,7 @@ impl fmt::Display for Acl {
 pub(super) enum Hosts {
     All,
     Range(IpNet),
+    /// The host could not be parsed, so it matches no address.
     None,
 }
 
@@ -287,6 +289,7 @@ pub enum NameMatch {
     Any,
     /// Every pattern that selects a resource of this name.
     Selecting,
+    /// The same name, with this pattern type.
     Exact(PatternType),
 }
 

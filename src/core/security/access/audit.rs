@@ -68,6 +68,8 @@ pub fn login_failed(
     }
 }
 
+/// Counts and logs a denied request. `omits_groups` says that the caller's login token lists only
+/// some of its user groups, so that the Deny ACLs of every group were applied.
 pub(super) fn denied(
     session: &Session,
     operation: Operation,
@@ -94,7 +96,8 @@ pub(super) fn denied(
     }
 }
 
-/// Logs an administrative change that succeeded.
+/// Logs an administrative change that succeeded. `request` names the API or route, and `subject`
+/// describes what was changed.
 pub fn changed(session: &Session, request: &str, subject: impl Display) {
     attempted(session, None, request, &subject.to_string(), "ok");
 }

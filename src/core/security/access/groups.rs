@@ -1,7 +1,7 @@
 //! Groups of users, which ACLs name as `Group:NAME`.
 //!
-//! A caller is in the groups that are stored for its user name, and in those that its token lists.
-//! Names are compared whole, and groups do not nest.
+//! A caller is in the groups that are stored for its user name, and in those that its OAuth login
+//! token lists. Names are compared whole, and groups do not nest.
 
 use super::index::{hash, update};
 use super::{WILDCARD, check_name};
@@ -12,10 +12,11 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
 
-/// The most groups that are taken from one token. If it has more, its groups count as incomplete.
+/// The most groups that are taken from one token. If it has more, its groups count as incomplete,
+/// and the Deny ACLs of every group apply to the caller.
 const TOKEN_GROUPS_MAX: usize = 1024;
-/// The most bytes in the names of one token's groups. They must fit into the frame that opens a
-/// stream in a tunnel.
+/// The most bytes in the names of one token's groups. When a node forwards an HTTP caller's request
+/// to another node, the names must fit into one frame.
 const TOKEN_GROUP_BYTES_MAX: usize = 40 * 1024;
 
 /// The start of a group's principal.
@@ -36,6 +37,7 @@ pub fn check_member_name(name: &str) -> Result<(), String> {
     check_part("user name", name)
 }
 
+/// Checks a user or group name. `what` says which, for the error message.
 fn check_part(what: &str, name: &str) -> Result<(), String> {
     check_name(what, name)?;
     if name == WILDCARD {
@@ -95,12 +97,13 @@ impl MembershipList {
     }
 }
 
-/// A persistent set of memberships, by user and group. No inner map is empty.
+/// A set of memberships whose clones share their structure, indexed by user and group. No inner map
+/// is empty.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 pub struct Memberships {
     by_user: Map<Arc<str>, Map<Arc<str>, Arc<Membership>>>,
     count: usize,
-    /// The sum of the memberships' hashes.
+    /// The sum of the memberships' hashes, by which a caller notices that the set has changed.
     revision: u64,
 }
 
@@ -155,8 +158,8 @@ pub struct TokenGroups {
 }
 
 impl TokenGroups {
-    /// `is_incomplete` says that the user may be in further groups. It is also set if the list
-    /// exceeds a limit.
+    /// Collects the groups that a token lists. `is_incomplete` says that the user may be in further
+    /// groups. It is also set if the list exceeds a limit.
     pub fn new<'a>(listed: impl IntoIterator<Item = &'a str>, mut is_incomplete: bool) -> Self {
         // Names that no ACL could match are dropped.
         let can_match = |name: &&str| {

@@ -1,4 +1,7 @@
 //! All ACLs, indexed by pattern and principal, so that a decision takes a few map lookups.
+//!
+//! A *pattern* selects resources of one type by a literal name, a prefix or the wildcard. A *group*
+//! is a group of users, which an ACL names as the principal `Group:NAME`.
 
 use super::acl::Hosts;
 use super::{
@@ -28,7 +31,8 @@ impl Pattern {
         let groups = enforced.applies_groups.then(|| self.group_acls());
         let group_acls = groups.into_iter().flatten().flat_map(move |(group, acls)| {
             let is_member = enforced.is_member(session, group);
-            // If the token omits groups, the caller may be in this one, so its Deny ACLs apply.
+            // If the caller's login token lists only some of its groups, the caller may be in this
+            // group too, so the group's Deny ACLs apply.
             let may_be_member = is_member || session.groups.is_incomplete();
             let acls = may_be_member.then_some(acls).into_iter().flatten();
             acls.filter(move |(acl, _)| is_member || acl.permission == Permission::Deny)
@@ -49,12 +53,12 @@ impl Pattern {
     }
 }
 
-/// A persistent set of ACLs. No inner map is empty.
+/// A set of ACLs whose clones share their structure. No inner map is empty.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 pub struct Acls {
     patterns: Map<(ResourceType, PatternType), Map<Arc<str>, Pattern>>,
     count: usize,
-    /// How many of them are for groups.
+    /// How many of the ACLs are for groups.
     group_count: usize,
     /// The sum of the ACLs' hashes.
     revision: u64,
@@ -88,7 +92,7 @@ impl Acls {
         self.count
     }
 
-    /// Whether any of them is for a group.
+    /// Whether any ACL is for a group.
     pub fn has_groups(&self) -> bool {
         self.group_count > 0
     }
@@ -156,10 +160,13 @@ impl Acls {
     }
 }
 
-/// The pattern whose name is the longest prefix of `rest`. Shortens `rest` to exclude it.
+/// The pattern whose name is the longest prefix of `rest`. Shortens `rest`, so that the next call
+/// finds the next shorter prefix.
 fn longest_prefix<'a>(names: &'a Map<Arc<str>, Pattern>, rest: &mut &str) -> Option<&'a Pattern> {
     while !rest.is_empty() {
-        // Every stored prefix of `rest` is also a prefix of its closest predecessor.
+        // This finds the last stored name that does not sort after `rest`. Every stored prefix of
+        // `rest` is also a prefix of that name, so on a mismatch `rest` shrinks to the part that
+        // the two share.
         let (name, pattern) = names.range::<str, _>((Unbounded, Included(*rest))).next_back()?;
         if rest.starts_with(&**name) {
             *rest = &rest[..name.char_indices().next_back().map_or(0, |(last, _)| last)];

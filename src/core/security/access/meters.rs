@@ -1,5 +1,7 @@
 //! Measures clients against their quotas, with one token bucket per quota owner.
 //!
+//! An *owner* is the user, client id, pair of both, or address whose clients share a quota.
+//!
 //! Work is charged after it is done, so a bucket can go into debt. The client is then delayed until
 //! the debt is repaid, which holds its long-run rate at the quota.
 
@@ -36,6 +38,7 @@ pub struct Meters {
 #[derive(Debug, Default)]
 struct Buckets {
     by_owner: HashMap<u64, Limiter>,
+    /// When the buckets without debt were last removed to make room.
     swept_at: Option<Instant>,
 }
 
@@ -65,7 +68,8 @@ impl Meters {
         let mut key = self.hasher.hash_one((limit.kind, &limit.owner));
         let mut buckets = self.buckets.lock();
         if !buckets.has_capacity_for(key, now) {
-            // Beyond the bound, new owners share a bucket rather than go unmetered.
+            // Once there are `METERS_MAX` buckets, new owners share one bucket per kind of quota
+            // rather than go unmetered.
             key = self.hasher.hash_one(limit.kind);
         }
         let existing = buckets.by_owner.get(&key).copied();
@@ -83,6 +87,8 @@ impl Meters {
 }
 
 impl Buckets {
+    /// Whether `key` has a bucket or can get one. If the map is full, the buckets without debt are
+    /// removed, at most once per `QUOTA_BURST_MS`.
     fn has_capacity_for(&mut self, key: u64, now: Instant) -> bool {
         if self.by_owner.len() < METERS_MAX || self.by_owner.contains_key(&key) {
             return true;

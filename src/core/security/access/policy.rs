@@ -1,4 +1,4 @@
-//! Decides requests as Kafka's StandardAuthorizer does (KIP-801).
+//! Decides whether ACLs allow a request, as Kafka's StandardAuthorizer does (KIP-801).
 
 use super::{
     Acl, Operation, PatternType, Permission, Principal, Resource, ResourceType, Rules, Session,
@@ -22,14 +22,15 @@ pub const AUTHORIZERS: &[&str] = &[
 pub struct Policy {
     is_enabled: bool,
     super_users: BTreeSet<String>,
+    /// The value of `allow.everyone.if.no.acl.found`.
     allows_without_acls: bool,
 }
 
-/// The rules as one node enforces them at one moment.
+/// The cluster's ACLs and group memberships, as one node enforces them at one moment.
 #[derive(Debug, Clone, Copy)]
 pub struct EnforcedRules<'a> {
     pub rules: &'a Rules,
-    /// Whether ACLs for groups apply. If not, such an ACL matches nobody.
+    /// Whether ACLs for groups of users (`Group:NAME`) apply. If not, such an ACL matches nobody.
     pub applies_groups: bool,
 }
 
@@ -59,6 +60,7 @@ pub enum Decision<'a> {
     Acl(&'a Acl),
     /// The resource has no ACL for anyone, and `allow.everyone.if.no.acl.found` is on.
     Unprotected,
+    /// No ACL matched, so the request is denied.
     NoMatch,
 }
 
@@ -174,7 +176,8 @@ impl Policy {
         operation: Operation,
         kind: ResourceType,
     ) -> bool {
-        // No real name contains a NUL, so only prefixes and the wildcard select a name that does.
+        // This stands for a resource that no ACL names literally. No real name contains a NUL, so
+        // only prefixes and the wildcard select a name that does.
         const UNNAMED: &str = "\0";
         let allows =
             |name: &str| self.allows(enforced, session, operation, Resource { kind, name });

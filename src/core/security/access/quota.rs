@@ -74,7 +74,7 @@ impl fmt::Debug for Rate {
     }
 }
 
-/// One part of an entity.
+/// The type of one part of an `Entity`, the holder of a quota.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum EntityType {
     User,
@@ -98,7 +98,8 @@ impl EntityType {
         found.ok_or_else(|| format!("unknown entity type {key:?}; use user, client-id or ip"))
     }
 
-    /// Checks a name, and gives addresses one spelling. `None` is the default entity.
+    /// Checks a name, and converts an IP address to its canonical form. `None` is the default
+    /// entity.
     pub fn name(self, name: Option<&str>) -> Result<EntityName, String> {
         let Some(name) = name else { return Ok(EntityName::Default) };
         check_name("entity name", name)?;

@@ -1,4 +1,4 @@
-//! The replicated security state: ACLs, users, memberships and quotas.
+//! The replicated security state: ACLs, users, their memberships of user groups, and quotas.
 
 use super::accounts::Accounts;
 use super::{
@@ -22,6 +22,7 @@ pub enum Change {
     RemoveCredential { user: String, mechanism: ScramMechanism },
     SetQuota(Quota),
     RemoveQuota { entity: Entity, kind: QuotaKind },
+    /// Sets or clears the key from which the fake SCRAM salts of unknown users are derived.
     SetDecoyKey(Option<DecoyKey>),
     AddMembership(Membership),
     RemoveMembership(Membership),
@@ -75,6 +76,8 @@ pub struct Rules {
     quotas: Map<(QuotaKind, Entity), Rate>,
     decoy_key: Option<DecoyKey>,
     memberships: Memberships,
+    /// Tells a user with a new password from one who was deleted and created again. It is not
+    /// replicated.
     accounts: Accounts,
 }
 
@@ -159,15 +162,16 @@ impl Rules {
         self.credentials.iter().map(|((user, mechanism), stored)| (&**user, *mechanism, stored))
     }
 
-    /// Whether the user has had a credential ever since `earlier`. Its password sessions last that
-    /// long.
+    /// Whether the user has had a credential ever since `earlier`. A session that logged in with a
+    /// password stays valid only while this holds.
     pub fn user_exists_since(&self, user: &str, earlier: &Self) -> bool {
         self.accounts.is_same_account(user, &earlier.accounts)
     }
 
-    /// Makes rules from a snapshot continue those that this process had before. A snapshot does not
-    /// tell a new password from a new user of the same name, so only a user who still has one of
-    /// its credentials counts as the same user.
+    /// After these rules were loaded from a snapshot, carries over from `earlier`, the rules that
+    /// they replace, which users have existed without a break. A snapshot does not tell a new
+    /// password from a new user of the same name, so only a user who still has one of its
+    /// credentials counts as the same user.
     pub fn continue_from(&mut self, earlier: &Self) {
         let mut accounts = earlier.accounts.clone();
         for (user, _, _) in earlier.credentials() {
@@ -199,7 +203,8 @@ impl Rules {
         context.finish().as_ref().to_vec()
     }
 
-    /// The key for the salts of unknown users. It is set together with the first password.
+    /// The key from which the fake SCRAM salts of unknown users are derived, so that a login does
+    /// not reveal whether a user exists. It is set together with the first password.
     pub fn decoy_key(&self) -> Option<DecoyKey> {
         self.decoy_key
     }
@@ -222,8 +227,8 @@ impl Rules {
 
     /// The most specific quota of a client, in Kafka's order of precedence.
     pub fn client_limit(&self, kind: QuotaKind, user: &str, client_id: &str) -> Option<Limit> {
-        // This returns early, because every produce and fetch calls it and most clusters have no
-        // quota.
+        // This returns early if no quota of this kind exists, because every produce and fetch calls
+        // it and most clusters have no quota.
         self.quotas
             .range((kind, Entity::default())..)
             .next()

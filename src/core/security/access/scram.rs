@@ -81,8 +81,9 @@ impl ScramMechanism {
     }
 }
 
-/// The secret from which all nodes derive the salts of unknown users. Whoever knows it can tell
-/// which users exist. It is random: a key derived from a credential would allow offline guessing.
+/// The secret from which all nodes derive fake salts for unknown users, so that a login does not
+/// reveal whether a user exists. Whoever knows it can tell which users exist. It is random: a key
+/// derived from a credential would allow offline guessing.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct DecoyKey(pub [u8; 32]);
 
@@ -162,8 +163,8 @@ impl ScramCredential {
         Ok(())
     }
 
-    /// The stored key, the server key and the salt, as the tagged field `CREDENTIAL_TAG` carries
-    /// them.
+    /// The stored key, the server key and the salt, concatenated for `CREDENTIAL_TAG`, a tagged
+    /// field that Purlin adds to the Kafka protocol.
     pub fn export(&self) -> Vec<u8> {
         [&self.stored_key[..], &self.server_key, &self.salt].concat()
     }

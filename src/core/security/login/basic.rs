@@ -22,7 +22,7 @@ const ADMIN_AUTHORIZATION_BYTES_MAX: usize = 8 * 1024;
 const ADMIN_LOGINS_MAX: usize = 2;
 /// How long the result of a password check is cached.
 const ADMIN_LOGIN_CACHE_MS: u64 = 60_000;
-/// The most attempts that are remembered as verified, and as many as refused.
+/// The most login attempts in each of the two caches, of verified and of refused attempts.
 const ADMIN_LOGINS_CACHED_MAX: usize = 256;
 
 const MECHANISM: &str = "basic";
@@ -30,6 +30,7 @@ const MECHANISM: &str = "basic";
 /// The logins of one HTTP port.
 pub struct BasicLogins {
     listener: &'static str,
+    /// Throttles the addresses whose logins have failed too often.
     guesses: GuessLimiter,
     check_permits: Arc<Semaphore>,
     /// The key of the attempts' hashes. It is lazy, because seeding the generator slows the start
@@ -118,6 +119,7 @@ impl BasicLogins {
         Ok(login)
     }
 
+    /// Refuses the login if the throttle allows no further attempt now.
     fn admit(&self, ip: IpAddr, user: &str) -> Result<(), BasicRefusal> {
         if self.guesses.admit(ip, user) {
             return Ok(());
@@ -126,11 +128,13 @@ impl BasicLogins {
         Err(BasicRefusal::Throttled)
     }
 
+    /// Counts a failed guess towards the throttle, and then does what `refuse` does.
     fn fail(&self, ip: IpAddr, user: Option<&str>, reason: &'static str) -> BasicRefusal {
         self.guesses.failed(ip, user.unwrap_or_default());
         self.refuse(ip, user, reason)
     }
 
+    /// Records a refused login in the metrics and the audit log, but not in the throttle.
     fn refuse(&self, ip: IpAddr, user: Option<&str>, reason: &'static str) -> BasicRefusal {
         metrics::authentication_failed(MECHANISM, reason);
         audit::login_failed(ip, self.listener, MECHANISM, user, reason);

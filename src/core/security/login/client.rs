@@ -9,14 +9,17 @@ use crate::tls::Secret;
 pub enum Credentials {
     Scram { mechanism: ScramMechanism, user: String, password: Secret },
     Plain { user: String, password: Secret },
+    /// An OAUTHBEARER login, with the source of its token and its SASL extensions.
     Token { source: TokenSource, extensions: Vec<String> },
 }
 
 /// The state between two messages of the server.
 #[derive(Debug)]
 pub enum ClientExchange {
+    /// The client has sent its first SCRAM message, and waits for the server's challenge.
     ScramFirst(scram::Client),
-    /// Holds the message that proves that the server knows the credential.
+    /// The client has sent its proof. This holds the final message that it expects, by which the
+    /// server proves that it knows the credential.
     ScramFinal(Secret),
     Plain,
     Token,
