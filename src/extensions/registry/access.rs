@@ -10,9 +10,11 @@ use serde::{Deserialize, Serialize};
 use std::net::IpAddr;
 use std::sync::Arc;
 
+/// The name of the request in the audit line of a denial.
 const REQUEST: &str = "schema registry";
 
-/// Who sent a request. It travels to the leader, which filters listings by it.
+/// Who sent a request. It is forwarded to the registry's leader, which leaves out of listings the
+/// subjects that the caller may not see.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(super) struct Caller {
     /// The policy of the node that received the request, or `None` if no ACL applies to the caller.
@@ -20,13 +22,13 @@ pub(super) struct Caller {
     user: String,
     address: IpAddr,
     listener: Arc<str>,
-    /// The groups of the caller's token, if that node applies groups. The encoding of a caller has
-    /// no such field, so they are sent separately.
+    /// The groups in the caller's login token, if the receiving node applies the ACLs of groups.
+    /// The serialized form of a caller has no such field, so the groups are forwarded separately.
     #[serde(skip)]
     pub(super) groups: Option<TokenGroups>,
 }
 
-/// A caller's rights under the current ACLs.
+/// A caller's rights under the current ACLs. It holds `None` if no ACL applies to the caller.
 #[derive(Debug, Clone)]
 pub(super) struct Rights(Option<AclContext>);
 
@@ -34,6 +36,7 @@ pub(super) struct Rights(Option<AclContext>);
 struct AclContext {
     policy: Policy,
     rules: Arc<Rules>,
+    /// Whether the ACLs of the groups in the caller's login token apply.
     applies_groups: bool,
     session: Session,
 }
@@ -112,7 +115,8 @@ impl Caller {
             ),
             Op::Export => (Operation::Read, Resource::topic(SCHEMAS_TOPIC)),
             Op::Import => (Operation::Alter, Resource::CLUSTER),
-            // The leader checks the subjects that these lead to.
+            // These requests name no subject, so they pass here. The leader checks the subjects
+            // that their results belong to.
             Op::Probe(_) | Op::List(_) | Op::SchemaById { .. } | Op::SchemaByGuid(_) => {
                 return Ok(());
             }
@@ -167,6 +171,7 @@ impl Rights {
             }
             denied = denied.or(Some(subject));
         }
+        // `require` is called only to audit the denial. Its error would reveal the subject.
         if let Some(subject) = denied {
             let _ = self.require(Operation::Read, Resource::subject(subject));
         }
@@ -179,7 +184,8 @@ impl Rights {
 /// The audit line of a change. It is written on drop, so a client cannot avoid it by disconnecting.
 pub(super) struct Audit<'a> {
     session: &'a Session,
-    /// The request's name, and what it concerns.
+    /// The request's name and the subject or registry that it changes, or `None` for a read, which
+    /// is not audited.
     change: Option<(&'static str, String)>,
     outcome: String,
 }

@@ -10,10 +10,12 @@ use serde::{Deserialize, Serialize};
 /// A call to the leader. Variants are only ever appended.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum Call {
+    /// A request of the REST API.
     Api {
         caller: Caller,
         request: Request,
     },
+    /// A question about a schema id, from the validation of produced records.
     Lookup(Lookup),
     /// As `Api`, with the caller's token groups, from a node that applies the ACLs of groups.
     ApiWithGroups {
@@ -49,7 +51,9 @@ impl Call {
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum ForwardResponse {
+    /// The response body for a request of the REST API.
     Body(String),
+    /// The response to `Call::Lookup`.
     Found(LookupResponse),
 }
 

@@ -1,5 +1,6 @@
-//! The node's own requests to the registry, for mirrors and the catalog of tiered storage. They are
-//! neither authorised, audited nor counted.
+//! Requests that the node itself makes to the schema registry: for mirrors, which replicate another
+//! cluster, and to save the schemas in tiered storage's catalog. These requests are not authorised,
+//! audited or counted in metrics.
 
 use super::Registry;
 use super::access::Caller;
@@ -15,9 +16,11 @@ use serde_json::Value;
 use std::time::Duration;
 use tokio::time::Instant;
 
+/// One page of the registry's export.
 #[derive(Deserialize)]
 struct Page {
     entries: Vec<Value>,
+    /// The `after` parameter that requests the next page, if there is one.
     next: Option<u64>,
 }
 
@@ -35,7 +38,7 @@ impl Registry {
         reply(result.await)
     }
 
-    /// Every entry, as a backup saves it.
+    /// Exports all schemas, versions and settings, in the form in which a backup saves them.
     pub async fn entries(&self) -> Result<Vec<Value>, Error> {
         let mut entries = Vec::new();
         let mut next = self.forwarder.has_topic().then_some(0);

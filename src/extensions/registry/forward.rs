@@ -1,4 +1,5 @@
-//! Takes a call to the leader of `__purlin_schemas`, and retries it through a failover.
+//! Forwards a schema registry request to the leader of `__purlin_schemas`, and retries it through a
+//! failover.
 
 use crate::body::timed_out;
 use crate::call::{Call, ForwardResponse};
@@ -120,7 +121,8 @@ impl Forwarder {
         let request = purlin_rpc::Request::new(|reply| ForwardedCall(call, reply)).holding(slot);
         let wait = deadline.saturating_duration_since(Instant::now());
         let sending = self.host.peers.call(leader, request.within(wait));
-        // A leader that hangs is replaced long before the call's deadline.
+        // The call is abandoned once the metadata names another leader, because a leader that hangs
+        // is replaced long before the call's deadline.
         let replaced = async {
             while self.leader() == Some(leader) {
                 sleep(Duration::from_millis(RETRY_MS)).await;
@@ -149,8 +151,8 @@ impl Forwarder {
             .leader
     }
 
-    /// Waits for current metadata, because another node may just have created the topic and
-    /// returned an id.
+    /// Waits until this node's metadata is current. Another node may just have created the
+    /// registry's topic and given a client a schema id, which this node must then find.
     pub(super) async fn catch_up(&self) -> Result<(), Error> {
         self.host.catch_up(Duration::from_millis(CATCH_UP_MS_MAX)).await.map_err(no_leader)
     }
@@ -167,7 +169,8 @@ impl Forwarder {
             };
             timeout_at(deadline, work).await.unwrap_or_else(|_| Err(timed_out()))
         });
-        // This is an error and not `Declined`, which would claim that nothing was done.
+        // If the task is cancelled, the reply is this error. `Declined` would tell the sender that
+        // the call had no effect, which is not known.
         let stopped = Error::new(code::FORWARDING, "The registry's leader is stopping.");
         Ok(reply.with(&serving.await.unwrap_or(Err(stopped))))
     }

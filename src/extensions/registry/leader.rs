@@ -1,4 +1,7 @@
-//! Runs a call on the leader, and holds its response back until what it read is committed.
+//! Runs a schema registry request on the registry's leader, and delays the response until the state
+//! that it read is committed.
+//!
+//! `View::confirm` does that waiting. With `true`, it also fails if another node may lead by now.
 
 use crate::body::response_too_large;
 use crate::call::{Call, ForwardResponse};
@@ -24,7 +27,8 @@ pub(super) async fn execute(
         }
         Call::Lookup(lookup) => {
             let response = view.read(|store| find(store, lookup));
-            // A miss is certain only on the current leader.
+            // A response that may reject a record needs the check of leadership, because a newer
+            // leader may have registered the schema.
             let is_hit = response.as_ref().is_ok_and(|response| lookup.is_settled_by(response));
             view.confirm(!is_hit).await?;
             return response.map(ForwardResponse::Found);
@@ -45,8 +49,10 @@ pub(super) async fn execute(
     let result = task.run().await;
     match (&result, &route.op) {
         (Err(error), _) if error.status() >= 500 => {}
-        // An id never changes its meaning, so consumers can read it without a quorum.
+        // Leadership is not checked, because an id never changes its meaning. So consumers can read
+        // schemas without a quorum.
         (Ok(_), Op::SchemaById { .. } | Op::SchemaByGuid(_)) => view.confirm(false).await?,
+        // A successful deletion has already waited for its own write to commit.
         (Ok(_), _) if route.call_kind() == CallKind::Deletion => {}
         _ => view.confirm(true).await?,
     }

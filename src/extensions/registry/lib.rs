@@ -112,7 +112,7 @@ impl Registry {
         Box::pin(self.forwarder.serve_peer(call))
     }
 
-    /// The memory that is charged for the responses of its HTTP port.
+    /// The memory that the responses of the registry's HTTP port currently hold.
     pub fn response_bytes(&self) -> usize {
         self.responses.held()
     }
@@ -147,7 +147,8 @@ impl Registry {
         let call = Call::api(caller, request);
         let result = self.forwarder.on_leader(call, route.call_kind(), deadline).await;
         let result = result.and_then(ForwardResponse::into_body);
-        // A user's own costly requests can time out on a registry that works.
+        // The outcome is recorded for the health check, except for a timeout of a user to whom ACLs
+        // apply. Such a user's costly requests can time out on a registry that works.
         if !(self.policy.restricts(&session.principal)
             && result.as_ref().is_err_and(|error| error.code == code::TIMEOUT))
         {
@@ -157,8 +158,9 @@ impl Registry {
         result
     }
 
-    /// Whether the registry's topic does not exist. A failure to catch up is ignored, because a
-    /// backup must also work without a quorum, and on a cluster that never had a registry.
+    /// Whether the registry's topic does not exist, even after this node has tried to update its
+    /// metadata. A failed update is ignored, because a backup must also work without a quorum, and
+    /// on a cluster that never had a registry.
     async fn has_nothing_to_export(&self) -> bool {
         if !self.forwarder.has_topic() {
             let _ = self.forwarder.catch_up().await;
@@ -166,6 +168,7 @@ impl Registry {
         !self.forwarder.has_topic()
     }
 
+    /// Answers a request about the server itself, which does not need the leader.
     fn probe(&self, probe: Probe, session: &Session) -> String {
         let image = self.host.metadata.image();
         to_json(&match probe {

@@ -15,7 +15,8 @@ pub(crate) const RETRY_MS: u64 = 50;
 /// The most concurrent calls of a node to the leader, for each of reads, writes and lookups.
 pub(crate) const CALLS_MAX: usize = 16;
 
-/// Threads that parse and compare schemas for one user, and as many again for listings.
+/// The most threads that parse and compare schemas for one user. The same limit applies separately
+/// to listings.
 pub(crate) const COMPUTATIONS_MAX: usize = 2;
 
 /// The most reasons in one compatibility result.

@@ -1,4 +1,5 @@
-//! Validation's request to the leader about a schema id, and the leader's response.
+//! The question about a schema id that a node asks the registry's leader while it validates
+//! produced records, and the leader's response.
 
 use crate::resolved_schema::ResolvedSchema;
 use crate::state::subject::Name;
@@ -9,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// Subjects of one id that the record name strategies consider.
+/// The most subjects in a response, for the subject name strategies that use the record's name.
 const SUBJECTS_PER_ID_MAX: usize = 1_000;
 
 /// Asks under which subjects an id of the default context is registered.
@@ -17,6 +18,7 @@ const SUBJECTS_PER_ID_MAX: usize = 1_000;
 pub(super) struct Lookup {
     pub(super) id: Id,
     pub(super) subjects: Subjects,
+    /// Whether the response should include the schema itself.
     pub(super) wants_schema: bool,
 }
 
@@ -36,7 +38,7 @@ impl From<SchemaId> for Id {
     }
 }
 
-/// The subjects that a topic's strategy can lead to.
+/// The subjects that a topic's subject name strategy can lead to.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(super) enum Subjects {
     Exactly(Name),
@@ -48,11 +50,13 @@ pub(super) enum Subjects {
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct LookupResponse {
     pub(super) subjects: BTreeSet<Name>,
+    /// The schema with its references, if the lookup asked for it.
     pub(super) bundle: Option<ResolvedSchema>,
 }
 
 impl Lookup {
-    /// Whether no later registration could turn a rejection by this response into an acceptance.
+    /// Whether this response is final, so that no later registration could make a record valid that
+    /// the response rejects.
     pub(super) fn is_settled_by(&self, response: &LookupResponse) -> bool {
         matches!(self.subjects, Subjects::Exactly(_)) && !response.subjects.is_empty()
     }
@@ -82,7 +86,8 @@ pub(super) fn find(store: &Store, lookup: &Lookup) -> Result<LookupResponse, Err
                 .flat_map(|schema| store.uses("", schema.id))
                 .map(|version| &version.subject);
             let mut names: Vec<&Name> = names.filter(|name| name.starts_with(&**prefix)).collect();
-            // A popular schema has a subject for each topic, and those rarely name a record.
+            // Subjects that end in `-key` or `-value` go last, so the limit drops them first. A
+            // popular schema has one for each topic, and they rarely name a record.
             names.sort_dyn_by_key(|name| name.ends_with("-key") || name.ends_with("-value"));
             names.into_iter().take(SUBJECTS_PER_ID_MAX).cloned().collect_tree()
         }

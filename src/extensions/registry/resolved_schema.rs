@@ -1,4 +1,5 @@
-//! A schema together with its references, so that it can be parsed outside the shard's lock.
+//! A schema together with its references, so that it can be parsed without holding the lock on the
+//! registry's state.
 
 use crate::state::subject::{Name, context_of, qualify, split_prefix};
 use crate::state::{Content, Error, ReferencedSchemas, Store};
@@ -28,11 +29,13 @@ impl ResolvedSchema {
         self.parse_as(false)
     }
 
+    /// Parses strictly if `is_new`, and otherwise as leniently as a registered schema needs.
     pub(super) fn parse_as(&self, is_new: bool) -> Result<Schema, Error> {
         let lookup = |reference: &Reference| {
             let key = (qualify(&self.context, &reference.subject), reference.version);
             let mut source = self.referenced.get(&key)?.source();
-            // A referenced schema's references are relative to its own context.
+            // A referenced schema's references are relative to its own context, so they get that
+            // context as a prefix if it differs from this schema's.
             let context = context_of(&key.0);
             for nested in source.references.iter_mut().filter(|_| context != &*self.context) {
                 if split_prefix(&nested.subject).0.is_none() {

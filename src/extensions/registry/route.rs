@@ -1,4 +1,4 @@
-//! Parses a request's method and path into an operation.
+//! Parses the method and path of a request to the schema registry's REST API into an operation.
 
 use crate::state::subject::{self, Name};
 use crate::state::{Error, Selector, code};
@@ -30,6 +30,7 @@ pub(super) enum Op {
         is_text_only: bool,
     },
     Register(Name),
+    /// Finds the version of a subject that has the schema in the request's body.
     LookUp(Name),
     /// Tests compatibility with one version, or with those that the compatibility level selects.
     Check(Name, Option<Selector>),
@@ -37,7 +38,9 @@ pub(super) enum Op {
     DeleteVersion(Name, Selector),
     Config(Name, Verb),
     Mode(Name, Verb),
+    /// Lists one page of all schemas, versions and settings, for a backup.
     Export,
+    /// Adds the entries of an exported page, with their ids.
     Import,
 }
 
@@ -75,7 +78,8 @@ pub(super) enum Verb {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum CallKind {
     Read,
-    /// A read for a produced batch, which must not queue behind clients' requests.
+    /// A read for the validation of a produced batch, which must not queue behind clients'
+    /// requests.
     Lookup,
     /// A write, which creates the topic if needed and may be retried.
     Write,
@@ -183,7 +187,9 @@ impl Route {
         };
         let find = |method: &str| operation(method, segments, context.as_deref().unwrap_or(""));
         let Some(op) = find(method)? else {
-            // Serializers ask for `/associations`, and fall back to the topic's name on 404.
+            // The status is 405 only if another method matches the path. Serializers ask for
+            // `/associations`, which is not implemented, and need a 404 to fall back to the topic's
+            // name.
             let others = ["GET", "POST", "DELETE"].map(find);
             return Err(match others.iter().all(|other| *other == Ok(None)) {
                 true => Error::new(code::NO_ROUTE, "HTTP 404 Not Found"),
@@ -198,6 +204,7 @@ impl Route {
         Ok(Self { op, context, query })
     }
 
+    /// The value of a query parameter.
     pub(super) fn text(&self, name: &str) -> Option<&str> {
         self.query.iter().find(|(key, _)| key == name).map(|(_, value)| value.as_str())
     }

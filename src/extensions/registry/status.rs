@@ -1,4 +1,5 @@
-//! Counts the outcomes of requests and batches, for metrics and health findings.
+//! Counts the outcomes of schema registry requests and of validated batches, for metrics and health
+//! findings.
 
 use crate::state::{Error, code};
 use purlin_base::env::sync::Mutex;
@@ -6,7 +7,7 @@ use purlin_base::metrics::Page;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
-/// How long a failed request keeps the health finding, unless another one succeeds.
+/// How long the health check reports a failed call to the leader, unless a later call succeeds.
 const FAILURE_SHOWN_MS: u64 = 30_000;
 
 const REQUEST_OUTCOMES: [&str; 3] = ["ok", "client_error", "server_error"];
@@ -15,6 +16,7 @@ const BATCH_OUTCOMES: [&str; 3] = ["accepted", "rejected", "postponed"];
 /// What this node has seen of the registry.
 #[derive(Debug, Default)]
 pub(super) struct Status {
+    /// The count of requests for each of `REQUEST_OUTCOMES`.
     requests: [AtomicU64; 3],
     /// The count of validated batches for each of [`BATCH_OUTCOMES`].
     pub(super) batches: [AtomicU64; 3],
@@ -23,12 +25,14 @@ pub(super) struct Status {
 }
 
 impl Status {
+    /// Counts a request, which succeeded if `error` is `None`.
     pub(super) fn count(&self, error: Option<&Error>) {
         let outcome = error.map_or(0, |error| if error.status() < 500 { 1 } else { 2 });
         self.requests[outcome].fetch_add(1, Relaxed);
     }
 
-    /// Records the end of a call to the leader.
+    /// Remembers the error of a call to the leader if it shows that the registry is unavailable.
+    /// Any other outcome clears the remembered error.
     pub(super) fn note(&self, error: Option<&Error>) {
         let failure = error.filter(|error| (code::STORE..=code::NO_LEADER).contains(&error.code));
         *self.failure.lock() = failure.map(|error| (Instant::now(), error.message.clone()));

@@ -1,4 +1,4 @@
-//! Bounds the parsing, comparing and listing that one node does at once.
+//! Bounds the parsing, comparing and listing of schemas that one node's registry does at once.
 
 use crate::limits::COMPUTATIONS_MAX;
 use crate::state::{Error, code};
@@ -6,7 +6,7 @@ use purlin_base::env::fair_semaphore::FairSemaphore;
 use purlin_base::env::spawn;
 use tokio::sync::{Mutex, MutexGuard};
 
-/// Registrations under subjects with the same hash take turns.
+/// The number of locks for registrations. Subjects whose names hash to the same lock share it.
 const SUBJECT_LOCKS: usize = 64;
 
 /// Bounds the slow work of a node.
@@ -39,6 +39,7 @@ impl WorkerPools {
 }
 
 impl WorkerPool {
+    /// Runs `work` on the blocking pool, once a thread is free for the user `owner`.
     pub(super) async fn run<T: Send + 'static>(
         &self,
         owner: &str,

@@ -1,5 +1,9 @@
-//! A block: record batches as the log has them, then the aborted transactions that overlap them.
-//! So one request serves any reader.
+//! Builds and decodes *blocks*, the units in which tiered storage uploads a partition's log. A
+//! block holds record batches as the log has them, followed by the aborted transactions that
+//! overlap them, so one download serves a reader of either isolation level.
+//!
+//! A *manifest* lists a partition's blocks. A batch has an *idempotency key* if it comes from an
+//! HTTP write with the header `Idempotency-Key`.
 
 use super::format::{self, Entry, UnfinishedTransaction};
 use super::key_spans::KeySpan;
@@ -18,7 +22,8 @@ pub struct BlockBuilder {
     entry: Entry,
     chunks: Vec<Bytes>,
     epochs: Vec<(LeaderEpoch, Offset)>,
-    /// The epoch of each producer whose last batch is transactional; `None` after a marker.
+    /// Each producer that has a transactional batch in the block, with its epoch if its transaction
+    /// is still open, or `None` if its last such batch is a marker.
     transactions: BTreeMap<ProducerId, Option<ProducerEpoch>>,
     transactions_end: Offset,
     keys: Option<KeySpan>,
@@ -109,7 +114,8 @@ impl BlockBuilder {
         self.chunks.push(chunk);
     }
 
-    /// Returns the block's summary and bytes. A block without timestamps ages from `now`.
+    /// Returns the block's summary and bytes. If the block has no timestamps, retention counts its
+    /// age from `now`.
     pub fn finish(mut self, aborted: &[Aborted], now: TimestampMs) -> (Summary, Vec<Bytes>) {
         self.add(format::seal(&aborted));
         let Self { mut entry, chunks, epochs, transactions, transactions_end, keys, records } =
@@ -150,8 +156,10 @@ impl Block {
         is_complete.then_some(Self { batches, aborted })
     }
 
-    /// The block as a restored cluster serves it. That cluster counts leader epochs and producer
-    /// ids from zero again, and clients would take the old ones for its own. Idempotency keys stay.
+    /// Rewrites the block for a cluster that was restored from the bucket. That cluster counts
+    /// leader epochs and producer ids from zero again, so clients would mistake the old ones for
+    /// new ones. Epochs become 0, transactional producer ids move to a reserved range, and other
+    /// producer ids are removed. Batches with an idempotency key keep their producer fields.
     pub(super) fn restored(mut self) -> Self {
         let restored_id = |id: ProducerId| ProducerId(id.0 | RESTORED_PRODUCER_MIN.0);
         let mut out = Vec::with_capacity(self.batches.len());

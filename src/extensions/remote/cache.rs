@@ -1,4 +1,6 @@
-//! Downloaded blocks and pages, within a limit on memory.
+//! Caches what tiered storage downloads, within a limit on memory. A node has one cache for
+//! *blocks* (runs of record batches) and *slices* (parts of a block), and one for *pages* (lists of
+//! blocks). An item is *unread* until its reader releases it.
 //!
 //! Invariants:
 //! - Memory is reserved before a download starts. One item may exceed the limit, if it is alone.
@@ -35,11 +37,13 @@ const FAILURE_MS: u64 = 1_000;
 /// The reading topic, the object, the position in it, and for a slice its position in the block.
 pub(super) type Key = (TopicId, ObjectId, u32, Option<u32>);
 
-/// The order of eviction: finished items first, then by last use.
+/// The order of eviction: items that their reader has released go first, then the least recently
+/// used.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct EvictionRank {
     is_unread: bool,
     last_used: Instant,
+    /// A counter that makes ranks with the same time distinct.
     serial: u64,
 }
 
@@ -61,6 +65,7 @@ struct State<T> {
     serial: u64,
     slots: HashMap<Key, CacheEntry<T>>,
     order: BTreeMap<EvictionRank, Key>,
+    /// The downloads in progress. Dropping a sender wakes the readers that wait for it.
     loading: HashMap<Key, watch::Sender<()>>,
     failed: HashMap<Key, (Error, Instant)>,
 }
@@ -89,12 +94,14 @@ impl<T> State<T> {
         self.slots.insert(key, CacheEntry { value, bytes, loaded_at, rank });
     }
 
+    /// Marks a cached item as just used, sets whether it is unread, and returns it.
     fn touch(&mut self, key: Key, is_unread: bool) -> Option<Arc<T>> {
         let slot = self.take(&key)?;
         self.put(key, Arc::clone(&slot.value), slot.bytes, slot.loaded_at, is_unread);
         Some(slot.value)
     }
 
+    /// Evicts items until `bytes` more fit. Returns false if too few items may be evicted yet.
     fn evict_for(&mut self, bytes: u64) -> bool {
         let hold = Duration::from_millis(CACHE_HOLD_MS);
         while self.used > 0 && self.used + bytes > self.capacity {
@@ -211,7 +218,7 @@ impl<T> Cache<T> {
     }
 
     /// Whether reading `bytes` ahead keeps the unread bytes within `limit`. Half of the cache and
-    /// of the download slots is kept for reads that were requested.
+    /// half of the concurrent downloads are reserved for data that a reader has asked for.
     pub(super) fn may_read_ahead(&self, bytes: u64, limit: u64) -> bool {
         let state = self.state.lock();
         state.read_ahead_bytes + bytes <= limit.min(state.capacity / 2)

@@ -1,5 +1,10 @@
 //! Names and encodings in the bucket (docs/contributing/FORMAT.md#the-remote-tier). The order of
 //! fields is the format.
+//!
+//! A *block* is a run of record batches in an object. A partition's *manifest* lists its blocks,
+//! the older ones through *index pages*, and each new manifest has a higher *generation*. A *head*
+//! is an object that points to a committed manifest, and a *retired* head points to the last
+//! manifest before records were dropped.
 
 use bytes::Bytes;
 use purlin_base::binary::{self, VARINT};
@@ -31,6 +36,7 @@ pub fn unseal<T: DeserializeOwned>(bytes: &[u8]) -> Option<T> {
     binary::decode(body, VARINT).ok()
 }
 
+/// Whether `bytes` begin with the magic number.
 pub(super) fn is_sealed(bytes: &[u8]) -> bool {
     bytes.starts_with(MAGIC)
 }
@@ -45,8 +51,8 @@ pub(super) fn unseal_first<T: DeserializeOwned + Serialize>(bytes: &[u8]) -> Opt
 /// Where a topic's objects are: the bucket, and the cluster and topic ids in their names.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Home {
-    /// The bucket's URL. `None` means that of the page that names this home, so that a bucket can
-    /// be moved.
+    /// The bucket's URL. `None` means the bucket of the manifest or page that names this home, so
+    /// that a bucket can be moved.
     pub url: Option<String>,
     pub cluster: ClusterId,
     pub topic: TopicId,
@@ -107,7 +113,7 @@ pub fn head_id(name: &str) -> Option<(PartitionId, u64)> {
     Some((PartitionId::new(TopicId::parse(parts.next()?)?, PartitionIndex(index)), generation))
 }
 
-/// A block, or an index page with all that it lists.
+/// The location and summary of a block, or of an index page with all the blocks that it lists.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Entry {
     /// 0 for a block. A page lists entries of the level below its own.
@@ -154,7 +160,8 @@ impl Entry {
         self.level == 0
     }
 
-    /// Makes the entry valid outside the page that lists it, whose home is `outer`.
+    /// Fills in the entry's missing home or URL from `outer`, the home of the page that lists it,
+    /// so that the entry can be used without that page.
     pub(crate) fn inherit(&mut self, outer: &Arc<Home>) {
         match &mut self.home {
             None => self.home = Some(Arc::clone(outer)),
@@ -166,7 +173,7 @@ impl Entry {
     }
 }
 
-/// A decided transaction with uploaded records, whose marker is not uploaded.
+/// A committed or aborted transaction that has uploaded records, but whose marker is not uploaded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UnfinishedTransaction {
     pub producer_id: ProducerId,

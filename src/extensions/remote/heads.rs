@@ -1,7 +1,11 @@
-//! Heads: copies of committed pointers, by which a bucket describes itself.
+//! Reads and writes *heads* in tiered storage. A head is an object with a copy of the metadata's
+//! pointer to a partition's manifest (its list of uploaded blocks), so that a cluster can be
+//! restored from the bucket alone.
 //!
-//! A head is named by its generation, so one that a deposed leader writes late hides nothing.
-//! A *retired* head is the last one before records were dropped. It stays for the grace period.
+//! A head is named by its manifest's *generation*, which rises with each manifest. So a head that a
+//! deposed leader writes late cannot hide a newer one. A *retired* head is the last one before
+//! records were dropped. It is kept for the grace period in which those records can still be
+//! restored.
 
 use super::format::{self, head_id};
 use super::{Error, Home, Store};
@@ -73,6 +77,7 @@ pub async fn all(store: &Store, cluster: ClusterId) -> Result<BTreeMap<Partition
 pub struct RetiredHead {
     pub name: String,
     pub partition_id: PartitionId,
+    /// When the head was retired.
     pub since: TimestampMs,
 }
 

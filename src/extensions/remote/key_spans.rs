@@ -1,7 +1,8 @@
-//! Where a partition's uploaded idempotency keys are, and how old. A restore downloads only the
-//! blocks with keys that have not expired.
+//! Tracks which offsets in a partition's tiered storage have batches from HTTP writes with an
+//! `Idempotency-Key`, and how old those keys are. A restore then downloads only the ranges with
+//! keys that have not expired.
 //!
-//! Invariant: each key is in a span whose time is not before its own.
+//! Invariant: each key lies in a span whose `newest` is not before the time of the key.
 
 use purlin_base::types::{Offset, TimestampMs};
 use serde::{Deserialize, Serialize};
@@ -58,6 +59,7 @@ impl KeySpans {
         });
     }
 
+    /// The offsets of the spans that may have a key written at `time` or later.
     pub(super) fn since(&self, time: TimestampMs) -> impl Iterator<Item = Range<Offset>> {
         self.0.iter().filter(move |span| span.newest >= time).map(|span| span.start..span.end)
     }

@@ -1,7 +1,9 @@
 //! Defines the objects of a partition's remote tier, and reads them through a cache (decision 080).
 //!
 //! Record batches lie in *blocks*, several to an object. A *manifest* lists a partition's blocks,
-//! the older ones through index pages. The metadata points to the current manifest.
+//! the older ones through index pages. The metadata points to the current manifest. Each new
+//! manifest has a higher *generation*, and an object's name has the generation that it was uploaded
+//! for.
 //!
 //! Invariants:
 //! - Objects are immutable, and whatever names a block, page or manifest also has its checksum.

@@ -1,4 +1,7 @@
 //! Bounds of tiered storage.
+//!
+//! A *head* is an object that points to a partition's list of uploaded blocks, and *index pages*
+//! hold parts of that list. A *slice* is a part of a block that is downloaded on its own.
 
 const MIB: u64 = 1024 * 1024;
 
@@ -20,5 +23,6 @@ pub(crate) const READ_POSITIONS_MAX: usize = 16;
 /// How long a request may take, plus the time to transfer its body.
 pub(crate) const REQUEST_MS: u64 = 10_000;
 
-/// Largest object that a rebuild reads: a full one, and then a batch of the largest size.
+/// The largest object that is read to rebuild a lost list of blocks. It allows for a full object
+/// plus one batch of the largest size.
 pub(crate) const OBJECT_BYTES_MAX: u64 = 1024 * MIB;

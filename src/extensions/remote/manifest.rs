@@ -1,7 +1,10 @@
-//! The list of a partition's blocks. Pure: the caller reads and writes the pages.
+//! A *manifest* lists the blocks (runs of record batches) that a partition has in tiered storage.
+//! This module does no I/O: the caller reads and writes the objects.
 //!
-//! A full run of entries is folded into an index page, and so are runs of pages. The manifest thus
-//! grows with the logarithm of the retained bytes.
+//! `PAGE_ENTRIES` consecutive entries are *folded*: they move to an index page, and one entry for
+//! that page replaces them. Entries for pages are folded likewise, so the manifest grows with the
+//! logarithm of the retained bytes. To *seal* a value is to encode it with a magic number and a
+//! checksum. A *home* says in which bucket and under which cluster and topic id objects are stored.
 //!
 //! Invariant: from `start` to `end`, the entries cover each offset exactly once.
 
@@ -34,13 +37,15 @@ pub struct Manifest {
     /// fields above.
     #[serde(skip)]
     non_transactional_from: Option<Offset>,
-    /// Where the idempotency keys are. It is sealed after `non_transactional_from`, unless it is empty.
+    /// The offsets of batches from HTTP writes with an `Idempotency-Key`. Unless it is empty, it is
+    /// sealed after `non_transactional_from`.
     #[serde(skip)]
     keys: KeySpans,
 }
 
 impl Manifest {
-    /// Reads the page that `entry` names. Its entries are valid wherever `entry` is.
+    /// Decodes and checks the page that `entry` names. The page's entries inherit the home of
+    /// `entry`.
     pub(super) fn decode(entry: &Entry, bytes: &[u8]) -> Option<Self> {
         let mut page = Self::unseal(bytes)?;
         let has_lower_levels =
@@ -105,7 +110,8 @@ impl Manifest {
         &self.entries
     }
 
-    /// The transactions whose markers a restore has to add.
+    /// The transactions whose records are uploaded but whose markers are not. A restore from the
+    /// bucket has to add those markers.
     pub fn unfinished(&self) -> &[UnfinishedTransaction] {
         &self.unfinished
     }
@@ -117,7 +123,8 @@ impl Manifest {
     /// The end of `epoch`, like the log's `epoch_end_offset`. `None` unless a later epoch is
     /// uploaded.
     pub fn epoch_end(&self, epoch: LeaderEpoch) -> Option<(LeaderEpoch, Offset)> {
-        // An unclean election can be followed by records of older epochs.
+        // The search is linear, because the epochs need not ascend: an unclean election can be
+        // followed by records of older epochs.
         let at = self.epochs.iter().rposition(|known| known.0 <= epoch)?;
         Some((self.epochs[at].0, self.epochs.get(at + 1)?.1))
     }
@@ -198,12 +205,14 @@ impl Manifest {
         Some(self.entries.len() - 1)
     }
 
-    /// Makes the entries valid outside `home`.
+    /// Records `home` in the entries that lack one, so that a manifest stored elsewhere can list
+    /// them.
     pub fn move_from(&mut self, home: &Arc<Home>) {
         self.entries.iter_mut().for_each(|entry| entry.inherit(home));
     }
 
-    /// Forgets the leaders and producers of the cluster that wrote the blocks.
+    /// Adapts the manifest to a restored cluster: the leader epochs become 0, and the producer ids
+    /// move to the range that is reserved for restored ones.
     pub fn restore(&mut self) {
         self.epochs = vec![(LeaderEpoch(0), self.start)];
         // These transactions stay unfinished until the markers that the restore appends are

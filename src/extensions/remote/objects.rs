@@ -1,5 +1,8 @@
-//! Reads one partition's objects without the cache, to find those that a manifest needs and those
-//! that are lost.
+//! Reads one partition's objects in tiered storage without the cache, to find those that a manifest
+//! needs and those that are lost.
+//!
+//! A *manifest* lists a partition's *blocks* (runs of record batches), directly or through index
+//! *pages*. A *home* is the bucket, cluster id and topic id under which objects are stored.
 
 use super::block::Block;
 use super::{Entry, Error, Home, Manifest, Store};
@@ -54,11 +57,12 @@ impl Objects<'_> {
         Ok(if self.is_restored(entry) { block.restored() } else { block })
     }
 
+    /// Whether the entry was uploaded for another topic, from which this one was restored.
     pub(super) fn is_restored(&self, entry: &Entry) -> bool {
         entry.home.as_ref().is_some_and(|home| home.topic != self.home.topic)
     }
 
-    /// All of a manifest, with the manifest itself among the pages.
+    /// Every block and page of a manifest. The manifest itself counts as one of the pages.
     pub async fn inventory(&self, pointer: &Pointer) -> Result<Inventory, Error> {
         self.within(&[Entry::root(pointer)], Offset(i64::MIN)..Offset(i64::MAX)).await
     }
@@ -85,7 +89,8 @@ impl Objects<'_> {
         Ok(inventory)
     }
 
-    /// The blocks whose objects are missing or too short. Those that are `listed` cost no request.
+    /// The blocks whose objects are missing or too short. `listed` has the sizes of objects that
+    /// the caller has already listed, which need no further request.
     pub async fn lost(
         &self,
         blocks: &[Entry],

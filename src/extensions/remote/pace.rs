@@ -1,4 +1,4 @@
-//! A limit on bytes per second.
+//! Limits the bytes per second that tiered storage uploads or downloads.
 
 use purlin_base::env::rate::Limiter;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};

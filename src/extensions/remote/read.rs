@@ -2,6 +2,9 @@
 //!
 //! Read-ahead for a partition is limited to what its readers consumed in the last seconds, plus a
 //! small budget that all partitions share. Beyond that, readers get *slices*: parts of a block.
+//!
+//! A *block* is an uploaded run of record batches. A partition's *manifest* lists its blocks,
+//! directly or through index *pages*. A read of something that is not cached returns a `Miss`.
 
 use super::block::Block;
 use super::cache::{Cache, Key, PendingDownload};
@@ -93,6 +96,7 @@ pub struct Source {
     pub topic: TopicId,
     pub index: PartitionIndex,
     pub pointer: Pointer,
+    /// Is woken when a download that this source started has ended.
     pub reader: Weak<dyn Wake>,
 }
 
@@ -105,6 +109,7 @@ impl Source {
         (self.topic, entry.object, entry.position, Some(from.position))
     }
 
+    /// Returns the item from `cache`, or starts `download` in the background and returns a miss.
     fn cached<T: Send + Sync + 'static, F: Future<Output = Result<T, Error>> + Send + 'static>(
         &self,
         cache: &Arc<Cache<T>>,
@@ -198,6 +203,8 @@ impl Source {
         })
     }
 
+    /// The last known start of a batch in the block at or before `offset`, or else the block's
+    /// start.
     fn position_before(&self, entry: &Entry, offset: Offset) -> BatchPosition {
         let known =
             self.remote.readers.lock().of(self.topic, self.index).before(self.key(entry), offset);
@@ -214,6 +221,7 @@ impl Source {
         }
     }
 
+    /// The bytes that this partition's readers were served in the last second or two.
     fn recent_bytes(&self) -> u64 {
         self.remote.readers.lock().of(self.topic, self.index).recent_bytes()
     }
@@ -258,6 +266,7 @@ impl Source {
         (!keys.iter().any(|key| self.remote.blocks.has(key))).then_some(entry.bytes)
     }
 
+    /// Tells the cache that the reader has finished with the block, so that it may be evicted.
     pub(super) fn release(&self, block: &Entry) {
         self.remote.blocks.release(self.key(block));
     }
@@ -309,14 +318,16 @@ impl Source {
             next = next.max(upto);
             self.remote.blocks.release(key);
         } else if cached.next.is_none() && !selected.is_empty() {
-            // If the block is evicted, its reader needs only the rest.
+            // The reader's position is recorded, so that only the rest of the block has to be
+            // downloaded again if the block is evicted.
             self.record_position(
                 &entry,
                 BatchPosition { offset: next, position: selected.end as u32 },
             );
         }
         self.remote.readers.lock().of(self.topic, self.index).add_served(selected.len() as u64);
-        // A reader of a single record should not cause more downloads.
+        // Read-ahead starts only during a sequential read or past the middle of the block, so that
+        // a reader of a single record causes no more downloads.
         if cached.read_ahead_blocks > 1
             || u64::from(key.3.unwrap_or(0)) + selected.end as u64 > entry.bytes / 2
         {

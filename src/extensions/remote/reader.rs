@@ -1,4 +1,5 @@
-//! Serves the reads that replication asks of the remote tier.
+//! Implements `RemoteReader`, through which a partition's replica reads its records from tiered
+//! storage.
 
 use super::{Entry, Home, Objects, Remote, Source};
 use bytes::Bytes;
@@ -9,7 +10,7 @@ use purlin_base::types::{ClusterId, LeaderEpoch, Offset, TimestampMs};
 use std::ops::Range;
 use std::sync::Arc;
 
-/// A node's [`Remote`], as its partitions use it.
+/// A node's access to tiered storage and its caches, as the node's partitions use it.
 #[derive(Debug)]
 pub struct Reader(pub Arc<Remote>);
 
@@ -71,6 +72,9 @@ impl RemoteReader for Reader {
 }
 
 impl Source {
+    /// Reads the batches within `offsets` from a restore point's snapshot, which is stored under
+    /// the cluster id `prefix`. Only the first block (run of batches) that overlaps them is read.
+    /// Returns `None` on any failure, or if there are no such batches.
     async fn read_snapshot(self, prefix: ClusterId, offsets: Range<Offset>) -> Option<Bytes> {
         let store = &self.remote.link().ok()?.0.snapshots(prefix).ok()?;
         let objects = Objects {
@@ -88,6 +92,8 @@ impl Source {
             .filter(|bytes| !bytes.is_empty())
     }
 
+    /// Tests access to the bucket by reading the partition's manifest, its list of uploaded blocks.
+    /// Returns the error, unless it only says that the manifest is missing or corrupt.
     async fn probe(self) -> Option<Error> {
         let (store, _) = self.remote.link().ok()?;
         let home = Home::new(self.pointer.cluster, self.topic);

@@ -1,4 +1,5 @@
-//! Tracks how fast each partition's remote readers are, and where in a block they will continue.
+//! Tracks how fast each partition is read from tiered storage, and where its readers will continue
+//! within a *block*, which is an uploaded run of record batches.
 
 use super::cache::Key;
 use crate::limits::{READ_POSITIONS_MAX, SLICE_IDLE_MS};
@@ -14,6 +15,7 @@ const SPEED_WINDOW_MS: u64 = 1_000;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct BatchPosition {
     pub(super) offset: Offset,
+    /// The batch's distance in bytes from the start of the block.
     pub(super) position: u32,
 }
 
@@ -26,10 +28,12 @@ pub(super) struct PartitionReaders {
     window_start: Instant,
     /// The bytes served in the previous window, and in this one.
     served: [u64; 2],
+    /// Where readers are expected to continue, by block, the most recent first.
     positions: VecDeque<(Key, BatchPosition)>,
 }
 
 impl Readers {
+    /// The readers of a partition. Starts a new window for their speed if the current one is over.
     pub(super) fn of(&mut self, topic: TopicId, index: PartitionIndex) -> &mut PartitionReaders {
         let new = || PartitionReaders {
             window_start: Instant::now(),

@@ -1,7 +1,10 @@
-//! Rebuilds a lost manifest from an earlier one, if there is any, and the data objects after that.
+//! Rebuilds a partition's lost *manifest*, its list of blocks in tiered storage. It starts from an
+//! earlier manifest (the *base*), if there is one, and adds the blocks of later data objects.
 //!
-//! An orphan may hold records that an unclean election discarded. So only the last leader of a
-//! generation counts, and a later generation replaces the offsets that it overlaps.
+//! Each object's name has a leader epoch and the *generation* of the manifest that it was uploaded
+//! for. An *orphan* is an object that was uploaded but never committed, and it may hold records
+//! that an unclean election discarded. So only the objects of a generation's last leader count, and
+//! a later generation replaces the offsets that it overlaps.
 
 use super::format::{self, object_id};
 use super::{BlockBuilder, Entry, Error, Manifest, Objects, Summary};
@@ -55,7 +58,8 @@ pub async fn rebuild(
             .or_default()
             .extend(read(objects, object, now).await?);
     }
-    // A gap is from compaction, and not from a lost object, if no byte is missing.
+    // The blocks are first joined across gaps in their offsets. If that gives the end and the size
+    // that the pointer records, the gaps come from compaction and not from lost objects.
     let mut across_gaps = manifest.clone();
     blocks_by_generation.values().for_each(|blocks| add(&mut across_gaps, blocks.clone(), true));
     if (across_gaps.end(), across_gaps.bytes()) == (pointer.end, pointer.bytes)
@@ -63,7 +67,8 @@ pub async fn rebuild(
     {
         return Ok(across_gaps);
     }
-    // The base may be an orphan, whose leader has then committed more in the same generation.
+    // Data objects of the base's own generation that the base does not list are read too. The base
+    // may be an orphan, whose leader later committed more blocks in the same generation.
     let mut later_blocks = Vec::new();
     for object in data.iter().filter(|object| object.id.generation == generation) {
         if manifest.entries().iter().all(|entry| entry.object != object.id) {
@@ -82,8 +87,8 @@ pub async fn rebuild(
     Ok(manifest)
 }
 
-/// The newest intact manifest, for a partition whose head is lost. It may never have been committed,
-/// but its records were.
+/// A pointer to the newest intact manifest, for a partition that has lost its head (the bucket's
+/// copy of the pointer). That manifest may never have been committed, but its records were.
 pub async fn newest_pointer(objects: Objects<'_>) -> Result<Option<Pointer>, Error> {
     let sizes = objects.store.list(&objects.home.objects(objects.index)).await?;
     let highest_id =
@@ -120,7 +125,8 @@ fn candidates(
     (data, indexes)
 }
 
-/// The manifest in `index`, unfolded from `start` on, if all that it lists there exists.
+/// The manifest in the object `index`, with its entries replaced by all its blocks from `start` on.
+/// Returns `None` if the object is no manifest, or if any of those blocks is missing.
 async fn base(
     objects: Objects<'_>,
     index: &ListedObject,
@@ -147,7 +153,8 @@ async fn read(
     let blocks =
         blocks_of(object.id, bytes, now).ok_or_else(|| Error::Corrupt(object.name.clone()))?;
     for block in &blocks {
-        // A batch's checksum omits its offset and epoch, so a second download has to agree.
+        // Each block is downloaded again and compared with the checksum of the first download,
+        // because a batch's own checksum does not cover its offset and leader epoch.
         objects.batches(&block.entry).await?;
     }
     Ok(blocks)

@@ -1,4 +1,6 @@
-//! Look-ups by time. Each entry has its largest timestamp, so most need a single block.
+//! Finds records by timestamp in tiered storage, for ListOffsets. An *entry* describes a block of
+//! batches or an index page of further entries. Each entry has its largest timestamp, so most
+//! searches download a single block.
 
 use super::{Entry, Error, Source, settled};
 use purlin_base::env::spawn;
@@ -29,7 +31,9 @@ impl Source {
         self.best(min_timestamp, offsets, |timestamp, offset| (timestamp, Reverse(offset))).await
     }
 
-    /// Best-first search: no record ranks above its entry's or batch's largest timestamp and start.
+    /// Finds the record with the highest `rank` among those at or after `min_timestamp`. An entry
+    /// or batch is skipped if its largest timestamp and first offset do not outrank the best record
+    /// so far, because none of its records can rank higher than that pair.
     async fn best(
         &self,
         min_timestamp: TimestampMs,

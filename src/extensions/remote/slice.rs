@@ -1,8 +1,9 @@
-//! Downloads some batches of a block, for a reader that would not use all of it soon.
+//! Downloads a part of a *block*, a run of record batches in tiered storage, for a reader that
+//! would not use the whole block soon.
 //!
-//! The block's checksum cannot verify a part of it. Each batch has its own, which omits only the
-//! offset
-//! and the leader epoch. Those are compared with the manifest.
+//! The block's checksum cannot verify a part of it. Each batch has its own checksum, which omits
+//! the offset and the leader epoch. Those two are compared with the manifest, the partition's list
+//! of blocks.
 
 use super::block::Block;
 use super::format;
@@ -12,7 +13,8 @@ use bytes::Bytes;
 use purlin_base::protocol::records::{BatchHeader, BatchIter};
 use purlin_base::remote_tier::Aborted;
 
-/// The rest of a truncated batch is downloaded if the batch is more than 1/N of the bytes read.
+/// If a download ends within a batch, and that fragment is more than the downloaded bytes divided
+/// by this number, the rest of the batch is downloaded too.
 const WASTE_DIVISOR: usize = 8;
 
 /// Downloads about `bytes` of batches from `from` on, and says where the next batch begins. Returns

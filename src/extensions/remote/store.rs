@@ -1,4 +1,8 @@
-//! Requests to the bucket: counted, limited in time and rate, and verified.
+//! Makes tiered storage's requests to the bucket, which are counted, limited in time and rate, and
+//! verified.
+//!
+//! An *entry* locates a block of record batches or an index *page* within an object. A *home* is
+//! the bucket, cluster id and topic id under which a topic's objects are stored.
 
 use super::pace::RateLimit;
 use super::{Entry, Error, Home, Manifest};
@@ -20,7 +24,7 @@ const DELETE_BATCH: usize = 1_000;
 const ATTACHED_URLS_MAX: usize = 16;
 /// The slowest transfer that does not time out.
 const REQUEST_BYTES_PER_MS_MIN: u64 = 100;
-/// Up to this many objects are looked up one by one, and more by a listing.
+/// The sizes of up to this many objects are requested one by one. More are read from a listing.
 const SINGLE_LOOKUPS_MAX: usize = 2;
 
 /// A node's use of the remote tier since its start. Retries of the store's client do not count.
@@ -33,6 +37,7 @@ pub struct Counts {
     pub errors: u64,
     pub uploaded_bytes: u64,
     pub downloaded_bytes: u64,
+    /// The bytes of batches that were returned to readers.
     pub served_bytes: u64,
     pub cache_bytes: u64,
 }
@@ -57,7 +62,7 @@ pub struct Store {
     bucket: Bucket,
     options: ConnectOptions,
     usage: Arc<Usage>,
-    /// The buckets of restored topics.
+    /// Connections to other buckets by URL, in which restored topics still have their objects.
     attached_buckets: Arc<Mutex<BTreeMap<String, Bucket>>>,
 }
 
@@ -76,7 +81,8 @@ impl Store {
         &self.bucket
     }
 
-    /// The snapshots of a cluster's restore points. Each is laid out as a cluster of its own.
+    /// The store for the snapshots of a cluster's restore points. Its objects are named as if each
+    /// snapshot were a cluster of its own.
     pub fn snapshots(&self, cluster: ClusterId) -> Result<Self, Error> {
         Ok(Self { bucket: self.bucket.below(&format!("{cluster}/points"))?, ..self.clone() })
     }
@@ -219,7 +225,7 @@ impl Store {
         Ok(sizes)
     }
 
-    /// Waits until the quota for copies allows these bytes.
+    /// Waits until the limit on the upload rate allows these bytes.
     pub async fn admit_upload(&self, bytes: u64) {
         self.usage.uploads.admit(bytes).await;
     }
@@ -235,7 +241,8 @@ impl Store {
     pub async fn remove(&self, names: &[String]) -> Result<(), Error> {
         for batch in names.chunks(DELETE_BATCH) {
             self.usage.count(|counts| counts.deletes += 1);
-            // Some stores take a request for each object: allow 100 ms for one.
+            // The timeout allows 100 ms for each object, because some stores need a request for
+            // each. `with_timeout` takes a size, so the time is converted to bytes.
             let budget_bytes = batch.len() as u64 * 100 * REQUEST_BYTES_PER_MS_MIN;
             self.with_timeout(budget_bytes, self.bucket.remove(batch)).await?;
         }

@@ -1,4 +1,7 @@
 //! Decodes keys and values to JSON, by the schema that they name or by a number format.
+//!
+//! A key or value names its schema by an id, either in a record header or in a prefix of its bytes.
+//! A number format is that of one of Kafka's serializers for numbers, and the user chooses it.
 
 use super::{NumberFormat, NumberFormats};
 use crate::schema_client::{Error, Registry};
@@ -7,6 +10,7 @@ use purlin_base::protocol::records::Header;
 use purlin_client_core::consumer::ConsumerRecord;
 use purlin_schema::{Dialect, Format, Framed, Json, KEY_HEADER, SchemaId, VALUE_HEADER};
 
+/// The key or the value of a record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Part {
     Key,
@@ -18,6 +22,7 @@ impl Part {
         self.pick("key", "value")
     }
 
+    /// Returns the argument that belongs to this part.
     pub fn pick<T>(self, key: T, value: T) -> T {
         if self == Self::Key { key } else { value }
     }
@@ -60,7 +65,7 @@ pub enum WireFormat {
 pub struct Decoded {
     /// The JSON text, on one line.
     pub json: Bytes,
-    /// See [`Json::numbers`].
+    /// The offsets in `json` of the strings that stand for numbers, such as decimals.
     pub numbers: Vec<u32>,
     pub written: WireFormat,
 }
@@ -70,14 +75,15 @@ impl Decoded {
         Self { json: text.into(), numbers, written }
     }
 
-    /// Replaces the part of the record that it was decoded from.
+    /// Replaces the record's key or value by this JSON, and stores in `numbers` which of its
+    /// strings stand for numbers.
     pub fn apply(self, part: Part, record: &mut ConsumerRecord, numbers: &mut Numbers) {
         *part.pick(&mut record.key, &mut record.value) = Some(self.json);
         *part.pick(&mut numbers.key, &mut numbers.value) = self.numbers;
     }
 }
 
-/// [`Json::numbers`] of a record's key and value.
+/// The offsets of the strings that stand for numbers, in the JSON of a record's key and value.
 #[derive(Debug, Clone, Default)]
 pub struct Numbers {
     pub key: Vec<u32>,
@@ -90,6 +96,7 @@ pub struct Decoder {
     registry: Option<Registry>,
     formats: NumberFormats,
     bytes_max: usize,
+    /// If set, values are printed as Confluent's REST API prints them, in this dialect.
     standard: Option<Dialect>,
 }
 
@@ -112,7 +119,7 @@ impl Decoder {
         self.standard.unwrap_or(Dialect::Native)
     }
 
-    /// Whether the part has a format, or seems to name a schema.
+    /// Whether the part should be decoded: it has a number format, or seems to name a schema.
     pub fn applies(&self, record: &ConsumerRecord, part: Part) -> bool {
         part.of(record).is_some_and(|bytes| {
             self.formats.of(part).is_some()
@@ -123,8 +130,9 @@ impl Decoder {
         })
     }
 
-    /// `None` for a part that is null or names no schema. [`Error::Invalid`] for an unknown id, or
-    /// a payload that does not fit. [`Error::Absent`] for an id without a registry.
+    /// Decodes the key or value. Returns `None` if it is null or names no schema. Fails with
+    /// [`Error::Invalid`] for an unknown id or a payload that does not fit, and with
+    /// [`Error::Absent`] if there is an id but no registry.
     pub async fn decode(
         &self,
         record: &ConsumerRecord,

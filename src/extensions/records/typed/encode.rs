@@ -57,7 +57,7 @@ impl Encoder {
         matches!(self.0, Target::Schema { .. })
     }
 
-    /// The schema's warnings that concern these records.
+    /// The warnings about the schema, or none for Protobuf and for number formats.
     pub fn warnings(&self) -> Vec<String> {
         match &self.0 {
             Target::Schema { schema, .. } if schema.format() != purlin_schema::Format::Protobuf => {
@@ -67,8 +67,9 @@ impl Encoder {
         }
     }
 
-    /// Encodes a key or a value. If JSON input does not fit the schema, it also tries JSON within a
-    /// string, and a key without quotes. The error names the field and the cause.
+    /// Encodes a key or a value. If JSON input does not fit the schema, two other readings are
+    /// tried: a string's content as JSON, and a key's bare text as a string. The error names the
+    /// field and the cause.
     pub fn encode(
         &self,
         part: Part,
@@ -81,10 +82,12 @@ impl Encoder {
         };
         let encode_json = |json: &str| self.encode_as_is(Input::Json(json.as_bytes()), budget);
         match (serde_json::from_slice::<String>(json), str::from_utf8(json)) {
-            // `consume -o jsonl` prints the JSON of a plain topic as a string.
+            // The string's content is encoded, because `consume -o jsonl` prints a JSON value of a
+            // topic without a schema as a string.
             (Ok(inner), _) if inner.starts_with(['{', '[']) => encode_json(&inner),
             (Ok(inner), _) => encode_json(&inner).or(Err(cause)),
-            // Keys are usually written without quotes.
+            // The key's text is tried as a JSON string, because users usually write keys without
+            // quotes.
             (_, Ok(text)) if part == Part::Key && !text.trim_start().starts_with('{') => {
                 let is_json = serde_json::from_str::<serde::de::IgnoredAny>(text).is_ok();
                 encode_json(&serde_json::Value::from(text).to_string())

@@ -1,4 +1,5 @@
-//! The encoders of a record's key and value, applied together.
+//! Turns the text of a record's key and value into the bytes to produce, by a schema or a number
+//! format. A *part* is the key or the value.
 
 use super::{Encoder, Part};
 use purlin_client_core::ProducerRecord;
@@ -28,12 +29,14 @@ impl Encoders {
         self.key.is_some() || self.has_value()
     }
 
+    /// Which parts have an encoder.
     pub fn typed(&self) -> TypedParts {
         TypedParts { key: self.key.is_some(), value: self.value.is_some() }
     }
 
-    /// The length of a JSON key at the start of a line, or 0 if there is none. Such a key may
-    /// contain the key delimiter.
+    /// The length of the JSON value at the start of an input line, if keys have an encoder, and
+    /// otherwise 0. That value is the record's key, and may contain the delimiter that separates
+    /// key and value.
     pub fn key_length(&self, line: &[u8]) -> usize {
         if self.key.is_none() || !matches!(line.trim_ascii_start(), [b'{' | b'[' | b'"', ..]) {
             return 0;

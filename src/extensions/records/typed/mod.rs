@@ -1,8 +1,9 @@
 //! The layer between a record's bytes and its values, for `produce`, `consume`, filters, the
 //! console and pipelines.
 //!
-//! A value is JSON. It passes in either direction exactly, or is refused with the field and the
-//! cause. Numbers that JSON would round are strings, and [`Numbers`] tells filters where those are.
+//! A decoded value is JSON. Encoding and decoding either preserve a value exactly, or fail with the
+//! field and the cause. Numbers that JSON would round are written as strings, and [`Numbers`] tells
+//! filters where those strings are.
 
 pub mod csv;
 mod decode;

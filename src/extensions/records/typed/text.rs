@@ -1,16 +1,16 @@
 //! Resolves JSON escapes in a key or value so that it can be searched, and quotes text for
 //! messages.
 
-/// A user's text for a message: short, and safe for a terminal.
+/// Quotes a user's text for an error message, shortened and with control characters escaped.
 pub(super) fn quoted(text: &str) -> String {
     format!("{:?}", format!("{text:.40}"))
 }
 
-/// Levels of JSON within JSON strings.
+/// The most levels of escapes that are resolved, where JSON is nested within JSON strings.
 const NESTING_MAX: usize = 3;
 
-/// Yields copies of JSON text, each with one more level of escapes resolved, for as long as that
-/// may reveal `wanted`.
+/// Yields copies of JSON text, each with one more level of escapes resolved. It stops once no
+/// remaining escape could hide a character of the search term `wanted`.
 pub fn unescaped(text: &[u8], wanted: &str) -> impl Iterator<Item = Vec<u8>> {
     let first = unescape(text, wanted);
     let is_nested = first.is_some()
@@ -19,6 +19,7 @@ pub fn unescaped(text: &[u8], wanted: &str) -> impl Iterator<Item = Vec<u8>> {
         .take(NESTING_MAX)
 }
 
+/// Resolves one level of escapes. Returns `None` if that cannot reveal `wanted`.
 fn unescape(json: &[u8], wanted: &str) -> Option<Vec<u8>> {
     let is_relevant = |letter| {
         letter == '\\' || wanted.chars().any(|character| character.eq_ignore_ascii_case(&letter))
@@ -37,6 +38,7 @@ fn unescape(json: &[u8], wanted: &str) -> Option<Vec<u8>> {
     Some(plain)
 }
 
+/// The byte range of each escape, with the character that it stands for.
 fn escapes(json: &[u8]) -> impl Iterator<Item = (std::ops::Range<usize>, char)> {
     let mut end = 0;
     memchr::memchr_iter(b'\\', json).filter_map(move |at| {

@@ -26,7 +26,8 @@ use tokio::time::timeout;
 
 /// The most HTTP bodies that are read or handled at once.
 const BODIES_MAX: usize = 32;
-/// The timeout of a TLS handshake, of the wait for a body's slot, and of the body's arrival.
+/// The timeout for each of: a TLS handshake, the wait for a permit to read a request's body, and
+/// the arrival of that body.
 const TRANSFER_MS_MAX: u64 = 10_000;
 /// An HTTP connection closes after this long without a response.
 const IDLE_MS_MAX: u64 = 120_000;
@@ -35,13 +36,17 @@ const MEDIA_TYPE: &str = "application/vnd.schemaregistry.v1+json";
 const MEDIA_TYPES: [&str; 3] =
     [MEDIA_TYPE, "application/vnd.schemaregistry+json", "application/json"];
 
+/// The response to a plain HTTP request on a port that requires TLS.
 const USE_HTTPS: &[u8] = b"HTTP/1.1 400 Bad Request\r\ncontent-type: application/json\r\n\
     connection: close\r\n\r\n{\"error_code\":400,\"message\":\"This port requires TLS; use https.\"}";
 
 struct Port {
     registry: Arc<Registry>,
+    /// The port's TLS and login settings.
     guard: Guard,
+    /// Limits the request bodies that are read or handled at once.
     bodies: Semaphore,
+    /// Limits the responses to listings and exports that are built at once.
     listings: FairSemaphore,
 }
 
@@ -52,7 +57,8 @@ const LIMITS: Limits = Limits {
     idle: Duration::from_millis(IDLE_MS_MAX),
 };
 
-/// Serves the port until it is dropped.
+/// Serves the port until the returned future is dropped. `guard` has the port's TLS and login
+/// settings.
 pub(super) fn serve(
     registry: Arc<Registry>,
     socket: TcpListener,
@@ -89,8 +95,8 @@ fn render(Reply { status, body }: Reply, media_type: &'static str) -> Response {
     response
 }
 
-/// Whether the response to a read grows with the registry. Any other has at most one schema, and
-/// the calls to the leader bound how many of those are built at once.
+/// Whether the response to a read grows with the registry, so that building it needs a permit.
+/// Other reads return at most one schema, and the limit on calls to the leader already bounds them.
 fn is_listing(request: &Request) -> bool {
     let route = Route::parse(&request.method, &request.path);
     route.is_ok_and(|route| matches!(route.op, Op::List(_) | Op::Export))
@@ -129,6 +135,8 @@ impl Port {
         built.map_err(|cause| Error::new(code::THROTTLED, format!("Retry, because {cause}.")))
     }
 
+    /// On a port without logins, refuses a request whose `Host` header is not a known name of this
+    /// node.
     fn check_host(&self, headers: &HeaderMap) -> Result<(), Error> {
         if self.guard.needs_login {
             return Ok(());
@@ -191,8 +199,9 @@ fn refusal(error: LoginError) -> Error {
     }
 }
 
-/// Keeps web pages from changing the registry: a browser adds its login to their requests, and may
-/// reach a port that needs none. It names the page in `Origin`, and this port serves no pages.
+/// Refuses a write that comes from a web page, or has an unknown content type. A browser adds the
+/// user's login to a page's requests, and can reach a port that needs no login. This port serves no
+/// pages, so any request with `Origin` or `Sec-Fetch-Site` comes from a foreign page.
 fn check_sender(headers: &HeaderMap) -> Result<(), Error> {
     if headers.contains_key(header::ORIGIN) || headers.contains_key("sec-fetch-site") {
         let message = "Web pages may only read from the registry; a proxy must remove the headers \

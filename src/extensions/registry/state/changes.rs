@@ -1,4 +1,7 @@
-//! Decides each change against the current state. Nothing here parses a schema.
+//! Checks each write to the schema registry against the current state, and plans the entries to
+//! store. Nothing here parses a schema.
+//!
+//! A *scope* is what a config or a mode applies to: a subject, a context or the whole registry.
 
 use super::record::{Config, Content, Entry, Key, Mode, SchemaEntry, VersionEntry};
 use super::store::{Selector, Store};
@@ -34,11 +37,12 @@ pub enum Change {
         mode: Option<Mode>,
         force: bool,
     },
-    /// Entries of an export. They passed [`Entry::check`].
+    /// Adds entries from an export of a registry. They have passed [`Entry::check`].
     Import(Vec<Entry>),
 }
 
-/// A schema that was parsed and compared outside the shard.
+/// A schema to register. It was parsed and checked for compatibility without the lock on the
+/// registry's state.
 #[derive(Debug)]
 pub struct Registration {
     pub subject: Name,
@@ -52,6 +56,7 @@ pub struct Registration {
 /// The state that a registration's checks saw.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CheckedState {
+    /// A counter that changes whenever one of the subject's versions does.
     revision: u64,
     pub config: Config,
     pub(crate) mode: Mode,
@@ -81,12 +86,13 @@ pub enum Outcome {
     #[default]
     Done,
     Registered(VersionEntry),
-    /// The registration's basis has changed, so its checks must run again.
+    /// The state that the registration's checks saw has changed, so they must run again.
     Outdated,
     Deleted {
         versions: Vec<i32>,
         has_more: bool,
     },
+    /// The number of entries that an import added.
     Imported(usize),
 }
 
@@ -148,7 +154,8 @@ pub(super) fn decide(store: &Store, change: Change) -> Result<Plan, Error> {
         Change::Mode { scope, mode, force } => set_mode(store, scope, mode, force)?,
         Change::Import(entries) => import(store, entries, false)?,
     };
-    // A full registry must still accept the deletions, and the change of mode that allows them.
+    // Only new keys count against the size limit, because a full registry must still accept
+    // deletions, and the change of mode that allows them.
     let new = plan.writes.iter().filter(|(key, _)| !is_deletion && store.get(key).is_none());
     let added: usize = new.filter_map(|(_, entry)| entry.as_ref()).map(Entry::bytes).sum();
     if added > 0 && store.bytes() + added > STORE_BYTES_MAX {
@@ -285,7 +292,8 @@ fn delete_subject(store: &Store, subject: &Name, permanent: bool) -> Result<Plan
     Ok(plan)
 }
 
-/// Deletes versions of one subject, and the text of each id that loses its last one.
+/// Deletes versions of one subject. A permanent deletion also drops the text of each schema that no
+/// version uses any more.
 fn delete(store: &Store, versions: &[&VersionEntry], permanent: bool, has_more: bool) -> Plan {
     let numbers: BTreeSet<i32> = versions.iter().map(|entry| entry.version).collect_tree();
     let mut plan =
@@ -350,7 +358,8 @@ fn import(store: &Store, entries: Vec<Entry>, is_dry_run: bool) -> Result<Plan, 
             (Entry::Version(new), Some(Entry::Version(existing))) => {
                 check_version(Some(&existing), new).map(|()| false)?
             }
-            // A dry run has not stored the earlier pages.
+            // A new version needs its schema to be stored. A dry run skips this check, because the
+            // schema may be on an earlier page of the export, which the dry run has not stored.
             (Entry::Version(new), None) if !is_dry_run => {
                 match current(&Key::Schema(context_of(&new.subject).into(), new.id)) {
                     Some(Entry::Schema(SchemaEntry { content: Some(_), .. })) => true,

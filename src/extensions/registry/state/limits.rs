@@ -3,7 +3,8 @@
 /// The most bytes of all stored schemas, versions and settings. The leader keeps them in memory.
 pub const STORE_BYTES_MAX: usize = 512 * 1024 * 1024;
 
-/// Versions that one batch deletes, and entries that one call imports.
+/// The most versions that one write deletes, and the most entries that one request imports or
+/// exports.
 pub const ENTRIES_PER_STEP_MAX: usize = 1_000;
 
 /// `segment.bytes` of the topic.

@@ -10,18 +10,20 @@ use purlin_coordinator::machine::{
 };
 use std::convert::Infallible;
 
-/// The registry's only shard.
+/// The state of the registry's only partition, which its leader keeps in memory.
 #[derive(Debug, Default)]
 pub(super) struct SchemaShard {
     pub(super) store: Store,
     /// When the load began, on the monotonic clock.
     pub(super) created_ms: i64,
+    /// How long it took to load the state from the log.
     pub(super) load_ms: i64,
 }
 
 #[derive(Debug)]
 pub(super) enum Request {
-    /// Completes once all earlier writes are committed.
+    /// Completes once all earlier writes are committed. With `must_be_current`, it fails if another
+    /// node may lead by now.
     Confirm {
         must_be_current: bool,
     },
@@ -40,7 +42,9 @@ impl SchemaShard {
     }
 
     fn write(&mut self, key: &Key, entry: Option<Entry>) -> EncodedRecord {
-        // An id that an import revives gets a new serial, so that an export in progress lists it.
+        // An entry keeps its serial, which is its position in exports of the registry. A
+        // hard-deleted schema that is stored again gets a new one, so that an export in progress
+        // still lists it.
         let is_retired = |old: &StoredEntry| {
             matches!(old.entry, Entry::Schema(SchemaEntry { content: None, .. }))
         };

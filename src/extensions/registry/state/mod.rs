@@ -1,8 +1,9 @@
 //! The schema registry's state, in the one partition of `__purlin_schemas`.
 //!
-//! `store` holds the entries of `record`, and `changes` decides writes; both are pure. The leader's
-//! [`View`] reads and writes them. Parsing and comparing happen outside the shard's
-//! lock, and a registration is rejected if the state that they saw has changed.
+//! `record` defines the stored entries, `store` holds them, and `changes` decides writes. None of
+//! them does I/O. The *shard* is that state in the leader's memory, and a [`View`] reads and writes
+//! it. Schemas are parsed and compared outside the shard's lock, so a registration is rejected if
+//! the state has changed since those checks.
 //!
 //! Invariants:
 //! - An id is returned only after its record is committed.
@@ -53,6 +54,7 @@ use std::sync::Arc;
 #[derive(Debug)]
 pub struct Schemas(Runtime<SchemaShard>);
 
+/// Creates the empty shard into which the log is replayed, and notes when the load began.
 #[derive(Debug)]
 struct Loader(Arc<dyn Clock>);
 
@@ -99,7 +101,8 @@ impl Schemas {
         Self(Runtime::new(local, spec, loader))
     }
 
-    /// Follows the leadership and raises the replication factor, until the shutdown.
+    /// Until the shutdown, loads or drops the state as this node gains or loses the leadership, and
+    /// raises the topic's replication factor when it can.
     pub fn run(&self, shutdown: Shutdown) -> BoxFuture<'_, ()> {
         Box::pin(self.run_unboxed(shutdown))
     }

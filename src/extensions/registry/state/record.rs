@@ -1,4 +1,6 @@
-//! The records of `__purlin_schemas`. An export lists the same entries.
+//! The records of `__purlin_schemas`, each of which stores one entry of the schema registry. An
+//! export for a backup lists the same entries. A *scope* is a subject, a context or the whole
+//! registry.
 //!
 //! A key is text, such as `version:3:orders-value`. A value is JSON; null deletes the entry.
 
@@ -13,7 +15,7 @@ use std::sync::Arc;
 /// The bytes that an entry counts towards the size limit, in addition to its text.
 const ENTRY_OVERHEAD_BYTES: usize = 256;
 
-/// What an id stands for.
+/// The schema that an id stands for.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Content {
@@ -77,7 +79,7 @@ pub struct VersionEntry {
     pub deleted: bool,
 }
 
-/// The settings of a scope. An absent one is inherited.
+/// The settings of a scope. A setting that is `None` is inherited from the enclosing scope.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Config {
     #[serde(rename = "compatibilityLevel", default, skip_serializing_if = "Option::is_none")]
@@ -98,7 +100,7 @@ impl Config {
     }
 }
 
-/// What a scope accepts.
+/// Which writes a scope accepts.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Mode {
     #[default]
@@ -135,7 +137,8 @@ pub(super) enum Key {
 /// A record's value.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct StoredEntry {
-    /// The order of creation, in which an entry follows all that it depends on.
+    /// The entry's position in the order of creation. In that order, an entry comes after all the
+    /// entries that it depends on.
     pub(super) serial: u64,
     pub(super) entry: Entry,
 }

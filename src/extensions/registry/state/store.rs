@@ -1,8 +1,11 @@
 //! The registry's entries, with indexes for every query.
 //!
-//! Invariant: [`Store::set`] gives the same state for any order of keys, because compaction removes
-//! some records and keeps others. It costs a few map operations, so loading n records takes O(n log
-//! n).
+//! Invariant: [`Store::set`] gives the same state for any order of keys, because log compaction
+//! removes some records and keeps others. Each call costs a few map operations, so loading n
+//! records takes O(n log n).
+//!
+//! An entry is a schema, a version, or the config or mode of a *scope*: a subject, a context or the
+//! whole registry. An entry's *serial* is its position in the order of creation.
 
 use super::record::{Config, Content, Entry, Key, Mode, SchemaEntry, StoredEntry, VersionEntry};
 use super::subject::{self, Name, context_of, qualify};
@@ -51,8 +54,9 @@ pub struct Store {
 #[derive(Debug, Default)]
 struct Subject {
     versions: BTreeMap<i32, (u64, VersionEntry)>,
-    /// How many of them are not soft-deleted.
+    /// How many of the versions are not soft-deleted.
     live: usize,
+    /// The value of `Store::changes` when one of the versions last changed.
     revision: u64,
 }
 
@@ -219,7 +223,8 @@ impl Store {
         self.subjects.get(subject).is_some_and(|subject| deleted || subject.live > 0)
     }
 
-    /// Changes whenever one of the subject's versions does. Not stored.
+    /// A number that changes whenever one of the subject's versions does. It is kept only in
+    /// memory.
     pub(crate) fn revision(&self, subject: &str) -> u64 {
         self.subjects.get(subject).map_or(0, |subject| subject.revision)
     }
@@ -240,7 +245,7 @@ impl Store {
         self.subjects.get(subject)?.versions.get(&version).map(|(_, version)| version)
     }
 
-    /// The version that a request names.
+    /// The version that a request names. Soft-deleted versions count only if `deleted`.
     pub fn select(
         &self,
         subject: &str,
@@ -264,7 +269,7 @@ impl Store {
         }
     }
 
-    /// The versions that have an id, soft-deleted ones included, by subject.
+    /// The versions whose schema has this id, soft-deleted ones included, ordered by subject.
     pub fn uses(&self, context: &str, id: i32) -> impl Iterator<Item = &VersionEntry> {
         let same = self.uses.range((id, qualify(context, ""), i32::MIN)..);
         let same = same.take_while(move |(other, ..)| *other == id);
@@ -272,7 +277,7 @@ impl Store {
         same.filter_map(|(_, subject, version)| self.version(subject, *version))
     }
 
-    /// The versions of one subject that have an id, ascending.
+    /// The versions of one subject whose schema has this id, in ascending order.
     pub fn uses_under(
         &self,
         subject: &Name,
@@ -357,7 +362,7 @@ impl Store {
     }
 }
 
-/// A schema's rows of [`Store::referrers`].
+/// The elements that a schema adds to the `referrers` index, one for each of its references.
 fn links(schema: &SchemaEntry) -> impl Iterator<Item = (Name, i32, Name, i32)> {
     let references = schema.content.iter().flat_map(|content| &content.references);
     references.map(|reference| {

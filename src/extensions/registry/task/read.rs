@@ -1,4 +1,4 @@
-//! Serves reads of schemas and versions, and listings.
+//! Serves the schema registry's reads of schemas and versions, and its listings, on the leader.
 
 use super::RequestHandler;
 use crate::access::Rights;
@@ -17,7 +17,7 @@ use serde_json::value::RawValue;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// A schema that has content, perhaps as one version of a subject.
+/// A schema that is not hard-deleted. `version` is set if it was read as a version of a subject.
 #[derive(Debug, Clone)]
 pub(crate) struct Item {
     pub(crate) version: Option<VersionEntry>,
@@ -99,7 +99,8 @@ fn context_of_id(store: &Store, route: &Route, id: i32) -> Name {
 }
 
 impl RequestHandler<'_> {
-    /// Renders an item in the requested `format`.
+    /// Renders the response for a schema, in the form that the query parameter `format` asks for.
+    /// With `is_text_only`, the response is the schema's text without JSON around it.
     pub(crate) async fn render(
         &self,
         item: &Item,
@@ -170,7 +171,8 @@ impl RequestHandler<'_> {
     }
 }
 
-/// Copies names under the shard's lock, and filters and renders them outside of it.
+/// Serves a listing. It copies names under the lock on the registry's state, and filters and
+/// renders them outside that lock.
 struct Lister {
     view: View,
     route: Route,
@@ -259,7 +261,9 @@ impl Lister {
         self.route.flag("deleted") || self.route.flag("deletedOnly")
     }
 
-    /// The subjects that `subjectPrefix` selects. Without one, or after `:*:`, in every context.
+    /// The subjects that the parameter `subjectPrefix` selects, each with whether it has an
+    /// undeleted version. All contexts are searched if the prefix starts with `:*:`, or if the
+    /// request has neither a prefix nor a context. `deleted` includes soft-deleted subjects.
     fn subjects(&self, deleted: bool) -> Result<Vec<(Name, bool)>, Error> {
         let context = self.route.context.as_deref();
         let given = self.route.text("subjectPrefix").filter(|prefix| !prefix.is_empty());

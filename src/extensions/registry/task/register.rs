@@ -1,4 +1,5 @@
-//! Requests that carry a schema: registration, look-up and compatibility tests.
+//! Serves the schema registry's requests that carry a schema: registration, look-up and
+//! compatibility tests.
 
 use super::RequestHandler;
 use super::read::{Item, no_schema};
@@ -48,12 +49,14 @@ struct SubmittedSchema {
 struct Candidate {
     /// The result of strict parsing. Only a schema that is new to the subject must pass it.
     schema: Result<Schema, Error>,
-    /// The error of lenient parsing, which applies to schemas that a registry has accepted before.
+    /// The error if even lenient parsing fails. Lenient parsing is for schemas that a registry has
+    /// accepted before.
     unparsable: Option<Error>,
-    /// The forms in which it may be stored already. A new version gets the first.
+    /// The spellings under which the schema may be stored already. A new version is stored with the
+    /// first.
     forms: Vec<Form>,
-    /// The forms that version 0.1.1 stored, if they differ. They mislead Java clients, so a
-    /// registration replaces them.
+    /// The spellings that Purlin 0.1.1 stored, where they differ from `forms`. They mislead Java
+    /// clients, so a registration adds a version with the current spelling.
     legacy_forms: Vec<Form>,
     checked_state: CheckedState,
 }
@@ -65,7 +68,8 @@ fn invalid(cause: impl std::fmt::Display) -> Error {
     Error::new(code::INVALID_SCHEMA, format!("Invalid schema: {cause}"))
 }
 
-/// Converts an annotation to compact JSON with sorted keys, or to `None` if it holds nothing.
+/// Converts a schema's `metadata` or `ruleSet` to compact JSON with sorted keys, or to `None` if it
+/// holds nothing.
 fn annotation(name: &str, json: Option<Box<RawValue>>) -> Result<Option<String>, Error> {
     let Some(json) = json else { return Ok(None) };
     if json.get().len() > ANNOTATION_BYTES_MAX {
@@ -162,8 +166,9 @@ impl RequestHandler<'_> {
         self.work.parsing.run(self.user, move || SubmittedSchema::read(&body)).await
     }
 
-    /// Resolves the references, and parses the schema. One that `is_known` to some registry may
-    /// refer to soft-deleted versions.
+    /// Resolves the references, and parses the schema. `is_known` says that a registry may have
+    /// accepted the schema before, as in a look-up or an import. It may then refer to soft-deleted
+    /// versions.
     async fn candidate(
         &self,
         subject: &Name,
@@ -195,7 +200,8 @@ impl RequestHandler<'_> {
             let checked_state = CheckedState::new(store, subject, targets);
             Ok((ResolvedSchema::new(store, context, Arc::new(content))?, checked_state))
         })?;
-        // An imported schema keeps its form, because records can name it by its GUID.
+        // The subject's `normalize` setting is ignored for an import, because records can name the
+        // schema by its GUID, which depends on the text.
         let is_import = is_known && matches!(self.route.op, Op::Register(_));
         let normalize = self.route.flag("normalize")
             || (!is_import && checked_state.config.normalize == Some(true));
@@ -217,7 +223,8 @@ impl RequestHandler<'_> {
             let mut forms = Vec::new();
             let mut legacy_forms = Vec::new();
             if let Ok(schema) = &lenient {
-                // A normalized text has another plain form: that of proto2 gains a `syntax` line.
+                // A text that is already normalized is looked for in both spellings, because its
+                // unnormalized spelling can differ: a proto2 schema gains a `syntax` line.
                 let is_normal = schema.stored(true) == bundle.content.source();
                 let first = normalize || (is_normal && is_known);
                 for normalize in
@@ -301,7 +308,8 @@ impl RequestHandler<'_> {
         submitted: &SubmittedSchema,
     ) -> Result<Option<Item>, Error> {
         let mode = self.view.read(|store| Ok(store.mode(subject)))?;
-        // Some clients write 0 for a missing id. Only an import can mean it.
+        // Id 0 counts as absent except in IMPORT mode, because some clients write 0 for a missing
+        // id.
         let id = submitted.id.filter(|id| *id > 0 || mode == Mode::Import);
         let allowed = check_mode(mode, subject, id.is_some());
         let candidate = match self.candidate(subject, submitted, id.is_some()).await {
@@ -383,6 +391,7 @@ impl RequestHandler<'_> {
         })
     }
 
+    /// Finds the version of the subject that has the submitted schema.
     pub(crate) async fn look_up(&self, subject: &Name) -> Result<String, Error> {
         let deleted = self.route.flag("deleted");
         let submitted = self.read_body().await?;
@@ -401,6 +410,8 @@ impl RequestHandler<'_> {
         self.render(&item, context_of(subject), false).await
     }
 
+    /// Tests the submitted schema for compatibility with `version`, or else with the versions that
+    /// the subject's level selects.
     pub(crate) async fn check(
         &self,
         subject: &Name,

@@ -1,4 +1,5 @@
-//! Serves `/config` and `/mode`, which read and change the settings of a scope.
+//! Serves the schema registry's `/config` and `/mode`, which read and change the settings of a
+//! *scope*: a subject, a context or the whole registry.
 
 use super::RequestHandler;
 use crate::body::{from_json, to_json};
@@ -29,7 +30,7 @@ const UNSUPPORTED: [&str; 6] = [
 struct Update {
     #[serde(skip_serializing_if = "Option::is_none")]
     compatibility: Option<String>,
-    /// An alias of `compatibility`, which is the name that GET responds with.
+    /// An alias of `compatibility`. It is accepted because GET responds with this name.
     #[serde(skip_serializing)]
     compatibility_level: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -38,6 +39,7 @@ struct Update {
     normalize: Option<bool>,
 }
 
+/// Parses the body of a PUT. Returns the settings, and the response body that echoes them.
 fn read_config(body: &str) -> Result<(Config, String), Error> {
     let invalid = |message: String| Error::new(code::INVALID_CONFIG, message);
     let fields: BTreeMap<String, Option<IgnoredAny>> = from_json(body)?;

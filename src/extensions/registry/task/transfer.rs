@@ -1,7 +1,7 @@
 //! Exports and imports the whole registry with its ids, for backups.
 //!
-//! Entries are listed in the order of their creation. So each follows all that it depends on, also
-//! if the registry changes between two pages.
+//! An entry is a schema, a version or a setting. Entries are listed in the order of their creation,
+//! so each comes after all that it depends on, even if the registry changes between two pages.
 
 use super::RequestHandler;
 use crate::body::{from_json, to_json};
@@ -16,7 +16,7 @@ const EXPORT_PAGE_BYTES: usize = 1024 * 1024;
 #[derive(Default, Serialize, Deserialize)]
 struct Page {
     entries: Vec<Entry>,
-    /// The `after` of the next page.
+    /// The value of the query parameter `after` that requests the next page, if there is one.
     next: Option<u64>,
 }
 

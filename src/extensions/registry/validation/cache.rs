@@ -1,4 +1,5 @@
-//! Caches the leader's responses about schema ids, so that most batches need no call.
+//! Caches the registry leader's responses about schema ids, so that most produced batches are
+//! validated without a call to the leader.
 
 use crate::lookup::Lookup;
 use crate::state::subject::Name;
@@ -20,7 +21,9 @@ const KNOWN_BYTES_MAX: usize = 32 * 1024 * 1024;
 #[derive(Debug)]
 pub(super) struct RegisteredSchema {
     pub(super) subjects: BTreeSet<Name>,
+    /// The parsed schema, if the validation needs it.
     pub(super) schema: Option<Schema>,
+    /// The size of the schema's text, including the schemas that it refers to.
     pub(super) text_bytes: usize,
 }
 
@@ -41,7 +44,8 @@ struct Entries {
 }
 
 impl Cache {
-    /// An entry, and whether the caller must check it again. Only one caller at a time has to.
+    /// The cached response, and whether the caller must ask the leader again. Only one caller in
+    /// each `REVALIDATE_MS` is told to.
     pub(super) fn get(&self, lookup: &Lookup) -> Option<(Arc<RegisteredSchema>, bool)> {
         let mut entries = self.0.lock();
         let (registered, checked) = entries.registered.get_mut(lookup)?;

@@ -1,7 +1,9 @@
 //! Checks produced batches against the registry.
 //!
-//! `scan` walks a batch with the ids that are known, and lists the others. Those are looked up on
-//! the leader, and the batch is walked again. Only hits are cached, in `cache`.
+//! `scan` checks a batch's records against the schema ids that this node knows, and lists the
+//! unknown ids. Those are looked up on the registry's leader, and the batch is checked again.
+//! `cache` keeps only the ids that were found. A batch is *postponed* if its producer is told to
+//! retry because the registry is unavailable.
 
 mod cache;
 mod scan;
@@ -54,8 +56,9 @@ pub(super) struct Validator {
     work: Arc<WorkerPools>,
     status: Arc<Status>,
     cache: Cache,
-    /// The first sequence that a producer was told to send again. A log accepts any sequence from
-    /// a producer that is new to it, so a later batch with a known id could overtake that one.
+    /// For each producer, the first sequence of its postponed batches. Later batches are postponed
+    /// too until that one is sent again. Otherwise they could overtake it, because a log accepts
+    /// any sequence from a producer that is new to it.
     postponed: Mutex<BTreeMap<ProducerKey, i32>>,
     /// Until when lookups fail at once, and why.
     paused: Mutex<Option<(Instant, Error)>>,
@@ -86,7 +89,8 @@ impl Validator {
         batch: &[u8],
         decoder: Decoder<'_>,
     ) -> Result<(), Rejection> {
-        // The log rejects a malformed or corrupt batch, with the same error on every topic.
+        // A malformed or corrupt batch passes here, so that the log rejects it with the same error
+        // as on any other topic.
         let Ok(header) = BatchHeader::parse(batch) else { return Ok(()) };
         let writer = || -> ProducerKey {
             let epoch =

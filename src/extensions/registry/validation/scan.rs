@@ -1,4 +1,6 @@
-//! One pass over a batch's records, without waiting for anything.
+//! Checks the keys and values of a produced batch against the schemas that they name. A *pass* over
+//! the batch never waits: it lists the schema ids that the registry's leader must be asked about,
+//! and the caller runs another pass with the responses.
 
 use super::cache::{Cache, RegisteredSchema};
 use crate::lookup::{Lookup, Subjects};
@@ -8,9 +10,9 @@ use purlin_schema::{Framed, KEY_HEADER, SchemaId, VALUE_HEADER, WorkBudget};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// Ids that are looked up between two passes over a batch.
+/// A pass stops once it has found this many ids to look up.
 const LOOKUPS_PER_PASS_MAX: usize = 64;
-/// Rejected records that a response names.
+/// The most rejected records that a produce response names.
 const REJECTED_RECORDS_MAX: usize = 100;
 
 /// The magic byte and a 4-byte id.
@@ -25,14 +27,17 @@ pub(super) struct Scan<'a> {
 
 /// The checks of a batch's keys, or of its values.
 struct FieldValidator {
+    /// 0 for keys, and 1 for values.
     index: usize,
     subjects: Subjects,
+    /// Whether the payload is checked against the schema, and not only the schema's id.
     is_full: bool,
     ids: BTreeMap<SchemaId, SchemaLookup>,
     /// The last accepted magic byte and id. It is set only if the payload is not checked, so that
     /// records with the same prefix can be skipped.
     accepted_prefix: Option<[u8; PREFIX_BYTES]>,
-    /// The last id and message path whose record name gave a subject of that id.
+    /// The last accepted id and Protobuf message path, for strategies that derive the subject from
+    /// the record's name. The same pair needs no second check of its subject.
     accepted_name: Option<(SchemaId, Vec<u32>)>,
 }
 
@@ -40,11 +45,13 @@ enum SchemaLookup {
     Cached(Arc<RegisteredSchema>),
     /// The leader's response for this batch.
     Fresh(Result<Arc<RegisteredSchema>, String>),
+    /// The id is waiting for a lookup on the leader.
     Requested,
 }
 
 /// An id that the leader must be asked about.
 pub(super) struct PendingLookup {
+    /// 0 if a key names the id, and 1 if a value does.
     part: usize,
     id: SchemaId,
     pub(super) lookup: Lookup,
@@ -87,7 +94,9 @@ impl<'a> Scan<'a> {
         response: Result<Arc<RegisteredSchema>, String>,
     ) {
         if let Some(part) = &mut self.parts[missing.part] {
-            // A stale response may stand in for the leader's, and must not reject a record.
+            // The result of rechecking a cached id still counts as cached, because it is the old
+            // response if the leader did not answer. Only a fresh response may reject a record for
+            // its subject.
             let lookup = match response {
                 Ok(registered) if missing.stale.is_some() => SchemaLookup::Cached(registered),
                 response => SchemaLookup::Fresh(response),

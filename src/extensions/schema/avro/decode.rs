@@ -16,7 +16,8 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use std::fmt::Write;
 
-/// How many values a payload may hold whatever its size. Nulls and empty records take no bytes.
+/// How many values a payload may hold whatever its size. The count needs a limit, because nulls and
+/// empty records take no bytes.
 const VALUES_BASE: usize = 4_096;
 
 /// Reads `payload`, which must be exactly one datum, and appends its JSON to `json` if given.
@@ -50,6 +51,7 @@ struct Decoder<'a> {
     avro: &'a Avro,
     rest: &'a [u8],
     json: Option<&'a mut Json>,
+    /// If set, the specification's JSON encoding is printed, in this dialect.
     standard: Option<Dialect>,
     values_left: usize,
     budget: &'a WorkBudget<'a>,
@@ -136,7 +138,8 @@ impl<'a> Decoder<'a> {
                 break;
             }
             if count < 0 {
-                // The block's size in bytes, for readers that skip it.
+                // A negative count is followed by the block's size in bytes, which is not needed
+                // here.
                 self.long()?;
             }
             for _ in 0..count.unsigned_abs() {
@@ -159,7 +162,8 @@ impl<'a> Decoder<'a> {
         let position = self.index(branches.len(), "union branch")?;
         let start = self.json.as_ref().map_or(0, |json| json.len());
         self.value(branches[position], depth)?;
-        // Printing inspects the other branches, so a wide union costs more.
+        // A union with many branches counts as several values when it is printed, because printing
+        // inspects the other branches.
         let cost = if self.json.is_some() { branches.len() / VALUES_PER_BYTE } else { 0 };
         self.values_left = self.values_left.saturating_sub(cost);
         let avro = self.avro;
@@ -284,7 +288,8 @@ fn write_binary(json: &mut String, bytes: &[u8], meaning: Binary) {
     }
 }
 
-/// Whether the object that continues with `members` has the form `{"TYPE": value}`.
+/// Whether a JSON object has the form `{"TYPE": value}` for one of the union's branches. `members`
+/// is the object's text after its opening brace.
 fn names_branch(avro: &Avro, branches: &[TypeId], members: &str) -> bool {
     let Some((key, rest)) = members.strip_prefix('"').and_then(|rest| rest.split_once("\":"))
     else {
@@ -305,7 +310,8 @@ fn is_ambiguous(avro: &Avro, branches: &[TypeId], position: usize, bare: &str) -
     let kind = |branch: &TypeId| &avro.types[*branch];
     let written_type = kind(&branches[position]);
     if let Some(members) = bare.strip_prefix('{') {
-        // Encoding an object again would make nested unions quadratic, so its keys decide.
+        // An object is judged by its keys alone, because a trial encoding would take quadratic time
+        // for nested unions.
 
         let other_branches = if matches!(written_type, Type::Fixed { .. }) {
             branches

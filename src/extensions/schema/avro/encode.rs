@@ -14,14 +14,15 @@ use base64::engine::general_purpose::{STANDARD_NO_PAD, URL_SAFE_NO_PAD};
 use num_bigint::BigInt;
 use std::collections::BTreeMap;
 
-/// The steps that encoding a JSON value may take whatever its size. Defaults and the union branches
-/// that are tried count too.
+/// The units of work that encoding a JSON value may take whatever its size. Filling in defaults and
+/// trying union branches count as work too.
 const ENCODE_STEPS_BASE: usize = 200_000;
 
 /// How JSON stands for Avro values.
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum Notation {
-    /// What decoding prints, and the other forms that people write.
+    /// The JSON that Purlin's decoder prints, and other forms that people write, such as unions
+    /// without a branch name.
     Natural,
     /// The specification's notation for defaults: no logical types, and one character for each
     /// byte.
@@ -199,7 +200,8 @@ impl<'a> Encoder<'a> {
     }
 
     /// Appends `node` as the branch that it names, or else as the best one that it fits. Returns
-    /// the position of that branch. A record with missing fields must be the only record that fits.
+    /// the position of that branch. If the object fits several records, but each only with omitted
+    /// fields filled in, it is refused as ambiguous.
     pub(super) fn union(
         &mut self,
         branches: &[TypeId],
@@ -348,7 +350,8 @@ fn is_decimal(kind: &Type) -> bool {
     )
 }
 
-/// How well a branch suits a bare value: lower is better. Types that lose nothing come first.
+/// How well a branch suits a value that names no branch: lower is better, and `None` means not at
+/// all. Types that lose nothing come first. `has_decimal` says that the union has a decimal branch.
 fn rank(kind: &Type, node: &Node, has_decimal: bool) -> Option<u8> {
     let meaning = match kind {
         Type::Bytes(meaning) | Type::Fixed { meaning, .. } => Some(*meaning),

@@ -1,26 +1,29 @@
-//! The first rows of a file, from which its delimiter and header are detected.
+//! The first rows of a CSV file, from which its delimiter and header are detected.
 
 use super::rows::{Quoting, Rows};
 use super::{Options, line_ends};
 
-/// The rows in a sample. If the first is not a header, one is suggested from among the others.
+/// The most rows in a sample. If the first row is not a header, a later one is suggested instead.
 const SAMPLE_ROWS: usize = 20;
 
 /// The first rows, as one delimiter splits them.
 pub(super) struct Sample {
     pub(super) delimiter: u8,
     pub(super) rows: Vec<Row>,
+    /// Whether a backslash escapes a quote and nothing else.
     pub(super) escapes_only_quotes: bool,
-    /// Whether the file's header leaves out the row names. The first row then has an empty cell for
-    /// them.
+    /// Whether each data row starts with a row name for which the header has no column, as R writes
+    /// tables. An empty cell for that column is then added to the first row.
     pub(super) omits_row_names: bool,
 }
 
 pub(super) struct Row {
     pub(super) line: u64,
+    /// The row's bytes in the file's text are `start..end`.
     pub(super) start: usize,
     pub(super) end: usize,
     pub(super) cells: Vec<String>,
+    /// Whether the row's quotes are well-formed.
     pub(super) is_valid: bool,
     pub(super) starts_with_quote: bool,
 }
@@ -38,6 +41,8 @@ impl Row {
 }
 
 impl Sample {
+    /// Splits the rows from the byte `start` on. `is_last` says that `text` reaches the end of the
+    /// file.
     pub(super) fn read(
         text: &[u8],
         start: usize,
@@ -48,6 +53,8 @@ impl Sample {
         Self::read_as(text, start, delimiter, is_last, options, false)
     }
 
+    /// As `read`. With `escapes_only_quotes`, a backslash escapes a quote and nothing else, as in
+    /// R's `write.table`.
     pub(super) fn read_as(
         text: &[u8],
         start: usize,
@@ -75,10 +82,12 @@ impl Sample {
         Self { delimiter, rows, escapes_only_quotes, omits_row_names: false }
     }
 
+    /// Whether the delimiter splits the first row into several well-formed cells.
     pub(super) fn splits_header(&self) -> bool {
         self.rows.first().is_some_and(|header| header.is_valid && header.cells.len() > 1)
     }
 
+    /// Whether the second row, if there is one, is well-formed and has as many cells as the first.
     pub(super) fn fits_next_row(&self) -> bool {
         self.rows
             .get(1)

@@ -1,4 +1,4 @@
-//! The layout of one file, which turns the cells of a row into JSON.
+//! Checks the rows of a CSV file against its header, and converts each row to a JSON object.
 
 use super::header::Header;
 use super::rows::{Quoting, Rows, quoted_cells};
@@ -9,14 +9,17 @@ use csv::ByteRecord;
 use purlin_base::encoding::without_bom;
 use purlin_schema::DecimalMark;
 
+/// The smallest allocation for the buffer that the JSON of consecutive rows shares.
 const BUFFER_BYTES: usize = 8 * 1024;
 
 /// The most bytes that JSON's escaping turns one byte into, as in `\u001b`.
 const ESCAPE_BYTES: usize = 6;
 
-/// The most that a conversion adds to a cell, with its quotes and its comma.
+/// The most bytes that a cell gains in JSON, from its quotes, its comma and the rewriting of a
+/// number or a time.
 const CELL_GROWTH_MAX: usize = 48;
 
+/// A converted row: the cell of the key column, if there is one, and the row as a JSON object.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Row {
     pub key: Option<Bytes>,
@@ -31,6 +34,7 @@ pub(super) enum ParseError {
 }
 
 impl ParseError {
+    /// The error's message, which is `encoding_error` for `InvalidEncoding`.
     pub(super) fn cause(self, encoding_error: &str) -> String {
         if let Self::Other(cause) = self { cause } else { encoding_error.to_owned() }
     }
@@ -38,7 +42,7 @@ impl ParseError {
 
 /// What becomes of a column's cells.
 pub(super) enum Column {
-    /// The cells are kept. The string is the column's name as a JSON key, with its colon.
+    /// The cells go into the JSON. The string is the column's name as a JSON key, with its colon.
     Kept(String),
     Skipped,
     /// The header gives the column no name, so its cells must be empty.
@@ -47,6 +51,7 @@ pub(super) enum Column {
 
 pub(super) struct Table {
     header: Header,
+    /// The total length of the JSON keys of the `Column::Kept` columns.
     label_bytes: usize,
 }
 
@@ -66,6 +71,7 @@ impl Table {
         &self.header.warnings
     }
 
+    /// Splits `text` into rows. `is_last` says that `text` reaches the end of the file.
     pub(super) fn rows<'a>(&self, text: &'a [u8], is_last: bool, options: &Options) -> Rows<'a> {
         Rows::new(text, self.header.delimiter, options, is_last)
             .escaping_only_quotes(self.header.escapes_only_quotes)
@@ -145,7 +151,8 @@ impl Table {
             ),
             _ => return Ok(()),
         };
-        // In some encodings, half of a character looks like a delimiter or a backslash.
+        // Invalid UTF-8 is reported instead of `cause`, because in some other encodings half of a
+        // character looks like a delimiter or a backslash.
         Err(if str::from_utf8(raw).is_ok() {
             ParseError::Other(cause)
         } else {
@@ -153,8 +160,9 @@ impl Table {
         })
     }
 
-    /// Checks a row and converts it to JSON. The JSON stays empty if it would certainly be shorter
-    /// than `bytes_min`.
+    /// Checks a row and converts it to JSON. The JSON is left empty if it would certainly be
+    /// shorter than `bytes_min`, which saves work for a caller that only looks for bad or oversized
+    /// rows.
     pub(super) fn row(
         &self,
         raw: &[u8],
@@ -169,8 +177,9 @@ impl Table {
         let cell = |index| {
             cells.range(index).and_then(|range| text.get(range)).ok_or(ParseError::InvalidEncoding)
         };
-        // An ambiguous number is an error here, because an encoder has to choose one reading. As a
-        // string, it would keep its text.
+        // If a schema will type the cells, a number such as 1.234 that may mean 1234 is an error,
+        // because the encoder would have to guess. Otherwise the cell stays a string, and its text
+        // is not lost.
         if options.is_typed_later
             && let Some(warning) = self.number_warning(cells, options)
         {
