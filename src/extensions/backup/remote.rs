@@ -1,8 +1,8 @@
 //! The files of a backup in a bucket.
 //!
-//! A run can lose its lease while it is paused. It therefore first looks at what it will replace or
-//! remove, and then checks the lease. If it still holds the lease, what it saw cannot belong to a
-//! later run.
+//! A backup run locks the prefix with a lease, which it can lose while its process is suspended. A
+//! run therefore first looks at the objects that it will replace or remove, and then checks the
+//! lease. If it still holds the lease, the objects that it saw cannot belong to a later run.
 
 use super::Error;
 use super::format::layout::{LOCK, PENDING, RECORDS, SNAPSHOTS, is_chunk, is_manifest};
@@ -34,6 +34,7 @@ impl Remote {
         path.strip_prefix(&self.root).unwrap_or(path).to_string_lossy().into_owned()
     }
 
+    /// The error for a prefix whose lease another run holds.
     fn in_use(&self) -> Error {
         Error::Locked { path: self.root.clone(), holder: "another backup".to_owned() }
     }
@@ -71,7 +72,8 @@ impl Remote {
 
     /// Whether there is such an object, or one below it.
     pub(super) async fn exists(&self, name: &str) -> io::Result<bool> {
-        // The listing comes first: unlike the response to HEAD, its errors have a text.
+        // The listing is requested first, because its errors have a message, and those of a HEAD
+        // request have none.
         Ok(self.bucket.list(name)?.try_next().await?.is_some()
             || self.bucket.head(name).await?.is_some())
     }
@@ -81,6 +83,8 @@ impl Remote {
         object.map(|(bytes, _)| bytes).ok_or_else(|| ErrorKind::NotFound.into())
     }
 
+    /// Creates or overwrites an object. Fails if this run has lost the lease, or if the object
+    /// changes meanwhile.
     pub(super) async fn replace(&self, path: &Path, bytes: Bytes) -> Result<(), Error> {
         let name = self.name(path);
         let old = self.bucket.head(&name).await.map_err(Error::io(path))?;
@@ -102,7 +106,8 @@ impl Remote {
         list.await.map_err(Error::io(&self.root))
     }
 
-    /// Removes the checkpoint, and the manifests and chunks that are not needed.
+    /// Removes the checkpoint of an unfinished run, and the manifests and chunks (files of records)
+    /// that are not in `needed`.
     pub(super) async fn sweep(&self, needed: &HashSet<PathBuf>) -> Result<(), Error> {
         let is_ours = |name: &String| match name.split('/').collect::<Vec<_>>()[..] {
             [SNAPSHOTS, file] => is_manifest(file),

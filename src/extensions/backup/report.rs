@@ -1,4 +1,8 @@
 //! What a finished restore reports, as text or as JSON.
+//!
+//! A restore reads either a backup or a *tier*, which is the bucket of a cluster's tiered storage.
+//! A *restore point* in a tier has the offsets of all groups and partitions as of one moment. A
+//! partition is *attached* if the target serves its records from the source's objects.
 
 use super::Error;
 use super::format::Summary;
@@ -45,17 +49,21 @@ pub struct TierReport {
     pub(crate) url: String,
     pub(crate) attached_partitions: usize,
     pub attached_bytes: u64,
-    /// When the source last changed its catalog.
+    /// When the source last changed its catalog, which holds its topics, configs and groups.
     pub(super) catalog_ms: Option<TimestampMs>,
-    /// The time of the restore point; with `at_ms`, of the last one up to then.
+    /// The time of the restore point that was used. With `--at`, this is the last point up to the
+    /// requested time.
     pub point_ms: Option<TimestampMs>,
+    /// The time that `--at` requested.
     pub at_ms: Option<TimestampMs>,
+    /// The topics and offsets whose records the bucket lacks.
     pub(super) missing: Vec<Missing>,
     /// Groups that begin at a log start, because the point has no position for them.
     pub(super) replaying_groups: ReplayingGroups,
     /// The number of offsets that were uploaded after the restore point, and are not restored.
     pub(super) left_out_offsets: i64,
-    /// The size of the records that are copied and not attached, such as those of snapshots.
+    /// The size of the records that are copied and not attached, such as those of topic snapshots,
+    /// which save untiered topics in the bucket.
     pub copied_bytes: u64,
     /// The earliest and the latest of the partitions' last writes.
     pub(super) oldest_head_ms: Option<TimestampMs>,

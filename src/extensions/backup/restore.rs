@@ -1,6 +1,7 @@
-//! A restore run: check everything, create marked topics, load them, commit offsets, release them.
-//! A *marked* topic has the config `purlin.restore`. Releasing it removes that, and opens it to
-//! producers.
+//! Restores a backup's snapshot into a cluster, the *target*. A run checks everything, creates
+//! marked topics, loads them, commits group offsets, and releases the topics. A *marked* topic has
+//! the config `purlin.restore`, whose value (the *marker*) identifies the restore. *Releasing* a
+//! topic removes that config, and so opens the topic to producers.
 //!
 //! The target holds all state of a run: the markers say which topics belong to it, and the log ends
 //! say how far it is. Every step can be repeated.
@@ -48,7 +49,8 @@ async fn restore_unboxed(
     let target = session.retrying(Some(&[]), describe).await?.id;
     apply_options(&mut snapshot, options, &target)?;
     let mut marker = format!("{}:{}", snapshot.number, snapshot.id);
-    // A renamed topic's name does not say which records it is being loaded with.
+    // With `--as`, the marker includes the source topic's id, because the new name does not say
+    // whose records are being loaded.
     if let (Some(_), Some(topic)) = (&options.rename, snapshot.topics.first()) {
         marker = format!("{marker}:{}", topic.id);
     }
@@ -60,7 +62,8 @@ async fn restore_unboxed(
         source_defaults,
         incomplete_topics: Vec::new(),
     };
-    // Verifying may take hours: report a conflict before, and look again after.
+    // Verifying may take hours. The first plan therefore only reports conflicts with the target
+    // early, and the plan is made again afterwards.
     job.plan().await?;
     job.check_retention(store).await?;
     verify_snapshot(store, &snapshot, session.meter, &mut HashSet::new()).await?;
@@ -192,7 +195,7 @@ impl<'a> RestoreJob<'a> {
         let topics: Vec<&Topic> = loading.iter().map(|(topic, _)| *topic).collect();
         let ends = self.ends(&topics).await?;
 
-        // The id of an idempotency key depends on its topic's name.
+        // A renamed topic gets no idempotency keys, because a key's id depends on its topic's name.
         let keeps_keys = self.options.rename.is_none();
 
         let summary = self.snapshot.summary();
@@ -209,14 +212,16 @@ impl<'a> RestoreJob<'a> {
         .await?;
 
         session.restore_former_ends(&topics).await?;
-        // A copy under another name continues no topic: the original may live on.
+        // The lineage marks a topic as the continuation of the saved one. A renamed topic gets
+        // none, because the original may live on.
         if self.options.rename.is_none() {
             session.restore_lineage(&topics).await?;
         }
         Ok((topics, loaded))
     }
 
-    /// Returns all marked topics, once the metadata has them.
+    /// Creates the missing topics, and waits until the metadata has them. Returns all marked
+    /// topics, each with its id in the target.
     async fn create_topics(&self, plan: &Plan<'a>) -> Result<Vec<(&'a Topic, TopicId)>, Error> {
         let session = self.session;
         session.meter.begin("creating topics", plan.target_topics.missing.len() as u64);
@@ -264,6 +269,7 @@ impl<'a> RestoreJob<'a> {
         .map(drop)
     }
 
+    /// Restores the state of the share groups in `topics`.
     async fn restore_queues(&self, topics: &[&Topic]) -> Result<(), Error> {
         let session = self.session;
         let names: BTreeSet<&String> = topics.iter().map(|topic| &topic.name).collect_tree();
@@ -300,6 +306,7 @@ impl<'a> RestoreJob<'a> {
     }
 }
 
+/// Adds the operator's next step to an error that means that the group has active members.
 fn explain_members(group: &str, error: purlin_client_core::Error) -> Error {
     match error.code() {
         Some(ErrorCode::UnknownMemberId | ErrorCode::NonEmptyGroup) => Error::refused(

@@ -1,7 +1,11 @@
-//! Keeps restored records for as long as their source would have kept them from the backup on.
+//! Adjusts the configs of restored topics, so that their records live as long after the restore as
+//! they had left to live when the backup was taken.
 //!
 //! Two things would delete them sooner: the time that they spent in the backup, and defaults of the
 //! target that keep less than those of the source.
+//!
+//! A *pause* is a span of time, stored in a topic config, that does not count towards the age of
+//! the records that it covers.
 
 use super::Error;
 use super::error::listed;
@@ -62,9 +66,9 @@ impl Topic {
         pauses
     }
 
-    /// Pauses retention for the time that a mirror's copy has been without its source. The usual
-    /// lag of a copy adds no pause, so that earlier releases can still restore the backup of a
-    /// healthy standby.
+    /// Adds a pause for `time`, during which this mirrored topic could not follow its source. The
+    /// usual lag of a mirror adds none, so that releases without pauses can still restore the
+    /// backup of a healthy standby cluster.
     pub(super) fn pause_retention_for_outage(&mut self, time: Range<TimestampMs>) {
         let retention = RetentionTime::of(self.retention_ms, true);
         if retention.is_some_and(|kept| kept.is_shortened_by(time.end.since(time.start).0)) {
@@ -86,7 +90,8 @@ impl RestoreJob<'_> {
         Ok(self.session.retrying(Some(&[]), version).await?.supports(Feature::RestoredRetention))
     }
 
-    /// The configs that each of the loaded topics gets with its release, besides the saved ones.
+    /// The configs to add to each loaded topic when the restore opens it to producers: its pauses,
+    /// and the source's defaults that it needs.
     pub(super) async fn retention_configs(&self, topics: &[&Topic]) -> Result<Vec<Configs>, Error> {
         let Some(first) = topics.first() else { return Ok(Vec::new()) };
         let read = async || Assessor::new(&self.session.admin).defaults(&first.name).await;
@@ -157,7 +162,8 @@ impl RestoreJob<'_> {
     }
 }
 
-/// The first offset and the latest timestamp of each saved piece of a partition that has one.
+/// The first offset and the latest timestamp of each separately stored range of a partition's
+/// records. Ranges without a timestamp are left out.
 fn pieces(
     origin: &impl Origin,
     topic: &Topic,

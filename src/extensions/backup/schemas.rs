@@ -7,10 +7,11 @@ use crate::limits::REQUEST_BYTES;
 use purlin_records::schema_client::{self as schemas, Registry};
 use serde_json::Value;
 
-/// Entries of the schema registry in one import request.
+/// The most registry entries that one import request carries.
 const SCHEMA_ENTRIES_PER_REQUEST: usize = 1_000;
 
-/// The entry in a manifest's `requires`.
+/// The name under which a backup's manifest lists schemas in `requires`, the features that a
+/// release must know to restore it.
 pub(super) const EXTENSION: &str = "schemas";
 
 /// How many entries are versions of a subject.

@@ -53,7 +53,8 @@ impl TopicFilter {
         }
     }
 
-    /// Refuses to let a snapshot of some topics displace one that was taken of others.
+    /// Refuses a backup of selected topics if `--keep` would then delete an older snapshot that was
+    /// taken with other patterns.
     pub(super) async fn check_keep(
         &self,
         store: &Store,
@@ -75,6 +76,7 @@ impl TopicFilter {
         Ok(())
     }
 
+    /// The number of the newest snapshot in which every pattern matches a topic.
     async fn newest_match(&self, store: &Store) -> Option<u32> {
         for entry in store.index().await.ok()?.snapshots.iter().rev() {
             if store.snapshot(entry).await.is_ok_and(|snapshot| self.unmatched(&snapshot).is_none())

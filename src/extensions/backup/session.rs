@@ -1,4 +1,4 @@
-//! One command's use of a cluster: its requests, its progress and its rate limit.
+//! The state of one backup or restore command: its cluster client, its progress and its rate limit.
 
 use super::Meter;
 use crate::limits::REQUEST_BYTES;
@@ -12,8 +12,11 @@ use tokio::time::Instant;
 
 /// One command's use of a cluster.
 pub struct Session<'a> {
+    /// The client that sends and retries the command's requests.
     bulk: Bulk,
+    /// Receives the command's progress and warnings.
     pub(super) meter: &'a Meter<'a>,
+    /// Tracks the brokers that have throttled this command's fetches.
     pub(super) quota: Quota,
     /// The rate limit, in bytes per second.
     rate: Option<u64>,

@@ -1,4 +1,5 @@
-//! Fetching one partition's batches from its leader, across leader changes.
+//! Fetches one partition's batches for a backup, across leader changes. The *saved* batches are
+//! those that the backup already has.
 
 use super::Session;
 use super::format::Topic;
@@ -34,7 +35,8 @@ pub(super) struct Batches {
 #[derive(Debug, Clone, Copy)]
 pub(super) struct LogState {
     pub(super) high_watermark: Offset,
-    /// The offset below which tombstones or markers may be gone. Older clusters report none.
+    /// The offset below which compaction may have removed tombstones or transaction markers. Older
+    /// clusters report none.
     pub(super) horizon: Option<Offset>,
 }
 
@@ -59,6 +61,7 @@ pub(super) struct Source<'a> {
     index: i32,
     /// The epoch of the leader whose log is known to continue the saved batches.
     validated: Option<LeaderEpoch>,
+    /// The number of metadata responses in a row that have lacked the topic.
     misses: u32,
 }
 
@@ -99,7 +102,8 @@ impl<'a> Source<'a> {
         }
         let rows = self.session.offset_rows([(name, self.index)], Bound::HighWatermark).await?;
         let row = rows.into_values().next().ok_or_else(|| omitted(self.operation_name()))?;
-        // ListOffsets names the topic, so the response may be that of a successor.
+        // The metadata is refreshed to check the topic's id. ListOffsets identifies a topic by
+        // name, so the response may be for a recreated topic.
         self.session.cluster.refresh(Some(&[name])).await?;
         let horizon = row.unknown_tagged_fields.get(HORIZON_TAG);
         let horizon =

@@ -1,5 +1,9 @@
 //! The manifests of a backup, in a directory or a bucket.
 //!
+//! A backup consists of numbered *snapshots* of a cluster, whose records are in files called
+//! *chunks*. The *manifests* are the index of the snapshots, one file that describes each snapshot,
+//! and the *checkpoint*, which describes a snapshot that is still being taken.
+//!
 //! Invariant: a file is durable before a manifest names it, and is removed only after no manifest
 //! does. A manifest is replaced atomically.
 
@@ -130,11 +134,13 @@ impl Store {
         format::decode(&bytes.map_err(Error::reading(path))?, path)
     }
 
-    /// In a directory, a snapshot with password hashes is readable by its owner only.
+    /// Writes a snapshot's manifest. In a directory, only the owner can read a manifest that has
+    /// password hashes.
     async fn write_snapshot(&self, path: &Path, snapshot: &Snapshot) -> Result<(), Error> {
         self.write(path, snapshot, !snapshot.access.credentials.is_empty()).await
     }
 
+    /// Replaces a manifest. If `private` is set, only the owner can read it in a directory.
     async fn write(&self, path: &Path, value: &impl Serialize, private: bool) -> Result<(), Error> {
         let bytes = format::encode(value);
         if bytes.len() as u64 > MANIFEST_BYTES_MAX {
@@ -191,7 +197,8 @@ impl Store {
         Ok(snapshot)
     }
 
-    /// The snapshot with this number, or the newest. A number works without the index.
+    /// The snapshot with this number, or the newest. A snapshot that is given by number can be read
+    /// even if the index is corrupt.
     pub(super) async fn select(&self, number: Option<u32>) -> Result<Snapshot, Error> {
         let index = match (self.index().await, number) {
             (Err(Error::Corrupt { .. }), Some(number)) => {
@@ -216,7 +223,8 @@ impl Store {
         }
     }
 
-    /// The checkpoint of a run that did not finish. An unreadable one only costs its progress.
+    /// The checkpoint of a run that did not finish. An unreadable checkpoint is ignored, which only
+    /// makes the next run copy those records again.
     pub(super) async fn pending(&self, index: &Index) -> Option<Snapshot> {
         let path = self.root.join(PENDING);
         let pending: Snapshot = self.read(&path).await.ok()?;

@@ -1,16 +1,18 @@
-//! Choosing the registry's entries for a restore of some topics.
+//! Chooses the schema registry's entries for a restore of only some topics.
 
 use super::format::{Snapshot, Topic};
 use purlin_base::ordered::CollectTree as _;
 use serde_json::Value;
 use std::collections::BTreeSet;
 
-/// Where an entry names its subject: a version, a compatibility level or a mode.
+/// The JSON pointers to the subject's name in an entry for a version, a compatibility level and a
+/// mode.
 const SUBJECT_FIELDS: [&str; 3] = ["/version/subject", "/config/scope", "/mode/scope"];
 
-/// Gives a renamed topic subjects of its own. In the source cluster, also drops every entry that
-/// the topics do not need, because it may have been deleted on purpose. Another cluster gets all:
-/// a record can name any id.
+/// Adjusts the snapshot's schemas for the cluster with the id `target`. A renamed topic gets
+/// subjects under its new name. If the target is the source cluster, entries that the topics do not
+/// need are dropped, because they may have been deleted on purpose. Any other cluster gets all
+/// entries, because a record can name any schema id.
 pub(super) fn select(snapshot: &mut Snapshot, rename: Option<&str>, target: &str) {
     let for_topic = |entry: &Value| {
         let (field, subject) = SUBJECT_FIELDS
@@ -32,14 +34,16 @@ pub(super) fn select(snapshot: &mut Snapshot, rename: Option<&str>, target: &str
     snapshot.schemas.extend(topic_entries);
 }
 
-/// What follows the topic's name in one of its subjects.
+/// What follows the topic's name in `subject`, such as `-value`. `None` if the subject does not
+/// belong to the topic.
 fn suffix<'a>(topic: &Topic, subject: &'a str) -> Option<&'a str> {
     let names_records = topic.configs.iter().any(|(key, value)| {
         key.ends_with(".subject.name.strategy")
             && (value == "topic_record" || value.contains("TopicRecord"))
     });
     let rest = subject.strip_prefix(&topic.name)?;
-    // A record's name has no dash, unlike the subjects of a topic with a longer name.
+    // The topic-record strategy names subjects `TOPIC-RECORD`. A record type's name has no dash, so
+    // a second dash means that the subject belongs to a topic with a longer name.
     let is_own = matches!(rest, "-key" | "-value") || (names_records && rest.rfind('-') == Some(0));
     is_own.then_some(rest)
 }

@@ -1,4 +1,6 @@
-//! A backup run: capture a snapshot, reuse what the directory has, copy the rest, commit.
+//! Takes a backup. A run *captures* a snapshot (it reads the cluster's metadata and end offsets),
+//! reuses the *chunks* (files of records) of an earlier snapshot, copies the remaining records, and
+//! adds the snapshot to the index. A *checkpoint* saves the progress, so that a run can be resumed.
 
 use super::copy::{Copier, CopyStats, diverged};
 use super::format::{Chunk, Index, Partition, Snapshot, Summary, Topic};
@@ -16,7 +18,8 @@ use std::time::{Duration, Instant};
 
 /// Shortest time between two checkpoints of a running backup.
 const CHECKPOINT_MS: u64 = 500;
-/// How often a backup reads new end offsets for all partitions, when compaction overtakes it.
+/// The most passes of capturing and copying in one run. Another pass is needed if a topic was
+/// deleted, or if compaction forced the copy to read past the captured end offsets.
 const PASSES_MAX: u32 = 3;
 
 /// How to take a backup.
@@ -112,8 +115,8 @@ async fn backup_unboxed(
     let mut passes = 0;
     let mut copied_records = 0;
     let mut copied_bytes = 0;
-    // Only a commit that this run has copied can be split. What an interrupted run copied is
-    // unknown.
+    // Tracks whether any transaction markers were copied, because only then can the snapshot have a
+    // commit in just some partitions. An interrupted run is assumed to have copied some.
     let mut has_markers = resumed;
     let mut snapshot = loop {
         let mut plan = Snapshot {
@@ -142,7 +145,8 @@ async fn backup_unboxed(
                 );
             }
         }
-        // Commits that ACLs hide may have overlapped the capture.
+        // If ACLs restrict the principal, the snapshot does not count as atomic, because commits
+        // that it cannot see may have overlapped the capture.
         plan.atomic &= !is_restricted;
         if !options.without_access {
             plan.access = session.read_access().await?;
@@ -166,8 +170,9 @@ async fn backup_unboxed(
         passes += 1;
         copied_records += copied.records;
         copied_bytes += copied.bytes;
-        // The first pass may have taken hours. A new capture brings the other partitions, the
-        // groups and recreated topics up to the partitions that read on.
+        // If a partition was copied past its captured end, or a topic was deleted, everything is
+        // captured again. The first pass may have taken hours, so the other partitions, the groups
+        // and any recreated topics have to catch up.
         let needs_recapture = passes == 1 && (copied.extended || copied.deleted);
         if passes == PASSES_MAX || !(needs_recapture || (plan.atomic && copied.has_late_markers)) {
             break snapshot;
@@ -182,8 +187,8 @@ async fn backup_unboxed(
         let warning = "ACLs limit this principal; the snapshot holds only what it may describe";
         meter.warn(warning.to_owned());
     }
-    // A snapshot that may have partial transactions is better than none, but must not replace sound
-    // ones.
+    // A snapshot that may have partial transactions is stored, because it is better than none.
+    // Unless the operator accepts that risk, `--keep` deletes no older snapshot for it.
     let is_accepted = snapshot.atomic || !has_markers || options.allow_partial_transactions;
     store.commit(&mut index, &snapshot, options.keep.filter(|_| is_accepted)).await?;
     if !is_accepted {
@@ -215,6 +220,7 @@ fn partial_transactions(snapshot: &Snapshot, is_restricted: bool) -> Error {
     )
 }
 
+/// The backup's newest snapshot, or `None` if there is none or it is corrupt.
 async fn newest(
     store: &Store,
     index: &Index,
@@ -246,7 +252,8 @@ pub(super) async fn inherit(
         base.topics.into_iter().map(|topic| (topic.id, topic)).collect_tree();
     for topic in &mut plan.topics {
         let Some(saved) = saved.remove(&topic.id) else { continue };
-        // If the retention was raised since, tombstones may have expired by the earlier one.
+        // If `delete.retention.ms` was raised since `base`, tombstones may have expired under the
+        // old value. The saved read time is therefore moved back by the difference.
         let raised_ms = topic.delete_retention_ms.saturating_sub(saved.delete_retention_ms).max(0);
         for ((index, partition), mut old) in (0..).zip(&mut topic.partitions).zip(saved.partitions)
         {
@@ -292,7 +299,8 @@ async fn copy_all(
     });
     let result = concurrently(jobs).await;
     if result.is_err() {
-        // The first error is the one to report; without this checkpoint a resume copies more.
+        // The progress is saved, so that a resumed run copies less. A failure to save it is
+        // ignored, because the copy's error is the one to report.
         let _ = pending.checkpoint().await;
     }
     let results = result?;

@@ -1,4 +1,4 @@
-//! Reading the end offsets at a moment when no transaction is committing.
+//! Reads the end offsets for a backup at a moment when no transaction is committing.
 //!
 //! A commit writes a marker to each of its partitions. End offsets that are read meanwhile include
 //! some of the markers, and a restore aborts the transaction where its marker is missing.
@@ -41,11 +41,12 @@ impl TransactionStatus {
 
 type TransactionStatuses = BTreeMap<String, TransactionStatus>;
 
-/// The statuses of the transactional ids of redrives. Such a status changes before each batch.
+/// The statuses of the transactional ids that redrives use. A redrive returns a share group's dead
+/// letters to their queue, and its status changes before each batch that it moves.
 pub(super) struct RedriveStatuses(TransactionStatuses);
 
 impl RedriveStatuses {
-    /// A share group of the snapshot whose redrive may have announced a batch since `earlier`.
+    /// A share group of the snapshot whose redrive may have begun to move a batch since `earlier`.
     pub(super) fn running_since<'a>(
         &self,
         earlier: &Self,

@@ -1,4 +1,4 @@
-//! Checking every byte of a snapshot.
+//! Checks a backup's snapshots by reading every byte of their *chunks*, the files with the records.
 
 use super::chunk::ChunkReader;
 use super::error::listed;
@@ -37,7 +37,8 @@ pub(super) async fn verify_snapshot(
     concurrently(jobs).await.map(drop)
 }
 
-/// Warns of compacted topics that a backup of release 1691147 may have saved incompletely.
+/// Warns of compacted topics that may lack keys, because the snapshot did not catch up with
+/// compaction that ran while it was taken. This affects backups of release 1691147.
 pub(super) fn warn_unless_caught_up(snapshot: &Snapshot, meter: &Meter<'_>) {
     let is_at_risk = |topic: &&Topic| {
         let has_gaps = |partition: &Partition| {

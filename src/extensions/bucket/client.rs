@@ -1,4 +1,5 @@
-//! A store's client, which is built again when a key file changes or the store needs other requests.
+//! The client of an object store. It is built again when a file with credentials changes, or when
+//! the store turns out to need checksums or to refuse bulk deletes.
 
 use super::BucketUrl;
 use super::credentials::{CloudStore, ConnectOptions, Settings};
@@ -31,6 +32,7 @@ struct ClientSource {
 }
 
 impl Client {
+    /// A client that is never built again, for a local directory or a test.
     pub(super) fn fixed(store: Arc<dyn ObjectStore>, secrets: Vec<String>) -> Self {
         Self { store, secrets, source: None, bulk_failures: 0 }
     }
@@ -109,7 +111,8 @@ impl Client {
         Some(next)
     }
 
-    /// Keeps the client as it is if the new settings are unusable.
+    /// Applies `change` to the settings, and builds the client again. The client stays as it is if
+    /// the new settings are unusable.
     pub(super) fn change(&mut self, change: impl FnOnce(&mut Settings)) {
         let Some(source) = &mut self.source else { return };
         source.keys_checked_at = Instant::now();

@@ -98,8 +98,9 @@ impl Settings {
         Self::read(provider, variables)
     }
 
-    /// Adds the variables that a catalog has handed out. Its credentials replace the operator's.
-    /// The operator's endpoint stays, because the catalog may know the store by another address.
+    /// Adds the variables that an Iceberg catalog has handed out. Its credentials replace the
+    /// operator's. The operator's endpoint stays, because the catalog may know the store by another
+    /// address.
     pub(super) fn with_vended(mut self, vended: &[(String, String)]) -> Result<Self, String> {
         let mut vended = Self::read(self.provider, vended.iter().cloned())?;
         if vended.check(false).is_ok() {
@@ -117,7 +118,8 @@ impl Settings {
         Ok(self)
     }
 
-    /// `NAME_FILE` names a file with the value of `NAME`. An empty variable counts as unset.
+    /// Collects the provider's settings from `variables`. `NAME_FILE` names a file with the value
+    /// of `NAME`. An empty variable counts as unset.
     pub(super) fn read(
         provider: Provider,
         variables: impl Iterator<Item = (String, String)>,
@@ -182,6 +184,7 @@ impl Settings {
         self.values.iter().filter_map(|(name, value)| Some((key_of(name)?, value)))
     }
 
+    /// Whether all keys of at least one of `sets` have a value.
     fn has_any_key_set<K: FromStr + PartialEq>(&self, sets: &[&[K]]) -> bool {
         let has = |wanted: &K| self.parsed_values::<K>().any(|(key, _)| key == *wanted);
         sets.iter().any(|set| set.iter().all(has))
@@ -247,7 +250,8 @@ impl Settings {
         ))
     }
 
-    /// Whether an endpoint is plain HTTP. The library panics on one that is no URL.
+    /// Whether an endpoint is plain HTTP. Fails for an endpoint that is not a valid URL, because
+    /// `object_store` would panic on it.
     pub(super) fn has_plain_endpoint(&self) -> Result<bool, String> {
         let is_endpoint = |name: &str| name.contains("ENDPOINT") || name.ends_with("BASE_URL");
         let mut is_plain = false;
@@ -272,8 +276,8 @@ impl Settings {
         Ok(is_plain)
     }
 
-    /// Over TLS, which protects a request's body already, that body is not signed: its SHA-256 can
-    /// cost more CPU than all the rest of an upload.
+    /// Returns an S3 builder with these settings. Request bodies are not signed over TLS, which
+    /// already protects them, because their SHA-256 can cost more CPU than the rest of an upload.
     pub(super) fn s3_builder(&self, client: ClientOptions) -> Result<AmazonS3Builder, String> {
         let builder = AmazonS3Builder::new()
             .with_client_options(client)
@@ -305,8 +309,8 @@ impl Settings {
                 builder.with_bucket_name(&url.bucket).build().map(|store| Arc::new(store) as _)
             }
             Provider::Google => {
-                // Batches need Google's JSON API, which compatible stores and proxies often lack. Every
-                // other request uses the XML API.
+                // Bulk deletes are turned off, because they need Google's JSON API, which
+                // compatible stores and proxies often lack. Every other request uses the XML API.
                 let builder = GoogleCloudStorageBuilder::new()
                     .with_client_options(client)
                     .with_retry(retry)

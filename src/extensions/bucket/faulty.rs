@@ -29,10 +29,11 @@ pub enum Fault {
     HangAt(usize),
     /// Every conditional write takes effect, and then reports an error.
     LoseResponses,
+    /// Conditional writes are carried out whether or not their condition holds.
     IgnoreConditions,
 }
 
-/// Decides about each request of a client.
+/// Lets a test delay or fail each request of a client.
 pub trait Script: fmt::Debug + Send + Sync {
     /// The time until the request takes effect; `None` if it fails.
     fn admit(&self) -> Option<Duration>;
@@ -61,6 +62,7 @@ impl Server {
         Bucket::new(super::Client::fixed(store, vec![SECRET.to_owned()]), Key::from("some/prefix"))
     }
 
+    /// An independent server with a copy of the current objects.
     pub fn fork(&self) -> Self {
         Self(Arc::new(self.0.fork()))
     }

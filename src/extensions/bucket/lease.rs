@@ -19,6 +19,7 @@ pub(crate) const LEASE_MS: u64 = 15_000;
 /// Largest lease object that is read.
 const LEASE_BYTES_MAX: u64 = 1024;
 
+/// The content of a lease that was released.
 const FREE: &[u8] = b"free\n";
 
 /// The time between two reads of another holder's lease.
@@ -73,7 +74,8 @@ impl Holder {
         if self.write(1, Some(first.clone())).await?.is_none() {
             return Ok(false);
         }
-        // Some S3-compatible stores accept a condition and ignore it.
+        // These two writes have false conditions, and so must be refused. They detect the
+        // S3-compatible stores that accept a condition and ignore it.
         if self.write(2, Some(first)).await?.is_some() || self.write(3, None).await?.is_some() {
             let cause = "the store ignores conditional writes (If-Match and If-None-Match)";
             return Err(io::Error::new(ErrorKind::Unsupported, cause));
@@ -118,7 +120,7 @@ impl Lease {
         self.renewal.abort();
         let Holder { bucket, name, .. } = &self.holder;
         let release = async {
-            // A renewal may still be on its way.
+            // The write is retried after a conflict, because a last renewal may still be in flight.
             while let Ok(Some(version)) = self.holder.current().await {
                 let written = bucket.put_if(name, Bytes::from_static(FREE), Some(version)).await;
                 if !matches!(written, Ok(None)) {

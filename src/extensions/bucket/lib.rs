@@ -85,7 +85,8 @@ impl Bucket {
         Self::connect_with(url, options, &[])
     }
 
-    /// As [`Self::connect`], with settings from a catalog, under the names of their variables.
+    /// As [`Self::connect`], with the settings that an Iceberg catalog has handed out. `vended` has
+    /// them under the names of their environment variables.
     pub fn connect_with(
         url: &BucketUrl,
         options: ConnectOptions,
@@ -164,6 +165,7 @@ impl Bucket {
         Object { name: name.to_owned(), bytes: meta.size, version }
     }
 
+    /// Converts a store's error to a short I/O error without credentials.
     fn explain(&self, error: object_store::Error) -> io::Error {
         let kind = match error {
             object_store::Error::NotFound { .. } => ErrorKind::NotFound,
@@ -368,7 +370,7 @@ impl Bucket {
     /// Deletes objects. One that is already gone is no error. Some S3-compatible stores refuse bulk
     /// deletes, each with a different status, so a failed bulk delete is retried as single deletes.
     pub async fn remove(&self, names: &[String]) -> io::Result<()> {
-        // No request would be sent, so the success would say nothing about the store.
+        // An empty list returns early, so that it does not count as a bulk delete that has worked.
         if names.is_empty() {
             return Ok(());
         }

@@ -1,6 +1,7 @@
 //! Bounds of requests to object stores.
 
-/// How long one attempt may take, with its body. Eight backup chunks at once need 0.6 MB/s.
+/// How long one attempt at a request may take, with its body. A backup that uploads eight files of
+/// records at once needs 0.6 MB/s to stay within it.
 pub(crate) const REQUEST_MS: u64 = 300_000;
 
 /// Longest pause between two attempts.

@@ -39,7 +39,8 @@ impl Multipart {
         Ok(Self { key, parts: parts.map_err(|error| bucket.explain(error))? })
     }
 
-    /// All parts but the last must have one size, of at least 5 MiB.
+    /// Uploads `chunks` as the next part. All parts but the last must have the same size, of at
+    /// least 5 MiB.
     pub async fn add(&mut self, bucket: &Bucket, chunks: Vec<Bytes>) -> io::Result<()> {
         let body = chunks.into_iter().collect();
         let result = match &mut self.parts {
@@ -79,7 +80,8 @@ impl Multipart {
 
 impl Bucket {
     /// Deletes the partial files that killed processes left below a local `directory`. No listing
-    /// shows them. `is_dead` gets the file name that each would have had.
+    /// shows them. `is_dead` gets the name that a file would have had when complete, and returns
+    /// whether its upload was abandoned.
     pub async fn remove_unfinished(
         &self,
         directory: &str,

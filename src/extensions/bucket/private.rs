@@ -1,4 +1,5 @@
-//! Closes the objects of a `file://` bucket to other users.
+//! Keeps other users of the machine from reading the objects of a `file://` bucket. To *close* a
+//! directory is to take away their permissions on it.
 //!
 //! The URL may name a directory that holds other things too, such as a mount. So only its
 //! subdirectories that have objects are closed; each belongs to one cluster.

@@ -8,8 +8,9 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::sleep;
 
-/// The time between two probes of a failing bucket. `PROBE_BACKOFF_MS` follows one that succeeded.
+/// The time between two probes of a failing bucket.
 const PROBE_MS: u64 = 3_000;
+/// The additional wait after a successful probe by a node that is not recorded as cut off.
 const PROBE_BACKOFF_MS: u64 = 30_000;
 /// Probes in a row that have to fail, or to succeed, before leaders move.
 const PROBES_NEEDED: u32 = 2;

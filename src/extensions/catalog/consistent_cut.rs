@@ -1,7 +1,9 @@
-//! Reads the offsets of all groups and partitions as of one moment between commits (decision 082).
+//! Reads a *cut*: the offsets of all groups and partitions as of one moment between transaction
+//! commits (decision 082). A cut is the basis of a *restore point*, the state to which a restore
+//! from the bucket returns the cluster.
 //!
-//! The order is the guarantee: a group commits an offset after it has written the output for it, so
-//! the log end offsets that are read later include that output.
+//! Group offsets are read before log end offsets. A group commits an offset after it has written
+//! the output for it, so the end offsets include that output.
 
 use super::failure::Failure;
 use super::peers::{Call, Reply, call};
@@ -21,8 +23,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
 
-/// The most calls that read the ties of one shard. A tie lists the topics and group shards that one
-/// transaction committed to.
+/// The most calls that read the ties from one partition of `__transaction_state`. A tie lists the
+/// topics and the partitions of `__consumer_offsets` that one transaction committed to.
 const TIE_PAGES_MAX: usize = 1_024;
 
 /// The partitions that each node leads.
@@ -49,10 +51,11 @@ pub(super) struct Leaders {
     partitions: PartitionsByLeader,
     transactions: PartitionsByLeader,
     groups: PartitionsByLeader,
-    /// The lagging topics, which the cut leaves out.
+    /// The topics that cannot be saved for now. The cut leaves them out, and they keep their
+    /// offsets from an earlier restore point.
     lag: Lag,
-    /// Slow topics that no point has included yet. The cut treats them as topics that are not
-    /// saved.
+    /// Topics whose uploads take too long to wait for, and that no restore point has included yet.
+    /// The cut leaves them out, like topics that do not use the bucket.
     unsaved: BTreeSet<TopicId>,
 }
 
@@ -100,6 +103,8 @@ impl Leaders {
         self.partitions.is_empty()
     }
 
+    /// Asks each leader for the offsets of its partitions. `point` is the id of the restore point
+    /// that they are read for, if any.
     pub(super) async fn poll(
         &self,
         service: &Arc<CatalogService>,
@@ -194,7 +199,8 @@ impl Leaders {
             .ok_or_else(|| "leaders or topics keep changing".to_owned())
     }
 
-    /// Lets the leaders compact again. A leader that misses the call times the point out itself.
+    /// Tells the leaders that the restore point is given up, so that they resume the compaction
+    /// that they suspended for it. A leader that misses the call resumes after a timeout.
     pub(super) async fn abandon(&self, service: &Arc<CatalogService>, point: u64) {
         let _ = notify(service, &self.partitions, |reply| Call::Abandon(point, reply)).await;
     }

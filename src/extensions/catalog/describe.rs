@@ -1,4 +1,5 @@
-//! Builds the part of the catalog that comes from the cluster's metadata.
+//! Builds the part of the catalog that comes from the cluster's metadata. The catalog is an object
+//! in the bucket with all that a restore needs besides records.
 
 use purlin_backup::inventory::{INVENTORY, Kind};
 use purlin_backup::tier::catalog::{Catalog, CatalogReceipt, CatalogTopic};
@@ -36,11 +37,12 @@ pub(super) fn describe(
             Kind::Topics => catalog.topics = topics(image, node, statics, now),
             // `set_access` copies these together with the access rules.
             Kind::Memberships | Kind::Quotas => {}
-            // The writer reads these from their coordinators.
+            // The catalog's `Writer` adds these later, because they are not in the metadata.
             Kind::Schemas | Kind::Groups | Kind::Queues => {}
         }
     }
-    // Only deleted topics need a receipt. In the others, the offsets show what is missing.
+    // A receipt records a deletion, and whether the deleted records were uploaded first. The
+    // catalog gets only those of deleted topics. In other topics, the offsets show what is missing.
     let deleted =
         image.state().receipts().iter().filter(|(id, _)| image.topic_by_id(**id).is_none());
     for (id, receipt) in deleted {

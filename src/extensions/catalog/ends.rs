@@ -1,4 +1,6 @@
-//! Reports to any node how far the stored restore point reaches.
+//! Tells a node that wants to delete records whether the bucket has them yet. The answer is the end
+//! offsets of the stored *restore point*, the last state of the cluster that was saved there. A new
+//! point is taken if the stored one falls short.
 
 use purlin_backup::tier::point::Point;
 use purlin_base::env::sync::Mutex;
@@ -30,7 +32,8 @@ impl StoredPoint {
         }
     }
 
-    /// Forgets the point, because this node's next term as keeper may be under another prefix.
+    /// Forgets the point when this node stops being the one that writes restore points. If it
+    /// writes them again later, the cluster may use another prefix in the bucket.
     pub(super) fn clear(&self) {
         *self.point.lock() = None;
     }

@@ -1,10 +1,11 @@
-//! Why an attempt at a restore point failed.
+//! Why an attempt failed to take a restore point, which saves the cluster's offsets in the bucket.
 
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Failure {
     #[error("a transaction does not complete its commit")]
     StuckCommit,
-    /// Any other cause. It is text because the released RPCs carry nothing else.
+    /// Any other cause. It is text, because the RPCs between nodes of existing releases carry
+    /// errors only as text.
     #[error("{0}")]
     Other(String),
 }

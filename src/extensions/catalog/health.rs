@@ -1,4 +1,6 @@
-//! The findings about the bucket: the catalog's own, and those of tiering, to which it adds causes.
+//! Produces this node's health findings (problems shown to the operator) about the bucket of tiered
+//! storage. Besides tiering's own findings, they report a stale *catalog* (the description of the
+//! cluster in the bucket) or a stale *restore point* (the offsets that a restore returns to).
 
 use crate::CatalogService;
 use crate::limits::CATALOG_STALE_MS;
@@ -15,7 +17,8 @@ impl CatalogService {
     fn bucket_findings(&self) -> Vec<Finding> {
         let mut status = self.tiering.status();
         if self.metadata.image().state().bucket().is_cut_off(self.node) {
-            // A node that is cut off from the bucket may lead no partition that would report it.
+            // The error of this node's last probe is used if tiering has none, because a node that
+            // is cut off from the bucket may lead no partition whose uploads would fail.
             status.problem = status.problem.or(self.shared.reach.get().map(|problem| problem.1));
         }
         status.cleanup_error =

@@ -1,5 +1,8 @@
-//! The catalog's task. It updates the catalog while this node is the keeper, and passes this node's
-//! requests on to whichever node that is.
+//! The task that keeps the *catalog*, the description of the cluster in its bucket, up to date.
+//!
+//! One node writes the catalog: the *keeper*, which is the controller unless that cannot reach the
+//! bucket. The keeper also takes *restore points*, which save the offsets of all groups and
+//! partitions as of one moment. Every node passes its requests for them on to the keeper.
 
 use super::bucket_access;
 use super::peers::{self, Call};
@@ -113,10 +116,11 @@ async fn update_while_keeper(service: Arc<CatalogService>, mut stop: Shutdown) {
         let shared_service = Arc::clone(&service);
         let mut stop = stop.clone();
         let runtime = Handle::current();
-        // A runtime that shuts down drops this task, and so this sender, before its timers. That
-        // stops the blocking thread, which would panic on using them.
+        // Dropping this sender stops the blocking thread below. A runtime that shuts down drops
+        // this task, and so the sender, before its timers, which the thread would panic on using.
         let (_cancel_on_drop, cancelled) = tokio::sync::oneshot::channel::<()>();
-        // Comparing, encoding and signing a large catalog would stall a worker.
+        // The updates run on a blocking thread, because comparing, encoding and signing a large
+        // catalog would stall a runtime worker.
         let serving = move || {
             runtime.block_on(async {
                 tokio::select! {

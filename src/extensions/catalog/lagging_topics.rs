@@ -1,6 +1,10 @@
 //! Decides which topics a restore point leaves out: those with a leaderless partition, and those
 //! whose uploads or snapshots keep failing. Once a transaction's commit is stuck, leaderless topics
 //! that do not use the bucket count too.
+//!
+//! A *restore point* (or just *point*) saves the offsets of all groups and partitions in the
+//! bucket, as of one moment. A topic that is left out *lags*: it keeps its offsets from an earlier
+//! point.
 
 use super::consistent_cut::saved_topics;
 use super::failure::Failure;

@@ -1,7 +1,12 @@
-//! Attaching a partition makes the target serve its records from the source's objects. A restore
-//! sends empty batches up to the attached end, then the records that are copied and the missing
-//! transaction markers. A last request puts the source's records in place of the empty batches,
-//! some of which carry the idempotency keys that have not expired.
+//! Loads the partitions of a restore from the bucket of the source cluster's tiered storage.
+//!
+//! *Attaching* a partition makes the target serve its records from the source's objects. A restore
+//! first sends empty batches as placeholders for the attached offsets. Some of them carry the
+//! idempotency keys that have not expired. It then sends the records that must be copied, and the
+//! missing transaction markers. A last request replaces the placeholders with the source's objects.
+//!
+//! An *extent* says which offsets of a partition are attached and which are copied. A *block* is an
+//! object with record batches, and a partition's *manifest* lists its blocks.
 
 use super::contents::Contents;
 use super::extent::Extent;
@@ -32,7 +37,8 @@ pub(super) struct Attachments<'a> {
 }
 
 impl Origin for Attachments<'_> {
-    /// The pieces are the partition's blocks and pages.
+    /// Returns the first offset and the latest timestamp of each entry in the partition's manifest,
+    /// and of each block that is copied.
     fn pieces(&self, topic: &Topic, index: PartitionIndex) -> Vec<(Offset, TimestampMs)> {
         let uploaded = self.contents.partitions.get(&PartitionId::new(topic.id, index)).into_iter();
         let copied = self.contents.extents.get(&PartitionId::new(topic.id, index)).into_iter();
@@ -95,13 +101,14 @@ impl Attachments<'_> {
                 })
                 .await?;
         }
-        // A head may be older than the last deletion.
+        // The log start is set explicitly, because the start that the source last wrote to the
+        // bucket may be older than its last deletion of records.
         loader.set_start(start).await?;
         Ok(LoadStats { sent_bytes, aborted_transactions })
     }
 
-    /// Downloads the blocks of `offsets` that may have a live idempotency key, so that a retry is
-    /// recognised. Returns the bytes that it has sent.
+    /// Passes the unexpired idempotency keys in `offsets` on to the target, so that it recognises a
+    /// producer's retry. Downloads only blocks that may have such keys. Returns the bytes sent.
     async fn copy_keys(
         &self,
         loader: &Loader<'_>,
@@ -155,8 +162,9 @@ impl Attachments<'_> {
         Error::io(self.contents.url.as_ref())(std::io::Error::other(error))
     }
 
-    /// Copies the extent's blocks, and returns the bytes sent. If the target's log ends with a
-    /// `marker`, that must be the source's, and not one with which an earlier run ended its copy.
+    /// Copies the extent's blocks, and returns the bytes sent. `marker` is the transaction marker
+    /// at the end of the target's log, if there is one. The copy fails unless the source has the
+    /// same marker, because an earlier run may have added it to end its own copy.
     async fn copy(
         &self,
         loader: &Loader<'_>,

@@ -1,4 +1,9 @@
 //! What the bucket knows of earlier times: its restore points and retired heads.
+//!
+//! A restore with `--at` and `--list` read this history. A *restore point* has the offsets of all
+//! saved partitions as of one moment. A *head* is an object that says what one partition has
+//! uploaded, and a *retired* head is one that was kept from before a deletion. A *snapshot* is a
+//! copy of an untiered topic's records in the bucket.
 
 use super::Tier;
 use super::catalog::Catalog;
@@ -15,8 +20,8 @@ use purlin_remote::Store;
 use purlin_remote::heads::RetiredHead;
 use std::collections::BTreeMap;
 
-/// The time that is allowed for a point's uploads. Release 497593f dates a former snapshot by the
-/// end of the next point's uploads.
+/// How long a restore point's uploads are assumed to take at most. Release 497593f dates a replaced
+/// snapshot by the end of the next point's uploads, so its date can be this late.
 const UPLOAD_MS: i64 = 120_000;
 
 /// One topic in one restore point.
@@ -24,14 +29,15 @@ const UPLOAD_MS: i64 = 120_000;
 pub(super) struct TopicAtPoint {
     pub(super) moment: CutTime,
     pub(super) topic: PointTopic,
-    /// Later states may have other records at the same offsets.
+    /// Whether later restore points may have other records at the same offsets.
     pub(super) ends_history: bool,
-    /// Whether the catalog is an old one, without receipts and `gaps_ms`.
+    /// Whether an old release wrote this point. Such a release recorded neither topic deletions nor
+    /// the gaps that compaction left in uploads.
     pub(super) is_legacy: bool,
 }
 
 impl TopicAtPoint {
-    /// Whether all that it shows, deletions included, had happened by `at`.
+    /// Whether everything that this state shows, deletions included, had happened by `at`.
     pub(super) fn precedes(&self, at: TimestampMs) -> bool {
         self.moment.cut_ms <= at && self.topic.raised_ms.is_none_or(|raised_ms| raised_ms <= at)
     }
@@ -100,7 +106,8 @@ impl BucketHistory {
         }
     }
 
-    /// Adds the snapshots from before the cluster kept its points. Only their last moment is known.
+    /// Adds the snapshots in `catalog.former` that date from before the cluster kept replaced
+    /// restore points. Only the time at which each was replaced is known.
     fn add_former(&mut self, catalog: &Catalog, filter: &TopicFilter) {
         for former in
             catalog.former.iter().rev().filter(|former| filter.includes(&former.topic.name))
@@ -118,7 +125,8 @@ impl BucketHistory {
             let mut ends_history = former.is_last_copy;
             if let Some(next) = states.first_mut() {
                 next.moment.cut_ms = next.moment.cut_ms.max(former.since_ms);
-                // Nothing else makes a snapshot a former one.
+                // If the topic's description is unchanged, the snapshot can only have been moved to
+                // `former` because its history ended.
                 ends_history |= next.topic.facts == topic.facts;
             }
             let time = TimestampMs(former.since_ms.0 - 1);

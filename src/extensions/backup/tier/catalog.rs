@@ -1,7 +1,13 @@
-//! The catalog: all that a restore needs besides records (docs/contributing/FORMAT.md#the-catalog).
+//! The catalog, which a cluster writes to the bucket of its tiered storage. It has all that a
+//! restore needs besides records (docs/contributing/FORMAT.md#the-catalog).
 //!
-//! Invariant: versions are immutable, and the highest name counts. A name begins with the position
-//! in the metadata log, so a deposed controller can neither hide nor remove its successor's.
+//! A *head* is an object that says what one tiered partition has uploaded. A *snapshot* is a copy
+//! of an untiered topic's records. A *restore point* has the offsets of all groups and saved
+//! partitions as of one moment. The *grace period* is how long deleted data stays in the bucket.
+//!
+//! Invariant: each version of the catalog is an immutable object, and the one whose name sorts last
+//! is current. A name begins with the writer's position in the metadata log, so a deposed
+//! controller can neither hide nor remove its successor's versions.
 
 use super::history::History;
 use super::parts;
@@ -24,14 +30,15 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
-/// The most commands that one finding lists.
+/// The most restore commands that `last_copies` suggests in one health finding.
 const ADVICE_MAX: usize = 5;
 
 /// A cluster without its records. Topic ids are spelled as in the bucket's names.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Catalog {
     pub taken_ms: TimestampMs,
-    /// Since when some offsets or the schemas are only the last known ones.
+    /// Since when some group offsets or the schemas could not be read, so that the catalog has
+    /// their last known values.
     pub partial_since_ms: Option<TimestampMs>,
     /// The topics, by id.
     pub topics: BTreeMap<String, CatalogTopic>,
@@ -39,9 +46,11 @@ pub struct Catalog {
     pub deleted: BTreeSet<String>,
     pub schemas: Vec<serde_json::Value>,
     pub(super) configs: Vec<ResourceConfigs>,
-    /// The keys among the cluster's configs that an upgrade had stored.
+    /// The value of `purlin.kept.settings`: the cluster configs that an upgrade has set, and not
+    /// the operator.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub kept: Vec<String>,
+    /// Whether the cluster had `purlin.http.confluent.bytes.enable` on.
     #[serde(default)]
     pub(super) key_bytes: KeyBytes,
     pub(super) groups: Vec<Group>,
@@ -82,9 +91,10 @@ pub struct CatalogReceipt {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Difference {
     None,
-    /// Groups have moved. A restore sets them back to the point, or to the start of an empty topic.
+    /// Only group offsets differ. A restore would ignore the change, because it sets groups back to
+    /// the restore point, or to the start of an empty topic.
     Offsets,
-    /// Groups have begun or ceased to read topics that come back empty.
+    /// Groups have begun or ceased to read topics whose records are not saved.
     Groups,
     /// A restore would give something else.
     Contents,
@@ -142,7 +152,8 @@ impl Catalog {
         }
     }
 
-    /// Sets the positions that were read, and those of `previous` for groups that were not.
+    /// Sets the offsets of consumer groups and share groups from `read`. Groups for which
+    /// `is_unread` holds keep their offsets from `previous`.
     pub fn set_groups(
         &mut self,
         read: &Positions,
@@ -235,8 +246,8 @@ impl Catalog {
         }
     }
 
-    /// Takes over the restore points, and the snapshots that are within their grace period at
-    /// `now`.
+    /// Copies the restore points from `previous`, and those of its former snapshots that are within
+    /// their grace period. Nothing expires if `now` is `None`.
     pub fn keep_points(&mut self, previous: &Self, grace_ms: u64, now: Option<TimestampMs>) {
         (self.point, self.former) = (previous.point.clone(), previous.former.clone());
         self.history.clone_from(&previous.history);
@@ -246,8 +257,9 @@ impl Catalog {
     }
 
     /// Replaces the restore point. A topic's last snapshots move to `former` if it has lost
-    /// records, or if its configs have changed, perhaps to a wrong retention. Those of all topics
-    /// do unless the new point `continues` their history.
+    /// records, or if its configs have changed, perhaps to a wrong retention. If `continues` is
+    /// false, the new point does not continue the old one's history, and the snapshots of all
+    /// topics move.
     pub fn set_point(&mut self, point: Point, continues: bool) {
         let before = self.point.take().into_iter().flat_map(|point| point.topics);
         for (id, topic) in before.filter(|entry| entry.1.facts.is_some()) {
@@ -295,7 +307,7 @@ impl Catalog {
             .collect_tree()
     }
 
-    /// Encodes the catalog as one object, without parts. Fails if no reader would accept the size.
+    /// Encodes the whole catalog as one object. Fails if no reader would accept the size.
     pub fn encode(&self) -> io::Result<bytes::Bytes> {
         #[derive(Serialize)]
         struct Stored<'a> {
@@ -307,7 +319,7 @@ impl Catalog {
         parts::encode(&Stored { catalog: self, requires: self.requires().collect() })
     }
 
-    /// The content that a release without it must refuse to restore.
+    /// The names of the features in this catalog that a release must know in order to restore it.
     pub(super) fn requires(&self) -> impl Iterator<Item = &'static str> {
         (!self.access.memberships.is_empty()).then_some(MEMBERSHIPS).into_iter()
     }
@@ -324,7 +336,8 @@ impl Catalog {
             let names = versions(bucket, cluster).await.map_err(Error::io(directory.as_ref()))?;
             for name in names.iter().rev() {
                 match parts::read_version(bucket, cluster, name).await {
-                    // A live cluster may have replaced it.
+                    // The version is gone, perhaps because a live cluster has replaced it, so the
+                    // versions are listed again.
                     Ok(None) if names != listed_before => {
                         listed_before.clone_from(&names);
                         continue 'listing;

@@ -1,6 +1,13 @@
-//! Merges a cluster's catalog with its heads, which are written independently. A head is used
-//! unless the catalog says that its topic was deleted or its tiering turned off. So records never
-//! depend on the catalog being current.
+//! Reads what a restore from tiered storage can take from the bucket.
+//!
+//! The *catalog* describes the cluster's topics, configs and groups, and has its *restore point*:
+//! the offsets of all groups and saved partitions as of one moment. A *head* is an object that
+//! names one partition's *manifest*, the list of its uploaded objects. An *extent* is the range of
+//! a partition that is restored.
+//!
+//! The catalog and the heads are written independently. A head is used unless the catalog says that
+//! its topic was deleted or its tiering turned off. So records never depend on the catalog being
+//! current.
 
 use super::Tier;
 use super::bucket_history::BucketHistory;
@@ -82,8 +89,9 @@ fn with_max_partitions(mut facts: TopicFacts, other: &TopicFacts) -> TopicFacts 
     facts
 }
 
-/// The latest description of the latest topic of each name. For an earlier time, a topic with
-/// snapshots has its configs of that time.
+/// Describes the newest topic of each name, from the catalog or a head, whichever is later. With
+/// `earlier`, only topics created by that time count, and an untiered topic that is saved in
+/// snapshots gets its configs of that time.
 fn topics<'a>(
     catalog: Option<&Catalog>,
     heads: impl Iterator<Item = (&'a PartitionId, &'a Head)>,
@@ -194,7 +202,8 @@ impl UploadedPartition {
     }
 }
 
-/// Adds a head for each partition that should have one and has a manifest. Returns those.
+/// Adds a head to `heads` for each partition whose head is lost but which still has a manifest.
+/// Returns those partitions.
 async fn replace_lost_heads(
     store: &Store,
     cluster: ClusterId,
@@ -404,8 +413,9 @@ impl<'a> Contents<'a> {
         Ok(concurrently(jobs).await?.into_iter().flatten().collect_tree())
     }
 
-    /// A snapshot without chunks, whose groups are ahead of no partition. Also returns the groups
-    /// that begin at a log start, because the point has no position for them.
+    /// Describes the contents as a backup's `Snapshot` that has no record files. No group offset in
+    /// it lies beyond its partition's end. Also returns the groups that begin at a log start,
+    /// because the restore point has no position for them.
     pub(super) fn snapshot(&self) -> Result<(Snapshot, ReplayingGroups), Error> {
         // Every field is named, so that a restore cannot overlook a new one.
         let Catalog {
@@ -462,9 +472,12 @@ impl<'a> Contents<'a> {
         }
     }
 
+    /// Describes a topic as a backup would, with the configs that the target should give it.
     fn topic(&self, id: TopicId, facts: &TopicFacts) -> Topic {
         let mut configs = facts.configs.clone();
-        // The source's consent to delete its ancestor's objects does not cover its own.
+        // Configs that apply only to the source are dropped. That includes its permission to delete
+        // the objects of a cluster that it was restored from, which would let the target delete the
+        // source's.
         let delete_attached = topic::REMOTE_DELETE_ATTACHED.name;
         for config in THROTTLE_KEYS.into_iter().chain([RESTORE_CONFIG, delete_attached]) {
             configs.remove(config);
@@ -490,7 +503,8 @@ impl<'a> Contents<'a> {
                 crc32c::crc32c(format!("{:?}", Vec::from_iter(parts)).as_bytes())
             });
         if extents().any(|extent| extent.deviations.contains(&PointDeviation::Undeleted)) {
-            // Retention would delete them again before their group starts.
+            // Deleted records are restored because a group still needs them. Retention is turned
+            // off, or it would delete them again before that group starts.
             configs.extend(
                 [topic::RETENTION_MS.name, topic::RETENTION_BYTES.name]
                     .map(|name| (name.to_owned(), "-1".to_owned())),

@@ -1,4 +1,9 @@
-//! Chooses what a restore takes of each partition, from its tier and its part in the restore point.
+//! Chooses the *extent* of each partition: the offsets that a restore from tiered storage takes.
+//!
+//! Records are in objects called *blocks*. A *head* names the manifest that lists a tiered
+//! partition's blocks, and a *retired* head is one from before a deletion. A *snapshot* has the
+//! blocks that were uploaded for a *restore point*, which records the offsets (the *cut*) of all
+//! partitions and groups as of one moment.
 //!
 //! Transactions are restored only up to the point, where all partitions agree on them. Later
 //! records outside of transactions are safe to restore: groups go back to the point, and at worst
@@ -16,7 +21,8 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-/// The offsets `start..end` of one partition. Those below `attached` stay in the bucket.
+/// The offsets `start..end` to restore of one partition. Those below `attached` are not copied,
+/// because the target serves them from the source's objects.
 #[derive(Debug, Default)]
 pub(super) struct Extent {
     pub(super) start: Offset,
@@ -26,12 +32,14 @@ pub(super) struct Extent {
     pub(super) retired: Option<Pointer>,
     /// The blocks from `attached` on, which are copied, in order. They may overlap.
     pub(super) copied: Vec<Blocks>,
-    /// Decided transactions whose markers lie beyond the end. All others there are aborted.
+    /// The committed or aborted transactions whose markers lie beyond `end`. The restore aborts all
+    /// other transactions that are open at `end`.
     pub(super) markers: Vec<(UnfinishedTransaction, TimestampMs)>,
     pub(super) deviations: Vec<PointDeviation>,
     /// Offsets between the copied blocks that the bucket lacks.
     pub(super) gaps: Vec<Range<Offset>>,
-    /// Whether this is a copy of all later records, so that a second run may find more.
+    /// Whether the extent includes all records after the time of `--at`, so that a second run may
+    /// find more.
     pub(super) may_grow: bool,
 }
 
@@ -53,7 +61,8 @@ pub(super) enum PointDeviation {
     LeftOut(i64),
     /// The partition has transactions from after the point.
     Ahead,
-    /// The point has not saved the partition, or its uploads do not reach the point.
+    /// The restore point does not include the partition, or the partition's uploads do not reach
+    /// the point.
     Unsaved,
     /// Records that a group had yet to process were deleted after the point.
     Deleted,
@@ -186,8 +195,8 @@ impl Source<'_> {
         Ok(extent)
     }
 
-    /// The extent of a tiered partition at a restore point. Some group needs its records from
-    /// `unprocessed` on.
+    /// The extent of a tiered partition at a restore point. `unprocessed` is the lowest offset that
+    /// a restored group has yet to read. `later` says which records from after the point to take.
     pub(super) async fn at_point(
         &self,
         saved: Option<Saved>,
@@ -211,7 +220,8 @@ impl Source<'_> {
         if takes_later_records {
             extent.deviations.extend((!has_no_later_transactions).then_some(PointDeviation::Ahead));
         } else {
-            // Later blocks call a transaction committed that was still open at the point.
+            // Only offsets that were stable at the point are attached, because later blocks may
+            // show a transaction as committed that was still open then.
             (extent.attached, extent.end) = (cut.stable.min(uploaded_end), cut.end);
             extent.markers.clear();
             extent.deviations.extend(

@@ -1,4 +1,9 @@
-//! The replaced restore points that the bucket keeps for the grace period, thinned with age. Pure.
+//! The list of earlier restore points, which a restore with `--at` can go back to. It does no I/O.
+//!
+//! A *restore point* has the offsets of all saved partitions as of one moment, and names
+//! *snapshots*, the uploaded copies of their records. A replaced point is stored as a separate
+//! object (a *part*) for the *grace period*, the time for which deleted data stays in the bucket.
+//! *Thinning* drops points, so that older ones lie further apart.
 //!
 //! Invariant: below `POINTS_MAX`, thinning loses no record. It drops only a point whose snapshots
 //! the next one continues.
@@ -14,7 +19,8 @@ const POINTS_MAX: usize = 512;
 /// The gap that thinning leaves is no longer than its age divided by this number.
 const GAPS_PER_AGE: i64 = 12;
 
-/// Points expire in so many batches per grace period, because each batch writes the catalog.
+/// How many times per grace period expired points are dropped. They are dropped in batches, because
+/// each change makes the cluster write its catalog again.
 const EXPIRIES_PER_GRACE: u64 = 24;
 
 /// The replaced restore points that are still within their grace period.
@@ -31,9 +37,11 @@ pub struct History {
 pub(super) struct ReplacedPoint {
     /// The id of the part that holds the point.
     pub(super) part: ClusterId,
+    /// When the point's offsets had all been read.
     cut_ms: TimestampMs,
     /// When the next point replaced it. Its grace period begins then.
     until_ms: TimestampMs,
+    /// What this point has that the next one lacks.
     pub(super) ends: Discontinuity,
     /// The point, until its part is in the bucket.
     #[serde(skip)]
@@ -46,6 +54,7 @@ pub(super) struct ReplacedPoint {
 #[serde(rename_all = "snake_case")]
 pub(super) enum Discontinuity {
     Nothing,
+    /// A snapshot that the next point has replaced with another.
     Snapshot,
     /// A snapshot with records that were deleted.
     Records,
@@ -66,8 +75,8 @@ impl Discontinuity {
                 let keeps_snapshots =
                     topic.facts.is_none() || topic.snapshots().eq(later.snapshots());
                 let mut pairs = topic.partitions.iter().zip(&later.partitions);
-                // Kafka Streams deletes the records of such a topic as soon as it has processed
-                // them.
+                // Deletions in repartition topics are ignored, because Kafka Streams deletes their
+                // records as soon as it has processed them.
                 let has_deleted = !topic.name.ends_with("-repartition")
                     && pairs.any(|(earlier, next)| next.cut.start > earlier.cut.start);
                 match (keeps_snapshots, has_deleted) {
@@ -104,7 +113,8 @@ impl History {
         self.points.iter().map(|point| point.part)
     }
 
-    /// Keeps `point`, which `next` replaces, under the new id `part`.
+    /// Keeps `point`, which `next` replaces, under the new id `part`. `continues` is false if
+    /// `next` may be of another copy of the cluster.
     pub fn push(&mut self, part: ClusterId, point: &Point, next: &Point, continues: bool) {
         if point.saved_topics().next().is_some() {
             self.add(ReplacedPoint {
@@ -121,11 +131,14 @@ impl History {
         }
     }
 
+    /// Appends `point`, and thins the list.
     fn add(&mut self, point: ReplacedPoint) {
         let now = point.until_ms;
         self.points.push(point);
         loop {
-            // The point after a discontinuity is the first to show it, and so is as important.
+            // The cost of dropping a point is first its discontinuity, then how far the resulting
+            // gap exceeds the allowed one. The previous point's discontinuity counts too, because
+            // this point is the first to show the state after it.
             let costs = self.points.windows(2).zip(1..).map(|(pair, index)| {
                 let before = &pair[0];
                 let point = &pair[1];

@@ -1,5 +1,8 @@
-//! Holds back what a restore point cannot save. Such a topic keeps its offsets of the earlier
-//! point, and so do all topics and groups that transactions and group offsets tie to it. Pure.
+//! Lets a restore point advance although some topics cannot be saved. It does no I/O.
+//!
+//! A *restore point* has the offsets of all groups and saved partitions as of one moment. A topic
+//! that cannot be saved is *held back*: it keeps its offsets from the earlier point. So do all
+//! topics and groups that are tied to it by transactions or group offsets.
 //!
 //! Invariant: a transaction that committed since the last point is in all its topics and groups,
 //! or in none.
@@ -21,7 +24,8 @@ pub struct Lag {
     groups: BTreeSet<String>,
     /// The transactions that are held back. The next point decides about them again.
     ties: BTreeSet<Tie>,
-    /// The names of the topics that matter only to their transactions, because they are not saved.
+    /// The names of those topics whose records no restore point saves. They matter only because
+    /// their transactions may include other topics.
     #[serde(skip)]
     unsaved: BTreeSet<String>,
 }
@@ -30,7 +34,8 @@ pub struct Lag {
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Tie {
     pub topics: BTreeSet<String>,
-    /// The partitions of `__consumer_offsets`, because a transaction does not record its groups.
+    /// The partitions of `__consumer_offsets` that the transaction wrote to. They stand in for its
+    /// groups, which a transaction does not record.
     pub shards: BTreeSet<PartitionIndex>,
 }
 
@@ -150,7 +155,8 @@ impl Point {
                 .filter(|commit| same.contains(&commit.topic));
             group.offsets = rows.cloned().collect();
         }
-        // A share group takes part in no transaction, so its other topics go on.
+        // A share group is set back only in the topics that are held back, because it takes part in
+        // no transaction.
         let names = lag.topic_names();
         for group in &mut shares {
             let before = last.share_groups.iter().filter(|previous| previous.name == group.name);

@@ -1,4 +1,5 @@
-//! Lists what `--at` can restore from a tier. It needs no cluster.
+//! Implements `purlin cluster restore --list`, which shows what `--at` can restore from a *tier*,
+//! the bucket of a cluster's tiered storage. It needs no running cluster.
 
 use super::Tier;
 use super::bucket_history::BucketHistory;
@@ -20,15 +21,18 @@ pub struct Listing {
     pub deleted_topics: Vec<DeletedTopic>,
 }
 
+/// A restore point: a moment for which the bucket has the offsets of the saved topics.
 #[derive(Debug, Serialize)]
 pub struct ListedPoint {
     pub at_ms: TimestampMs,
     /// The number of selected topics that the point has saved.
     pub topics: usize,
-    /// The offsets from the log start to the end, summed over the partitions of those topics.
+    /// The number of offsets from the log start to the end, summed over the partitions of those
+    /// topics.
     pub offsets: i64,
 }
 
+/// A deleted topic that the bucket still has.
 #[derive(Debug, Serialize)]
 pub struct DeletedTopic {
     pub name: String,

@@ -20,7 +20,8 @@ pub(super) struct LiveOffsets {
     pub(super) offsets: BTreeMap<PartitionId, Option<Range<Offset>>>,
 }
 
-/// Reads the offsets of the selected topics, and then has the cluster take a restore point.
+/// Reads the offsets of the selected topics, and then asks the cluster for a restore point, which
+/// brings the bucket up to date.
 pub(super) async fn catch_up(
     session: &Session<'_>,
     filter: &TopicFilter,
@@ -69,7 +70,8 @@ pub(super) async fn catch_up(
         },
     );
     if let Some(cause) = failure {
-        // The offsets show whether anything is missing.
+        // This is only a warning, because the restore later compares the bucket with the offsets
+        // that were read above, and reports what is missing.
         session.meter.warn(format!("the cluster has taken no new restore point: {cause}"));
     }
     Ok(live)

@@ -1,4 +1,6 @@
-//! Recognising a tier, and choosing the cluster in it.
+//! Finds out whether the location given to a backup or restore command is a *tier*, the bucket or
+//! directory of a cluster's tiered storage. Several clusters can share one, each under its id, so
+//! this also chooses the cluster to restore.
 
 use super::catalog::Catalog;
 use super::report::age;
@@ -50,7 +52,8 @@ async fn clusters(bucket: &Bucket) -> io::Result<Vec<ClusterId>> {
     Ok(ids)
 }
 
-/// The newest head of each partition. Fails if nothing of the cluster is there, as without a mount.
+/// Reads each partition's newest head, the object that says what it has uploaded. Fails if the
+/// bucket has nothing of the cluster, as when a directory is not mounted.
 pub async fn read_heads(
     url: &str,
     options: ConnectOptions,
@@ -72,7 +75,8 @@ impl Tier {
         if let Some(tier) = Self::of_cluster(&url, options).await {
             return Ok(Some(tier));
         }
-        // Opening the location as a backup explains missing credentials and bad directories.
+        // The error is dropped, because the caller next opens the location as a backup, which
+        // reports missing credentials and bad directories.
         let Ok(bucket) = Bucket::open(&url, options) else { return Ok(None) };
         let clusters = match clusters(&bucket).await {
             Err(_) if matches!(location, Location::Directory(_)) => Vec::new(),
@@ -85,6 +89,7 @@ impl Tier {
         }))
     }
 
+    /// The tier that `url` names, if it has the form `URL/CLUSTER_ID` and that cluster has data.
     async fn of_cluster(url: &str, options: ConnectOptions) -> Option<Self> {
         let (url, last) = url.rsplit_once('/')?;
         let cluster = ClusterId::parse(last)?;
@@ -97,8 +102,8 @@ impl Tier {
         })
     }
 
-    /// Refuses a location in a tier for a backup. A backup at a tier's URL would hide the tier from
-    /// a restore, and one under a cluster's id could be swept.
+    /// Refuses to write a backup into a tier. A backup at a tier's URL would hide the tier from a
+    /// restore, and one under a cluster's id could be deleted by that cluster's cleanup.
     pub async fn refuse_backup(location: &Location, options: ConnectOptions) -> Result<(), Error> {
         let url = url_of(location).unwrap_or_default();
         let mut tier = Self::at(location, options).await?;
@@ -110,8 +115,9 @@ impl Tier {
         Err(Error::refused(cause, "another prefix or directory for the backup"))
     }
 
-    /// Chooses between the backup at `location` and a tier at the same location. `None` means the
-    /// backup.
+    /// Looks for a tier at a `location` that holds a backup. `wants_tier` says that the command's
+    /// options only apply to a tier. Returns `None` to use the backup, and fails if both exist and
+    /// the options do not choose the tier.
     pub async fn beside_backup(
         location: &Location,
         options: ConnectOptions,
@@ -133,7 +139,8 @@ impl Tier {
         }
     }
 
-    /// The one cluster other than the target; or the target, if its records are to be copied.
+    /// Chooses the cluster to restore from. If the restore `copies` records (`--at`) and the target
+    /// has data here, that is the target itself. Otherwise it is the only other cluster.
     pub(super) async fn source(&self, target: &str, copies: bool) -> Result<ClusterId, Error> {
         if let Some(target_cluster) =
             self.clusters.iter().find(|cluster| copies && cluster.to_string() == target)
@@ -190,6 +197,7 @@ impl Tier {
         Ok(format!("last write {} ago, topics: {names}", age(last)))
     }
 
+    /// Converts an error from reading this tier, and adds advice if an object is lost.
     pub(super) fn failed(&self, error: purlin_remote::Error) -> Error {
         if error.is_loss() {
             let next = "bring the object back from the store's versions, or delete its partition's \

@@ -1,5 +1,8 @@
 //! Finds what a restore with `--at` lacks although no offset shows it: whole topics, and the last
 //! records of deleted topics.
+//!
+//! The *catalog* is the description of the cluster in its bucket. It has a *receipt* for each
+//! recently deleted topic, which says whether the topic's last records were uploaded.
 
 use super::catalog::{Catalog, CatalogReceipt};
 use super::time_restore::TimeRestore;
@@ -12,7 +15,8 @@ const SKIPPED: &str = "it was no longer saved when it was deleted, or its grace 
 const ABSENT: &str = "nothing of it is in the bucket";
 const SUPERSEDED: &str = "the bucket has only another topic of this name, which was deleted before";
 
-/// The catalog, unless its cluster is too old to keep receipts, and to update it for `--at`.
+/// The catalog, or `None` if an old release wrote it. Such a release keeps no receipts, and does
+/// not update the catalog when a restore with `--at` begins.
 fn recent_catalog<'a>(restore: &TimeRestore<'a>) -> Option<&'a Catalog> {
     restore
         .contents
@@ -43,11 +47,13 @@ pub(super) fn unsaved_tail_cause(
             "the catalog does not have its deletion yet, so its last records may be gone".to_owned()
         });
     }
-    // A tier keeps its receipt for as long as its objects. Snapshots can outlast theirs, or get
-    // none.
+    // The topic is deleted and has no receipt. A tiered topic keeps its receipt for as long as its
+    // objects, so only a topic that was saved in snapshots can be affected: those can outlast the
+    // receipt, or the topic may have got none.
     let states = restore.past.states(id);
     let last = states.iter().rfind(|state| state.topic.facts.is_some())?;
-    // A topic of another copy of the cluster was never deleted.
+    // Nothing is reported if the topic's history ends here, because it then belonged to another
+    // copy of the cluster and was never deleted.
     (!last.is_legacy && !last.ends_history).then(|| SKIPPED.to_owned())
 }
 
@@ -98,8 +104,8 @@ fn deleted_topic(restore: &TimeRestore<'_>, receipt: &CatalogReceipt) -> Option<
     match restore.contents.topics.values().find(|topic| topic.name == *name) {
         Some(chosen) if chosen.created >= receipt.created_ms => None,
         Some(_) if is_requested => Some(Missing::of_topic(name, SUPERSEDED)),
-        // Clients often recreate a deleted topic, and the operator deletes that one for the
-        // restore.
+        // This is only a warning. Clients often recreate a deleted topic, and the operator then
+        // deletes the new topic in order to restore the earlier one.
         Some(_) => {
             restore.meter.warn(format!("'{name}' was created and deleted again without an upload; this is the earlier topic"));
             None

@@ -1,8 +1,9 @@
 //! Restoring a cluster from the bucket of its tiered storage (docs/operating/TIERING.md).
 //!
-//! The source's catalog and its *heads*, which say what each partition has uploaded, are turned
-//! into a snapshot without chunks. The usual restore job loads that. A restore with `--at`
-//! copies the topics as they were at an earlier time.
+//! The source's *catalog* describes its topics, configs and groups, and its *heads* say what each
+//! partition has uploaded. They are turned into a backup `Snapshot` without record files, which the
+//! usual restore job loads. Records are *attached*: the target serves them from the source's
+//! objects. A restore with `--at` instead *copies* the topics as they were at an earlier time.
 //!
 //! Invariant: a restore writes nothing to the bucket.
 
@@ -182,8 +183,10 @@ fn check_catalog(contents: &Contents<'_>, options: &RestoreOptions) -> Result<()
     ))
 }
 
-/// Keeps a copy from expiring as its original did. Returns a marker that only the same offsets
-/// match, apart from the end of a copy that takes all later records.
+/// Prepares a restore with `--at`: drops the groups, and turns retention off, so that the copied
+/// records do not expire as the originals did. Returns the marker by which a later run recognises
+/// this restore's topics. Each topic also gets a hash of its offsets, so that only a run with the
+/// same offsets resumes it. The hash omits an end that may still grow.
 fn prepare_copy(snapshot: &mut Snapshot, contents: &Contents<'_>) -> String {
     (snapshot.groups, snapshot.share_groups) = Default::default();
     for topic in &mut snapshot.topics {

@@ -1,5 +1,8 @@
-//! *Parts* are immutable objects that a version of the catalog names: its large fields, and
-//! replaced restore points. They lie among the snapshots, and are deleted as those are.
+//! Stores and reads the *parts* of the catalog, the description of a cluster in its bucket.
+//!
+//! Each update of the catalog writes a new object, a *version*. Parts are separate immutable
+//! objects that a version names: its large fields, and replaced restore points. They are stored
+//! under `points/` with the topic snapshots, and the same cleanup deletes both.
 
 use super::catalog::Catalog;
 use super::point::Point;
@@ -28,8 +31,8 @@ const INLINE_BYTES_MAX: usize = 16 * 1024;
 /// The fields that most versions leave unchanged.
 const RARELY_CHANGED_FIELDS: [&str; 5] = ["access", "configs", "receipts", "schemas", "topics"];
 
-/// The names of a part's two copies. All versions share a field's part, so an older version is no
-/// fallback if it is lost.
+/// The names of a part's two copies. A field's part is stored twice, because many versions share
+/// it, so that falling back to an older version would not make up for its loss.
 const COPIES: [&str; 2] = ["part", "spare"];
 
 type Fields = BTreeMap<String, Box<RawValue>>;
@@ -88,6 +91,7 @@ pub(super) async fn read_version(
 /// The fields that one writer has stored as parts.
 #[derive(Debug, Default)]
 pub struct Parts {
+    /// Each part's id and content, by the name of its field.
     stored: BTreeMap<String, (ClusterId, Bytes)>,
 }
 
@@ -99,7 +103,8 @@ pub struct SplitCatalog {
 }
 
 impl Parts {
-    /// The parts of a predecessor's version of which both copies are intact.
+    /// Reads the parts of a version that an earlier writer has stored, so that they can be reused.
+    /// A part is left out unless both of its copies are intact.
     pub async fn of_version(bucket: &Bucket, cluster: ClusterId, version: &str) -> Self {
         let read = async |name: &str| read::<Fields>(bucket, name).await.ok().flatten();
         let listed = read(version).await.and_then(|fields| {
@@ -121,7 +126,8 @@ impl Parts {
         self.stored.values().map(|(id, _)| *id)
     }
 
-    /// Takes the large fields out of a version. An unchanged one keeps its id.
+    /// Encodes the catalog, and moves its large fields into parts. A field that has not changed
+    /// keeps the id of its stored part.
     pub fn split(&self, catalog: &Catalog) -> io::Result<SplitCatalog> {
         let version = catalog.encode()?;
         if version.len() <= WHOLE_BYTES_MAX {

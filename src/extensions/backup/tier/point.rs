@@ -1,5 +1,10 @@
 //! A restore point: the offsets of all groups and saved partitions as of one moment
 //! (docs/contributing/FORMAT.md#restore-points).
+//!
+//! A cluster stores its points in the *catalog*, its description in the bucket. A topic is *saved*
+//! if its records go to the bucket, either by tiering or as *snapshots*, which are uploaded for a
+//! point. A partition's *cut* is its offsets at the point. A topic that cannot be saved for now
+//! *lags*, or is *held back*: it keeps its cut from an earlier point.
 
 use super::catalog::Catalog;
 use super::lag::Lag;
@@ -30,6 +35,7 @@ pub struct Point {
     /// Where the shards of `__transaction_state` ended.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub transaction_ends: BTreeMap<i32, Offset>,
+    /// The topics and groups that this point holds back.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lag: Option<Lag>,
 }
@@ -46,14 +52,16 @@ pub(super) struct CutTime {
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct PointTopic {
     pub(super) name: String,
-    /// The description of a topic that has snapshots, and so no heads to describe it.
+    /// The topic's description, if it is saved in snapshots. A tiered topic has none here, because
+    /// its own objects in the bucket describe it.
     pub(super) facts: Option<TopicFacts>,
     /// The saved state of each partition. It is empty if the topic's records are not saved.
     pub(super) partitions: Vec<Saved>,
     /// The earlier point whose cut a lagging topic keeps.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) as_of: Option<CutTime>,
-    /// A deletion has raised a partition's start between the cut and this time.
+    /// Set if a deletion raised a partition's start after the cut was read. The deletion happened
+    /// no later than this time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) raised_ms: Option<TimestampMs>,
     /// The `cut_ms` of the latest point whose upload of this topic had gaps from compaction.
@@ -147,8 +155,10 @@ impl Point {
             .then(|| partitions.get(index.0 as usize).copied().unwrap_or_default())
     }
 
-    /// Whether a later point can keep the topic at its state of this one. That needs its cut, or
-    /// else the proof that it was empty, and the position from which to read its transactions.
+    /// Whether a later point can hold the topic back at its state in this point. Either this point
+    /// has the topic's cut, or the topic did not exist yet. In that case this point must have saved
+    /// another topic, because only then does it have the `transaction_ends` from which later
+    /// commits are read.
     pub fn can_hold_back(&self, topic: TopicId) -> bool {
         match self.topics.get(&topic.to_string()) {
             Some(topic) => !topic.partitions.is_empty(),
@@ -178,7 +188,8 @@ impl Point {
         self.topics.entry(topic.to_string()).and_modify(|topic| topic.gaps_ms = self.cut_ms);
     }
 
-    /// Repeats what `last` knows of gaps, because thinning may drop that point.
+    /// Copies each topic's `gaps_ms` from `last`, because that point may be dropped from the
+    /// history.
     pub fn inherit_gaps(&mut self, last: &Self) {
         for (id, topic) in &mut self.topics {
             topic.gaps_ms = last.topics.get(id).and_then(|previous| previous.gaps_ms);
@@ -264,7 +275,8 @@ impl Point {
                 .get(&group_partition)
                 .filter(|_| self.topics.contains_key(&partition_id.topic_id.to_string()))
                 .map_or(cut.start, |offset| *offset);
-            // An offset that stays behind the log start is abandoned.
+            // A position is ignored if it is below the log start and has not moved since the point,
+            // because the group has abandoned the partition.
             if offset >= cut.start || latest != offset {
                 let lags = self.lag.as_ref().is_some_and(|lag| lag.has_group(group));
                 let offset = if lags { offset } else { offset.max(cut.start) };

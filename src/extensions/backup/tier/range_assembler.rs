@@ -1,4 +1,6 @@
-//! Assembles a range of offsets from the heads and snapshots that each have some of it.
+//! Finds the *blocks* (objects with record batches) that hold a range of one partition's offsets,
+//! for a restore with `--at`. They come from *heads*, which say what a tiered partition had
+//! uploaded at some time, and from *snapshots*, which were uploaded for restore points.
 
 use super::contents::uploaded;
 use super::extent::{Blocks, Extent, Source};
@@ -96,7 +98,8 @@ impl<'a> RangeAssembler<'a> {
             home: &Home::new(pointer.cluster, partition_id.topic_id),
             index: partition_id.partition,
         };
-        // DeleteRecords moves the log start before the head is retired.
+        // The head's log start is ignored, so that deleted records are found too. DeleteRecords has
+        // already moved that start in the head that is kept from before the deletion.
         let head = Head { start: pointer.first.0, ..head.clone() };
         let Some(tier) = uploaded(objects, head, true).await? else { return Ok(()) };
         let mut empty = self.source.of_tier(&tier, gap.clone()).await?;
@@ -117,7 +120,8 @@ impl<'a> RangeAssembler<'a> {
         lost.first().map_or(Ok(()), |block| Err(purlin_remote::Error::Missing(objects.name(block))))
     }
 
-    /// The pieces below `end`, without a gap before the first or after the last.
+    /// Returns the blocks below `end` as the extent to restore. The range is narrowed so that it
+    /// neither begins nor ends with a gap.
     pub(super) fn finish(mut self, end: Offset) -> Extent {
         let mut offsets = self.offsets.start..end;
         let mut gaps = self.gaps_in(&offsets);

@@ -1,4 +1,8 @@
 //! Reports what a restore from a tier has restored, how old that is, and what is missing.
+//!
+//! A *tier* is the bucket of a cluster's tiered storage. A *head* in it says what one partition has
+//! uploaded, and the *restore point* has the offsets of all groups and saved partitions as of one
+//! moment.
 
 use super::contents::Contents;
 use super::extent::PointDeviation;
@@ -13,8 +17,8 @@ use purlin_base::types::tier::Head;
 use purlin_base::types::{PartitionId, PartitionIndex, TimestampMs};
 use std::mem::discriminant;
 
-/// A cluster that wrote to its bucket more recently may be alive: twice the default upload
-/// interval.
+/// A source that wrote to its bucket within this time may still be running. It is twice the default
+/// upload interval.
 const SOURCE_ALIVE_WINDOW_MS: i64 = 600_000;
 
 const NOT_RESTORED: &str = "not restored: records that were not uploaded, producer and \
@@ -143,6 +147,7 @@ fn deviations<'a>(
     contents.extents.range(all).flat_map(|entry| &entry.1.deviations)
 }
 
+/// The number of offsets that were uploaded after the restore point, and are not restored.
 fn left_out(contents: &Contents<'_>) -> i64 {
     let all = contents.extents.values().flat_map(|extent| &extent.deviations);
     all.map(|deviation| if let PointDeviation::LeftOut(offsets) = deviation { *offsets } else { 0 })
@@ -190,6 +195,7 @@ fn warn_of_point(
     }
 }
 
+/// Warns if the restore point is missing or stale, or if restored topics differ from it.
 fn warn_of_deviations(job: &RestoreJob<'_>, contents: &Contents<'_>) {
     if contents.point().is_none() && !job.snapshot.groups.is_empty() {
         job.session.meter.warn(
@@ -256,6 +262,7 @@ fn warn_of_deviations(job: &RestoreJob<'_>, contents: &Contents<'_>) {
     }
 }
 
+/// Warns if the source was itself being restored, may still run, or left no complete catalog.
 fn warn(job: &RestoreJob<'_>, contents: &Contents<'_>) {
     let meter = job.session.meter;
     let now = SystemClock.now();

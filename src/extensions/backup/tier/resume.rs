@@ -1,4 +1,8 @@
-//! Continuing an interrupted restore, although a live source may have moved on since.
+//! Continues an interrupted restore from tiered storage, although a live source may have uploaded
+//! more since.
+//!
+//! A partition is *attached* once the target serves its records from the source's objects. A topic
+//! that is being restored has a *marker* config, which identifies the restore.
 
 use super::contents::Contents;
 use crate::error::listed;
@@ -98,9 +102,9 @@ pub(super) fn check_kept_ends(
     Ok(())
 }
 
-/// Keeps the ends of the partitions that an earlier run has finished, and returns those partitions.
-/// Their local start shows it, because a restore moves that last: to the attached end, or to the
-/// start of a copy.
+/// Finds the partitions that an earlier run has finished, and returns them. Attached ones keep the
+/// end that they got then. A local log start above zero shows that a partition is finished, because
+/// moving it is a restore's last step: to the attached end, or to the first copied offset.
 async fn keep_attached_ends(
     session: &Session<'_>,
     topic: &mut Topic,
@@ -122,7 +126,8 @@ async fn keep_attached_ends(
     Ok(attached)
 }
 
-/// The topics that the earlier run had finished, as their lineage in the target tells.
+/// The topics that the earlier run has finished and opened to producers. Their lineage config in
+/// the target names the source topic as their nearest ancestor.
 async fn released(
     session: &Session<'_>,
     mut topics: Vec<Topic>,

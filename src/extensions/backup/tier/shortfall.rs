@@ -1,7 +1,8 @@
 //! The topics that the restore of a lost cluster cannot bring back whole.
 //!
-//! Unless the operator has accepted that, they keep their markers. So no application writes on top
-//! of a missing state, and the same command with `--allow-missing` resumes the restore.
+//! Unless the operator has accepted the loss, these topics keep the config that marks a running
+//! restore and blocks producers. So no application writes on top of missing records, and the same
+//! command with `--allow-missing` resumes the restore.
 
 use super::contents::Contents;
 use crate::format::{Snapshot, Topic};
@@ -26,6 +27,7 @@ pub(super) fn missing_records(
     all.collect()
 }
 
+/// Whether the source cluster had not finished its own restore of this topic.
 pub(super) fn was_being_restored(contents: &Contents<'_>, topic: &Topic) -> bool {
     let marker = contents.topics.get(&topic.id).and_then(|facts| facts.configs.get(RESTORE_CONFIG));
     marker.is_some_and(|marker| !marker.is_empty())

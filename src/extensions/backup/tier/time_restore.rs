@@ -1,4 +1,10 @@
-//! Chooses what `--at` copies of each partition, and accounts for every offset that it cannot.
+//! Chooses the offsets (the *extent*) that a restore with `--at TIME` copies of each partition, and
+//! reports those that the bucket lacks.
+//!
+//! A *restore point* has the offsets of all saved partitions as of one moment, and names
+//! *snapshots*, the records that were uploaded for it. A *head* says what a tiered partition has
+//! uploaded, and a *retired* head is one from before a deletion. Deleted data stays in the bucket
+//! for the *grace period*.
 //!
 //! A compacted topic ends where it ended at that time, because later records would replace its
 //! values. Any other topic also gets all later records, so one restore has everything that was
@@ -34,6 +40,7 @@ const NOT_UPLOADED: &str = "they are not uploaded";
 /// One restore with `--at`: a request for the topics as they were at an earlier time.
 pub(super) struct TimeRestore<'a> {
     pub(super) at: TimestampMs,
+    /// The `--later` option. With `All`, compacted topics also get their later records.
     pub(super) later: Later,
     pub(super) past: &'a BucketHistory,
     /// `None` if the source is another cluster.
@@ -220,7 +227,7 @@ impl<'a> Timeline<'a> {
             .clone()
     }
 
-    /// Accounts for the last records of a deleted topic.
+    /// Reports the topic as incomplete if it was deleted and its last records may not be uploaded.
     fn check_deletion(&mut self) {
         let cause = missing_topics::unsaved_tail_cause(
             self.restore,
@@ -266,8 +273,8 @@ impl<'a> Timeline<'a> {
         assembler.finish(needed.end)
     }
 
-    /// Accounts for records from `end` on, when no point shows where the partition ended at the
-    /// time.
+    /// Reports the records from `end` on that may be missing. It is used when no restore point
+    /// shows where the partition ended at the requested time.
     fn check_tail(&mut self, end: Offset) {
         let TimeRestore { live, contents, .. } = self.restore;
         let partition_id = self.source.partition_id;
@@ -311,7 +318,8 @@ impl<'a> Timeline<'a> {
         let Range { start, mut end } =
             base.cut.start..self.saved(window.last()).cut.end.max(base.cut.end);
 
-        // A later snapshot must not stand in for a lost one: compaction may have changed it.
+        // Each snapshot supplies only the offsets after the previous point. It must not stand in
+        // for a lost earlier snapshot, because compaction may have removed some of those records.
         let mut assembler = RangeAssembler::new(self.source, meter, start..end);
         let mut from = start;
         for saved in &saved_states {
@@ -340,7 +348,10 @@ impl<'a> Timeline<'a> {
         if let Some(gap) = scan.compacted().filter(|_| stop.is_some() || self.was_uncompacted()) {
             self.record_missing(gap.start, Some(gap.end), &cause(COMPACTED));
         } else if scan.compacted().is_some() {
-            // The last snapshot has the values of that time, and an expired tombstone is in none.
+            // Records were compacted before their upload, but the scan found none from after the
+            // requested time. So the range is assembled again, newest snapshot first: that one has
+            // the values of the requested time, while an older one may have a key whose tombstone
+            // has expired.
             assembler = RangeAssembler::new(self.source, meter, start..end);
             let mut limit = end;
             for saved in saved_states.iter().rev() {
@@ -384,7 +395,8 @@ impl<'a> Timeline<'a> {
         let saved_states = Vec::from_iter(states.map(|state| self.saved(Some(state))));
         let earlier = heads.iter().filter(|head| head.written <= at).map(|head| head.start);
         let start = earlier.fold(self.saved(self.before).cut.start, Offset::max);
-        // A head is retired just before its deletion. So its records are taken, but not required.
+        // The oldest head was retired just before a deletion that preceded the requested time. Its
+        // deleted records are copied if they exist, but are not reported as missing.
         let needed_from = match &heads[..] {
             [oldest, next, ..] if oldest.written <= at && self.has_retired_head_before() => {
                 oldest.pointer.end.min(next.pointer.first.0).max(start)
@@ -400,15 +412,16 @@ impl<'a> Timeline<'a> {
             .fold(needed_from, Offset::max);
 
         let mut assembler = RangeAssembler::new(self.source, self.restore.meter, start..end);
-        // The newest head has what was uploaded again, and the oldest snapshot is the least
-        // compacted.
+        // Heads are added newest first, because the newest has any records that were uploaded
+        // again. Snapshots are added oldest first, because the oldest is the least compacted.
         for head in heads.iter().rev() {
             assembler.add_head(head).await?;
         }
         for saved in last_of_each_snapshot(&saved_states) {
             assembler.add_snapshot(saved, start).await?;
         }
-        // What a live topic has not uploaded is required only up to the time.
+        // If the topic still exists in the running source, records that are not uploaded count as
+        // missing only up to the first point after the requested time.
         let after = self.first_after().map(|later_index| &self.later[later_index]);
         let required = after.filter(|_| live.is_some()).or(self.later.last()).or(self.before);
         let required = self.saved(required).cut.end;
@@ -420,7 +433,8 @@ impl<'a> Timeline<'a> {
             let index = self.source.partition_id.partition;
             self.restore.meter.warn(format!("{name}-{index} has the later offsets {end} to {}, which are not uploaded, and so are left out", live.end.plus(-1)));
         }
-        // Without `--later all`, such gaps would have made `ends_at_requested_time` true.
+        // Gaps from compaction are reported here only with `--later all`. Without it, a topic with
+        // such gaps is restored by `compacted_extent`.
         if self.restore.later == Later::All
             && self.was_uncompacted()
             && let Some(gap) = self.later_gaps().await?

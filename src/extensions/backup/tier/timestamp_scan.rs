@@ -1,5 +1,6 @@
-//! Finds where a partition ended at a time between two restore points, from the timestamps of the
-//! batches that it got between them. Pure.
+//! Finds where a partition ended at the time that a restore with `--at` requests. Its end offset is
+//! only recorded at restore points, so this scans the timestamps of the batches that were written
+//! between the two nearest points. It does no I/O.
 
 use purlin_base::protocol::records::BatchHeader;
 use purlin_base::types::{Offset, TimestampMs};
@@ -12,7 +13,9 @@ const SKEW_MS_MAX: i64 = 30_000;
 #[derive(Debug)]
 pub(super) struct TimestampScan {
     at: TimestampMs,
+    /// The timestamps, in milliseconds, that can be the time at which a batch was written.
     plausible: RangeInclusive<i64>,
+    /// The first offset that has not been scanned.
     next: Offset,
     compacted: Option<Range<Offset>>,
     trusts_producers: bool,
@@ -21,6 +24,7 @@ pub(super) struct TimestampScan {
 /// The first batch that is left out.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum ScanStop {
+    /// The batch was written after the requested time.
     Later(Offset),
     /// The batch's timestamp cannot be the time at which it was written.
     Undated(Offset),
@@ -46,6 +50,7 @@ impl TimestampScan {
         self.next = self.next.max(offset);
     }
 
+    /// Scans the next batch. Returns where to stop if the batch is left out.
     pub(super) fn push(&mut self, batch: &BatchHeader) -> Option<ScanStop> {
         let base = batch.base_offset;
         let end = batch.next_offset();
@@ -58,7 +63,8 @@ impl TimestampScan {
         if batch.record_count > 0 && !self.plausible.contains(&batch.max_timestamp.0) {
             return Some(ScanStop::Undated(base.max(self.next)));
         }
-        // A transaction counts only with its marker, which has a node's time.
+        // Transactional batches do not rely on the producer's clock, because they take effect only
+        // with their marker, whose timestamp a broker sets.
         self.trusts_producers |=
             !batch.is_transactional() && batch.attributes & BatchHeader::LOG_APPEND_TIME_BIT == 0;
         if batch.max_timestamp > self.at {
