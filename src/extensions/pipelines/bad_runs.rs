@@ -1,4 +1,6 @@
-//! Counts bad records in a row. A run of them means a broken pipeline, and not bad data.
+//! Counts a pipeline's consecutive bad records, which are those that it cannot process. A long
+//! *run* of them means a broken pipeline, and not bad data. The *filter* is the pipeline's jq
+//! transform.
 //!
 //! Each source topic or table has its own run, so that healthy ones do not hide a broken one.
 //! All files share one. Only a record that the sink accepts ends a run. A record that the filter
@@ -9,17 +11,21 @@ use super::record::{FaultStage, Record};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
+/// The source name under which the records of all files are counted.
 const FILES: &str = "the files";
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 struct BadRun {
+    /// The length of the run.
     records: u64,
-    /// How many of these records had passed the filter.
+    /// How many of these records passed the filter, and were refused after it.
     refused: u64,
 }
 
 impl BadRun {
+    /// Adds a bad record. If the filter has dropped a record since the last bad one, it evidently
+    /// works, so its earlier failures no longer count.
     fn extended_by(self, bad: &Record) -> Self {
         let Self { records, refused } = self;
         match bad.fault_stage {

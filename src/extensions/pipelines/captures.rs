@@ -1,8 +1,11 @@
-//! Which pipelines have captured which tables in which topics, and the requests for new copies.
+//! Records which pipelines have *captured* which PostgreSQL tables, that is, written their change
+//! events to a topic. Also reads the requests for a new *copy*, which is a snapshot of all rows of
+//! a table.
 //!
-//! A topic no longer shows this once its records have expired, so notes record it. They outlast
-//! `purlin connect delete`, because a sink keeps the rows of a deleted capture, and its successor
-//! must replace them.
+//! A topic no longer shows who wrote to it once its records have expired, so a *note* is stored for
+//! each capture. Notes outlast `purlin connect delete`, because a sink keeps the rows of a deleted
+//! capture, and its successor must replace them. Notes and requests are stored as *positions*, the
+//! key-value entries in which a source keeps its progress.
 
 use super::error::Error;
 use super::names::{TABLE_PLACEHOLDER, topic_part};
@@ -40,7 +43,9 @@ pub(super) struct Capture {
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 struct Note {
+    /// The random name of the source's history, which changes when the source starts anew.
     generation: String,
+    /// The id that the topic had when the note was written, if it was known.
     topic_id: Option<String>,
     /// False once the pipeline has run without the table, or with another topic.
     is_current: bool,
@@ -65,7 +70,7 @@ pub(super) enum CaptureHistory {
 pub(crate) struct Captures {
     cluster: Arc<Cluster>,
     pipeline: String,
-    /// The sink's topic, as the file names it.
+    /// The sink's topic as the pipeline file names it, possibly with a placeholder for the table.
     topic: String,
 }
 
@@ -136,7 +141,8 @@ impl Captures {
         Ok(history)
     }
 
-    /// Whether the noted topic was deleted. A restored one has a new id too, but has its records.
+    /// Whether the topic in `note` was deleted, so that its records are lost. A topic that was
+    /// restored has a new id too, but does not count, because it still has the records.
     async fn is_topic_deleted(&self, topic: &str, note: &Note) -> Result<bool, Error> {
         let info = match self.cluster.require_topic(topic).await {
             Err(purlin_client_core::Error::UnknownTopic { .. }) => {
@@ -147,7 +153,9 @@ impl Captures {
         let Some(noted_id) = note.topic_id.as_ref().filter(|id| **id != info.id.to_string()) else {
             return Ok(false);
         };
-        // Records are no evidence of a restore, because a running source writes to the new topic.
+        // The topic's ancestors, which are the topics that it was restored from, decide first.
+        // Having records does not prove a restore, because a running source also writes to a
+        // recreated topic.
         if let Some(ancestors) = topics::ancestors(&self.cluster, topic).await?
             && !ancestors.iter().any(|ancestor| ancestor.id.to_string() == *noted_id)
         {
@@ -168,7 +176,8 @@ impl Captures {
         notes.values_mut().for_each(|note| note.is_current = false);
         for capture in tables.iter().map(|table| self.capture(table)) {
             let topic_id = self.cluster.topic(&capture.topic).map(|info| info.id.to_string());
-            // A source that stops at its start has not opened the topic.
+            // The stored id is kept if the present one is unknown, as when the source stops before
+            // it has opened the topic.
             let topic_id = topic_id.or_else(|| stored.get(&capture)?.topic_id.clone());
             let note = Note { generation: generation.to_owned(), topic_id, is_current: true };
             notes.insert(capture, note);

@@ -1,8 +1,10 @@
 //! The interface between the runner and a connector.
 //!
 //! A connector links a topic with another system. It parses its settings into a [`SourceConnector`]
-//! or [`SinkConnector`], and has a row in `registry`. The runner owns topics, transforms, retries
-//! and dead letters.
+//! or [`SinkConnector`], and is listed in the module `registry`. The *runner* is the code that runs
+//! a pipeline, and owns topics, transforms, retries and dead letters. An *instance* is one process
+//! that runs the pipeline. *Positions* are the key-value entries in which a source stores its
+//! progress.
 //!
 //! After an error that names no record, the runner drops the [`Source`] or [`Sink`]. It
 //! opens a new one if the error is [`Error::Outage`].
@@ -39,13 +41,15 @@ pub struct Context {
     pub record_bytes_max: usize,
     /// Whether the sink's topic is named after each record's table.
     pub(crate) has_topic_per_table: bool,
-    /// The sink's topic, as the file names it.
+    /// The sink's topic, as the pipeline file names it.
     pub(crate) sink_topic: Option<String>,
-    /// The notes on captured tables. They are set only when a source is opened.
+    /// Access to the stored record of which pipelines write which tables to which topics. It is set
+    /// only when a source is opened.
     pub(crate) captures: Option<Captures>,
     /// Without a dead-letter topic, a bad record stops the pipeline.
     pub has_dead_letters: bool,
-    /// Whether an encoder gets the cells of a source's rows as they were read.
+    /// Whether a CSV source leaves its cells as text, because the encoder gives them the types of
+    /// its schema later.
     pub(crate) types_cells: bool,
     /// During a check, the source sends here the records that it can read without side effects.
     pub(crate) preview: Option<tokio::sync::mpsc::Sender<Vec<Record>>>,
@@ -128,8 +132,9 @@ pub(crate) struct Batch {
     pub(crate) records: Vec<Record>,
     /// The positions after the records. A batch without records may change positions too.
     pub(crate) positions: PositionChanges,
-    /// The positions at which a record of this batch is read next. With it, a pipeline that stops
-    /// at a bad record first commits the records before it.
+    /// A function that returns the positions from which reading would resume at a given record of
+    /// this batch. With it, a pipeline that stops at a bad record first commits the records before
+    /// it.
     pub(crate) positions_before: Option<PositionsBefore>,
     /// What the source still holds back. It applies only to an empty batch.
     pub(crate) rest: HeldBackInput,
@@ -230,8 +235,8 @@ pub trait SinkConnector: Send + Sync {
     /// Removes the stored offsets, and keeps the data. Succeeds if there are none.
     fn delete<'a>(&'a self, context: &'a Context) -> Reply<'a, ()>;
 
-    /// Writes again the files of earlier releases that some readers refuse. It may fence a running
-    /// instance.
+    /// Rewrites the data files that earlier releases wrote in a form that some readers refuse. It
+    /// may fence a running instance.
     fn rewrite<'a>(&'a self, _context: &'a Context, _request: Rewrite<'a>) -> Reply<'a, Rewritten> {
         Box::pin(async { Err(Rewrite::unsupported()) })
     }
@@ -297,8 +302,9 @@ pub trait Sink: Send {
         advances: &'a [Advance],
     ) -> BoxFuture<'a, Result<(), WriteError>>;
 
-    /// Whether the sink's next commit moves its offset past this record, although the write stopped
-    /// before the record.
+    /// Whether the sink's next commit moves its offset past this record, although `write` returned
+    /// `WriteError::Stopped` at or before it. This happens in a sink of several tables, if the
+    /// record's table had already accepted its part.
     fn has_passed(&self, _record: &Record) -> bool {
         false
     }
@@ -343,13 +349,13 @@ pub struct Bookmark {
 /// sink must replace or remove the two together.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Basis {
-    /// At the end of this leader epoch, the log had all records that the sink has read.
+    /// A leader epoch at whose end the log had all records that the sink has read.
     pub leader_epoch: i32,
     /// The topic's partition count when the sink first stored a basis. The sink must read
     /// partitions that were added later from offset 0.
     pub partitions: i32,
-    /// The sink needs no tombstone below this offset: it has never read the records that they
-    /// delete.
+    /// The sink needs no tombstone below this offset, because it has never read the records that
+    /// those tombstones delete.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub tombstones_from: i64,
 }

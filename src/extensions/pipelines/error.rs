@@ -1,4 +1,5 @@
-//! Failures of a pipeline, by what the runner does next.
+//! Failures of a pipeline, classified by whether the code that runs it (the runner) retries or
+//! stops.
 
 use super::origin::Origin;
 use crate::limits::connect::CAUSE_CHARS_MAX;
@@ -29,7 +30,9 @@ pub enum Error {
 }
 
 impl Error {
-    /// The text for the state topic, whose readers may have no access to the records.
+    /// Returns the error's text without the cause of a bad record, which may quote the record. This
+    /// text is stored in the pipelines' state topic, whose readers may have no access to the
+    /// records.
     pub(super) fn without_values(&self) -> String {
         match self {
             Self::Record { origin, .. } => format!("{BAD_RECORD}{origin}{CAUSE_OMITTED}"),
@@ -41,7 +44,8 @@ impl Error {
 const BAD_RECORD: &str = "bad record in ";
 const CAUSE_OMITTED: &str = ": the instance's output has the cause";
 
-/// Removes the cause of a bad record from an error that release 1691147 stored.
+/// Removes the cause of a bad record from a stored error. An earlier release (1691147) stored the
+/// cause, although it may quote the record.
 pub(super) fn without_values(stored: String) -> String {
     match stored.split_once(": ") {
         Some((start, _)) if start.starts_with(BAD_RECORD) => format!("{start}{CAUSE_OMITTED}"),

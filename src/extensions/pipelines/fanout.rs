@@ -1,4 +1,5 @@
-//! One pipeline into many tables: each source topic has a sink of its own.
+//! Lets one pipeline write to many tables, by giving each source topic a sink of its own. The
+//! runner, which drives the pipeline, sees them as a single sink.
 //!
 //! Each table stores the offsets of its topic with its rows, so the tables need not commit
 //! together.
@@ -19,11 +20,11 @@ use futures::future::{BoxFuture, try_join_all};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// Tables of one pipeline that are opened at once.
+/// The most tables of one pipeline that are opened at once.
 const FANOUT_REQUESTS_MAX: usize = 8;
-/// Tables of one pipeline that commit at once. Each encodes its files meanwhile.
+/// The most tables of one pipeline that commit at once. Each encodes its files during its commit.
 const FANOUT_COMMITS_MAX: usize = 4;
-/// Bytes of records for all tables of a pipeline that force a commit.
+/// A commit is forced once all tables together have this many bytes of uncommitted records.
 const FANOUT_PENDING_BYTES_MAX: usize = 128 << 20;
 
 /// The placeholder for a topic's whole name, whereas [`TABLE_PLACEHOLDER`] stands for its last
@@ -65,7 +66,8 @@ impl Fanout {
         let mut connectors = BTreeMap::new();
         let mut names = BTreeMap::new();
         for topic in topics {
-            // In a shared location, a catalog's upkeep takes the files of other tables for orphans.
+            // No two topics may get the same table or location. In a shared location, a catalog's
+            // maintenance would take the files of other tables for orphans.
             for (key, text) in
                 TARGET_KEYS.into_iter().filter_map(|key| Some((key, settings.peek(key)?)))
             {
@@ -297,11 +299,12 @@ struct FanoutSink {
     upkeep: Upkeep,
 }
 
-/// A round of upkeep, in which the sinks take turns.
+/// A round of table maintenance, in which each call of `Sink::upkeep` serves one of the sinks.
 #[derive(Default)]
 struct Upkeep {
     /// The sinks that have more to do.
     waiting: std::collections::VecDeque<usize>,
+    /// Whether this is the final round, before the pipeline exits.
     is_last: bool,
 }
 
@@ -358,7 +361,8 @@ impl Sink for FanoutSink {
     fn has_passed(&self, record: &Record) -> bool {
         let Origin::Topic { topic, partition, offset } = &record.origin else { return false };
         let mut advances = self.open_sinks[self.sink_index(topic)].advances.iter();
-        // A partition's own advance precedes those of its ancestors.
+        // The first match is the partition's own advance. Any later ones with this index belong to
+        // the topics that this topic was restored from.
         advances
             .find(|advance| advance.partition.index == *partition)
             .is_some_and(|advance| *offset < advance.to.0)

@@ -1,4 +1,4 @@
-//! The HTTP client of webhooks and catalogs.
+//! The HTTP client with which pipeline sinks call webhooks and Iceberg catalogs.
 
 use super::error::Error;
 use super::settings::{LiveSecret, Settings};
@@ -18,7 +18,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// An idle connection is closed before the five seconds after which many servers close it.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(4);
 
-/// The setting `headers`.
+/// The extra request headers from a sink's setting `headers`.
 pub struct Headers(Vec<(HeaderName, LiveSecret)>);
 
 impl Headers {

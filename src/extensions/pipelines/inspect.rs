@@ -1,4 +1,7 @@
 //! Lists and describes pipelines from their stored state.
+//!
+//! An *instance* is one process that runs a pipeline, and it stores its status periodically. It is
+//! *fenced* once another instance has taken over.
 
 use super::error::Error;
 use super::positions::Positions;
@@ -21,7 +24,8 @@ pub struct Summary {
     pub source: String,
     /// The sink, in one line.
     pub sink: String,
-    /// The best state of a live instance, or else that of the last one.
+    /// The healthiest state among the live instances, or else the state of the last one that
+    /// reported.
     pub state: State,
     /// Live instances.
     pub(crate) instances: usize,

@@ -1,4 +1,8 @@
-//! Finds records that the source accepted after a promotion, which no copy has.
+//! Finds records that a mirror's source cluster accepted after a promotion, and that this cluster
+//! therefore lacks.
+//!
+//! A promotion is the planned cut-over of mirrored topics to this cluster. A partition's *fork* is
+//! the offset at which copying ended. A topic is *overrun* if its source has records beyond a fork.
 
 use crate::error::Result;
 use crate::node::Task;
@@ -39,8 +43,8 @@ pub(crate) async fn watch(task: &Task, source: &Source) -> Result<Vec<String>> {
         overrun.extend((!link.is_overrun).then_some(*id));
     }
     if !problems.is_empty() {
-        // The source's host names may have just been pointed at this cluster, whose ends are beyond
-        // the forks.
+        // Checks that the offsets really came from the source. Its host names may have just been
+        // pointed at this cluster, whose own new records would look like late writes.
         source.confirm().await?;
     }
     overrun.dedup();

@@ -1,5 +1,8 @@
 //! Copies users' memberships of ACL groups from a Purlin source. As with ACLs, it removes only
 //! those that it has added, and reports any other that the source has revoked.
+//!
+//! An `Item` is one line of the mirror's readiness report, and a *gap* is an item that the source
+//! has and this cluster lacks. `Notes` are maps that the mirror stores in the cluster's metadata.
 
 use crate::api::Command;
 use crate::api::items::Item;
@@ -11,12 +14,13 @@ use purlin_metadata::state::mirror::Notes;
 use purlin_security::access::{Change, Membership, Memberships};
 use std::collections::BTreeSet;
 
+/// Returns the name of the membership's item in the readiness report.
 pub(crate) fn name_of(Membership { user, group }: &Membership) -> String {
     format!("membership:{group}:{user}")
 }
 
-/// The source's memberships, or `None` if it stores none or hides them. A source that hides them
-/// also hides its ACLs, which is a gap already.
+/// Returns the source's memberships, or `None` if it stores none or denies access to them. A denial
+/// is not reported here, because such a source also hides its ACLs, which is reported as a gap.
 pub(crate) async fn read(
     source: &Source,
 ) -> std::result::Result<Option<BTreeSet<Membership>>, purlin_client_core::Error> {
@@ -29,17 +33,18 @@ pub(crate) async fn read(
     }
 }
 
-/// The memberships that the source's mirror of this name has copied from here. A failback needs
-/// them.
+/// Returns the memberships that the source's own mirror of this name has copied from this cluster.
+/// They are needed for a failback, which reverses the direction of mirroring.
 pub(crate) async fn added_by(source: &Source, mirror: &str) -> Result<Notes> {
-    // An older release does not know the command.
+    // The command is not sent to a source without memberships, which may be an older release that
+    // does not know it.
     if read(source).await?.is_none() {
         return Ok(Notes::new());
     }
     Ok(source.send_command(mirror, Command::AddedMemberships).await?.unwrap_or_default())
 }
 
-/// This cluster's side of the comparison. Pure.
+/// This cluster's side of the comparison with the source's memberships. It does no I/O.
 pub(crate) struct Target<'a> {
     pub(crate) local: &'a Memberships,
     /// The keys of the memberships that the mirror has added.
@@ -51,7 +56,8 @@ pub(crate) struct Target<'a> {
 }
 
 impl Target<'_> {
-    /// The changes, and each item's state after them.
+    /// Returns the changes that make the local memberships follow `at_source`, and each item's
+    /// state after those changes.
     pub(crate) fn follow(&self, at_source: &BTreeSet<Membership>) -> (Vec<Change>, Vec<Item>) {
         let mut changes = Vec::new();
         let mut items = Vec::new();
@@ -94,6 +100,7 @@ impl Target<'_> {
     }
 }
 
+/// Returns the command line with which an operator can add or remove the membership.
 fn command(verb: &str, Membership { user, group }: &Membership) -> String {
     format!("purlin user group {verb} {} {}", shell_word(group), shell_word(user))
 }

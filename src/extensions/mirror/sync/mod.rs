@@ -1,5 +1,5 @@
-//! Copies or compares all that is not a record: topics, groups, access rights, settings and
-//! schemas.
+//! The part of a mirror that copies or compares everything of the source cluster except records:
+//! topics, groups, access rights, settings and schemas.
 
 pub(crate) mod access;
 pub(crate) mod broker_settings;

@@ -1,5 +1,5 @@
-//! Compares quotas. A mirror copies none, because a default would also throttle this cluster's own
-//! clients.
+//! Compares the client quotas of a mirror's source cluster with this cluster's. A mirror copies no
+//! quota, because a default quota would also throttle this cluster's own clients.
 
 use crate::api::items::{Item, ItemState};
 use crate::error::Result;
@@ -10,6 +10,7 @@ use purlin_client_core::bulk::or_empty;
 use purlin_metadata::state::mirror::Settings;
 use purlin_security::access::{Quota, QuotaKind};
 
+/// Returns an item of the mirror's readiness report for each quota of the source.
 pub(crate) async fn compare(task: &Task, source: &Source) -> Result<Vec<Item>> {
     if source.settings.without_access {
         return Ok(Vec::new());
@@ -32,6 +33,9 @@ pub(crate) async fn compare(task: &Task, source: &Source) -> Result<Vec<Item>> {
         .collect())
 }
 
+/// Compares one quota of the source with its rate here. A difference blocks the cut-over
+/// (`LeftOut`), unless the quota may exist only to throttle the mirror (`Noted`). `client_id` is
+/// the id with which the mirror connects to the source.
 fn compare_quota(
     quota: &Quota,
     local_rate: Option<f64>,

@@ -1,5 +1,9 @@
-//! Decides when the position of a queue's redrive is copied. That position is in the dead-letter
-//! topic, but describes records of the queue's own topics, so it is cut over together with them.
+//! Decides when a mirror copies the position of a redrive from the source cluster.
+//!
+//! A queue is a share group. Its *redrive* is another share group, which reads the dead-letter
+//! topic and sends those records back to the queue's topics. The redrive's position thus tells
+//! which records were added to the queue's topics, so it is cut over together with them. A cut-over
+//! to this cluster is either a planned *promotion* or an unplanned *failover*.
 
 use super::group_configs::TopicsByGroup;
 use super::late_writes;
@@ -25,10 +29,13 @@ pub(crate) struct Redrives {
     targets: BTreeMap<String, Vec<TopicId>>,
     /// The dead-letter topics of the queues that are being promoted.
     needed: BTreeSet<String>,
+    /// Whether the last call of `watch` failed to check the source for late writes.
     is_watch_failing: bool,
 }
 
 impl Redrives {
+    /// Finds the redrives among the source's share groups. `promoted` has the topics that are being
+    /// promoted now.
     pub(crate) fn among(queues: &TopicsByGroup<'_>, image: &Image, promoted: &[TopicId]) -> Self {
         let mut all = Self::default();
         for (group, dead_letter_topics) in queues {
@@ -60,8 +67,9 @@ impl Redrives {
             && self.links(image, group).all(|linked| linked.is_some_and(|link| link.phase.copies()))
     }
 
-    /// Looks for late writes at the source. Call it after reading the positions, which may count
-    /// them. It fails only in a promotion, which cannot leave a position for the next pass.
+    /// Looks for records that the source accepted after a promotion. Call it after reading the
+    /// redrives' positions, which may count such records as sent. It returns an error only during a
+    /// promotion, which cannot postpone copying a position until the mirror's next pass.
     pub(crate) async fn watch(&mut self, task: &Task, source: &Source) -> Result<()> {
         let image = task.node.image();
         let is_promoted = |group| self.links(&image, group).flatten().any(|link| link.is_promoted);
@@ -74,13 +82,16 @@ impl Redrives {
         Ok(())
     }
 
-    /// Whether the source may count records that were sent too late to be copied. After a failover,
-    /// nothing watches for those.
+    /// Whether the redrive's position at the source may count records as sent that reached the
+    /// queue's topics too late to be copied. This is assumed after a failover, because nothing
+    /// looks for such records then.
     pub(crate) fn is_overrun(&self, image: &Image, group: &str) -> bool {
         let mut moved = self.links(image, group).flatten().filter(|link| !link.phase.copies());
         moved.any(|link| !link.is_promoted || link.is_overrun || self.is_watch_failing)
     }
 
+    /// Returns the mirroring state of each topic that the redrive `group` sends to, or `None` for a
+    /// topic that has no such state.
     fn links<'a>(&self, image: &'a Image, group: &str) -> impl Iterator<Item = Option<&'a Link>> {
         self.targets.get(group).into_iter().flatten().map(|id| image.state().mirrors().link(*id))
     }

@@ -1,5 +1,9 @@
-//! Copies the source's schema registry. Until the mirror ends, the local registry assigns no ids of
-//! its own.
+//! Copies the schema registry of a mirror's source cluster. Until the mirror ends, it *holds* the
+//! local registry: it keeps the registry in import mode, in which that assigns no ids of its own.
+//!
+//! An `Item` is one line of the mirror's readiness report, and a *gap* is an item that the source
+//! has and this cluster lacks. A cut-over is either a planned *promotion* or an unplanned
+//! *failover*.
 
 use crate::api::items::Item;
 use crate::error::{Error, Result};
@@ -15,9 +19,11 @@ use purlin_records::schema_client::{Mode, Registry};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// Ids that the source may have given out since its registry was last read.
+/// How many ids the local registry skips on release, because the source may have given them out
+/// since its registry was last read.
 const UNSEEN_IDS: i32 = 100_000;
 
+/// Returns a client that calls this cluster's registry within the process.
 fn local(task: &Task) -> Registry {
     let node = Arc::clone(&task.node);
     Registry::local(Box::new(move |request| {
@@ -31,6 +37,7 @@ fn local(task: &Task) -> Registry {
     }))
 }
 
+/// Adds to an error the advice on how to mirror without schemas.
 fn explain(Error(cause): Error) -> Error {
     Error(format!(
         "schemas are not copied: {cause}; to do without them: purlin mirror update --without-schemas"
@@ -79,8 +86,8 @@ fn items(plan: &Plan, refusals: &[Problem]) -> Vec<Item> {
     items
 }
 
-/// Copies the schemas, and returns the subjects' items and the number of their versions. Fails only
-/// if the source is lost.
+/// Copies the schemas, and returns the subjects' items and the number of their versions. A failure
+/// is returned as a gap, unless the source cluster itself is unavailable.
 pub(crate) async fn copy(
     task: &Task,
     source: &Source,
@@ -106,7 +113,8 @@ async fn try_copy(task: &Task, source: &Source, dry_run: bool) -> Result<(Vec<It
     };
     let target = local(task);
     let noted = readiness::notes(task, NoteKind::CopiedSubjects);
-    // While the registry was open, clients may have added versions to the copies.
+    // Subjects that were copied earlier may be replaced only if the registry is still held.
+    // Otherwise, clients may have added their own versions to them.
     let is_held = task.mirror(&task.node.image()).is_ok_and(|mirror| mirror.holds_registry);
     let known = noted.keys().filter(|_| is_held).cloned().collect_tree();
     let plan = Plan::following(&registry, &target, &known).await?;
@@ -126,12 +134,13 @@ async fn try_copy(task: &Task, source: &Source, dry_run: bool) -> Result<(Vec<It
     Ok((items(&plan, &plan.apply(&target, &|_| ()).await?), versions))
 }
 
+/// Whether the mirror's last known gaps include any about schema subjects.
 fn has_gaps(task: &Task) -> bool {
     readiness::notes(task, NoteKind::Gaps).keys().any(|name| name.starts_with("subject"))
 }
 
-/// Call before the last cut-over, so that [`release`] also skips the ids of a registry that was
-/// never readable.
+/// Marks the registry as held if schemas are missing, so that `release` skips ids even if the
+/// source's registry was never readable. Call it before the mirror's last cut-over.
 pub(crate) async fn prepare_release(task: &Task) -> Result<()> {
     let is_unheld = task
         .mirror(&task.node.image())
@@ -152,12 +161,15 @@ pub(crate) async fn release(task: &Task) -> Result<()> {
     if !mirror.holds_registry || needs(mirror) {
         return Ok(());
     }
-    // Records are copied sooner than their schemas, and only a promotion reads the registry last.
+    // Ids are skipped if copied records may use schema ids that the local registry lacks. Records
+    // are copied sooner than their schemas, and only a promotion reads the registry after the last
+    // record.
     let mut links = image.state().mirrored(&task.name).peekable();
     let is_promoted = links.peek().is_some() && links.all(|(_, link)| link.is_promoted);
     if !is_promoted || has_gaps(task) {
         match local(task).skip_ids(UNSEEN_IDS).await {
-            // A full registry must not hold up a failover.
+            // The refusal is only recorded as a gap, because a full registry must not delay a
+            // failover.
             Err(error @ purlin_records::schema_client::Error::Refused { .. }) => {
                 let gap = [(
                     "subjects".to_owned(),

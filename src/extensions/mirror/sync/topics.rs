@@ -1,4 +1,10 @@
-//! Makes this cluster's topics, partitions and configs follow the source's. It deletes none.
+//! Makes this cluster's topics, partitions and configs follow those of a mirror's source cluster.
+//! It deletes no topic.
+//!
+//! A *copy* is the local topic that mirrors a source topic, and its *link* is its mirroring state.
+//! A *cut-over* ends the copying and opens the copy for writes, by a planned promotion or by a
+//! failover. An `Item` is one line of the mirror's readiness report. A *gap* is an item that this
+//! cluster lacks, which blocks a promotion unless the operator waives it.
 
 use super::configs::{self, Configs};
 use crate::api::Lineage;
@@ -26,10 +32,12 @@ use tokio::time::sleep;
 
 /// The source's topics at one moment.
 pub(crate) struct SourceTopics {
+    /// The source's cluster id.
     source: String,
     /// The topics that the mirror has, or is to create.
     pub(crate) selected: Topics,
     pub(crate) configs: BTreeMap<String, Configs>,
+    /// For each topic of the source, the clusters that it was mirrored from earlier.
     pub(crate) lineages: BTreeMap<TopicId, Lineage>,
     /// The topics and configs that cannot be copied.
     pub(crate) items: Vec<Item>,
@@ -38,6 +46,7 @@ pub(crate) struct SourceTopics {
 }
 
 impl SourceTopics {
+    /// Reads the source's topics and configs, and lists the gaps among them.
     pub(crate) async fn take(task: &Task, source: &Source) -> Result<Self> {
         let (source_topics, hidden) = futures::join!(
             Box::pin(Self::read(task, source)),
@@ -46,7 +55,8 @@ impl SourceTopics {
         let mut source_topics = source_topics?;
         let image = task.node.image();
         let mut hidden = readiness::failure_as_gap(source, "topics", hidden).await?;
-        // A hidden topic that has a copy is either cut over, or listed as lost.
+        // A topic is hidden if the mirror's user may not see it. If it has a copy, its gap is
+        // dropped here: either it is cut over, or `unmatched` has reported it as gone.
         hidden.retain(|gap| {
             !image
                 .state()
@@ -91,7 +101,8 @@ impl SourceTopics {
             local.is_none()
         });
         let configs = configs::read(source, &selected, image.state()).await?;
-        // Configs are read by name, so they may be those of a recreated topic.
+        // Topics whose id has changed meanwhile are dropped. Configs are read by name, so they may
+        // be those of a recreated topic.
         let later = source.topics(None).await?;
         selected.retain(|name, topic| later.get(name).is_some_and(|later| later.id == topic.id));
         Ok(Self { source: source.id.clone(), selected, configs, lineages, items, cycle })
@@ -122,6 +133,7 @@ impl SourceTopics {
             .map_or_else(configs::keep_everything, |configs| configs.copied.clone())
     }
 
+    /// Describes where the copy `local_id` comes from, for storing in its link.
     pub(crate) fn origin(&self, local_id: TopicId, source_topic: &TopicInfo) -> Origin {
         let earlier =
             self.lineages.get(&source_topic.id).into_iter().flat_map(|lineage| &lineage.clusters);
@@ -134,8 +146,8 @@ impl SourceTopics {
                 .iter()
                 .map(|partition| partition.leader_epoch)
                 .fold(LeaderEpoch::ZERO, Ord::max),
-            // The placeholders of unreadable configs are not copied ones, so clients may change
-            // them.
+            // If the source's configs are unreadable, the copy gets placeholder configs that delete
+            // no records. They are not listed here, so that clients may change them.
             config_keys: self
                 .configs
                 .get(&source_topic.name)
@@ -155,6 +167,8 @@ impl SourceTopics {
         Ok(failed)
     }
 
+    /// Creates the missing copies, and returns a gap for each that cannot be created. With
+    /// `validate_only`, it changes nothing.
     pub(crate) async fn create(&self, task: &Task, validate_only: bool) -> Result<Vec<Item>> {
         let image = task.node.image();
         let config = &task.node.host.config;
@@ -164,7 +178,8 @@ impl SourceTopics {
         for source_topic in
             self.selected.values().filter(|topic| image.topic_by_name(&topic.name).is_none())
         {
-            // The bucket keeps a deleted topic's objects under its id for a while.
+            // A copy gets the source topic's id, unless there is none, or object storage still has
+            // the objects of a deleted topic under that id.
             let is_usable = !source_topic.id.is_zero()
                 && !image.state().bucket().deleted().contains_key(&source_topic.id);
             let origin = self.origin(
@@ -230,6 +245,8 @@ impl SourceTopics {
         Ok(failed)
     }
 
+    /// Gives existing copies the source's configs and partition counts. Returns an item for each
+    /// topic whose change was refused.
     async fn update(&self, task: &Task, topics: &[&Arc<TopicInfo>]) -> Result<Vec<Item>> {
         let image = task.node.image();
         let mut origins = Vec::new();
@@ -362,7 +379,8 @@ fn name_conflict(image: &Image, topic: &Topic, source: &str) -> Item {
     }
 }
 
-/// The topics that were cut over early, as in a rehearsal, and whose source has more records.
+/// Returns the gaps for topics that were cut over early, as in a rehearsal, and whose source has
+/// got more records since.
 async fn written_after_cutover(
     task: &Task,
     source: &Source,
@@ -432,8 +450,8 @@ fn retired_by_name(task: &Task, image: &Image, listed: &Topics) -> Vec<Item> {
     retired_names.map(|name| gap(name, cause)).collect()
 }
 
-/// Drops the items whose topics are known to be empty at the source. A consumer can create such a
-/// topic.
+/// Drops the items whose topics are known to be empty at the source. Such a topic has nothing to
+/// lose, and a consumer may have created it automatically.
 async fn drop_empty_topics(source: &Source, listed: &Topics, mut items: Vec<Item>) -> Vec<Item> {
     let names = items.iter().flat_map(|gap| &gap.topics);
     let suspect_topics: Topics =
@@ -521,7 +539,8 @@ async fn await_deletions(task: &Task, image: &Image) -> Result<()> {
             ));
         }
     }
-    // This gives time to the coordinators, which follow the metadata on their own.
+    // The wait lets the coordinators notice the deletions, since they follow the metadata on their
+    // own.
     sleep(ROUND_INTERVAL).await;
     Ok(())
 }

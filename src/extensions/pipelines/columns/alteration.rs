@@ -1,4 +1,7 @@
 //! How a source table has changed, so that a sink notices if its table still has the old columns.
+//!
+//! When a PostgreSQL table is altered, the source *copies* it again: it sends a truncate event and
+//! then all rows. Those records carry an `Alteration` in a header.
 
 use super::{
     ALTERATION_HEADER, ColumnType, Description, GONE_HEADER, SUPERSEDED_HEADER, SourceColumn,
@@ -45,8 +48,9 @@ pub struct Retyping {
 }
 
 impl Alteration {
-    /// The records at which a sink must compare its columns, by index: each truncation that has an
-    /// alteration, and the first of a run of rows that share one. A row comes with its members.
+    /// Returns the records at which a sink must compare its columns: each truncation that has an
+    /// alteration, and the first of consecutive rows that share one. Each result has the record's
+    /// index, the alteration, and the row's JSON object, which is `None` for a truncation.
     pub fn among(records: &[Record]) -> Vec<(usize, Self, Option<Object<'_>>)> {
         let mut alterations = Vec::new();
         let mut last = None;
@@ -81,7 +85,7 @@ impl Alteration {
         header(record).or_else(|| record.headers.iter().find(has_alteration)?.value.as_deref())
     }
 
-    /// The header `key` of an event that lacks the columns in `gone`.
+    /// Builds a header named `key`, whose alteration lists only the column names in `gone`.
     pub(crate) fn gone_header(key: &'static str, gone: BTreeMap<String, Option<String>>) -> Header {
         Header { key: key.into(), ..Self { gone, ..Self::default() }.to_header(None) }
     }
@@ -93,8 +97,9 @@ impl Alteration {
         Header { key: ALTERATION_HEADER.into(), value: Some(json.into()) }
     }
 
-    /// [`Self::gone`], for a copy with the columns `names`. Where that list is incomplete, a copy
-    /// that both lacks a column and has one too many is taken to have missed a rename.
+    /// Returns `gone` for a sink's table that has the columns `names`. If `gone` is incomplete and
+    /// that table lacks a column of the source, a rename may have been missed, so the table's extra
+    /// columns count as gone too.
     pub fn gone_from(&self, names: &[&str]) -> BTreeMap<String, Option<String>> {
         let mut gone = self.gone.clone();
         if let Some(table) = self.table.as_ref().filter(|_| self.incomplete)
@@ -107,7 +112,8 @@ impl Alteration {
         gone
     }
 
-    /// Adds the changes from `old` to `new`. Numbers identify columns only if `is_same_table`.
+    /// Adds the changes from `old` to `new`. Columns are matched by their numbers (`attnum`) only
+    /// if `is_same_table`, because a recreated table numbers its columns anew.
     pub(crate) fn extend(&mut self, old: &Description, new: &Description, is_same_table: bool) {
         let successor = |name: &str| {
             let number = old.column(name).filter(|_| is_same_table)?.number;
@@ -119,8 +125,8 @@ impl Alteration {
         for target in self.gone.values_mut() {
             *target = target.as_deref().and_then(successor).map(|column| column.name.clone());
         }
-        // A copy may keep a column under its old name, or rename it. So each type is listed with
-        // the old and the new name.
+        // A sink's table may keep a renamed column under its old name, or rename it too. So each
+        // type is listed with the old and the new name.
         let mut types = Vec::new();
         for (name, kinds) in std::mem::take(&mut self.former_types) {
             let new_name = self.gone.get(&name).cloned().flatten();
@@ -160,6 +166,7 @@ fn push_type(kinds: &mut Vec<ColumnType>, kind: &ColumnType) {
     }
 }
 
+/// Returns the JSON in the record's `ALTERATION_HEADER`.
 fn header(record: &Record) -> Option<&[u8]> {
     record.headers.iter().find(|header| header.key == ALTERATION_HEADER)?.value.as_deref()
 }

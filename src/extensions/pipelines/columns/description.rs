@@ -1,10 +1,11 @@
-//! A source table's columns and key, and the JSON Schema of its events.
+//! The columns and key of a table that a pipeline's PostgreSQL source captures, and the JSON Schema
+//! of its change events.
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
-/// The keyword of a registered schema that holds the description. JSON Schema has too few types for
-/// it.
+/// The custom JSON Schema keyword under which a registered schema holds the `Description`. JSON
+/// Schema's own types are too few to express the column types.
 const KEYWORD: &str = "purlin.table";
 
 /// A table of the source.
@@ -26,7 +27,7 @@ pub struct SourceColumn {
     pub kind: ColumnType,
 }
 
-/// A column's type, in the terms of each kind of copy.
+/// A column's type, as a PostgreSQL sink and an Iceberg sink each name it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ColumnType {
     /// The type as SQL spells it, such as `numeric(8,2)`.
@@ -90,7 +91,8 @@ fn value_schema(iceberg: &str) -> Value {
         "int" | "long" => json!({"type": ["integer", "null"]}),
         // NaN and the infinities are strings.
         "float" | "double" => json!({"type": ["number", "string", "null"]}),
-        // An array may have several dimensions. An unchanged one is a string.
+        // Items have no type, because an array may have several dimensions. A string is allowed for
+        // the stand-in that replaces a large value that an update left unchanged.
         list if list.starts_with("list<") => json!({"type": ["array", "string", "null"]}),
         _ => json!({"type": ["string", "null"]}),
     }

@@ -1,7 +1,8 @@
 //! What the PostgreSQL source tells sinks about the columns of its tables.
 //!
-//! The WAL has no record of the values that `ALTER TABLE` changes, so the source copies an altered
-//! table again, after a truncation. A sink needs no history to follow that:
+//! The WAL has no record of the values that `ALTER TABLE` changes, so the source *copies* an
+//! altered table again: it sends a truncate event and then all rows. Record headers let a sink
+//! follow that without knowing the table's history:
 //!
 //! - Events between the alteration and the copy have `SUPERSEDED_HEADER`, and are left out.
 //! - The truncation and the copy's rows have an [`Alteration`], at which a sink adapts or stops.
@@ -25,5 +26,6 @@ pub(super) const ALTERATION_HEADER: &str = "purlin.altered";
 /// The header of an event whose table is certain to be copied again.
 pub(super) const SUPERSEDED_HEADER: &str = "purlin.superseded";
 
-/// The header with the names that a row has lost in an alteration after which no copy was made.
+/// The header that lists the column names that an alteration has removed from a row, if the table
+/// was not copied again afterwards.
 pub(super) const GONE_HEADER: &str = "purlin.gone";

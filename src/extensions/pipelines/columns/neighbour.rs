@@ -1,8 +1,8 @@
-//! The header by which a truncation names another table in its topic. A sink can thus learn of
-//! tables whose records have all expired.
+//! The record header by which a truncate event of the PostgreSQL source names another table that
+//! shares its topic. A sink can thus learn of tables whose records have all expired.
 //!
-//! Each table names the next one by name, and the last names the first. So any truncation leads to
-//! all tables, while its size does not depend on their number.
+//! Each table names the next one in alphabetical order, and the last names the first. So a sink can
+//! find all tables from any truncation, while the header's size does not depend on their number.
 
 use crate::record::Record;
 use purlin_base::protocol::records::Header;
@@ -14,7 +14,7 @@ const HEADER: &str = "purlin.neighbour";
 pub(crate) struct Neighbour {
     /// `schema.table`.
     pub(crate) table: String,
-    /// Whether the truncation belongs to a copy of all the source's tables.
+    /// Whether the truncation begins a snapshot in which the source sends all its tables again.
     pub(crate) all_copied: bool,
 }
 

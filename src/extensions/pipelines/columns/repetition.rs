@@ -1,13 +1,14 @@
-//! The headers that mark the events of a table's new copy, which repeat rows that the topic has
-//! already had.
+//! The record headers that the PostgreSQL source sets when it *copies* a table again, that is,
+//! sends a new snapshot of it. Those events repeat rows that the topic has already had.
 
 use crate::record::Record;
 use purlin_base::protocol::records::Header;
 
 const HEADER: &str = "purlin.repeated";
+/// The value of `HEADER` for `Repetition::Doubtful`.
 const DOUBTFUL: &str = "maybe";
 
-/// The header that names the later copy of a table to which an event belongs.
+/// The header that identifies the new copy of its table to which an event belongs.
 pub(crate) const COPY_HEADER: &str = "purlin.copy";
 
 /// Returns the value of [`COPY_HEADER`].

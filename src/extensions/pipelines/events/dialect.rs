@@ -14,6 +14,7 @@ use memchr::memmem::Finder;
 /// The member that Debezium's `ExtractNewRecordState` adds when it rewrites deletes.
 pub const DELETED: &str = "__deleted";
 
+/// The error for a wrapped value when `connect_json` is not set.
 const CHOOSE_WRAPPER: &str = "the value is in Kafka Connect's {\"schema\",\"payload\"} wrapper; to \
     read its payload, add to [sink]: connect_json = true; to take the wrapper as the row, set that to false";
 
@@ -21,19 +22,25 @@ const CHOOSE_WRAPPER: &str = "the value is in Kafka Connect's {\"schema\",\"payl
 pub(crate) const PROPOSE_DELETES: &str = "rows have Debezium's member __deleted; to delete \
     the rows for which it is true, add to [sink]: flattened_deletes = true";
 
-/// What a table that only adds rows does with the stand-in for an unchanged large value.
+/// What an append-only table does with a *stand-in*, the placeholder that an update event has
+/// instead of a large value that it left unchanged.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 enum UnchangedValues {
+    /// The pipeline stops.
     #[default]
     Stop,
+    /// The event becomes a bad record.
     Reject,
+    /// The event is passed to the sink with the stand-in.
     Write,
 }
 
 /// A sink's settings for Kafka Connect's formats. `None` means that the user has not set one.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Dialect {
+    /// Whether to take the payload out of Kafka Connect's wrapper of `schema` and `payload`.
     connect_json: Option<bool>,
+    /// Whether a row whose member `__deleted` is true deletes the row with its key.
     flattened_deletes: Option<bool>,
     unchanged_values: UnchangedValues,
     /// Whether the user accepts that equal keys with different text, such as 1.0 and 1.00, may be
@@ -42,12 +49,13 @@ pub struct Dialect {
 }
 
 impl Dialect {
-    /// `is_keyed` tells whether the sink keeps one row for each key.
+    /// Parses the settings from `[sink]`. `is_keyed` tells whether the sink keeps one row for each
+    /// key.
     pub fn parse(settings: &mut Settings<'_>, is_keyed: bool) -> Result<Self, Error> {
         let connect_json = settings.boolean("connect_json")?;
         let flattened_deletes = settings.boolean("flattened_deletes")?;
         if is_keyed {
-            // The sink takes an unchanged value from the old row.
+            // Stand-ins are let through, because a keyed sink takes the value from its stored row.
             let unchanged_values = UnchangedValues::Write;
             let choice =
                 settings.choice("respelled_keys", &[("stop", false), ("continue", true)])?;
@@ -76,8 +84,8 @@ impl Dialect {
         })
     }
 
-    /// Whether a plain row stands for its deletion. Returns `None` if the row is not a flattened
-    /// event.
+    /// Whether a row is marked as deleted by its member `__deleted`. Returns `None` if it lacks
+    /// that member, or `flattened_deletes` is off.
     pub fn is_deleted(self, row: &Object<'_>) -> Result<Option<bool>, String> {
         if self.flattened_deletes != Some(true) {
             return Ok(None);

@@ -1,13 +1,15 @@
-//! Where a change is in the log of a database that has no LSN.
+//! The position of a Debezium change event in the log of a database that has no LSN, such as MySQL
+//! or Oracle.
 //!
-//! After a crash, Debezium sends changes again with new times, but with the same `source`. That
-//! tells a repeated truncation from a new one, and the repeated rows before it from those after it.
+//! After a crash, Debezium sends changes again with a new top-level `ts_ms`, but with the same
+//! `source` object. The position in `source` thus lets a sink tell a repeated truncate event from a
+//! new one, and tell whether a repeated row change precedes or follows the truncation.
 
 use super::Event;
 use crate::record::Record;
 use purlin_base::protocol::records::Header;
 
-/// The header that keeps [`LogPosition::number`] through a transform.
+/// The record header that preserves [`LogPosition::number`] when a jq transform replaces the event.
 const HEADER: &str = "purlin.position";
 
 /// The bits of a position that count the bytes within a binlog file.

@@ -40,8 +40,9 @@ pub(super) fn table_of(record: &Record) -> Option<&[u8]> {
     record.headers.iter().find(|header| header.key == TABLE_HEADER)?.value.as_deref()
 }
 
-/// The header of an event that contains the stand-in for an unchanged value. It lists the columns
-/// in which that is not the real value, as JSON, and outlasts a transform.
+/// The header of an event that contains the text `UNCHANGED`. It has a JSON list of the columns in
+/// which that text is a stand-in, and not the real value. Unlike the event, it outlasts a
+/// transform.
 pub(super) const UNCHANGED_HEADER: &str = "purlin.unchanged";
 
 /// Debezium's stand-in for a large value that an update left unchanged, and the WAL omits.
@@ -63,7 +64,9 @@ pub struct Event<'a> {
     /// `before` for a delete, and otherwise `after`.
     pub row: Object<'a>,
     pub source: Object<'a>,
+    /// The event's position, if it comes from Purlin's PostgreSQL source and not from Debezium.
     pub source_position: Option<SourcePosition<'a>>,
+    /// Which columns have a stand-in instead of a large value that the update left unchanged.
     pub stand_ins: StandIns<'a>,
     /// When the connector handled the event, by the connector's clock.
     handled_us: Option<u64>,
@@ -105,6 +108,7 @@ impl<'a> Event<'a> {
         Ok(Some(Self { op, action, before, row, source, source_position, stand_ins, handled_us }))
     }
 
+    /// Whether the source has marked the event's table as having no key.
     pub fn is_keyless(&self) -> bool {
         self.source.get("keyless").is_some_and(|flag| flag.get() == "true")
     }
@@ -122,7 +126,8 @@ impl<'a> Event<'a> {
 /// An event's position in the stream of Purlin's source.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SourcePosition<'a> {
-    /// The source's generation. Sequences of different generations cannot be compared.
+    /// The random name of the source's history, which changes when the source starts anew.
+    /// Sequences of different generations cannot be compared.
     pub generation: Cow<'a, str>,
     /// The commit's LSN, and the count within the transaction.
     pub sequence: (u64, i64),
@@ -176,6 +181,7 @@ impl<'a> Name<'a> {
         Some(Self { schema: schema.into(), table: table.into() })
     }
 
+    /// Whether `label` is this table's name, in the form `schema.table`.
     pub fn is(&self, label: &str) -> bool {
         let rest = label.strip_prefix(&*self.schema).and_then(|rest| rest.strip_prefix('.'));
         rest == Some(&*self.table)

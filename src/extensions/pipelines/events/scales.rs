@@ -1,10 +1,13 @@
-//! Refuses a deletion that a row with another spelling of the same key may have overtaken. The
-//! module does no I/O.
+//! Makes a pipeline's sink refuse a deletion that could remove a newer row, which came through
+//! another partition under another spelling of the same key. The module does no I/O.
 //!
 //! The `numeric` keys 1.0 and 1.00 are equal, but have different partitions. A column with a fixed
 //! scale stores both alike, so a stored row does not show which spelling wrote it. The sink
 //! therefore notes the scales of the keys that it writes. No key has two spellings while all have
 //! one scale, or none ends with a zero.
+//!
+//! A number's *scale* is the count of its digits after the point. The scales are noted in *marks*,
+//! the named pairs of numbers that a sink stores for each table in `Truncations`.
 
 use super::{Key, Truncations};
 use crate::record::Record;
@@ -46,8 +49,8 @@ impl Scales {
             };
             let (whole, fraction) = text.split_once('.').unwrap_or((&*text, ""));
             let mut digits = whole.trim_start_matches('-').bytes().chain(fraction.bytes());
-            // The user changes the column's scale together with the source's, which voids the
-            // marks.
+            // The marks' keys include the column's scale. When the user changes that scale together
+            // with the source's, the old marks thus no longer apply.
             let column = crc32c::crc32c(name.as_bytes());
             digits.all(|byte| byte.is_ascii_digit()).then(|| Number {
                 column: name.to_owned(),
@@ -104,13 +107,15 @@ impl Scales {
     /// Forgets the rows that a truncation removes.
     pub fn note_truncation(marks: &mut Truncations, truncation: &Record) {
         let prefix = format!("{}/", prefix(truncation));
-        // The PostgreSQL sink stores changed marks, but deletes none.
+        // The marks are zeroed instead of removed, because the PostgreSQL sink stores changed marks
+        // but deletes none.
         for (_, mark) in marks.0.iter_mut().filter(|(key, _)| key.starts_with(&prefix)) {
             *mark = (0, 0);
         }
     }
 }
 
+/// Returns the start of the keys of all scale marks of the record's topic.
 fn prefix(record: &Record) -> String {
     format!("{}/scales", record.origin.name())
 }

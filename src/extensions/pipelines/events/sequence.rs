@@ -1,12 +1,13 @@
-//! Compares the events of one row by their position in the source's stream.
+//! Tells which of two change events of one row is the earlier, by their positions in the stream of
+//! the connector that wrote them. That is Purlin's PostgreSQL source or Debezium.
 
 use super::truncations::unframed;
 use super::{Action, Event, Object, SequencedRecord};
 use crate::record::Record;
 use std::cmp::Ordering;
 
-/// What a record does to its row, and its position if it is an event, or the result of a
-/// transformed one.
+/// Returns what a record does to its row, and its position. Only a change event has a position, or
+/// a record that a transform has made from one.
 pub(crate) fn sequence_of(record: &Record) -> (Action, Option<Sequence>) {
     let value = record.value.as_deref().and_then(|value| Object::parse(unframed(value)).ok());
     let event = value.as_ref().and_then(|value| Event::of(value).ok().flatten());
@@ -18,12 +19,12 @@ pub(crate) fn sequence_of(record: &Record) -> (Action, Option<Sequence>) {
 /// An event's position, in a form that outlasts its record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Sequence {
-    /// A position of Purlin's source: a checksum of the generation, the commit's LSN, and the count
-    /// within the transaction.
+    /// A position of Purlin's source: a checksum of its generation (a name that changes when the
+    /// source starts anew), the commit's LSN, and the event's number within the transaction.
     Purlin(u32, u64, i64),
     /// Debezium's LSN, and the database's time.
     Lsn(u64, i64),
-    /// The connector's time, and the database's.
+    /// For an event without an LSN: the time at which Debezium handled it, and the database's time.
     Clock(u64, i64),
 }
 
@@ -35,7 +36,8 @@ impl Sequence {
                 Self::Purlin(stream, lsn, count),
                 Self::Purlin(other_stream, other_lsn, other_count),
             ) => (stream == other_stream).then(|| (lsn, count).cmp(&(other_lsn, other_count))),
-            // LSNs start again in another database, and a clock can be set back.
+            // The order by position counts only if the database's times do not contradict it,
+            // because LSNs start again in another database, and a clock can be set back.
             (Self::Lsn(position, time), Self::Lsn(other_position, other_time))
             | (Self::Clock(position, time), Self::Clock(other_position, other_time)) => {
                 Some(position.cmp(&other_position)).filter(|order| *order != other_time.cmp(&time))

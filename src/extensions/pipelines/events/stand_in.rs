@@ -1,4 +1,8 @@
 //! Tells the stand-in for an unchanged large value from a real value, also after a transform.
+//!
+//! PostgreSQL's WAL omits a large (TOASTed) value that an update left unchanged. The change event
+//! then has a *stand-in*, the text `__debezium_unavailable_value`. Purlin's source also lists the
+//! affected columns in the event and in a record header, but Debezium does not.
 
 use super::{Text, UNCHANGED, UNCHANGED_HEADER};
 use crate::record::Record;
@@ -14,7 +18,9 @@ pub const REMEDY: &str = "give the source table REPLICA IDENTITY FULL, or leave 
 
 /// Finds stand-ins at any depth of a value, without parsing it.
 pub(super) struct StandInSearch {
+    /// Finds the stand-in as text.
     text: Finder<'static>,
+    /// Finds the stand-in in base64, as a `bytea` column has it.
     bytes: Finder<'static>,
 }
 
@@ -64,8 +70,8 @@ impl<'a> StandIns<'a> {
         }
     }
 
-    /// Whether a field stands for the column's present value. Fails if the field's meaning is
-    /// ambiguous.
+    /// Whether the value `json` of the column `name` is a stand-in, so that the sink must keep the
+    /// column's stored value. Fails if that is ambiguous.
     pub fn omits(&self, name: &str, json: &RawValue) -> Result<bool, String> {
         let json = json.get();
         let is_stand_in =

@@ -1,4 +1,5 @@
-//! Refuses tombstones once a topic's keys are known not to be the key columns.
+//! Makes a pipeline's sink refuse tombstones once it has seen that a topic's record keys differ
+//! from the table's key columns.
 //!
 //! A tombstone has only the record's key. If a row with the `id` 1 came under the key `user-1`, its
 //! tombstone would delete no row, or another one. Such rows alone are fine, so the sink only notes
@@ -8,10 +9,12 @@ use super::Truncations;
 use crate::origin::Origin;
 use crate::record::{KeyHistory, Record};
 
-/// The rules for one table. The evidence is stored among its [`Truncations`].
+/// The tombstone rules for one table. What the sink has seen is stored in the table's
+/// [`Truncations`], a map of named pairs of numbers (*marks*) that is committed with its rows.
 #[derive(Debug, Clone, Copy)]
 pub struct Tombstones {
-    /// A checksum of the key columns' names, because evidence says nothing about another key.
+    /// A checksum of the key columns' names. It is stored with each noted row, so that the note no
+    /// longer applies once the table has other key columns.
     columns: u64,
 }
 
@@ -71,12 +74,15 @@ impl Tombstones {
     }
 }
 
+/// Returns the checksum and length of the record's key, to match a tombstone with the deletion
+/// before it.
 fn fingerprint(record: &Record) -> (u64, i64) {
     let key = record.topic_key().map_or(&[][..], |key| key);
     (crc32c::crc32c(key).into(), key.len() as i64)
 }
 
-/// The start of the key, which leaves room for the advice in a shortened cause.
+/// Returns the start of the key for an error message. Long messages are truncated, so the whole key
+/// could displace the advice.
 fn quote(record: &Record) -> String {
     let key = record.key.as_deref().unwrap_or_default();
     String::from_utf8_lossy(key).chars().take(40).collect()

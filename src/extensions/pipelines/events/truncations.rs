@@ -1,12 +1,15 @@
-//! Orders a table's events around its truncations, although partitions are read at different
-//! speeds.
+//! Lets a pipeline's sink order a table's change events around its truncate events, although
+//! partitions are read at different speeds. The sink remembers what it has applied in *marks*,
+//! which are named pairs of numbers that it stores with the table.
 //!
-//! Purlin's source writes a truncation to every partition. Its first copy is applied, before any
-//! later event can have been. The other copies and all earlier events are dropped. Within a
-//! generation, sequences tell what is earlier. Otherwise it is what precedes the copy in its
-//! partition. A partition that was added later never gets a copy, so such an event must not be
-//! newer than the truncation either. The same applies to tombstones: after a change of the key's
-//! type, an old tombstone could delete a new row that came through another partition.
+//! Purlin's PostgreSQL source writes a copy of a truncation to every partition. The first copy that
+//! the sink reads is applied, before any later event can have been. The other copies and all
+//! earlier events are dropped. Within a *generation*, which lasts until the source starts anew, the
+//! events' sequence numbers tell which are earlier. Otherwise an event is earlier if it precedes
+//! the copy in its partition, and its timestamp is not later than the truncation's. The timestamp
+//! is needed because a partition that was added later never gets a copy. Tombstones are dropped in
+//! the same way: after a change of the key's type, an old tombstone could delete a new row that
+//! came through another partition.
 //!
 //! Debezium writes a truncation to one partition. Earlier events are dropped by their LSN and time,
 //! or by the connector's clock if they have no LSN. If a later one has been applied already, the
@@ -87,6 +90,7 @@ fn source_time(event: &Event<'_>) -> i64 {
     event.source.positive("ts_ms").and_then(|ms| ms.try_into().ok()).unwrap_or(0)
 }
 
+/// Returns the connector's time in microseconds, and `source.ts_ms`.
 fn clock(event: &Event<'_>) -> Option<Mark> {
     Some((event.handled_us?, source_time(event)))
 }
@@ -189,6 +193,7 @@ fn is_surely_before(event: Mark, other: Mark) -> bool {
     event.0 < other.0 && event.1 <= other.1
 }
 
+/// Returns the error message for a truncation that arrives after `rows` were applied.
 fn would_delete(rows: &str) -> String {
     format!(
         "the truncation is in one partition, and would delete {rows} that other partitions have \
@@ -196,7 +201,8 @@ fn would_delete(rows: &str) -> String {
     )
 }
 
-/// Whether it is a copy of a truncate event of Purlin's source.
+/// Whether the record is one of the copies of a truncate event that Purlin's source writes to every
+/// partition.
 pub(crate) fn is_truncation_copy(record: &Record) -> bool {
     let value = record.value.as_deref().filter(|_| Name::in_header(record).is_some());
     let value = value.filter(|value| memchr::memmem::find(value, br#""op":"t""#).is_some());
@@ -371,9 +377,12 @@ impl Truncations {
         {
             return Err(would_delete("later rows"));
         }
-        // After a crash, Debezium repeats a truncation with a new time, and then the later events.
+        // A truncation with the same database time as the last one is a repeat. After a crash,
+        // Debezium sends it again with a new connector time, and then sends the later events again
+        // too.
         let is_repeat = |mark: Mark| self.get(&clock_key).is_some_and(|last| last.1 == mark.1);
-        // What its own partition has delivered is earlier, whatever the clocks say.
+        // The truncation is refused if another partition may have delivered a later row. Its own
+        // partition is not checked, because those rows are earlier whatever the clocks say.
         for (_, latest) in
             self.partition_marks(&clock_key).filter(|(key, _)| **key != partition_key(&clock_key))
         {
@@ -415,8 +424,9 @@ impl Truncations {
                 || sent(sequenced.clock) > sent(self.get(&format!("{topic}/first"))))
     }
 
-    /// Drops the repeated events before the last truncation. A repeat of the truncation is dropped
-    /// too, unless a row was applied that may precede it.
+    /// Returns false for an event whose log position is before the last truncation's. It also
+    /// returns false for a repeat of that truncation, unless a row that may precede it was applied
+    /// since.
     fn admit_by_position(
         &mut self,
         topic: &str,
@@ -455,6 +465,8 @@ impl Truncations {
         })
     }
 
+    /// Whether an event without an LSN precedes the last truncation. Fails if the times do not
+    /// tell.
     fn is_obsolete_by_clock(
         &self,
         topic: &str,
@@ -465,7 +477,8 @@ impl Truncations {
         };
         let (partition, offset) = sequenced.origin();
         match self.get(&format!("{topic}/origin")) {
-            // The offsets start again if the topic is created again.
+            // In the truncation's own partition, offsets decide. The clock must agree, because
+            // offsets start again if the topic is recreated.
             Some(origin) if origin.0 == partition => Ok(offset < origin.1 && mark.0 <= last.0),
             _ if mark.0 > last.0 => Ok(false),
             _ if is_surely_before(mark, last) || (sequenced.is_truncation && mark == last) => {
@@ -478,7 +491,7 @@ impl Truncations {
         }
     }
 
-    /// The marks that are stored as `key/N`.
+    /// Returns the marks named `key/N`, where N is a partition's number.
     pub(super) fn partition_marks<'a>(
         &'a self,
         key: &str,

@@ -1,6 +1,7 @@
 //! Removes the `{"schema":…,"payload":…}` that Kafka Connect's JSON converter writes by default.
 //!
-//! Only the schema has a decimal's scale and a time's unit, so those values become text first.
+//! Only the schema has a decimal's scale and a time's unit, so decimals and times in the payload
+//! are converted to text before the schema is dropped.
 
 use super::{Object, string};
 use crate::record::{KeyHistory, Record};
@@ -35,6 +36,7 @@ enum Encoding {
     Date,
     /// A time of day, counted in units of this many nanoseconds.
     Time(i128),
+    /// A time since 1970, counted in units of this many nanoseconds.
     Timestamp(i128),
     Struct(Vec<(String, Encoding)>),
     Array(Box<Encoding>),
@@ -133,8 +135,8 @@ impl Encoding {
         })
     }
 
-    /// `None` for a value of another form, such as null or `infinity`, which the sink then
-    /// validates.
+    /// Converts a value to JSON that needs no schema. Returns `None` for a value of another form,
+    /// such as null or `infinity`, which is left for the sink to validate.
     fn decode(&self, json: &RawValue) -> Option<String> {
         let text = json.get();
         let nanos = |unit: i128| Some(i128::from(text.parse::<i64>().ok()?) * unit);
@@ -150,7 +152,8 @@ impl Encoding {
                 since @ 0..DAY_NANOS => Some(format!("\"{}\"", after_epoch(since)?.time())),
                 _ => None,
             },
-            // Debezium's `isostring` has the Z too, and columns without a zone ignore it.
+            // A Z is appended even to a timestamp without a zone, as in Debezium's `isostring`
+            // mode. Columns without a zone ignore it.
             Self::Timestamp(unit) => Some(format!("\"{}Z\"", after_epoch(nanos(*unit)?)?)),
             Self::Struct(fields) => decode_members(json, |name| {
                 fields.iter().find(|(field, _)| field == name).map(|(_, encoding)| encoding)

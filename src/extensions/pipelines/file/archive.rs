@@ -1,8 +1,10 @@
-//! Rotated files that gzip has compressed.
+//! *Archives*, which are rotated files that gzip has compressed, as a pipeline's file source reads
+//! them.
 //!
-//! An archive usually has the content of a file that is still open, and is then not read. Otherwise
-//! it is unpacked to a temporary file, which is followed like any other. Its key is stored once
-//! that content is committed.
+//! An archive usually has the content of a file that the source still has open, and is then not
+//! read. Otherwise it is unpacked to a temporary file, which is read like any other. Once that
+//! content is committed, the archive's key is stored among the source's positions, so that it is
+//! not read again.
 
 use super::discovered::{DiscoveredFile, Handle, open_regular};
 use super::names::Entry;

@@ -1,4 +1,5 @@
-//! Keeps files open while the follower cannot read: during an outage, or under back pressure.
+//! Opens new files of a pipeline's file source in the background while the *follower*, which
+//! normally scans for files and reads them, cannot run: during an outage, or under back pressure.
 //!
 //! An open file can be read after it is deleted, so rotation loses nothing meanwhile.
 
@@ -16,10 +17,12 @@ use std::time::{Duration, Instant};
 /// The open files. They outlive a follower, which ends with every outage.
 #[derive(Default)]
 pub(super) struct OpenFiles {
+    /// The files that the follower is reading.
     pub(super) followed: BTreeMap<FileId, Handle>,
     /// The files that the background task has opened for the follower's next scan.
     pub(super) waiting: BTreeMap<FileId, Handle>,
-    /// The open archives by key. Each stays until its key is committed.
+    /// The open gzip files, by the key under which the source stores that one has been read. Each
+    /// stays open until its key is committed.
     pub(super) archives: BTreeMap<String, Archive>,
     /// The keys of the archives in the background task's last listing, which need not be opened
     /// again.

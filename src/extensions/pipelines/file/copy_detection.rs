@@ -1,4 +1,6 @@
-//! Tells a copy that has replaced a file from a new file that only begins with the same lines.
+//! Tells a copy that has replaced a file, as `rsync` makes one, from a new file that only begins
+//! with the same lines. A pipeline's file source continues in a copy at the original's position,
+//! but reads a new file from its start.
 //!
 //! A copy is made beside its original, and then moved over it. A new file is created after the old
 //! one has gone, and written in place. Their times show which happened, unless all of it fell
@@ -31,21 +33,22 @@ impl FileTimes {
         }
     }
 
+    /// Whether the file's last change was a write, and not a rename, deletion or the like.
     fn was_written_last(self) -> bool {
         self.changed_ns == self.modified_ns
     }
 
-    /// Whether its time of modification was set, as no write can be older than the file or newer
-    /// than its last change. A later change alone proves nothing, since a new mode or owner is one
-    /// too.
+    /// Whether a program has set the file's mtime, as copying tools do. That is certain if the
+    /// mtime is before the file's birth or after its ctime, which no write can cause. A ctime after
+    /// the mtime proves nothing, since a new mode or owner causes that too.
     fn has_explicit_mtime(self) -> bool {
         let is_older = self.born_ns.is_some_and(|born_ns| self.modified_ns < born_ns);
         // Some file systems round a write's times down, but not the time of birth.
         (is_older && !self.was_written_last()) || self.modified_ns > self.changed_ns
     }
 
-    /// Whether this file is a copy of the one whose name it has, and whose first `shared_bytes` it
-    /// begins with. The original's times are known only while it is open.
+    /// Whether this file is a copy of `original`, the file that had its name before. Both begin
+    /// with the same `shared_bytes` bytes. `original` is `None` unless that file is still open.
     pub(super) fn is_copy(self, original: Option<Self>, shared_bytes: u64) -> bool {
         let birth_and_deleted_original = self.born_ns.zip(original.filter(|old| old.is_deleted));
         if birth_and_deleted_original.is_some_and(|(born_ns, old)| {
@@ -56,13 +59,16 @@ impl FileTimes {
         if self.has_explicit_mtime() {
             return true;
         }
-        // A write to the deleted original would hide when it was deleted.
+        // A file that was created before the original was deleted is a copy. The original's ctime
+        // is the time of its deletion, unless it was written afterwards.
         if birth_and_deleted_original
             .is_some_and(|(born_ns, old)| born_ns < old.changed_ns && !old.was_written_last())
         {
             return true;
         }
-        // A banner or a header is short. If a short file was copied after all, it is only repeated.
+        // The times do not tell, so only a long shared start counts as a copy: new files share just
+        // a short banner or header. If a short file was copied after all, its lines are merely sent
+        // twice.
         shared_bytes >= FINGERPRINT_BYTES as u64
     }
 }

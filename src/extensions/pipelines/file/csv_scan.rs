@@ -20,11 +20,15 @@ const BYTES_MAX: u64 = 1024 * 1024 * 1024;
 /// The most findings of each kind that are listed.
 const LISTED_MAX: usize = 20;
 
+/// The findings of one check, collected over all files.
 pub(super) struct CsvScan {
     options: Options,
     has_dead_letters: bool,
+    /// Receives the parsed rows, so that the check can try the rest of the pipeline on them.
     preview: Option<mpsc::Sender<Vec<Record>>>,
+    /// The bytes of rows that were read so far, in all files.
     bytes: u64,
+    /// The findings that do not fail the check.
     notes: Vec<String>,
     /// Why the rest of a file would not be sent.
     unreadable_causes: Vec<String>,
@@ -42,6 +46,7 @@ impl CsvScan {
         }
     }
 
+    /// Reads one file, and collects its findings.
     pub(super) fn add(&mut self, path: &Path, mut file: &File) {
         let mut bad = 0;
         let mut first_bad = None;
@@ -66,8 +71,8 @@ impl CsvScan {
         };
         let read = reader.read_to_end(&mut file, &mut each, &mut |warnings| {
             notes.extend(warnings);
-            // The preview's receiver is dropped at a record that would stop a run. The files are
-            // still read.
+            // The rows go to the preview until its receiver is dropped, which happens at a record
+            // that would stop the pipeline. The files are still checked after that.
             self.preview.take_if(|preview| preview.blocking_send(records.take()).is_err());
             records.borrow_mut().clear();
             true
@@ -86,6 +91,7 @@ impl CsvScan {
         self.notes.extend(notes.iter().map(|note| format!("{}: {note}", path.display())));
     }
 
+    /// Returns the findings as lines to print. Fails if a file cannot be read to its end.
     pub(super) fn finish(self) -> Result<Vec<String>, Error> {
         let listed = |mut lines: Vec<String>| {
             let others = lines.len().saturating_sub(LISTED_MAX);

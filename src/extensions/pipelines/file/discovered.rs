@@ -1,4 +1,4 @@
-//! A file that is open, and not followed yet.
+//! A file that a pipeline's file source has found in a scan and opened, but has not begun to read.
 
 use super::names::Entry;
 use super::position::{FileId, Mark};
@@ -14,7 +14,8 @@ use std::sync::Arc;
 pub(super) struct Handle {
     pub(super) file: Arc<File>,
     pub(super) entry: Entry,
-    /// Whether a pattern has matched it under any of its names.
+    /// Whether a pattern in the setting `paths` has matched the file, under its present name or an
+    /// earlier one.
     pub(super) was_match: bool,
 }
 
@@ -31,9 +32,9 @@ impl Handle {
 pub(super) struct DiscoveredFile {
     pub(super) handle: Handle,
     pub(super) metadata: Metadata,
-    /// The mark after the file's first bytes, by which a later truncation is noticed.
+    /// The length and checksum of the file's first bytes, by which a later truncation is noticed.
     pub(super) head_mark: Mark,
-    /// The key of the archive that has the same content.
+    /// The key that identifies the gzip file (archive) with the same content, if one is known.
     pub(super) archive: Option<String>,
     /// Whether it is a temporary file with that archive's content.
     pub(super) is_unpacked: bool,

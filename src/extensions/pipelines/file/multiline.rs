@@ -1,4 +1,4 @@
-//! Records of several lines, such as stack traces.
+//! Lets a pipeline's file source join several lines, such as a stack trace, into one record.
 //!
 //! A record ends before the next line that starts one, or when its file has been quiet for a while.
 //! Until then the position stays before it, so a restart reads it again from its first line.
@@ -23,6 +23,7 @@ pub(super) struct Multiline {
     pattern: Regex,
     /// Whether a line that matches continues a record, rather than starting one.
     match_continues: bool,
+    /// How long a file must be unchanged before its last record counts as ended.
     wait: Duration,
 }
 
@@ -66,8 +67,9 @@ impl Multiline {
         self.pattern.is_match(&start) == self.match_continues
     }
 
-    /// The record at the position of the first file; `None` while it may still grow. The other
-    /// files are its unread successors. Each comes with whether it is complete.
+    /// Returns the record that starts at the read position of the first of `files`, or `None` while
+    /// it may still grow. The other files are the unread ones that followed it in rotation. Each
+    /// file's flag says whether it is complete, and will not grow.
     pub(super) fn join(
         &self,
         files: &[(&Tail, bool)],

@@ -1,4 +1,5 @@
-//! Finds the files that match a source's patterns, and their rotated predecessors.
+//! Finds the files that match the patterns of a pipeline's file source, and their rotated
+//! predecessors.
 //!
 //! `app.log.1` and `app.log-20260101` are predecessors of `app.log`. They are followed although
 //! `*.log` does not match them: a file may be created and rotated between two scans. The
@@ -21,10 +22,11 @@ const OPTIONS: MatchOptions = MatchOptions {
     require_literal_leading_dot: true,
 };
 
+/// The extensions of compressed files.
 const COMPRESSED: [&str; 6] = ["gz", "zst", "bz2", "xz", "lz4", "zip"];
 
-/// The most symbolic links that are resolved in a chain. Opening a longer one fails or follows the
-/// rest.
+/// The most symbolic links that `resolve` follows in a chain. The rest of a longer chain is left to
+/// the operating system when the file is opened.
 const LINKS_MAX: usize = 8;
 
 /// One entry of `paths`.
@@ -61,8 +63,8 @@ impl Glob {
 /// A listed file.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Entry {
-    /// Its name for records and for rotation. The predecessors of a link are named after the link,
-    /// and an archive after its original.
+    /// The name that the file's records report, and by which rotation is recognised. The
+    /// predecessors of a link are named after the link, and a gzip file has its name without `.gz`.
     pub(super) path: PathBuf,
     /// Where it is, if not at `path`.
     pub(super) target: Option<PathBuf>,
@@ -87,6 +89,7 @@ pub(super) struct Listing {
 }
 
 impl Listing {
+    /// Records that `path` cannot be listed, unless it simply does not exist.
     fn fail(&mut self, path: &Path, error: &io::Error) {
         if !matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) {
             self.unreadable.insert(path.to_owned(), error.to_string());
@@ -203,7 +206,8 @@ fn is_suffix(suffix: &str) -> bool {
         && suffix.strip_suffix('Z').unwrap_or(suffix).splitn(2, 'T').all(is_number)
 }
 
-/// Each path that rotation may have made `path` from, shortest first: `db-1.2` has two.
+/// Returns each path that rotation may have made `path` from, shortest first. For `db-1.2`, those
+/// are `db` and `db-1`.
 fn bases_of(path: &Path) -> impl Iterator<Item = PathBuf> {
     let name = path.file_name().and_then(OsStr::to_str).unwrap_or_default();
     let ends = name.match_indices(is_separator).map(|(end, _)| end);
@@ -222,8 +226,9 @@ pub(super) fn is_rotated_name(path: &Path, live: &Path) -> bool {
         || original_name(path).is_some_and(|name| live.file_name() == Some(name.as_os_str()))
 }
 
-/// Whether release 1691147 took `path` for a rotated file. It knew only the longest suffix, and no
-/// letters in it.
+/// Whether an earlier release (1691147) would have read `path` as a rotated file, which matters in
+/// the first scan after an upgrade. That release knew only the longest suffix, and no letters in
+/// it.
 pub(super) fn was_followed(globs: &[Glob], path: &Path) -> bool {
     base_of(path).is_some_and(|base| {
         let [name, kept] = [path, &base].map(|path| path.file_name().unwrap_or_default());
@@ -232,7 +237,7 @@ pub(super) fn was_followed(globs: &[Glob], path: &Path) -> bool {
     })
 }
 
-/// The path of the log that `path` is a part of.
+/// Returns the path before any rotation: `app.log` for both `app.log` and `app.log.1`.
 pub(super) fn log_of(path: &Path) -> PathBuf {
     base_of(path).unwrap_or_else(|| path.to_owned())
 }

@@ -1,4 +1,4 @@
-//! The identity of a file, and how far it has been read.
+//! The identity of a file, and how far a pipeline's file source has read it.
 //!
 //! Device and inode are not enough: inodes are reused, and a truncated file keeps its own. A
 //! position also has the file's birth time, and checksums of the first and the last bytes that were
@@ -115,8 +115,8 @@ pub(super) struct Position {
     pub(super) mark: Mark,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) born_ns: Option<u64>,
-    /// The CRC-32C of all bytes before the offset, for a CSV file. An export may be written again
-    /// with the same start and end.
+    /// The CRC-32C of all bytes before the offset, for a CSV file. The mark alone is not enough,
+    /// because a program may rewrite such a file with the same start and end.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) crc: Option<u32>,
     /// The length of the CSV row before the offset, if it was sent without a line end.
@@ -140,7 +140,8 @@ pub(super) struct Position {
 }
 
 impl Position {
-    /// Moves past `count` new bytes of a buffer, as [`Mark::after`] takes it.
+    /// Moves the position `count` bytes forward. `buffer` starts `Mark::window` bytes before the
+    /// present offset.
     pub(super) fn advance(&mut self, buffer: &[u8], count: usize) {
         let new = &buffer[self.mark.window()..][..count];
         self.crc = self.crc.map(|crc| crc32c::crc32c_append(crc, new));

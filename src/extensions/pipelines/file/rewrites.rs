@@ -1,4 +1,5 @@
-//! Notices that a CSV file was written again, although its first and last bytes are as they were.
+//! Lets a pipeline's file source notice that a CSV file was rewritten, although its first and last
+//! bytes are as they were.
 
 use super::position::{self, Position};
 use std::fs::File;
@@ -12,6 +13,7 @@ const PAUSE_FACTOR: u32 = 10;
 /// Compares all that was read of one file with its checksum, after a change.
 pub(super) struct RewriteDetector {
     is_suspected: bool,
+    /// The earliest time for the next comparison.
     due: Instant,
 }
 
@@ -20,6 +22,7 @@ impl RewriteDetector {
         Self { is_suspected, due: Instant::now() }
     }
 
+    /// Notes that the file has changed, so that `find` compares it again.
     pub(super) fn suspect(&mut self) {
         self.is_suspected = true;
     }
@@ -29,8 +32,9 @@ impl RewriteDetector {
         self.is_suspected
     }
 
-    /// Whether the content before the position has changed. A position of release 497593f or
-    /// earlier gets its checksum here.
+    /// Whether the content before the position has changed. Returns false without reading unless a
+    /// change is suspected and a comparison is due. A position that an earlier release (up to
+    /// 497593f) stored without a checksum gets one here.
     pub(super) fn find(&mut self, file: &File, position: &mut Position) -> io::Result<bool> {
         let began = Instant::now();
         let end = position.mark.offset;

@@ -1,8 +1,9 @@
-//! Records from the rows of a CSV file. Its header is read again after a restart.
+//! Turns the rows of a CSV file into records, for a pipeline's file source. The file's header is
+//! read again after a restart.
 //!
-//! Many exports end without a line end. Such a last row is sent once it is valid, and the file has
-//! stayed unchanged for a while, without a writer. If the row is continued later, it is sent again
-//! in full.
+//! Many CSV files end without a line end. Such an *open* last row is sent once it is valid, the
+//! file has stayed unchanged for a while, and no program has it open for writing. If the row is
+//! continued later, it is sent again in full.
 
 use super::position::{self, Position};
 use crate::error::Error;
@@ -81,6 +82,7 @@ pub(super) enum Remainder {
     Broken(String),
 }
 
+/// The parsing state of one CSV file.
 #[derive(Default)]
 pub(super) struct Rows {
     reader: Option<Reader>,
@@ -99,7 +101,8 @@ impl Rows {
         self.open_row.len()
     }
 
-    /// Finds the header before the position. The inner error says why the file cannot be read.
+    /// Prepares to read from `position`, by reading the file's header again if necessary. The inner
+    /// error says why the file cannot be parsed.
     pub(super) fn resume(
         &mut self,
         file: &File,
@@ -117,7 +120,8 @@ impl Rows {
         Ok(Reader::resume(options, &start).map(|reader| self.reader = reader))
     }
 
-    /// The records of a fetched buffer, and how many new bytes they take.
+    /// Returns the records in `buffer`, and how many bytes after `position` they take. `buffer`
+    /// starts with the last `Mark::window` bytes that were read before.
     pub(super) fn split(
         &mut self,
         buffer: &Bytes,
@@ -140,7 +144,8 @@ impl Rows {
             result => result?,
         };
         match records.last().map(|last| last.fault.as_deref()) {
-            // A header alone is read again with its first row, which tells the delimiter.
+            // The file has only a header, so the position does not move. The header is read again
+            // with the first row, which shows what the delimiter is.
             None if position.mark.offset == 0 => self.warn(position),
             Some(Some(cause)) => self.remainder = Remainder::Broken(cause.to_owned()),
             Some(None) if end_state == EndState::RecentlyChanged => self.remainder = Remainder::Row,
@@ -159,6 +164,7 @@ impl Rows {
         }
     }
 
+    /// Parses rows as `split` describes. With `is_last`, the buffer's end also ends a row.
     fn read(
         &mut self,
         buffer: &Bytes,

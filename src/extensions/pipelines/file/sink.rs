@@ -37,8 +37,9 @@ struct State {
     end: Mark,
     /// The next offset, by `TOPIC_ID/PARTITION`.
     offsets: BTreeMap<String, i64>,
-    /// The basis of each offset, under the same keys. A release before 0.1.3 drops them when it
-    /// moves the offsets.
+    /// For each offset, under the same key, what was known of the partition's log when it was
+    /// stored, such as the leader epoch. A release before 0.1.3 drops these when it moves the
+    /// offsets.
     #[serde(default)]
     bases: BTreeMap<String, Basis>,
 }
@@ -115,7 +116,8 @@ impl SinkConnector for FileSink {
         Box::pin(blocking(move || {
             let Some(state) = sink.load(&pipeline)? else { return Ok(()) };
             let _lock = sink.lock()?;
-            // A file that has been changed since is left as it is.
+            // Uncommitted lines are removed if possible. A file that another program has changed
+            // since the last commit is left as it is.
             let _ = sink.truncate(&sink.path, &state);
             ["offsets", "lock"].into_iter().map(|kind| sink.sidecar_path(kind)).try_for_each(
                 |path| fs::remove_file(&path).map_err(|error| failure("remove", &path, &error)),
@@ -202,7 +204,9 @@ impl FileSink {
                 )));
             }
             let entries = fs::read_dir(directory_of(&self.path)).map_err(fail)?.flatten();
-            // An empty mark fits any file, and the inode may have been reused.
+            // The output was rotated, so uncommitted lines are removed from the renamed file. That
+            // is skipped if nothing was committed, because no checksum could then tell it from an
+            // unrelated file with a reused inode.
             for rotated in
                 entries.filter(|entry| entry.ino() == state.inode && state.end.offset > 0)
             {
@@ -257,6 +261,7 @@ fn ends_with_newline(file: &File, length: u64) -> io::Result<bool> {
     Ok(super::position::read(file, length - 1, 1)? == b"\n")
 }
 
+/// The open and locked output file, with its committed state.
 struct Output {
     sink: FileSink,
     file: File,
@@ -307,7 +312,8 @@ fn key_of(partition: &Partition) -> String {
     format!("{}/{}", partition.topic_id, partition.index)
 }
 
-/// The open file sink. The lock makes it the only writer, so [`Advance::from`] needs no check.
+/// The open file sink. Its lock makes it the only writer, so a commit need not check that the
+/// stored offset is still [`Advance::from`].
 struct Appender {
     output: Arc<Mutex<Output>>,
     /// The lines that the next commit appends.

@@ -64,6 +64,7 @@ pub(crate) fn parse(settings: &mut Settings<'_>) -> Result<Box<dyn SourceConnect
 }
 
 impl FileSource {
+    /// Returns the CSV options, set to leave cells as text if the pipeline's encoder types them.
     fn csv_for(&self, context: &Context) -> Option<csv::Options> {
         self.csv
             .clone()
@@ -127,6 +128,8 @@ impl SourceConnector for FileSource {
     }
 }
 
+/// Checks that the files of one pattern can be opened, adds them to the CSV check `scan`, and
+/// returns a line that says how many match.
 fn check_glob(glob: &Glob, mut scan: Option<&mut CsvScan>) -> Result<String, Error> {
     let listing = list_one(glob)?;
     if let Some((path, cause)) = listing.unreadable.first_key_value() {
@@ -162,6 +165,7 @@ fn is_matching_file(entry: &names::Entry) -> bool {
 
 struct OpenFileSource {
     follower: Arc<Mutex<Follower>>,
+    /// When the files are polled again, if the last read has caught up with them.
     idle_until: Option<Instant>,
 }
 

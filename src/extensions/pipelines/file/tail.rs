@@ -1,4 +1,8 @@
-//! One open file, read record by record. Its position moves only to the end of a record.
+//! One open file of a pipeline's file source, read record by record. Its position moves only to the
+//! end of a record.
+//!
+//! The source periodically *lists* (scans) its directories for new and rotated files. A `Mark` is
+//! an offset with checksums of the content before it, which reveal a truncation.
 
 use super::discovered::DiscoveredFile;
 use super::multiline::Multiline;
@@ -84,8 +88,9 @@ pub(super) struct Tail {
     pub(super) unreadable_cause: Option<String>,
     rows: Rows,
     rewrites: RewriteDetector,
-    /// See [`DiscoveredFile::archive`].
+    /// The key that identifies the gzip file with the same content, if one is known.
     pub(super) archive: Option<String>,
+    /// Whether this is a temporary file with the unpacked content of that gzip file.
     pub(super) is_unpacked: bool,
 }
 
@@ -165,7 +170,8 @@ impl Tail {
         Ok(is_truncated)
     }
 
-    /// Whether it was empty before the listing. It may have been copied and truncated since.
+    /// Whether the file was empty before the last listing. Such a file is not read yet, because it
+    /// may have been written, copied and truncated since, and no checksum would show that.
     fn was_empty_at_listing(&self) -> bool {
         self.position.mark.offset == 0 && self.head_mark.offset == 0
     }
@@ -208,7 +214,8 @@ impl Tail {
         framing.rotate_wait.saturating_sub(self.written_at.elapsed())
     }
 
-    /// Whether the file's end is that of a row. A buffered writer can pause anywhere, for any time.
+    /// Whether the file's end can be taken for the end of a CSV row. Without a newline, time alone
+    /// is not enough, because a buffered writer can pause anywhere, for any time.
     fn is_end_stable(&mut self, framing: &Framing, rest: &[u8]) -> io::Result<bool> {
         if !self.time_until_stable(framing).is_zero() {
             return Ok(false);
@@ -218,12 +225,14 @@ impl Tail {
         if self.awaits_writer {
             self.written_at = Instant::now();
         }
-        // The writer may have finished the row and left, since `rest` was read.
+        // The file must also be unchanged, because the writer may have finished the row and closed
+        // the file since `rest` was read.
         Ok(!self.awaits_writer
             && (!is_open_row || FileStamp::of(&self.file.metadata()?) == self.stamp))
     }
 
-    /// Whether a change has not been compared with what was read.
+    /// Whether the file has changed since the part that was read was last compared with its
+    /// checksum.
     pub(super) fn may_be_rewritten(&self) -> bool {
         self.rewrites.is_suspected()
     }
@@ -248,7 +257,8 @@ impl Tail {
         let unread = self.unread_bytes();
         let mark = before.mark;
         let window = before.mark.window();
-        // The second size fits the largest record, and the line that ends it.
+        // A second, larger read is tried if the first has no whole record. It fits the largest
+        // record, and the line that ends it.
         for size in [limits::BATCH_BYTES, 2 * (framing.bytes_max + 1)] {
             let Some(buffer) = self.fetch(size)? else {
                 self.needs_verification = true;
@@ -353,7 +363,8 @@ impl Tail {
                         if let Some(lines) = open.take() {
                             records.push(record(lines));
                         }
-                        // One byte more than the limit makes the runner reject it.
+                        // A line that is too long is cut to one byte over the limit, so that the
+                        // pipeline rejects it as a bad record.
                         records.push(record(start..end.min(start + bytes_max + 1)));
                     }
                 }

@@ -1,4 +1,5 @@
-//! Stops a transform that names a column which its source table no longer has.
+//! Stops a pipeline whose jq transform names a column that its PostgreSQL source table no longer
+//! has.
 //!
 //! jq reads a missing member as null, and no sink can tell that from a real null. Events from
 //! before and after a rename may alternate across partitions, so a filter that names both columns
@@ -10,11 +11,12 @@ use crate::events::table_of;
 use crate::record::Record;
 use std::collections::BTreeSet;
 
-/// The names in a transform's filters.
+/// The column names that a transform's jq filters refer to.
 #[derive(Debug, Clone, Default)]
 pub(super) struct NamedColumns {
     pub(super) named: BTreeSet<String>,
-    /// The setting `absent_columns`.
+    /// The columns that the filters may name although they are gone, from the setting
+    /// `absent_columns`.
     pub(super) may_be_absent: Vec<String>,
 }
 
@@ -24,7 +26,8 @@ impl NamedColumns {
         let mut last = None;
         for record in records {
             let Some(json) = Alteration::reported_by(record) else { continue };
-            // All rows of a copy have the same header.
+            // A header that was just checked is skipped. All rows of a table's snapshot have the
+            // same one.
             if last.replace(json) == Some(json) {
                 continue;
             }

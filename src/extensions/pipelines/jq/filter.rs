@@ -24,8 +24,11 @@ pub(super) fn compile(code: &str) -> Result<Compiled, String> {
 /// A record with a value, or a tombstone with a key.
 pub(super) struct Input {
     pub(super) value: Option<Bytes>,
+    /// The offsets in `value` of the JSON strings that its schema declares to be numbers, such as
+    /// decimals.
     pub(super) numbers: Vec<u32>,
     pub(super) key: Option<Bytes>,
+    /// The name of the record's file, topic or table.
     pub(super) source: Bytes,
 }
 
@@ -36,7 +39,9 @@ pub(super) struct Filters {
     tombstone_key: Option<Compiled>,
     is_text_input: bool,
     is_text_output: bool,
+    /// Whether a key that is a string keeps its quotes.
     is_json_key: bool,
+    /// Whether the values are rows of a CSV file.
     has_cells: bool,
     result_bytes_max: usize,
 }
@@ -55,8 +60,9 @@ impl Filters {
         })
     }
 
-    /// Passes key and value of each result to `emit`, and returns their number. After an error, the
-    /// results so far are void. Sets `warning`, unless it is set already.
+    /// Passes the key and value of each result to `emit`, and returns the number of results. After
+    /// an error, the caller must discard those already emitted. If `warning` is `None`, it receives
+    /// any warning about this record.
     pub(super) fn run(
         &self,
         input: &Input,
@@ -122,7 +128,8 @@ impl Filters {
         Ok(count)
     }
 
-    /// Parses a value. Returns `None` for a blank one, which jq does not take for an input either.
+    /// Parses a value, with `declared` as in `Input::numbers`. Returns `None` for a blank value,
+    /// which the jq command skips too.
     fn parse(&self, value: &Bytes, declared: &[u32]) -> Result<Option<Val>, String> {
         let json = without_bom(value);
         if self.is_text_input {

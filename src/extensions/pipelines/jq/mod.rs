@@ -1,7 +1,7 @@
 //! The jq transform: filter, map, split and re-key.
 //!
-//! Filters run in a child process. A record that makes this process fail is a bad record like any
-//! other.
+//! Filters run in a child process, with limits on time and memory. A record that makes the child
+//! exceed them is a bad record like any other.
 
 mod columns;
 mod filter;
@@ -35,7 +35,7 @@ pub(super) struct Program {
     is_text_input: bool,
     /// Whether strings are written without quotes, as with `jq -r`.
     is_text_output: bool,
-    /// Whether a key that is a string keeps its quotes, for an encoder.
+    /// Whether a key that is a string keeps its quotes, because it is later encoded with a schema.
     is_json_key: bool,
     /// Whether the values are rows of a CSV file.
     has_cells: bool,
@@ -97,7 +97,8 @@ pub(super) struct Transform {
     process: Option<Process>,
     /// How many records are still to be sent one by one, to find the one that ended the process.
     records_to_isolate: usize,
-    /// The stage of the next record that fails.
+    /// The `fault_stage` to give the next bad record. It tells whether the filter has dropped a
+    /// record since the last bad one, which affects the count of consecutive bad records.
     next_fault: FaultStage,
 }
 
@@ -159,7 +160,8 @@ impl Transform {
     }
 }
 
-/// Returns the request, and how many records it has.
+/// Builds a request for the child process from the first records of `input`. Returns it, and how
+/// many records it has.
 fn encode(input: &VecDeque<Record>, count_max: usize, program: &Program) -> (Vec<u8>, usize) {
     let mut request = Vec::new();
     let mut count = 0;
@@ -182,6 +184,8 @@ fn encode(input: &VecDeque<Record>, count_max: usize, program: &Program) -> (Vec
     (request, count)
 }
 
+/// Turns the child's response into output records, and removes from `input` the records that it
+/// covers. Returns `None` if the response is malformed.
 fn decode(
     mut response: frame::Fields,
     input: &mut VecDeque<Record>,

@@ -1,7 +1,9 @@
-//! The jq process: runs a program on the records from stdin, within limits of time and memory.
+//! The child process of a pipeline's jq transform. It runs the filters on the records that its
+//! parent, the runner, sends to stdin, within limits of time and memory.
 //!
-//! A request has value, key, source name and declared numbers of several records. Its response
-//! covers one or more of them, in order.
+//! A request has several records, each with its value, key, source name, and the offsets of the
+//! JSON strings that its schema declares to be numbers. The response covers one or more of them, in
+//! order. Each of its entries starts with one of the tag bytes from `RESULT` to `WARNING`.
 
 use super::Program;
 use super::filter::{Filters, Input};

@@ -1,4 +1,9 @@
-//! Decides for each new archive which of its lines are unread.
+//! Decides which lines of each new *archive*, a rotated file that gzip has compressed, the file
+//! source has yet to read.
+//!
+//! To *follow* a file is to read it from a position onwards. An archive's *key* identifies it among
+//! the stored positions, and is stored once the archive needs no more reading. A `Mark` is an
+//! offset with checksums, by which the same content is recognised in another file.
 
 use super::discover::Scan;
 use super::{Follower, SkippedHistory};
@@ -19,7 +24,8 @@ use std::time::{Duration, Instant};
 const ARCHIVE_RETRY_MS: u64 = 60_000;
 
 impl Follower {
-    /// Follows the archives of files that have a position, and adds unknown ones to `scan.new`.
+    /// Follows each archive whose original was partly read, from that file's position. Archives of
+    /// files that were never seen are unpacked and added to `scan.new`.
     pub(super) fn open_archives(&mut self, scan: &mut Scan) {
         let retry = Duration::from_millis(ARCHIVE_RETRY_MS);
         self.broken_archives.retain(|_, (failed_at, _)| failed_at.elapsed() < retry);
@@ -52,8 +58,8 @@ impl Follower {
                 }
             }
         }
-        // These are followed last, because a temporary file may have the inode of a position that
-        // is still needed.
+        // The partly read archives are followed only now. Their temporary files may reuse the inode
+        // of a deleted file, and would replace its position while another archive still needs it.
         for (discovered, position) in resumed {
             self.follow(discovered, position);
         }
@@ -78,7 +84,9 @@ impl Follower {
         Ok(())
     }
 
-    /// Returns the unpacked content if part of it has been read, with that position.
+    /// Finds out what an archive has left to read. If its original was partly read, returns the
+    /// unpacked file and the position to continue at. If none of it was read, adds the unpacked
+    /// file to `new`.
     fn read_archive(
         &mut self,
         archive: &Archive,
@@ -95,7 +103,8 @@ impl Follower {
         }
         let discovered = archive.unpack()?;
         let end = Mark::at(discovered.file(), discovered.metadata.len())?.unwrap_or_default();
-        // A writer may have appended to the original after its compression.
+        // The open files are compared again, now ignoring their size, because a writer may have
+        // appended to the original after its compression.
         if end.offset > 0
             && self.link_archive(&key, new, &|file| end.is_present_in(file).unwrap_or(false))
         {
@@ -106,7 +115,8 @@ impl Follower {
         let original = read
             .filter(|(mark, _)| mark.is_present_in(discovered.file()).unwrap_or(false))
             .max_by_key(|(mark, _)| mark.offset);
-        // A file that was empty when last seen has no content to be recognised by.
+        // A file that was empty when last seen has no content to be recognised by, so its position
+        // is matched by the log's name, and removed.
         let log = names::log_of(discovered.path());
         let was_empty = self.absent_positions.iter().find(|(_, (position, _))| {
             position.mark.offset == 0 && names::log_of(Path::new(&position.path)) == log
@@ -127,8 +137,8 @@ impl Follower {
         Ok(None)
     }
 
-    /// Links an archive to the deleted file that it was made from. Returns whether that file is
-    /// open.
+    /// Looks among the open files for the deleted one that the archive was made from, and notes the
+    /// archive's key on it. Returns whether it was found.
     fn link_archive(
         &mut self,
         key: &str,

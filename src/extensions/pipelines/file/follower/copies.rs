@@ -1,4 +1,9 @@
-//! Truncation, and the copies that `copytruncate` and `renamecopy` make of followed files.
+//! How the file source handles truncated files, and the copies that logrotate's `copytruncate` and
+//! `renamecopy` make of files that it *follows* (reads as they grow).
+//!
+//! A *live* file is one that has not been rotated. A `Mark` is an offset with checksums, by which
+//! the same content is recognised in another file. `new` has the files that a scan has found and
+//! that are not followed yet.
 
 use super::{Follower, SkippedHistory, position_at_end};
 use crate::error::Error;
@@ -36,10 +41,12 @@ impl Follower {
         let fits = |discovered: &DiscoveredFile| {
             is_copy(discovered) && old.mark.is_present_in(discovered.file()).unwrap_or(false)
         };
-        // A copy that was made before the last lines were read has nothing new.
+        // Recognises a copy that was made before the last lines were read. It has nothing new, and
+        // is followed from its end.
         let is_behind = |discovered: &DiscoveredFile| {
             let FileStamp { size, modified_ns } = FileStamp::of(&discovered.metadata);
-            // The copy's first bytes identify it only if it is long enough.
+            // A copy that is too short to compare its first bytes must instead have been written no
+            // later than the content that was last read.
             let is_early = old.modified_ns.is_none_or(|read| modified_ns <= i128::from(read));
             is_copy(discovered)
                 && size < old.mark.offset
@@ -95,7 +102,9 @@ impl Follower {
                 Some((_, original)) if original.nlink() > 0 => continue,
                 Some((id, _)) => (Some(id), self.tails.remove(&id).map(|tail| tail.position)),
                 None => {
-                    // Earlier copies of the same file fit too, and the last was read furthest.
+                    // The original is no longer open, so its stored position is used. Positions of
+                    // earlier copies of the same file may fit too, so the one that was read
+                    // furthest is taken.
                     let gone =
                         self.absent_positions.iter().filter(|(_, (at, _))| is_gone_original(at));
                     let gone = gone.max_by_key(|(_, (at, _))| at.mark.offset);
@@ -195,7 +204,8 @@ impl Follower {
         if !has_same_content || self.history == SkippedHistory::All {
             return Ok(false);
         }
-        // Rotation compresses a copy after it truncates the original, so no truncation will follow.
+        // A copy that is already compressed is skipped for good, instead of waiting for a
+        // truncation: rotation compresses a copy only after it has truncated the original.
         if let Some(key) = discovered.archive.clone() {
             self.skip_archive(key, discovered.path());
             return Ok(true);
@@ -204,7 +214,8 @@ impl Follower {
         if seen.0 != stamp {
             *seen = (stamp, Instant::now());
         }
-        // A copy that no pattern matches is of interest only after a truncation.
+        // A copy that no pattern matches stays pending until a truncation. Any other is read as a
+        // file of its own once it has been unchanged for `rotate_wait`.
         Ok(!discovered.handle.entry.is_match || seen.1.elapsed() < self.options.framing.rotate_wait)
     }
 }

@@ -1,4 +1,5 @@
-//! Finds the files to follow, and gives each its stored position.
+//! Finds the files that a pipeline's file source is to *follow* (read as they grow), and gives each
+//! its stored read position.
 
 use super::{Follower, LISTINGS_MAX};
 use crate::error::Error;
@@ -13,19 +14,22 @@ use std::os::unix::fs::DirEntryExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
-/// The result of a listing.
+/// The result of listing the files that match the source's patterns.
 #[derive(Default)]
 pub(super) struct Scan {
     /// The open files that have no position.
     pub(super) new: Vec<DiscoveredFile>,
+    /// All regular files that the listing found, with their names.
     pub(super) listed: BTreeMap<FileId, Entry>,
+    /// The rotated files that gzip has compressed.
     pub(super) archives: Vec<Entry>,
     /// The paths that could not be read, each with the cause.
     pub(super) unreadable: BTreeMap<PathBuf, String>,
 }
 
 impl Follower {
-    /// Reopens the files of the last attempt, and those that were renamed while no instance ran.
+    /// Resumes the files that were open before the last outage, and reopens those that have a
+    /// stored position, even if they were renamed while the pipeline was not running.
     pub(super) fn resume(&mut self) -> Result<(), Error> {
         {
             let mut open = self.open_files.lock();
@@ -55,7 +59,9 @@ impl Follower {
         });
         let unmoved = stored.values().map(|entry| (entry.clone(), true));
         for (entry, is_unmoved) in unmoved.chain(renamed.map(|entry| (entry, false))) {
-            // Without a birth time, only the content tells a renamed file from an unrelated one.
+            // A file that was found under another name must still have the content that was read.
+            // Its inode may have been reused, and not every file system has birth times to show
+            // that.
             if let Ok(Some(discovered)) = DiscoveredFile::open(&entry)
                 && let Some((old, _)) = self.absent_positions.get(&discovered.id())
                 && (is_unmoved || old.mark.is_present_in(discovered.file()).unwrap_or(false))
@@ -126,7 +132,8 @@ impl Follower {
         let id = match fs::metadata(entry.location()) {
             Ok(metadata) if metadata.is_file() => FileId::of(&metadata),
             Ok(_) => return Ok(false),
-            // A link may dangle for long; any other file has just been renamed or compressed.
+            // The file has vanished since the listing. That means a rename or compression is under
+            // way, unless it is a symbolic link, which may dangle for a long time.
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 return Ok(entry.target.is_none() || !entry.is_match);
             }
@@ -172,7 +179,8 @@ impl Follower {
     /// Takes the stored position of a file, if it has one.
     fn take_stored_position(&mut self, discovered: &DiscoveredFile) -> Option<Position> {
         let id = discovered.id();
-        // Device numbers can change with a reboot or a new mount.
+        // A position under another device number is accepted if the inode and the content match,
+        // because device numbers can change with a reboot or a new mount.
         let moved = |(old, (stored, _)): (&FileId, &(Position, Instant))| {
             (old.inode == id.inode
                 && stored.mark.offset > 0

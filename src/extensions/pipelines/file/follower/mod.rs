@@ -1,4 +1,7 @@
-//! Follows a set of files by polling: finds new ones, and keeps track of renames and truncations.
+//! The *follower*, which reads the files of a pipeline's file source as they grow. It polls: each
+//! *scan* finds new files, renames and truncations. A `Tail` is one file that is being read, an
+//! *archive* is a rotated file that gzip has compressed, and a *log* is a file with its rotated
+//! predecessors.
 //!
 //! Files are read in rounds: each up to its size at the start of the round, rotated files first
 //! and oldest first. That keeps the lines of one log in order, and no busy file starves the others.
@@ -36,11 +39,12 @@ use tokio::sync::watch;
 /// How long the position of a file that has disappeared is kept, in case it returns.
 const FILE_REMEMBERED_MS: u64 = 600_000;
 
-/// The position key that the first scan stores. Rotated files from before that scan are not read.
+/// The key of an entry that the pipeline's first scan stores among the positions. Files that were
+/// rotated before that scan are not read.
 const STARTED_KEY: &str = "started";
 
-/// The value under `STARTED_KEY`. Release 1691147 stored `true`, and knew neither archives nor the
-/// targets of links.
+/// The value under `STARTED_KEY`. An earlier release (1691147) stored `true`, and listed neither
+/// archives nor the rotated files beside a symbolic link's target.
 const STARTED_VERSION: u32 = 2;
 
 /// The most listings in one scan. A rename can hide a file from a directory listing, so a listing
@@ -86,8 +90,9 @@ pub(super) struct Follower {
     unreadable: BTreeSet<PathBuf>,
     /// Files of the current round, with the size up to which each is read.
     round: VecDeque<(FileId, u64)>,
-    /// Positions that a scan has changed.
+    /// The positions that a scan has changed, which the next batch passes on to be committed.
     changes: PositionChanges,
+    /// Reports the CSV files that cannot be sent to their end.
     unsent: unsent::UnsentFiles,
     history: SkippedHistory,
     has_scanned: bool,
@@ -207,8 +212,8 @@ impl Follower {
         self.round.is_empty().then_some(self.scan_due)
     }
 
-    /// Reads a file's last record of several lines, once it has ended. Rotation may have put its
-    /// last lines in the next file, which therefore waits.
+    /// Reads a file's last multi-line record, once it has ended. Rotation may have put its last
+    /// lines in the log's next file, so that file is not read until then.
     fn read_last_record(&mut self, id: FileId) -> Result<Option<Batch>, Error> {
         let Framing { bytes_max, multiline: Some(rule), .. } = &self.options.framing else {
             return Ok(None);
@@ -257,7 +262,8 @@ impl Follower {
         let mut truncated = BTreeSet::new();
         self.find_truncated(&mut truncated)?;
         let mut scan = self.discover()?;
-        // The listing must follow each truncation, to have the copy that was made before it.
+        // The files are listed again after each newly found truncation, so that the listing has the
+        // copy that `copytruncate` made just before it.
         for _ in 0..LISTINGS_MAX {
             if !self.find_truncated(&mut truncated)? {
                 break;
@@ -325,12 +331,13 @@ impl Follower {
         Ok(has_changes)
     }
 
+    /// Whether the file was rotated before the pipeline began, so that its content is skipped.
     fn is_history(&self, discovered: &DiscoveredFile) -> bool {
         let Entry { path, target, is_match } = &discovered.handle.entry;
         match self.history {
             SkippedHistory::All => !discovered.handle.was_match && !is_match,
-            // Release 1691147 read such a file through the link, unless the file is newer than the
-            // last one that it read.
+            // This is a rotated file beside a link's target. Release 1691147 has already read it
+            // through the link, unless it is newer than the last file that was read that way.
             SkippedHistory::Unlisted if target.is_some() && !is_match => {
                 let link = names::log_of(path).display().to_string();
                 let stored = self.committed.borrow();
@@ -347,7 +354,8 @@ impl Follower {
     }
 
     fn follow(&mut self, discovered: DiscoveredFile, position: Position) {
-        // An archive is unpacked again after an outage, and then finds its position by content.
+        // The temporary file of an archive is not kept open across an outage. The archive is
+        // unpacked again, and its position is then found by content.
         if !discovered.is_unpacked {
             self.open_files.lock().followed.insert(discovered.id(), discovered.handle.clone());
         }
@@ -453,8 +461,9 @@ impl Follower {
         let logs: BTreeSet<PathBuf> = live.chain(open).map(names::log_of).collect();
         let mut reported = Vec::new();
         for (id, (position, _)) in &self.absent_positions {
-            // Rotated files are deleted routinely, and a later file of the same log reveals any
-            // loss.
+            // A fully read file needs no warning if a copy has replaced it, or if it is a rotated
+            // file of a known log. Those are deleted routinely, and a later file of the log reveals
+            // any loss.
             let is_routine = !position.has_unread
                 && (position.is_replaced
                     || names::base_of(Path::new(&position.path))
@@ -505,15 +514,17 @@ fn is_complete(tail: &Tail, rotate_wait: Duration) -> bool {
         || tail.rotated_at.is_some_and(|since| since.max(tail.changed_at).elapsed() >= rotate_wait)
 }
 
-/// Sorts files for reading. Deleted and compressed ones are the oldest, though an archive's time
-/// may be that of its compression.
+/// Returns the sort key for reading: rotated files first, then by age. Deleted and compressed files
+/// come before all others whatever their times, because an archive's time may be that of its
+/// compression.
 fn read_order(tail: &Tail) -> impl Ord + use<> {
     let age = age_order(tail.stamp, tail.position.born_ns, &tail.path);
     (tail.rotated_at.is_none(), !tail.is_deleted, age)
 }
 
-/// Sorts the oldest file first, by its last write: a file is created before its copies, but has
-/// later lines. Within a clock tick, a higher rotation number is older.
+/// Returns a sort key that puts the oldest file first. The last write counts before the birth time,
+/// because a live file is created before its copies, but has later lines. Within a clock tick, a
+/// higher rotation number is older.
 fn age_order(stamp: FileStamp, born_ns: Option<u64>, path: &Path) -> impl Ord + use<> {
     (stamp.modified_ns, born_ns, Reverse((path.as_os_str().len(), path.to_owned())))
 }

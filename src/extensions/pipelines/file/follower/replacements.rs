@@ -1,8 +1,10 @@
-//! Files that were replaced by a copy of themselves, as `rsync` and editors do it.
+//! How the file source continues in files that were replaced by a copy of themselves, as `rsync`
+//! and editors do it. To *follow* a file is to read it from a position onwards, and a *log* is a
+//! file with its rotated predecessors.
 //!
-//! A new file takes over the position of one that has left its name, if it begins with what was
-//! read of that one, and was not merely created again. The original stays open, because a writer
-//! may still append to it.
+//! A new file, the *copy*, takes over the read position of an *original* that no longer has its
+//! name. It must begin with what was read of the original, and must not be a fresh file that merely
+//! starts with the same lines. The original stays open, because a writer may still append to it.
 
 use super::Follower;
 use crate::error::Error;
@@ -17,8 +19,10 @@ use std::fs::File;
 use std::io;
 use std::path::Path;
 
+/// How many bytes of two files are compared at a time.
 const COMPARED_BYTES: usize = 1024 * 1024;
 
+/// The files that the latest directory listing found.
 type Listed = BTreeMap<FileId, Entry>;
 
 impl Follower {
@@ -43,7 +47,8 @@ impl Follower {
             if let Some(position) = position {
                 self.follow(discovered, position);
             } else {
-                // Several copies can come and go during an outage, and the last has all lines.
+                // Unread earlier versions of this file are dropped. Several copies can replace each
+                // other during an outage, and the last has all lines.
                 kept.retain(|earlier| {
                     listed.contains_key(&earlier.id())
                         || earlier.handle.entry != discovered.handle.entry
@@ -85,7 +90,7 @@ impl Follower {
         listed: &Listed,
     ) -> io::Result<Option<Position>> {
         let originals = self.open_originals(copy, listed).filter(|tail| {
-            // Without a line that was read, only the whole content is evidence.
+            // If nothing was read of the original yet, the copy must begin with its whole content.
             let read = tail.position.mark.offset;
             let shared = if read > 0 { read } else { tail.stamp.size };
             shared > 0
@@ -117,8 +122,9 @@ impl Follower {
         copy: &'a DiscoveredFile,
         listed: &'a Listed,
     ) -> impl Iterator<Item = &'a Tail> {
-        // A backup such as `app.log~` that was made while no instance ran is open under its new
-        // name.
+        // In the first scan, the name in the committed position counts too. An editor may have
+        // renamed the original to a backup such as `app.log~` while the pipeline was stopped, and
+        // it is now open under that name.
         let had_the_name = move |tail: &Tail| {
             let committed = self.committed.borrow();
             let stored = committed.get(&tail.id.key()).filter(|_| !self.has_scanned);
@@ -166,7 +172,8 @@ fn times_of(file: &File) -> Option<FileTimes> {
     file.metadata().ok().as_ref().map(FileTimes::of)
 }
 
-/// Whether `whole` begins with the first `size` bytes of `part`, by their first and last ones.
+/// Whether `whole` begins with the first `size` bytes of `part`. Only the start and the end of that
+/// range are compared, by checksums.
 fn is_start_of(part: &File, size: u64, whole: &File) -> bool {
     matches!(Mark::at(part, size), Ok(Some(end)) if end.is_present_in(whole).unwrap_or(false))
 }

@@ -1,5 +1,5 @@
-//! Reports the files that were not sent to their end: in the status, and to a run with
-//! `--exit-at-end`.
+//! Reports the files that a pipeline's file source has not sent to their end. They appear in the
+//! pipeline's status, and decide whether a run with `--exit-at-end` waits for more input.
 
 use crate::connector::HeldBackInput;
 use crate::file::rows::{AWAITS_WRITER, Remainder};
@@ -20,11 +20,12 @@ const NAMED_MAX: usize = 5;
 
 #[derive(Default)]
 pub(super) struct UnsentFiles {
-    /// Since when a last row has waited. A file that keeps growing must not keep a run from ending.
+    /// When a last row without a line end was first waited for. The wait is limited from then on,
+    /// so that a file that keeps growing cannot keep a run from ending.
     waiting_since: Option<Instant>,
     /// Since when the check of a changed file against its checksum has been put off.
     unverified_since: Option<Instant>,
-    /// The files of the last error.
+    /// The files that were last reported as stuck, so that the report is not repeated.
     reported: Vec<String>,
 }
 
@@ -37,7 +38,8 @@ impl UnsentFiles {
         framing: &Framing,
         report: &Report,
     ) -> HeldBackInput {
-        // The rest of a file that is still being written may yet come.
+        // `stuck` lists the files that cannot be sent any further, and is reported as an error.
+        // `still_changing` lists those whose rest may yet be sent.
         let mut stuck = Vec::new();
         let mut still_changing = Vec::new();
         let mut expects_more_soon = false;
@@ -88,7 +90,7 @@ impl UnsentFiles {
     }
 }
 
-/// Returns the files that a source of lines cannot read, as withheld input.
+/// Describes the files that cannot be read, for a source that reads plain lines and not CSV.
 pub(super) fn unreadable(
     tails: &mut dyn Iterator<Item = &Tail>,
     paths: &BTreeSet<PathBuf>,
