@@ -1,4 +1,6 @@
-//! Asks a PostgreSQL source to copy its tables again, by a request among its stored positions.
+//! Implements `purlin connect recopy`, which asks a PostgreSQL source to send all rows of its
+//! tables again. The request is written to the state topic, as one of the pipeline's stored source
+//! positions.
 
 use super::captures::{ALL_TABLES, REQUEST_PREFIX};
 use super::error::Error;
@@ -13,7 +15,7 @@ use std::sync::Arc;
 pub struct Recopy {
     /// The pipeline.
     pub name: String,
-    /// The tables that it has captured so far, and will copy again.
+    /// The tables that the pipeline will copy again, among those that it has captured so far.
     pub tables: Vec<String>,
 }
 

@@ -16,7 +16,8 @@ pub struct Record {
     pub key_history: KeyHistory,
     /// The value; `None` is a tombstone.
     pub value: Option<Bytes>,
-    /// Where the value has fields that its schema declares numeric, and JSON shows as strings.
+    /// The byte offsets in the JSON value of the fields that its schema declares numeric, but that
+    /// JSON shows as strings.
     pub numbers: Vec<u32>,
     /// The schema that the value was decoded with, unless jq has replaced the value.
     pub value_schema: Option<Arc<WriterSchema>>,
@@ -30,7 +31,8 @@ pub struct Record {
     pub origin: Origin,
     /// The index of this record among the results that jq made of one input record.
     pub result: u32,
-    /// Why it is a bad record. The value then holds as much as is available.
+    /// Why the record is bad, which means that the pipeline cannot deliver it. The value then holds
+    /// as much as is available.
     pub fault: Option<Box<str>>,
     /// Where it became bad, if it has.
     pub fault_stage: FaultStage,
@@ -40,18 +42,21 @@ pub struct Record {
     pub has_other_partitions: bool,
 }
 
-/// How a record's key relates to the one in its topic, which a later tombstone will have.
+/// How a record's key relates to its key in the source topic. A later tombstone for the record will
+/// have that original key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum KeyHistory {
     /// The key is the one in the topic.
     Unchanged,
-    /// The filter `key` has replaced the key. This holds the original.
+    /// The jq program in the transform's setting `key` has replaced the key. This holds the
+    /// original.
     Replaced(Box<Option<Bytes>>),
-    /// The key is a result of the filter `tombstone_key`.
+    /// The key is a result of the jq program in the transform's setting `tombstone_key`.
     Mapped,
 }
 
-/// Where a record became bad, which decides whether it continues a run of bad records.
+/// Where a record became bad, relative to the transform's jq filter. This decides whether it
+/// continues a run of consecutive bad records, whose length `max_consecutive` limits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum FaultStage {
     /// After the filter, or in a pipeline without one.
@@ -67,7 +72,8 @@ pub enum FaultStage {
 pub struct WriterSchema {
     /// Its id in the pipeline's registry.
     pub id: SchemaId,
-    /// The indexes that lead to the Protobuf message. Empty for the first, and for other formats.
+    /// The path of indexes to the message type in a Protobuf schema. It is empty for the schema's
+    /// first message type, and for other formats.
     pub message: Vec<u32>,
 }
 

@@ -1,4 +1,5 @@
-//! Decides whether the bad records of a sample fail `check`, or only deserve a warning.
+//! `purlin connect check` tries a pipeline on a sample of its first records. This module decides
+//! whether the bad records of the sample fail the check, or only deserve a warning.
 
 use super::error::{Error, shorten};
 use super::record::Record;
@@ -21,6 +22,8 @@ pub(super) fn rows<'a>(records: impl IntoIterator<Item = &'a Record>) -> usize {
     records.into_iter().filter(|record| record.value.is_some()).count()
 }
 
+/// Describes the `bad` records among `total`, and the `first` of them. The text is returned as a
+/// warning, or as an error if `has_no_good_row`.
 pub(super) fn summarize_bad(
     total: usize,
     bad: usize,

@@ -1,7 +1,12 @@
-//! Fills a new sink from a later copy of a captured table, because the first one has expired.
+//! Fills a new sink from a later copy of a captured table, because retention has deleted the first
+//! copy from the topic.
 //!
-//! For such a sink the later copy is the first. It gets nothing from before the copy's truncation,
-//! and the copy's rows repeat nothing.
+//! A *captured* table is one whose changes a PostgreSQL source sends to a topic. A *copy* is a
+//! truncation event followed by all rows of the table. The rows of a later copy have a header that
+//! marks them as repeats.
+//!
+//! For a new sink, the later copy is the first that it sees. So it gets nothing from before the
+//! copy's truncation, and the copy's rows do not count as repeats.
 
 use super::columns::{Repetition, SUPERSEDED_HEADER, copy_of};
 use super::error::Error;
@@ -22,8 +27,8 @@ const KEY_PREFIX: &str = "reload/";
 #[derive(Serialize, Deserialize)]
 pub(super) struct Reload {
     pub(super) topic_id: String,
-    /// By `schema.table`. It is empty if the topic had no records left. The sink then stops at the
-    /// first event of a captured table.
+    /// Where the copy of each table starts, by `schema.table`. The map is empty if the topic had no
+    /// records left. The sink then stops at the first event of a captured table.
     pub(super) tables: BTreeMap<String, CopyStart>,
 }
 
@@ -37,7 +42,8 @@ pub(super) struct CopyStart {
 }
 
 impl Reload {
-    /// Its key among the pipeline's positions.
+    /// Returns the key under which the reload of `topic` is stored, among the pipeline's positions
+    /// in the state topic.
     pub(super) fn key(topic: &str) -> String {
         format!("{KEY_PREFIX}{topic}")
     }
@@ -59,10 +65,11 @@ impl Reload {
 pub(super) struct ReloadFilter {
     cluster: Arc<Cluster>,
     pipeline: String,
+    /// Whether the pipeline leaves out repeated rows, because its sink would add them twice.
     skips_repeats: bool,
     /// Whether the user has accepted that earlier records are missing.
     accepts_loss: bool,
-    /// By topic. They are loaded at the first record of a captured table.
+    /// The reloads by topic. They are loaded at the first record of a captured table.
     loaded: Option<BTreeMap<String, Reload>>,
 }
 

@@ -1,4 +1,8 @@
-//! Leaves out the new copy of a table, for a sink that would add its rows a second time.
+//! Leaves out repeated rows, for a sink that would add them a second time.
+//!
+//! A PostgreSQL source may *copy* a table again, which sends all its rows to the topic once more. A
+//! header marks each such row as a certain repeat, or as a *doubtful* one if the topic may have
+//! missed the row before.
 
 use super::columns::Repetition;
 use super::error::Error;
@@ -34,6 +38,7 @@ pub(super) struct RepeatFilter {
     pipeline: String,
     /// Whether the pipeline file sets `repeated_rows`.
     is_requested: bool,
+    /// The setting `doubtful_rows`. Without it, a doubtful row stops the pipeline.
     doubtful_rows: Option<RepeatedRows>,
     /// The topics in which repeated rows were seen. Each has the offsets, by partition, from which
     /// such rows are safe to skip.
@@ -65,7 +70,8 @@ impl RepeatFilter {
             Repetition::of(&record.headers)
                 .filter(|repetition| *repetition == Repetition::Certain || !is_written)
         };
-        // A truncation has no row that the sink could lack.
+        // A repeated truncation is dropped without the checks below, because it carries no row that
+        // the sink could lack.
         records.retain(|record| repetition(record).is_none() || !is_truncation_copy(record));
         for record in records.iter() {
             let Some(repetition) = repetition(record) else { continue };
@@ -103,8 +109,8 @@ impl RepeatFilter {
         Ok(())
     }
 
-    /// Fails if compaction may have removed the events that are repeated. Returns the ends of the
-    /// backlog.
+    /// Fails if compaction may have removed the original events of the repeated rows. Returns the
+    /// offset in each partition from which repeated rows are safe to skip.
     async fn check(&self, topic: &str) -> Result<Vec<Offset>, Error> {
         if self.is_requested {
             return Ok(Vec::new());

@@ -1,4 +1,7 @@
-//! What a running instance reports about itself: to the terminal, the metrics and the state topic.
+//! What a running instance (one process of a pipeline) reports about itself: to the terminal, the
+//! metrics and the state topic.
+//!
+//! A *run* of bad records is a series of consecutive records that became dead letters.
 
 use super::bad_runs::BadRuns;
 use super::error::{Error, shorten};
@@ -66,6 +69,7 @@ pub struct Counts {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct CommitStats {
     pub(super) counts: Counts,
+    /// The latest timestamp among the written records.
     newest_ms: Option<i64>,
 }
 
@@ -85,9 +89,11 @@ pub struct Stuck {
     pub records: u64,
     /// Whether so many records have gathered behind them that some partition is not read.
     pub blocks_reading: bool,
-    /// The first few such partitions. Empty if the instance reads none at all.
+    /// The first few partitions that are not read because of stuck records. The list is empty if
+    /// the instance reads no partition at all.
     pub full_partitions: Vec<String>,
-    /// Whether some of them are bad, and wait because of `max_consecutive`.
+    /// Whether some stuck records are bad, but cannot become dead letters, because that would
+    /// exceed the setting `max_consecutive`.
     pub is_paused: bool,
     /// The oldest few of the stuck records.
     pub oldest: Vec<StuckRecord>,
@@ -127,11 +133,11 @@ pub struct Status {
     pub commits: u64,
     /// Microseconds that the sink has spent on them.
     pub commit_us: u64,
-    /// Microseconds that the sink has spent on upkeep.
+    /// Microseconds that the sink has spent on its own maintenance between commits.
     pub upkeep_us: u64,
     /// Outages since it started.
     pub retries: u64,
-    /// Unread offsets of `topics`; without topics, unread bytes.
+    /// The number of unread offsets in `topics`, or of unread bytes if the source is no topic.
     pub lag: Option<u64>,
     /// The connector's own numbers.
     pub gauges: BTreeMap<String, u64>,
@@ -180,7 +186,9 @@ pub struct Report {
     status: Mutex<Status>,
     /// The runs of bad records. Unlike those in `status`, they include uncommitted records.
     runs: Mutex<BadRuns>,
+    /// The help text of each gauge, by the gauge's name.
     help: Mutex<BTreeMap<&'static str, &'static str>>,
+    /// Warnings about input that the source holds back. They are logged at a clean stop.
     unfinished: Mutex<Vec<String>>,
 }
 
@@ -190,7 +198,7 @@ impl Report {
         self.update(|status| status.lag = Some(bytes));
     }
 
-    /// A number for `describe`, and the metric `purlin_connect_<name>`.
+    /// Sets a gauge, which `purlin connect describe` and the metric `purlin_connect_<name>` show.
     pub fn set_gauge(&self, name: &'static str, help: &'static str, value: u64) {
         self.help.lock().insert(name, help);
         self.update(|status| {
@@ -220,7 +228,8 @@ impl Report {
         self.update(|status| status.gauges.extend(sums));
     }
 
-    /// Warnings about input that a source holds back, for when the instance ends.
+    /// Sets the warnings about input that a source holds back. They are logged when the instance
+    /// stops cleanly.
     pub(crate) fn set_unfinished(&self, warnings: Vec<String>) {
         *self.unfinished.lock() = warnings;
     }
@@ -259,6 +268,7 @@ impl Report {
         *self.runs.lock() = runs;
     }
 
+    /// Counts a commit, and adds its `counts` to the status.
     pub(super) fn committed(&self, counts: Counts) {
         self.commit_runs();
         self.update(|status| {

@@ -16,7 +16,8 @@ use purlin_client_core::Cluster;
 use purlin_client_core::admin::NewTopic;
 use std::sync::Arc;
 
-/// Dead letters wait for a person, so their topic takes no retention below Kafka's default.
+/// Kafka's default `retention.ms`. A dead-letter topic inherits only a longer retention, because a
+/// person has to look at its records.
 const DEAD_LETTERS_MS_MIN: i64 = 7 * 86_400_000;
 
 /// The topics that a pipeline reads.
@@ -30,8 +31,8 @@ pub(super) struct Sources {
 /// A topic, with all that decides when a record in it expires.
 pub(super) struct TopicRetention {
     topic: Topic,
-    /// The periods that do not count towards a record's age, so that a restored topic keeps its
-    /// records longer.
+    /// The topic's retention pauses: periods that do not count towards a record's age, so that a
+    /// topic restored from a backup keeps its records longer.
     pauses: Pauses,
 }
 
@@ -73,23 +74,27 @@ impl Sources {
         self.topics.iter().filter_map(|source| source.topic.retention.as_ref())
     }
 
+    /// Returns the longest `retention.ms` among the sources.
     fn longest(&self) -> Option<Limit> {
         self.retentions().map(|retention| retention.ms).max()
     }
 
-    /// The sink's topic as it is created: it keeps what any of the sources would.
+    /// Returns the definition with which the sink's topic is created. The topic keeps a record as
+    /// long as any of the sources would.
     pub(super) fn sink_topic(&self, sink: &TopicSink) -> NewTopic {
         let mut topic = topics::plain(&sink.topic, sink.partitions);
         topic.configs.extend(self.pauses().map(|pauses| (PAUSES_CONFIG.to_owned(), pauses)));
         if self.retentions().count() < self.topics.len() {
-            // A source that cannot be examined may keep more than the others.
+            // The configs of some source are unreadable, and it may keep records longer than the
+            // others. So the retention is only ever raised above Kafka's default.
             topic.configs.extend(self.extended_retention());
             return topic;
         }
         topic.configs.extend(self.longest().and_then(|limit| limit.config("retention.ms")));
         let bytes = self.bytes_for(sink.partitions.unwrap_or(1));
         topic.configs.extend(bytes.and_then(|limit| limit.config("retention.bytes")));
-        // A transform or a second source can give different records the same key.
+        // Compaction is inherited only by a plain copy of one topic, because a transform or a
+        // second source can give different records the same key.
         if self.is_plain_copy && self.topics.len() == 1 {
             topic
                 .configs
@@ -155,7 +160,8 @@ impl Sources {
         let (index, source_ms) = records.iter().enumerate().find_map(|(index, record)| {
             let timestamp_ms = record.timestamp_ms.filter(|_| record.fault.is_none())?;
             let age_ms = now_ms.saturating_sub(timestamp_ms);
-            // Only the pauses for all offsets cover a record that is yet to be written.
+            // The record has no offset in `target` yet. Asking about the highest offset applies
+            // only the pauses that cover all offsets.
             if age_ms <= target_ms
                 || age_ms <= target.retention_ms_of(0, Offset(i64::MAX - 1), timestamp_ms)
             {

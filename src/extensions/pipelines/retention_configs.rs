@@ -1,4 +1,5 @@
-//! The retention of one topic, as its configs give it.
+//! Reads the retention of one topic from its configs, so that a pipeline can give the same
+//! retention to a topic that it creates.
 
 use purlin_base::types::retention::RetentionTime;
 use purlin_client_core::admin::ConfigEntry;
@@ -6,7 +7,7 @@ use purlin_client_core::admin::ConfigEntry;
 /// A limit that never applies. Topics spell it -1.
 pub(super) const UNLIMITED: i64 = i64::MAX;
 
-/// What a copy of a compacted topic takes from it.
+/// The configs that a new sink topic inherits from a compacted source topic.
 const COMPACTION_CONFIGS: [&str; 3] =
     ["cleanup.policy", "delete.retention.ms", "min.compaction.lag.ms"];
 
@@ -20,6 +21,7 @@ pub(super) struct Retention {
     pub(super) compaction: Vec<(String, String)>,
 }
 
+/// The value of `retention.ms` or `retention.bytes`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Limit {
     pub(super) value: i64,
@@ -29,6 +31,8 @@ pub(super) struct Limit {
 }
 
 impl Limit {
+    /// Returns the config entry that gives a new topic this limit, or `None` if the limit is the
+    /// cluster's default.
     pub(super) fn config(self, key: &str) -> Option<(String, String)> {
         let value = if self.value == UNLIMITED { -1 } else { self.value };
         self.is_topic_override.then(|| (key.to_owned(), value.to_string()))

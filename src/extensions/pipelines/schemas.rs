@@ -1,7 +1,8 @@
 //! Decodes records to JSON before the transform, and encodes JSON after it.
 //!
-//! A record that does not fit is a bad record, and keeps the bytes that it had. A failure of the
-//! registry ends the attempt, so no record is rejected because of it.
+//! A record that does not fit its schema is a bad record, and keeps the bytes that it had. A
+//! failure of the schema registry interrupts the pipeline instead, so no record is rejected because
+//! of it.
 
 use super::error::Error;
 use super::jq::Program;
@@ -31,13 +32,14 @@ pub(super) struct Schemas {
     registers: bool,
 }
 
-/// How the encoders read values that are rows of text.
+/// How the encoders read values that are CSV rows, whose cells are text.
 struct Rows {
     /// The column that is the key. It is `None` if a transform sets the key.
     key_column: Option<String>,
     key_format: CellFormat,
     format: CellFormat,
-    /// Whether the value's encoder gets the cells as they were read.
+    /// Whether the value's encoder gets the cells as they were read, and converts them to its
+    /// schema's types.
     types_cells: bool,
 }
 
@@ -56,7 +58,8 @@ const ENCODE_KEYS: [(Part, [&str; 3]); 2] = [
 ];
 
 impl Schemas {
-    /// Reads the three sections, each of which may be absent.
+    /// Reads the three sections, each of which may be absent. `has_typed_sink` and `registers` say
+    /// that the sink or the source uses the registry itself.
     pub(super) fn parse(
         decode: Option<Settings<'_>>,
         encode: Option<Settings<'_>>,
@@ -121,7 +124,8 @@ impl Schemas {
             || self.encoded.iter().any(|encoded| encoded.part == Part::Key)
     }
 
-    /// Makes the encoders give text the types of the schema.
+    /// Tells the encoders that the records are CSV rows, so that they convert the text of each cell
+    /// to the type in the schema.
     pub(super) fn read_rows(&mut self, csv: &csv::Options, transform: Option<&Program>) {
         let types_cells = self.encoded.iter().any(|target| target.part == Part::Value)
             && !transform.is_some_and(Program::sets_value);
@@ -136,6 +140,7 @@ impl Schemas {
         });
     }
 
+    /// Whether the value's encoder converts the CSV cells to its schema's types.
     pub(super) fn types_cells(&self) -> bool {
         self.rows.as_ref().is_some_and(|rows| rows.types_cells)
     }
@@ -146,7 +151,8 @@ impl Schemas {
             || self.decoded.iter().any(|part| self.decoded_formats.of(*part).is_none())
     }
 
-    /// Fails if `[decode]` or `[encode]` needs the cluster's registry, and there is none.
+    /// Returns the client of the schema registry. Fails if `[decode]` or `[encode]` needs the
+    /// cluster's registry, and there is none.
     pub(super) async fn registry(&self, cluster: &Arc<Cluster>) -> Result<Registry, Error> {
         Ok(match &self.external {
             Some(external) => Registry::outside(external)?,
@@ -192,7 +198,8 @@ impl Schemas {
             return Ok(Vec::new());
         }
         if let (Some(external), []) = (&self.external, &self.encoded[..]) {
-            // Decoding alone makes no request before the first record. No schema has this id.
+            // A pipeline that only decodes makes no request before its first record. So the
+            // registry is tested by asking for id 0, which no schema has.
             if let Err(error) = Registry::outside(external)?.source(SchemaId::Id(0)).await
                 && !matches!(error.code().map(|code| code / 100), Some(403 | 404))
             {
@@ -271,11 +278,12 @@ impl From<schemas::Error> for Error {
     }
 }
 
-/// The decoder and the encoders of one attempt.
+/// A pipeline's decoder and encoders. They are opened again after each outage.
 pub(super) struct Codec<'a> {
     schemas: &'a Schemas,
     decoder: Decoder,
     encoders: Vec<(Part, Encoder)>,
+    /// Ensures that only the first warning from encoding a record is logged.
     warned: Once,
     /// The schemas of the last key and value, which the next ones most likely share.
     last_written: [Option<Arc<WriterSchema>>; 2],
@@ -376,7 +384,8 @@ fn usable(record: &Record, part: Part) -> Option<&[u8]> {
 
 fn replace(record: &mut Record, parts: impl IntoIterator<Item = (Part, Bytes)>) {
     for (part, bytes) in parts {
-        // Readers prefer a header to the prefix, so one that names the former schema must go.
+        // A header that names the former schema is removed, because readers prefer it to the schema
+        // id at the start of the bytes.
         record.headers.retain(|header| !part.is_named_by(header));
         *if part == Part::Key { &mut record.key } else { &mut record.value } = Some(bytes);
     }

@@ -40,7 +40,9 @@ impl Mode {
     }
 }
 
-/// Trusts the certificates in `root_file`, or else the system's.
+/// Builds a TLS connector. If `mode` verifies the server, it trusts the certificates in
+/// `root_file`, or else the system's. `is_direct` stands for `sslnegotiation=direct`, which
+/// requires ALPN.
 pub(super) fn connector(
     mode: Mode,
     root_file: Option<&str>,
@@ -64,7 +66,8 @@ pub(super) fn connector(
 /// Ties the login to the server's certificate: RFC 5929's `tls-server-end-point`.
 pub(super) fn channel_binding(certificate: &[u8]) -> Option<ChannelBinding> {
     let (_, parsed) = x509_parser::parse_x509_certificate(certificate).ok()?;
-    // The hash of the certificate's signature, but SHA-256 for a weaker one.
+    // The binding uses the hash function of the certificate's signature algorithm, except that
+    // SHA-256 replaces SHA-1.
     let hashes = [
         (oids::OID_PKCS1_SHA1WITHRSA, &digest::SHA256),
         (oids::OID_PKCS1_SHA256WITHRSA, &digest::SHA256),

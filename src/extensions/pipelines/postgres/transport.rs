@@ -1,4 +1,5 @@
-//! The socket, its TLS and the login, which SQL and replication connections share.
+//! Opens the socket to a PostgreSQL server and sets up TLS, for both SQL and replication
+//! connections.
 //!
 //! tokio-postgres has no replication mode. It logs in over a stream that adds the parameter
 //! `replication` to its startup message, and the caller then takes that stream back.
@@ -37,14 +38,14 @@ pub(super) struct Endpoint {
     pub(super) root_file: Option<String>,
 }
 
-/// A connected stream, encrypted if it is to be.
+/// A connected stream, which is encrypted if TLS was negotiated.
 pub(super) struct Transport {
     io: Box<dyn Io>,
-    /// Set with TLS, until the login takes it.
+    /// The SCRAM channel binding of a TLS connection. The login takes it out.
     binding: Mutex<Option<ChannelBinding>>,
     /// Whether the next write is a startup message that must ask for replication.
     requests_replication: bool,
-    /// The unsent rest of that message.
+    /// The unsent rest of the startup message to which `replication` was added.
     startup: Bytes,
 }
 
@@ -191,7 +192,7 @@ impl TlsStream for &mut Transport {
     }
 }
 
-/// A TLS connector that does nothing, because of the handshake that [`Transport::open`] has made.
+/// A TLS connector that does nothing, because [`Transport::open`] has already made the handshake.
 pub(super) struct EstablishedTls;
 
 impl<S: TlsStream + Unpin> TlsConnect<S> for EstablishedTls {

@@ -19,6 +19,7 @@ pub(super) struct Format {
     scalar: u32,
 }
 
+/// The class of a column's base type, which decides how a value is converted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(super) enum Kind {
     Boolean,
@@ -66,8 +67,9 @@ impl Format {
         Self { kind, is_array, scalar: type_oid }
     }
 
-    /// The Iceberg type that holds the values, as the setting `columns` names it. `modifier` is the
-    /// column's. Tables depend on this mapping, so it can never change.
+    /// The Iceberg type that holds the values, spelled as in the Iceberg sink's setting `columns`.
+    /// `modifier` is the column's type modifier (`atttypmod`). Existing Iceberg tables depend on
+    /// this mapping, so it can never change.
     pub(super) fn iceberg(self, modifier: Option<i32>) -> String {
         let name = match Type::from_oid(self.scalar).unwrap_or(Type::TEXT) {
             Type::BOOL => "boolean".to_owned(),
@@ -104,7 +106,8 @@ impl Format {
         }
     }
 
-    /// The text that the server parses into this JSON value; `None` is NULL.
+    /// Converts a JSON value to the text form that PostgreSQL parses; `None` is NULL. `documents`
+    /// says how the record holds the value of a `json` or `jsonb` column.
     pub(super) fn text(
         self,
         json: &RawValue,
@@ -130,6 +133,7 @@ impl Format {
         }
     }
 
+    /// Whether `json` is a string of JSON text or, for an array column, an array of such strings.
     fn has_quoted_documents(self, json: &RawValue) -> bool {
         fn is_quoted(value: &serde_json::Value, is_array: bool) -> bool {
             match value {
@@ -146,7 +150,8 @@ impl Format {
 }
 
 impl Kind {
-    /// `None`, with nothing written, if the value is to be a plain string.
+    /// Appends the JSON for one value. Returns `None`, with nothing written, if the caller is to
+    /// write the value as a plain string.
     fn write_scalar(self, text: &[u8], out: &mut Vec<u8>) -> Option<()> {
         match (self, text) {
             (Self::Boolean, b"t") => out.extend_from_slice(b"true"),

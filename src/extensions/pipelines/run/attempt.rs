@@ -1,5 +1,5 @@
-//! What the readers and writers of one attempt share. An outage ends the attempt, and drops all of
-//! it.
+//! The state that the readers and writers share during one attempt to run a pipeline. An outage (an
+//! error that a retry may cure) ends the attempt and drops this state.
 
 use super::reader;
 use super::runner::Runner;
@@ -20,9 +20,10 @@ use std::sync::Arc;
 pub(super) struct Attempt<'a> {
     pub(super) runner: &'a Runner,
     pub(super) cluster: &'a Arc<Cluster>,
+    /// The processing that each record passes between the source and the sink.
     pub(super) steps: Steps<'a>,
-    /// The log start offsets by topic. Each topic is listed once, so that all decisions about the
-    /// start agree.
+    /// The log start offsets by topic. They are fetched once for each topic, so that all decisions
+    /// about where to start reading agree.
     pub(super) log_starts: RefCell<BTreeMap<String, reader::LogStarts>>,
 }
 
@@ -70,8 +71,8 @@ impl Attempt<'_> {
     }
 }
 
-/// Moves a record of `output` back to `input`, with everything after it and the other results of
-/// the same input record.
+/// Stops the delivery before `output[index]`. Moves that record back to `input`, with everything
+/// after it and the other results that the transform made of the same input record.
 pub(super) fn stop_at(index: usize, output: &mut Vec<Record>, input: &mut VecDeque<Record>) {
     let first = output.iter().position(|record| record.origin == output[index].origin);
     output.drain(first.unwrap_or(index)..).rev().for_each(|record| input.push_front(record));

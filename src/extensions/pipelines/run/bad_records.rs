@@ -1,5 +1,6 @@
-//! Handles consecutive bad records on every route: warns about such a run, and stops before it
-//! exceeds `max_consecutive`.
+//! Handles a *run* of bad records, which is a series of consecutive records that become dead
+//! letters. Every kind of pipeline warns about a long run, and stops before one exceeds the setting
+//! `max_consecutive`.
 
 use super::attempt::stop_at;
 use super::runner::Runner;
@@ -11,12 +12,13 @@ use std::collections::VecDeque;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The time between two warnings of runs.
+/// The shortest time between two warnings about long runs.
 const WARNING_INTERVAL: Duration = Duration::from_secs(10);
 
 impl Runner {
-    /// Stops before the first record of `output` that may not become a dead letter, and returns
-    /// its error. A run that is too long is left whole, so that a corrected pipeline delivers it.
+    /// Finds the first bad record of `output` that must not become a dead letter, moves it and the
+    /// later records back to `input`, and returns its error. A run that is too long is moved back
+    /// whole, so that a corrected pipeline delivers it.
     pub(super) fn stop_at_fault(
         &self,
         output: &mut Vec<Record>,
@@ -34,13 +36,14 @@ impl Runner {
         Some(error)
     }
 
-    /// The limit that keeps this record from becoming a dead letter now, if it is bad.
+    /// Returns `max_consecutive` if the run would exceed it with this record as a dead letter.
     pub(super) fn exceeded_limit(&self, record: &Record) -> Option<u64> {
         let exceeds = |max| self.context.report.with_runs(|runs| runs.would_exceed(record, max));
         self.pipeline.bad_run_max.filter(|max| exceeds(*max))
     }
 
-    /// Counts records that the sink has accepted, or that are dead letters, in their order.
+    /// Updates the runs with records that the sink has accepted or that became dead letters, in
+    /// their order, and warns about a long run.
     pub(super) fn count_runs<'a>(&self, records: impl IntoIterator<Item = &'a Record>) {
         let report = &self.context.report;
         let longest = report.with_runs(|runs| {
@@ -68,7 +71,8 @@ impl Runner {
     }
 }
 
-/// The error of a run that is too long. It is stored, so only the log gets the record's cause.
+/// Returns the error for a run that is too long. The error is stored in the status, so the record's
+/// cause, which may quote its data, goes only to the log.
 pub(super) fn too_many(record: &Record, max: u64) -> Error {
     let source = source_of(&record.origin);
     let origin = &record.origin;

@@ -1,7 +1,9 @@
-//! The dead letters of a sink that is not a topic.
+//! Writes the dead letters (bad records that go to the dead-letter topic) of a pipeline whose sink
+//! is not a topic.
 //!
-//! They are committed before the sink is. An instance remembers them until then, so only a crash
-//! between the two commits repeats them, and an outage does not.
+//! Dead letters are committed before the sink commits its offsets. The process remembers them until
+//! then, so only a crash between the two commits repeats them, and a retry after an outage does
+//! not.
 
 use super::attempt::Attempt;
 use super::reader::{Offsets, Reader};
@@ -13,7 +15,9 @@ use crate::record::Record;
 use purlin_base::types::{PartitionId, PartitionIndex};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The offset and result number of each dead letter that the sink's commits have not passed.
+/// The dead letters that were sent, and that the sink's committed offsets have not passed yet. Each
+/// is identified by its source offset, and by its index among the results that the transform made
+/// of that record.
 ///
 /// Remembering only the highest offset is not enough: a record may be good in one attempt, and bad
 /// in the next.
@@ -43,8 +47,9 @@ impl<'a> DeadLetters<'a> {
         Ok(Some(Self { writer: writer?, sent }))
     }
 
-    /// Fails if [`Self::open`] is likely to. A producer fences a working instance of the same name,
-    /// so one is tried only after a failure.
+    /// Fails if [`Self::open`] is likely to fail. Opening the transactional producer would fence a
+    /// working instance of the same name, so that is tried only if the last `open` failed.
+    /// Otherwise only the topic is checked.
     pub(super) async fn probe(attempt: &Attempt<'_>, sent: &SentDeadLetters) -> Result<(), Error> {
         if sent.cannot_open {
             Writer::open(attempt, attempt.client_id()).await?.close().await;
@@ -62,7 +67,8 @@ impl<'a> DeadLetters<'a> {
         let mut new = Vec::new();
         for record in records {
             if let Origin::Topic { topic, partition, offset } = &record.origin
-                // Without ids, a recreated topic would be mistaken for its predecessor.
+                // A dead letter is remembered only if its topic has an id, because a recreated
+                // topic would otherwise be mistaken for its predecessor.
                 && let Some(id) = Some(reader.topic_id(topic)).filter(|id| !id.is_zero())
             {
                 let partition_id = PartitionId::new(id, PartitionIndex(*partition));
@@ -81,7 +87,8 @@ impl<'a> DeadLetters<'a> {
         Ok(())
     }
 
-    /// Forgets what this instance will not read again, given the offsets of all its partitions.
+    /// Forgets the dead letters below the committed `offsets`, and those of partitions that
+    /// `offsets` lacks, because this instance will not read them again.
     pub(super) fn committed(&mut self, offsets: &Offsets, reader: &Reader) {
         let mut before = std::mem::take(&mut self.sent.letters);
         for ((topic, partition), offset) in offsets {

@@ -1,6 +1,8 @@
-//! Finds the copied records that a leader would refuse for their `purlin-deliver-at`.
+//! Finds the records that a pipeline's sink topic would refuse because of their header
+//! `purlin-deliver-at`, which delays a record's delivery until a given time.
 //!
-//! A leader refuses the whole transaction, and so no record could be named or set aside.
+//! They are found before they are sent, because the leader's refusal would fail the whole
+//! transaction, without naming a record that could become a dead letter.
 
 use crate::error::Error;
 use crate::record::Record;
@@ -14,19 +16,21 @@ use purlin_base::types::version::Feature;
 use purlin_client_core::{Admin, Cluster};
 use std::sync::Arc;
 
-/// Sets the fault of the records that `topic` would refuse.
+/// Marks the records that `topic` would refuse as bad, by setting their `fault`.
 pub(super) async fn reject(
     cluster: &Arc<Cluster>,
     topic: &str,
     records: &mut [Record],
 ) -> Result<(), Error> {
     let now = SystemClock.now();
-    // Most records pass in any topic, and need no request.
+    // If all records pass even with a retention of zero, the cluster need not be asked for the
+    // topic's real retention.
     let strictest = RetentionTime::of(0, true);
     if records.iter().all(|record| fault(record, topic, strictest, now).is_none()) {
         return Ok(());
     }
-    // The version and the retention may both have changed since the attempt began.
+    // The metadata version and the retention are fetched each time, because both may change while
+    // the pipeline runs.
     let version = Admin::new(cluster.clone()).features().metadata_version().await?;
     if !version.supports(Feature::DelaysByDefault) {
         return Ok(());
@@ -39,6 +43,7 @@ pub(super) async fn reject(
     Ok(())
 }
 
+/// Returns why a topic with this `retention` would refuse the record, if it would.
 fn fault(
     record: &Record,
     topic: &str,

@@ -1,8 +1,10 @@
 //! Keeps a sink from ending up with a part of a captured table, after retention has deleted the
 //! rest.
 //!
-//! A topic holds all rows of a table if it still has its first record, or a truncation of the table
-//! in each partition that has lost records. Every later copy of a table begins with a truncation.
+//! A *captured* table is one whose changes a PostgreSQL source sends to a topic, and a *copy* is a
+//! pass that sends all its rows. A topic holds all rows of a table if it still has its first
+//! record, or a truncation of the table in each partition that has lost records. Every later copy
+//! of a table begins with a truncation.
 
 use super::read_ahead::ReadAhead;
 use super::reader::{self, LogStarts};
@@ -26,12 +28,14 @@ use std::sync::Arc;
 /// The most tables that an error names.
 const NAMED_TABLES_MAX: usize = 10;
 
-/// The last truncation of each table that the records belong to.
+/// The result of reading a topic: the tables that have events in it, and the last truncation of
+/// each.
 #[derive(Default)]
 struct TruncationScan {
     /// By table and partition, the truncation's offset and the name of its copy.
     tables: BTreeMap<String, BTreeMap<i32, (Offset, Option<String>)>>,
-    /// For each table, the other table of the topic that its last truncation names.
+    /// For each table, the *neighbour* that its last truncation names. That is another table of the
+    /// same topic, so the names reveal tables whose records have all expired.
     neighbours: BTreeMap<String, Option<String>>,
 }
 
@@ -44,7 +48,8 @@ impl TruncationScan {
             self.tables.insert(table.to_owned(), BTreeMap::new());
         }
         let copy = copy_of(record);
-        // The end of a copy without a name is unknown, so its rows would count as repeated.
+        // A truncation that is marked as a repeat is usable only if it names its copy. Otherwise
+        // the copy's rows cannot be identified, and would be treated as repeats.
         let is_usable = copy.is_some() || Repetition::of(&record.headers).is_none();
         if let Origin::Topic { partition, offset, .. } = record.origin
             && let Some(truncations) = self.tables.get_mut(table)
@@ -52,8 +57,9 @@ impl TruncationScan {
             && is_raw_truncation_copy(record)
         {
             truncations.insert(partition, (Offset(offset), copy.map(str::to_owned)));
-            // A filter may drop a table for good. So after a transform, a copy of all tables is
-            // enough, and its neighbour is not required.
+            // The neighbour is ignored if the truncation has passed a transform and belongs to a
+            // copy of all tables, because the transform may drop the neighbour's records on
+            // purpose.
             let neighbour = Neighbour::of(record)
                 .filter(|neighbour| !(neighbour.all_copied && is_transformed(record)));
             self.neighbours.insert(table.to_owned(), neighbour.map(|neighbour| neighbour.table));
@@ -104,7 +110,8 @@ pub(super) async fn find_reload(
             return refuse_foreign_events(pipeline, topic, &batch).map(|()| None);
         }
     }
-    // The capture may run in another cluster, or behind another pipeline.
+    // The topic is empty, and no source here is known to write it. A keyed sink stops anyway,
+    // because the source may run in another cluster, or behind another pipeline.
     if captures.is_empty() && scan.tables.is_empty() && is_keyed(pipeline) {
         return Err(Error::Fatal(format!(
             "all records of topic {topic} were deleted, so the table would lack their rows; if they \
@@ -113,8 +120,8 @@ pub(super) async fn find_reload(
             recopy_advice(&[])
         )));
     }
-    // The events of a table that is no longer captured must not stop the sink, as no copy would
-    // follow.
+    // If the captured tables are known, only they must be complete. A table that is no longer
+    // captured must not stop the sink, because no new copy of it would follow.
     let wanted = match captures.is_empty() {
         true => scan.all_tables(),
         false => Vec::from_iter(captures.iter().map(|capture| capture.table.clone())),
@@ -140,6 +147,7 @@ pub(super) async fn find_reload(
     Ok(Some(Reload { topic_id, tables }))
 }
 
+/// Whether the pipeline's sink keeps one row for each key.
 fn is_keyed(pipeline: &Pipeline) -> bool {
     matches!(&pipeline.route, Route::Export(_, sink) if sink.is_keyed())
 }
@@ -163,8 +171,8 @@ pub(crate) async fn check(
     Ok(())
 }
 
-/// Fails if a keyed sink reads another connector's change events, because it is a copy of a table
-/// too, and would lack the expired rows.
+/// Fails if the `first` records are another connector's change events and the sink keeps one row
+/// for each key. Such a sink replicates a table too, and would lack the expired rows.
 fn refuse_foreign_events(
     pipeline: &Pipeline,
     topic: &str,
@@ -206,7 +214,7 @@ async fn open(cluster: &Arc<Cluster>, topic: &str, starts: &LogStarts) -> Result
     ReadAhead::open(cluster, topic, &ranges).await
 }
 
-/// Says how to have these tables copied again. They are in the order of their pipelines.
+/// Says how to have these tables copied again. `captures` must be grouped by pipeline.
 fn recopy_advice(captures: &[Capture]) -> String {
     let command = |of_pipeline: &[Capture]| {
         let mut command = format!("purlin connect recopy {}", of_pipeline[0].pipeline);

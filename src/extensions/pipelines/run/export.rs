@@ -2,7 +2,12 @@
 //! offsets decide where to read.
 //!
 //! Records are gathered and written in rounds. A commit follows when the sink wants one, when the
-//! first of its records is `commit_interval` old, and when the attempt ends.
+//! first of its records is `commit_interval` old, and when the attempt ends. Between commits, the
+//! sink gets time for *upkeep*, which is its own maintenance.
+//!
+//! An *attempt* lasts until the next outage. A *takeover* is the start of an instance that fences
+//! another writer of the sink. A *fork* is the offset from which a log has other records than
+//! before, as after a mirror's failover.
 
 mod keyed;
 
@@ -50,11 +55,12 @@ const RECOVERED_AFTER: Duration = Duration::from_secs(10);
 /// restarted whenever they are fenced would otherwise never commit.
 const TAKEOVER_INTERVAL: Duration = Duration::from_secs(1);
 
-/// How long a starting instance waits after another was fenced, so that the successor of that one
-/// can commit first.
+/// How long a starting instance waits after another instance was fenced, so that the instance which
+/// did the fencing can commit first.
 const TAKEOVER_PAUSE_MS: i64 = 2_000;
 
-/// The number of dead letters that forces a commit, since they are remembered until then.
+/// The number of dead letters that forces a commit, because each is kept in memory until the sink
+/// commits.
 const UNCOMMITTED_DEAD_LETTERS_MAX: u64 = 100_000;
 
 pub(super) async fn run(
@@ -72,8 +78,8 @@ pub(super) async fn run(
     let context =
         Context { registry: Some(attempt.steps.registry()), ..attempt.runner.context.clone() };
     let report = &*context.report;
-    // Opening a table adds a snapshot and fences its writer, so the reader and the dead-letter
-    // topic are tested first.
+    // A typed sink writes to a table. Opening the table adds a snapshot and fences its current
+    // writer, so the reader and the dead-letter topic are tested first.
     if connector.is_typed() {
         Reader::open(&attempt, source, Mode::Alone).await?;
         Box::pin(DeadLetters::probe(&attempt, sent)).await?;
@@ -125,16 +131,18 @@ pub(super) async fn run(
 /// A partition that this instance reads, with the sink's progress in it.
 struct Claim {
     partition: Partition,
-    /// The offset in the sink.
+    /// The offset that the sink has stored, if any.
     stored: Option<Offset>,
     /// The offset of the first uncommitted record.
     committed: Offset,
     /// The offset of the next record to write.
     next: Offset,
+    /// How it is known that `next` belongs to the current history of the log.
     evidence: OffsetEvidence,
-    /// See [`Basis::partitions`].
+    /// The topic's partition count when the sink first stored it. Partitions that were added later
+    /// are read from offset 0. See [`Basis::partitions`].
     initial_partition_count: i32,
-    /// See [`Basis::tombstones_from`].
+    /// The offset below which the sink needs no tombstones. See [`Basis::tombstones_from`].
     tombstones_from: Offset,
     /// The leader epoch in which `next` was checked against the log.
     checked: Option<LeaderEpoch>,
@@ -151,6 +159,8 @@ impl Claim {
         self.checked.is_some() && self.checked == forks::current_epoch(cluster, &self.partition)
     }
 
+    /// Returns the facts about the log that the sink stores with the offset, or `None` if the
+    /// leader epoch is not known yet.
     fn basis(&self) -> Option<Basis> {
         let OffsetEvidence::Epoch(epoch) = self.evidence else { return None };
         Some(Basis {
@@ -173,13 +183,16 @@ struct Export<'a> {
     report: &'a Report,
     reader: Reader,
     sink: Box<dyn Sink>,
+    /// The topics from whose backups the source topics were restored.
     lineage: Lineage,
     dead_letters: Option<DeadLetters<'a>>,
     superseded: SupersededFilter,
     /// Keeps the records of each key in order. Only a keyed sink has it.
     order: Option<KeyOrder>,
+    /// Whether the sink applies deletions, and so must not miss a tombstone.
     needs_tombstones: bool,
-    /// The results of [`start::offsets`] by topic, loaded when they are first needed.
+    /// Where the pipeline begins in each topic's partitions, from [`start::offsets`]. An entry is
+    /// loaded when it is first needed.
     starts: BTreeMap<String, Option<Vec<Offset>>>,
     claims: BTreeMap<TopicPartition, Claim>,
     /// The group's epoch when the claims were made.
@@ -206,7 +219,7 @@ impl Export<'_> {
                 if self.is_taking_over {
                     interval = interval.min(TAKEOVER_INTERVAL);
                 }
-                // Records arrive during the upkeep too, so it counts towards the interval.
+                // The deadline is set before the upkeep, because records keep arriving during it.
                 due = now + interval;
                 if now >= self.upkeep_due && !self.upkeep(Some(now + interval / 2)).await? {
                     break;
@@ -217,8 +230,8 @@ impl Export<'_> {
             let gathered = self.gather(&mut input, due).await;
             let matches_claims = self.matches_claims(&self.reader.positions(), &input);
             match gathered {
-                // The group's offset may be out of range. Any other error recurs once the reader is
-                // at the sink's offsets.
+                // The error is ignored, because the reader was at the group's offset, which may be
+                // out of range. Any other error recurs once the reader is at the sink's offsets.
                 Err(Error::Fatal(_)) if !matches_claims => {}
                 result => result.map_err(|error| self.outage_if_leader_is_new(error))?,
             }
@@ -314,7 +327,7 @@ impl Export<'_> {
             && reader::first_offsets(input).iter().all(is_new)
     }
 
-    /// Moves the reader to the sink's offsets.
+    /// Makes a `Claim` for each assigned partition, and moves the reader to the sink's offsets.
     async fn claim(&mut self) -> Result<(), Error> {
         self.claims.clear();
         self.order.iter_mut().for_each(KeyOrder::reset);
@@ -368,7 +381,8 @@ impl Export<'_> {
         }
         Box::pin(self.set_needed_tombstones(&unread_partitions)).await?;
         self.validate_claims(&mut VecDeque::new()).await?;
-        // Without a membership there are no positions, so none was corrected.
+        // The positions count as corrected only if the reader was a member of its group throughout,
+        // because it has no positions otherwise.
         if self.epoch.is_some() && self.reader.epoch() == self.epoch {
             self.reader.done();
             self.attempt.set_running();
@@ -394,8 +408,8 @@ impl Export<'_> {
         }
     }
 
-    /// Returns the topic's partition count when the sink first stored a basis. It is in the basis
-    /// of partition 0, and without one it is the current count.
+    /// Returns the topic's partition count at the sink's first commit, which is stored with the
+    /// offset of partition 0. If none is stored, it returns the current count.
     async fn initial_partition_count(&mut self, of: &Partition) -> Result<i32, Error> {
         let first = self.sink.bookmark(&Partition { index: 0, ..of.clone() }).await?;
         let stored = first.and_then(|bookmark| bookmark.basis).map(|basis| basis.partitions);
@@ -448,8 +462,9 @@ impl Export<'_> {
         Ok(is_complete)
     }
 
-    /// Turns a fatal error into an outage if a partition has a new leader, which refuses an offset
-    /// past its log's end before [`Self::validate_claims`] can move that to the fork.
+    /// Turns a fatal error into an outage, which is retried, if a partition has a new leader. That
+    /// leader may refuse an offset past its log's end before [`Self::validate_claims`] can move the
+    /// offset back to the fork.
     fn outage_if_leader_is_new(&self, error: Error) -> Error {
         let cluster = self.attempt.cluster;
         let is_new = |((topic, index), claim): &(&TopicPartition, &Claim)| {
@@ -529,7 +544,8 @@ impl Export<'_> {
                 }
             }
         };
-        // Only now is it known that no run of bad records is too long.
+        // Dead letters are sent only after the write, because the sink may reject more records and
+        // so exceed the limit on consecutive bad records.
         if self.dead_letters.is_some() {
             self.attempt.runner.count_runs(&output);
             let bad: Vec<Record> = output.extract_if(.., |record| record.fault.is_some()).collect();
@@ -551,8 +567,8 @@ impl Export<'_> {
         stop.map_or(Ok(()), Err)
     }
 
-    /// Sends `bad`, and those bad records of `unwritten` that the sink has passed. Returns their
-    /// number.
+    /// Sends `bad` as dead letters, and also those bad records of `unwritten` that the sink has
+    /// already moved past. Returns their number.
     async fn send_dead_letters(
         &mut self,
         mut bad: Vec<Record>,
@@ -606,6 +622,8 @@ impl Export<'_> {
         self.claims.get_mut(&topic_partition).filter(|claim| claim.partition == *partition)
     }
 
+    /// Returns the updates of the sink's offsets. Each partition moves to its first record in
+    /// `unwritten`, or else to its entry in `positions`.
     fn advances(&self, positions: &Offsets, unwritten: &VecDeque<Record>) -> Vec<Advance> {
         let unwritten = reader::first_offsets(unwritten);
         let mut advances = Vec::new();

@@ -22,7 +22,8 @@ use purlin_client_core::reader::{self, EPOCH_JUMP, EpochEnd};
 use purlin_client_core::{Admin, Cluster, requests};
 use std::collections::BTreeMap;
 
-/// The end of a source's epoch, while its mirror is still copying.
+/// The end that a mirror reports for a leader epoch of its source cluster, while it is still
+/// copying.
 const NO_LIMIT: Offset = Offset(i64::MAX);
 
 /// Where a sink is in a partition, and how that is known.
@@ -50,15 +51,18 @@ struct LogState {
     start: Offset,
     /// `None` if the leader is read-only, or too few replicas have confirmed its high watermark.
     end: Option<Offset>,
-    /// The end of the epoch in [`SinkPosition::epoch_to_validate`], if it knows one.
+    /// Where the leader says that the epoch from [`SinkPosition::epoch_to_validate`] ends, if it
+    /// knows.
     fork: Option<Offset>,
 }
 
+/// What to do with a sink's offset, after it was compared with the log.
 #[derive(Debug, PartialEq, Eq)]
 enum ResumeAction {
     Continue,
     Rewind(Offset),
-    /// The offset is past a fork, but may have been stored after the cut-over.
+    /// The offset is past this fork, but has no leader epoch. It is valid only if it was stored
+    /// after the failover or failback.
     Unverified(Offset),
     /// A mirror has yet to copy the records before the offset.
     Wait,
@@ -107,8 +111,9 @@ impl SinkPosition {
         }
     }
 
-    /// Whether the change from `old` is worth a commit without records. Only a stored start shows
-    /// later that records were deleted unread, and a mirror remembers only its last cut-over.
+    /// Whether the change from `old` is worth a commit without records. A first position is,
+    /// because only a stored offset shows later that records were deleted unread. So is an epoch
+    /// from after a failover or failback, because a mirror remembers only the last of those.
     pub(super) fn supersedes(self, old: Self) -> bool {
         match (self.evidence, old.evidence) {
             _ if self.offset != old.offset => true,
@@ -123,7 +128,8 @@ impl SinkPosition {
 /// The advice for an offset that nothing can check.
 pub(super) const READ_AGAIN: &str = "run `purlin connect delete FILE` to read the topic again";
 
-/// Fails at an offset that may skip records, unless the pipeline accepts that.
+/// Fails with `reason` and `remedy`, for an offset that may skip records. It only warns if the
+/// pipeline sets `unproven_offsets = "continue"`.
 pub(super) fn accept_unproven(
     source: &TopicSource,
     reason: &str,
@@ -172,7 +178,8 @@ pub(super) async fn validate_positions(
                     let group = store::client_name(&attempt.runner.pipeline.name);
                     published = Some(Admin::new(attempt.cluster.clone()).committed(&group).await?);
                 }
-                // A mirror copies the group's offsets only up to the fork.
+                // A mirror copies the group's offsets only up to the fork. So a group offset past
+                // the fork proves that the sink has committed since the failover.
                 let group_offset =
                     published.as_ref().and_then(|all| all.get(&(topic.to_owned(), index)));
                 if group_offset.is_none_or(|group_offset| group_offset.offset <= fork) {
@@ -295,6 +302,7 @@ async fn epoch_ends(
     Ok(ends)
 }
 
+/// Turns a transient error into `None`.
 pub(super) fn unless_transient<T>(
     result: Result<T, purlin_client_core::Error>,
 ) -> Result<Option<T>, purlin_client_core::Error> {

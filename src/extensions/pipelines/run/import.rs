@@ -1,5 +1,8 @@
-//! Runs a pipeline from a source to topics. Records and positions are committed in one transaction
-//! (KIP-618).
+//! Runs a pipeline from an external source to topics. Records and source positions are committed in
+//! one transaction (KIP-618).
+//!
+//! Only one process may read the source. This *owner* stores a random token in the state topic, and
+//! fences earlier owners through the pipeline's transactional id.
 
 use super::attempt::Attempt;
 use super::runner::Runner;
@@ -25,17 +28,21 @@ use tokio::time::Instant;
 const READ_AHEAD_BATCHES: usize = 4;
 /// An idle source commits this often, to find out whether it is fenced.
 const FENCE_CHECK_MS: u64 = 3_000;
-/// How long a source whose epoch is refused waits for a successor to store itself as the owner.
+/// How long an instance whose producer epoch is refused waits for a successor to store itself as
+/// the owner.
 const SUCCESSOR_WAIT_MS: u64 = CLIENT_RETRY_MS;
 
 /// Identifies this process as the source's reader.
 ///
-/// Each attempt starts a new producer. A retry presents the previous one's epoch, so that the
-/// coordinator refuses a replaced instance. The stored owner lags behind a takeover, but outlasts
-/// the transactional id.
+/// Each attempt to run the pipeline starts a new producer. A retry presents the previous producer's
+/// epoch, so that the coordinator refuses an instance that was replaced. The stored token is
+/// checked too: it changes later than the epoch, but is still there after the transactional id has
+/// expired.
 pub(super) struct Ownership {
     token: String,
+    /// Whether this process has stored `token` as the owner.
     is_stored: bool,
+    /// The id and epoch of the previous attempt's producer.
     producer: Option<Identity>,
 }
 
@@ -77,7 +84,8 @@ pub(super) async fn run(
     ownership: &mut Ownership,
 ) -> Result<(), Error> {
     if ownership.is_stored {
-        // The complete view would wait for this instance's own unfinished transaction.
+        // This reads only up to the last stable offset, because `View::Complete` would wait for
+        // this instance's own unfinished transaction.
         ownership.verify(&attempt, View::Stable).await?;
     }
     let targets = Targets::open(&attempt, sink).await?;
@@ -192,7 +200,8 @@ impl Import<'_> {
             }
             let rest = std::mem::take(&mut batch.rest);
             self.deliver(batch).await?;
-            // The first batch fixes where the source starts, so it is stored before `ready`.
+            // The first batch fixes where the source starts, so it is committed before the instance
+            // reports that it is running.
             if std::mem::take(&mut is_first) {
                 self.commit(std::mem::take(&mut has_work)).await?;
                 self.attempt.set_running();

@@ -1,4 +1,5 @@
-//! The name of an instance, which is the same after a restart.
+//! Chooses the name of an instance (one process that runs a pipeline), so that it is the same after
+//! a restart. The name is part of the instance's transactional id and group member id.
 //!
 //! A restarted instance then aborts its predecessor's transaction and takes over its partitions at
 //! once, without waiting for their timeouts.
@@ -14,6 +15,7 @@ const INSTANCES_PER_HOST_MAX: usize = 1_000;
 
 pub(super) struct Instance {
     pub(super) name: String,
+    /// Reserves the name's number on this host while the process lives.
     _lock: Option<OwnedFd>,
 }
 

@@ -1,7 +1,7 @@
 //! Carries a sink's offsets over to topics that were restored from a backup.
 //!
-//! A restored topic has a new id, and the same records as its ancestor up to the end of the backup.
-//! Beyond that end, equal offsets mean different records.
+//! A restored topic has a new id. Its *ancestor* is the topic that was backed up, and both have the
+//! same records up to the end of the backup. Beyond that end, equal offsets mean different records.
 
 use super::forks::{READ_AGAIN, accept_unproven};
 use crate::connector::{Advance, Partition, Sink};
@@ -16,11 +16,13 @@ use std::collections::BTreeMap;
 /// The ancestors of the source topics, nearest first.
 pub(super) struct Lineage(BTreeMap<String, Vec<Ancestor>>);
 
-/// An ancestor's partition. Its offset keeps moving up to `end`, in case the same backup is
-/// restored again.
+/// An ancestor's partition. As the sink reads the restored topic, its offset for the ancestor is
+/// advanced too, up to `end`, in case the same backup is restored again.
 pub(super) struct AncestorPartition {
     partition: Partition,
+    /// The sink's stored offset for the ancestor's partition.
     stored: Option<Offset>,
+    /// The offset up to which the restored partition has the ancestor's records.
     end: Offset,
 }
 
@@ -81,7 +83,8 @@ impl Lineage {
         Ok(Self(lineage))
     }
 
-    /// How far the sink has read the records of `partition` under any id, given its own offset.
+    /// Returns how far the sink has read the records of `partition` under any topic id, and the
+    /// ancestors' partitions. `own_offset` is the sink's offset under the current id.
     pub(super) async fn resume(
         &self,
         sink: &mut dyn Sink,

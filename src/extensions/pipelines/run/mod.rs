@@ -1,4 +1,5 @@
-//! Runs one instance of a pipeline.
+//! Runs one instance of a pipeline, as a series of *attempts*. An outage, which is an error that a
+//! retry may cure, ends an attempt, and the next one starts after a backoff.
 //!
 //! Invariants:
 //! - Output and the position after it are committed together, so an attempt may end at any point.
@@ -137,7 +138,8 @@ impl Runner {
             *reporter = Some(Reporter::start(cluster.clone(), self.context.clone()));
         }
         if let Some(reporter) = reporter.as_ref().filter(|_| self.pipeline.dead_letter.is_some()) {
-            // This also inherits the runs of bad records.
+            // The result is not needed. The call reads the stored statuses, which restores an
+            // earlier process's count of consecutive bad records.
             reporter.competing_writers().await;
             self.context.report.rewind_runs();
         }
@@ -147,8 +149,8 @@ impl Runner {
             Route::Import(from, to) => import::run(attempt, &**from, to, ownership).await,
             Route::Copy(from, to) => copy::run(attempt, from, to).await,
             Route::Export(from, to) => {
-                // Only a table sink fences other writers. Other sinks share the partitions, or wait
-                // for a lock.
+                // Competing writers matter only to a typed sink, which writes a table and fences
+                // its other writers. Other sinks share the partitions, or wait for a lock.
                 let competing_writers = match reporter.as_ref().filter(|_| to.is_typed()) {
                     Some(reporter) => reporter.competing_writers().await,
                     None => CompetingWriters::default(),

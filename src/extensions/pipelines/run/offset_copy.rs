@@ -14,22 +14,24 @@ use purlin_client_core::admin::TopicPartition;
 use purlin_client_core::{Admin, ProducerRecord};
 use serde::{Deserialize, Serialize};
 
-/// The position `offset/TOPIC/PARTITION`.
+/// The value that the state topic stores under the position key `offset/TOPIC/PARTITION`.
 #[derive(Serialize, Deserialize)]
 struct Stored {
     topic_id: String,
     offset: Offset,
 }
 
+/// The copy of a pipeline's group offsets in the state topic.
 pub(super) struct OffsetCopy {
     pipeline: String,
-    /// The offsets that this attempt has handed out to be stored. The attempt ends if storing
-    /// fails.
+    /// The offsets for which `update` has already returned records. If storing those fails, the
+    /// pipeline retries with a new `OffsetCopy`.
     copied: Offsets,
 }
 
 impl OffsetCopy {
-    /// `None` if the cluster keeps the offsets of pipelines.
+    /// Returns `None` if no copy is needed, because the cluster never lets the offsets of pipelines
+    /// expire.
     pub(super) async fn open(attempt: &Attempt<'_>) -> Result<Option<Self>, Error> {
         let version = Admin::new(attempt.cluster.clone()).features().metadata_version().await?;
         let pipeline = attempt.runner.pipeline.name.clone();
@@ -61,8 +63,9 @@ impl OffsetCopy {
         attempt: &Attempt<'_>,
         source: &TopicSource,
     ) -> Result<Offsets, Error> {
-        // The complete view would wait for a crashed predecessor's transaction. What that hides is
-        // so recent that the group still has it.
+        // This reads only up to the last stable offset, because `View::Complete` would wait for a
+        // crashed predecessor's transaction. Any offsets that this misses are so recent that the
+        // group still has them.
         let positions = store::load(attempt.cluster, &self.pipeline, View::Stable).await?.positions;
         let mut offsets = Offsets::new();
         for topic in &source.topics {

@@ -1,4 +1,8 @@
 //! What the cluster has recorded about the additions of partitions to a topic.
+//!
+//! At each addition, it stores the end offsets of the existing partitions in the topic's configs. A
+//! pipeline uses these *recorded ends* to give its sink the records of a key in order, although the
+//! addition has moved the key to another partition.
 
 use crate::error::Error;
 use crate::topics;
@@ -19,7 +23,7 @@ pub(super) struct PartitionAdditions {
 /// The records between two additions of partitions.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct LayoutPeriod {
-    /// The partitions that producers knew in it.
+    /// The partition count that producers used in this period.
     pub(super) count: usize,
     /// Where it begins in each partition.
     pub(super) starts: Vec<Offset>,
@@ -69,8 +73,8 @@ impl PartitionAdditions {
         self.ends.additions()
     }
 
-    /// Returns the oldest period with unread records. A copy of a topic may end below the recorded
-    /// ends.
+    /// Returns the oldest period with unread records. The recorded ends are capped at the log's
+    /// ends, because a copy of a topic may be shorter than the original.
     pub(super) fn period(&self, partitions: &[PartitionOffsets]) -> LayoutPeriod {
         let count = partitions.len();
         let of_all = |ends: &[Offset]| {

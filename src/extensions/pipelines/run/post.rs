@@ -1,11 +1,13 @@
 //! Runs a pipeline from topics to a webhook, at least once. The group's offsets decide where to
 //! read, and stay at the first unfinished record of each partition.
 //!
-//! A failed request is retried here, without ending the attempt, so that other keys go on. A
-//! partition that has used up its part of the window is suspended, so that other partitions go on.
+//! The *window* holds the records that were read and are not yet committed. A failed request is
+//! retried here, without restarting the reader, so that other keys go on. A partition that has used
+//! up its part of the window is suspended, so that other partitions go on.
 //!
-//! Past `max_consecutive`, a bad record counts as a failed request. That pauses the pipeline as an
-//! outage does, until the receiver accepts a record.
+//! Once `max_consecutive` records in a row have become dead letters, a further bad record counts as
+//! a failed request. That pauses the pipeline as an outage does, until the receiver accepts a
+//! record.
 
 use super::attempt::Attempt;
 use super::bad_records::too_many;
@@ -33,7 +35,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// How long requests may go on before a stop or a rebalance. The rest is sent again.
+/// How long requests may go on before a stop or a rebalance. Records that are unfinished by then
+/// are sent again later.
 const DRAIN: Duration = Duration::from_millis(limits::SHUTDOWN_MS / 2);
 
 /// The time between two warnings of failed requests.
@@ -84,7 +87,7 @@ pub(super) async fn run(
 
 /// The records that were read, and are not committed.
 struct UncommittedRecords {
-    /// One batch, which has yet to pass the steps.
+    /// One batch, which has yet to pass the pipeline's steps, such as decoding and the transform.
     input: VecDeque<Record>,
     window: Window,
     /// The requests in flight. Each yields its record's number in the window, and the outcome.
@@ -92,7 +95,7 @@ struct UncommittedRecords {
     schedule: Schedule,
     /// The partitions that are not read, because the window takes no more of them.
     suspended: BTreeSet<AssignedPartition>,
-    /// The bad records that wait because of `max_consecutive`.
+    /// The numbers in the window of the bad records that wait because of `max_consecutive`.
     paused: BTreeSet<u64>,
 }
 
@@ -115,8 +118,9 @@ impl UncommittedRecords {
         !is_busy && !self.window.is_full()
     }
 
-    /// Adds results to the window. Returns the offset of the first that it refuses. `uncounted` has
-    /// the offsets of their batch that the window has yet to learn of.
+    /// Adds the `output` of the pipeline's steps to the window. Returns the offset of the first
+    /// record that the window refuses. `uncounted` has the offsets of the input batch that the
+    /// window has not counted yet, including those of records that the steps dropped.
     fn push(
         &mut self,
         topic_partition: &AssignedPartition,
@@ -124,7 +128,8 @@ impl UncommittedRecords {
         uncounted: &mut &[Offset],
     ) -> Option<Offset> {
         for record in output {
-            // The results of one record stay together.
+            // Only the first result that a transform made of a record can be refused, so that all
+            // its results stay together.
             if record.result == 0 {
                 let offset = offset_of(&record);
                 if !self.window.accepts(topic_partition) {
@@ -138,6 +143,7 @@ impl UncommittedRecords {
         None
     }
 
+    /// Describes the failing records for the status.
     fn stuck(&mut self) -> Stuck {
         let failing = self.schedule.failing();
         self.paused.retain(|number| failing.contains_key(number));
@@ -244,7 +250,8 @@ impl WebhookSender<'_> {
         let mut uncounted = &offsets[..];
         let mut rest = None;
         let mut result = Ok(());
-        // The steps keep state about the input, so they get all of it, even after a refusal.
+        // The loop runs all of the input through the steps, even after the window has refused a
+        // record, because the steps keep state about their input.
         while let Some(next) = self.uncommitted.input.front().map(offset_of) {
             match self.attempt.steps.process(&mut self.uncommitted.input).await {
                 Ok(_) if rest.is_some() => {}
@@ -252,7 +259,8 @@ impl WebhookSender<'_> {
                     output.retain(|record| record.value.is_some() || record.fault.is_some());
                     rest = self.uncommitted.push(&topic_partition, output, &mut uncounted);
                 }
-                // A step that fails has dropped records, which the last commit must not pass.
+                // A step that fails has dropped records. The reader is moved back to them, so that
+                // the last commit does not skip them.
                 Err(error) => {
                     self.uncommitted.input.clear();
                     (rest, result) = (rest.or(Some(next)), Err(error));
@@ -268,7 +276,8 @@ impl WebhookSender<'_> {
         result
     }
 
-    /// Starts as many records as may be in flight.
+    /// Starts requests for as many records as may be in flight. A record that is already bad is
+    /// rejected instead of being sent.
     async fn start(&mut self) -> Result<(), Error> {
         loop {
             let mut bad = Vec::new();
@@ -301,7 +310,8 @@ impl WebhookSender<'_> {
         let Origin::Topic { topic, partition, offset } = origin else {
             unreachable!("a webhook's source is a topic")
         };
-        // Two pipelines may make different events of one record, for the same receiver.
+        // The message id includes a hash of the pipeline's name, because two pipelines may make
+        // different events of one record for the same receiver.
         let pipeline = crc32c::crc32c(self.attempt.runner.pipeline.name.as_bytes());
         let topic = self.reader.topic_id(topic);
         let id = format!("msg_{pipeline:08x}_{topic}_{partition}_{offset}_{result}");
@@ -357,8 +367,9 @@ impl WebhookSender<'_> {
         Ok(())
     }
 
-    /// Decides whether a bad record is finished, or waits for a retry because its run is too long.
-    /// `cause` quotes no record. One that is not in flight has its retry planned already.
+    /// Returns true if a bad record may be rejected now, and false if it has to wait for a retry
+    /// because `max_consecutive` is reached. `cause` must not quote the record's data.
+    /// `is_in_flight` is false if the schedule has already planned the record's retry.
     fn may_reject(&mut self, number: u64, cause: &str, is_in_flight: bool) -> Result<bool, Error> {
         let runner = self.attempt.runner;
         let UncommittedRecords { schedule, window, paused, .. } = &mut self.uncommitted;
@@ -370,7 +381,7 @@ impl WebhookSender<'_> {
             }
             return Ok(true);
         };
-        // A run that is meant to end might wait for ever.
+        // With `--exit-at-end`, the pipeline fails instead of pausing, since a pause may never end.
         if runner.options.exit_at_end {
             schedule.remove(number);
             return Err(too_many(record, max));
@@ -415,15 +426,17 @@ impl WebhookSender<'_> {
         Ok(())
     }
 
-    /// Completes what was begun, commits, and moves the reader back to there. Retries go on only
-    /// while that can save later records from being repeated.
+    /// Waits for the requests that were begun, commits, and moves the reader back to the committed
+    /// offsets. Failed requests are retried only while later records are finished, which would
+    /// otherwise be sent again.
     async fn drain(&mut self) -> Result<(), Error> {
         let deadline = Instant::now() + DRAIN;
         let mut result = Ok(());
         self.forget_if_lost();
         self.uncommitted.window.close();
         while Instant::now() < deadline {
-            // After a bad record, those before it have yet to start.
+            // `start` is repeated after it fails at a bad record, because earlier records may still
+            // have to be sent.
             while let Err(error) = self.start().await {
                 result = result.and(Err(error));
             }
@@ -445,8 +458,8 @@ impl WebhookSender<'_> {
         result.and(committed)
     }
 
-    /// Drops the held records if the group has dropped this member, because another instance has
-    /// its partitions.
+    /// Drops the uncommitted records if the group has removed this member, because another instance
+    /// now has its partitions.
     fn forget_if_lost(&mut self) {
         if self.reader.has_lost_progress() {
             self.forget();

@@ -27,7 +27,7 @@ impl ReadAhead {
         let options = ConsumerOptions {
             fetch_bytes_max: limits::FETCH_BYTES,
             patience_ms: limits::CLIENT_RETRY_MS,
-            // The sink's own reader reports deleted records.
+            // Deleted records are skipped silently, because the pipeline's own reader reports them.
             reset: Some(StartAt::Earliest),
             ..ConsumerOptions::default()
         };
@@ -64,8 +64,9 @@ impl ReadAhead {
         self.0.stop_at(topic, partition, end);
     }
 
-    /// Returns the next batch, or `None` at the end or after a shutdown of the `running` pipeline.
-    /// It keeps that pipeline in its group meanwhile.
+    /// Returns the next batch, or `None` at the end of the ranges. If a `running` pipeline is
+    /// given, this keeps its reader in the consumer group while it waits, and also returns `None`
+    /// at its shutdown.
     pub(super) async fn next(
         &mut self,
         mut running: Option<(&Attempt<'_>, &mut Reader)>,

@@ -1,4 +1,8 @@
-//! Reads committed records from topics: a share of the partitions in a group, or all of them alone.
+//! Reads committed records from a pipeline's source topics: either its part of the partitions as a
+//! member of a consumer group, or all of them alone.
+//!
+//! A record is *gathered* once it was returned to the caller, and *done* once the caller has said
+//! that the group's offset may move past it.
 
 use super::attempt::Attempt;
 use super::expired;
@@ -38,8 +42,8 @@ pub(super) type LogStarts = BTreeMap<i32, Offset>;
 pub(super) enum Mode {
     /// The reader is in a group, and the caller commits the offsets in its transactions.
     Transactional,
-    /// The reader is in a group, and commits its offsets. They only show the lag, unless the sink
-    /// is a webhook.
+    /// The reader is in a group, and commits the group's offsets itself. A webhook pipeline resumes
+    /// from them. Other sinks store their own offsets, so the group's only show the lag.
     Shared,
     /// The reader has all partitions. The group's offsets only show the lag.
     Alone,
@@ -63,9 +67,9 @@ pub(super) struct Reader {
     /// The group's epoch, and since when it has been the same.
     epoch: (Option<i32>, Instant),
     refresh_due: Instant,
-    /// Offsets of [`Mode::Alone`] that the group has yet to learn.
+    /// In [`Mode::Alone`], the offsets that have yet to be committed to the group.
     unpublished: Option<Offsets>,
-    /// See [`Self::stop_at`].
+    /// The offset at which reading stops in each partition, as set by [`Self::stop_at`].
     stops: Offsets,
 }
 
@@ -162,7 +166,8 @@ impl Reader {
                 Next::End => break,
             }
         }
-        // The position is after a whole batch, even if a stop has cut that short.
+        // A position beyond its stop is moved back. The consumer advances past a whole batch, even
+        // if the stop has cut the batch short.
         if !self.stops.is_empty() {
             for (topic_partition, position) in self.positions() {
                 if let Some(&stop) =
@@ -246,8 +251,8 @@ impl Reader {
         }
     }
 
-    /// Reads a partition only up to `stop`. The reader is at `position` there, which is not above
-    /// it.
+    /// Reads a partition only up to the offset `stop`. `position` is the reader's current position
+    /// in that partition, and is not above `stop`.
     pub(super) fn stop_at(
         &mut self,
         topic_partition: &TopicPartition,
@@ -255,7 +260,8 @@ impl Reader {
         stop: Offset,
     ) {
         let former = self.stops.insert(topic_partition.clone(), stop);
-        // What was fetched beyond the former stop has been dropped.
+        // When a stop that was reached is raised, the reader seeks to fetch again, because the
+        // records beyond the former stop were dropped.
         if former.is_some_and(|former| former <= position && former < stop) {
             self.seek(topic_partition, position);
         }
@@ -318,15 +324,16 @@ impl Reader {
         }
     }
 
-    /// A sink has committed up to `offsets`, although more may have been gathered. A group's member
-    /// reports its offsets only through [`Self::done`].
+    /// Records that the sink has committed up to `offsets`, although more may have been gathered.
+    /// This has an effect only in `Mode::Alone`. A group's member reports its offsets through
+    /// [`Self::done`].
     pub(super) fn committed(&mut self, offsets: Offsets) {
         if matches!(self.input, Input::Alone(_)) {
             self.unpublished = Some(offsets);
         }
     }
 
-    /// Whether a run to the end has gathered all of this instance's partitions.
+    /// With `--exit-at-end`: whether all of this instance's partitions were gathered to their ends.
     pub(super) fn is_at_end(&self) -> bool {
         self.ends.as_ref().is_some_and(|ends| {
             let end = |topic_partition: TopicPartition| {
@@ -338,7 +345,8 @@ impl Reader {
         })
     }
 
-    /// Periodic work between commits. Returns whether the end was reached.
+    /// Refreshes the metadata and commits pending offsets to the group, if that is due. Returns
+    /// true if, with `--exit-at-end`, the whole group has reached the ends.
     pub(super) async fn do_periodic_work(&mut self) -> Result<bool, Error> {
         if Instant::now() >= self.refresh_due {
             self.publish().await;
@@ -377,7 +385,8 @@ impl Reader {
         }
     }
 
-    /// Leaves the group, unless this member id is about to be used again.
+    /// Leaves the group, unless `result` is an outage or a fencing. The retry or the successor may
+    /// then use the same member id again.
     pub(super) async fn close(mut self, result: &Result<(), Error>) {
         if matches!(result, Err(Error::Outage(_) | Error::Fenced)) {
             return;
@@ -398,11 +407,13 @@ impl Reader {
         }
     }
 
-    /// As [`Self::gather`] for one batch, but without [`Self::check_topics`]. May be dropped.
+    /// As [`Self::gather`] for one batch, but without [`Self::check_topics`]. The future is safe to
+    /// cancel.
     pub(super) async fn read_batch(&mut self, into: &mut VecDeque<Record>) -> Result<bool, Error> {
         let next = self.next().await;
         match with_remedy(&self.cluster, next).await? {
-            // The position is past all of a batch that cannot be read.
+            // If the batch cannot be read, the reader rewinds, because its position is already past
+            // the whole batch.
             Next::Records(batch) => {
                 append(into, batch).map(|_| false).inspect_err(|_| self.rewind())
             }
@@ -425,7 +436,8 @@ impl Reader {
     /// Reads on in a partition that was suspended, if this member still has it.
     pub(super) fn resume(&mut self, (topic, partition): &AssignedPartition) {
         self.member().stop_at(topic, *partition, Offset(i64::MAX));
-        // A fetch may have ended meanwhile, whose records were dropped.
+        // The seek forces a new fetch, because the records of a fetch that ended during the
+        // suspension were dropped.
         if let Some(offset) = self.positions().get(&(topic.to_string(), *partition)) {
             self.member().seek(topic, *partition, *offset);
         }
@@ -482,7 +494,8 @@ pub(super) async fn find_starts(cluster: &Cluster, topic: &str) -> Result<LogSta
     Ok(lookup.resolve(&Vec::from_iter(0..count as i32), StartAt::Earliest).await?)
 }
 
-/// See [`ends_after`]. It covers the first `count` partitions.
+/// Returns the high watermarks of those among the first `count` partitions that are not empty, as
+/// [`ends_after`] does.
 pub(super) async fn find_ends(
     cluster: &Cluster,
     topic: &str,
@@ -495,8 +508,8 @@ pub(super) async fn find_ends(
     ends_after(cluster, topic, &starts).await
 }
 
-/// The high watermarks of the partitions that are not empty. A transaction that has just committed
-/// may not have its markers yet.
+/// The high watermarks of the partitions that are not empty. They are used instead of the last
+/// stable offsets, because a transaction that has just committed may not have its markers yet.
 pub(super) async fn ends_after(
     cluster: &Cluster,
     topic: &str,

@@ -1,4 +1,5 @@
-//! The state of an instance that outlasts its attempts.
+//! The state of an instance (one process that runs a pipeline) that is kept across the retries
+//! after outages.
 
 use super::instance::Instance;
 use crate::connector::Context;
@@ -14,7 +15,7 @@ use std::cell::Cell;
 use std::sync::Arc;
 use tokio::sync::OnceCell;
 
-/// Reaches the cluster.
+/// A function that connects to the cluster.
 pub(crate) type Connect =
     Box<dyn Fn() -> BoxFuture<'static, Result<Arc<Cluster>, purlin_client_core::Error>>>;
 
@@ -26,7 +27,7 @@ pub struct Options {
     pub exit_at_end: bool,
     /// Connects to the cluster. It is called until it succeeds.
     pub connect: Connect,
-    /// Asks for a last commit and an end.
+    /// The signal on which the instance commits once more and stops.
     pub shutdown: Shutdown,
 }
 
@@ -37,14 +38,14 @@ pub struct Runner {
     pub(super) context: Context,
     pub(super) instance: Instance,
     pub(super) cluster: OnceCell<Arc<Cluster>>,
-    /// Whether a webhook sink is running. It has a last commit to make even while some of its
-    /// requests are being retried.
+    /// Whether a webhook sink is running. A shutdown then waits for its last commit, even if the
+    /// state is `Retrying` because some requests have failed.
     pub(super) is_posting: Cell<bool>,
-    /// When the log may next warn of a run of bad records.
+    /// The earliest time for the next warning about many consecutive bad records.
     pub(super) run_warning_due: Cell<tokio::time::Instant>,
 }
 
-/// What a connector learns about `pipeline`.
+/// Builds the context that tells the source and sink connectors about `pipeline`.
 pub(crate) fn context(pipeline: &Pipeline) -> Context {
     let context = Context {
         pipeline: pipeline.name.clone(),

@@ -1,4 +1,5 @@
-//! The first records of the source topics, from which `check` learns what a sink would get.
+//! Samples the source topics, so that `purlin connect check` can test what the pipeline's sink
+//! would get. The sample passes the pipeline's *steps*, such as decoding and the transform.
 
 use super::reader;
 use super::task::best_effort;
@@ -16,6 +17,7 @@ use purlin_client_core::{Admin, Cluster, Consumer, ConsumerOptions, StartAt};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
+/// The number of records to sample, which is divided among the source topics.
 const RECORDS_MAX: usize = 1_000;
 
 /// The results of the steps.
@@ -75,7 +77,8 @@ async fn read(
     for ((_, partition), end) in ends {
         consumer.stop_at(topic, partition, end);
     }
-    // An open transaction may hide the end.
+    // Each read has a timeout, because an open transaction may keep the consumer from reaching the
+    // end.
     while records.len() < count
         && bytes < limits::WRITE_BYTES / topic_count
         && let Some(batch) = best_effort(consumer.next()).await.transpose()?.flatten()
@@ -86,9 +89,10 @@ async fn read(
     Ok(records)
 }
 
-/// Where a pipeline that has run is sampled: from a little before its position, since older
-/// records may have a form that it will not meet again. A new one is sampled from its `start`, or
-/// from a little before that if nothing follows yet.
+/// Returns the offsets at which the sample begins. A pipeline that has run is sampled from a little
+/// before its position, since older records may have a form that it will not meet again. A new
+/// pipeline is sampled from its setting `start`, or from a little before that if no record follows
+/// yet.
 async fn starts_near(
     cluster: &Arc<Cluster>,
     pipeline: &str,
@@ -131,7 +135,8 @@ impl Sample {
         Ok(vec![summarize_bad(all, self.records.len(), first, cause, has_no_good_row)?])
     }
 
-    /// The records that the pipeline has not passed yet.
+    /// Returns the sampled records that are at or after the committed offsets of the pipeline's
+    /// group.
     pub(crate) async fn into_unread(
         mut self,
         cluster: &Arc<Cluster>,

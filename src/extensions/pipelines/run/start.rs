@@ -18,7 +18,7 @@ use purlin_client_core::consumer::{Isolation, Lookup};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// The position `start/TOPIC`.
+/// The value that the state topic stores under the position key `start/TOPIC`.
 #[derive(Serialize, Deserialize)]
 struct Stored {
     /// The value of `start`.
@@ -27,8 +27,9 @@ struct Stored {
     offsets: Vec<Offset>,
 }
 
-/// The first offset of each partition that the topic had when the pipeline began, or `None` if it
-/// begins at the earliest ones. `is_new` if the pipeline has no offsets for the topic.
+/// Returns the offset at which the pipeline begins in each partition that the topic had then, or
+/// `None` if it begins at the earliest offsets. `is_new` says that the pipeline has no offsets for
+/// the topic yet.
 pub(super) async fn offsets(
     attempt: &Attempt<'_>,
     source: &TopicSource,
@@ -46,7 +47,8 @@ pub(super) async fn offsets(
     let positions = store::load(cluster, pipeline, View::Complete).await?.positions;
     let stored = positions.get(&key).and_then(|value| Stored::deserialize(value).ok());
     match stored.filter(|stored| !is_new || stored.setting == start.setting) {
-        // All records of a topic that was created again are later than the start.
+        // If the topic was recreated, the stored offsets are ignored, because all its records are
+        // later than the start.
         Some(stored) => return Ok((stored.topic_id == topic_id).then_some(stored.offsets)),
         None if !is_new => return Ok(None),
         None => {}
@@ -98,9 +100,9 @@ async fn save(
     store::write(attempt.cluster, vec![record]).await
 }
 
-/// Commits the start of each new partition to the pipeline's group, for sinks that read from its
-/// offsets. A group that has lost its offsets gets those of `copy`. It must precede joining the
-/// group.
+/// Commits the start of each new partition to the pipeline's group, for pipelines that resume from
+/// the group's offsets. A group that has lost its offsets gets them back from `copy`, their backup
+/// in the state topic. This must be called before joining the group.
 pub(super) async fn seed_group(
     attempt: &Attempt<'_>,
     source: &TopicSource,
@@ -124,7 +126,8 @@ pub(super) async fn seed_group(
     }
     starts.extend(copied);
     let is_required = !starts.is_empty();
-    // A partition without an offset is read from its log start, which would hide what has expired.
+    // Each remaining partition gets its current log start committed. Without an offset, the
+    // pipeline would not notice records that expire before it reads them.
     for topic in source.topics.iter().filter(|_| !source.skips_deleted) {
         for (index, log_start) in attempt.log_starts(topic).await? {
             let topic_partition = (topic.clone(), index);
@@ -139,7 +142,8 @@ pub(super) async fn seed_group(
     admin.commit(&group, &starts).await.or_else(|error| check_refusal(error, is_required))
 }
 
-/// Decides whether a pipeline may run although its starts were not committed.
+/// Decides whether a pipeline may run although committing its start offsets failed. `is_required`
+/// says that they decide where reading begins, and are not merely the log start offsets.
 fn check_refusal(error: purlin_client_core::Error, is_required: bool) -> Result<(), Error> {
     // A group with members takes no offsets from outside.
     let has_members = error.code() == Some(ErrorCode::UnknownMemberId);

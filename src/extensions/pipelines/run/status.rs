@@ -16,6 +16,7 @@ use tokio::time::Instant;
 /// The age above which a starting instance removes the statuses of other instances.
 const STATUS_KEPT_MS: i64 = 3_600_000;
 
+/// Owns the background task that stores the status periodically.
 pub(super) struct Reporter {
     shared: Arc<Shared>,
     task: Task,
@@ -53,8 +54,8 @@ impl Reporter {
         best_effort(competing_writers).await.and_then(Result::ok).copied().unwrap_or_default()
     }
 
-    /// Stores the last status. A fenced instance leaves none if the pipeline was deleted, or if its
-    /// successor has the same name.
+    /// Stores the final status. A fenced instance removes its status instead if no other instance
+    /// has one, because then the pipeline was deleted, or the successor has the same name.
     pub(super) async fn finish(self, is_fenced: bool) {
         let Self { shared, task } = self;
         drop(task);
@@ -106,21 +107,23 @@ impl Shared {
             .await
     }
 
+    /// Whether an instance with another name has a stored status.
     async fn has_others(&self) -> bool {
         let own = self.context.report.status().instance;
         let stored = store::load(&self.cluster, &self.context.pipeline, View::Statuses).await;
         stored.is_ok_and(|stored| stored.statuses.keys().any(|name| *name != own))
     }
 
-    /// Keeps the pipeline's last commit, its runs of bad records and this instance's last error.
-    /// Removes old instances.
+    /// Reads the stored statuses, and takes over from them the time of the pipeline's last commit,
+    /// its counts of consecutive bad records, and this instance's last error. Removes the old
+    /// statuses of other instances, and returns what is known of other writers.
     async fn inherit(&self) -> Result<CompetingWriters, Error> {
         let Context { pipeline, report, .. } = &self.context;
         let own = report.status();
         let mut competing_writers = CompetingWriters::default();
         let statuses = store::load(&self.cluster, pipeline, View::Statuses).await?.statuses;
-        // The runs of bad records are inherited, or else each restart could make as many dead
-        // letters again.
+        // The counts of consecutive bad records are inherited, or else each restart could make
+        // another `max_consecutive` dead letters.
         let same_route =
             statuses.values().filter(|old| old.source == own.source && old.sink == own.sink);
         if let Some(last) =

@@ -1,9 +1,10 @@
-//! Leaves out the events that a new copy of their table replaces.
+//! Leaves out the *superseded* events of a PostgreSQL table: those that a later *copy* of all its
+//! rows replaces.
 //!
-//! After `ALTER TABLE`, a topic has events with both the old and the new columns, and a copy can
-//! fit only one kind. The source then truncates the table in every partition, and sends it again.
-//! So a record that a sink refuses does not matter if such a truncation follows it in its
-//! partition.
+//! After `ALTER TABLE`, a topic has events with both the old and the new columns, and the sink's
+//! table can fit only one kind. The source then sends a truncation of the table to every partition,
+//! followed by all its rows. So a record that a sink refuses does not matter if such a truncation
+//! follows it in its partition. The source may also *mark* an event as superseded, with a header.
 
 use super::attempt::Attempt;
 use super::read_ahead::ReadAhead;
@@ -31,9 +32,11 @@ pub(super) struct SupersededFilter {
     partitions: BTreeMap<AssignedPartition, Lookahead>,
 }
 
+/// What reading ahead in one partition has found.
 #[derive(Default)]
 struct Lookahead {
-    /// The offsets whose successors have been searched. A sink may refuse a later record first.
+    /// The offsets that were searched for truncations. The start matters too, because a sink may
+    /// refuse a later record before an earlier one.
     searched: Range<i64>,
     /// For each source table, the offset before which its records are superseded.
     tables: BTreeMap<Vec<u8>, i64>,
@@ -99,6 +102,7 @@ impl SupersededFilter {
         Ok(false)
     }
 
+    /// Whether the record is below the offset before which its table's records are superseded.
     fn covers(&self, record: &Record) -> bool {
         let Origin::Topic { topic, partition, offset } = &record.origin else { return false };
         !self.partitions.is_empty()
@@ -108,8 +112,8 @@ impl SupersededFilter {
     }
 }
 
-/// Removes the records that a run would skip if its sink refused them. Returns whether there were
-/// any.
+/// Removes from the sample of `purlin connect check` the records that the pipeline would skip if
+/// its sink refused them. Returns whether there were any.
 pub(crate) async fn remove_from_sample(
     cluster: &Arc<Cluster>,
     pipeline: &Pipeline,
@@ -134,8 +138,8 @@ impl Lookahead {
         *end = before.max(*end);
     }
 
-    /// Reads the partition from `start` to its end. A truncation counts only if the sink would get
-    /// it.
+    /// Searches the partition from `start` to its end for the truncations that follow an `ALTER
+    /// TABLE`. A truncation counts only if it passes the pipeline's steps and so reaches the sink.
     async fn search(
         &mut self,
         cluster: &Arc<Cluster>,
@@ -153,7 +157,8 @@ impl Lookahead {
         while !ahead.is_finished() {
             let running = running.as_mut().map(|(attempt, reader)| (*attempt, &mut **reader));
             let Some(input) = best_effort(ahead.next(running)).await else {
-                // The broker may be slow, or an open transaction may hide the end.
+                // The read has timed out, because the broker is slow or a transaction is open. The
+                // search goes on, but only up to the last stable offset.
                 let query = OffsetQuery::Latest;
                 let isolation = Isolation::ReadCommitted;
                 let stable = list_offsets(cluster, topic, &[partition], query, isolation).await?;

@@ -5,7 +5,8 @@ use purlin_base::env::spawn;
 use std::time::Duration;
 use tokio::task::AbortHandle;
 
-/// Runs a step whose failure is harmless, for a limited time.
+/// Awaits a step whose failure is harmless. Returns `None` if it takes longer than
+/// `BEST_EFFORT_MS`.
 pub(super) async fn best_effort<T>(step: impl Future<Output = T>) -> Option<T> {
     tokio::time::timeout(Duration::from_millis(limits::BEST_EFFORT_MS), step).await.ok()
 }

@@ -1,9 +1,10 @@
-//! Stops a keyed sink before it passes a deletion that compaction has removed.
+//! Stops a sink that keeps one row for each key before it reads past a tombstone that compaction
+//! has removed, because the deleted row would stay in the sink.
 //!
-//! A removed tombstone leaves a gap in the offsets, so the leader is asked only after a round with
-//! a gap. Tombstones whose records were gone when the sink began do not matter: it never got those
-//! rows. That fails once partitions were added, since a tombstone deletes only within its own
-//! partition.
+//! A removed tombstone leaves a gap in the offsets, so the leader is asked about removed tombstones
+//! only after a read with a gap. Tombstones whose records were gone when the sink began do not
+//! matter: it never got those rows. That no longer holds once partitions were added, since a
+//! tombstone deletes only within its own partition, and the key may have records in another.
 
 use super::partition_additions::PartitionAdditions;
 use super::reader::Offsets;
@@ -45,7 +46,8 @@ pub(super) fn with_gaps(
     before.iter().filter(has_gap).map(|(topic_partition, _)| topic_partition.clone()).collect()
 }
 
-/// What the leaders report about these partitions. Kafka, and Purlin before 0.1.4, report nothing.
+/// Asks the leaders up to which offset compaction has applied and removed the tombstones of these
+/// partitions. Kafka, and Purlin before 0.1.4, report nothing.
 pub(super) async fn query(
     cluster: &Cluster,
     topic_partitions: &[TopicPartition],
@@ -121,7 +123,9 @@ pub(super) fn describe((topic, index): &TopicPartition, from: Offset, to: Offset
     )
 }
 
-/// The error for that loss. A topic that has grown keeps records of the deleted keys.
+/// Returns the error for a `loss` from `describe`, with advice for reloading the sink. If
+/// partitions were added (`has_grown`), the topic still has records of deleted keys, so a new topic
+/// is needed. `has_start` says that the pipeline sets `start`.
 pub(super) fn loss_error(loss: &str, has_grown: bool, has_start: bool) -> Error {
     let new_topic = match has_grown {
         true => {

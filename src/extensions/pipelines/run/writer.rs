@@ -1,4 +1,5 @@
-//! Writes records and dead letters to topics, in transactions.
+//! Writes a pipeline's records and dead letters to topics, in transactions. A record with a `fault`
+//! is *bad*. It goes to the dead-letter topic, or else stops the pipeline.
 
 use super::attempt::{Attempt, stop_at};
 use super::delays;
@@ -37,8 +38,9 @@ const PARTITION_REFRESH_INTERVAL: Duration = Duration::from_secs(30);
 /// A producer as its coordinator knows it.
 pub(crate) type Identity = (ProducerId, ProducerEpoch);
 
-/// Starts a producer, which fences earlier ones with the same id. With `previous`, it fails with
-/// [`Error::Fenced`] rather than fence any other.
+/// Starts a producer, which fences earlier ones with the same transactional id. If `previous` is
+/// given, only that producer may be fenced: the call fails with [`Error::Fenced`] if another one
+/// has taken the id since.
 pub(crate) async fn producer(
     cluster: &Arc<Cluster>,
     transactional_id: String,
@@ -104,7 +106,8 @@ fn broadcast_partitions(
 ) -> Option<Range<i32>> {
     let all = 0..count as i32;
     let transform = attempt.runner.pipeline.transform.as_ref();
-    // A transform may have made a row of it, under the same key.
+    // If a transform sets the value, the key alone does not identify a truncation, because the
+    // transform may have turned the event into a row with the same key.
     let is_truncation = match transform.is_some_and(Program::sets_value) {
         true => is_truncation_copy,
         false => is_raw_truncation_copy,
@@ -112,7 +115,8 @@ fn broadcast_partitions(
     let Some((topic, index)) = record.origin.partition().filter(|_| is_truncation(record)) else {
         return record.broadcast.then_some(all);
     };
-    // Each source partition has its own copy. That is enough if keys keep their partitions.
+    // Each source partition has its own copy of the truncation. If keys keep their partition
+    // numbers, each copy goes only to the partition with the same number.
     let sets_key = transform.is_some_and(Program::sets_key);
     let is_alike =
         attempt.cluster.topic(topic).is_some_and(|metadata| metadata.partitions.len() == count);
@@ -227,12 +231,13 @@ impl Writer {
             let bytes_left = bytes_left - record.key.as_ref().map_or(0, Bytes::len);
             record.value.iter_mut().for_each(|value| value.truncate(bytes_left));
         }
-        // The topic of dead letters could refuse the delay for which the record failed.
+        // The delay header is renamed, because the dead-letter topic could refuse the same delay
+        // for which the record failed.
         for delay in record.headers.iter_mut().filter(|header| header.key == DELIVER_AT) {
             delay.key = "purlin.deliver-at".into();
         }
         record.headers.append(&mut notes);
-        // Retention counts from now, not from when the record was first written.
+        // The timestamp is cleared, so that the dead letter's retention counts from now.
         record.timestamp_ms = None;
         self.counts.dead_letters += 1;
         let partition = self.partition(&record, topic.partitions);
@@ -292,12 +297,13 @@ fn encoded_bytes(record: &Record) -> usize {
 pub(super) struct Targets<'a> {
     sink: &'a TopicSink,
     sources: Sources,
-    /// The sink's topic, if it may delete a record earlier than its source, and the sink does not
-    /// accept that.
+    /// The sink's topic, if it may delete a record earlier than its source would, unless the
+    /// pipeline sets `expired_records = "write"`.
     short_retention_topic: Option<TopicRetention>,
     /// The sink's only topic, unless its name depends on the table.
     fixed: Option<Topic>,
     by_table: HashMap<String, Topic>,
+    /// When the partition counts were last refreshed.
     counted_at: Instant,
 }
 
@@ -324,7 +330,8 @@ impl<'a> Targets<'a> {
         })
     }
 
-    /// See [`Sources::first_expired`]. Only the records of a topic have timestamps.
+    /// Returns the first record that the sink's topic would delete at once although its source
+    /// keeps it, with the error. See [`Sources::first_expired`].
     fn first_expired(&self, records: &[Record]) -> Option<(usize, Error)> {
         self.sources.first_expired(
             self.short_retention_topic.as_ref()?,
@@ -345,8 +352,8 @@ impl<'a> Targets<'a> {
         Ok(())
     }
 
-    /// Starts to use added partitions. Keyed sinks expect that of a producer soon after the
-    /// addition.
+    /// Starts to use added partitions. A pipeline that reads these topics in key order expects
+    /// producers to notice an addition soon.
     async fn refresh_partition_counts(&mut self, cluster: &Cluster) {
         let names = self.fixed.iter().chain(self.by_table.values()).map(|topic| &*topic.name);
         best_effort(cluster.refresh(Some(&Vec::from_iter(names)))).await;
@@ -366,7 +373,8 @@ impl<'a> Targets<'a> {
         if self.counted_at.elapsed() >= PARTITION_REFRESH_INTERVAL {
             Box::pin(self.refresh_partition_counts(cluster)).await;
         }
-        // Only the records of a topic have such headers, and those go to one topic.
+        // Delay headers are checked only for a fixed topic. Only records from a source topic have
+        // them, and those never go to a topic for each table.
         if let Some(topic) = &self.fixed {
             Box::pin(delays::reject(cluster, &topic.name, records)).await?;
         }

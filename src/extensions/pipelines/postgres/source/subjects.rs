@@ -1,4 +1,5 @@
-//! Registers the schemas of a source's events.
+//! Registers, in the schema registry, the JSON Schema of the change events of each table that a
+//! PostgreSQL source captures.
 
 use crate::columns::Description;
 use crate::connector::Context;
@@ -7,7 +8,7 @@ use crate::names::{TABLE_PLACEHOLDER, topic_part};
 use purlin_records::schema_client::{Config, Registry, optional};
 use purlin_schema::{Format, Source};
 
-/// The subjects of a pipeline's tables.
+/// Names and registers the schema registry's subjects for a pipeline's tables.
 pub(super) struct Subjects {
     registry: Registry,
     topic: String,
@@ -37,7 +38,8 @@ impl Subjects {
         let subject = self.name(label);
         let text = table.event_schema(label).into();
         let source = Source { format: Format::Json, text, references: Vec::new() };
-        // The database has made its change already, so a new subject accepts every version.
+        // A new subject gets the compatibility NONE, so that it accepts every later version. When a
+        // table's columns change, it is too late to refuse the change.
         if optional(registry.versions(&subject, true).await)?.is_none()
             && !registry.config(Some(&subject)).await?.contains_key("compatibility")
         {

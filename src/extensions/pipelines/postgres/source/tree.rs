@@ -1,4 +1,8 @@
-//! A table's partitions, as the catalog shows them.
+//! The partitions of a table that a PostgreSQL source captures, as the server's catalog shows them.
+//! The source compares two readings to find changes that the WAL omits.
+//!
+//! A partition's *file* is the number of its data file. That equals the partition's OID until a
+//! command such as `TRUNCATE` gives it a new file.
 
 use serde::{Deserialize, Serialize};
 
@@ -40,8 +44,8 @@ impl PartitionTree {
         self.links.iter().filter(is_relinked).map(|link| link.0)
     }
 
-    /// The partitions that have got a new file since `old`, each with the transaction in
-    /// `pg_class`.
+    /// The partitions that have got a new file since `old`, each with the transaction that last
+    /// wrote its row in `pg_class`.
     pub(super) fn rewritten(&self, old: &Self) -> impl Iterator<Item = (u32, u32)> {
         self.files.iter().filter(|file| file.1 != old.file(file.0)).map(|file| (file.0, file.2))
     }
@@ -57,6 +61,7 @@ impl PartitionTree {
         find(&self.links, oid)
     }
 
+    /// Returns the number of the partition's current data file.
     fn file(&self, oid: u32) -> u32 {
         self.files
             .binary_search_by_key(&oid, |file| file.0)

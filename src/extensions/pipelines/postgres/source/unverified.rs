@@ -4,6 +4,10 @@
 //! it became one. The catalog cannot prove either, because `VACUUM FULL` also replaces a file, and
 //! most new partitions are empty. So such partitions are kept as [`UnverifiedPartitions`], until
 //! the stream or their rows show what happened.
+//!
+//! A *reading* is one query of the catalog for the table's partitions. A *copy* is a pass in which
+//! the PostgreSQL source sends all rows of the table to the topic. A partition's *writers* are the
+//! published transactions that may have written to it.
 
 use super::sentinel::{SentinelRows, Write};
 use super::tree::PartitionTree;
@@ -28,8 +32,8 @@ pub(super) struct Rewrite {
     /// Whether it is certain that no `ALTER TABLE` has written its rows anew.
     #[serde(default)]
     pub(super) is_plain: bool,
-    /// All older transactions had ended while it had its old file. A row of theirs proves that the
-    /// new file is a copy.
+    /// A transaction id, below which all transactions had ended while the partition still had its
+    /// old file. A row of such a transaction proves that the new file has kept the old rows.
     pub(super) horizon: Option<u32>,
 }
 
@@ -37,7 +41,7 @@ pub(super) struct Rewrite {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Detachment {
     pub(super) oid: u32,
-    /// The rows of all older transactions were published.
+    /// A transaction id, below which the rows of all transactions in the partition were published.
     pub(super) horizon: Option<u32>,
 }
 
@@ -52,10 +56,11 @@ pub(super) struct PartitionChanges {
     /// The partitions that may have been detached or dropped.
     pub(super) left: Vec<u32>,
     pub(super) rewritten: Vec<Rewrite>,
-    /// Whether a change of the columns has rewritten them all.
+    /// Whether a change of the table's columns has rewritten all partitions.
     pub(super) is_table_rewritten: bool,
-    /// The sentinel rows of the partitions that were written by the transaction that made their
-    /// file. The field's name is stored.
+    /// For each partition that was written by the transaction that made its file, the first row
+    /// written. If that row is gone, the file was truncated in place. The field's name is part of
+    /// the stored format.
     pub(super) witnesses: SentinelRows,
     /// The partitions of which no row was ever published.
     pub(super) unwritten: Vec<u32>,
@@ -98,6 +103,7 @@ pub(super) struct UnverifiedPartitions {
 }
 
 impl UnverifiedPartitions {
+    /// Whether nothing at all is recorded.
     pub(super) fn is_blank(&self) -> bool {
         *self == Self::default()
     }
@@ -128,8 +134,8 @@ impl UnverifiedPartitions {
         !self.writers.is_empty() || !self.open.witnesses.is_empty()
     }
 
-    /// Adds what has changed between two readings. All transactions before `horizon` had ended at
-    /// the first.
+    /// Adds what has changed between the readings `old` and `now`. All transactions before
+    /// `horizon` had ended when `old` was read.
     pub(super) fn note(&mut self, old: &PartitionTree, now: &PartitionTree, horizon: Option<u32>) {
         self.open.returned.extend(now.relinked(old).map(|oid| Detachment { oid, horizon }));
         for oid in now.without(old) {
@@ -195,8 +201,8 @@ impl UnverifiedPartitions {
         self.writers = writers;
     }
 
-    /// Records a change, before which the server may have `described` its partition. `known` is the
-    /// last reading of the catalog.
+    /// Records a change of a row. `described` is the OID of the row's partition, if the server
+    /// described that partition just before the change. `known` is the last reading of the catalog.
     pub(super) fn write(&mut self, write: Write, described: Option<u32>, known: &PartitionTree) {
         self.open.witnesses.follow(write);
         let Some(oid) = described else { return };
@@ -209,7 +215,9 @@ impl UnverifiedPartitions {
             self.writers.push(PartitionWriters::new(oid, write));
             self.open.left.extend(known.link(oid).is_none().then_some(oid));
         }
-        // A savepoint that has created the partition has a later id than its transaction.
+        // The writer counts as the partition's creator unless an older transaction attached the
+        // partition. The ids need not be equal, because a savepoint has a later id than its
+        // transaction.
         let is_creator = is_first && known.link(oid).is_none_or(|link| !precedes(link, write.xid));
         if is_creator || self.truncated_by == Some(write.xid) {
             self.open.witnesses.set_if_absent(oid, write);
@@ -224,8 +232,8 @@ impl UnverifiedPartitions {
         }
     }
 
-    /// Records that transaction `xid` has emptied the whole table. The catalog may be read before
-    /// or after.
+    /// Records that transaction `xid` has emptied the whole table. The reading that shows the new
+    /// files may come before or after this call.
     pub(super) fn truncate(&mut self, xid: u32) {
         self.truncated_by = Some(xid);
         self.open
@@ -254,8 +262,8 @@ impl UnverifiedPartitions {
         self.forget_writers(known);
     }
 
-    /// Records that the user has made the copies equal to the table, with rows that were never
-    /// published.
+    /// Records that the user has made the sinks equal to the table. They may then hold rows that
+    /// were never published, so no partition counts as unwritten any more.
     pub(super) fn accept_differences(&mut self) {
         self.open.unwritten.clear();
     }
@@ -291,6 +299,7 @@ impl UnverifiedPartitions {
     }
 }
 
+/// Whether `oid` is neither a partition in the reading `known` nor a remembered former one.
 fn is_unknown(oid: u32, known: &PartitionTree, detached: &[Detachment]) -> bool {
     known.link(oid).is_none() && detached.iter().all(|detachment| detachment.oid != oid)
 }

@@ -1,4 +1,5 @@
-//! A replication connection after its login: simple queries, and the stream of a slot.
+//! A replication connection to PostgreSQL after its login. It runs simple queries, and reads the
+//! stream of a logical replication slot.
 
 use super::position::Lsn;
 use crate::error::Error;
@@ -14,7 +15,7 @@ const HEADER_BYTES: usize = 5;
 pub(super) struct WalSender {
     transport: Transport,
     buffer: BytesMut,
-    /// Errors start with "cannot `action`".
+    /// What the connection is for. Error messages start with "cannot `action`".
     action: String,
 }
 
@@ -80,7 +81,7 @@ impl WalSender {
 
     /// Ends the session without a complaint in the server's log.
     pub(super) async fn close(mut self) {
-        // The session ends with the socket in any case.
+        // The error is ignored, because closing the socket ends the session in any case.
         let _ = self.send(b'X', &[]).await;
     }
 
@@ -93,6 +94,8 @@ impl WalSender {
         sent.map_err(|error| self.outage(&error.to_string()))
     }
 
+    /// Takes the tag and body of the next complete message from the buffer. An `ErrorResponse`
+    /// becomes an error.
     fn take(&mut self) -> Result<Option<(u8, Bytes)>, Error> {
         match split_message(&mut self.buffer).map_err(|cause| self.fatal(&cause))? {
             Some((b'E', fields)) => {

@@ -1,8 +1,9 @@
-//! Tracks the published transactions that may have written to a new partition. The module does no
-//! I/O.
+//! Tracks the published transactions that may have written to a new partition of a PostgreSQL
+//! table. They help to tell whether the partition has older rows that were never published. The
+//! module does no I/O.
 //!
-//! A change does not name its partition, so any change of the table counts, from the partition's
-//! first on.
+//! A change in the replication stream does not name its partition. So once the partition has had
+//! its first change, every transaction that changes the table counts as a writer.
 
 use super::digest::Digest;
 use super::sentinel::Write;
@@ -14,14 +15,16 @@ pub(super) fn precedes(xid: u32, other: u32) -> bool {
     xid.wrapping_sub(other).cast_signed() < 0
 }
 
+/// The transactions that may have written to one partition.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct PartitionWriters {
     partition: u32,
+    /// The transaction that made the partition's first published change.
     first: u32,
     /// The oldest transactions that have changed the table and committed after the first, oldest
     /// first.
     later: Vec<u32>,
-    /// The row of the first change, if that was an insert.
+    /// The digest of the row of the first change, if that was an insert.
     first_row: Option<Digest>,
 }
 

@@ -1,5 +1,7 @@
-//! The steps of a round that only a keyed sink needs: the order of its keys, and all their
-//! deletions.
+//! The extra steps of a pipeline whose sink keeps one row for each key. They keep each key's
+//! records in order, and detect tombstones that compaction removed before the sink read them.
+//!
+//! A *round* reads a batch of records from the topics and writes it to the sink.
 
 use super::super::partition_additions::PartitionAdditions;
 use super::super::reader::Offsets;
@@ -73,7 +75,8 @@ impl Export<'_> {
             };
             for (topic_partition, reported) in reported {
                 let Some(claim) = self.claims.get_mut(&topic_partition) else { continue };
-                // A sink that has begun may have the partition's keys from other partitions.
+                // If partitions were added and the sink already has an offset here, it may have got
+                // these keys from other partitions. It then still needs all tombstones.
                 if claim.stored.is_none() || !partition_additions.has_grown() {
                     claim.tombstones_from = tombstones::unneeded_below(
                         reported,
@@ -87,6 +90,8 @@ impl Export<'_> {
         Ok(())
     }
 
+    /// Fails if compaction has removed tombstones that the sink needs. With `deleted_records =
+    /// "skip"`, it only warns.
     async fn check_tombstones(&mut self, input: &VecDeque<Record>) -> Result<(), Error> {
         let gaps = tombstones::with_gaps(input, &self.written_offsets(), &self.reader.positions());
         for (topic_partition, reported) in tombstones::query(self.attempt.cluster, &gaps).await? {
@@ -106,7 +111,7 @@ impl Export<'_> {
         Ok(())
     }
 
-    /// The offsets after what the sink was given.
+    /// Returns the offset of the next record to write in each partition.
     fn written_offsets(&self) -> Offsets {
         let mut offsets = Offsets::new();
         offsets.extend(

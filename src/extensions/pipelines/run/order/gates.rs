@@ -1,18 +1,21 @@
-//! Tracks which records must wait for records of other partitions. The module does no I/O.
+//! Tracks which records must wait for records of other partitions, so that a sink gets the records
+//! of a key in order although they are in several partitions. Such a wait is a *gate*. The module
+//! does no I/O.
 
 use purlin_base::types::Offset;
 use std::collections::BTreeMap;
 
-/// The most steps between two partitions. Beyond that they are merged in pairs, which only makes
-/// records wait longer.
+/// The most steps (see `Gates`) for one pair of partitions. Beyond that, neighbouring steps are
+/// merged, which only makes records wait longer.
 const STEPS_MAX: usize = 1 << 16;
 
 /// The offset that stands for no limit.
 pub(super) const NO_LIMIT: Offset = Offset(i64::MAX);
 
-/// The waits of each partition for each other one. A *step* maps an offset in the first to the
-/// position that the other must reach before it. Both rise from step to step, since a step that an
-/// earlier one implies is left out.
+/// The gates, by the waiting partition and the awaited partition. Each entry of the inner map is a
+/// *step*: an offset in the waiting partition, and the position that the awaited partition must
+/// reach before that offset is read. Both rise from step to step, since a step that an earlier one
+/// implies is left out.
 #[derive(Debug, Default)]
 pub(super) struct Gates(BTreeMap<(usize, usize), BTreeMap<Offset, Offset>>);
 

@@ -1,4 +1,9 @@
-//! Gives a keyed sink each key's records in order, although the key has moved to another partition.
+//! Gives a sink that keeps one row for each key that key's records in order, even if the key has
+//! moved to another partition.
+//!
+//! When partitions are added, the cluster records the end offset of each existing partition: the
+//! *recorded ends*. A record is *displaced* if it is outside the partition that its key hashes to.
+//! In the diagram, a letter is a key, and a digit counts that key's records.
 //!
 //! ```text
 //!              recorded ends
@@ -33,7 +38,7 @@ use scan::Scanner;
 use std::collections::{BTreeMap, VecDeque};
 use topic::TopicOrder;
 
-/// The order of the topics with several partitions.
+/// Keeps each key's records in order, in every source topic that has several partitions.
 pub(super) struct KeyOrder {
     policy: MovedKeys,
     topics: BTreeMap<String, TopicOrder>,
@@ -49,8 +54,8 @@ impl KeyOrder {
         self.topics.clear();
     }
 
-    /// Sets how far the reader may go from this instance's `positions`, up to which the sink has
-    /// been written. The reader must be there too.
+    /// Sets how far the reader may read in each partition. `positions` are the offsets up to which
+    /// this instance has written to the sink, and the reader must be at them too.
     pub(super) async fn set_read_limits(
         &mut self,
         attempt: &mut Attempt<'_>,
@@ -96,7 +101,7 @@ impl KeyOrder {
         closed
     }
 
-    /// Removes the records that precede one which the sink already has for their key.
+    /// Removes each record for whose key the sink already has a later record.
     pub(super) fn drop_obsolete(&self, input: &mut VecDeque<Record>) {
         for (topic, order) in self.topics.iter().filter(|(_, order)| order.has_obsolete()) {
             input.retain(|record| record.origin.name() != topic || !order.is_obsolete(record));

@@ -1,4 +1,9 @@
-//! Orders the records of a key that is in several partitions. The module does no I/O.
+//! Orders the records of a key that is in several partitions, for a sink that keeps one row for
+//! each key. The module does no I/O.
+//!
+//! A *sequence* is a change event's position in its database's stream of changes. The *recorded
+//! ends* are the end offsets that the partitions had at each addition of partitions. A record is
+//! *obsolete* if the sink already has a later record of its key.
 //!
 //! The first rule that applies decides which of two records is the earlier one:
 //! 1. Their sequences, if both are events of one stream.
@@ -15,7 +20,8 @@ use purlin_client_core::partitioner::Partitioner;
 use std::cmp::Ordering;
 use std::collections::HashMap;
 
-/// The memory for the keys of one pass, and again for those with obsolete records.
+/// The memory limit for the keys of one pass over the records. The same limit applies separately to
+/// the keys with obsolete records.
 const KEYS_BYTES_MAX: usize = 32 << 20;
 
 /// A record's key, and its source table, since tables may share a topic.
@@ -39,6 +45,7 @@ pub(super) struct RecordOrderInfo {
     pub(super) offset: Offset,
     pub(super) timestamp_ms: Option<i64>,
     pub(super) sequence: Option<Sequence>,
+    /// Whether the record deletes its key's row.
     pub(super) deletes: bool,
 }
 
@@ -75,7 +82,7 @@ impl Runs {
         });
         match runs.iter_mut().find(|run| run.last.partition == order_info.partition) {
             Some(run) => {
-                // A tombstone has the position of its delete event.
+                // A tombstone inherits the sequence of the delete event that precedes it.
                 if order_info.deletes && run.last.deletes {
                     order_info.sequence = order_info.sequence.or(run.last.sequence);
                 }
@@ -99,16 +106,18 @@ impl Runs {
 #[derive(Clone, Copy)]
 pub(super) struct Rules<'a> {
     pub(super) partitioner: Partitioner,
-    /// The recorded ends, if an addition explains the moves.
+    /// The recorded ends of each addition. The list is empty unless an addition explains why keys
+    /// have moved.
     pub(super) additions: &'a [Vec<Offset>],
     /// The partitions that the topic has now.
     pub(super) count: usize,
-    /// Whether timestamps decide in any case.
+    /// Whether timestamps may decide even without a recorded addition or a change event.
     pub(super) trusts_time: bool,
 }
 
 impl Rules<'_> {
-    /// How many additions preceded the last partition count that gives the key this partition.
+    /// Finds the latest of the topic's partition counts under which `key` hashes to `partition`.
+    /// Returns how many additions it took to reach that count.
     fn layout(&self, key: &Identity, partition: usize) -> Option<usize> {
         let fits = |added: &usize| {
             let count = self.additions.get(*added).map_or(self.count, Vec::len);
@@ -154,6 +163,7 @@ impl Rules<'_> {
 /// How to read so that each key's records keep their order.
 #[derive(Debug, Default)]
 pub(super) struct MovedKeyOrder {
+    /// The records that must wait for records of other partitions.
     pub(super) gates: Gates,
     /// For a partition and a key: up to this offset, its records precede one that the sink has.
     obsolete: HashMap<(usize, Identity), Offset>,
@@ -218,8 +228,8 @@ impl MovedKeyOrder {
         }
     }
 
-    /// Records a conflict. It keeps the one with the lowest positions, so that each run reports the
-    /// same.
+    /// Records a conflict. The one with the lowest partitions and offsets is kept, so that the
+    /// report does not depend on the order of the hash map.
     fn note_conflict(&mut self, mut records: [RecordOrderInfo; 2]) {
         records.sort_dyn_by_key(|record| record.partition);
         let positions_of = |records: &[RecordOrderInfo; 2]| {

@@ -1,10 +1,11 @@
-//! Reads ahead of the sink, to find the keys that are in several partitions.
+//! Reads ahead of a sink that keeps one row for each key, to find the keys that are in several
+//! partitions. The sink must get their records in order.
 //!
 //! Such a key has a *displaced* record, which is outside the partition that the key hashes to. So a
 //! scan only hashes keys, and just the keys that it has found displaced are compared.
 //!
-//! A truncation concerns every key. It is in each partition that its writer knew, so only the rows
-//! of partitions that were added later could overtake it.
+//! A truncation event of a source table concerns every key. It is in each partition that its writer
+//! knew, so only the rows of partitions that were added later could overtake it.
 
 use super::super::read_ahead::ReadAhead;
 use super::super::reader::Reader;
@@ -24,7 +25,7 @@ use std::ops::Range;
 /// displaced.
 const PARTITIONERS: [Partitioner; 2] = [Partitioner::Murmur2, Partitioner::Crc32];
 
-/// The size of the filter of displaced keys.
+/// The number of 64-bit words in `KeyHashScan::suspects`, the bit set of displaced keys.
 const FILTER_WORDS: usize = 1 << 17;
 
 /// The most tables whose truncations one scan keeps. A source has far fewer.
@@ -38,6 +39,7 @@ pub(super) fn partition_and_offset(record: &Record) -> (usize, Offset) {
     }
 }
 
+/// Returns the record's source table and key, which together identify its row.
 pub(super) fn identity(record: &Record) -> Identity {
     Identity {
         table: table_of(record).unwrap_or_default().into(),
@@ -177,8 +179,9 @@ impl Scanner<'_, '_> {
         Ok(consumer.is_finished().then_some(key_scan))
     }
 
-    /// Orders the records of the scan's suspects. Those below `positions` are applied already. Keys
-    /// that do not fit into memory together are divided among several passes.
+    /// Orders the records of the keys that `key_scan` suspects to be in several partitions. The
+    /// sink has already applied the records below `positions`. Keys that do not fit into memory
+    /// together are divided among several passes.
     pub(super) async fn compare(
         &mut self,
         ranges: &[Range<Offset>],
@@ -186,7 +189,8 @@ impl Scanner<'_, '_> {
         key_scan: &KeyHashScan,
         rules: Rules<'_>,
     ) -> Result<Option<MovedKeyOrder>, Error> {
-        // A pass takes the keys whose hashes leave this remainder by this modulus.
+        // Each entry of `passes` is a remainder and a modulus, and selects the keys for which `hash
+        // % modulus == remainder`.
         let mut moves = MovedKeyOrder::default();
         let mut passes = vec![(0, 1)];
         'passes: while let Some((remainder, modulus)) = passes.pop() {
@@ -249,14 +253,16 @@ impl Scanner<'_, '_> {
         Ok(Some(()))
     }
 
-    /// Adds the records of one batch that would reach the sink.
+    /// Runs a batch through the pipeline's steps, and adds the records that would reach the sink to
+    /// `runs`, which groups them by key and partition.
     async fn note(
         &mut self,
         mut batch: VecDeque<Record>,
         positions: &[Offset],
         runs: &mut Runs,
     ) -> Result<(), Error> {
-        // The steps may replace the key that has placed a record.
+        // The original keys are saved first, because they decided the partition and a transform may
+        // replace them.
         let mut keys = BTreeMap::new();
         keys.extend(batch.iter().map(|record| (partition_and_offset(record).1, identity(record))));
         while !batch.is_empty() {

@@ -1,4 +1,11 @@
-//! Divides one topic into windows of offsets, within which each key's records can be put in order.
+//! Divides one topic into windows of offsets, within which each key's records can be put in order
+//! for a sink that keeps one row for each key.
+//!
+//! A record is *displaced* if it is outside the partition that its key hashes to, as after an
+//! addition of partitions. A *scan* reads a window ahead of the sink to find the *moved* keys,
+//! which are in several partitions. It yields *gates*, at which a record waits for an earlier one
+//! in another partition, and *obsolete* records, which are dropped because the sink has a later
+//! one. A *period* is the range of records between two additions of partitions.
 
 use super::super::forks::unless_transient;
 use super::super::partition_additions::{LayoutPeriod, PartitionAdditions, PartitionOffsets};
@@ -43,6 +50,7 @@ struct Window {
     count: usize,
     /// The moved keys that the window's scan has found. It is `None` if there was no scan.
     moves: Option<MovedKeyOrder>,
+    /// How long no position may move before the window is given up.
     gate_wait: Duration,
 }
 
@@ -66,8 +74,10 @@ pub(super) struct TopicOrder {
     pending_window: Option<PendingWindow>,
     /// Whether the next window is scanned in any case.
     must_scan: bool,
+    /// Until this time, every window after the last addition of partitions is scanned.
     scan_until: Instant,
-    /// What was applied below these offsets is known to precede all that is unread.
+    /// The records that the sink has applied below these offsets are known to precede all unread
+    /// records, so a scan need not look further back.
     ordered_below: Option<Vec<Offset>>,
     next_poll: Instant,
     /// When a position last moved.
@@ -180,6 +190,7 @@ impl TopicOrder {
         }
     }
 
+    /// Returns the position in each partition, with 0 for an unknown one.
     fn known(&self) -> Vec<Offset> {
         self.positions.iter().map(|position| position.unwrap_or_default()).collect()
     }
@@ -220,7 +231,8 @@ impl TopicOrder {
         let stable =
             self.query_offsets(scanner, OffsetQuery::Latest, Isolation::ReadCommitted).await?;
         for (index, bounds) in all_bounds.iter().enumerate() {
-            // The log has lost records, or an open transaction hides some.
+            // The window is dropped if the log has lost some of its records. It stays pending if an
+            // open transaction hides records that the scan needs.
             if bounds.end.is_some_and(|end| end < pending_window.ends[index]) {
                 return Ok(None);
             }
@@ -235,6 +247,7 @@ impl TopicOrder {
         self.scan(scanner, pending_window, &from, own_positions.len() == from.len()).await
     }
 
+    /// Returns the log start, the sink's position and the log end of each partition.
     async fn all_bounds(&self, scanner: &Scanner<'_, '_>) -> Result<Vec<PartitionOffsets>, Error> {
         let starts =
             self.query_offsets(scanner, OffsetQuery::Earliest, Isolation::ReadUncommitted).await?;
@@ -314,7 +327,8 @@ impl TopicOrder {
         }
         let later =
             self.query_offsets(scanner, OffsetQuery::Latest, Isolation::ReadUncommitted).await?;
-        // The window's records may have been placed by a count that this attempt does not know.
+        // The metadata is refreshed and checked, because producers may already have used new
+        // partitions that this instance does not know.
         best_effort(scanner.attempt.cluster.refresh(Some(&[scanner.topic]))).await;
         scanner.reader.check_topics()?;
         let mut ends = Vec::new();
@@ -335,6 +349,8 @@ impl TopicOrder {
         Ok(Some(PendingWindow { period, ends, scan_ends }))
     }
 
+    /// Scans a pending window from the offsets `from`, and opens it. `is_alone` says that this
+    /// instance reads all partitions. Returns `None` after a shutdown.
     async fn scan(
         &mut self,
         scanner: &mut Scanner<'_, '_>,
@@ -382,7 +398,8 @@ impl TopicOrder {
             self.scan_until = Instant::now() + SCAN_PERIOD;
         }
         (self.partitioner, self.must_scan) = (partitioner, false);
-        // Another instance may apply records that no scan of this one has seen.
+        // With several instances, the order is known only up to `from`, because another instance
+        // may apply records that no scan of this one has seen.
         let ordered_below = if is_alone { ends.clone() } else { from.to_vec() };
         self.ordered_below = (!moves.has_obsolete()).then_some(ordered_below);
         Ok(Some(Window { ends, count: period.count, moves: Some(moves), gate_wait: GATE_WAIT }))
