@@ -1,4 +1,5 @@
-//! Finds a group's coordinator, the one node at which all requests of a named consumer meet.
+//! Finds the node that coordinates a group. HTTP requests that name a consumer are all served
+//! there, whichever node received them, so that they find the same consumer.
 
 use crate::{Error, Session};
 use futures::FutureExt as _;

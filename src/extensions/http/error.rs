@@ -1,4 +1,5 @@
-//! Failed requests: a status, a stable code, the cause and the next step.
+//! The error response to a failed HTTP request: a status, a stable code, the cause, and advice on
+//! what to do next.
 
 use crate::{Response, respond};
 use axum::http::{HeaderValue, StatusCode, header};
@@ -10,7 +11,7 @@ use serde_json::{Map, Value, json};
 use std::borrow::Cow;
 use std::time::Duration;
 
-/// The code of the error for a ticket that does not work.
+/// The error code for an invalid ticket, which is a credential in a URL that stands in for a login.
 pub(crate) const BAD_TICKET: &str = "bad_ticket";
 
 /// An error response of the HTTP port or the console.
@@ -28,6 +29,7 @@ struct Details {
     retry_after: Duration,
     is_out_of_memory: bool,
     confluent_code: Option<u32>,
+    /// The top-level fields of the JSON body that `with` has added.
     members: Map<String, Value>,
 }
 
@@ -179,7 +181,7 @@ impl Error {
         })
     }
 
-    /// The value of the member `error`.
+    /// The JSON object that the response's body has under `error`.
     pub fn to_json(&self) -> Value {
         json!({ "code": self.0.code, "message": self.0.message, "next": self.0.next })
     }
@@ -205,7 +207,8 @@ impl Error {
             response.headers_mut().insert(header::RETRY_AFTER, seconds.max(1).into());
         }
         if status == StatusCode::UNAUTHORIZED {
-            // A browser would respond to `Basic` by asking its user for a password.
+            // A bad ticket gets its own challenge, because a browser would respond to the usual
+            // `Basic` by asking its user for a password.
             let challenge = HeaderValue::from_static(match code {
                 BAD_TICKET => "Ticket realm=\"purlin\"",
                 _ => LoginError::CHALLENGE,

@@ -1,7 +1,9 @@
-//! Forwards a request to another node, and defines the format of the request and its response.
+//! Forwards an HTTP request to another node, and defines how the request and its response travel
+//! between the nodes.
 //!
-//! Each is a head in JSON and a body, and both parts follow their length as a big-endian `u32`. A
-//! last byte confirms that the forwarding node has delivered the response to its client.
+//! Both messages consist of a head in JSON and a body, each preceded by its length as a big-endian
+//! `u32`. Once the forwarding node has delivered a 200 response to its client, it sends one more
+//! byte to tell the other node so.
 
 use crate::{Caller, Error, Response};
 use axum::http::request::Parts;
@@ -22,7 +24,8 @@ pub(crate) const RESPONSE_BYTES_MAX: usize = 256 * 1024 * 1024;
 /// The time limit for a forwarded request. It is longer than any wait that a request may ask for.
 pub(crate) const FORWARD_TIMEOUT: Duration = Duration::from_secs(90);
 
-/// A request's method, target and scheme, or a response's status; then the headers.
+/// The start line and the headers. The start line is a request's method, target and scheme, or a
+/// response's status.
 type Head = (Vec<String>, Vec<(String, String)>);
 
 /// The header that carries the forwarding node's `purlin.http.advertised.url`, which may differ
@@ -92,7 +95,7 @@ pub(crate) async fn send(
             let url = url.parse().map_err(io::Error::other)?;
             headers.try_insert(ADVERTISED_URL, url).map_err(io::Error::other)?;
         }
-        // The other node may respond without reading the body.
+        // A write error is ignored, because the other node may respond without reading the body.
         let _ = write(&mut writer, &start, &headers, &body).await;
         drop(body);
         let (status, headers) = read_head(&mut reader).await?;
@@ -103,7 +106,8 @@ pub(crate) async fn send(
         let mut response = Response::new(body.into());
         *response.status_mut() = status.concat().parse().map_err(io::Error::other)?;
         *response.headers_mut() = headers;
-        // Only a 200 response can have records, whose delivery must be confirmed.
+        // The other node needs to know whether records reached the client, so it is sent a byte
+        // after the delivery. Only a 200 response can have records.
         if response.status() == StatusCode::OK {
             let stop = caller.port().delay_stop();
             Delivery::attach(&mut response, move || {

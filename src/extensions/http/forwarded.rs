@@ -1,4 +1,4 @@
-//! Serves a request that another node has forwarded. [`crate::forward`] describes the format.
+//! Serves an HTTP request that another node has forwarded. [`crate::forward`] describes the format.
 
 use crate::call::RequestTransport;
 use crate::forward::{
@@ -36,7 +36,8 @@ impl Port {
     }
 }
 
-/// Serves one request. A failure closes the connection, which the sender reports.
+/// Serves one request, then waits to hear that the response reached the client. A failure closes
+/// the connection, which the forwarding node reports to its client.
 async fn serve(caller: Caller, pipe: Pipe) {
     let Pipe { mut reader, mut writer } = pipe;
     let responded = timeout(FORWARD_TIMEOUT, respond(caller, &mut reader, &mut writer)).await;
@@ -47,7 +48,8 @@ async fn serve(caller: Caller, pipe: Pipe) {
     }
 }
 
-/// Returns the delivery of a response that was sent, if it has one.
+/// Reads the request, runs its handler and sends the response. Returns the response's `Delivery`,
+/// if it has one: the callback to run once the client has received the response.
 async fn respond(
     caller: Caller,
     reader: &mut PipeReader,
@@ -56,7 +58,7 @@ async fn respond(
     let (start, headers) = read_head(reader).await.ok()?;
     let [method, target, scheme] = &start[..] else { return None };
     let length = read_length(reader, BODY_BYTES_MAX).await.ok()?;
-    // The handler reserves memory for the body again when it takes it.
+    // This reservation lasts only while the body is read, because the handler makes its own.
     let mut reservation = BodyReservation::default();
     if length > SMALL_BYTES {
         let deadline = Instant::now() + FORWARD_TIMEOUT;

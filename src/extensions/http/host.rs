@@ -1,4 +1,4 @@
-//! The interface to the node that serves the port. None of its data is filtered by ACLs.
+//! What the HTTP port needs from the node that it runs in. None of the data is filtered by ACLs.
 
 use futures::future::BoxFuture;
 use purlin_base::types::{LeaderEpoch, NodeId, TopicId};
@@ -26,10 +26,10 @@ pub trait Host: Send + Sync {
 
     fn config(&self) -> &BrokerConfig;
 
-    /// ACLs, users and quotas; `None` while those of a restarted node may be outdated.
+    /// The ACLs, users and quotas, or `None` while a restarted node's copy of them may be outdated.
     fn rules(&self) -> Option<Arc<Rules>>;
 
-    /// Whether this node applies the ACLs of groups.
+    /// Whether this node applies ACLs whose principal is a group of users.
     fn applies_groups(&self) -> bool;
 
     fn topic(&self, name: &str) -> Option<TopicFacts>;
@@ -51,15 +51,15 @@ pub trait Host: Send + Sync {
     /// `purlin.http.advertised.url`.
     fn advertised_url(&self) -> Option<String>;
 
-    /// `purlin.http.confluent.bytes.enable`, as it is in force.
+    /// The current value of `purlin.http.confluent.bytes.enable`.
     fn has_confluent_bytes(&self) -> bool;
 
-    /// How many connections the port may have now: in all, and from one address. An `address`
-    /// may have a limit of its own.
+    /// The current limits on the port's connections: in total, and from one address. If `address`
+    /// has a limit of its own, that is the second value.
     fn connection_caps(&self, address: Option<IpAddr>) -> (usize, usize);
 
-    /// Applies an address's connection quota, and accounts for a descriptor until the result is
-    /// dropped.
+    /// Applies the address's connection quota to a new connection, and returns `None` to refuse it.
+    /// The connection's file descriptor counts as in use until the returned guard is dropped.
     fn admit(&self, address: IpAddr) -> BoxFuture<'_, Option<Box<dyn Any + Send>>>;
 
     /// A Kafka client whose connections act as `caller`.

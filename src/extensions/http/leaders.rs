@@ -1,6 +1,8 @@
-//! One caller's connections to the leaders of partitions, for reads and queues.
+//! The pool of Kafka connections to partition leaders that one HTTP caller uses to read topics and
+//! share groups.
 //!
-//! A broker serves a connection's requests one after the other, so each call borrows its own.
+//! A broker serves a connection's requests one after the other, so each request borrows a
+//! connection for its sole use.
 
 use purlin_base::env::sync::Mutex;
 use purlin_base::protocol::ErrorCode;
@@ -61,8 +63,9 @@ impl LeaderConnections {
         Box::pin(self.cluster.open(&broker.address)).await
     }
 
-    /// Takes a connection back after a fetch. A throttled connection is muted, and would hold up an
-    /// acknowledgement, so only its delay is kept.
+    /// Returns a connection to the pool after a fetch. If the fetch was throttled, the connection
+    /// is dropped and only the delay is recorded, because the broker has muted it and it would
+    /// delay a ShareAcknowledge that borrowed it next.
     pub(crate) fn end_fetch(&self, node: Option<NodeId>, connection: Connection, throttle_ms: i32) {
         if let Ok(ms @ 1..) = u64::try_from(throttle_ms) {
             self.pool.throttles.lock().insert(node, Instant::now() + Duration::from_millis(ms));

@@ -1,4 +1,4 @@
-//! Requests with neither `Content-Length` nor chunks.
+//! Checks HTTP requests that have neither `Content-Length` nor chunked encoding.
 //!
 //! HTTP gives them no body, which is what `curl -X POST` means. A client that sends one anyway must
 //! not get 200 for a request that was served without it.
@@ -8,7 +8,7 @@ use axum::http::{StatusCode, Version, header};
 use purlin_http_server::NoLength;
 use std::time::Duration;
 
-/// How long a request waits for a body that its client sends apart from the head.
+/// How long to wait after the headers to see whether the client sends a body after all.
 const UNDECLARED_BODY_WAIT: Duration = Duration::from_millis(200);
 
 fn length_required() -> Error {
@@ -25,8 +25,8 @@ pub(crate) async fn reject_body_without_length(call: &Call) -> Result<(), Error>
     if request.has_stray_bytes() { Err(length_required()) } else { Ok(()) }
 }
 
-/// Checks a request whose body is stored. It also fails if a body without a length may be on its
-/// way.
+/// Like `reject_body_without_length`, for a request whose body is written to a topic. It also fails
+/// if the headers or the HTTP version suggest a body, even though none has arrived.
 pub(crate) async fn require(call: &Call) -> Result<(), Error> {
     let head = call.head();
     if head.extensions.get::<NoLength>().is_none() {

@@ -6,10 +6,12 @@
 //! listener: origin → routes → login → a handler → the caller's session → any node's Kafka service
 //! ```
 //!
+//! A queue is a topic that is consumed through a share group.
+//!
 //! Invariants:
-//! - Any node serves any request, and 200 means that all of it was done.
-//! - Data is reached only as a Kafka client with the caller's principal and address. Readers at
-//!   addresses that the ACLs treat alike share one.
+//! - Any node serves any request, and 200 means that the whole request was carried out.
+//! - Data is reached only through a Kafka client with the caller's principal and address. One
+//!   user's readers share a client if the ACLs treat their addresses alike.
 //! - Bodies and records in responses are reserved from the node's memory budget.
 
 mod body;

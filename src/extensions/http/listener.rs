@@ -1,4 +1,5 @@
-//! Accepts connections, and checks each request's origin, route and login before its handler runs.
+//! Accepts the HTTP port's connections, and checks each request's origin, route and login before
+//! its handler runs.
 
 use crate::call::RequestTransport;
 use crate::origin::{self, PageOrigin};
@@ -20,10 +21,11 @@ use tokio::net::TcpListener;
 const LIMITS: Limits =
     Limits { connections: || usize::MAX, head_bytes: 56 * 1024, ..Limits::DEFAULT };
 
-/// The labels of the routes that wait for records. They must not take any for a client that has
-/// left.
+/// The labels of the routes that wait for records. Their requests end when the client closes its
+/// side of the connection, so that they consume no records for a client that has left.
 const POLL_ROUTES: [&str; 3] = ["read", "receive", "v2_records"];
 
+/// The response to a client that speaks plain HTTP to a port with TLS.
 const USE_HTTPS: &[u8] = b"HTTP/1.1 400 Bad Request\r\ncontent-type: application/json\r\n\
     connection: close\r\n\r\n{\"error\":{\"code\":\"bad_request\",\
     \"message\":\"this port requires TLS\",\"next\":\"Use https.\"}}";
@@ -103,6 +105,8 @@ impl Handler for Listener {
 }
 
 impl Listener {
+    /// Identifies the web page that sent the request, and fails if it is not allowed. If the port
+    /// needs no login, the `Host` header must also be a known name.
     fn page_origin(&self, headers: &HeaderMap) -> Result<PageOrigin, Error> {
         let is_listed = |origin: &str| self.port.host().allows_origin(origin);
         if !self.guard.needs_login {
@@ -134,8 +138,8 @@ impl Listener {
         }
         let authorization = request.headers_mut().remove(header::AUTHORIZATION);
         let caller = match tickets::from_query(request.uri()).filter(|_| route.label() == "read") {
-            // A browser never adds a ticket by itself, so any allowed page may use one, as with a
-            // token.
+            // A ticket is a credential in the URL. A browser never adds one by itself, so any web
+            // page with an allowed origin may use it.
             Some(ticket) => {
                 let (caller, scope) = Box::pin(tickets::authenticate_with_ticket(
                     &self.port,
@@ -165,7 +169,8 @@ impl Listener {
     ) -> Result<Caller, Error> {
         let rules = || self.port.host().rules();
         let login = self.guard.authenticate(&rules, peer, header).await?;
-        // A browser adds passwords and certificates by itself, but never a token.
+        // A web page that is allowed only by `*` may log in only with a bearer token. A browser
+        // adds its user's password or certificate by itself, but never a token.
         let has_token = header
             .and_then(|header| header.get(..7))
             .is_some_and(|scheme| scheme.eq_ignore_ascii_case(b"bearer "));

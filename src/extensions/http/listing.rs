@@ -1,4 +1,4 @@
-//! Renders the JSON of responses that grow with the cluster.
+//! Renders the JSON of HTTP responses that list topics or partitions, and so grow with the cluster.
 
 use crate::Error;
 use purlin_base::env::spawn;
@@ -13,7 +13,8 @@ pub(crate) async fn render(
     text.ok_or_else(|| Error::internal("the response could not be built"))
 }
 
-/// Appends a JSON array row by row, because a tree of all rows would take many times their text.
+/// Appends a JSON array one element at a time, because a `Value` of the whole array would take many
+/// times the memory of its text.
 pub(crate) fn push_array(text: &mut String, rows: impl Iterator<Item = Value>) {
     text.push('[');
     for (index, row) in rows.enumerate() {

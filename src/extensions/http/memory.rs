@@ -1,4 +1,5 @@
-//! The port's part of the node's memory budget.
+//! The HTTP port's part of the node's memory budget: one pool for request bodies, which is split in
+//! three, and one for responses. Unsent output is the responses that clients have not yet received.
 //!
 //! ```text
 //! http_bodies:     small bodies 1/4 | bytes that have arrived 3/8 | reserve 3/8
@@ -6,14 +7,14 @@
 //! ```
 //!
 //! Invariants:
-//! - A body reserves memory for its bytes as they arrive. Only when there is no more capacity for
-//!   those does it queue for the reserve, where it takes all that it can ever need. A holder of the
-//!   reserve never waits for memory, so one body can always finish.
+//! - A large body takes memory from `arrived` as its bytes arrive. Only when that pool is exhausted
+//!   does it queue for `reserve`, where it takes all that it can ever need. A body that has memory
+//!   from `reserve` never waits again, so one body can always finish.
 //! - Small bodies are charged when they are whole, and never wait for a slow upload.
 //! - Responses get shorter as unsent output nears half of their pool, so slow readers leave memory
-//!   for others.
-//! - A write or a reader never asks for memory that unsent output holds, unless that leaves almost
-//!   none.
+//!   for other requests.
+//! - A write or a reader asks for no more memory than unsent output leaves free, but may always ask
+//!   for an eighth of the response pool.
 
 use crate::Error;
 use bytes::Bytes;
@@ -43,7 +44,8 @@ pub struct Memory {
     /// The pool from which a body takes its maximum size at once, when `arrived` is exhausted.
     reserve: Budget,
     responses: Budget,
-    /// Counts the output that `responses` holds memory for. Nothing waits for it.
+    /// Tracks how much of `responses` is held by unsent output. It is only a counter, and nothing
+    /// waits for it.
     unsent: Budget,
     refused_bodies: AtomicU64,
     refused_responses: AtomicU64,
@@ -53,6 +55,7 @@ pub struct Memory {
 #[derive(Debug, Default)]
 pub(crate) struct BodyReservation {
     lease: Option<Lease>,
+    /// Whether the lease is from the `reserve` pool, and so already covers the body's maximum size.
     is_reserved: bool,
     has_waited: bool,
 }
@@ -130,8 +133,8 @@ impl Memory {
         if missing == 0 || reservation.is_reserved {
             return Ok(());
         }
-        // A body that is larger than this pool would wait for memory that it holds itself, and
-        // block the queue.
+        // A body that is larger than the `arrived` pool skips it. It would otherwise wait for
+        // memory that it holds itself, and block the queue.
         let fits = bytes <= self.arrived.bytes();
         if let Some(lease) = fits.then(|| self.arrived.try_take(missing)).flatten() {
             reservation.add(lease);
@@ -161,15 +164,17 @@ impl Memory {
         self.reserve.has_waiters()
     }
 
-    /// Reserves memory for a response: shrink the lease to its bytes, and attach it to them. While
-    /// anyone waits here, clients that have stopped reading are disconnected.
+    /// Reserves memory for a response. The caller should shrink the lease to the response's final
+    /// size and attach it to the bytes. While a request waits here, clients that have stopped
+    /// reading are disconnected.
     pub async fn for_response(&self, bytes: usize) -> Result<Lease, Error> {
         take(&self.responses, bytes).await.ok_or_else(|| self.refuse_response())
     }
 
-    /// Reserves memory for the records of a write or a reader, from the pool of responses. A large
-    /// reservation takes all that unsent output leaves. It would otherwise wait for the slowest
-    /// reader, and so would every read behind it.
+    /// Reserves memory for the records of a write or a reader, from the pool of responses. If it
+    /// has to wait, it asks only for as much as unsent output leaves free, so the lease may be
+    /// smaller than `bytes`. It would otherwise wait for the slowest client, and so would every
+    /// read behind it.
     pub(crate) async fn for_records(&self, bytes: usize) -> Result<Lease, Error> {
         if let Some(lease) = self.responses.try_take(bytes) {
             return Ok(lease);
@@ -209,7 +214,8 @@ impl Memory {
         (free_bytes / 2).max(OUTPUT_BYTES_MIN)
     }
 
-    /// Keeps enough of a lease of [`Self::for_response`] for `output`, until that is sent.
+    /// Shrinks a lease from [`Self::for_response`] to the size of `output`, and counts it as unsent
+    /// output until the returned bytes are dropped.
     pub(crate) fn hold_output(&self, mut lease: Lease, output: Bytes) -> Bytes {
         lease.shrink_to(output.len());
         match self.unsent.try_take(output.len().min(self.unsent.left())) {

@@ -1,4 +1,4 @@
-//! The port's metrics. Labels are the names of routes and statuses, never a client's text.
+//! The HTTP port's metrics. Labels are the names of routes and statuses, never a client's text.
 
 use axum::http::StatusCode;
 use purlin_base::env::sync::Mutex;
@@ -20,6 +20,7 @@ impl Metrics {
         *self.requests.lock().entry((route, status.as_u16())).or_default() += 1;
     }
 
+    /// Counts a connection that was refused because the port was at its connection limit.
     pub(crate) fn refused(&self) {
         self.refusals.fetch_add(1, Relaxed);
         *self.last_refusal.lock() = Some(Instant::now());
@@ -29,6 +30,7 @@ impl Metrics {
         *self.last_refusal.lock()
     }
 
+    /// Counts a stalled client that was disconnected to free its memory.
     pub(crate) fn evicted(&self) {
         self.evictions.fetch_add(1, Relaxed);
     }

@@ -1,11 +1,12 @@
-//! Which addresses the ACLs treat alike, so that their readers can share one client.
+//! Maps client addresses that the ACLs treat alike to one address, so that a user's HTTP reads from
+//! all of them can share one Kafka client.
 
 use purlin_security::access::{EnforcedRules, Operation, Policy, Resource, Rules, Session};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::sync::LazyLock;
 
-/// A policy that always enforces ACLs. Another node may enforce ACLs that this one does not, or
-/// have other super users.
+/// A policy that always enforces ACLs. It is used instead of this node's policy, because the
+/// partition's leader may enforce ACLs when this node does not, or have other super users.
 static STRICT_POLICY: LazyLock<Policy> = LazyLock::new(|| {
     Policy::from_settings(|name| (name == "authorizer.class.name").then_some("standard"))
 });
@@ -18,11 +19,12 @@ fn network(address: IpAddr, bits: u32) -> IpAddr {
     }
 }
 
-/// The caller at the first address of its widest network for which the same ACLs decide on reading
-/// `topic`.
+/// Returns `caller` with its address replaced by a network address: that of the widest enclosing
+/// network whose address gets the same ACL decisions on reading and describing `topic`.
 pub(crate) fn representative(rules: &Rules, caller: &Session, topic: &str) -> Session {
     let decisions = |session: &Session| {
-        // Nodes may also differ in whether they apply groups.
+        // The decisions are made both with and without the ACLs for groups of users, because nodes
+        // may differ in whether they apply those.
         [false, rules.acls().has_groups()].map(|applies_groups| {
             let enforced = EnforcedRules { rules, applies_groups };
             [Operation::Read, Operation::Describe].map(|operation| {

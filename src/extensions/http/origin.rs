@@ -1,4 +1,4 @@
-//! Which web pages may use the port.
+//! Decides which web pages may use the HTTP port, and sets the CORS headers.
 //!
 //! A browser adds its stored login to any page's requests, and may reach a port that needs no
 //! login. So the port checks which page sent a request.
@@ -13,6 +13,7 @@ use purlin_settings::broker::HTTP_ALLOWED_HOSTS;
 pub(crate) enum PageOrigin {
     /// A program, or a page of the port's own origin.
     None,
+    /// A page whose origin is named in `purlin.http.allowed.origins`.
     Listed(HeaderValue),
     /// A page whose origin is allowed only by `*`.
     Unlisted,
@@ -35,8 +36,9 @@ impl From<ForeignHost> for Error {
 impl PageOrigin {
     pub(crate) fn of(headers: &HeaderMap, is_listed: &dyn Fn(&str) -> bool) -> Result<Self, Error> {
         let Some(origin) = headers.get(header::ORIGIN) else {
-            // Images and frames have no `Origin`, and even a GET moves a consumer of Confluent's
-            // API.
+            // Another site's images and frames send no `Origin`, so `Sec-Fetch-Site` is checked
+            // instead. Even their GET could do harm, because it advances a consumer of Confluent's
+            // REST API.
             return match headers.get("sec-fetch-site").map(HeaderValue::as_bytes) {
                 None | Some(b"none" | b"same-origin") => Ok(Self::None),
                 Some(_) => Err(cross_site("another site has embedded or linked this address")

@@ -1,4 +1,4 @@
-//! Query parameters.
+//! Parses and validates the query parameters of an HTTP request.
 
 use crate::Error;
 use percent_encoding::percent_decode_str;
@@ -10,7 +10,7 @@ use std::time::Duration;
 
 const WAIT_MAX: Duration = Duration::from_secs(30);
 
-/// The parameters of one request, in their order. An empty value is a value.
+/// The parameters of one request, in their order. A parameter with an empty value counts as given.
 #[derive(Debug, Default)]
 pub struct Params(Vec<(&'static str, Vec<u8>)>);
 
@@ -116,7 +116,7 @@ impl Params {
         })
     }
 
-    /// The parameter `wait`, which is zero by default.
+    /// The parameter `wait`: how long the request may wait for records. It is zero by default.
     pub fn wait(&self) -> Result<Duration, Error> {
         let wait = self.duration("wait")?.unwrap_or_default();
         if wait > WAIT_MAX {

@@ -1,4 +1,6 @@
-//! What all requests of a node share, and how it stops.
+//! The state that all HTTP requests on a node share, and the shutdown of the HTTP port.
+//!
+//! A session is the Kafka client that the port keeps for one user at one address.
 
 use crate::metrics::Metrics;
 use crate::session::Sessions;
@@ -19,13 +21,15 @@ use tokio::time::timeout;
 /// How long a stopping node waits for requests in progress.
 pub(crate) const DRAIN_MAX: Duration = Duration::from_secs(5);
 
+/// How often idle sessions are closed.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The memory budget allows one session for each this many bytes.
 const BUDGET_BYTES_PER_SESSION: u64 = 256 * 1024;
 const SESSIONS_MAX: u64 = 16 * 1024;
 
-/// The most listings that are built at once. One caller may have all but two.
+/// The most listings, which are responses that grow with the cluster, that are built at once. One
+/// caller may use all but two of these permits.
 const LISTINGS_MAX: usize = 8;
 
 /// The state that the HTTP requests of a node share. A node has one if its port is open, or once
@@ -43,7 +47,7 @@ pub struct Port {
     metrics: Arc<Metrics>,
     trigger: Trigger,
     shutdown: Shutdown,
-    /// Each receiver delays the stop.
+    /// Each `StopDelay` holds a receiver of this channel, and `stop` waits until all are dropped.
     delays: watch::Sender<()>,
 }
 
@@ -98,7 +102,7 @@ impl Port {
         &self.listings
     }
 
-    /// The node's value of type `T`.
+    /// The one value of type `T` that all requests share, which is created on first use.
     pub fn state<T: Any + Default + Send + Sync>(&self) -> Arc<T> {
         self.states.get()
     }
@@ -140,7 +144,7 @@ impl Port {
         self.states.clear();
     }
 
-    /// When a client last found the port full.
+    /// When a client was last refused because the port was at its connection limit.
     pub fn last_refusal(&self) -> Option<Instant> {
         self.metrics.last_refusal()
     }

@@ -1,4 +1,5 @@
-//! The route table. Paths are matched segment by segment, which costs less than a router's layers.
+//! The HTTP port's route table. Paths are matched segment by segment, which costs less than a
+//! router's layers.
 
 use crate::call::RequestTransport;
 use crate::confluent::{consumers, produce};
@@ -14,7 +15,8 @@ type Handler = fn(Call) -> BoxFuture<'static, Result<Response, Error>>;
 /// How the memory of a route's response is bounded.
 #[derive(Clone, Copy)]
 enum ResponseKind {
-    /// The handler reserves it with [`crate::Memory`], before it reads or writes the records.
+    /// The handler reserves the memory with [`crate::Memory`], before it reads or writes the
+    /// records.
     Records,
     /// The response grows with the cluster. The handler takes no body and changes nothing, so it
     /// may run twice.
@@ -96,7 +98,8 @@ static ROUTES: &[Route] = routes! {
     POST "/consumers/*/instances/*/positions/end" "v2_consumer" Bounded => consumers::serve,
 };
 
-/// The route at which other nodes redeem tickets.
+/// The route at which another node redeems a ticket that this node issued. A ticket is a login for
+/// one read, which fits in a URL.
 static REDEEM: Route = Route {
     method: "POST",
     pattern: tickets::REDEEM_PATH,
@@ -212,7 +215,8 @@ pub(crate) fn unknown(request: &Request) -> Response {
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum ErrorFormat {
     Native,
-    /// `EventSource` reconnects after a stream has ended, but never after an error status.
+    /// For server-sent events. A retriable error is sent as a 200 stream that ends at once, because
+    /// a browser's `EventSource` reconnects after that, but never after an error status.
     Events,
     Confluent {
         media_type: &'static str,

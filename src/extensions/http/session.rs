@@ -1,4 +1,6 @@
-//! One Kafka client for each principal, address and set of a token's groups, kept between requests.
+//! The sessions of the HTTP port. A session is a Kafka client that is kept between requests.
+//! Requests share one if they have the same principal, address and user groups from their login
+//! token.
 
 use crate::session_cache::{Eviction, SessionCache, Slot};
 use crate::states::StateMap;
@@ -20,13 +22,15 @@ const IDLE_MAX: Duration = Duration::from_secs(60);
 pub struct Session {
     pub cluster: Arc<Cluster>,
     pub registry: Registry,
-    /// The token's groups, which the session's connections present to the brokers.
+    /// The user groups that the caller's token lists, which the session's connections present to
+    /// the brokers for ACL checks.
     pub(crate) groups: TokenGroups,
     states: StateMap,
 }
 
 impl Session {
-    /// This session's value of type `T`, which must not hold the session.
+    /// This session's one value of type `T`, which is created on first use. The value must not hold
+    /// an `Arc` of the session, which could then never be dropped.
     pub fn state<T: Any + Default + Send + Sync>(&self) -> Arc<T> {
         self.states.get()
     }

@@ -1,7 +1,8 @@
-//! Keeps each caller's session between requests, for the HTTP port and the console.
+//! Keeps each caller's session (its Kafka client) between requests, for the HTTP port and the
+//! console.
 //!
-//! The cache hands out a slot, which the caller fills. Concurrent requests of one caller therefore
-//! connect once, and none connects under the cache's lock.
+//! The cache hands out a slot: a shared cell that the first request fills by connecting. Concurrent
+//! requests of one caller therefore connect once, and none connects under the cache's lock.
 
 use crate::Error;
 use purlin_base::env::sync::Mutex;
@@ -53,7 +54,8 @@ impl<K: Eq + Hash, S> SessionCache<K, S> {
         self.entries.lock().len()
     }
 
-    /// The caller's slot, which is empty for a new caller. This fails if no session can be evicted.
+    /// The caller's slot, which is empty for a new caller. This fails if the cache is full and no
+    /// session can be evicted.
     pub fn slot(&self, key: K, now: Instant) -> Result<Slot<S>, Error> {
         let mut entries = self.entries.lock();
         if entries.len() >= self.capacity && !entries.contains_key(&key) {

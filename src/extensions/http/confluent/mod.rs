@@ -11,7 +11,7 @@ use axum::http::StatusCode;
 
 const MEDIA_TYPE: &str = "application/vnd.kafka.v2+json";
 
-/// A response of v2 without embedded data.
+/// A 200 response in v2's generic media type, which is for bodies that contain no records.
 fn json(body: &serde_json::Value) -> Response {
     respond(StatusCode::OK, MEDIA_TYPE, body.to_string())
 }

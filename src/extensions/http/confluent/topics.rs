@@ -1,4 +1,4 @@
-//! The topics, partitions and brokers of v2.
+//! The routes of Confluent's REST API v2 that describe topics, partitions and brokers.
 
 use super::{MEDIA_TYPE, json};
 use crate::listing::{push_array, render, with_partitions};
@@ -18,6 +18,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::timeout;
 
+/// How long the list of topics waits for this node's metadata to catch up with the quorum.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// `GET /brokers`
@@ -30,7 +31,8 @@ pub(crate) async fn brokers(call: Call) -> Result<Response, Error> {
 
 /// `GET /topics`
 pub(crate) async fn list(call: Call) -> Result<Response, Error> {
-    // Without a quorum, the list is what this node knows.
+    // A failure to catch up is ignored, so that the topics that this node knows are still listed
+    // when the metadata quorum is unavailable.
     _ = timeout(CATCH_UP_TIMEOUT, call.host().catch_up()).await;
     let session = call.session().await?;
     // This bypasses the session's cache, which would keep all topics for each caller.
@@ -99,6 +101,7 @@ async fn describe(call: &Call, partitions: &[i32]) -> Result<Arc<TopicInfo>, Err
     Ok(call.session().await?.cluster.require_topic(name).boxed().await?)
 }
 
+/// Responds with the JSON that `work` renders on a blocking thread.
 async fn listing(work: impl FnOnce() -> String + Send + 'static) -> Result<Response, Error> {
     Ok(respond(StatusCode::OK, MEDIA_TYPE, render(work).await?))
 }
@@ -109,6 +112,7 @@ fn array(rows: impl Iterator<Item = Value>) -> String {
     text
 }
 
+/// The JSON object of each partition.
 fn rows(topic: &TopicInfo) -> impl Iterator<Item = Value> {
     (0..).zip(&topic.partitions).map(row)
 }

@@ -1,6 +1,8 @@
-//! The encoders that `schema` and `key_schema` name.
+//! Loads the encoders for the registry subjects that an HTTP write names in its `schema` and
+//! `key_schema` parameters.
 //!
-//! Each request asks the registry for its version, as its caller. Only the parsing is shared.
+//! Each request asks the schema registry for the subject's version, with its own caller's rights.
+//! Only the parsed schemas are cached and shared between callers.
 
 use crate::{Call, Error, Params};
 use purlin_base::env::sync::Mutex;

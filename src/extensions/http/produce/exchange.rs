@@ -1,4 +1,5 @@
-//! Sends batches to their partition's leader, until each is stored, refused or late.
+//! Sends the batches of an HTTP write to their partition's leader, and retries until each is stored
+//! or refused, or the deadline passes.
 //!
 //! The client's [`writer`] builds the requests and classifies the responses. This module adds the
 //! deadline, idempotency keys, and the errors that an HTTP caller sees.
@@ -26,8 +27,8 @@ const COMMIT_WAIT_MS: i32 = 3_000;
 /// The time after which a leader that has not responded counts as hung.
 const RESPONSE_WAIT: Duration = Duration::from_secs(6);
 
-/// The margin on the wait for an idempotency key to expire. A leader expires keys once a second,
-/// and may have lowered its limit in the same round.
+/// Extra time in the estimate of when a leader will have room for another idempotency key. A leader
+/// expires keys only once a second, and may lower its limit on their number at the same time.
 const KEY_EXPIRY_SLACK: Duration = Duration::from_secs(2);
 
 pub(super) const BACKOFF_MS: u64 = 20;
@@ -48,8 +49,8 @@ pub(crate) struct StoredPosition {
     pub(crate) offset: Offset,
     /// The leader's time, if the topic stamps it.
     pub(crate) append_time: Option<TimestampMs>,
-    /// The number of the batch's records, if an earlier attempt with its idempotency key has stored
-    /// it.
+    /// If an earlier request with the same idempotency key had already stored the batch, the number
+    /// of records that it stored.
     pub(super) earlier_record_count: Option<usize>,
 }
 
@@ -65,13 +66,14 @@ pub(super) struct Failure {
     pub(super) cause: ClientError,
     /// Whether the outcome of an attempt is unknown.
     pub(super) may_be_stored: bool,
-    /// How long the partition has no capacity for another idempotency key.
+    /// If the partition has reached its limit of idempotency keys, the time until it has room
+    /// again.
     pub(super) keys_full_for: Option<Duration>,
 }
 
 impl Failure {
-    /// Whether the leader refused a new idempotency key because the topic has more partitions by
-    /// now.
+    /// Whether the leader refused a new idempotency key because the topic has more partitions than
+    /// this node knew when it assigned the records to partitions.
     pub(super) fn is_outdated(&self) -> bool {
         self.cause.code() == Some(ErrorCode::InvalidPartitions)
     }
@@ -210,7 +212,7 @@ struct Batch {
     keys_full_for: Option<Duration>,
 }
 
-/// The attempts at some batches of one partition.
+/// The state of sending some batches to one partition, which lasts across retries.
 struct SendAttempts<'a> {
     client: &'a TopicClient,
     partition: i32,
@@ -236,7 +238,8 @@ impl SendAttempts<'_> {
             .ok_or_else(|| self.client.refusal(self.partition, ErrorCode::LeaderNotAvailable, None))
     }
 
-    /// Begins an attempt at the batches without an outcome.
+    /// Builds a Produce request of the batches without an outcome. Each of them counts as possibly
+    /// stored until the response says otherwise.
     fn request(&mut self) -> ProduceRequest {
         let partition = self.partition;
         let pending = self.batches.iter_mut().filter(|batch| batch.outcome.is_none());
@@ -260,7 +263,8 @@ impl SendAttempts<'_> {
         let leader = self.leader()?;
         let cluster = &client.session.cluster;
         let connection = match cluster.connection(leader, Purpose::Produce).await {
-            // The leader has started since the session did.
+            // The session's metadata lacks the leader, which started later. The metadata is
+            // refreshed for the next attempt.
             Err(error) if error.code() == Some(ErrorCode::BrokerNotAvailable) => {
                 return Box::pin(cluster.refresh(Some(&[]))).await.and(Err(error));
             }

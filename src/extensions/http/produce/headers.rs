@@ -1,5 +1,5 @@
-//! The HTTP headers that become record headers: a CloudEvent's attributes, and those that a request
-//! names.
+//! Turns HTTP headers of a write into record headers: a CloudEvent's attributes, and the headers
+//! that the request names in `copy_header`.
 
 use super::Key;
 use crate::{Error, Params};
@@ -8,10 +8,11 @@ use bytes::Bytes;
 use percent_encoding::percent_decode;
 use purlin_base::protocol::records::Header;
 
-/// The parameter that names headers.
+/// The query parameter that names the HTTP headers to copy into each record.
 pub(super) const COPY: &str = "copy_header";
 
-/// A header with one of these in its name carries a login, of the client or from a proxy.
+/// A header whose name contains one of these words may carry a credential, so copying it is
+/// refused.
 const CREDENTIAL_WORDS: [&str; 17] = [
     "accesskey",
     "apikey",
@@ -34,7 +35,9 @@ const CREDENTIAL_WORDS: [&str; 17] = [
 
 /// The record headers that every record of a request gets from its HTTP headers.
 pub(super) struct RequestHeaders {
+    /// The CloudEvent attributes.
     event: Vec<Header>,
+    /// The headers that `copy_header` names.
     copied: Vec<Header>,
 }
 
@@ -46,14 +49,15 @@ impl RequestHeaders {
         for name in params.texts(COPY)?.into_iter().flat_map(|list| list.split(',')).map(str::trim)
         {
             let parsed = parse_copyable_name(name)?;
-            // A name that is repeated must not multiply its value.
+            // A header that is named twice is copied only once.
             if headers.contains_key(&parsed) && !seen.contains(&parsed) {
                 let values = headers.get_all(&parsed).iter();
                 copied.extend(values.map(|value| record_header(name, value.as_bytes())));
                 seen.push(parsed);
             }
         }
-        // Senders that have mapped the attributes themselves must not get them twice.
+        // An attribute is dropped if `header` or `copy_header` already sets a record header of that
+        // name, so that records do not get it twice.
         event.retain(|attribute| {
             let sets_attribute = |text: &[u8]| {
                 text.strip_prefix(&*attribute.key).is_some_and(|rest| rest.starts_with(b":"))
@@ -64,8 +68,10 @@ impl RequestHeaders {
         Ok(Self { event, copied })
     }
 
-    /// Adds the headers to the digest of the idempotency key. A retry may have another trace id, so
-    /// only the size of a copied header counts. The size decides which records share a batch.
+    /// Adds the headers to the digest by which a retry with the same idempotency key is compared
+    /// with the first request. A copied header adds only its size, because its value, such as a
+    /// trace id, may change in a retry. The size must not, because it decides which records share a
+    /// batch.
     pub(super) fn add_to_digest(&self, key: &mut Key) {
         for Header { key: name, value } in &self.event {
             key.add_to_digest(
@@ -115,8 +121,8 @@ fn cloud_event(headers: &HeaderMap) -> Result<Vec<Header>, Error> {
         })?;
         all.push(record_header(&format!("ce_{attribute}"), text.as_bytes()));
     }
-    // `Content-Type` is an attribute of a binary event, and tells readers that a structured one is
-    // an event.
+    // `Content-Type` is copied for both modes of CloudEvents. In binary mode it is an attribute,
+    // and in structured mode it tells readers that the value is an event.
     if let Some(media_type) = headers.get(header::CONTENT_TYPE).map(|value| value.as_bytes()) {
         let structured = b"application/cloudevents";
         let start = media_type.get(..structured.len());

@@ -1,4 +1,4 @@
-//! How a body and its parameters become records.
+//! Parses the body and query parameters of `POST /v1/topics/T/records` into records.
 
 use super::headers::RequestHeaders;
 use super::{Fault, Records, Target, TopicRules};
@@ -18,9 +18,13 @@ use serde::de::IgnoredAny;
 /// The format of the body, which the parameter `input` selects.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Input {
+    /// The whole body is the value of one record.
     Value,
+    /// Each line is the value of one record.
     Lines,
+    /// Each line is a JSON object with the fields of one record.
     JsonLines,
+    /// The body is a JSON array of objects, each with the fields of one record.
     JsonArray,
 }
 
@@ -29,6 +33,8 @@ pub(super) struct RecordParser {
     input: Input,
     /// The fields that every record gets.
     template: ProducerRecord,
+    /// Whether the request has the parameter `delay`, which replaces each record's own delivery
+    /// time.
     is_delayed: bool,
     pub(super) encoders: Encoders,
 }
@@ -112,7 +118,7 @@ impl RecordParser {
         Ok(Self { input, template, is_delayed: params.has("delay"), encoders: Encoders::default() })
     }
 
-    /// Whether the body is stored as it is.
+    /// Whether the whole body becomes one record's value, without parsing or encoding.
     pub(super) fn is_plain(&self) -> bool {
         self.input == Input::Value && !self.encoders.has_any()
     }
@@ -211,7 +217,8 @@ impl RecordParser {
         })
     }
 
-    /// Names the line of the record at fault.
+    /// Returns the fault's error, prefixed with the line or array position of the record that
+    /// caused it.
     pub(super) fn locate(&self, body: &[u8], Fault { record, error }: Fault) -> Error {
         match record.and_then(|index| self.record_texts(body).nth(index)) {
             Some((line, _)) => self.at(line, error),

@@ -1,5 +1,6 @@
-//! Derives a producer id from `Idempotency-Key`, and lists the partition counts under which an
-//! earlier attempt may have stored its records.
+//! Derives a producer id from the `Idempotency-Key` header of an HTTP write, so that the leader
+//! recognizes a retry as a duplicate. It also lists the topic's former partition counts, under
+//! which an earlier attempt may have stored its records.
 //!
 //! Every node and release must derive the same numbers: docs/contributing/FORMAT.md has them.
 
@@ -26,7 +27,8 @@ impl Key {
     pub(crate) fn of(call: &Call, topic: &str) -> Result<Option<Self>, Error> {
         let mut values = call.headers().get_all("idempotency-key").iter();
         let Some(value) = values.next() else { return Ok(None) };
-        // The header's specification has quotes, and most clients send none.
+        // Surrounding quotes are optional: the header's specification requires them, but most
+        // clients send none.
         let ([b'"', key @ .., b'"'] | key) = value.as_bytes();
         if key.is_empty() || key.len() > KEY_BYTES_MAX || values.next().is_some() {
             let message =
@@ -53,8 +55,9 @@ impl Key {
         self.digest = crc(parts.map(u64::to_be_bytes).as_flattened());
     }
 
-    /// Adds the records' keys as they are stored. A new key schema changes their bytes, and with
-    /// them the partitions, where a retry would not find its first attempt.
+    /// Adds the encoded record keys to the digest. If the key schema has changed since the first
+    /// attempt, a retry has other key bytes and may go to other partitions, so it must not count as
+    /// the same request.
     pub(super) fn add_record_keys_to_digest(&mut self, records: &[ProducerRecord]) {
         let mut keys = crc_fast::Digest::new(CrcAlgorithm::Crc64Nvme);
         records.iter().filter_map(|record| record.key.as_deref()).for_each(|key| keys.update(key));
@@ -78,7 +81,8 @@ impl Key {
     }
 }
 
-/// The earlier partition counts under which a key may still be stored.
+/// The partition counts that the topic had within the lifetime of an idempotency key. An earlier
+/// attempt may have assigned its records to partitions with any of them.
 pub(super) fn former_counts(topic: &TopicRules, now: TimestampMs) -> Vec<usize> {
     let oldest = now.0.saturating_sub(topic.key_lifetime_ms).saturating_sub(CLOCK_SLACK_MS);
     let recent = topic

@@ -1,13 +1,15 @@
-//! Writes: `POST /v1/topics/T/records`, and the path that Confluent's routes share with it.
+//! Writes records for `POST /v1/topics/T/records`. Confluent's produce routes share the steps after
+//! `input`.
 //!
 //! ```text
 //! input → plan (checks, partitions, batches) → write_queues → exchange
 //! ```
 //!
 //! Invariants:
-//! - Nothing is sent until every record has passed the topic's rules.
+//! - Nothing is sent until every record has passed the checks that the topic's settings imply.
 //! - A batch is retried only under its first producer id and sequence, so it is stored once.
-//! - A request's records reach each partition in their order, and stop at its first failure.
+//! - A request's records reach each partition in their order. After one fails, the later records of
+//!   that partition are not sent.
 
 mod encoders;
 mod exchange;
@@ -78,8 +80,8 @@ pub(crate) async fn post(call: Call) -> Result<Response, Error> {
         text.push_str("}\n");
         return Ok(json(reservation.attach(text)));
     };
-    // The error is appended as text, because a tree of the offsets would take many times their
-    // memory.
+    // The error is appended to the JSON text, because a `Value` of all the offsets would take many
+    // times the memory.
     let _ = writeln!(text, r#","error":{}}}"#, error.to_json());
     Ok(error.clone().into_response().map(|_| reservation.attach(text).into()))
 }

@@ -1,4 +1,5 @@
-//! Checks records against their topic's rules, and divides them among partitions and batches.
+//! Checks the records of an HTTP write against their topic's settings, and divides them among
+//! partitions and batches. A part is the records of one batch, as a `BatchPlan`.
 
 use super::{Fault, TopicRules};
 use crate::Error;
@@ -8,7 +9,8 @@ use purlin_base::types::{ProducerEpoch, ProducerId, Sequence, TimestampMs};
 use purlin_client_core::ProducerRecord;
 use purlin_client_core::partitioner::Partitioner;
 
-/// Larger batches gain nothing, and every reader has to fetch one whole.
+/// The size limit of a batch, even if the topic allows more. Larger batches gain nothing, and a
+/// reader has to fetch each batch whole.
 const BATCH_BYTES_MAX: usize = 1024 * 1024;
 
 /// The producer id, epoch and sequence by which a log recognises a retried batch.
@@ -45,7 +47,8 @@ impl BatchPlan {
         stamp: Option<ProducerStamp>,
     ) -> Bytes {
         let mut batch = builder(self.bytes, stamp);
-        // The age of an idempotency key must not depend on the timestamps that a client chose.
+        // The base timestamp is the current time, because the age of an idempotency key is measured
+        // from it and must not depend on the timestamps that a client chose.
         batch.set_base_timestamp(now);
         self.append_to(&mut batch, records, now);
         batch.build()
@@ -141,8 +144,9 @@ pub(super) fn refuse_expired(
     Err(Fault { record: Some(index), error: Error::bad_request(message).with_advice(advice) })
 }
 
-/// Assigns keys to `count` partitions as Java's client does, and other records to `keyless`.
-/// The parts are ordered by partition, then as their records are.
+/// Divides records among `count` partitions, and then into batches. A record that names no
+/// partition goes where Java's client would put its key, or to the partition `keyless` if it has no
+/// key. The result is ordered by partition, and keeps the order of each partition's records.
 pub(super) fn partition_records(
     topic: &TopicRules,
     records: &[ProducerRecord],
@@ -158,7 +162,8 @@ pub(super) fn partition_records(
     pack(topic, records, assignments)
 }
 
-/// Fills batches with the records at these partitions and indexes, in that order.
+/// Fills batches in the order of `assignments`, which pairs a partition with an index into
+/// `records`.
 pub(super) fn pack(
     topic: &TopicRules,
     records: &[ProducerRecord],

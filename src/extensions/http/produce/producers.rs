@@ -1,8 +1,8 @@
-//! The producer ids of writes without an idempotency key.
+//! The pool of producer ids for HTTP writes that have no idempotency key.
 //!
 //! A batch borrows an id for as long as it is in flight, so no sequence depends on another batch's
-//! outcome. All callers of a node share the ids: a log gets one for each concurrent batch, not each
-//! caller.
+//! outcome. All callers of a node share the ids, so a partition's log tracks one producer for each
+//! concurrent batch, rather than one for each caller.
 
 use super::exchange::{BACKOFF_MS, Failure, StoredPosition, TopicClient};
 use super::plan::ProducerStamp;
@@ -16,7 +16,8 @@ use purlin_client_core::writer;
 use std::collections::HashMap;
 use tokio::time::{Instant, timeout_at};
 
-/// The number of idle ids at which all are dropped, including those of deleted topics.
+/// The pool is emptied when it has this many idle ids or partitions. That also clears out the ids
+/// of deleted topics.
 const IDLE_MAX: usize = 32_768;
 
 #[derive(Default)]
@@ -66,8 +67,9 @@ impl Producers {
                     partition_id,
                     ProducerStamp { sequence: stamp.sequence.plus(count), ..stamp },
                 ),
-                // A retry under a new id is safe: a log that had this batch would have recognised
-                // it.
+                // The log rejected the pooled id's sequence, so the batch is retried once under a
+                // new id. That is safe, because a log that had the batch would have reported a
+                // duplicate.
                 Err(failure) if is_outdated(failure) && idle.take().is_some() => continue,
                 // The id is dropped, because its next batch would look like a retry of this one.
                 Err(failure) if failure.may_be_stored => {}

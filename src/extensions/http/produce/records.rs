@@ -1,4 +1,5 @@
-//! The records of one request, bounded and with their memory reserved.
+//! Holds the parsed records of one HTTP write, limits their number and size, and reserves memory
+//! for them.
 
 use crate::{Error, Memory};
 use bytes::Bytes;
@@ -19,12 +20,13 @@ const UNRESERVED_BYTES_MAX: usize = 8 * 1024;
 pub(crate) struct Records {
     list: Vec<ProducerRecord>,
     memory_bytes: usize,
-    /// Holds the body's part of the budget, also after the client has gone.
+    /// Keeps the request body's memory reserved while the records exist, even if the client has
+    /// gone.
     _body: Bytes,
     reservation: RecordsReservation,
 }
 
-/// The budget for parsed records, which then passes to their response.
+/// The memory reserved for parsed records. After the write, it is reused for the response.
 #[derive(Clone, Default)]
 pub(crate) struct RecordsReservation(Option<Arc<Lease>>);
 
@@ -71,7 +73,8 @@ impl Records {
         }
         let bytes = bytes.min(RECORDS_BYTES_MAX) + count * RECORD_OVERHEAD_BYTES;
         if bytes > UNRESERVED_BYTES_MAX {
-            // This uses another pool than the body's, so that no two requests wait for each other.
+            // The memory comes from the pool of responses. If it came from the pool of bodies, two
+            // requests that each hold a body could wait for each other.
             self.reservation = RecordsReservation(Some(Arc::new(memory.for_records(bytes).await?)));
         }
         self.list.reserve_exact(count);

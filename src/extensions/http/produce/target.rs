@@ -1,4 +1,11 @@
-//! The steps of one write: authorise, check, partition, send, and account for every record.
+//! The steps of one HTTP write: authorise, check, partition, send, and account for every record.
+//!
+//! - A topic's rules are its settings and leaders, as this node's metadata has them.
+//! - A part is the records of the request that form one batch.
+//! - An idempotency key comes from the `Idempotency-Key` header. It determines the producer id of
+//!   each batch, so that a leader recognizes a client's retry.
+//! - A probe is an empty batch under such an id. The leader's response tells whether, and where, an
+//!   earlier attempt stored that batch.
 
 use super::exchange::{Failure, StoredPosition, Throttle, TopicClient};
 use super::plan::{self, BatchPlan};
@@ -24,8 +31,8 @@ use tokio::time::{Instant, timeout_at};
 /// clients and proxies.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// The wait for a quota, for a probe that only improves an error, and for a write queue to report
-/// its timeout.
+/// The limit on three waits: for the caller's quota, for the probes that detect a reused
+/// idempotency key, and for a write queue to report a timeout after the deadline.
 const SHORT_WAIT: Duration = Duration::from_secs(1);
 
 /// CPU time for encoding one request.
@@ -38,7 +45,8 @@ const INLINE_BYTES_MAX: usize = 128 * 1024;
 /// batches.
 const STICKY_BYTES: usize = 32 * 1024;
 
-/// The progress of keyless records through the partitions, by a hash of the topic.
+/// Counters of the bytes written, indexed by two bytes of the topic's id. A topic's counter selects
+/// the partition for its next records without a key.
 #[derive(Default)]
 struct StickyProgress([[AtomicUsize; 32]; 32]);
 
@@ -74,7 +82,7 @@ struct WriteState {
     key: Option<(Key, usize)>,
     now: TimestampMs,
     deadline: Instant,
-    /// A leader knows of more partitions than this attempt does.
+    /// Whether a leader has refused this attempt because the topic now has more partitions.
     is_outdated: AtomicBool,
 }
 
@@ -133,8 +141,9 @@ impl Target {
         if principal.is_anonymous() { &self.rules().name } else { principal.as_str() }
     }
 
-    /// Runs `work`, which parses `bytes` of JSON, within limits of memory and time. It may run
-    /// twice.
+    /// Runs `work`, which parses `bytes` of JSON, within limits of memory and time. `has_schema`
+    /// says that it also encodes with a schema. `work` may run again if it exceeds its first memory
+    /// limit.
     pub(crate) async fn compute(
         &self,
         has_schema: bool,
@@ -159,7 +168,8 @@ impl Target {
         result
     }
 
-    /// Checks one record as [`Self::write`] will, for a caller that goes on without it.
+    /// Checks one record as [`Self::write`] will, so that a caller can leave out a bad record and
+    /// still write the others.
     pub(crate) async fn check(&self, record: &ProducerRecord) -> Result<(), Error> {
         let topic = self.rules();
         let now = self.topics().clock().now();
@@ -187,7 +197,8 @@ impl Target {
         let is_outdated = AtomicBool::new(false);
         let mut write_state = WriteState { records, key: None, now, deadline, is_outdated };
         if let Err(fault) = self.check_all(&write_state) {
-            // The topic may have been altered a moment ago, through another node.
+            // The check is repeated with the newest metadata, because the topic may have been
+            // altered a moment ago through another node.
             let current = Box::pin(current_rules(&self.caller, &self.client.topic.name)).await;
             self.client.topic = current.map_err(|_| fault)?;
             self.check_all(&write_state)?;
@@ -196,7 +207,8 @@ impl Target {
             key.add_record_keys_to_digest(write_state.records.list());
         }
         let mut result = self.attempt(&mut write_state, key).await;
-        // Only a write with a key becomes outdated, so repeating it is safe.
+        // If the topic has gained partitions, the write is repeated with the new count. That is
+        // safe, because only a write with an idempotency key gets this refusal.
         while write_state.is_outdated.swap(false, Relaxed)
             && Box::pin(self.adopt_added_partitions()).await
         {
@@ -291,8 +303,9 @@ impl Target {
         candidates.find(|index| leaders[*index].is_some()).unwrap_or(0) as i32
     }
 
-    /// The former partition count under which an earlier attempt wrote something. If there is none,
-    /// no attempt can begin under one any more: the leaders that were asked know the present count.
+    /// Probes each of the topic's former partition `counts`, and returns the one under which an
+    /// earlier attempt stored records. After `None`, no attempt can still begin under a former
+    /// count, because the probed leaders know the current count and would refuse it.
     async fn earlier_partition_count(
         &self,
         write_state: &WriteState,
@@ -320,8 +333,9 @@ impl Target {
         Ok(None)
     }
 
-    /// Fails if this node's replicas show that another request used the idempotency key in other
-    /// partitions. For a new key or a retry, no leader is asked.
+    /// Fails if a different request has used the idempotency key in partitions that this one does
+    /// not write to. Leaders are probed only if this node's own replicas have the key in such
+    /// partitions alone, so a new key or a true retry costs no request.
     async fn check_key_in_other_partitions(
         &self,
         write_state: &WriteState,
@@ -330,7 +344,8 @@ impl Target {
     ) -> Result<(), Error> {
         let mut known = self.topics().partitions_with_key(key.stamp(count, 0).id);
         known.retain(|partition| (*partition as usize) < self.rules().leaders.len());
-        // If one of the request's own partitions knows the key, that one decides.
+        // If one of the request's own partitions has the key, the write to it will detect any
+        // reuse.
         if known.is_empty() || parts.iter().any(|part| known.binary_search(&part.partition).is_ok())
         {
             return Ok(());
@@ -393,8 +408,8 @@ impl Target {
     }
 
     /// Sends one partition's parts in order, and returns an outcome for each record. It skips the
-    /// batches that an earlier attempt stored, which could use up a retry's whole quota. `probed`
-    /// is the result of probing the first batch.
+    /// batches that an earlier attempt stored, because sending them again could use up the caller's
+    /// quota on every retry. `probed` is the result of probing the first batch.
     async fn send_in_order(
         &self,
         write_state: &WriteState,
@@ -409,7 +424,8 @@ impl Target {
             let Some(part) = parts.pop_front() else { break };
             if let Some((key, count)) = key.filter(|_| probed.is_none()) {
                 let empty = plan::builder(0, Some(key.stamp(count, number))).build();
-                // This leaves time for the part itself, whose failure is the one to report.
+                // The probe ends early to leave time for sending the part, because the caller
+                // should see the part's error and not the probe's.
                 let deadline = write_state.deadline - SHORT_WAIT;
                 probed = self.client.send(partition, empty, deadline).await.ok();
             }
@@ -451,8 +467,8 @@ impl Target {
         let (done, result) = oneshot::channel();
         let write = Write { records, part: part.clone(), stamp, now, deadline, done };
         self.client.session.state::<WriteQueues>().push(&self.client, write);
-        // The write needs its own timeout, because its batch may be retried until a younger
-        // request's deadline.
+        // The wait has its own timeout, because the write may share a batch with a later request,
+        // and is then retried until that request's deadline.
         let result = timeout_at(deadline + SHORT_WAIT, result).await.ok().and_then(Result::ok);
         let result = result.unwrap_or_else(|| {
             let cause = self.client.refusal(part.partition, ErrorCode::RequestTimedOut, None);

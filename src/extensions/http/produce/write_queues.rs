@@ -1,8 +1,8 @@
-//! Joins a session's concurrent writes to one partition into batches. Those with idempotency keys
-//! need a batch each, and share only the request to the leader.
+//! Combines one caller's concurrent HTTP writes to a partition into batches. Writes with
+//! idempotency keys need a batch each, and share only the Produce request.
 //!
-//! Nothing lingers: writes queue only while a batch is in flight. A queue and its tasks end once it
-//! is empty.
+//! There is no linger time: writes queue only while a batch is in flight. The tasks that send a
+//! queue's batches are its senders. The queue and its senders end once it is empty.
 
 use super::Records;
 use super::exchange::{Failure, StoredPosition, TopicClient};
@@ -23,11 +23,11 @@ const SENDERS_MAX: usize = 8;
 /// The number of queued bytes from which another batch is sent beside those in flight.
 const PARALLEL_BYTES_MIN: usize = 64 * 1024;
 
-/// A part of a request that waits for its batch.
+/// Records of one HTTP request that fit one batch, and wait to be sent.
 pub(super) struct Write {
     pub(super) records: Arc<Records>,
     pub(super) part: BatchPlan,
-    /// The stamp of the write's idempotency key, if it has one.
+    /// The producer id, epoch and sequence derived from the write's idempotency key, if it has one.
     pub(super) stamp: Option<ProducerStamp>,
     pub(super) now: TimestampMs,
     pub(super) deadline: Instant,
@@ -36,19 +36,22 @@ pub(super) struct Write {
 
 impl Write {
     fn finish(self, result: Result<StoredPosition, Failure>) {
-        // The records are dropped first, so that the request can pass its budget on to the
-        // response.
+        // The records are dropped before the result is sent, because the HTTP request can reuse
+        // their memory reservation for its response only once nothing else holds it.
         drop(self.records);
         let _ = self.done.send(result);
     }
 }
 
+/// Identifies a queue. Only writes that agree on all of these fields are sent together.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 struct WriteKey {
     topic: TopicId,
     partition: i32,
+    /// Whether the writes have idempotency keys.
     has_keys: bool,
-    /// A request tells the leader the partition count that all its writes have seen.
+    /// The topic's partition count when the writes were partitioned. A Produce request reports one
+    /// count to the leader, so writes with different counts cannot share it.
     partition_count: usize,
 }
 
@@ -165,8 +168,8 @@ fn last_deadline(writes: &[Write]) -> Instant {
     writes.iter().map(|write| write.deadline).max().unwrap_or_else(Instant::now)
 }
 
-/// Whether some writes of a refused batch may pass without the others, as after a change of the
-/// rules.
+/// Whether a batch was refused because of some of its records, as after a change of the topic's
+/// settings. The batch is then split, so that the other writes can succeed.
 fn is_caused_by_records(failure: &Failure) -> bool {
     use ErrorCode::{InvalidRecord, InvalidTimestamp, MessageTooLarge, RecordListTooLarge};
     !failure.may_be_stored

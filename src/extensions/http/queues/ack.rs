@@ -1,4 +1,7 @@
-//! `POST /v1/queues/GROUP/ack`.
+//! `POST /v1/queues/GROUP/ack`, which acknowledges records of a share group.
+//!
+//! A job is a record that a client has received and holds the lock of. The client names it by its
+//! receipt, the opaque text that came with it.
 
 use super::acknowledger::{Acknowledger, Acks};
 use super::receipt::Receipt;
@@ -14,7 +17,7 @@ use purlin_security::access::{Operation, Resource};
 use serde::Deserialize;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The largest body, which is twice what the largest number of the longest receipts needs.
+/// The size limit of a body. It is twice what the most receipts need at their greatest length.
 const BODY_BYTES_MAX: usize = 1 << 20;
 
 /// The most topics in one request. Each needs its own connections.
@@ -35,6 +38,7 @@ type Item = (Receipt, Verb);
 /// The receipts of a request that were not applied.
 #[derive(Default)]
 struct Outcome {
+    /// The receipts that came too late, because they no longer hold their job's lock.
     lost: Vec<String>,
     /// The receipts whose acknowledgement failed. `error` is the last of their errors.
     failed: Vec<String>,
@@ -59,7 +63,8 @@ pub(crate) async fn post(call: Call) -> Result<Response, Error> {
     let session = call.session().await?;
     let acknowledger = Acknowledger::of(&session);
     let mut outcome = Outcome::default();
-    // Renewals go first, so that nothing has changed if the group forbids them.
+    // Renewals go first, so that nothing has changed yet if the group's config forbids renewing
+    // locks.
     let (renewals, others) = items.into_iter().partition(|(_, verb)| *verb == Verb::Renew);
     for items in [renewals, others] {
         outcome.acknowledge_all(call.host(), &acknowledger, items).await;
@@ -159,7 +164,7 @@ impl Outcome {
                 "Stop work on those jobs. Renew the lock of a job that takes long.",
             ),
         };
-        // The error is returned as a response, because it can list every receipt, and only a
+        // The error is returned as `Ok`, because it can list every receipt, and only an `Ok`
         // response is charged to the memory budget.
         Ok(error.with("lost", self.lost.into()).into_response())
     }

@@ -1,4 +1,5 @@
-//! Sends acknowledgements to the leaders of their partitions, and retries them through a failover.
+//! Sends an HTTP caller's acknowledgements of share-group records to the leaders of their
+//! partitions, and retries them through a failover.
 
 use crate::leaders::LeaderConnections;
 use crate::{Host, Session};
@@ -15,7 +16,7 @@ use std::time::Duration;
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
-/// The most calls with acknowledgements that one caller has in flight.
+/// The most acknowledgement requests that one caller may have in flight to leaders.
 const ACK_CALLS_MAX: usize = 128;
 
 /// How long acknowledgements are retried. It outlasts a failover.
@@ -24,7 +25,8 @@ const ACK_TIMEOUT: Duration = Duration::from_secs(20);
 /// Acknowledgements, by partition.
 pub(super) type Acks = BTreeMap<i32, Vec<Ack>>;
 
-/// By partition, whether each acknowledgement came too late, because its lock was lost.
+/// For each partition, an error or one flag for each acknowledgement. The flag is true if the
+/// acknowledgement came too late, because the record's lock was already lost.
 pub(super) type Results = BTreeMap<i32, Result<Vec<bool>, Error>>;
 
 struct AckPermits(Semaphore);
@@ -93,7 +95,7 @@ impl Acknowledger {
                         Error::refused("acknowledging", ErrorCode::LeaderNotAvailable, None);
                     return all_failed(acks, &stale_metadata_error);
                 }
-                // The topic was deleted, and its locks with it.
+                // The topic was deleted, so every lock is reported as lost.
                 return acks
                     .iter()
                     .map(|(index, acks)| (*index, Ok(vec![true; acks.len()])))
@@ -128,8 +130,8 @@ impl Acknowledger {
     }
 }
 
-/// Whether the topic was deleted. A node that lags may not know the topic yet, so only current
-/// metadata counts.
+/// Whether the topic was deleted or re-created. This node first catches up with the metadata
+/// quorum, because it may only not know the topic yet.
 async fn is_deleted(host: &dyn Host, source: &Source) -> bool {
     host.catch_up().await.is_ok()
         && host.topic(&source.topic).is_none_or(|topic| topic.id != source.topic_id)

@@ -1,4 +1,8 @@
-//! The jobs that one leader has locked for one request.
+//! Acquires jobs, which are records of a share group, from one leader for one HTTP receive request.
+//!
+//! The leader locks each job under a holder, a random id for this fetch. The client gets a receipt
+//! that names the lock. A lock whose job never reaches the client is revoked: the job becomes
+//! available again, and its delivery count does not rise.
 
 use super::acknowledger::Acks;
 use super::receipt::Receipt;
@@ -20,10 +24,11 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// Decompressed bytes beyond which an acquisition gives its further jobs back.
+/// Once an acquisition has decompressed this many bytes, the locks of its remaining jobs are
+/// revoked.
 const UNPACKED_BYTES_MAX: usize = 4 << 20;
 
-/// Bounds the node's revocations in flight. Beyond it, locks are left to expire.
+/// Limits the node's tasks that revoke locks. When no permit is free, locks are left to expire.
 struct Revocations(Arc<Semaphore>);
 
 impl Default for Revocations {
@@ -50,21 +55,25 @@ pub(super) struct Acquisition {
     pub(super) locks: Locks,
     /// The error of one of the partitions, if any failed.
     pub(super) error: Option<Error>,
-    /// Whether compaction had removed a record that counted against the limit.
+    /// Whether the leader locked an offset that has no record, as after compaction. Such an offset
+    /// counts against `jobs_max` but yields no job.
     pub(super) has_gaps: bool,
     bytes: usize,
-    /// What [`Self::unpack`] has yet to turn into jobs.
+    /// The partitions of the ShareFetch response that [`Self::unpack`] has yet to turn into jobs.
     rows: Vec<ShareFetchedPartition>,
 }
 
-/// The locks that one fetch has acquired. Dropping this ends those that no client has received.
+/// The locks that one fetch has acquired. Dropping this gives up the locks of the jobs that did not
+/// reach the client.
 pub(super) struct Locks {
     port: Arc<Port>,
     wait_queue: Arc<WaitQueue>,
     holder: Holder,
-    /// Partitions that may have locks which this node has not learnt of.
+    /// Partitions for which the fetch has no definite result. On drop, all of the holder's locks in
+    /// them are revoked.
     unconfirmed: Vec<i32>,
-    /// How to end each known lock.
+    /// The known locks whose jobs have not reached the client, by partition and offset, each with
+    /// the acknowledgement to send on drop.
     unsent: BTreeMap<(i32, Offset), Verb>,
 }
 
@@ -153,7 +162,8 @@ impl Acquisition {
                 if self.bytes >= UNPACKED_BYTES_MAX {
                     break Verb::Revoke;
                 }
-                // Jobs keep their batches in memory.
+                // The reservation grows by all that is unpacked so far, because jobs keep their
+                // batches in memory.
                 memory.record_excess(self.bytes);
                 if !memory.try_reserve() {
                     if !self.jobs.is_empty() {
@@ -169,8 +179,8 @@ impl Acquisition {
                     Ok(()) => {}
                     Err(Error::Corrupt { cause: BatchError::TooLarge(_), .. })
                         if memory.allow_larger_batch() => {}
-                    // The delivery counts, so that a batch which stays corrupt does not block the
-                    // queue.
+                    // The jobs are released instead of revoked. That raises their delivery count,
+                    // so a batch that stays corrupt does not block the queue forever.
                     Err(error) => {
                         self.error = Some(error);
                         break Verb::Release;
@@ -184,7 +194,8 @@ impl Acquisition {
         Ok(())
     }
 
-    /// Takes the jobs of the row's first batch. After an error, that batch is still the first.
+    /// Turns the acquired records in the first batch of `row` into jobs, and removes that batch
+    /// from `row`. After an error, the batch stays, so that the call can be repeated.
     fn unpack_batch(
         &mut self,
         row: &mut ShareFetchedPartition,
@@ -242,7 +253,7 @@ impl Locks {
         Receipt { source, partition: record.partition, offset: record.offset, holder }
     }
 
-    /// Returns the locks of these jobs, and ends the others.
+    /// Returns the locks of `jobs`, and gives up all other locks.
     pub(super) fn retain(mut self, jobs: &[Job]) -> Self {
         let mut unsent = BTreeMap::new();
         for Job { record, .. } in jobs {

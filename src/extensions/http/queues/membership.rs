@@ -1,4 +1,4 @@
-//! Keeps this node a member of a share group while callers receive from it.
+//! Keeps this node a member of a share group while HTTP callers receive records from that group.
 //!
 //! Each caller sends heartbeats for the same member, with its own rights and its own topic. The
 //! member never leaves explicitly: its session expires once no caller sends heartbeats.
@@ -15,6 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
+/// How long the member stays in the group without a heartbeat.
 pub(super) const SESSION: Duration = Duration::from_millis(MEMBER_SESSION_MS as u64);
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(3);
 const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(6);
@@ -39,8 +40,9 @@ impl Membership {
         })
     }
 
-    /// Joins the group, or sends a heartbeat if one is due. It waits only for a join, so that jobs
-    /// flow while the coordinator fails over.
+    /// Joins the group, or sends a heartbeat if one is due. Only a join is awaited. A heartbeat
+    /// runs in the background, so that callers still receive records while the coordinator fails
+    /// over.
     pub(super) async fn keep_alive(self: &Arc<Self>) -> Result<(), Error> {
         let _join_guard = self.joining.lock().await;
         let now = Instant::now();

@@ -1,12 +1,14 @@
 //! Receives and acknowledges jobs, which are the records of share groups.
 //!
-//! A lock belongs to its receipt, and the partition's leader stores it. This node keeps only what
-//! saves work: connections, and the queue of waiting requests.
+//! A client gets each job with a receipt, an opaque text that identifies the job's lock. The
+//! partition's leader stores the lock, so any node can acknowledge the receipt. This node keeps
+//! only what saves work: connections, and the queue of waiting requests.
 //!
 //! Invariants:
-//! - Waiting acquires nothing. A request acquires jobs from one leader at a time, so never beyond
-//!   its limit.
-//! - Jobs whose response is not delivered are revoked, which uses up no delivery.
+//! - A request locks no job while it waits. It acquires jobs from one leader at a time, so it never
+//!   gets more than its limit.
+//! - If a response does not reach its client, its jobs are unlocked without raising their delivery
+//!   count.
 //! - An empty response means that the leader of every partition was asked.
 
 mod ack;
@@ -55,7 +57,8 @@ async fn describe(
     }
 }
 
-/// Gives a status to the codes that have their own meaning in a share group.
+/// Converts a client error to an HTTP error, with special statuses for the Kafka error codes that
+/// mean something else in a share group.
 fn share_group_error(error: ClientError) -> Error {
     let message = error.to_string();
     match error.code() {

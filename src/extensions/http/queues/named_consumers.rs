@@ -1,8 +1,9 @@
-//! The waiting receives of workers that have given their name.
+//! Tracks the requests to `POST /v1/queues/GROUP/receive` in which a worker names itself with the
+//! parameter `consumer`.
 //!
-//! A proxy may hide that a worker has died, and its request would then lock a job that nobody gets.
-//! A newer request under the same name shows that the worker has restarted, so it ends the older
-//! one.
+//! A proxy may hide that a worker has died, and the worker's waiting request would then lock a
+//! record that nobody gets. A newer request under the same name shows that the worker has
+//! restarted, so the older request is ended.
 
 use crate::{Call, Error};
 use purlin_base::env::sync::Mutex;
@@ -41,7 +42,7 @@ pub(super) struct LatestReceive {
 }
 
 impl LatestReceive {
-    /// Ends the consumer's older request.
+    /// Registers this request as the consumer's newest, which ends its older request.
     pub(super) fn claim(call: &Call, group: &str, topic: &str, name: &str) -> Self {
         let user = call.caller().principal().clone();
         let key = Key { user, group: group.into(), topic: topic.into(), name: name.into() };
@@ -62,7 +63,8 @@ impl Drop for LatestReceive {
     fn drop(&mut self) {
         self.ended.close();
         let mut active_receives = self.active_receives.0.lock();
-        // An open entry belongs to a newer request.
+        // The entry is removed only if it is this request's, whose channel was just closed. An
+        // entry with an open channel belongs to a newer request.
         if active_receives.get(&self.key).is_some_and(oneshot::Sender::is_closed) {
             active_receives.remove(&self.key);
         }

@@ -1,4 +1,5 @@
-//! The text of a receipt. FORMAT.md has the layout.
+//! Encodes and parses receipts. An HTTP client gets a receipt with each job (a record of a share
+//! group), and sends it back to acknowledge the job. FORMAT.md has the layout.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -18,11 +19,13 @@ pub(super) struct Receipt {
     pub(super) source: Source,
     pub(super) partition: i32,
     pub(super) offset: Offset,
+    /// The random id under which the partition's leader has locked the job for this delivery.
     pub(super) holder: Holder,
 }
 
-/// The checksum includes the group, so that no other group takes the receipt. A group that has
-/// finished the job would confirm an accept that has no effect.
+/// The checksum includes the group's name, so that a receipt is invalid in any other group.
+/// Otherwise, another group that has already finished the same record would report success for an
+/// accept that has no effect.
 fn checksum(group: &str, bytes: &[u8]) -> [u8; 4] {
     crc32c::crc32c_append(crc32c::crc32c(group.as_bytes()), bytes).to_be_bytes()
 }

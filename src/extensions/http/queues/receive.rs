@@ -1,4 +1,5 @@
-//! `POST /v1/queues/GROUP/receive`.
+//! `POST /v1/queues/GROUP/receive`, which locks jobs and returns them. A job is a record of a share
+//! group, and comes with a receipt by which the client later acknowledges it.
 
 use super::acquisition::{AcquireLimits, Acquisition, Locks};
 use super::named_consumers::{self, LatestReceive};
@@ -20,8 +21,9 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, timeout, timeout_at};
 
-/// Stored bytes that a request asks for, per job and in all. Its first batch may be larger.
+/// The bytes that a request fetches for each job that it wants. Its first batch may be larger.
 const JOB_BYTES: usize = 128 << 10;
+/// The most bytes that a request fetches in total, unless its first batch is larger.
 const FETCH_BYTES_MAX: usize = 1 << 20;
 
 /// A response of this size gets no further job.
@@ -65,7 +67,8 @@ pub(crate) async fn post(call: Call) -> Result<Response, Error> {
     let rights =
         [(Operation::Read, Resource::group(group)), (Operation::Read, Resource::topic(topic))];
     call.caller().check(&rights)?;
-    // The server notices a disconnect only after the body.
+    // The body is read although it is unused, because the server notices that a client has
+    // disconnected only once the body has been read.
     if !matches!(call.body().await?.trim_ascii(), b"" | b"{}") {
         return Err(Error::bad_request("receive takes no body; put the parameters in the URL"));
     }
@@ -122,7 +125,8 @@ impl Receiver<'_> {
                 }
             }
             if began.elapsed() < wait {
-                // After a failure here, the next acquisition asks all leaders, and reports it.
+                // An error during the wait is dropped and leaves `target` empty. The next
+                // acquisition then asks all leaders, and reports the error if it persists.
                 target = tokio::select! {
                     ready = timeout_at(began + wait, self.wait()) => ready.ok().flatten(),
                     error = self.call.caller().ended(&self.rights) => return Err(error),
@@ -152,8 +156,8 @@ impl Receiver<'_> {
         ))
     }
 
-    /// Acquires jobs from one leader, or from each in turn. A failure counts only if no leader has
-    /// a job.
+    /// Acquires jobs from `only_target`, or else from each leader in turn. A leader's error is
+    /// returned only if no job was acquired.
     async fn acquire(
         &self,
         only_target: Option<LeaderPartitions>,
@@ -200,8 +204,8 @@ impl Receiver<'_> {
                 targets.extend(acquisition.has_gaps.then_some(target));
                 continue;
             }
-            // A leader delivers jobs that keep failing on their own. Adding another leader's jobs
-            // would undo that.
+            // No further leader is asked once a job has failed repeatedly. Its leader delivers such
+            // a job alone, so that it cannot make other jobs fail with it.
             if acquisition.jobs.iter().any(|job| job.deliveries > 2) {
                 targets.clear();
             }
@@ -244,7 +248,7 @@ async fn respond(
             renderer.write(job.record.clone(), &mut body).await?;
             let receipt = locks.receipt(&job.record).text();
             let deliveries = job.deliveries;
-            // This reopens the record's object.
+            // The record's closing brace is removed, so that two more fields can be appended.
             body.pop();
             body.extend(format!(r#","receipt":"{receipt}","deliveries":{deliveries}}},"#).bytes());
             count += 1;

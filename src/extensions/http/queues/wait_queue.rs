@@ -1,7 +1,9 @@
-//! The queue in which one caller's requests wait for jobs of one group and topic.
+//! The queue in which one caller's HTTP receive requests wait for jobs, which are the records of a
+//! share group in one topic.
 //!
-//! Only the first request in the queue watches the leaders, with long polls that acquire no job,
-//! and the next request inherits these watches. The other requests need no fetch and no connection.
+//! A watch is a long poll at a leader that reports available jobs without acquiring them. Only the
+//! first request in the queue runs the watches, and the next request inherits them. The other
+//! requests need no fetch and no connection.
 
 use super::acknowledger::Acknowledger;
 use super::membership::{Membership, SESSION};
@@ -23,22 +25,24 @@ use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, sleep, timeout};
 
-/// The number of a caller's wait queues from which those without a request are dropped.
+/// Once a caller has this many wait queues, creating another drops all that no request is using.
 const IDLE_QUEUES_MAX: usize = 64;
 
 /// The most requests of one wait queue that acquire jobs at the same time.
 const ACQUISITIONS_MAX: usize = 16;
 
-/// How long a leader holds a watch, and after how long it counts as unresponsive.
+/// How long a leader may wait for jobs before it responds to a watch.
 const WATCH_WAIT: Duration = Duration::from_secs(4);
+/// The time after which a leader that has not responded to a watch counts as unresponsive.
 const WATCH_TIMEOUT: Duration = Duration::from_secs(6);
 
 /// How often the first request looks for new partitions and leaders.
 const METADATA_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The delay that each consecutive watch without a job adds to the next one, since a job may be
-/// ready and yet unreadable.
+/// The delay that each miss adds before the next watch. A miss is a watch that ended, but led to no
+/// job. The delay prevents a busy loop while a job is available but cannot be read.
 const MISS_PAUSE: Duration = Duration::from_millis(5);
+/// The number of consecutive misses at which the delay stops growing.
 const MISSES_MAX: u32 = 40;
 
 /// A caller's wait queues, each with the time of its last use.
@@ -48,8 +52,8 @@ struct WaitQueues(Mutex<BTreeMap<Source, (Arc<WaitQueue>, Instant)>>);
 /// A leader, and its partitions.
 pub(super) type LeaderPartitions = (Option<NodeId>, Vec<i32>);
 
-/// The long poll at each leader. It resolves when an acquisition may find jobs, or an error to
-/// report.
+/// The watch at each leader. It resolves when the leader may have jobs, or when it fails. The
+/// acquisition that follows finds out which.
 type Watches = BTreeMap<LeaderPartitions, BoxFuture<'static, ()>>;
 
 pub(super) struct WaitQueue {
@@ -149,7 +153,7 @@ impl WaitQueue {
     }
 }
 
-/// Removes a watch that has ended.
+/// Polls all watches. If one has ended, removes it and returns its leader and partitions.
 fn poll_watches(watches: &mut Watches, context: &mut Context<'_>) -> Poll<LeaderPartitions> {
     let ended = watches
         .iter_mut()

@@ -1,5 +1,8 @@
-//! A cursor: a reader's position in each partition of a topic, as URL-safe text. FORMAT.md has the
-//! layout.
+//! A cursor: an HTTP reader's position in each partition of a topic, as URL-safe text that the
+//! client sends back to continue. FORMAT.md has the layout.
+//!
+//! A position is pending if its offset has not been looked up yet, because the partition was
+//! unavailable when the read began.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -16,12 +19,13 @@ const VERSION: u8 = 1;
 pub(crate) struct Position {
     pub(crate) partition: i32,
     pub(crate) offset: Offset,
-    /// A leader epoch whose log reached `offset`. If it ends earlier now, the log was truncated.
+    /// A leader epoch in which the log reached `offset`. If that epoch now ends below `offset`, the
+    /// log was truncated.
     pub(crate) epoch: LeaderEpoch,
 }
 
 impl Position {
-    /// A position that depends on no record before it.
+    /// A position without a leader epoch, which is therefore not checked for truncation.
     pub(crate) fn new(partition: i32, offset: Offset) -> Self {
         Self { partition, offset, epoch: LeaderEpoch::NONE }
     }
@@ -39,8 +43,8 @@ pub(super) struct Cursor {
     pub(super) covers_all_partitions: bool,
     /// The index of the position that is served first, so that partitions take turns.
     pub(super) turn: usize,
-    /// Where the pending positions begin. If there are any, this is never relative to the log's
-    /// end.
+    /// The start that the client asked for, from which pending positions are looked up. If any is
+    /// pending, this is never relative to the log's end, which moves.
     pub(super) start: Option<StartAt>,
     /// The positions, in ascending order of partition. There is at least one.
     pub(super) positions: Vec<Position>,
@@ -77,7 +81,8 @@ impl Cursor {
             write_varint(&mut bytes, position.offset.0);
             write_varint(&mut bytes, i64::from(position.epoch.0) + 1);
         }
-        // A cursor that was truncated or mistyped must not stand for another position.
+        // The checksum keeps a cursor that was cut short or mistyped from parsing as another
+        // position.
         bytes.extend(crc32c::crc32c(&bytes).to_be_bytes());
         URL_SAFE_NO_PAD.encode(bytes)
     }

@@ -1,4 +1,5 @@
-//! Sends the Kafka requests of a session's readers, and limits how many fetch at once.
+//! Sends the Kafka requests for HTTP reads, and limits how many readers of one session fetch at
+//! once. A session is the Kafka client that one caller's requests share.
 
 use super::Position;
 use crate::Session;
@@ -16,8 +17,8 @@ use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, timeout};
 
-/// The most readers of one session that fetch at once. Each has a connection to itself meanwhile,
-/// so that a read from the bucket or a cold disk does not hold up the others.
+/// The most readers of one session that fetch at once. Each fetch has its own connection, so that a
+/// slow read from object storage or a cold disk does not delay the others.
 const FETCHES_MAX: usize = 8;
 
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -30,7 +31,8 @@ pub(crate) struct ReadPosition {
     pub(crate) at: Position,
 }
 
-/// A read position, and the epoch that its leader must have.
+/// A row, which is one partition's entry in a request: the position to read, and the leader epoch
+/// that the leader must have.
 pub(super) type FetchRow = (ReadPosition, LeaderEpoch);
 
 impl ReadPosition {
@@ -119,7 +121,7 @@ impl Fetcher {
         let connection = self.leaders.borrow(Some(node)).await?;
         let mut response =
             connection.begin(&request, wait + RESPONSE_TIMEOUT, i16::MAX)?.wait().boxed();
-        // Only a leader that is late may have been replaced.
+        // Only once the response is overdue does this also watch for the leader to be gone.
         let response = match timeout(wait, &mut response).await {
             Ok(response) => response?,
             Err(_) => {
@@ -128,7 +130,8 @@ impl Fetcher {
         };
         self.leaders.end_fetch(Some(node), connection, response.throttle_time_ms);
         requests::check(response.error_code, "reading")?;
-        // The order is reversed so that the first row of a repeated partition gets the records.
+        // If several rows name one partition, the last key gets its records. The keys are reversed
+        // so that this is the first of those rows.
         let keys = rows.iter().enumerate().rev().map(|(row_index, (position, _))| {
             (&*position.topic, position.topic_id, position.at.partition, row_index)
         });

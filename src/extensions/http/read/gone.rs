@@ -1,4 +1,5 @@
-//! Why a reader cannot go on without missing records.
+//! The causes of a 410 Gone response to an HTTP read: the position in the client's cursor no longer
+//! exists, so the read cannot continue without missing records.
 
 use super::ReadPosition;
 use crate::Error;
@@ -12,13 +13,17 @@ pub(super) enum GoneCause {
     /// The records from this offset on were lost or replaced.
     Truncated(Offset),
     TopicDeleted,
+    /// The topic of this name has another id than the cursor's.
     TopicReplaced,
+    /// The cursor has a partition or a leader epoch that the cluster has not reached, as after a
+    /// restore from an older backup.
     RolledBack,
 }
 
 impl GoneCause {
-    /// Finds out whether a position is gone, from its topic's id and leader epochs, which must be
-    /// as new as the quorum's.
+    /// Returns why a position is gone, if the metadata shows that it is. `topic` has the topic's id
+    /// and each partition's leader epoch, or is `None` if the topic does not exist. It must be as
+    /// new as the metadata quorum's state.
     pub(super) fn by_metadata(
         read_position: &ReadPosition,
         topic: Option<&(TopicId, Vec<LeaderEpoch>)>,

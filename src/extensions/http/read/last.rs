@@ -1,7 +1,7 @@
-//! Finds where the last N records of partitions begin.
+//! Finds where the last N records of each partition begin, for an HTTP read that starts there.
 //!
-//! That means reading them, because offsets have gaps. A [`Reader`] does it, so the count takes
-//! fetch permits, memory and quota like any other read.
+//! Offsets have gaps, so the records have to be read and counted. A [`Reader`] does that, so
+//! counting uses fetch permits, memory and quota like any other read.
 
 use super::start::{find_ends, find_positions};
 use super::{Position, ReadPosition, Reader, Wait};
@@ -15,8 +15,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
 
-/// The time limit for the count. It ends before the connection counts as idle, and is closed
-/// without a response.
+/// The time limit for counting. It is shorter than the time after which the HTTP connection would
+/// be closed as idle, without a response.
 const COUNT_TIME_MAX: Duration = Duration::from_secs(100);
 
 /// How many partitions are counted at once. It is half of a session's concurrent fetches, which
@@ -82,7 +82,8 @@ async fn run(
     }
 }
 
-/// Reads the search's window in the partition of `read_position`.
+/// Counts the records in the search's window, which is the range of offsets that it examines next,
+/// in the partition of `read_position`.
 async fn count(
     caller: &Caller,
     session: &Arc<Session>,
@@ -108,7 +109,8 @@ async fn count(
         };
         match next {
             Some(record) if record.offset < window.end => search.note(&mut count, record.offset),
-            // The reader is still crossing a long gap.
+            // No record came, but the position moved, so the reader is still crossing a long gap in
+            // the offsets.
             None if position(&reader) > before => {}
             _ => break,
         }

@@ -1,7 +1,9 @@
-//! The long polls of a session: one for each leader, for all readers that are caught up.
+//! The long-polling fetches that one caller's HTTP readers share once they have caught up. There is
+//! one poll for each session (the caller's Kafka client) and leader.
 //!
-//! A poll asks for the lowest position that is awaited in each partition. Readers at that position
-//! share its records. Others, and all after an error, are only woken, and fetch by themselves.
+//! A poll asks for the lowest position that any reader awaits in each partition. Readers at exactly
+//! that position share the fetched records. Readers at other positions, and all readers after an
+//! error, are only woken, and then fetch for themselves.
 
 use super::fetcher::{FetchRow, Fetcher};
 use super::{Position, ReadPosition};
@@ -20,11 +22,13 @@ use tokio::time::Instant;
 
 const POLL_BYTES: usize = 64 * 1024;
 
-/// The wait of the first poll after a change. It is short, because woken readers return soon.
+/// The maximum wait of the first poll after readers were woken or added. It is short, because woken
+/// readers soon return with new positions, which need a new poll.
 const INITIAL_WAIT: Duration = Duration::from_millis(10);
 const WAIT_MAX: Duration = Duration::from_secs(5);
 
-/// A longer poll is abandoned, with its connection, for a position that it does not cover.
+/// When a reader awaits a position that the current poll does not cover, a poll with a longer wait
+/// than this is abandoned, which closes its connection. A shorter poll is left to finish.
 const UNINTERRUPTED_MAX: Duration = Duration::from_millis(50);
 
 const ERROR_PAUSE: Duration = Duration::from_millis(100);
@@ -33,8 +37,9 @@ const PRUNE_INTERVAL: Duration = Duration::from_secs(1);
 /// Records of a poll, with the lease of its whole response.
 pub(super) type SharedRecords = Arc<(Slice, Arc<Lease>)>;
 
-/// The partition cursors of one reader for which a long poll has brought records or an error. A
-/// cursor is listed at most once.
+/// One reader's notifications: the partitions for which a long poll has brought records or an
+/// error. Each is identified by its cursor index, which is its place in the reader's list of
+/// partitions, and is listed at most once.
 #[derive(Default)]
 pub(super) struct PollInbox {
     notifications: Mutex<Notifications>,
@@ -78,6 +83,7 @@ type Waiters = BTreeMap<(LeaderEpoch, Offset), Vec<(Weak<PollInbox>, usize)>>;
 #[derive(Default)]
 struct Poll {
     partitions: BTreeMap<PartitionId, (Arc<str>, Waiters)>,
+    /// Signals that a reader awaits a position that the request in flight does not cover.
     outdated: Arc<Notify>,
 }
 
@@ -125,7 +131,8 @@ impl Poll {
         rows.collect()
     }
 
-    /// Wakes the readers below `end`, or all without one. Returns whether there were any.
+    /// Wakes the partition's readers whose position is below `end`, or all of them if `end` is
+    /// `None`. Returns whether any was woken.
     fn wake(
         &mut self,
         (read_position, epoch): &FetchRow,
@@ -176,7 +183,8 @@ impl LongPolls {
         this.0.lock().entry(node).or_insert_with(start).add(row, inbox, cursor_index);
     }
 
-    /// The next request, and the signal that it is outdated. `None` ends the task.
+    /// The partitions and positions for the next fetch from `node`, and the signal that fires when
+    /// they no longer cover all readers. `None` means that no reader waits, and ends the task.
     fn next_request(
         &self,
         node: NodeId,
@@ -228,6 +236,7 @@ impl LongPolls {
         }
     }
 
+    /// Passes a poll's results to the waiting readers, and returns whether any was woken.
     fn deliver(
         &self,
         node: NodeId,

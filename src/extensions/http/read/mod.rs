@@ -1,4 +1,5 @@
-//! Serves reads of a topic, as pages with a cursor or as server-sent events.
+//! Serves HTTP reads of a topic, either as server-sent events or as pages. A page is one response
+//! with records and a cursor, the text from which the next request continues.
 //!
 //! ```text
 //! page, stream → Reader ─ behind ────→ Fetcher: a fetch that does not wait
@@ -6,8 +7,10 @@
 //! ```
 //!
 //! Invariants:
-//! - A position moves only past records that were handed on, filtered out, or never committed.
-//! - 410 needs evidence, from the partition's leader or from metadata that the quorum confirmed.
+//! - A position moves only past records that were put in a response, filtered out, or never
+//!   committed.
+//! - A read fails with 410 Gone only if the partition's leader, or metadata as new as the quorum's,
+//!   shows that its position no longer exists.
 //! - A reader that waits holds no records and no connection of its own.
 
 mod cursor;

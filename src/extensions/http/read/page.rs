@@ -1,4 +1,5 @@
-//! One response with records, and the cursor after them.
+//! Serves `GET /v1/topics/T/records` as a page: one response with records, and a cursor from which
+//! the client's next request continues.
 
 use super::Wait;
 use super::query::{Query, Scan};
@@ -8,7 +9,8 @@ use tokio::time::Instant;
 
 const LIMIT_DEFAULT: usize = 100;
 
-/// A page ends with the record that takes it beyond this, or beyond less if memory is short.
+/// A page ends with the record that takes it beyond this size. The limit is lower while memory is
+/// short.
 const PAGE_BYTES: usize = 1024 * 1024;
 
 /// The bytes fetched for each requested record. What is fetched beyond a page is dropped, but
@@ -30,16 +32,19 @@ pub(super) async fn read(caller: &Caller, query: &Query) -> Result<Response, Err
     let filled = tokio::select! {
         biased;
         filled = fill(&mut scan, query, limit, until, &mut out) => filled,
-        // A node that stops ends the wait early, and a reader of `latest` still needs its cursor.
+        // A retriable error, as when the node stops, only ends the wait. The page is still sent,
+        // because a client that started at `latest` needs its cursor.
         error = caller.ended(&rights) => if error.is_retriable() { Ok(()) } else { Err(error) },
     };
-    // The next request meets the error instead, if this one has records, or if a retry of it would
-    // look up a later end and skip what was written meanwhile.
+    // In two cases an error is dropped, and left for the next request to meet: the page already has
+    // records, or the read started at `latest` and may be retried. A retry without a cursor would
+    // start at a later end of the log, and skip what was written meanwhile.
     let needs_cursor = query.starts_at_latest() && filled.as_ref().is_err_and(Error::is_retriable);
     if out == BODY_PREFIX && !needs_cursor {
         filled?;
     }
-    // The records may be newer than a revocation that the next recheck would have noticed.
+    // The caller's rights are checked again. They may have been revoked since the last periodic
+    // check, and before these records were written.
     caller.check(&rights)?;
     out.extend_from_slice(format!(r#"],"after":"{}"}}"#, scan.cursor()).as_bytes());
     Ok(json(scan.reader.reserve_output(out)))
@@ -65,6 +70,7 @@ async fn fill(
             deadline = deadline.min(now + GRACE_PERIOD);
         }
     }
-    // A cursor before a final marker would get 410 once retention deletes that marker.
+    // This moves the cursor past any transaction markers after the last record. A cursor before
+    // such a marker would get 410 once retention deletes the marker.
     scan.reader.peek_fetched().map(drop)
 }

@@ -1,4 +1,6 @@
-//! The parameters of a read, and where it starts.
+//! Parses the parameters of `GET /v1/topics/T/records`, and opens a reader at the requested start.
+//!
+//! A cursor is the text with a position in each partition, which a client sends back to continue.
 
 use super::cursor::{Cursor, PARTITIONS_MAX};
 use super::last::find_last;
@@ -21,7 +23,8 @@ use tokio::time::Instant;
 
 const LIMIT_MAX: usize = 10_000;
 
-/// How often a start is looked up. Retention may overtake a start that was looked up a moment ago.
+/// The most times that a start is looked up. A lookup is repeated if retention deletes the offset
+/// that it found before the first fetch.
 const START_ATTEMPTS: usize = 3;
 
 enum Start {
@@ -34,7 +37,9 @@ pub(super) struct Query {
     start: Start,
     /// The partitions to read, in ascending order. An empty list means all.
     partitions: Vec<i32>,
+    /// If set, only the records with this key are returned.
     pub(super) key: Option<Vec<u8>>,
+    /// Whether keys and values that have a schema are decoded to JSON.
     decodes: bool,
     pub(super) limit: Option<usize>,
     pub(super) wait: Option<Duration>,
@@ -110,8 +115,8 @@ impl Query {
         [(Operation::Read, Resource::topic(&self.topic))]
     }
 
-    /// Opens a scan at the query's start. It also fetches once, so that a position that is gone
-    /// fails before the response begins.
+    /// Opens a scan at the query's start. It also fetches once, so that a position that no longer
+    /// exists fails with 410 before the response begins.
     pub(super) async fn open(
         &self,
         caller: &Caller,
@@ -165,7 +170,8 @@ impl Query {
             if covers_all_partitions { (0..count as i32).collect() } else { partitions.clone() };
         check_count(topic, selected_partitions.len())?;
         let read_positions = match start {
-            // An end that is looked up later would skip what was written since this request.
+            // All partitions must be looked up now. If an unavailable partition's end were looked
+            // up later, the read would skip what was written since this request.
             StartAt::Latest => {
                 find_positions(session, topic, topic_id, &selected_partitions, start).await?
             }
@@ -237,7 +243,8 @@ impl Scan {
         Ok(())
     }
 
-    /// Moves past the reader's next `record`. If the query wants it, appends it after `prefix`.
+    /// Moves past the reader's next `record`. If it passes the query's key filter, this appends
+    /// `prefix` and the record to `out`, and returns true.
     pub(super) async fn consume(
         &mut self,
         query: &Query,
@@ -252,7 +259,8 @@ impl Scan {
         if is_wanted {
             let start = out.len();
             self.renderer.write(record, out).await.inspect_err(|_| out.truncate(start))?;
-            // The prefix is added last, so that a future that is dropped leaves whole records.
+            // The prefix is inserted only after the await, so that `out` has no stray prefix if
+            // this future is dropped.
             out.extend_from_slice(prefix.as_bytes());
             out[start..].rotate_right(prefix.len());
         }

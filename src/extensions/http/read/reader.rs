@@ -1,4 +1,11 @@
-//! Reads committed records from a set of partitions, which take turns.
+//! Reads committed records from a set of partitions, for HTTP reads and Confluent's consumers.
+//!
+//! - A cursor is the reader's position and state in one partition.
+//! - A round is one fetch from each leader. The partitions take turns at being first in a round.
+//! - A position is pending until its offset has been looked up, and gone if it no longer exists in
+//!   the log, which is reported as 410.
+//! - Partitions that are caught up wait in long polls that all readers of the caller's session
+//!   share.
 
 use super::ReadPosition;
 use super::fetcher::{FetchRow, Fetcher};
@@ -25,7 +32,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, timeout, timeout_at};
 
-/// How long a read goes on after its wait, to outlast a failover or to skip unwanted records.
+/// How long a read may continue after the wait that the client asked for has ended, to outlast a
+/// failover or to skip records that are filtered out.
 pub(super) const GRACE_PERIOD: Duration = Duration::from_secs(5);
 
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
@@ -38,9 +46,10 @@ const FURTHER_ROUND_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Wait {
-    /// The caller has no output yet, and waits for new records until then.
+    /// The caller has no output yet, and waits for new records until this time.
     Until(Instant),
-    /// The caller has output, which the reader's reservation covers.
+    /// The caller already has records to send, so the reader does not wait. It also keeps its
+    /// memory reservation, which covers those records.
     No,
 }
 
@@ -84,9 +93,9 @@ pub(crate) struct Reader {
     fetcher: Fetcher,
     inbox: Arc<PollInbox>,
     cursors: Vec<PartitionCursor>,
-    /// The cursor that the next fetch serves first.
+    /// The index of the cursor that the next round serves first.
     turn: usize,
-    /// Where pending positions begin.
+    /// The start from which the offsets of pending positions are looked up.
     start: Option<StartAt>,
     fetch_bytes: usize,
     output_bytes: usize,
@@ -103,8 +112,9 @@ pub(crate) struct Reader {
 }
 
 impl Reader {
-    /// Creates a reader without partitions. The caller's output may take up to `output_bytes`, as
-    /// [`Self::has_capacity`] says, and one more record.
+    /// Creates a reader without partitions, which fetches about `fetch_bytes` in a round. It also
+    /// reserves memory for the caller's output: `output_bytes`, and one more record. The caller
+    /// stays within that by asking [`Self::has_capacity`].
     pub(crate) fn new(
         caller: &Caller,
         session: &Arc<Session>,
@@ -172,7 +182,8 @@ impl Reader {
         }
     }
 
-    /// Whether an output of this size may get another record. Slow clients make responses shorter.
+    /// Whether an output of this size may get another record. The limit falls while responses to
+    /// slow clients occupy memory.
     pub(crate) fn has_capacity(&self, output_bytes: usize) -> bool {
         output_bytes < self.output_bytes.min(self.caller.port().memory().output_bytes_max())
     }
@@ -220,7 +231,8 @@ impl Reader {
             };
             let now = Instant::now();
             let retry = self.failure.as_ref().map(|(at, _)| *at);
-            // An empty response would say that there are no records.
+            // Records that were dropped for lack of memory are fetched again even after the
+            // deadline, because an empty response would tell the client that there are none.
             let must_refetch = std::mem::take(&mut self.has_lacked_memory);
             if now >= until + GRACE_PERIOD && has_fetched && !must_refetch {
                 return self.failure.as_ref().map_or(Ok(None), |(_, error)| Err(error.clone()));
@@ -287,7 +299,8 @@ impl Reader {
         Ok(self.current.as_ref().map(|(_, record)| record.clone()))
     }
 
-    /// Returns whether the long poll has brought records.
+    /// Queues the records that long polls have put in the inbox, and returns whether any are
+    /// queued.
     fn take_long_poll_results(&mut self) -> bool {
         for (cursor_index, shared) in self.inbox.take() {
             let state = std::mem::replace(&mut self.cursors[cursor_index].state, State::Behind);
@@ -331,6 +344,8 @@ impl Reader {
         Ok(timeout(FURTHER_ROUND_TIMEOUT, self.fetch().boxed()).await.ok().transpose()?.is_some())
     }
 
+    /// Runs a round for a caller that has no output yet, and so may wait for a permit and for
+    /// memory.
     async fn fetch_first(&mut self, deadline: Instant) -> Result<(), Error> {
         self.release();
         let throttle = self.fetcher.throttle();
@@ -373,8 +388,8 @@ impl Reader {
         })
     }
 
-    /// The partition's leader. It is `None` also while the position is pending, or the session's
-    /// metadata is older or contradicts it.
+    /// The partition's leader. It is also `None` while the position is pending, or while the
+    /// session's metadata has another topic id or an older leader epoch than the position.
     fn leader(&self, read_position: &ReadPosition) -> Option<Leader> {
         let topic = self
             .session
@@ -506,8 +521,8 @@ impl Reader {
                     _shared: None,
                 }),
                 Outcome::Truncated(end) => {
-                    // OffsetForLeaderEpoch identifies the topic by name, and it may have been
-                    // re-created.
+                    // The topic's id is checked first. OffsetForLeaderEpoch identifies the topic by
+                    // name, so a re-created topic looks like a truncated one.
                     self.check_topics().await?;
                     return Err(self.mark_lost(cursor_index, GoneCause::Truncated(end)));
                 }
@@ -577,7 +592,8 @@ impl Reader {
         for ready in slices {
             let PartitionCursor { read_position: ReadPosition { topic, at, .. }, state } =
                 &mut self.cursors[ready.cursor_index];
-            // A read-only replica cannot confirm the leader's log.
+            // The position adopts the leader's epoch, except after a read from a read-only replica,
+            // which cannot show that the leader's log reaches this offset.
             if !self.session.cluster.is_read_only(topic, at.partition) {
                 (_, at.epoch) = ready.leader;
             }

@@ -1,4 +1,4 @@
-//! A record in the format of `consume -o jsonl`.
+//! Renders records for HTTP responses, as the JSON objects that `purlin consume -o jsonl` prints.
 
 use crate::Error;
 use purlin_client_core::consumer::ConsumerRecord;

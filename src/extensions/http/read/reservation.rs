@@ -1,4 +1,5 @@
-//! The memory of one reader: fetched bytes, one decompressed batch, and its output.
+//! The memory reserved for one HTTP request that reads records: the fetched bytes, one decompressed
+//! batch, and the response that it builds (its output).
 //!
 //! Invariant: a reader that waits for memory holds none, so readers cannot deadlock.
 
@@ -15,11 +16,14 @@ const DECOMPRESSED_BYTES_INITIAL: usize = 128 * 1024;
 pub(crate) struct Reservation {
     memory: Arc<Memory>,
     lease: Option<Lease>,
-    /// The bytes that the last wait asked for. The lease is smaller if unsent output left no more.
+    /// The bytes that the last `reserve` asked for. The lease may be smaller, if responses that
+    /// clients have not yet received occupied the rest of the pool.
     requested_bytes: usize,
+    /// The bytes for a fetch of the usual size, and for the output.
     base_bytes: usize,
     /// By how much large batches exceeded the limit of a fetch.
     excess_bytes: usize,
+    /// The current size limit for one decompressed batch.
     decompressed_bytes: usize,
 }
 
@@ -37,7 +41,7 @@ impl Reservation {
     }
 
     fn needed(&self) -> usize {
-        // A large record is in memory a second time, in the output.
+        // These bytes count twice, because a large record is also copied into the output.
         let bytes = self.base_bytes + 2 * (self.excess_bytes + self.decompressed_bytes);
         bytes.min(self.memory.responses().bytes())
     }
@@ -94,12 +98,12 @@ impl Reservation {
         self.lease.is_some()
     }
 
-    /// Reserves memory for `output` until it is sent. If the pool is empty, that uses up this
-    /// reservation.
+    /// Reserves memory for `output` until it is sent. If the pool has too little free, the reader's
+    /// own lease is given to the output instead.
     pub(super) fn reserve_output(&mut self, output: Vec<u8>) -> Bytes {
         let output = Bytes::from(output.into_boxed_slice());
         let lease = self.memory.responses().try_take(output.len()).or_else(|| self.lease.take());
-        // Without a reservation, the output has no records.
+        // A reader without a lease has read no records, so its small output needs no lease either.
         let Some(lease) = lease else { return output };
         self.memory.hold_output(lease, output)
     }

@@ -1,4 +1,4 @@
-//! Finds the topic and the offsets at which a read begins.
+//! Finds the topic and the offsets at which an HTTP read begins.
 
 use super::fetcher::Fetcher;
 use super::gone::GoneCause;
@@ -18,8 +18,8 @@ use tokio::time::{sleep, timeout};
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(15);
 const LEADER_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The id and partition count of a topic that has these partitions. Check the caller's rights
-/// first.
+/// The topic's id and partition count. Fails if the topic or one of `partitions` does not exist.
+/// The caller must have checked the user's access to the topic, because this does not.
 pub(crate) async fn find_topic(
     caller: &Caller,
     topic: &str,
@@ -54,7 +54,8 @@ fn no_leader(topic: &str) -> Error {
     Error::unavailable(format!("a partition of '{topic}' has no leader that responds"))
 }
 
-/// Where reading each partition would stop now, also at a read-only replica.
+/// The end of each partition's committed records. A read-only replica may answer in place of a
+/// leader.
 pub(super) async fn find_ends(
     session: &Session,
     topic: &str,
@@ -102,7 +103,8 @@ pub(crate) async fn find_positions(
     Ok(offsets.into_iter().map(read_position).collect())
 }
 
-/// As [`find_positions`], in ascending order. A partition that is unavailable stays pending.
+/// As [`find_positions`], in ascending order of partition. An unavailable partition causes no
+/// error: its position gets `Offset::NONE`, to be looked up later.
 pub(crate) async fn find_available_positions(
     session: &Session,
     topic: &Arc<str>,
@@ -131,7 +133,8 @@ pub(crate) async fn find_available_positions(
         }
     }
     let lookups = by_leader.into_values().map(|leader_partitions| async move {
-        // A look-up that fails renews the metadata, and would then wait for an election.
+        // The lookup is abandoned once one of its partitions has no leader, because it would
+        // otherwise keep retrying until an election.
         let leaderless = async {
             while leader_partitions.iter().all(|partition| leader(partition).is_some()) {
                 sleep(LEADER_CHECK_INTERVAL).await;

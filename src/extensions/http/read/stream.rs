@@ -1,7 +1,8 @@
-//! Server-sent events.
+//! Serves `GET /v1/topics/T/records` as a stream of server-sent events. Each event's id is a
+//! cursor, from which a client that reconnects continues.
 //!
-//! A task writes each stream, so that it can give up its records while the client does not read.
-//! It has one chunk on the way at a time.
+//! Each stream has its own task, so that it can free its fetched records while the client does not
+//! read. The task sends one chunk of events at a time, and waits until the connection has taken it.
 
 use super::Wait;
 use super::query::{Query, Scan};
@@ -21,14 +22,16 @@ const FETCH_BYTES: usize = 128 * 1024;
 /// A chunk ends with the event that takes it beyond this.
 const CHUNK_BYTES: usize = 16 * 1024;
 
+/// How often a stream sends a `position` event, which has the current cursor and no record.
 const POSITION_INTERVAL: Duration = Duration::from_secs(15);
 
 /// How often an idle stream looks for new partitions.
 const PARTITION_CHECK_INTERVAL: Duration = Duration::from_secs(3);
 
-/// A stream whose client does not read keeps its records for so many steps, unless others need the
-/// memory.
+/// How often a stream whose client does not read checks whether other requests are waiting for
+/// memory. If they are, it frees its fetched records.
 const BLOCKED_STEP: Duration = Duration::from_millis(50);
+/// The number of such checks after which the stream frees its records anyway.
 const BLOCKED_STEPS_MAX: usize = 40;
 
 pub(crate) fn wants_events(headers: &HeaderMap) -> bool {
@@ -56,8 +59,8 @@ pub(super) async fn open(caller: &Caller, query: Query) -> Result<Response, Erro
     let scan = query.open(caller, FETCH_BYTES, CHUNK_BYTES).await?;
     // The channel has room for the first position, one chunk, and the reason for the end.
     let (chunks, mut body) = mpsc::channel(3);
-    // The position is sent before a stop can end the task: a browser without an id would reconnect
-    // at a later end.
+    // The first position is queued before the task starts, so that it is sent even if the node
+    // stops at once. A browser that has no event id would reconnect at a later end of the log.
     _ = chunks.try_send(position(&scan));
     let caller = caller.clone();
     let task = async move {
@@ -116,14 +119,15 @@ impl Stream<'_> {
             let until = position_due.min(Instant::now() + PARTITION_CHECK_INTERVAL);
             let wait = Wait::Until(idle_end.map_or(until, |end| end.min(until)));
             let next = match self.scan.reader.peek(wait).await {
-                // The client has its 200, so it keeps waiting.
+                // The 200 status is already sent, so the stream waits for memory instead of
+                // failing.
                 Err(error) if error.is_out_of_memory() => continue,
                 next => next?,
             };
             if next.is_none() {
                 if idle_end.is_some_and(|end| Instant::now() >= end) {
-                    // Without this, a reader that filters for a rare key would keep an old id until
-                    // retention overtakes it.
+                    // A last position is sent. A client that filters for a rare key would otherwise
+                    // keep resuming from an old cursor, until retention deletes its offsets.
                     if self.query.key.is_some() {
                         self.send(position(&self.scan)).await;
                     }
@@ -134,7 +138,8 @@ impl Stream<'_> {
             let mut out = Vec::new();
             let filled = self.fill(&mut records_left, &mut out).boxed().await;
             if !out.is_empty() {
-                // These records may be newer than a revocation that the next recheck would notice.
+                // The caller's rights are checked again. They may have been revoked since the last
+                // periodic check, and before these records were written.
                 self.caller.check(&self.query.rights())?;
                 let bytes = self.scan.reader.reserve_output(out);
                 self.send(bytes).await;
@@ -149,8 +154,8 @@ impl Stream<'_> {
         let mut next = self.scan.reader.peek_fetched()?;
         while let Some(record) = next.filter(|_| *records_left > 0 && out.len() < CHUNK_BYTES) {
             let is_written = self.scan.consume(self.query, record, "data: ", out).await?;
-            // This runs before the id is written, so that the id lies beyond the markers that
-            // follow the record.
+            // Peeking moves the cursor past any transaction markers after the record. It happens
+            // before the event's id is written, so that the id lies beyond them.
             let following = self.scan.reader.peek_fetched();
             if is_written {
                 out.extend_from_slice(format!("\nid: {}\n\n", self.scan.cursor()).as_bytes());

@@ -23,6 +23,7 @@ pub(super) fn check_id(call: &Call) -> Result<(), Error> {
     }
 }
 
+/// The URL of the list of clusters, with the prefix `/kafka` if the request used it.
 fn list_url(call: &Call) -> String {
     let prefix = if call.uri().path().starts_with("/kafka/") { "/kafka" } else { "" };
     format!("{}{prefix}/v3/clusters", call.base_url())
@@ -33,7 +34,8 @@ fn cluster(call: &Call) -> Value {
     let url = format!("{}/{id}", list_url(call));
     let metadata = value!({ "self": url, "resource_name": format!("crn:///kafka={id}") });
     let mut cluster = value!({ "kind": "KafkaCluster", "metadata": metadata, "cluster_id": id });
-    // These are not served, but generated clients require the members.
+    // These links lead to routes that are not served. They are included because generated clients
+    // require the fields.
     for (name, path) in [
         ("acls", "acls"),
         ("brokers", "brokers"),

@@ -1,9 +1,10 @@
-//! Finds where JSON objects end in a stream of them, and reads each byte once, however it is
-//! chunked.
+//! Splits the body of a Confluent v3 produce request, which is a stream of JSON objects, by finding
+//! where each object ends. Each byte is read once, however the stream is chunked.
 
 /// The position within the current object. The object itself is not validated.
 #[derive(Debug, Default)]
 pub(super) struct Scanner {
+    /// How many bytes earlier calls have already read for this object.
     scanned: usize,
     depth: usize,
     in_string: bool,

@@ -1,4 +1,5 @@
-//! The `key` and `value` of a v3 record: their type, and the schema that they name.
+//! Encodes the `key` and `value` of a record that is posted to Confluent's v3 produce route. Each
+//! is called a field, and has data, a type and possibly a schema in the registry.
 
 use super::super::formats::{Encoder, Format};
 use crate::Error;
@@ -27,7 +28,7 @@ pub(super) struct Field<'a> {
 /// How the fields with one type and schema become bytes.
 pub(super) struct Codec {
     encoder: Encoder,
-    /// What a record's report says about such a field, without the size.
+    /// The type and schema of such a field, as the response reports them for each record.
     description: Value,
 }
 
@@ -45,6 +46,7 @@ impl Codec {
         self.encoder.encode(json, dialect, budget)
     }
 
+    /// The JSON that the response has for a field whose encoding has `size` bytes.
     pub(super) fn describe(&self, size: usize) -> Value {
         let mut description = self.description.clone();
         description["size"] = size.into();
@@ -76,6 +78,8 @@ impl<'a> Field<'a> {
         )
     }
 
+    /// Builds the codec for this field's type and schema. `part` says whether it is the key or the
+    /// value.
     pub(super) async fn codec(
         &self,
         registry: &Registry,
@@ -169,8 +173,8 @@ impl<'a> Field<'a> {
         Ok(prefix + &name.ok_or_else(unnamed)?)
     }
 
-    /// Finds the subject's version that the field names. This registers a schema that is given as
-    /// text, unless the subject has it.
+    /// Finds the version of `subject` that the field names. If the field gives a schema's text that
+    /// the subject does not have yet, this registers the schema.
     async fn version(
         &self,
         registry: &Registry,

@@ -1,4 +1,7 @@
-//! Writes a group of v3 records, and reports on each of them in order.
+//! Writes a group of records for Confluent's v3 produce route. A group is the records that are
+//! written together: a whole request, or what has arrived of a streamed one.
+//!
+//! The response has one report for each record, in order: a line of JSON with its offset or error.
 
 use super::super::formats::dialect;
 use super::fields::{Codec, Field};
@@ -16,10 +19,10 @@ use serde_json::value::RawValue;
 use serde_json::{Value, json};
 use std::fmt::Write as _;
 
-/// About the memory of one report.
+/// An estimate of the memory that one report takes.
 const REPORT_BYTES: usize = 512;
 
-/// The most codecs that a group keeps for its later records.
+/// The most codecs (encoders for one type and schema) that are cached while a group is parsed.
 const CODECS_MAX: usize = 32;
 
 /// One record, as the client posted it.
@@ -42,10 +45,10 @@ pub(super) struct Reports {
     pub(super) failure: Option<Error>,
 }
 
-/// What the report of a checked record will say, beside its position.
+/// The parts of a record's report that are known before the write assigns its partition and offset.
 struct ReportFields {
     timestamp_ms: i64,
-    /// The members `key` and `value`, each after a comma.
+    /// The JSON text that describes the record's `key` and `value`, each preceded by a comma.
     fields: String,
 }
 
@@ -114,7 +117,8 @@ impl<'a> RecordParser<'a> {
 /// Whether a group is a whole request or a part of a stream.
 #[derive(Clone, Copy)]
 pub(super) enum Scope {
-    /// The group is a whole request, so one bad record fails all.
+    /// The group is a whole request, so one bad record fails all of them. The value is the
+    /// request's idempotency key.
     Request(Option<Key>),
     /// The response's status is sent already, so a bad record fails alone.
     Stream,

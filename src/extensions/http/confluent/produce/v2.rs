@@ -1,4 +1,5 @@
-//! `POST /topics/T` and `POST /topics/T/partitions/P`.
+//! The produce routes of Confluent's REST API v2: `POST /topics/T` and `POST
+//! /topics/T/partitions/P`.
 //!
 //! Unlike Confluent's proxy, this never responds with 200 if a record failed.
 
@@ -18,8 +19,9 @@ use serde_json::Value;
 use serde_json::value::RawValue;
 use std::fmt::Write as _;
 
-/// The `error_code` of a record that a retry cannot help, and of one that it can.
+/// The `error_code` of a failed record if a retry cannot succeed.
 const KAFKA_ERROR: u32 = 50002;
+/// The `error_code` of a failed record if a retry may succeed.
 const RETRIABLE_KAFKA_ERROR: u32 = 50003;
 
 #[derive(Deserialize)]
@@ -132,7 +134,8 @@ impl RecordParser<'_> {
         })
     }
 
-    /// Reads a list that is known to be valid JSON.
+    /// Parses `list`, the body's `records` array, into `records`. The array is known to be valid
+    /// JSON.
     async fn read(&self, list: &str, records: &mut Records) -> Result<(), Error> {
         let mut parse = |budget: &WorkBudget<'_>| {
             records.clear();

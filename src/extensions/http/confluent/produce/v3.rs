@@ -1,8 +1,10 @@
-//! `POST /v3/clusters/C/topics/T/records`: JSON objects one after the other, and a report for each.
+//! Confluent's `POST /v3/clusters/C/topics/T/records`. The body has one JSON object for each
+//! record, and the response has one report for each: a line of JSON with its offset or error.
 //!
-//! A chunked request is a stream: it gets 200 first, and its objects are written in groups as they
-//! arrive. Any other request is one group, and gets the status of its first failed record. So does
-//! a chunked one that ends promptly, because many libraries send every body in chunks.
+//! A group is the records that are written together. A chunked request is a stream: it gets 200
+//! first, and its objects are written in groups as they arrive. Any other request is one group, and
+//! gets the status of its first failed record. A chunked request that ends promptly is treated as
+//! one group too, because many libraries send every body in chunks.
 
 use super::documents::Scanner;
 use super::group::{self, Reports, Scope};
@@ -66,6 +68,7 @@ fn split(mut rest: Bytes) -> Result<Option<Vec<Bytes>>, Error> {
     Ok(Some(objects))
 }
 
+/// The response to a request that is one group, with the status of its first failed record.
 fn with_status(Reports { text, failure }: Reports) -> Response {
     match failure {
         None => json(text),
@@ -99,7 +102,8 @@ impl Upload {
             reservation: BodyReservation::default(),
         };
         if upload.call.header("expect").is_some() {
-            // A final status in place of `100 Continue` would tell the client not to upload.
+            // Reading the body sends `100 Continue`. That must come before the response's status,
+            // which would tell the client not to upload.
             upload.receive(Instant::now() + OBJECT_TIME_MAX).await?;
         }
         if timeout(STREAM_DETECTION_WAIT, upload.try_read_whole_body())
@@ -157,7 +161,8 @@ impl Upload {
             Ok(reports) => reports.text,
             Err(error) => group::failure_report(&error).repeat(objects.len()).into(),
         };
-        // A copy frees the written objects' memory, before the client is waited for.
+        // The unparsed bytes are copied to a new buffer. This frees the old one, which still holds
+        // the written objects, before the stream waits for the client again.
         if self.buffer.len() <= READ_AHEAD_BYTES_MAX {
             (self.buffer, self.reservation) =
                 (BytesMut::from(&*self.buffer), BodyReservation::default());
@@ -189,7 +194,8 @@ impl Upload {
         Ok(objects)
     }
 
-    /// Waits for more of the body, and takes what else has arrived.
+    /// Waits for the next chunk of the body, then also buffers the chunks that have already
+    /// arrived.
     async fn receive(&mut self, deadline: Instant) -> Result<(), Error> {
         if self.buffer.len() > BODY_BYTES_MAX {
             return Err(Error::too_large(format!("a record has more than {BODY_BYTES_MAX} bytes")));
@@ -209,7 +215,8 @@ impl Upload {
             }
         }
         if self.buffer.len() > UNRESERVED_BYTES_MAX {
-            // The records are in memory a second time, in their batches.
+            // Twice the buffer's size is reserved, because the records are also copied into
+            // batches.
             let bytes = 2 * self.buffer.len();
             let bytes_max = 2 * BODY_BYTES_MAX;
             self.call
