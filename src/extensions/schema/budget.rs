@@ -3,8 +3,8 @@
 use super::Error;
 use std::cell::Cell;
 
-/// Steps of work between two checks of the deadline. A step reads one value, or one byte for a
-/// pattern.
+/// Steps of work between two checks of the deadline. A step is reading one value, or matching one
+/// byte against a regular expression.
 const STEPS_PER_CHECK: usize = 16 * 1024;
 
 /// A deadline that all payloads share, and a memory limit that applies to each payload alone.
@@ -51,6 +51,7 @@ impl<'a> WorkBudget<'a> {
         bytes <= self.bytes_max
     }
 
+    /// Fails if one payload may not use this much memory, or if the budget is already exceeded.
     pub(super) fn reserve(&self, bytes: usize) -> Result<(), Error> {
         if !self.covers(bytes) {
             self.exceeded.set(Some(Exceeded::Memory));
@@ -58,7 +59,7 @@ impl<'a> WorkBudget<'a> {
         self.check()
     }
 
-    /// Fails if work was cut short, so that its result means nothing.
+    /// Fails if a limit was exceeded. The work was then cut short, so its result must not be used.
     pub(super) fn check(&self) -> Result<(), Error> {
         Err(Error::TooLarge(match self.exceeded() {
             None => return Ok(()),

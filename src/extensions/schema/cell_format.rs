@@ -1,4 +1,5 @@
-//! How a table writes nulls, numbers and times, and the options with which a user says so.
+//! Describes how a table of text, such as a CSV file, writes nulls, numbers and times, and spells
+//! the options for that in error messages.
 
 use jiff::civil::{Date, Time};
 use jiff::fmt::strtime;
@@ -39,10 +40,12 @@ impl Syntax {
         }
     }
 
+    /// Spells a boolean option that is turned on.
     pub fn switch(self, name: &str) -> String {
         if self == Self::Flags { self.name(name) } else { self.bare(name, true) }
     }
 
+    /// Spells an option with a text value, which is quoted where necessary.
     pub fn text(self, name: &str, value: &str) -> String {
         let is_plain =
             |character: char| character.is_ascii_alphanumeric() || "-_./,".contains(character);
@@ -63,6 +66,7 @@ impl Syntax {
         }
     }
 
+    /// Spells an option with a list of values.
     pub fn list(self, name: &str, values: &[String]) -> String {
         match self {
             Self::Flags => self.text(name, &values.join(",")),
@@ -133,7 +137,8 @@ pub fn parse_time_zone(text: &str) -> Result<TimeZone, &'static str> {
     if text.eq_ignore_ascii_case("UTC") {
         return Ok(TimeZone::UTC);
     }
-    // POSIX reads `UTC+1` as an hour west, which is rarely what is meant.
+    // A zone such as `UTC+1` is refused, because POSIX reads it as an hour west of UTC, which is
+    // rarely what is meant.
     let is_posix =
         text.starts_with(char::is_alphabetic) && text.contains(['+', '-']) && !text.contains('/');
     let zone = DateTimeParser::new().parse_time_zone(text).ok().filter(|_| !is_posix);
@@ -145,6 +150,7 @@ pub fn parse_time_zone(text: &str) -> Result<TimeZone, &'static str> {
 /// The user's options for reading the cells of a table.
 #[derive(Debug, Clone, Default)]
 pub struct CellFormat {
+    /// The cell texts that stand for null.
     pub nulls: Vec<String>,
     /// Without a mark, numbers have a point, and no separators.
     pub decimal_mark: Option<DecimalMark>,
@@ -173,7 +179,8 @@ impl CellFormat {
     /// Rewrites a cell of unknown type as plain digits or ISO 8601, if it is a number or a time in
     /// this format.
     pub fn plain(&self, text: &str) -> Option<String> {
-        // Without a fraction, these are more likely IP addresses and telephone numbers.
+        // Text with three points, a leading plus or an inner space counts as a number only if it
+        // has a fraction. Otherwise it is more likely an IP address or a telephone number.
         let is_address =
             text.matches('.').count() == 3 || text.starts_with('+') || text.trim().contains(' ');
         let may_be_number = !is_address
@@ -182,6 +189,8 @@ impl CellFormat {
         self.plain_time(text).or_else(number)
     }
 
+    /// Rewrites a time as ISO 8601, if the user's formats read it unambiguously, or if it is a
+    /// local ISO time and the user gave a zone.
     pub(super) fn plain_time(&self, text: &str) -> Option<String> {
         let local = || {
             TimeParts::iso(text).filter(|moment| moment.time.is_some() && moment.offset.is_none())
@@ -261,7 +270,7 @@ impl TimeParts {
                 Self { date, time: parts.hour().and_then(|_| parts.to_time().ok()), offset: None }
             }
         };
-        // `%Y` also takes the two digits of a short year.
+        // A year before 1000 is refused, because `%Y` also accepts the two digits of a short year.
         moment.date.map_or(moment.time.is_some(), |date| date.year() >= 1000).then_some(moment)
     }
 
@@ -296,6 +305,7 @@ impl TimeParts {
         (Self { time: Some(time), offset: Some(offset), ..self }, is_uncertain)
     }
 
+    /// Sets the time of day to midnight if there is none.
     pub(super) fn with_midnight(self) -> Self {
         Self { time: Some(self.time.unwrap_or_default()), ..self }
     }

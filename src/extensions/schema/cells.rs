@@ -1,4 +1,5 @@
-//! Gives the cells of a table, which are all text, the types of a schema's fields.
+//! Converts the cells of a table such as a CSV file, which are all text, to the types of a schema's
+//! fields.
 //!
 //! Where an option would make a refused cell readable, the error names that option.
 
@@ -8,7 +9,8 @@ use super::error::{Error, Mismatch, quoted};
 use super::value::parse_integer;
 use std::cell::OnceCell;
 
-/// Common spellings of null in exported tables. They only serve to suggest a null marker.
+/// Common spellings of null in exported tables. They are not read as null: an error about such a
+/// cell only suggests the option `null_marker`.
 const NULLS: [&str; 12] =
     ["NA", "N/A", "n/a", "#N/A", "<NA>", "NULL", "null", "None", "\\N", "nan", "NaT", "-"];
 
@@ -84,6 +86,9 @@ impl<'a> CellConverter<'a> {
         Self { fields, format, warning: None, unknown: None }
     }
 
+    /// Converts a row, given as an object of strings. A column is renamed to the field whose name
+    /// differs only in case and separators. `key_column` is dropped if the schema has no field for
+    /// it.
     pub(super) fn row(
         &mut self,
         mut row: Node,
@@ -126,6 +131,7 @@ impl<'a> CellConverter<'a> {
         Ok(row)
     }
 
+    /// Converts one cell to the whole value or, if the schema is a record, to its field `name`.
     pub(super) fn single(&mut self, name: &str, text: &str) -> Result<Node, Mismatch> {
         match self.fields.column(None) {
             Some(column) if column.kind != Kind::Record || text.starts_with('{') => {
@@ -186,6 +192,8 @@ impl<'a> CellConverter<'a> {
         format!("; if it means null, use {}", self.format.syntax.text("null_marker", text))
     }
 
+    /// The error for a cell that is not what was `expected`. If the cell looks like a null, advice
+    /// on that replaces `advice`.
     fn refusal(&self, expected: &str, text: &str, mut advice: String) -> Mismatch {
         if NULLS.contains(&text) || text == "NaN" {
             advice = self.advise_on_null(text);
@@ -199,8 +207,9 @@ impl<'a> CellConverter<'a> {
             .into())
     }
 
-    /// Parses a whole number. Forms such as 1.23457E+15 and 1.000 are not guessed at, because
-    /// spreadsheets round long numbers to the first, and some write a thousand as the second.
+    /// Parses a whole number. `1.23457E+15` is refused, because spreadsheets round long numbers to
+    /// that form. `1.000` is refused unless the user gave a decimal mark, because it may mean a
+    /// thousand.
     fn integer(&self, text: &str) -> Result<Node, Mismatch> {
         fn whole(plain: &str) -> Option<i128> {
             let (whole, fraction) = plain.split_once('.').unwrap_or((plain, ""));
@@ -212,7 +221,8 @@ impl<'a> CellConverter<'a> {
                 text.strip_suffix(".0").or(text.strip_suffix(".00")).unwrap_or(text).parse().ok()
             }
         };
-        // R writes 100000 as 1e+05, and rounds nothing.
+        // An exponent with a lower-case `e+` is accepted, because the language R writes 100000 as
+        // 1e+05, without rounding.
         let number = number.or_else(|| parse_integer(text).filter(|_| text.contains("e+")));
         number.map(|number| Value::Number(number.to_string()).into()).ok_or_else(|| {
             let advice = self.format.advise_on_number(text, |plain| whole(plain).is_some());

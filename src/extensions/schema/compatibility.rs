@@ -1,4 +1,5 @@
-//! Compatibility levels, and what the three formats' comparisons share: messages and a budget.
+//! Compatibility levels of the schema registry, and the state that comparisons of Avro, Protobuf
+//! and JSON schemas share: their messages and a limit on work.
 
 use super::error::shortened;
 use crate::limits::{MESSAGES_MAX, QUOTED_CHARS_MAX};
@@ -138,9 +139,11 @@ pub(super) struct Comparison {
     direction: Direction,
     path: Vec<String>,
     messages: Vec<String>,
+    /// Warnings about compatible changes that make the reader see other values than were written.
     alterations: Vec<String>,
     steps: usize,
     depth: usize,
+    /// Whether the limit on steps or on depth was reached.
     exhausted: bool,
 }
 
@@ -222,8 +225,8 @@ impl Comparison {
         self.alterations
     }
 
-    /// Returns a point to [`Comparison::discard_messages_since`] to, if an alternative turns out to
-    /// be compatible.
+    /// The number of messages so far. Pass it to [`Comparison::discard_messages_since`] to drop the
+    /// messages of a failed attempt, when an alternative turns out to be compatible.
     pub(super) fn mark(&self) -> usize {
         self.messages.len()
     }

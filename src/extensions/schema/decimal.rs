@@ -40,6 +40,7 @@ impl Decimal {
         (&self.unscaled % &factor == BigInt::ZERO).then(|| self.unscaled / factor)
     }
 
+    /// Whether the numbers are equal, whatever their scales.
     pub(super) fn has_value_of(self, other: Decimal) -> bool {
         let scale = self.scale.max(other.scale);
         self.rescaled(scale) == other.rescaled(scale)

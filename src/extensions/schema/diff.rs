@@ -72,7 +72,8 @@ fn lines(source: &Source) -> Vec<String> {
 
 /// The edits that turn `old` into `new`, one for each line.
 fn edits(old: &[String], new: &[String]) -> Vec<Change> {
-    // The limit is a size, because a deadline would make the result depend on the machine's load.
+    // A region that is too large is shown as wholly replaced. The limit is on size, because a
+    // deadline would make the result depend on the machine's load.
     if old.len() + new.len() > DIFF_LINES_MAX {
         return [vec![Change::Removed; old.len()], vec![Change::Added; new.len()]].concat();
     }

@@ -265,6 +265,7 @@ impl Node {
         text
     }
 
+    /// Appends the JSON text. `level` is the depth of indentation, or `None` for compact text.
     fn write(&self, out: &mut String, level: Option<usize>) {
         let inner = level.map(|level| level + 1);
         let line = |out: &mut String, level: Option<usize>| {

@@ -12,7 +12,8 @@ pub enum Error {
     /// The schema exceeds a size limit.
     #[error("{0}")]
     TooLarge(String),
-    /// The lookup lacks this reference. A caller that can fetch it does so, and parses again.
+    /// The function that resolves references did not find this one. A caller that can fetch the
+    /// referenced schema does so, and parses again.
     #[error(
         "the reference {} names version {} of the subject {}, which does not exist",
         quoted(&.0.name), .0.version, quoted(&.0.subject)

@@ -108,7 +108,8 @@ impl Schema {
         }
     }
 
-    /// What a registry stores and compares: the schema printed again, as Confluent prints it.
+    /// The schema as a registry stores and compares it: printed again, as Confluent prints it.
+    /// `normalize` selects the normalized text, with sorted references.
     pub fn stored(&self, normalize: bool) -> Source {
         let mut references = self.0.references.clone();
         if normalize {
@@ -119,8 +120,9 @@ impl Schema {
         Source { format: self.format(), text: Arc::clone(text), references }
     }
 
-    /// As [`Self::stored`], but with every Protobuf map printed as a `map<>` field. Version 0.1.1
-    /// stored this form, in which Java numbers nested messages differently.
+    /// As [`Self::stored`], but with every Protobuf map printed as a `map<>` field. Purlin 0.1.1
+    /// stored this form, in which Java clients number nested messages differently from other
+    /// clients.
     pub fn stored_with_map_fields(&self, normalize: bool) -> Source {
         let mut source = self.stored(normalize);
         if let Model::Protobuf(protobuf) = &self.0.model
@@ -255,7 +257,8 @@ impl Schema {
         Ok(Encoded { bytes, warning: warning.or(converter.warning()) })
     }
 
-    /// As [`Self::encode_within`], for a valid JSON value of the REST API.
+    /// As [`Self::encode_within`], for a valid JSON value in the form of Confluent's REST proxy
+    /// API.
     pub fn encode_standard(
         &self,
         id: i32,
@@ -281,7 +284,7 @@ impl Schema {
         Ok([wire::prefix(id, self.format(), &[]), payload].concat())
     }
 
-    /// As [`Self::decode_within`], for the REST API.
+    /// As [`Self::decode_within`], but prints JSON in the form of Confluent's REST proxy API.
     pub fn decode_standard(
         &self,
         body: &Body<'_>,
@@ -297,7 +300,8 @@ impl Schema {
         }
     }
 
-    /// The shape of this schema's values. `path` selects a Protobuf message; empty is the first.
+    /// Describes the JSON that this schema's values decode to. `path` selects a Protobuf message;
+    /// an empty path selects the first.
     pub fn shape(&self, path: &[u32]) -> Result<Shape, Error> {
         let mut builder = shape::ShapeBuilder::default();
         let shape = match &self.0.model {

@@ -9,7 +9,8 @@ pub const REFERENCES_MAX: usize = 1_000;
 /// The longest chain of references or imports.
 pub(crate) const REFERENCE_DEPTH_MAX: usize = 64;
 
-/// The most bytes of a type's full name. Each member of a type may hold a copy of it.
+/// The most bytes of a type's full name. It is limited because each member of the type may hold a
+/// copy of the name.
 pub(crate) const NAME_BYTES_MAX: usize = 512;
 
 /// The deepest nesting of a JSON document, schema or payload, and of a decoded record.
@@ -18,7 +19,8 @@ pub(crate) const DEPTH_MAX: usize = 100;
 /// The most bytes that one payload may decode or encode to.
 pub(crate) const OUTPUT_BYTES_MAX: usize = 64 * 1024 * 1024;
 
-/// The values or encoding steps that each byte of Avro input adds to a fixed base limit.
+/// How many more values may be decoded, or encoding steps taken, for each byte of Avro input, on
+/// top of a fixed allowance.
 pub(crate) const VALUES_PER_BYTE: usize = 64;
 
 /// The most digits of an Avro decimal, because converting one takes quadratic time.

@@ -1,4 +1,4 @@
-//! The link from one schema to another, which sources hold and errors name.
+//! A schema's reference to another schema in the registry.
 
 use serde::{Deserialize, Serialize};
 

@@ -1,12 +1,13 @@
-//! The form that a schema's values have in the typed view, whatever the schema's format.
+//! A `Shape` describes the JSON that a schema's values decode to, in the same terms for Avro,
+//! Protobuf and JSON Schema.
 
 use super::Error;
 
 /// Deeper values are described as [`Shape::Json`].
 const DEPTH_MAX: usize = 24;
 
-/// The most parts that a shape may have. Named types are repeated wherever they are used, which can
-/// multiply their number.
+/// The most types that a shape may contain. A named type counts each time that it is used, which
+/// can multiply their number.
 const PARTS_MAX: usize = 20_000;
 
 /// What the JSON of a decoded value holds. Any value may also be null or absent.
@@ -42,8 +43,8 @@ pub enum Shape {
     List(Box<Shape>),
     /// An object, whose keys are the text of the first shape.
     Map(Box<Shape>, Box<Shape>),
-    /// An object in an Avro union with null. Where it would be ambiguous, it is the only member of
-    /// another object, under this label.
+    /// A record or map in an Avro union with null. Where its JSON would be ambiguous, it is wrapped
+    /// as `{"LABEL": value}`, with this label.
     Labelled(String, Box<Shape>),
 }
 
@@ -84,6 +85,7 @@ impl Shape {
 /// exceeded.
 #[derive(Default)]
 pub(super) struct ShapeBuilder {
+    /// The identities of the types that are being described, outermost first.
     enclosing: Vec<String>,
     parts: usize,
 }
@@ -99,7 +101,8 @@ impl ShapeBuilder {
         Ok(())
     }
 
-    /// Describes the type that `identity` stands for.
+    /// Calls `describe` for the type that `identity` names. Returns `Shape::Json` instead if that
+    /// type is already being described, or a limit is exceeded.
     pub(super) fn enter(
         &mut self,
         identity: String,

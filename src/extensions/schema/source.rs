@@ -115,8 +115,8 @@ impl Source {
         Guid(digest.finalize().into())
     }
 
-    /// The text without comments, spacing and the order of JSON keys. It identifies a schema that
-    /// does not parse.
+    /// The text without comments and spacing, and with sorted JSON keys. Schemas that do not parse
+    /// are compared by this text.
     pub fn tokens(&self) -> String {
         let text = document::without_comments(text_without_bom(&self.text));
         if let Ok(mut root) = document::parse(&text) {
@@ -170,6 +170,7 @@ struct DependencyWalk<'a> {
     lookup: &'a dyn Fn(&Reference) -> Option<Source>,
     dependencies: Vec<Dependency>,
     names: BTreeSet<String>,
+    /// The references that lead from the root to the schema that is being visited.
     chain: Vec<Reference>,
     bytes: usize,
 }
@@ -184,7 +185,8 @@ impl DependencyWalk<'_> {
             if self.chain.iter().any(same) {
                 return Err(Error::Invalid(format!("the reference {} refers to itself", name())));
             }
-            // A direct reference must exist, even where an earlier one supplied its name.
+            // A name that was already collected is skipped, unless the reference is a direct one,
+            // which must still be checked to exist.
             let known = !self.names.insert(reference.name.clone());
             if known && !self.chain.is_empty() {
                 continue;

@@ -1,4 +1,5 @@
-//! The values that go into an encoder, and come out of a decoder.
+//! The values that are encoded with a schema or decoded by one, and the exact parsing of their
+//! numbers.
 
 use super::cell_format::CellFormat;
 use super::decimal::Decimal;
@@ -21,7 +22,8 @@ pub struct Json {
 pub enum Input<'a> {
     /// JSON with the types of the schema.
     Json(&'a [u8]),
-    /// A row of a table, as an object of strings. The schema need not have its key column.
+    /// A row of a table such as a CSV file, as a JSON object of strings. `key_column` is the column
+    /// that holds the record's key, for which the schema need not have a field.
     Row { json: &'a [u8], key_column: Option<&'a str>, format: &'a CellFormat },
     /// One cell, as the whole value or as the field with its column's name.
     Cell { name: &'a str, text: &'a str, format: &'a CellFormat },
@@ -84,8 +86,9 @@ impl DerefMut for Json {
     }
 }
 
-/// Reads a float or a double. A fraction becomes the nearest one, but a whole number must keep its
-/// value, and no number may become zero or infinite. The error says what was expected.
+/// Parses a float or a double. A number with a fraction is rounded to the nearest value, but a
+/// whole number must keep its value, and no number may be rounded to zero or infinity. The error
+/// says what was expected.
 pub fn parse_float<F: FromStr + Into<f64> + Debug + Copy>(text: &str) -> Result<F, String> {
     let name = if size_of::<F>() == 4 { "float" } else { "double" };
     let value: F = text.parse().map_err(|_| format!("a {name}"))?;
@@ -102,7 +105,7 @@ pub fn parse_float<F: FromStr + Into<f64> + Debug + Copy>(text: &str) -> Result<
     if !wide.is_finite() || (wide == 0.0 && !is_zero()) {
         return Err(format!("a {name} within its range"));
     }
-    // Data frames write whole numbers with this suffix.
+    // A number that ends in `.0` counts as whole, because data frames write whole numbers so.
     let text = text.strip_suffix(".0").unwrap_or(text);
     let exact_digits = if size_of::<F>() == 4 { f32::DIGITS } else { f64::DIGITS };
     if text.len() > exact_digits as usize && !text.contains(['.', 'e', 'E']) {

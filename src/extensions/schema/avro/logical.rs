@@ -14,7 +14,8 @@ const DAY_NANOS: i128 = 86_400_000_000_000;
 /// The members of a duration in JSON, in the order of its bytes.
 pub(super) const DURATION_PARTS: [&str; 3] = ["months", "days", "milliseconds"];
 
-/// The primitive type of this name. As the specification asks, an invalid logical type is ignored.
+/// The primitive type called `name`, with the logical type that `node` declares. As the
+/// specification asks, an invalid logical type is ignored.
 pub(super) fn primitive(name: &str, node: &Node) -> Option<Type> {
     let logical = node.get("logicalType").and_then(Node::as_str).unwrap_or_default();
     Some(match name {
@@ -80,6 +81,7 @@ pub(super) fn meaning(kind: &Type) -> Option<String> {
     })
 }
 
+/// The name of the time unit that has this many decimal digits of a second.
 fn unit(digits: u32) -> &'static str {
     ["seconds", "milliseconds", "microseconds", "nanoseconds"][digits as usize / 3]
 }
@@ -139,7 +141,7 @@ pub(super) fn ignored_in_field<'a>(
 impl Temporal {
     /// Returns a warning if a stored number was probably meant in another unit.
     pub fn warning(self, value: i64) -> Option<String> {
-        // The years 2001 to 2099.
+        // The seconds since 1970 of the years 2001 to 2099.
         const USUAL_SECONDS: std::ops::Range<i64> = 1_000_000_000..4_102_444_800;
         match self {
             Temporal::Timestamp(digits) | Temporal::LocalTimestamp(digits) => {
@@ -195,12 +197,14 @@ impl Temporal {
     /// The nanoseconds since 1970 or midnight for a text in ISO 8601.
     pub fn parse_nanos(self, text: &str) -> Option<i128> {
         let since_epoch = |moment: DateTime| moment.duration_since(EPOCH).as_nanos();
-        // `jiff::Timestamp` ends before 9999-12-31, which databases use for "no end".
+        // The instant is computed from its parts, because `jiff::Timestamp` ends before 9999-12-31,
+        // which databases use for "no end".
         let instant = Pieces::parse(text).ok().and_then(|pieces| {
             let offset = i128::from(pieces.to_numeric_offset()?.seconds()) * 1_000_000_000;
             Some(since_epoch(pieces.date().to_datetime(pieces.time()?)) - offset)
         });
-        // The parsers of local values would drop an offset silently.
+        // Dates and local timestamps refuse a text with an offset, which their parsers would drop
+        // silently.
         let local = instant.is_none();
         match self {
             Temporal::Date => text.parse().ok().filter(|_| local).map(since_epoch),

@@ -1,8 +1,8 @@
 //! Avro schemas and data.
 //!
-//! Avro for Java is the reference for the stored text, defaults and compatibility. `apache-avro`
-//! differs from it in all three, and its values are not bounded per payload, so Purlin does not use
-//! it.
+//! This module follows Avro's Java library in the text that the registry stores, in defaults and in
+//! compatibility. The crate `apache-avro` is not used, because it differs in all three, and does
+//! not limit how many values one payload decodes to.
 
 mod decode;
 mod encode;
@@ -48,7 +48,7 @@ impl Avro {
         Ok((parser.finish(), printed))
     }
 
-    /// The full name of a named type.
+    /// The full name of the schema's root type, if that is a record, an enum or a fixed.
     pub(super) fn record_name(&self) -> Option<String> {
         self.types[self.root].name().map(|name| name.full.clone())
     }
@@ -65,7 +65,8 @@ impl Avro {
         Ok(json)
     }
 
-    /// The datum for a JSON value.
+    /// Encodes a JSON value as a datum. `json_bytes`, the length of its text, sets the limit on
+    /// work.
     pub(super) fn encode(&self, value: &Node, json_bytes: usize) -> Result<Encoded, Error> {
         let mut encoder = encode::Encoder::new(self, json_bytes);
         encoder.value(self.root, value, encode::Notation::Natural)?;

@@ -15,7 +15,8 @@ pub(crate) struct Avro {
     pub(super) warnings: Vec<String>,
 }
 
-/// An Avro type.
+/// An Avro type. `index` maps an enum's symbols, or a record's field names, to their positions.
+/// `meaning` is the logical type.
 pub(super) enum Type {
     Null,
     Boolean,
@@ -33,7 +34,8 @@ pub(super) enum Type {
     Record { name: Name, fields: Vec<Field>, index: BTreeMap<String, usize> },
 }
 
-/// The logical type of an integer. Its number is the digits of a second that it keeps: 3, 6 or 9.
+/// The logical type of an integer. A variant's number gives the unit: 3 for milliseconds, 6 for
+/// microseconds and 9 for nanoseconds.
 #[derive(Clone, Copy)]
 pub enum Temporal {
     Date,

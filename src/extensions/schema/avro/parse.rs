@@ -16,8 +16,9 @@ use std::collections::{BTreeMap, BTreeSet};
 pub(super) struct Parser {
     avro: Avro,
     names: BTreeMap<String, TypeId>,
-    /// The first type of the current document.
+    /// The id of the first type of the current document. Lower ids belong to earlier documents.
     first: TypeId,
+    /// Whether invalid names and defaults are errors.
     strict: bool,
     warnings: Vec<ErrorAt>,
     /// If present, unknown names are collected here, and are no error.
@@ -144,7 +145,7 @@ impl Parser {
         Ok(self.push(Type::Union(branches)))
     }
 
-    /// Reserves the name of `node` for the next type.
+    /// Checks the name that `node` defines, and binds it to the id of the next type that is pushed.
     fn define(&mut self, node: &Node, enclosing: &str) -> Result<Name, ErrorAt> {
         text(node, "name", "a record, enum or fixed")?;
         let (namespace, short) = defined_name(node, enclosing);
@@ -159,7 +160,8 @@ impl Parser {
             let at = node.get("name").unwrap_or(node).at;
             return Err((at, format!("invalid name {}; {NAME_RULE}", quoted(&full))));
         }
-        // Two references may each hold a copy of a type that they share.
+        // Only a second definition within the same document is an error, because two referenced
+        // schemas may each hold a copy of a type that they share.
         if self.names.insert(full.clone(), self.avro.types.len()) >= Some(self.first) {
             let advice = "refer to it by its name the second time";
             return Err((node.at, format!("{} is defined twice; {advice}", quoted(&full))));
@@ -292,6 +294,7 @@ fn check_symbols(symbols: &[String], index: &BTreeMap<String, usize>) -> Result<
     Ok(())
 }
 
+/// A required member of `node`. `owner` describes `node` in the error message.
 fn member<'a>(node: &'a Node, key: &str, owner: &str) -> Result<&'a Node, ErrorAt> {
     node.get(key).ok_or_else(|| (node.at, format!("{owner} needs \"{key}\"")))
 }

@@ -6,7 +6,8 @@ use std::collections::BTreeSet;
 
 type Members = Vec<(String, Node)>;
 
-/// The keys of a type that are not properties. Java drops those that a type has no use for.
+/// The reserved keys of a type. Any other key is a custom *property*, which is printed as it is.
+/// Java drops a reserved key that the type has no use for.
 const TYPE_KEYS: [&str; 10] =
     ["doc", "fields", "items", "name", "namespace", "size", "symbols", "values", "type", "aliases"];
 
@@ -72,7 +73,8 @@ impl Printer {
         }
         out.extend(properties);
         out.extend(self.aliases(node, &|alias| match split_name(alias, namespace) {
-            // The dot is kept. Java drops it, which moves the alias into the type's namespace.
+            // An alias in the empty namespace keeps its leading dot. Java drops the dot, which
+            // moves the alias into the type's namespace.
             ("", name) if !namespace.is_empty() => format!(".{name}"),
             _ => relative(alias, namespace),
         }));

@@ -22,7 +22,8 @@ struct Resolution<'a> {
     results: BTreeMap<(TypeId, TypeId), bool>,
 }
 
-/// Whether two types that are not unions correspond, whatever they contain.
+/// Whether the kinds and names of two types that are not unions match, allowing for promotions and
+/// aliases. Their contents are not compared.
 fn corresponds(reader: &Type, writer: &Type) -> bool {
     match (reader, writer) {
         (Type::Long(_), Type::Int(_))
@@ -37,7 +38,7 @@ fn corresponds(reader: &Type, writer: &Type) -> bool {
     }
 }
 
-/// How values change between types that correspond.
+/// The end of a warning, if `reader` can read `writer` but sees other values than were written.
 fn alteration(reader: &Type, writer: &Type) -> Option<&'static str> {
     match (reader, writer) {
         _ if meaning(reader) != meaning(writer) => Some("without any conversion"),
@@ -75,6 +76,7 @@ impl Resolution<'_> {
         result
     }
 
+    /// Compares two types, with `name` added to the path in messages.
     fn compare_at(&mut self, name: &str, reader: TypeId, writer: TypeId) -> bool {
         self.comparison.enter(name);
         let result = self.compare_cached(reader, writer);
@@ -137,6 +139,7 @@ impl Resolution<'_> {
         }
     }
 
+    /// Whether one of the branches of the reader's union can read the writer's type.
     fn any_branch(&mut self, branches: &[TypeId], writer_id: TypeId) -> bool {
         if !self.comparison.spend(branches.len() / 4) {
             return false;
@@ -176,7 +179,8 @@ impl Resolution<'_> {
         let writer_name = self.comparison.writer;
         self.comparison.enter(&field.name);
         let result = match matches.next() {
-            // Java also counts an alias that repeats the field's name.
+            // The field is incompatible if more than one of its names matches. As in Java, that
+            // includes an alias that repeats the field's name.
             Some(_) if matches.next().is_some() => self.comparison.record_incompatible(format_args!(
                 "more than one of the field's name and aliases in {reader_name} is a field of {writer_name}; \
                  remove an alias"

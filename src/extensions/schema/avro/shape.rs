@@ -1,4 +1,5 @@
-//! The shape of the JSON that `decode` prints.
+//! Converts an Avro schema to a `Shape`, which describes the JSON that its values decode to, in
+//! terms that all schema formats share.
 
 use super::logical::DURATION_PARTS;
 use super::model::{Avro, Binary, Temporal, Type, TypeId};

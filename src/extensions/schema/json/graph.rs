@@ -35,7 +35,7 @@ pub(super) struct Node {
     /// The keywords in [`CONSTRAINTS`].
     pub(super) constraints: Map<String, Value>,
     pub(super) has_default: bool,
-    /// The shape of its strings, if its `format` is a date or a time.
+    /// The type that its strings are converted to, if its `format` is a date or a time.
     pub(super) time: Option<Shape>,
     /// Subschemas by keyword, in order. `$ref` counts as part of `allOf`.
     lists: BTreeMap<&'static str, Vec<NodeId>>,
@@ -111,7 +111,7 @@ impl Node {
         self.values(keyword).iter().any(|value| value == name)
     }
 
-    /// Whether it restricts values by other means than `allOf`, `anyOf` and `oneOf`.
+    /// Whether the subschema restricts values by other means than `allOf`, `anyOf` and `oneOf`.
     pub(super) fn has_own_keywords(&self) -> bool {
         let is_own_keyword = |keyword: &&str| !["allOf", "anyOf", "oneOf"].contains(keyword);
         !self.constraints.is_empty()
@@ -119,6 +119,8 @@ impl Node {
             || self.lists.keys().any(is_own_keyword)
     }
 
+    /// The direct subschemas that apply to the same value as this one, and not to its items or
+    /// properties.
     fn in_place(&self) -> impl Iterator<Item = NodeId> {
         let listed = IN_PLACE.iter().flat_map(|keyword| self.list(keyword));
         listed.chain(self.map("dependentSchemas").values()).copied()
@@ -188,11 +190,13 @@ impl Graph {
         Ok(graph)
     }
 
-    /// A subschema, and those that may describe the same value through it.
+    /// The subschema `id`, and all that apply to the same value through it, such as by `allOf` or
+    /// `anyOf`. Those under `not` are left out.
     pub(super) fn applied(&self, id: NodeId) -> impl Iterator<Item = &Node> {
         self.applied_by(&self.nodes[id])
     }
 
+    /// As `applied`, for a node instead of its id.
     pub(super) fn applied_by<'a>(&'a self, node: &'a Node) -> impl Iterator<Item = &'a Node> {
         let mut pending = Vec::new();
         std::iter::successors(Some(node), move |node| {
@@ -223,8 +227,9 @@ impl Graph {
             .try_fold(1, |longest, id| Ok(self.measure(id, 1, &mut known)?.0.max(longest)))
     }
 
-    /// Subtracts what it may cost to collect the errors of `value`: every subschema that applies,
-    /// and a copy of the value for each branch of a choice. `None` if `budget` runs out.
+    /// Subtracts from `budget` the worst-case work for the validator to explain why `value` is
+    /// invalid: a step for each subschema that applies, and a copy of the value for each branch of
+    /// `anyOf` and `oneOf`. Returns `None` if the budget runs out.
     pub(super) fn charge_errors(
         &self,
         id: NodeId,
@@ -295,6 +300,7 @@ fn shape_of_time(format: &str) -> Option<Shape> {
     }
 }
 
+/// Subtracts the cost of copying `value` from `budget`. Returns `None` if the budget runs out.
 fn charge_copy(value: &Value, budget: &mut usize) -> Option<()> {
     *budget = budget.checked_sub(1 + value.as_str().map_or(0, |text| text.len() / 64))?;
     value.as_array().into_iter().flatten().try_for_each(|item| charge_copy(item, budget))?;
@@ -308,7 +314,8 @@ fn constraints(schema: &Value) -> Map<String, Value> {
     let constraint_of = |keyword: &str| Some((keyword.to_owned(), schema.get(keyword)?.clone()));
     let mut constraints: Map<_, _> = CONSTRAINTS.into_iter().filter_map(constraint_of).collect();
     for (exclusive, bound) in [("exclusiveMinimum", "minimum"), ("exclusiveMaximum", "maximum")] {
-        // Draft 4 has a flag beside the bound.
+        // In draft 4, the exclusive keyword is a boolean beside the bound. It is converted to the
+        // later form, in which it holds the bound itself.
         if let Some(flag) = constraints.get(exclusive).and_then(Value::as_bool) {
             constraints.remove(exclusive);
             let moved = flag.then(|| constraints.remove(bound)).flatten();

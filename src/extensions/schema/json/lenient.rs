@@ -1,7 +1,9 @@
-//! Removes malformed keywords that never had an effect, so that a stored schema still compiles.
+//! Removes malformed keywords that never had an effect from a JSON Schema, so that a schema which
+//! the registry already stores still compiles.
 //!
-//! The meta-schema does not follow a `$ref`, so a schema may have been registered by a validator
-//! that ignored these keywords. It must go on accepting and refusing the same values.
+//! Checking a schema against its meta-schema misses the parts that only a `$ref` reaches. So a
+//! schema with such keywords may have been registered by a validator that ignored them, and it must
+//! go on accepting and refusing the same values.
 
 use super::walk;
 use jsonschema::Draft;

@@ -1,4 +1,5 @@
-//! A JSON value that counts the validator's accesses, because the library has no time limit.
+//! Wraps a JSON value so that each access by the `jsonschema` validator is charged to a work
+//! budget, because that library has no time limit.
 //!
 //! Once the work budget is spent, every container and string reads as empty, so validation ends
 //! soon.
@@ -14,9 +15,11 @@ use std::slice;
 /// Steps that reading a string costs beyond its length, since a pattern may backtrack on it.
 const PATTERN_STEPS: usize = 32;
 
+/// Tells `jsonschema` to read values through `Metered`.
 pub(super) struct MeteredJson;
 
-/// A value, a container or an iterator over one.
+/// A value, a container or an iterator over a container, with the budget that reading it is charged
+/// to.
 #[derive(Clone, Copy)]
 pub(super) struct Metered<'a, T>(pub(super) T, pub(super) &'a WorkBudget<'a>);
 

@@ -23,7 +23,8 @@ use serde_json::Value;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// The most subschemas that are evaluated at once: the payload's depth times the longest chain.
+/// The most subschemas that the validator's stack may hold. It needs the payload's depth times the
+/// longest chain of subschemas that apply to one value, as through `$ref` or `allOf`.
 const SUBSCHEMA_STACK_MAX: usize = 500;
 /// The most steps spent on explaining why a payload is invalid. Beyond that, it is refused without
 /// a cause.
@@ -46,7 +47,7 @@ pub(super) struct JsonSchema {
     depth_max: usize,
 }
 
-/// The documents in which [mistakes without an effect](lenient) are tolerated.
+/// The documents in which [malformed keywords without an effect](lenient) are tolerated.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Leniency {
     None,
@@ -63,7 +64,8 @@ impl Retrieve for DeclaredReferences {
         &self,
         uri: &Uri<String>,
     ) -> Result<Value, Box<dyn std::error::Error + Send + Sync>> {
-        // A reference is named like the `$ref`, which has been resolved against an unknown base.
+        // The longest reference name that the URI ends with is chosen. A reference is named like
+        // the `$ref`, but the URI is that `$ref` resolved against a base that is not known here.
         let uri = percent_encoding::percent_decode_str(uri.as_str()).decode_utf8_lossy();
         let fits = |name: &str| {
             let tail = name.trim_end_matches('#').trim_start_matches(['.', '/']);
@@ -217,7 +219,8 @@ impl JsonSchema {
             return Ok(());
         }
         work_budget.check()?;
-        // The result is memoised, but the errors of nested choices multiply.
+        // The cost of explaining the failure is estimated first. `is_valid` memoises its results,
+        // but collecting errors multiplies the work for nested `anyOf` and `oneOf`.
         let mut budget = EXPLAIN_STEPS_MAX;
         if self.graph.charge_errors(self.graph.root, &value, &mut budget).is_none() {
             let cause = "the JSON does not match the schema, and is too complex to say where";
@@ -225,7 +228,8 @@ impl JsonSchema {
         }
         let Err((mismatch, path)) =
             self.validator.validate(Metered(&value, work_budget)).map_err(|error| {
-                // Quoting a whole object would push the cause out of the message.
+                // An object or array is called "the value", because quoting it would push the cause
+                // out of the shortened message.
                 let large = error.instance().is_object() || error.instance().is_array();
                 let cause =
                     if large { cause(&error.masked_with("the value")) } else { cause(&error) };
@@ -234,7 +238,8 @@ impl JsonSchema {
         else {
             return Ok(());
         };
-        // The memory budget covers only one tree, and the text is parsed again below.
+        // The parsed value is dropped before the text is parsed again below, because the memory
+        // budget covers only one copy.
         drop(value);
         Err(match document::parse(text) {
             Ok(root) => root.locate(follow_pointer(&root, path.as_str()).at, mismatch),

@@ -1,5 +1,5 @@
-//! Rewrites regular expressions, so that characters which JavaScript and Java read literally are
-//! not syntax to the validator.
+//! Rewrites the regular expressions of a JSON Schema, so that characters which JavaScript and Java
+//! read literally are literal to the Rust validator too.
 
 use super::walk;
 use serde_json::Value;

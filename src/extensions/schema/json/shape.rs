@@ -1,5 +1,5 @@
-//! The shape of the values that a JSON Schema accepts. Only what holds for every value counts, so
-//! conditions add nothing.
+//! Converts a JSON Schema to a `Shape`, which describes its values in terms that all schema formats
+//! share. Only what holds for every value counts, so conditional keywords such as `if` are ignored.
 
 use super::JsonSchema;
 use super::graph::{FALSE, Graph, Node, NodeId, TRUE};
@@ -53,7 +53,8 @@ impl Graph {
             INTEGER => Shape::Long,
             NUMBER => Shape::Double,
             STRING => nodes.iter().find_map(|node| node.time.clone()).unwrap_or(Shape::String),
-            // Many schemas leave out `"type": "object"`.
+            // A schema with properties counts as a record even without `"type": "object"`, which
+            // many schemas leave out.
             OBJECT | ANY if has_properties => self.record(&nodes, builder),
             _ if has_choice => Shape::Json,
             ARRAY if nodes.iter().all(|node| node.list("prefixItems").is_empty()) => {

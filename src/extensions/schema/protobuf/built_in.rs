@@ -1,4 +1,5 @@
-//! The imports that need no reference. Only the names and numbers of their fields matter.
+//! The well-known `.proto` files that a Protobuf schema may import without a reference to another
+//! registered schema. Only the names and numbers of their fields matter.
 
 use prost_reflect::prost_types::FileDescriptorProto;
 use protox::file::{File, FileResolver, GoogleFileResolver};
@@ -16,7 +17,7 @@ pub(super) fn file(name: &str) -> Option<FileDescriptorProto> {
             "message Decimal { bytes value = 1; uint32 precision = 2; int32 scale = 3; }"
         }
         ("confluent/type", "variant") => "message Variant { bytes metadata = 1; bytes value = 2; }",
-        // The path in older Python clients.
+        // Older Python clients import the decimal type by this path.
         ("confluent/types", "decimal") => "import public 'confluent/type/decimal.proto';",
         _ => return None,
     };

@@ -24,7 +24,7 @@ const OPTION_DEPTH_MAX: usize = 32;
 /// The name that Confluent gives the file of a schema.
 const ROOT: &str = "default";
 
-/// The field `dependency` of a file's descriptor.
+/// The number of the field `dependency` in a file's descriptor.
 const IMPORT_TAG: i32 = 3;
 
 /// How strictly a file is checked.

@@ -1,7 +1,8 @@
 //! Encodes JSON in the standard mapping as a Protobuf message.
 //!
-//! `prost-reflect` reads numbers through a double, drops a negative zero, and writes maps in random
-//! order, which would give one key many encodings. It serves only for times and field masks.
+//! The JSON deserializer of `prost-reflect` is used only for times and field masks. It reads
+//! numbers through a double, drops a negative zero, and writes maps in random order, which would
+//! give one record key many encodings.
 
 use super::payload::{RequiredFields, WellKnownType, well_known_type};
 use crate::Dialect;
@@ -18,6 +19,7 @@ use prost_reflect::prost::encoding::{WireType, encode_key, encode_varint};
 use prost_reflect::{DynamicMessage, FieldDescriptor, Kind, MessageDescriptor, OneofDescriptor};
 use std::collections::BTreeMap;
 
+/// The start of the error message for an unknown field, by which the caller recognises it.
 pub(super) const UNKNOWN_FIELD: &str = "unrecognized field name";
 
 const BASE64: GeneralPurpose =
@@ -133,6 +135,7 @@ fn delimit(out: &mut Vec<u8>, bytes: &[u8]) {
     out.extend_from_slice(bytes);
 }
 
+/// Appends a length-delimited field, unless `bytes` is empty.
 fn delimited_field(out: &mut Vec<u8>, number: u32, bytes: &[u8]) {
     if !bytes.is_empty() {
         encode_key(number, WireType::LengthDelimited, out);
@@ -298,7 +301,7 @@ impl Encoder<'_> {
         }
         let mut entries = Vec::from_iter(entries);
         if self.dialect == Dialect::Confluent {
-            // Java keeps the order of the JSON.
+            // The entries are written in the order of the JSON text, as Java writes them.
             entries.sort_unstable_by_key(|(_, (_, value))| value.at);
         }
         for (mut bytes, (name, value)) in entries {
@@ -324,7 +327,8 @@ impl Encoder<'_> {
             kind => {
                 let value = out.len();
                 scalar(out, kind, node)?;
-                // The default of every type is encoded as zeros.
+                // A field without presence is omitted if it has its default value, which for every
+                // type is encoded as zero bytes only.
                 if !field.has_presence
                     && !field.is_list
                     && out[value..].iter().all(|byte| *byte == 0)

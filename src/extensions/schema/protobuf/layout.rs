@@ -1,8 +1,10 @@
-//! Tracks the entry messages of maps, which affect the indexes of nested messages.
+//! Tracks the entry messages that Protobuf maps imply, because they affect the indexes of nested
+//! messages.
 //!
-//! A record names a nested message by its index. Purlin, like protoc, counts the entry message of
-//! every map. Java counts the `message` declarations of the text, so it skips a `map<>` field. An
-//! entry that was declared as a message therefore stays one, if any other message follows it.
+//! A Kafka record names a nested message by its index among its siblings. Purlin, like protoc,
+//! counts the entry message of every map. Java counts the `message` declarations of the text, so it
+//! skips a `map<>` field. If an entry was declared as a message and another message follows it, it
+//! is therefore also printed as a message, so that Java's indexes stay the same.
 
 use super::compile::options;
 use prost_reflect::prost_types::{DescriptorProto, FileDescriptorProto};
@@ -16,6 +18,7 @@ pub(super) struct Layout {
     declared: BTreeSet<String>,
     /// The entries that `map<>` fields imply, which Java does not count.
     hidden: BTreeSet<String>,
+    /// Whether the schema arrived as a binary descriptor, and not as text.
     is_descriptor: bool,
 }
 
@@ -56,8 +59,9 @@ impl Layout {
         !normalize && self.declared.contains(entry.full_name())
     }
 
-    /// Whether the nested messages are printed before the maps. Only Java declares entries in a
-    /// text, and it stops counting them when it normalizes.
+    /// Whether the nested messages of `outer` are printed before its maps. That is so when a text
+    /// that declares entries is normalized: only Java writes such texts, and it no longer counts
+    /// the entries once it has normalized them.
     pub(super) fn puts_maps_last(&self, outer: &MessageDescriptor, normalize: bool) -> bool {
         normalize
             && !self.is_descriptor

@@ -26,6 +26,7 @@ use prost_reflect::{FileDescriptor, MessageDescriptor};
 pub(super) struct Protobuf {
     file: FileDescriptor,
     required: payload::RequiredFields,
+    /// The map entry messages that affect the indexes of nested messages.
     layout: Layout,
     /// The texts with `map<>` for every map, if they differ from the stored ones.
     with_map_fields: Option<StoredTexts>,
@@ -140,9 +141,12 @@ impl Protobuf {
         STANDARD.encode(self.file.encode_to_vec())
     }
 
-    /// The message that a record's path leads to. The empty path is the first message.
+    /// The message at `path`, the indexes by which a Kafka record names a top-level or nested
+    /// message. The empty path is the first message.
     pub(super) fn message(&self, path: &[u32]) -> Result<MessageDescriptor, Error> {
-        // Most serializers count the hidden entry messages of maps, but Java's can leave them out.
+        // The path is first read with the implicit entry messages of maps counted, as most
+        // serializers do. If that finds no ordinary message, it is read without them, as Java's
+        // serializer may write it.
         let follow = |count_entries: bool| {
             layout::follow(&self.file, path, |m| count_entries || !m.is_map_entry())
         };

@@ -20,8 +20,9 @@ use std::collections::BTreeMap;
 use std::fmt::Write;
 
 impl Protobuf {
-    /// The message type of a record. Where clients resolve a path differently, Java's type is used
-    /// only if the payload fits it and does not fit the usual one.
+    /// The message type that a record's path of indexes names. Java clients may number nested
+    /// messages differently from other clients. Java's reading is used only if the payload fits it
+    /// and does not fit the usual one.
     fn message_of(
         &self,
         body: &Body<'_>,
@@ -149,8 +150,8 @@ pub(super) fn well_known_type(message: &MessageDescriptor) -> Option<WellKnownTy
     })
 }
 
-// The library's own serializer recurses without bound through `Any`, fails on an `Any` of an
-// unknown type, and prints maps in random order. It serves only for the special messages.
+// The serializer of `prost-reflect` is used only for well-known types. It recurses without bound
+// through `Any`, fails on an `Any` of an unknown type, and prints maps in random order.
 fn write_message(
     json: &mut Json,
     message: &DynamicMessage,

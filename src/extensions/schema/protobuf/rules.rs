@@ -103,7 +103,8 @@ fn range(kind: &Kind) -> Option<(i128, i128)> {
     if *kind == Kind::Bool { Some((0, 1)) } else { integer_range(kind) }
 }
 
-/// How values change between fields with the same encoding.
+/// The end of a warning, if two fields have the same encoding but the reader sees other values than
+/// were written.
 fn alteration(
     field: &FieldDescriptor,
     written: &FieldDescriptor,
@@ -135,6 +136,7 @@ fn alteration(
     }
 }
 
+/// The oneof that a field is in, other than the synthetic one of a proto3 `optional` field.
 fn oneof(field: &FieldDescriptor) -> Option<OneofDescriptor> {
     field.containing_oneof().filter(|_| !field.field_descriptor_proto().proto3_optional())
 }
@@ -213,7 +215,8 @@ impl Rules<'_> {
                 differs(&type_name(field), &type_name(written))
             }
             (Kind::Message(reader_side), Kind::Message(other), _) => {
-                // A map is a list of entries, whose message takes its name from the field.
+                // The messages' names must match, except for a map's entry message, which takes its
+                // name from the field. A map is encoded as a list of such entries.
                 let entries = (field.is_map() && (written.is_map() || written.is_list()))
                     || (written.is_map() && field.is_list());
                 if !entries && local_name(&reader_side) != local_name(&other) {
@@ -223,7 +226,8 @@ impl Rules<'_> {
                 true
             }
             (.., Encoding::Delimited) => true,
-            // A list of numbers can be packed, and a singular field cannot read that.
+            // A change between `repeated` and `optional` is incompatible for numbers, because a
+            // list of them can be packed, which a singular field cannot read.
             _ => match (label(field), label(written)) {
                 (Some(reader_side), Some(other)) if reader_side != other => {
                     differs(reader_side, other)

@@ -1,4 +1,5 @@
-//! The shape of the JSON that `payload` prints.
+//! Converts a Protobuf message type to a `Shape`, which describes the JSON that its values decode
+//! to, in terms that all schema formats share.
 
 use super::payload::{WellKnownType, well_known_type};
 use super::{Protobuf, catch_panic};

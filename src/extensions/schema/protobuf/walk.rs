@@ -1,4 +1,5 @@
-//! Validates an encoded message without decoding it, which would take up to 200 times its size.
+//! Validates an encoded Protobuf message without decoding it, which would take up to 200 times its
+//! size in memory.
 
 use super::payload::RequiredFields;
 use crate::WorkBudget;
@@ -87,7 +88,8 @@ fn delimited<'a>(rest: &mut &'a [u8]) -> Result<&'a [u8], Mismatch> {
 }
 
 impl Walk<'_> {
-    /// Reads all of `rest`, or up to the end of `group`.
+    /// Validates one message: all of `rest` or, if `group` has a field number, up to that group's
+    /// end tag.
     fn message(
         &mut self,
         message: &MessageDescriptor,
@@ -101,12 +103,14 @@ impl Walk<'_> {
         let required = self.required.get(message.full_name()).into_iter().flatten();
         let mut missing: BTreeSet<u32> = required.map(FieldDescriptor::number).collect();
         if message.is_map_entry() && !self.required.is_empty() {
-            // An absent value is an empty message.
+            // A map entry's value is treated as required, because an absent value decodes to an
+            // empty message, which may lack required fields.
             missing.insert(message.map_entry_value_field().number());
         }
         self.summary.tree_bytes += MESSAGE_BYTES;
         if message.full_name() == "google.protobuf.Any" {
-            // Printing decodes its contents too.
+            // The worst case is added for the contents of an `Any`, because printing decodes them
+            // too.
             self.summary.tree_bytes += rest.len() * TREE_BYTES_PER_BYTE_MAX;
         }
         self.budget.spend(missing.len());
@@ -143,7 +147,7 @@ impl Walk<'_> {
         depth: usize,
     ) -> Result<(), Mismatch> {
         let expected = if field.is_group { WireType::StartGroup } else { field.kind.wire_type() };
-        // The decoder ignores the wire type of a map.
+        // A map's wire type is not checked, because the decoder of `prost-reflect` ignores it too.
         let is_map = field.kind.as_message().is_some_and(MessageDescriptor::is_map_entry);
         if wire != expected && !is_map {
             if !field.is_list || field.is_group || wire != WireType::LengthDelimited {

@@ -1,4 +1,5 @@
-//! JSON as Jackson 2 writes it to bytes, after it has read it into a tree with its defaults.
+//! Rewrites JSON as the Java library Jackson 2 writes it, after reading it into a tree with its
+//! default settings. Confluent's REST proxy produces these bytes.
 //!
 //! - A string has the fewest escapes, except that a character beyond U+FFFF is two escaped
 //!   surrogates.
@@ -176,7 +177,8 @@ impl Writer {
             let texts: Vec<_> =
                 kept.iter().map(|(_, last)| &self.out[last.start..last.end]).collect();
             let text = texts.join(&b',');
-            // Each enclosing object with a repeated name copies this one again.
+            // The copy is charged to the budget, because each enclosing object with a repeated name
+            // copies these bytes again.
             budget.spend(text.len() / 16);
             budget.check()?;
             self.out.truncate(start);

@@ -11,8 +11,8 @@ use super::{Error, WorkBudget};
 pub enum Dialect {
     /// The spelling of Confluent's proxy, and so of the Java libraries that it uses.
     Confluent,
-    /// The spelling of release 0.1.3, and of the native routes: JSON keeps its escapes and digits,
-    /// and Protobuf has the file's field names and sorted maps.
+    /// The spelling of Purlin 0.1.3, and of Purlin's own HTTP API: JSON keeps its escapes and
+    /// digits, and Protobuf has the field names of the `.proto` file, and sorted maps.
     Native,
 }
 

@@ -1,4 +1,8 @@
-//! Retries a commit until the stored position shows whether it has taken effect.
+//! Retries a pipeline's commit to a destination, such as a table, until it is known whether the
+//! commit has taken effect.
+//!
+//! Each commit also stores the pipeline's *position*, which has its offsets and tells which writer
+//! committed. The *base* is the version of the destination that the commit builds on.
 
 use super::rules::{Position, Proposal, Step, StopReason};
 use purlin_pipelines::{Error, Reply};
@@ -71,8 +75,9 @@ pub(crate) async fn drive(
     let mut refusal: Option<String> = None;
     let mut error: fn(String) -> Error = invalid;
     while let Step::Write(to) = proposal.step(target.stored()).map_err(stop_error)? {
-        // The check comes after a reload, because a gateway's own retry can be refused although its
-        // first try has committed.
+        // The limit on refusals is checked only after a reload has shown that the commit is
+        // missing. A gateway in front of the catalog may retry a request, and that retry can be
+        // refused although the first try has committed.
         if let Some(cause) = refusal.take().filter(|_| refusals > REFUSALS_MAX) {
             return Err(error(give_up(target, &cause, failures > 0).await));
         }

@@ -1,7 +1,8 @@
 //! What a running pipeline remembers when it reopens its sink after an outage.
 //!
-//! Without that memory, it would take the destination back from a successor, or recreate a dropped
-//! one.
+//! The *destination*, such as a table, stores the pipeline's *position*: its offsets, and an
+//! *epoch* that a writer raises to fence earlier writers. Without this memory, a reopened sink
+//! would take the destination back from a newer writer, or recreate a destination that was dropped.
 
 use super::{Position, Proposal};
 use purlin_base::env::clock::{Clock, SystemClock};
@@ -16,6 +17,7 @@ pub(crate) const CLOCK_TOLERANCE_MS: i64 = 600_000;
 /// One process's identity as a writer, with its sources of time and ids. Clones share it.
 #[derive(Clone)]
 pub(crate) struct WriterInstance {
+    /// The random id by which a stored position names this writer.
     owner: u64,
     clock: Arc<dyn Clock>,
     state: Arc<Mutex<InstanceState>>,
@@ -73,8 +75,9 @@ impl WriterInstance {
         self.state.lock().skew_ms > 0
     }
 
-    /// Records that the local clock is `skew_ms` ahead of the clock of `other`. Uncorrected, a
-    /// clock that is far ahead would make the whole history expire.
+    /// Records that the local clock is `skew_ms` ahead of the clock of `other`, which names the
+    /// remote system in the warning. Without a correction, a clock that is far ahead would make all
+    /// of the table's snapshots expire.
     pub(crate) fn record_clock_skew(&self, skew_ms: i64, other: &str) {
         let skew_ms = if skew_ms > CLOCK_TOLERANCE_MS { skew_ms } else { 0 };
         if std::mem::replace(&mut self.state.lock().skew_ms, skew_ms) == 0 && skew_ms > 0 {
@@ -135,7 +138,8 @@ impl WriterInstance {
         stored.restarted(self.owner, self.new_id())
     }
 
-    /// Proposes to drop the stored offsets, and to fence running instances.
+    /// Proposes to drop the stored offsets, and to fence running instances. The sink's own state,
+    /// which is stored with the offsets, is dropped too unless `keeps_state`.
     pub(crate) fn forget(&self, keeps_state: bool) -> Proposal {
         Proposal::Forget { owner: self.owner, commit: self.new_id(), keeps_state }
     }

@@ -1,4 +1,5 @@
-//! The compatibility rules for keywords without subschemas: types, values, bounds and patterns.
+//! The compatibility rules for JSON Schema keywords without subschemas: types, values, bounds and
+//! patterns. The *reader* schema must accept every value that the *writer* schema does.
 
 use crate::compatibility::Comparison;
 use crate::error::cause;
@@ -201,7 +202,7 @@ fn compare_values(
         ))
 }
 
-/// Compares numbers, and integers exactly.
+/// Compares two numbers: exactly if both are integers, and otherwise as doubles.
 fn order(a: &Value, b: &Value) -> Ordering {
     let exact = |value: &Value| value.as_number()?.as_i128();
     match exact(a).zip(exact(b)) {

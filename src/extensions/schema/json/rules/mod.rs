@@ -1,4 +1,5 @@
-//! Whether one JSON Schema accepts all that another does.
+//! Checks whether one JSON Schema, the *reader*, accepts all values that another, the *writer*,
+//! does.
 //!
 //! The check compares keywords by rule, and is no proof: `format`, `propertyNames`, `if`
 //! and the subschema of `contains` are not compared. A schema is a conjunction of parts, and
@@ -42,6 +43,7 @@ struct Rules<'a> {
     /// The results so far. A comparison that is in progress counts as compatible, which ends
     /// recursion.
     results: BTreeMap<(Part, NodeId, Types), bool>,
+    /// The compiled keys of `patternProperties`, with `None` for one that does not compile.
     patterns: BTreeMap<&'a str, Option<Regex>>,
 }
 
@@ -62,8 +64,10 @@ fn parts(graph: &Graph, id: NodeId, comparison: &mut Comparison) -> Vec<Part> {
 
 const OTHER_PROPERTIES: [&str; 2] = ["additionalProperties", "unevaluatedProperties"];
 
-/// The subschema for a property or item that `node` does not list. The second keyword, which is an
-/// `unevaluated` one, applies unless another subschema of the same value may evaluate it.
+/// The subschema for a property or item that `node` does not list. `keywords` is a pair such as
+/// `additionalProperties` and `unevaluatedProperties`. The second applies only if the first is
+/// absent, and no other subschema of the same value may evaluate the property or item, which
+/// `evaluates` tests.
 fn fallback_subschema(
     graph: &Graph,
     node: &Node,
@@ -107,6 +111,7 @@ impl<'a> Rules<'a> {
         compatible
     }
 
+    /// As `accepts` for all types, with `name` added to the path in messages.
     fn accepts_at(&mut self, name: &str, reader: NodeId, writer: NodeId) -> bool {
         self.comparison.enter(name);
         let result = self.accepts(reader, writer, Types::ALL);
@@ -177,7 +182,8 @@ impl<'a> Rules<'a> {
                 return true;
             }
         }
-        // The branches of the writer have given their reasons, if it has any.
+        // If the writer consists only of `anyOf` or `oneOf`, its branches have already recorded why
+        // they fail, so the messages of the check below are discarded.
         let explained = keyword_parts.is_empty() && !choices.is_empty();
         let mark = self.comparison.mark();
         let result = match part {
@@ -196,6 +202,8 @@ impl<'a> Rules<'a> {
         result
     }
 
+    /// Whether the reader's `anyOf` or `oneOf` has a branch that accepts the writer's values, or
+    /// such a branch for each of `types`.
     fn choice(&mut self, id: NodeId, keyword: &str, writer: NodeId, types: Types) -> bool {
         let branches = self.reader.nodes[id].list(keyword);
         let mut any = |types| {

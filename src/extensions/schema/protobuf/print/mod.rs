@@ -1,7 +1,9 @@
 //! Prints a Protobuf file in the layout that Confluent stores.
 //!
-//! Records name a message by its index, so every message keeps its index, also among the hidden
-//! messages that maps and groups declare.
+//! Kafka records name a message by its index, so printing must keep every message's index. The
+//! indexes also count *hidden* messages, which maps and groups declare implicitly. A *written*
+//! descriptor is the unlinked one, with names as the source spells them. A *linked* one has them
+//! resolved.
 
 mod options;
 
@@ -134,8 +136,9 @@ impl<'a> Scope<'a> {
     }
 }
 
-/// The `extend` blocks of a scope. They are all `early`, before the remaining messages, if any
-/// declares a group, and otherwise `late`.
+/// The printed `extend` blocks of a scope. If any of them declares a group, all are in `early`,
+/// which is printed before the scope's remaining messages. Otherwise all are in `late`, which is
+/// printed after them.
 #[derive(Default)]
 struct Extends {
     early: String,
@@ -143,6 +146,7 @@ struct Extends {
 }
 
 impl Printer<'_> {
+    /// Prints the options as `option` statements.
     fn statements(&self, resolved: &DynamicMessage, written: &[UninterpretedOption]) -> String {
         let all = options(resolved, written, self.normalize);
         all.iter().flat_map(|option| ["option ", option, ";\n"]).collect()
@@ -234,6 +238,7 @@ impl Printer<'_> {
         out
     }
 
+    /// Prints the messages of `scope` that have not been printed yet.
     fn remaining(&self, scope: Scope<'_>) -> String {
         let messages = scope.slots.into_iter().flatten();
         messages
@@ -241,6 +246,7 @@ impl Printer<'_> {
             .collect()
     }
 
+    /// Prints a field. `labelled` is false within a oneof, whose fields have no label.
     fn field(&self, member: &Member<'_>, scope: &Scope<'_>, labelled: bool) -> String {
         let Member { linked, written, .. } = member;
         let label = match linked.label() {
@@ -374,6 +380,7 @@ impl Printer<'_> {
         ranges.into_iter().map(statement).collect()
     }
 
+    /// Prints a `reserved` statement for each name.
     fn names(&self, reserved: &[String]) -> String {
         let statement = |name: &String| format!("reserved {};\n", literal(name.as_bytes()));
         let mut statements: Vec<String> = reserved.iter().map(statement).collect();
@@ -399,7 +406,7 @@ fn field_member<'a>(
     }
 }
 
-/// The options of a field or an enum value.
+/// Prints the options of a field or an enum value, in the brackets that follow its number.
 fn attached(options: &[String]) -> String {
     match options {
         [] => String::new(),

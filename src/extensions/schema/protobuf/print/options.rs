@@ -6,7 +6,8 @@ use prost_reflect::{DynamicMessage, Kind, MapKey, Value};
 use std::collections::BTreeMap;
 use std::fmt::Write;
 
-/// Each option as `name = value`: sorted if `normalize`, else in the order of `written`.
+/// Prints each option of `resolved` as `name = value`. They are sorted if `normalize`, and
+/// otherwise follow the order and spelling of `written`, the options as the source has them.
 pub(super) fn options(
     resolved: &DynamicMessage,
     written: &[UninterpretedOption],
