@@ -1,4 +1,4 @@
-//! Parses `max.connections.per.ip.overrides`.
+//! Parses `max.connections.per.ip.overrides`, a list of `ADDRESS:COUNT` connection limits.
 
 use super::entries;
 use core::net::IpAddr;
@@ -9,8 +9,8 @@ pub fn find(list: &str, address: IpAddr) -> Option<usize> {
     parsed.filter(|(listed, _)| *listed == address.to_canonical()).last().map(|(_, limit)| limit)
 }
 
-/// Describes the first entry that [`find`] skips. A node starts with such an entry, because Kafka
-/// accepts host names and earlier releases ignored the setting.
+/// Describes the first invalid entry, which [`find`] skips. Such an entry does not stop a node from
+/// starting, because Kafka accepts host names and earlier releases ignored the setting.
 pub fn problem(list: &str) -> Option<String> {
     entries(list).find_map(|entry| Some(format!("{entry:?}: {}", parse(entry).err()?)))
 }
@@ -20,7 +20,8 @@ fn parse(entry: &str) -> Result<(IpAddr, usize), &'static str> {
     let (address, count) = entry.rsplit_once(':').ok_or(FORM)?;
     let address: IpAddr = address.trim().trim_matches(['[', ']']).parse().map_err(|_| FORM)?;
     match count.trim().parse().map_err(|_| FORM)? {
-        // An operator must always be able to connect, to undo the setting.
+        // A limit of 0 is refused, because an operator must always be able to connect, to undo the
+        // setting.
         0 => Err("the least count is 1; to keep an address out, deny its host in an ACL"),
         count => Ok((address.to_canonical(), count)),
     }

@@ -3,6 +3,10 @@
 //! The table has those of Kafka's configs that clients, operators' tools and dashboards ask for,
 //! and those that give topic configs their defaults. Some have no effect here, and their text says
 //! so.
+//!
+//! Each entry, or row, declares a typed key. `ReadOnly` keys come only from the node's own
+//! settings, while Kafka's config API sets `PerBroker` keys for one broker, and `ClusterWide` keys
+//! also for all. The arguments of `define` are the name, type, default, valid values and help text.
 
 use super::ConfigKind::{Boolean, Double, Int, List, Long, Short, String as Text};
 use super::ValidValues::{
@@ -19,6 +23,7 @@ use std::path::PathBuf;
 
 /// The assignors of consumer groups.
 const ASSIGNORS: &[&str] = &["uniform", "range"];
+/// Kafka's class names for the assignors, each with the name that it stands for.
 const ASSIGNOR_CLASSES: &[(&str, &str)] = &[
     ("org.apache.kafka.coordinator.group.assignor.UniformAssignor", "uniform"),
     ("org.apache.kafka.coordinator.group.assignor.RangeAssignor", "range"),
@@ -27,11 +32,14 @@ const CLEANUP_POLICIES: &[&str] = &["compact", "delete"];
 const COMPRESSION_TYPES: &[&str] = &["uncompressed", "zstd", "lz4", "snappy", "gzip", "producer"];
 const SECURITY_PROTOCOLS: &[&str] = &["PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL"];
 const VOTER_COUNTS: &[&str] = &["1", "3", "5"];
+/// The advice to a user who tries to change the path of a TLS file on a running node.
 const REPLACE_FILE: &str =
     "replace the file, which the node then loads by itself; another path needs a restart";
+/// The rule for retention settings on which nodes disagree: the largest value is the safe one, and
+/// -1 means unlimited.
 const LARGEST: SafeValueRule = SafeValueRule::Largest { unlimited: -1 };
 
-/// A batch header and one empty record.
+/// The size of the smallest record batch: a batch header and one empty record.
 const BATCH_BYTES_MIN: i64 = 68;
 
 /// The default and maximum of `max.decompressed.message.bytes`: the largest Java array.

@@ -1,7 +1,8 @@
 //! What happens when Kafka's config API changes a broker setting.
 //!
-//! The outcome follows from the setting's row. Kafka's changeable settings that have no row here
-//! are in [`ABSENT`]. The differential test of Kafka's tools fails if one is in neither table.
+//! The outcome follows from the setting's row, which is its definition in the table of `broker.rs`.
+//! Kafka's changeable settings that have no row are in [`ABSENT`]. The test that compares Purlin
+//! with Kafka through Kafka's tools fails if a changeable setting is in neither table.
 
 use super::{Owner, Setting, UpdateMode};
 
@@ -23,7 +24,8 @@ const PEM_KEY_ADVICE: &str = "put the chain and the unencrypted key into PEM fil
 const PEM_TRUST_ADVICE: &str =
     "put the CAs into a PEM file, and name it in ssl.truststore.location in the node's settings";
 
-/// The broker settings that Kafka can change and Purlin lacks, with what to do instead. Sorted by name.
+/// The broker settings that Kafka can change and Purlin lacks, with what to do instead. Sorted by
+/// name.
 pub static ABSENT: &[(&str, &str)] = &[
     (
         "config.providers",
@@ -91,7 +93,8 @@ pub fn change_outcome(name: &str) -> Option<ChangeOutcome> {
         return outcome_without_prefix(name);
     };
     let (_listener, name) = prefixed.split_once('.')?;
-    // The name of a SASL mechanism can follow that of the listener.
+    // An unknown name is tried again without its first part, which may be a SASL mechanism, as in
+    // `listener.name.LISTENER.MECHANISM.KEY`.
     Some(
         match outcome_without_prefix(name)
             .or_else(|| outcome_without_prefix(name.split_once('.')?.1))?

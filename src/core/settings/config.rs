@@ -1,6 +1,6 @@
 //! Loads the settings of a node. In order of precedence, they come from flags, `PURLIN_*`
-//! variables, Kafka's variables, a TOML or properties file, `node.toml` in the data directory, and
-//! the image's defaults.
+//! variables, the `KAFKA_*` variables of Kafka's images, a TOML or properties file, `node.toml` in
+//! the data directory, and the defaults of Purlin's container image.
 //!
 //! This module turns text into a [`NodeConfig`]. The addresses and the identity are Purlin's own
 //! settings. All others have Kafka's broker config names, such as `num.partitions`, which the
@@ -63,10 +63,10 @@ pub const RPC_ADDRESS_DEFAULT: &str = "127.0.0.1:9192";
 pub const ADMIN_ADDRESS_DEFAULT: &str = "127.0.0.1:9644";
 /// The node id of a cluster's first node unless told otherwise.
 pub const NODE_ID_DEFAULT: NodeId = NodeId(1);
-/// Name of the settings that `node init` keeps in the data directory.
+/// The name of the settings file that `node init` keeps in the data directory.
 pub const SAVED_SETTINGS_FILE: &str = "node.toml";
 
-/// Why settings were not understood. Every text names the source and the next step.
+/// Why settings could not be loaded. Every message names the source and how to fix it.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// A key that does not exist.
@@ -194,8 +194,9 @@ pub struct NodeConfig {
     pub advertise_rpc: Option<HostPort>,
     /// The failure domain that this node is in.
     pub rack: Option<String>,
-    /// The rpc addresses of nodes of the cluster to join. For `init`, none of them may be in a
-    /// cluster yet, and enough must confirm that to form a majority with this node.
+    /// The rpc addresses of nodes of the cluster to join. For `node init`, they are the other nodes
+    /// of the new cluster. None of them may be in a cluster yet, and those that answer that they
+    /// are not must form a majority together with this node.
     pub seeds: Vec<HostPort>,
     /// Settings under Kafka's broker config names.
     pub broker: BrokerConfig,

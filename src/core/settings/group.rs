@@ -1,4 +1,8 @@
 //! The group and client metrics configs of Kafka 4.4.
+//!
+//! In the table, `define` takes a config's name, type, default, valid values and help text.
+//! `inherit` takes the default from a broker setting, and `bounded` names the broker settings that
+//! hold the minimum and maximum.
 
 use super::ConfigKind::{self, Boolean, Int, List, Long, String as Text};
 use super::ValidValues::{self, Any, AtLeast, Between, OneOf};
@@ -15,6 +19,8 @@ const fn without_effect(
     define(name, kind, default, valid, "Accepted, without effect.")
 }
 
+/// A config without effect that Kafka treats as internal, so DescribeConfigs does not always list
+/// it.
 const fn internal(
     name: Str,
     kind: ConfigKind,
@@ -92,7 +98,7 @@ super::table::table! {
     STREAMS_TASK_OFFSET_INTERVAL_MS: Group<i32> = internal("streams.task.offset.interval.ms", Int, Some("60000"), FROM_1);
 }
 
-/// A subscription to client metrics (KIP-714). Sorted by name.
+/// The configs of a subscription to client metrics (KIP-714). Sorted by name.
 pub static CLIENT_METRICS: &[Setting] = &[
     without_effect("interval.ms", Int, Some("300000"), Between(100, 3_600_000)),
     without_effect("match", List, Some(""), Any),

@@ -1,7 +1,8 @@
 //! Defines every setting of a node, a topic or a group.
 //!
-//! The modules `broker`, `topic` and `group` each have a table. A row declares the typed [`Key`]
-//! that reads it. [`config`] loads a node's own settings from flags, variables and files.
+//! The modules `broker`, `topic` and `group` each have a table. A row of a table defines one
+//! setting, and declares the typed [`Key`] that reads its value. [`config`] loads a node's own
+//! settings from flags, variables and files.
 //!
 //! Invariants:
 //! - Every list of settings, every default and the reference derive from the rows.
@@ -80,15 +81,16 @@ impl Setting {
         !self.is_local && defaults.any(|setting| setting.safer.is_some())
     }
 
-    /// Whether a mirror's copy gets a topic config even where the source has its default.
+    /// Whether mirroring sets this config explicitly on the destination topic, even if the source
+    /// topic only has its cluster's default.
     pub fn is_pinned(&self) -> bool {
         self.is_pinned || self.protects_records()
     }
 }
 
-/// Makes configs that were merged from several layers valid on one topic. It raises the maximum
-/// compaction lag to the minimum, because the cleaner obeys a minimum that exceeds the maximum, but
-/// a topic cannot be given such a pair.
+/// Adjusts configs that were merged from topic, broker and cluster values, so that they can all be
+/// set on one topic. It raises the maximum compaction lag to the minimum, because the cleaner obeys
+/// a minimum that exceeds the maximum, but a topic cannot be given such a pair.
 pub fn reconcile(configs: &mut BTreeMap<String, String>) {
     let source = SingleLayer(Some(configs));
     let maximum = topic::MAX_COMPACTION_LAG_MS;

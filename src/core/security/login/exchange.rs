@@ -1,4 +1,5 @@
-//! The server's side of one SASL exchange. It decides, and leaves slow checks to its caller.
+//! The server's side of one SASL exchange. It chooses the step that follows each message of the
+//! client, and leaves the slow checks of passwords and tokens to its caller.
 
 use super::{Mechanism, oauth, plain, scram};
 use crate::access::{ScramCredential, ScramMechanism, TokenGroups};
@@ -7,7 +8,7 @@ use crate::tls::Secret;
 /// Why a login failed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Rejection {
-    /// The metric label.
+    /// The cause in one word, such as `bad_credentials`, for use as a metric label.
     pub reason: &'static str,
     /// The text for the client and the audit log. It never tells whether a user exists.
     pub message: String,
@@ -65,9 +66,9 @@ pub enum Exchange {
 /// What follows a message of the client.
 #[derive(Debug)]
 pub enum Step {
-    /// Send this, and wait for another message.
+    /// Send these bytes, and handle the client's next message with this state.
     Challenge(Vec<u8>, Exchange),
-    /// Send this; the client is authenticated.
+    /// Send these bytes; the client is authenticated.
     Accept(Vec<u8>, Login),
     Reject(Rejection),
     /// The client has seen the error challenge; reject it now.
@@ -80,6 +81,7 @@ pub enum Step {
     /// Check the token, and continue with [`Step::after_token`].
     CheckToken {
         token: Secret,
+        /// The user that the client asks to act as (SASL's authorization id).
         acting_as: Option<String>,
     },
 }
@@ -93,8 +95,9 @@ impl Exchange {
         }
     }
 
-    /// Handles a message. `decoy_key` gives unknown users stable salts, and is unknown to
-    /// unauthenticated clients.
+    /// Handles a message of the client. `credential` looks up a user's stored SCRAM credential. An
+    /// unknown user gets a made-up one, whose salt is derived from `decoy_key` so that it is the
+    /// same at each attempt. Unauthenticated clients must not know that key.
     pub fn step(
         self,
         message: &[u8],
@@ -135,6 +138,8 @@ impl Step {
         }
     }
 
+    /// The step after an OAUTHBEARER token was checked. `acting_as` is the authorization id that
+    /// the client sent, which must be the token's own user.
     pub fn after_token(checked: Result<Login, Rejection>, acting_as: Option<&str>) -> Self {
         match checked {
             Ok(login) if acting_as.is_some_and(|other| other != login.user) => {

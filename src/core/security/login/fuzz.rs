@@ -4,14 +4,13 @@ use super::{ClientExchange, Exchange, Location, Mechanism, Step, TokenSettings, 
 use crate::access::ScramMechanism;
 use crate::tls::Secret;
 
-/// A public key whose private half nobody has.
+/// A JWKS document with one public key, whose private half nobody has.
 const KEYS: &str = r#"{"keys":[{"kty":"OKP","crv":"Ed25519",
     "x":"WGZmZmZmZmZmZmZmZmZmZmZmZmZmZmZmZmZmZmZmZmU"}]}"#;
 
 /// Treats `data` as the messages of a client, separated by `0xff`.
 ///
-/// # Panics
-/// If they authenticate: there are no users, and no valid tokens.
+/// # Panics If a login succeeds, which is a bug because there are no users and no valid tokens.
 pub fn sasl(data: &[u8]) {
     let settings = TokenSettings {
         jwks: Location::File("unused".into()),
@@ -28,7 +27,7 @@ pub fn sasl(data: &[u8]) {
     for mechanism in Mechanism::ALL {
         let mut exchange = Exchange::AwaitingFirstMessage(mechanism);
         for message in data.split(|byte| *byte == 0xff) {
-            // The server's nonce is random, so the input refers to it as `\0`.
+            // Each NUL byte is replaced with the SCRAM nonce, which the fuzzer cannot guess.
             let message = match &exchange {
                 Exchange::Challenged(challenge) => challenge.with_nonce(message),
                 _ => message.to_vec(),

@@ -1,15 +1,16 @@
-//! Reads a user's groups from the claims of a token.
+//! Reads a user's groups from the claims of an OAUTHBEARER token.
 //!
 //! A claim that cannot be read does not fail the login, because the cluster may not use groups. The
-//! groups are then incomplete, so that no Deny is lost.
+//! list of groups is then marked as incomplete, so that the user cannot escape an ACL that denies
+//! one of the missing groups.
 
 use crate::access::TokenGroups;
 use serde_json::Value;
 
 /// Reads the groups from the claim at `path`. That is a claim's name, in which dots lead into
-/// nested objects. An empty one names no claim.
+/// nested objects. An empty path gives no groups.
 pub(super) fn read(claims: &Value, path: &str) -> TokenGroups {
-    // Other brokers take a JSONPath here.
+    // A leading `$.` is ignored, because other brokers take a JSONPath for this setting.
     let path = path.strip_prefix("$.").unwrap_or(path);
     if path.is_empty() {
         return TokenGroups::default();

@@ -3,7 +3,8 @@
 //! A valid password cannot be told from a lucky guess, so once an address is over its limit, both
 //! must wait. Two rules keep clients with an outdated password from pushing their address over the
 //! limit. Refusals are delayed, so a client that waits for its response retries no faster than the
-//! limit. And names that failed recently cannot use up the last part of the address's budget.
+//! limit. And the last few failures that an address is allowed are reserved for user names that
+//! have not failed recently.
 
 use super::throttle::{INTERVAL, Throttle, origin};
 use crate::limits::login::LOGIN_FAILURES_BURST;
@@ -29,16 +30,18 @@ const FAILURE_MEMORY: Duration = Duration::from_millis(LOGIN_FAILURE_MEMORY_MS);
 #[derive(Debug)]
 pub struct GuessLimiter {
     addresses: Throttle,
-    /// The most refusals of one address that are delayed at a time.
+    /// The longest delay of a refusal, as a multiple of `INTERVAL`, the time in which one failure
+    /// is forgotten. An address is also allowed this many failures beyond its burst.
     delayed_max: u32,
     hasher: RandomState,
     names: Mutex<LastLogins>,
 }
 
-/// The last login of each address and name, by their hash.
+/// The last login of each address and name, keyed by a hash of the two.
 #[derive(Debug, Default)]
 struct LastLogins {
     last: HashMap<u64, LastLogin>,
+    /// When expired entries were last removed.
     swept_at: Option<Instant>,
 }
 
@@ -59,7 +62,8 @@ impl GuessLimiter {
         let last = self.names.lock().last.get(&self.key(address, user)).copied();
         let allowed = LOGIN_FAILURES_BURST + self.delayed_max;
         let allowed = match last.filter(|last| last.expires_at > Instant::now()) {
-            // A guesser gains one attempt for each login of the real user.
+            // The limit is skipped after a successful login. The next failure ends that, so a
+            // guesser gains only one attempt for each login of the real user.
             Some(LastLogin { succeeded: true, .. }) => return true,
             Some(_) => allowed,
             None => allowed + LOGIN_FAILURES_RESERVED,

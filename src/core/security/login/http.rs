@@ -1,4 +1,5 @@
-//! Requests to an identity provider. All of them block.
+//! HTTP requests to an OAuth identity provider, for its signing keys or for a token. All of them
+//! block the calling thread.
 
 use crate::limits::login::{OAUTH_REQUEST_MS_MAX, SECURITY_FILE_BYTES_MAX};
 use crate::tls::{self, Secret};
@@ -71,6 +72,7 @@ pub(super) fn post(
     body(request.header("Accept", "application/json").send_form(form.iter().copied()))
 }
 
+/// An HTTP client for `url`, which trusts the CAs in the file `ca`, or else the system's.
 fn agent(url: &Uri, ca: Option<&Path>) -> Result<ureq::Agent, String> {
     let roots = match ca {
         Some(path) => tls::read_file(path)
@@ -92,6 +94,7 @@ fn agent(url: &Uri, ca: Option<&Path>) -> Result<ureq::Agent, String> {
     Ok(config.build().into())
 }
 
+/// Reads the body of a successful response, up to a size limit.
 fn body(response: Result<Response<ureq::Body>, ureq::Error>) -> Result<Zeroizing<Vec<u8>>, String> {
     let mut response = response.map_err(|error| error.to_string())?;
     if !response.status().is_success() {

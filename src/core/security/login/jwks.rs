@@ -18,6 +18,7 @@ use tokio::time::Instant;
 /// The `sasl.oauthbearer.*` settings of a listener.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TokenSettings {
+    /// Where the provider publishes its keys, as a JSON Web Key Set (JWKS).
     pub jwks: Location,
     /// The CA file that replaces the system's CAs for fetching `jwks`.
     pub ca: Option<PathBuf>,
@@ -37,7 +38,8 @@ pub struct TokenSettings {
 pub struct TokenValidator {
     settings: TokenSettings,
     keys: RwLock<Arc<[SigningKey]>>,
-    /// When the last fetch ended. It is locked during a fetch, so that logins share one.
+    /// When the last fetch ended. It is locked during a fetch, so that concurrent logins wait for
+    /// that fetch instead of starting their own.
     fetched_at: Arc<tokio::sync::Mutex<Option<Instant>>>,
 }
 
@@ -52,7 +54,7 @@ impl TokenValidator {
         Arc::new(Self { settings, keys: RwLock::new(Arc::new([])), fetched_at: Arc::default() })
     }
 
-    /// Fetches the keys if they are due, or missing.
+    /// Fetches the keys if none are loaded, or if the last fetch is older than `refresh_ms`.
     pub async fn maintain(self: &Arc<Self>) {
         let age_ms = if self.keys().is_empty() { 0 } else { self.settings.refresh_ms };
         self.fetch_if_older(age_ms).await;
@@ -123,9 +125,9 @@ struct UnverifiedToken<'a> {
     signature: Vec<u8>,
 }
 
-/// Decodes a token's header or claims. A field that Java reads and Rust cannot, such as a display
-/// name that was cut inside a surrogate pair, becomes `false`. It is then malformed only to a check
-/// that reads it.
+/// Decodes a token's header or claims. A field that Java's JSON parser accepts and ours does not,
+/// such as a display name that was cut inside a surrogate pair, becomes `false`. Such a field thus
+/// fails the login only if a check needs its value.
 fn decode_object(text: &str) -> Option<Value> {
     let json = decode_base64(text)?;
     let fields: BTreeMap<String, &RawValue> = serde_json::from_slice(&json).ok()?;
@@ -156,7 +158,8 @@ pub(super) fn validate(
 ) -> Result<Login, Rejection> {
     let claims = verified_claims(keys, token)?;
     let name = &settings.user_claim;
-    // Kafka trims the name as Java does, and ACLs must match the same principal.
+    // The name is trimmed as by Java's `String.trim`, so that ACLs see the same principal as in
+    // Kafka.
     let user = claims[name].as_str().map(|user| user.trim_matches(|character| character <= ' '));
     let Some(user) = user.filter(|user| (1..=CREDENTIAL_BYTES_MAX).contains(&user.len())) else {
         return Err(invalid(format!("the token has no claim '{name}' with a user name")));
@@ -222,6 +225,8 @@ fn check_issuer_and_audience(settings: &TokenSettings, claims: &Value) -> Result
     Ok(())
 }
 
+/// Checks the token's time claims, and returns how long it stays valid. The allowed clock skew is
+/// added only once the token has expired.
 fn time_left_ms(settings: &TokenSettings, claims: &Value, now_ms: i64) -> Result<u64, Rejection> {
     let time_ms = |claim: &str| match &claims[claim] {
         Value::Null => Ok(None),

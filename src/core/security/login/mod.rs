@@ -1,8 +1,8 @@
 //! Authenticates clients: SASL's PLAIN, SCRAM and OAUTHBEARER for both sides of a connection, and
 //! HTTP Basic logins.
 //!
-//! A rejection never tells a client whether a user exists. [`GuessLimiter`] and [`Throttle`] limit the
-//! rate of failed logins, and [`PendingLogins`] the number of unauthenticated connections.
+//! A rejection never tells a client whether a user exists. [`GuessLimiter`] and [`Throttle`] limit
+//! the rate of failed logins, and [`PendingLogins`] the number of unauthenticated connections.
 
 mod basic;
 mod client;

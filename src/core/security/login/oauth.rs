@@ -4,7 +4,8 @@ use super::exchange::Rejection;
 use super::scram::split_gs2;
 use crate::tls::Secret;
 
-/// Separates the fields. Alone, it acknowledges an error challenge.
+/// Separates the fields. A client acknowledges `ERROR_CHALLENGE` with a message of only this
+/// character.
 pub(super) const SEPARATOR: char = '\u{1}';
 
 /// The challenge that tells a client that its token was rejected.

@@ -1,7 +1,8 @@
 //! Bounds the connections that have not authenticated yet.
 //!
-//! Refusing new ones would let one idle peer lock everyone out. So the address with the most such
-//! connections loses its oldest.
+//! At the limit, the oldest connection of the address that has the most is evicted, which means
+//! that it is told to close. Refusing new connections instead would let one idle peer lock everyone
+//! out.
 
 use super::throttle::origin;
 use purlin_base::env::sync::Mutex;
@@ -19,12 +20,15 @@ pub struct PendingLogins {
 
 #[derive(Debug, Default)]
 struct State {
+    /// The sender that evicts each connection, by origin and serial number. An origin is an IPv4
+    /// address or an IPv6 /64 prefix.
     by_origin: HashMap<IpAddr, BTreeMap<u64, watch::Sender<bool>>>,
     count: usize,
+    /// The serial number of the newest connection.
     serial: u64,
 }
 
-/// Counts one connection until it is dropped.
+/// A guard that counts one connection as unauthenticated until the guard is dropped.
 #[derive(Debug)]
 pub struct PendingLogin {
     logins: Arc<PendingLogins>,
@@ -43,6 +47,7 @@ impl State {
         Some(removed)
     }
 
+    /// The key of the oldest connection of the origin that has the most connections.
     fn to_evict(&self) -> Option<(IpAddr, u64)> {
         let oldest = self.by_origin.iter().filter_map(|(origin, connections)| {
             Some((connections.len(), std::cmp::Reverse(*connections.keys().next()?), *origin))

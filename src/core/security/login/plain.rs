@@ -22,8 +22,9 @@ pub(super) fn parse(message: &[u8]) -> Result<(String, Secret), Rejection> {
     Ok((user.to_owned(), Secret::new(password)))
 }
 
-/// Whether `password` matches a credential of `user`. It hashes for milliseconds, and as long for
-/// an unknown user as for one with default credentials.
+/// Whether `password` matches a credential of `user`. The hashing takes milliseconds. An unknown
+/// user is checked against a made-up credential with the default iteration count, so that the time
+/// does not reveal whether the user exists.
 pub fn verify_password(rules: &Rules, user: &str, password: &str) -> bool {
     let matches = |mechanism: ScramMechanism| {
         let stored = rules.credential(user, mechanism).cloned();

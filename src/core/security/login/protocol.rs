@@ -14,6 +14,7 @@ pub enum Protocol {
 
 impl Protocol {
     pub const ALL: [Self; 4] = [Self::Plaintext, Self::Ssl, Self::SaslPlaintext, Self::SaslSsl];
+    /// The hint in the error message for an unknown protocol name.
     pub const EXPECTED: &str = "use PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL";
 
     pub fn name(self) -> &'static str {
@@ -25,7 +26,7 @@ impl Protocol {
         }
     }
 
-    /// Ignores case, as Kafka and librdkafka do.
+    /// Parses a protocol's name. It ignores case, as Kafka and librdkafka do.
     pub fn from_name(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|protocol| protocol.name().eq_ignore_ascii_case(name.trim()))
     }
@@ -54,6 +55,7 @@ impl Mechanism {
         Self::Plain,
         Self::OAuthBearer,
     ];
+    /// The hint in the error message for an unknown mechanism name.
     pub const EXPECTED: &str = "use SCRAM-SHA-256, SCRAM-SHA-512, PLAIN or OAUTHBEARER";
 
     pub fn name(self) -> &'static str {

@@ -35,8 +35,9 @@ pub(super) fn nonce() -> String {
     URL_SAFE_NO_PAD.encode(crate::random::<24>())
 }
 
-/// Stands in for an unknown user, who must not be distinguishable from one with another password.
-/// `key` is the same on all nodes, so the salt is stable. No password matches.
+/// Makes up a credential for an unknown user, so that the login fails just as with a wrong
+/// password. The salt is derived from `key`, which is the same on all nodes, so every attempt sees
+/// the same salt. No password matches the credential.
 pub(super) fn decoy(mechanism: ScramMechanism, key: &[u8], user: &str) -> ScramCredential {
     let mut salt = sign(mechanism, key, user).to_vec();
     salt.truncate(ScramCredential::random_salt().len());
@@ -45,7 +46,7 @@ pub(super) fn decoy(mechanism: ScramMechanism, key: &[u8], user: &str) -> ScramC
     ScramCredential { salt, stored_key: zero_key.clone(), server_key: zero_key, iterations }
 }
 
-/// Decodes a `saslname`.
+/// Decodes a user name (the RFC's `saslname`), in which `=2C` is a comma and `=3D` an equals sign.
 pub(super) fn unescape(name: &str) -> Option<String> {
     let mut parts = name.split('=');
     let mut text = parts.next()?.to_owned();
@@ -75,7 +76,9 @@ pub(super) fn split_gs2(message: &str) -> Option<(Option<String>, &str)> {
 /// The client's first message.
 #[derive(Debug)]
 pub(super) struct ClientFirst<'a> {
+    /// The GS2 header, which precedes the user name.
     header: &'a str,
+    /// The message without its GS2 header.
     bare: &'a str,
     nonce: &'a str,
     pub(super) user: String,
@@ -137,9 +140,11 @@ impl<'a> ClientFirst<'a> {
 pub struct Challenge {
     mechanism: ScramMechanism,
     credential: ScramCredential,
+    /// The client's GS2 header in base64, which its final message must repeat.
     binding: String,
     client_nonce: String,
     nonce: String,
+    /// The first messages of both sides. They begin the text that the proofs sign.
     transcript: String,
     pub(super) user: String,
 }
@@ -162,7 +167,8 @@ impl Challenge {
         };
         let (signed, binding, nonce, proof) =
             parse().ok_or_else(|| malformed("the final SCRAM message is malformed"))?;
-        // librdkafka before 2.6.1 repeats its own nonce before the combined one.
+        // The client must return the combined nonce of both sides. librdkafka before 2.6.1 puts its
+        // own nonce in front of that once more, which is accepted too.
         let is_our_nonce =
             nonce == self.nonce || nonce.strip_prefix(&self.client_nonce) == Some(&self.nonce);
         if !is_our_nonce || binding != self.binding {
@@ -186,6 +192,7 @@ pub struct Client {
     mechanism: ScramMechanism,
     password: Secret,
     nonce: String,
+    /// The client's first message without its GS2 header.
     bare: String,
 }
 

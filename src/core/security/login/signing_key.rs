@@ -1,7 +1,8 @@
 //! The public keys of a JWKS document (RFC 7517), and JWS signatures (RFC 7518).
 //!
-//! Providers deviate from the RFCs in ways that Kafka's library accepts: padded or standard base64,
-//! and numbers with extra or missing leading zeros.
+//! The keys verify OAUTHBEARER tokens. Like Kafka, this module accepts the ways in which identity
+//! providers deviate from the RFCs: padded or standard base64, and numbers with extra or missing
+//! leading zeros.
 
 use aws_lc_rs::signature::{self as lc, RsaPublicKeyComponents, UnparsedPublicKey};
 use base64::Engine as _;
@@ -15,6 +16,7 @@ pub(super) struct SigningKey {
     material: Material,
 }
 
+/// The numbers that make up a public key.
 #[derive(Debug)]
 enum Material {
     Rsa {
@@ -93,7 +95,8 @@ fn rsa_parameters(algorithm: &str) -> Option<&'static lc::RsaParameters> {
     })
 }
 
-/// Whether `use` and `key_ops` allow verification. Some serialisers write an unset list as empty.
+/// Whether a key's fields `use` and `key_ops` allow verification. An empty `key_ops` counts as
+/// unset, because some serialisers write it that way.
 fn may_verify(entry: &Value) -> bool {
     let has_operation = match &entry["key_ops"] {
         Value::Array(operations) => {
@@ -104,7 +107,7 @@ fn may_verify(entry: &Value) -> bool {
     has_operation && (entry["use"].is_null() || entry["use"] == "sig")
 }
 
-/// A big-endian number without leading zeros.
+/// Decodes a base64 field of a key as a big-endian number without leading zeros.
 fn number(entry: &Value, field: &str) -> Option<Vec<u8>> {
     let bytes = decode_base64(entry[field].as_str()?)?;
     Some(bytes.into_iter().skip_while(|byte| *byte == 0).collect())
@@ -123,7 +126,7 @@ impl SigningKey {
                 Material::Rsa { modulus: number(entry, "n")?, exponent: number(entry, "e")? }
             }
             ("EC", Some(curve)) => {
-                // An uncompressed point.
+                // The key is encoded as an uncompressed point: the byte 4, then x and y.
                 let mut bytes = vec![4];
                 for coordinate in [number(entry, "x")?, number(entry, "y")?] {
                     let padding = curve.coordinate_bytes.checked_sub(coordinate.len())?;

@@ -7,18 +7,21 @@ use std::collections::HashMap;
 use std::net::{IpAddr, Ipv6Addr};
 use std::time::{Duration, Instant};
 
-/// Addresses whose failed logins are tracked separately.
+/// The most addresses whose failed logins are tracked separately.
 const LOGIN_ADDRESSES_MAX: usize = 16_384;
 
+/// The time in which one failure of an address is forgotten.
 pub(super) const INTERVAL: Duration = Duration::from_millis(LOGIN_FAILURE_INTERVAL_MS);
 
-/// A limiter per address. Addresses that do not fit into the table share the one under `None`.
+/// A rate limiter for each address. Once the table is full, further addresses share one limiter,
+/// whose key is `None`.
 #[derive(Debug, Default)]
 pub struct Throttle(Mutex<Buckets>);
 
 #[derive(Debug, Default)]
 struct Buckets {
     by_origin: HashMap<Option<IpAddr>, Limiter>,
+    /// When the limiters whose failures are all forgotten were last removed.
     swept_at: Option<Instant>,
 }
 
@@ -31,6 +34,8 @@ pub(super) fn origin(address: IpAddr) -> IpAddr {
 }
 
 impl Buckets {
+    /// The key of the address's limiter, which is `None` if the table has no room for it. This also
+    /// removes idle limiters, at most once per `INTERVAL`.
     fn key(&mut self, address: IpAddr, now: Instant) -> Option<IpAddr> {
         if self.swept_at.is_none_or(|at| now > at + INTERVAL) {
             self.by_origin.retain(|_, limiter| !limiter.delay(now).is_zero());

@@ -14,8 +14,10 @@ use std::time::{Duration, Instant};
 
 /// The lifetime assumed if the provider states none.
 const LIFETIME_S_DEFAULT: u64 = 60;
+/// The cap on the lifetime that a provider states. A token is replaced after half its lifetime.
 const LIFETIME_S_MAX: u64 = 86_400;
 
+/// The characters that are percent-encoded in the client id and secret.
 const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 
 /// A source of tokens.
@@ -32,6 +34,7 @@ pub enum TokenSource {
 pub struct ClientCredentials {
     url: ureq::http::Uri,
     ca: Option<PathBuf>,
+    /// The value of the `Authorization` header, which holds the client id and secret.
     authorization: Secret,
     scope: Option<String>,
     /// The last token, and when to replace it.

@@ -82,8 +82,8 @@ impl Acceptor {
             .is_ok_and(|name| check_name(&leaf, &name).is_ok() || has_common_name(&leaf, &name))
     }
 
-    /// Adopts changed files. Files that cannot be used leave the configuration as it is. This
-    /// blocks on the disk.
+    /// Reloads the PEM files if their content has changed. Files that cannot be used leave the
+    /// configuration as it is. This blocks on the disk.
     pub fn refresh(&self) {
         let digest = self.loaded.lock().digest.clone();
         let changed = self.files.read().and_then(|content| {
@@ -101,8 +101,8 @@ impl Acceptor {
                 let earlier = loaded.failure.take().filter(|(earlier, _)| *earlier == error);
                 let repeat_count =
                     earlier.map_or(1, |(_, repeat_count)| repeat_count.saturating_add(1));
-                // A first failure is not logged, because the key may be replaced just after the
-                // certificate.
+                // An error is logged only on its second occurrence in a row. The first may come
+                // from reading between the replacement of the certificate and that of its key.
                 if repeat_count == 2 {
                     purlin_base::error!(
                         listener = self.name,
@@ -115,6 +115,7 @@ impl Acceptor {
     }
 }
 
+/// Publishes the certificate's expiry time as a metric, and warns if it has passed.
 fn report_expiry(name: &str, leaf: &CertificateDer<'_>) {
     let Some(expiry) = pem::not_after(leaf) else { return };
     metrics::certificate_expiry(name, expiry);

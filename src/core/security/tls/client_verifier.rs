@@ -13,10 +13,12 @@ use std::sync::Arc;
 #[derive(Debug)]
 pub(super) struct ClientVerifier {
     store: TrustStore,
-    /// The standard verifier, which is absent if the store has no CA.
+    /// rustls's verifier for ordinary certificates, which is absent if the store has no CA.
     web_pki: Option<Arc<dyn ClientCertVerifier>>,
-    /// The issuers that the server names. Java clients offer only a certificate from one of them.
+    /// The acceptable issuers, which the server lists when it asks for a certificate. Java clients
+    /// offer only a certificate from one of them.
     issuers: Vec<DistinguishedName>,
+    /// Whether a client without a certificate is refused.
     is_mandatory: bool,
     algorithms: WebPkiSupportedAlgorithms,
 }

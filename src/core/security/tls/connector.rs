@@ -5,7 +5,8 @@ use rustls::ClientConfig;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use std::sync::Arc;
 
-/// A configuration that trusts `store`, and presents `identity` if the server asks for one.
+/// A configuration that trusts `store`, and presents `identity` if the server asks for a client
+/// certificate. With `checks_name`, the server's certificate must also match its host name.
 pub fn client_config(
     store: TrustStore,
     identity: Option<Arc<CertifiedKey>>,

@@ -8,9 +8,9 @@ use std::io;
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
 pub struct Failure {
-    /// The metric label.
+    /// The cause in one word, such as `expired`, for use as a metric label.
     pub reason: &'static str,
-    /// The cause and the next step.
+    /// The cause, and what the operator can do about it.
     pub message: String,
 }
 
@@ -22,8 +22,9 @@ impl Failure {
         Self { reason, message: message.into() }
     }
 
-    /// Explains an I/O error that TLS caused. In TLS 1.3, a client learns at its first read that
-    /// its certificate was rejected.
+    /// Explains an I/O error, or returns `None` if TLS did not cause it. This also applies after
+    /// the handshake, because a TLS 1.3 client learns only at its first read that its certificate
+    /// was rejected.
     pub fn of(error: &io::Error) -> Option<Self> {
         Some(match error.get_ref()?.downcast_ref::<rustls::Error>()? {
             rustls::Error::InvalidCertificate(error) => from_certificate_error(error),
@@ -49,13 +50,15 @@ impl Failure {
     }
 }
 
+/// Formats a time for an error message.
 pub(super) fn date(unix_seconds: impl TryInto<i64>) -> String {
     let time = unix_seconds.try_into().ok().and_then(|s| jiff::Timestamp::from_second(s).ok());
     time.map_or_else(|| "an invalid time".to_owned(), |time| time.to_string())
 }
 
 fn from_certificate_error(error: &CertError) -> Failure {
-    // rustls passes these on from webpki, whose error type it does not export.
+    // Errors of webpki are recognised by their debug text, because rustls wraps them without
+    // exporting their type.
     let is_webpki_error = |name: &str| matches!(error, CertError::Other(other) if format!("{other:?}").contains(name));
     let unsupported = || {
         let problem = "or an intermediate one has an unsupported signature; reissue it with SHA-256, \

@@ -13,7 +13,8 @@ use std::path::Path;
 use std::sync::Arc;
 use zeroize::Zeroizing;
 
-/// A file or setting that cannot be used. The text never quotes its content.
+/// A file or setting that cannot be used. The message never quotes the content, which may be a
+/// secret.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("cannot use {source_name}: {reason}")]
 pub struct Error {
@@ -45,7 +46,7 @@ fn contains(bytes: &[u8], text: &str) -> bool {
     bytes.windows(text.len()).any(|window| window == text.as_bytes())
 }
 
-/// Explains why `bytes` holds no PEM block of a kind.
+/// Explains why `bytes` holds no PEM block with the label `block`, such as `CERTIFICATE`.
 fn explain_missing_block(bytes: &[u8], block: &str) -> String {
     match bytes {
         [] => "it is empty".to_owned(),
@@ -59,7 +60,8 @@ fn explain_missing_block(bytes: &[u8], block: &str) -> String {
     }
 }
 
-/// The certificates in `pem`, at least one.
+/// Decodes the certificates in `pem`, and fails if there is none. Here and below, `source` names
+/// the file or setting for error messages.
 pub fn certificates(pem: &[u8], source: &str) -> Result<Vec<CertificateDer<'static>>, Error> {
     let decoded: Vec<_> = CertificateDer::pem_slice_iter(without_bom(pem))
         .collect::<Result<_, _>>()
@@ -93,7 +95,8 @@ pub fn key_pair(
     let key = super::provider().key_provider.load_private_key(key).map_err(|error| {
         invalid(&format!("{error}; keys must be RSA of at least 2048 bits, ECDSA or Ed25519"))
     })?;
-    // The keys are compared here, because rustls does that only for X.509 version 3.
+    // The private key is checked against the certificate here, because rustls does that only for
+    // X.509 version 3.
     if key.public_key().is_some_and(|public| public.as_ref() != leaf.public_key().raw) {
         return Err(invalid(
             "the private key does not match the first certificate; the chain must begin with the \

@@ -1,4 +1,5 @@
-//! A connection within the process. It takes no descriptor, and has no buffer while it is idle.
+//! An in-memory byte stream that stands in for a TCP connection within one process. It takes no
+//! file descriptor, and has no buffer while it is idle.
 
 use bytes::{Buf as _, Bytes};
 use purlin_base::env::sync::Mutex;
@@ -24,12 +25,13 @@ pub struct PipeReader(Arc<Mutex<Queue>>);
 #[derive(Debug)]
 pub struct PipeWriter(Arc<Mutex<Queue>>);
 
+/// The bytes that were written in one direction and not yet read.
 #[derive(Debug, Default)]
 struct Queue {
     chunks: VecDeque<Bytes>,
     bytes: usize,
     is_closed: bool,
-    /// The reader of an empty queue, or the writer of a full one.
+    /// The task to wake: a reader that found the queue empty, or a writer that found it full.
     waiter: Option<Waker>,
 }
 
@@ -78,7 +80,7 @@ impl Queue {
 }
 
 impl Pipe {
-    /// The most that one write takes. A writer waits while this much is unread.
+    /// The most bytes that one write accepts. A writer waits while this much is unread.
     pub const CHUNK_BYTES_MAX: usize = 64 * 1024;
 
     pub fn pair() -> (Self, Self) {
@@ -93,7 +95,8 @@ impl Pipe {
 }
 
 impl PipeReader {
-    /// The bytes of the next write, without a copy; `None` at the end.
+    /// Returns the bytes of the other end's next write, without copying them, or `None` once the
+    /// pipe is closed and empty.
     pub async fn receive(&mut self) -> Option<Bytes> {
         poll_fn(|context| {
             let mut queue = self.0.lock();
@@ -105,7 +108,8 @@ impl PipeReader {
 }
 
 impl PipeWriter {
-    /// Writes a chunk that another pipe has delivered, without a copy.
+    /// Writes a whole chunk without copying it. It is meant for chunks from `PipeReader::receive`,
+    /// which are within the size limit already.
     pub async fn send(&mut self, mut chunk: Bytes) -> io::Result<usize> {
         poll_fn(|context| self.0.lock().poll_push(context, || std::mem::take(&mut chunk))).await
     }

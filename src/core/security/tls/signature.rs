@@ -1,4 +1,5 @@
-//! Verifies signatures with the key of any certificate, including those that webpki does not parse.
+//! Verifies signatures with the key of any certificate, including those that webpki, the
+//! certificate library of rustls, does not parse, such as X.509 version 1.
 
 use super::provider;
 use super::trust_store::parse;
@@ -20,6 +21,7 @@ fn field(sequence: &[u8], index: usize) -> Option<&[u8]> {
     Some(Any::from_der(rest).ok()?.1.data)
 }
 
+/// Whether `signature` is a valid signature of `message` by the key of `signer`.
 fn verifies(
     signer: &X509Certificate<'_>,
     algorithm: &dyn SignatureVerificationAlgorithm,
@@ -44,20 +46,21 @@ pub(super) fn is_signed_by(
     })
 }
 
-/// A chain that has a signature by an algorithm, or by a kind of key, that cannot be verified.
+/// The error for a certificate chain that has a signature by an algorithm, or by a kind of key,
+/// that cannot be verified.
 #[derive(Debug, thiserror::Error)]
 #[error("unsupported signature algorithm")]
 pub(super) struct Unsupported;
 
-/// Replaces the error with `Unsupported` if a signature algorithm caused it. rustls sends the same
-/// alert for that as for an untrusted certificate.
+/// Replaces the error with `Unsupported` if a signature algorithm caused it. Otherwise the failure
+/// could not be told from that of an untrusted certificate.
 pub(super) fn explain(
     error: rustls::Error,
     leaf: &CertificateDer<'_>,
     chain: &[CertificateDer<'_>],
 ) -> rustls::Error {
     let supported = provider().signature_verification_algorithms.all;
-    // The signature of a root is never verified.
+    // A self-issued certificate is skipped, because the signature of a root is never verified.
     let is_unsupported = |certificate: X509Certificate<'_>| {
         let id = field(certificate.as_raw(), 1);
         certificate.subject().as_raw() != certificate.issuer().as_raw()

@@ -12,7 +12,7 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 
-/// Ciphertext that one socket read takes from a busy connection.
+/// The size of the read-ahead buffer, which a busy connection fills with one system call.
 const TLS_READ_AHEAD_BYTES: usize = 96 * 1024;
 
 /// A socket whose write half is shared, so that another thread can close it.
@@ -92,7 +92,7 @@ impl AsyncWrite for Socket {
     }
 }
 
-/// Writes through a shared reference.
+/// Writes to the socket through a shared reference, which tokio's `AsyncWrite` does not allow.
 pub(super) fn poll_write(
     socket: &OwnedWriteHalf,
     context: &mut Context<'_>,

@@ -1,7 +1,9 @@
-//! A TCP stream that may be encrypted, or a pipe, and its two halves.
+//! A TCP stream that may be encrypted, or an in-process pipe, and the reading and writing halves of
+//! either.
 //!
-//! Every protocol above has framed messages, so an end without TLS's `close_notify` reads as an
-//! ordinary end.
+//! A connection that closes without TLS's `close_notify` reads as an ordinary end of stream. That
+//! is safe because every protocol that uses these streams frames its messages, and so detects a
+//! truncated one.
 
 use super::socket::{self, Socket};
 use super::{Failure, Pipe, PipeReader, PipeWriter};
@@ -17,13 +19,14 @@ use tokio::net::TcpStream;
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 
-/// Ciphertext that a connection buffers for one socket write.
+/// The most encrypted bytes that a connection buffers for one socket write.
 const TLS_WRITE_BUFFER_BYTES: usize = 256 * 1024;
 
-/// A fatal `protocol_version` alert. Kafka clients recognise it, and suggest TLS to their user.
+/// A fatal `protocol_version` alert, which is sent to a peer that speaks plaintext to a TLS port.
+/// Kafka clients recognise it, and suggest TLS to their user.
 const NOT_TLS_ALERT: [u8; 7] = [0x15, 0x03, 0x03, 0x00, 0x02, 0x02, 0x46];
 
-/// Time that a rejected peer gets to read the alert.
+/// How long a connection stays open after a failed handshake, so that the peer can read the alert.
 const LINGER: Duration = Duration::from_millis(500);
 
 type Session = Box<TlsStream<Socket>>;
@@ -150,8 +153,8 @@ fn read_records(
         let before = buffer.filled().len();
         match Pin::new(&mut *session).poll_read(context, buffer) {
             Poll::Ready(Ok(())) if buffer.filled().len() > before && buffer.remaining() > 0 => {}
-            // The bytes read so far are returned first. The next call gets the error or the end
-            // again.
+            // If any bytes were read, they are returned now. An error or the end of the stream that
+            // followed them occurs again in the next call.
             _ if before > start => return Poll::Ready(Ok(())),
             Poll::Ready(Err(error)) if error.kind() == io::ErrorKind::UnexpectedEof => {
                 return Poll::Ready(Ok(()));

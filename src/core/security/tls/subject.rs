@@ -6,7 +6,8 @@ use std::fmt::Write as _;
 use x509_parser::asn1_rs::{Any, Tag, ToDer as _};
 use x509_parser::x509::AttributeTypeAndValue;
 
-/// The attributes that RFC 2253 names. Java prints any other by number, with its value in hex.
+/// The OID and keyword of each attribute that RFC 2253 names. Any other attribute is printed as its
+/// OID with a hex value, because the result must match what Kafka gets from Java.
 const KEYWORDS: [(&str, &str); 9] = [
     ("2.5.4.3", "CN"),
     ("2.5.4.6", "C"),
@@ -30,6 +31,7 @@ pub fn subject(certificate: &CertificateDer<'_>) -> Option<String> {
     Some(names.join(","))
 }
 
+/// Formats one attribute of a subject as `KEY=value`, escaped as Java does.
 fn attribute(attribute: &AttributeTypeAndValue<'_>) -> Option<String> {
     let oid = attribute.attr_type().to_id_string();
     let keyword = KEYWORDS.iter().find(|(known, _)| *known == oid).map(|(_, keyword)| *keyword);
@@ -57,7 +59,8 @@ fn attribute(attribute: &AttributeTypeAndValue<'_>) -> Option<String> {
     Some(text)
 }
 
-/// The text of the types that Java prints as text. It prints the others in hex.
+/// Decodes an attribute's value if it has an ASN.1 string type that Java prints as text. Returns
+/// `None` for the types that Java prints in hex.
 fn string(value: &Any<'_>) -> Option<String> {
     match value.tag() {
         Tag::Utf8String => Some(String::from_utf8_lossy(value.data).into_owned()),
@@ -79,11 +82,13 @@ pub struct MappingRules(Vec<Rule>);
 
 #[derive(Debug, Clone)]
 enum Rule {
+    /// Uses the whole subject as the user name.
     Default,
     Replace {
         anchored_pattern: Regex,
         pattern: Regex,
         replacement: Vec<ReplacementPart>,
+        /// `L` or `U`, to convert the result to lower or upper case.
         case: Option<char>,
     },
 }
@@ -147,8 +152,8 @@ impl MappingRules {
     }
 }
 
-/// Java's `String.replaceAll`, which Kafka calls once the whole subject has matched. It searches
-/// again without anchors, and also finds an empty match right after another.
+/// Java's `String.replaceAll`, which Kafka calls once the whole subject has matched. It replaces
+/// every match of the unanchored pattern, and also finds an empty match right after another.
 fn replace_all(pattern: &Regex, replacement: &[ReplacementPart], subject: &str) -> String {
     let mut name = String::new();
     let mut copied = 0;

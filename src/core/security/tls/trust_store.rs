@@ -1,9 +1,9 @@
 //! A trust store with the rules of OpenSSL and Java, which accept more than the Web PKI does.
 //!
-//! webpki verifies every ordinary certificate. This module adds the ones that it refuses by design:
-//! a certificate that is itself in the store, X.509 version 1, and a CA certificate as the leaf. It
-//! does not evaluate name constraints, so it refuses such certificates from a CA that has name
-//! constraints.
+//! webpki, the certificate library of rustls, verifies every ordinary certificate. This module adds
+//! the ones that it refuses by design: a certificate that is itself in the store, X.509 version 1,
+//! and a CA certificate as the leaf. It does not evaluate name constraints, so it refuses such
+//! certificates from a CA that has name constraints.
 
 use super::provider;
 use super::signature::is_signed_by;
@@ -128,7 +128,7 @@ impl TrustStore {
     }
 }
 
-/// Checks the alternative names.
+/// Checks that one of the certificate's subject alternative names matches the host `name`.
 pub(super) fn check_name(
     leaf: &CertificateDer<'_>,
     name: &ServerName<'_>,
@@ -165,8 +165,8 @@ pub(super) fn has_common_name(leaf: &CertificateDer<'_>, name: &ServerName<'_>) 
     })
 }
 
-/// Whether a certificate in the store may issue others. Version 1 cannot say that it is a CA, so a
-/// self-signed one counts, as in OpenSSL.
+/// Whether a certificate in the store may issue others. An X.509 version 1 certificate has no field
+/// that marks a CA, so it counts as a CA if it is self-signed, as in OpenSSL.
 fn is_root(certificate: &X509Certificate<'_>) -> bool {
     if certificate.version() == X509Version::V1 {
         return certificate.subject().as_raw() == certificate.issuer().as_raw();

@@ -25,6 +25,8 @@ pub enum Anchor {
     Any,
 }
 
+/// A verifier of server certificates. With `checks_name`, the certificate must also match the host
+/// name that the client connects to.
 pub fn verifier(anchor: Anchor, checks_name: bool) -> Arc<dyn ServerCertVerifier> {
     let algorithms = provider().signature_verification_algorithms;
     Arc::new(Verifier { anchor, checks_name, algorithms })

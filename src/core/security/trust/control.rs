@@ -1,7 +1,9 @@
-//! The requests of `purlin node token` and `purlin node ca`.
+//! The requests of `purlin node token` and `purlin node ca`. The first issues a token with which a
+//! new node joins the cluster. The second shows or replaces (rotates) the built-in CA, which signs
+//! the nodes' certificates.
 //!
-//! They travel as JSON in a tagged field of an empty UpdateFeatures request, and so need Alter on
-//! the cluster.
+//! The requests travel as JSON in a tagged field of an empty UpdateFeatures request, and so need
+//! Alter on the cluster.
 
 use super::Stage;
 use futures::future::BoxFuture;
@@ -31,25 +33,28 @@ pub struct IssuedToken {
     /// Names the token in the audit log.
     pub id: String,
     pub expires: String,
-    /// The rpc address of the node that issued it.
+    /// The rpc address of the node that issued the token, through which the new node can join.
     pub seed: String,
 }
 
 /// The built-in CAs, as one node has them.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Authorities {
+    /// How far a rotation of the CA has got.
     pub stage: Stage,
     pub authorities: Vec<AuthorityRow>,
     /// The certificates of the CAs, as PEM.
     pub pem: String,
-    /// The members that did not confirm this stage, each with the reason.
+    /// The nodes that have not acknowledged this stage of the rotation, each with the reason.
     pub waiting_for: Vec<String>,
 }
 
+/// The description of one CA.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct AuthorityRow {
     pub sha256: String,
     pub expires: String,
+    /// Whether this CA is the one that signs new node certificates.
     pub signs: bool,
 }
 

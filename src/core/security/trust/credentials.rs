@@ -1,4 +1,6 @@
-//! The TLS configurations of the rpc port: TLS 1.3, no resumption, and ALPN to choose a purpose.
+//! The TLS configurations of the rpc port, on which nodes talk to each other. They use TLS 1.3
+//! without resumption. The ALPN protocol says whether a connection is for calls, for joining or for
+//! updating the CAs.
 
 use super::{Error, Subject};
 use crate::tls::{self, Anchor};
@@ -21,6 +23,7 @@ pub const KEYRING_PROTOCOL: &[u8] = b"purlin-keyring/1";
 /// A node's certificate and the CAs that it trusts, at one moment.
 #[derive(Debug)]
 pub struct Credentials {
+    /// The identity that this node's certificate states.
     pub(crate) subject: Subject,
     pub key: Arc<CertifiedKey>,
     /// The trusted CAs, as PEM.
@@ -92,15 +95,17 @@ impl Credentials {
     }
 }
 
-/// The client configuration of a node that has no certificate yet. Without a `pin` any server is
-/// accepted, and must then prove the pre-shared secret.
+/// The client configuration of a node that has no certificate yet. `pin` is the SHA-256 fingerprint
+/// of the cluster's CA. Without it any server is accepted, and must then prove that it knows the
+/// pre-shared secret.
 pub fn joining_config(pin: Option<[u8; 32]>) -> Result<Arc<ClientConfig>, Error> {
     let mut config = client(pin.map_or(Anchor::Any, Anchor::Pinned))?.with_no_client_auth();
     config.alpn_protocols = vec![JOIN_PROTOCOL.to_vec()];
     Ok(Arc::new(config))
 }
 
-/// A self-signed certificate, so that probes are answered before the node has its own.
+/// A temporary self-signed certificate, with which the admin port answers health probes until the
+/// node has its real certificate.
 pub fn placeholder() -> Result<Arc<CertifiedKey>, Error> {
     let generated = rcgen::generate_simple_self_signed(["localhost".to_owned()])?;
     let chain = generated.cert.pem();

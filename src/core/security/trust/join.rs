@@ -1,7 +1,8 @@
 //! How a new node and a member prove to each other that they know a token or the pre-shared secret.
 //!
-//! Neither sends it. Each sends an HMAC of a value exported from the TLS session (RFC 5705), which
-//! is useless on any other connection. The new node goes first, so a foreign node learns nothing.
+//! Neither side sends the secret. Each sends a proof: an HMAC of the `binding`, a value exported
+//! from the TLS session (RFC 5705), so a proof is useless on any other connection. The new node
+//! sends its proof first, so a member reveals nothing to a node that lacks the secret.
 
 use super::token::Claim;
 use super::{Error, Keyring, Token, mac, time_text};
@@ -20,6 +21,8 @@ const CLUSTER_SECRET_ITERATIONS: u32 = 100_000;
 /// The label under which the value for the proofs is exported from the TLS session.
 pub const BINDING_LABEL: &[u8] = b"EXPORTER-purlin-join";
 
+/// The prefix of the new node's HMAC input. Each side has its own, so that a proof cannot be
+/// echoed.
 const JOINER: &[u8] = b"joiner";
 const MEMBER: &[u8] = b"member";
 
@@ -68,6 +71,7 @@ pub struct Request {
 /// The member's message, if it accepts.
 #[derive(Serialize, Deserialize)]
 pub struct Grant {
+    /// The cluster's CAs, as a serialised `Keyring`.
     keyring: Vec<u8>,
     proof: [u8; 32],
 }

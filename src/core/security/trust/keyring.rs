@@ -1,7 +1,8 @@
-//! The built-in CAs of a cluster with their keys, and the stages of a rotation.
+//! The keyring: a cluster's built-in CAs with their private keys, which sign node certificates. A
+//! rotation replaces the CA with a new one, in stages.
 //!
-//! Invariant: a node whose keyring is one stage ahead of another's still trusts it, and is trusted
-//! by it. So a rotation advances only once every member has the current stage.
+//! Invariant: two nodes whose keyrings are one stage apart still trust each other. So a rotation
+//! advances only once every member has the current stage.
 
 use super::subject::is_cluster_name;
 use super::{Error, Subject, mac, sha256};
@@ -17,6 +18,7 @@ use std::fmt;
 use std::time::Duration;
 use zeroize::Zeroizing;
 
+/// The version of the stored JSON format.
 const FORMAT: u32 = 1;
 
 /// One CA.
@@ -39,7 +41,9 @@ pub enum Stage {
     Switched,
 }
 
-/// Orders keyrings. The digest decides between two rotations that began at once.
+/// The version of a keyring, by which a node tells the newer of two. The serial number rises with
+/// each stage. The digest, which is the newest CA's fingerprint, breaks the tie between two
+/// rotations that began at once.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Revision {
     serial: u64,
@@ -72,7 +76,7 @@ struct StoredKeyring {
     stage: Stage,
     newest: StoredAuthority,
     previous: Option<StoredAuthority>,
-    /// CRC-32C of the compact JSON, with 0 here.
+    /// CRC-32C of the compact JSON, computed with this field set to 0.
     checksum: u32,
 }
 
@@ -146,8 +150,8 @@ impl Authority {
         mac(self.key_pem.as_bytes(), parts).into()
     }
 
-    /// Issues a certificate with a new key, for both ends of a connection. The chain ends in this
-    /// CA, which a joining node finds there by its fingerprint.
+    /// Issues a certificate with a new key, valid for both a TLS server and a TLS client. The chain
+    /// includes this CA's certificate, because a joining node knows only the CA's fingerprint.
     pub fn issue(
         &self,
         subject: &Subject,
@@ -173,7 +177,7 @@ impl Authority {
 }
 
 impl Keyring {
-    /// The first CA of a cluster.
+    /// Creates a keyring with the first CA of a cluster.
     pub fn generate(cluster: &str, now_s: i64) -> Result<Self, Error> {
         let newest = Authority::generate(cluster, 1, now_s)?;
         let cluster = cluster.to_owned();
@@ -181,7 +185,8 @@ impl Keyring {
     }
 
     pub fn parse(bytes: &[u8]) -> Result<Self, Error> {
-        // Only the line is reported, because serde's messages quote the input, which holds keys.
+        // Only the line number is reported, because serde's messages quote the input, which holds
+        // keys.
         let mut stored: StoredKeyring = serde_json::from_slice(bytes)
             .map_err(|error| Error(format!("it is malformed in line {}", error.line())))?;
         if stored.format != FORMAT {
@@ -224,8 +229,8 @@ impl Keyring {
         Revision { serial: self.serial, digest: self.newest.fingerprint() }
     }
 
-    /// The CA that tokens pin and derive from. A rotation therefore revokes all tokens as soon as
-    /// it begins.
+    /// The newest CA. A join token holds its fingerprint, and a secret derived from its key. A
+    /// rotation therefore revokes all tokens as soon as it begins.
     pub(crate) fn newest(&self) -> &Authority {
         &self.newest
     }

@@ -2,8 +2,8 @@
 //!
 //! Every member holds the CA's key and issues its own certificate, so renewal needs neither a
 //! quorum nor another node. A node's private key never leaves its machine. The CA's key travels
-//! only over TLS: to a peer that proved a token or the secret, and to members at their registered
-//! addresses.
+//! only over TLS: to a peer that proved that it knows a token or the secret, and to members at
+//! their registered addresses.
 
 pub mod control;
 mod credentials;
@@ -40,7 +40,8 @@ use purlin_base::env::clock::{Clock as _, SystemClock};
 use std::net::SocketAddr;
 use zeroize::Zeroizing;
 
-/// An error whose text gives the cause and the next step. It never contains a secret.
+/// An error whose text gives the cause, and what the operator can do about it. It never contains a
+/// secret.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct Error(pub String);

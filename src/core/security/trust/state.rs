@@ -1,4 +1,7 @@
 //! A node's current certificate and CAs, and their renewal.
+//!
+//! In comments, `DIR` is the data directory. To publish the certificates is to write them to
+//! `DIR/tls`, where the Kafka listeners and clients read them.
 
 use super::join::ClusterSecret;
 use super::store::{self, CA_FILE, NODE_FILE, PRIVATE, PUBLIC};
@@ -15,7 +18,9 @@ use zeroize::Zeroizing;
 /// Where a node's certificate comes from.
 #[derive(Debug, Clone)]
 pub enum Source {
+    /// The node issues its own certificate with the cluster's built-in CA.
     BuiltIn(Arc<Keyring>),
+    /// The operator provides the certificate, key and CAs as PEM files.
     Files(PeerFiles),
 }
 
@@ -51,7 +56,7 @@ struct CredentialState {
     source: Source,
     credentials: Arc<Credentials>,
     created_at_s: i64,
-    /// The built-in chain and key.
+    /// The chain and key that the built-in CA issued, as PEM. `None` with the operator's files.
     pem: Option<Zeroizing<String>>,
     /// A digest of the operator's files, by which a refresh notices a change.
     digest: [u8; 32],
@@ -72,8 +77,8 @@ impl PeerFiles {
         let ([chain, key, ca], digest) = self.read()?;
         let [name, ca_name] = [&self.certificate, &self.ca].map(|path| path.display().to_string());
         let pair = tls::key_pair(&chain, &key, &name)?;
-        // Only the certificates are kept, because this text is published and the file may hold a
-        // key.
+        // Only the certificates of the CA file are kept, because the file may also hold a private
+        // key, and this text is written to a file that everyone can read.
         let authorities = tls::certificates(&ca, &ca_name)?.iter().map(|der| pem(der)).collect();
         let credentials = Credentials::new(pair, None, authorities, &ca_name)
             .map_err(|error| Error(format!("{name}: {error}")))?;
@@ -144,8 +149,8 @@ impl CredentialState {
 
     fn is_stale(&self, issuance: &Issuance, now_s: i64) -> Result<bool, Error> {
         match &self.source {
-            // The range also has a lower bound, because a clock that was set back may be before the
-            // certificate's start.
+            // A certificate is renewed after two thirds of its lifetime. It is also renewed if the
+            // clock was set far back, because it might then not be valid yet.
             Source::BuiltIn(_) => {
                 let fresh = -BACKDATE_S / 2..issuance.lifetime_s * 2 / 3;
                 Ok(!fresh.contains(&(now_s - self.created_at_s)))
@@ -180,12 +185,13 @@ impl Trust {
         store::load(dir)?.map(open).transpose()
     }
 
-    /// Also admits nodes that prove this secret.
+    /// Sets the pre-shared secret, with which new nodes may join instead of with a token.
     pub fn with_secret(self, secret: Option<ClusterSecret>) -> Self {
         Self { secret, ..self }
     }
 
-    /// Also talks to nodes without TLS, while a cluster migrates.
+    /// Sets whether this node also talks to nodes without TLS, as it must while a cluster migrates
+    /// to TLS.
     pub fn with_plaintext(self, allows_plaintext: bool) -> Self {
         Self { allows_plaintext, ..self }
     }

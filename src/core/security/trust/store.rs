@@ -1,4 +1,5 @@
-//! A secure node's files.
+//! The files of a secure node, which is one that uses TLS with other nodes. `DIR` is its data
+//! directory.
 //!
 //! ```text
 //! DIR/trust/             its existence makes the node secure
@@ -26,7 +27,9 @@ pub const CA_FILE: &str = "tls/ca.pem";
 pub const NODE_FILE: &str = "tls/node.pem";
 pub const ADMIN_FILE: &str = "admin.properties";
 
+/// The file mode that lets only the owner read a file.
 pub const PRIVATE: u32 = 0o600;
+/// The file mode that lets everyone read a file.
 pub(super) const PUBLIC: u32 = 0o644;
 
 /// The operator's certificate chain, key and CAs.
@@ -68,7 +71,7 @@ pub fn load(dir: &Path) -> Result<Option<Source>, Error> {
     Ok(Some(Source::Files(parsed)))
 }
 
-/// Stores the source durably, in place of any other.
+/// Durably records where the node's certificates come from, replacing what was recorded before.
 pub fn save(dir: &Path, source: &Source) -> Result<(), Error> {
     match source {
         Source::BuiltIn(keyring) => replace(&dir.join(KEYRING), &keyring.to_bytes(), PRIVATE),
@@ -76,7 +79,7 @@ pub fn save(dir: &Path, source: &Source) -> Result<(), Error> {
             let text = serde_json::to_vec_pretty(files)
                 .map_err(|_| Error("the paths of the PEM files must be UTF-8".to_owned()))?;
             replace(&dir.join(FILES), &text, PRIVATE)?;
-            // A former keyring must go, because `load` would prefer it.
+            // Any earlier `ca.json` is removed, because `load` would prefer it to `files.json`.
             remove(&dir.join(KEYRING))
         }
     }

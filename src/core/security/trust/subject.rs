@@ -6,6 +6,7 @@ use std::fmt;
 use x509_parser::extensions::GeneralName;
 
 const SCHEME: &str = "purlin://";
+/// Replaces `node/ID` in the URI of a process that has no node id yet.
 const JOINING: &str = "joining";
 const CLUSTER_BYTES_MAX: usize = 100;
 
@@ -13,7 +14,7 @@ const CLUSTER_BYTES_MAX: usize = 100;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Subject {
     /// The cluster id when the built-in CA was created, or a name that the operator chose. It stays
-    /// the same after a forced recovery.
+    /// the same even if a forced recovery of the metadata quorum changes the cluster id.
     pub cluster: String,
     /// `None` for a process that may only ask for a node id.
     pub node: Option<NodeId>,

@@ -1,4 +1,5 @@
-//! Join tokens. No node stores them: any member derives a token's secret from the CA's key.
+//! Join tokens, with which a new node proves that it may join a secure cluster. No node stores
+//! them: any member derives a token's secret from the CA's key.
 //!
 //! ```text
 //! "purlin1_" and, in unpadded base64url:
@@ -28,6 +29,7 @@ pub struct Claim {
 }
 
 impl Claim {
+    /// Derives the token's secret from this public part and the key of the newest CA.
     pub(super) fn secret(&self, keyring: &Keyring) -> Zeroizing<[u8; 32]> {
         keyring.newest().derive(&[b"join token", &self.expires_at_s.to_be_bytes(), &self.id])
     }
@@ -41,6 +43,7 @@ impl Claim {
 /// A join token, which admits any number of nodes until it expires.
 #[derive(Clone)]
 pub struct Token {
+    /// The SHA-256 fingerprint of the cluster's CA, by which a joining node verifies a member.
     pub(super) pin: [u8; 32],
     pub claim: Claim,
     pub(super) secret: Zeroizing<[u8; 32]>,

@@ -9,16 +9,17 @@ use std::collections::BTreeMap;
 
 /// The broker settings that this node was given. What is not in here is at its default.
 ///
-/// The values were checked when they were loaded. One that still does not parse, as a test may set,
-/// counts as not given.
+/// The values were checked when they were loaded. A value that does not parse anyway, which a test
+/// may set directly, counts as not given.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct BrokerConfig {
     given: BTreeMap<String, String>,
+    /// Where the values came from, and what reloads have changed since the start.
     pub(super) history: super::history::History,
 }
 
 impl BrokerConfig {
-    /// The settings of `given`, by Kafka's names.
+    /// Creates a config from values that are keyed by Kafka's setting names.
     #[must_use]
     pub fn new(given: BTreeMap<String, String>) -> Self {
         Self { given, ..Self::default() }
@@ -58,7 +59,8 @@ impl BrokerConfig {
         broker::METADATA_HEARTBEAT_INTERVAL_MS.get(self).min(interval_max)
     }
 
-    /// `default.replication.factor`; -1 where nothing is set, and the number of brokers decides.
+    /// `default.replication.factor`; -1 if it is not set, in which case the number of brokers
+    /// decides.
     pub fn replication_factor_default(&self) -> i16 {
         broker::DEFAULT_REPLICATION_FACTOR.given(self).unwrap_or(-1)
     }

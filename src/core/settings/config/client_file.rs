@@ -1,10 +1,12 @@
-//! A client's properties file, in kcat's syntax or Java's. Errors never quote its lines.
+//! Reads a Kafka client's properties file, in kcat's syntax or Java's. Errors never quote its
+//! lines, which may hold passwords.
 
 use super::file::{self, Entries, is_bare_key};
 use super::{Error, properties};
 use std::path::Path;
 
-/// Prefixes of keys that only Java has. Java reads a backslash as an escape; kcat does not.
+/// Prefixes of keys that only Java clients have. A file with such a key is parsed in Java's syntax,
+/// where a backslash is an escape. In kcat's syntax it is not.
 const JAVA_KEYS: [&str; 3] = ["sasl.jaas.config", "ssl.keystore.", "ssl.truststore."];
 
 /// The keys and values of the file, in order.
@@ -25,7 +27,7 @@ pub fn parse(text: &str) -> Result<Entries, String> {
     }
     let entry = |(index, line): (usize, &str)| match line.split_once('=') {
         Some((key, value)) if is_bare_key(key.trim()) => {
-            // `Properties.store` escapes the colons of addresses.
+            // Colons in addresses are unescaped, because Java's `Properties.store` writes `\:`.
             let value = match key.trim() {
                 "bootstrap.servers" => value.replace("\\:", ":"),
                 _ => value.to_owned(),

@@ -18,11 +18,11 @@ pub const IMAGE_VARIABLE: &str = "PURLIN_IN_IMAGE";
 /// The variable that the Helm chart sets to the id of the pod.
 pub const POD_VARIABLE: &str = "PURLIN_POD_UID";
 
-/// The variable that the Helm chart sets to the rpc addresses of those first pods that it has not
-/// created yet.
+/// The variable that the Helm chart sets to the rpc addresses of the cluster's seed pods that it
+/// has not created yet.
 pub const LATER_SEEDS_VARIABLE: &str = "PURLIN_LATER_SEEDS";
 
-/// Variables of other commands under our prefix.
+/// `PURLIN_*` variables that are not node settings, such as those of the client commands.
 const OTHER_VARIABLES: &[&str] = &[
     IMAGE_VARIABLE,
     LATER_SEEDS_VARIABLE,
@@ -70,7 +70,8 @@ pub(super) fn read(
 ) -> Layer {
     let keys: BTreeMap<String, &str> =
         names.iter().chain(&["config"]).map(|key| (variable_of(key), *key)).collect_tree();
-    // A misspelled PURLIN_SECURE must not start an open node.
+    // The security variables are checked for misspellings too, because a misspelled PURLIN_SECURE
+    // would otherwise start a node without security.
     let security = || SECURITY_VARIABLES.iter().filter_map(|name| name.strip_prefix(PREFIX));
     let variables = || keys.keys().map(String::as_str).chain(security().map(|name| name as &str));
     let mut layer = Layer::new();
@@ -80,7 +81,8 @@ pub(super) fn read(
         };
         let key = keys.get(unprefixed).map(|key| (*key).to_owned());
         if let Some(key) = key.or_else(|| listener_key_of_variable(unprefixed)) {
-            // Templates leave a variable empty to say that there is no file.
+            // An empty PURLIN_CONFIG is skipped, because deployment templates leave it empty to say
+            // that there is no config file.
             if !(value.is_empty() && key == "config") {
                 let setting = Setting::new(value, &format!("variable {name}"), Origin::Variable);
                 layer.insert(key, setting);
@@ -108,8 +110,8 @@ pub(super) fn read(
     layer
 }
 
-/// Variables under our prefix that are not settings: those of other commands, and those that
-/// Kubernetes sets in every pod for a service that is called `purlin` or `purlin-…`.
+/// Whether a `PURLIN_*` variable is known not to be a setting. Such are those of other commands,
+/// and those that Kubernetes sets in every pod for a service that is called `purlin` or `purlin-…`.
 fn is_foreign(name: &str) -> bool {
     (HAS_PLANTED_BUGS && [BUG_VARIABLE, CONFIRMATION.0].contains(&name))
         || name == ALTERNATE_FLUSHES_VARIABLE

@@ -1,12 +1,13 @@
-//! Handles a `~` or a placeholder in a value that no shell or template has expanded.
+//! Handles a `~`, or a placeholder such as `${ZONE}`, that no shell or template has expanded in a
+//! setting's value. A `Layer` holds the settings of one source, such as the flags or a file.
 
 use super::layer::{Layer, Problems, excerpt};
 use purlin_base::types::text::{UNEXPANDED_PATH, has_placeholder, is_unexpanded_path};
 use std::path::{Path, PathBuf};
 
-/// Refuses a placeholder where it would go unnoticed: all nodes would be in one rack, or all
-/// clusters in one prefix of a bucket. It is called only for a new node, because an existing one
-/// may have data under such a value.
+/// Refuses a placeholder in the rack or the object store's URL, where it would go unnoticed: all
+/// nodes would be in one rack, or all clusters in one prefix of a bucket. It is called only for a
+/// new node, because an existing one may have data under such a value.
 pub(super) fn refuse_placeholders(layer: &Layer, problems: &mut Problems) {
     use crate::broker::{BROKER_RACK, REMOTE_URL};
     for key in ["rack", BROKER_RACK.name, REMOTE_URL.name] {
@@ -17,16 +18,16 @@ pub(super) fn refuse_placeholders(layer: &Layer, problems: &mut Problems) {
     }
 }
 
-/// `path` with a leading `~` replaced by `home`. `None` if it has none, or exists as it is written:
-/// an earlier release may have created it.
+/// `path` with a leading `~` replaced by `home`. Returns `None` if the path has no leading `~`, or
+/// exists as it is written, since an earlier release may have created a directory named `~`.
 pub fn expand_home(path: &Path, home: &Path) -> Option<PathBuf> {
     let rest = path.strip_prefix("~").ok()?;
     (home.is_absolute() && !path.exists())
         .then(|| home.components().chain(rest.components()).collect())
 }
 
-/// Expands `~` in the paths of a layer, refuses new paths that stay unexpanded, and warns of other
-/// such values.
+/// Expands `~` in the paths of a layer, refuses a path that is still unexpanded and does not exist,
+/// and warns of any other value that looks unexpanded.
 pub(super) fn expand(layer: &mut Layer, home: &Path, problems: &mut Problems) {
     for (key, setting) in layer {
         let is_path = matches!(&**key, "data-dir" | "config") || key.ends_with(".location");
@@ -40,7 +41,7 @@ pub(super) fn expand(layer: &mut Layer, home: &Path, problems: &mut Problems) {
         }
         let is_unexpanded = match is_path {
             true => is_unexpanded_path(value) || value.contains('$'),
-            // Secrets and patterns may hold any character.
+            // Secrets and patterns are not checked, because they may hold any character.
             false => {
                 let is_free_text =
                     ["password", "secret", "jaas", "rules"].iter().any(|word| key.contains(word));

@@ -24,15 +24,16 @@ pub(super) enum Dialect {
     Properties,
 }
 
-/// Reads the file of `--config`. The extension decides the dialect; without one that is known,
-/// the content does.
+/// Reads the file of `--config`. The extension decides the dialect; if it is neither `.toml` nor
+/// `.properties`, the content does.
 pub(super) fn read(path: &Path) -> Result<(Entries, Dialect), Error> {
     let bytes = read_bytes(path)?;
     let has_extension =
         |wanted| path.extension().is_some_and(|extension| extension.eq_ignore_ascii_case(wanted));
     let (text, decode_error) = match encoding::decode(&bytes) {
         Ok(text) => (text, None),
-        // Java's tools save properties in ISO 8859-1, which does no harm in a comment.
+        // Java's tools save properties in ISO 8859-1. The file is decoded lossily, and is refused
+        // below only if a key or value was garbled, not just a comment.
         Err(decode_error) if has_extension("properties") && !bytes.contains(&0) => {
             (String::from_utf8_lossy(encoding::without_bom(&bytes)), Some(decode_error))
         }
@@ -93,7 +94,8 @@ fn read_bytes(path: &Path) -> Result<Vec<u8>, Error> {
 
 /// Parses TOML, with nested tables as dotted keys.
 pub(super) fn parse_toml(text: &str) -> Result<Entries, String> {
-    // TOML cannot hold both `max.connections` and `max.connections.per.ip` unless they are quoted.
+    // If parsing fails, it is tried again with the keys quoted, because TOML cannot hold both
+    // `max.connections` and `max.connections.per.ip` unless they are quoted.
     let table = text.parse::<toml::Table>().or_else(|_| {
         let quoted = quote_keys(text);
         quoted.parse().map_err(|error: toml::de::Error| {
@@ -116,6 +118,7 @@ fn quote_keys(text: &str) -> String {
     text.split_inclusive('\n').map(quote).collect()
 }
 
+/// Whether the key needs no quotes: it has only ASCII letters, digits, `.`, `-` and `_`.
 pub(super) fn is_bare_key(key: &str) -> bool {
     !key.is_empty()
         && key.bytes().all(|byte| byte.is_ascii_alphanumeric() || b".-_".contains(&byte))
@@ -138,7 +141,8 @@ fn flatten(prefix: &str, table: &toml::Table, entries: &mut Entries) -> Result<(
                     .iter()
                     .map(|item| item.as_str().map_or_else(|| item.to_string(), str::to_owned))
                     .collect();
-                // Certificate subjects contain commas, so Kafka separates these with semicolons.
+                // An array becomes a comma-separated list. `super.users` takes semicolons, as in
+                // Kafka, because certificate subjects contain commas.
                 texts.join(if key == SUPER_USERS.name { ";" } else { "," })
             }
             toml::Value::Datetime(_) => {

@@ -8,10 +8,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// The part of a [`BrokerConfig`] that is not its values at startup.
+/// Everything that a [`BrokerConfig`] holds besides the values that the node started with.
 #[derive(Debug, Clone, Default)]
 pub(super) struct History {
+    /// The kind of source that each setting came from, by key.
     pub(super) origins: BTreeMap<String, Origin>,
+    /// What the settings set up in the cluster, such as default configs and topics.
     pub(super) provisions: ClusterProvisioning,
     /// The values that reloads have changed, which all clones share. `None` is a setting that was
     /// removed.
@@ -19,7 +21,7 @@ pub(super) struct History {
     reloads: Arc<AtomicU64>,
 }
 
-/// Configs with the same values are equal, whatever their sources.
+/// All histories are equal, so that two `BrokerConfig`s compare by their values at startup alone.
 impl PartialEq for History {
     fn eq(&self, _: &Self) -> bool {
         true
@@ -52,7 +54,8 @@ impl BrokerConfig {
         self.history.reloads.load(Ordering::Acquire)
     }
 
-    /// `at_startup` with the changes of all reloads applied; nothing if there were none.
+    /// `at_startup` with the changes of all reloads applied; `None` if no reload has changed
+    /// anything.
     pub fn with_reloads(
         &self,
         at_startup: &BTreeMap<String, String>,

@@ -1,4 +1,5 @@
-//! The container image's defaults. Whatever a user sets outranks them.
+//! The default settings of a node in Purlin's container image. Whatever a user sets outranks them.
+//! "Kafka's variables" are the `KAFKA_*` environment variables of Kafka's images.
 
 use super::layer::{Layer, Origin, Setting};
 use crate::broker::{ADVERTISED_LISTENERS, KAFKA_VARIABLES_ENABLE, LISTENERS};
@@ -20,15 +21,16 @@ impl Image {
         settings.get(LISTENERS.name).is_some_and(|list| list.origin == Origin::Kafka)
     }
 
-    /// Adds the defaults for the keys that `settings` lacks. A default that was saved earlier is
-    /// replaced, because no user chose it.
+    /// Adds the defaults for the keys that `settings` lacks. A default that an earlier start saved
+    /// in `node.toml` is replaced, because no user chose it.
     pub(super) fn complete(self, settings: &mut Layer) {
         let mut defaults = vec![
             default("kafka", "0.0.0.0:9092"),
             default("rpc", "0.0.0.0:9192"),
             default("admin", "0.0.0.0:9644"),
         ];
-        // Kafka advertises a listener under the host's name.
+        // `localhost` is not advertised for listeners from Kafka's variables, because Kafka
+        // advertises those under the host's name.
         if !Self::has_listeners_from_kafka(settings)
             && !settings.contains_key(ADVERTISED_LISTENERS.name)
         {

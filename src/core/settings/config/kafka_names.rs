@@ -47,8 +47,9 @@ pub(super) fn purlin_key_of(key: &str) -> Option<&'static str> {
     RENAMED.iter().find(|(kafka, _)| *kafka == key).map(|(_, purlin_key)| *purlin_key)
 }
 
-/// Leaves only keys of `names` in `layer`. A value that cannot be translated is an error, unless
-/// `overrides` replaces it anyway.
+/// Renames Kafka's keys in `layer`, the file's settings, and removes the keys that are not among
+/// the known `names`. A value that cannot be translated is an error, unless `overrides`, the flags
+/// and variables, replace it anyway.
 pub(super) fn translate(
     layer: &mut Layer,
     overrides: &Layer,
@@ -93,8 +94,8 @@ pub(super) fn drop_restated_default(layer: &mut Layer, problems: &mut Problems) 
     }
 }
 
-/// Removes unknown keys. Kafka ignores them, but here one is an error if ignoring it could lose or
-/// expose data.
+/// Removes unknown keys. Kafka ignores them, but here a misspelled key or a retention key is an
+/// error, because ignoring it could lose or expose data.
 fn drop_unknown(layer: &mut Layer, names: &[&str], problems: &mut Problems) {
     let is_setting = |key: &str| is_known(key, names);
     let names = || names.iter().copied();
@@ -104,7 +105,8 @@ fn drop_unknown(layer: &mut Layer, names: &[&str], problems: &mut Problems) {
         if is_setting(key) {
             return true;
         }
-        // Ignoring `ssl.client.auht` would let anyone in.
+        // A misspelled key is an error even under a prefix of `NOT_APPLICABLE`, because ignoring
+        // `ssl.client.auht`, for example, would let anyone in.
         let listener_key = key.strip_prefix("listener.name.").and_then(|rest| rest.split_once('.'));
         let is_misspelled = misspelled(key, names()).is_some()
             || listener_key

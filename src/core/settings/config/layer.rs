@@ -1,4 +1,5 @@
-//! The settings of one source, and the problems found while reading them.
+//! A layer is the settings of one source, such as the flags or a file. This module has that type,
+//! and the problems found while reading them.
 
 use super::Error;
 use std::collections::BTreeMap;
@@ -12,7 +13,8 @@ pub enum Origin {
     Kafka,
     File,
     Default,
-    /// In `node.toml` without a note: written by the first release, or by hand.
+    /// The value is in `node.toml`, the node's saved settings, without a comment that names its
+    /// origin. The first release or a person wrote it.
     Unknown,
 }
 
@@ -42,7 +44,7 @@ impl Setting {
     }
 }
 
-/// Whether `key` is one of `names`, or a listener's own form of one.
+/// Whether `key` is one of `names`, with or without the prefix `listener.name.NAME.`.
 pub(super) fn is_known(key: &str, names: &[&str]) -> bool {
     names.contains(&super::split_listener_key(key).map_or(key, |(_, base_key)| base_key))
 }
@@ -95,7 +97,8 @@ pub(super) fn nearest<'a>(key: &str, names: impl Iterator<Item = &'a str>) -> Op
     names
         .map(|name| {
             let lower = name.to_lowercase();
-            // The key may be a topic config in place of its broker default, or lack its prefix.
+            // A key that lacks only the prefix `log.` or `purlin.` is a perfect match, such as the
+            // topic config `retention.ms` for `log.retention.ms`.
             let prefix = lower.strip_suffix(&key);
             let similarity = match prefix {
                 Some("log." | "log_" | "purlin." | "purlin_") => 1.0,

@@ -22,7 +22,8 @@ pub(super) fn per_listener() -> impl Iterator<Item = &'static str> + Clone {
 /// The listener and the plain key of `listener.name.<name>.<key>`.
 pub fn split_listener_key(key: &str) -> Option<(&str, &'static str)> {
     let (name, rest) = key.strip_prefix(PREFIX)?.split_once('.')?;
-    // Kafka also has a prefix for the mechanism; these keys name theirs anyway.
+    // Kafka allows a SASL mechanism's name after the listener's. It is dropped, because the
+    // OAUTHBEARER keys already have the mechanism in their names.
     let rest = rest.strip_prefix("oauthbearer.").unwrap_or(rest);
     Some((name, per_listener().find(|known| *known == rest)?))
 }
@@ -46,8 +47,10 @@ pub struct ListenerSecurity {
 #[derive(Debug, Clone)]
 pub struct TlsSettings {
     pub files: ServerFiles,
-    /// Whether the certificate is the node's own, which exists only once it is a member.
+    /// Whether the listener uses the node's certificate from the cluster's built-in CA, which
+    /// exists only once the node has joined the cluster.
     pub is_built_in: bool,
+    /// The rules that turn a client certificate's subject into a user name.
     pub mapping: MappingRules,
 }
 
@@ -56,7 +59,9 @@ pub struct SaslSettings {
     pub mechanisms: Vec<Mechanism>,
     /// Set if OAUTHBEARER is enabled.
     pub tokens: Option<TokenSettings>,
+    /// The time after which a client must authenticate again, if there is a limit.
     pub session_ms_max: Option<u64>,
+    /// The size of the largest request before authentication.
     pub frame_bytes_max: usize,
     pub failure_delay_ms: u64,
 }
@@ -112,7 +117,8 @@ fn tls(
     scope: &Scope<'_>,
     protocol: Protocol,
 ) -> Result<TlsSettings, InvalidSetting> {
-    // As in Kafka (KIP-684), a SASL listener asks for certificates only by its own key.
+    // As in Kafka (KIP-684), a SASL listener asks for client certificates only if `ssl.client.auth`
+    // is set with that listener's prefix.
     let applies = !protocol.has_sasl() || scope.prefixed_key(CLIENT_AUTH.name).is_some();
     let client_auth = match CLIENT_AUTH.given(scope).as_deref().filter(|_| applies) {
         None | Some("none") => ClientAuth::None,
@@ -124,7 +130,7 @@ fn tls(
     };
     let given = broker::SSL_KEYSTORE_LOCATION.get(scope);
     let is_built_in = given.is_none();
-    // A listener with a certificate of its own does not inherit the key of another.
+    // A listener with a certificate of its own does not inherit the node-wide private key.
     let has_own_chain = scope.prefixed_key(broker::SSL_KEYSTORE_LOCATION.name).is_some();
     let key = broker::SSL_KEY_LOCATION.get(scope);
     let key = key

@@ -1,7 +1,7 @@
 //! The client listeners of a node: names, addresses and security protocols.
 //!
-//! Without `listeners`, there is one, at `--kafka`. With it, `--kafka` and `--advertise` stand for
-//! the addresses of the first.
+//! Without the setting `listeners`, a node has one listener, at the address of `--kafka`. With that
+//! setting, `--kafka` and `--advertise` stand for the addresses of the first listener in it.
 
 use super::layer::{Layer, Origin, Setting, excerpt};
 use super::listener_security::{ListenerSecurity, split_listener_key};
@@ -85,7 +85,7 @@ fn render(entries: &[Entry]) -> String {
     items.join(",")
 }
 
-/// An empty host binds every interface.
+/// The address to bind for a listener. An empty host means every interface.
 fn bind_address(address: &HostPort) -> HostPort {
     let host = if address.host.is_empty() { "0.0.0.0" } else { &address.host };
     HostPort { host: host.to_owned(), port: address.port }
@@ -129,7 +129,8 @@ impl NodeConfig {
         })
     }
 
-    /// Runs the checks that are possible before the node knows whether it is secure.
+    /// Checks the listeners while the settings are loaded. The default security protocol is not
+    /// known yet, so it is guessed from the name of the first advertised listener.
     pub(super) fn check_listeners(&self, settings: &Layer) -> Result<(), Error> {
         let advertised = entries(ADVERTISED, self.broker.get(ADVERTISED)).unwrap_or_default();
         let likely_protocol = advertised.first().and_then(|(name, _)| Protocol::from_name(name));
@@ -154,7 +155,9 @@ impl NodeConfig {
         let advertised = entries(ADVERTISED, settings.get(ADVERTISED))?;
         check_addresses(&bound, &advertised)?;
         for key in settings.given().keys() {
-            // A listener without its own `ssl.client.auth`, say, would let anyone in.
+            // A key for an unknown listener is refused. If the name is a typo, the intended
+            // listener would lack the setting, and without `ssl.client.auth` it could let anyone
+            // in.
             if let Some((name, _)) = split_listener_key(key)
                 && settings.get(LISTENERS).is_some()
                 && !bound.iter().any(|(known, _)| known.eq_ignore_ascii_case(name))
@@ -187,8 +190,9 @@ impl NodeConfig {
         bound.iter().enumerate().map(listener).collect()
     }
 
-    /// Makes `kafka` and `advertise` agree with the first listener. The source with the higher
-    /// precedence wins, and within one source the flag's key does.
+    /// Makes the settings `kafka` and `advertise` agree with the first listener in the lists
+    /// `listeners` and `advertised.listeners`. The source with the higher precedence wins. Within
+    /// one source, `kafka` and `advertise` win over the lists.
     pub(super) fn align_first_listener(&mut self, settings: &Layer) {
         let rank = |key: &str| {
             settings.get(key).map(|setting| match setting.origin {
@@ -199,8 +203,8 @@ impl NodeConfig {
                 _ => 1,
             })
         };
-        // `node.toml` saves both keys. If both come from there, the list wins, because that is the
-        // one that a person would edit.
+        // `node.toml` saves both the single address and the list. If both come from there, the list
+        // wins, because that is the one that a person would edit.
         let outranks =
             |flag_key: &str, list: &str| rank(flag_key) >= rank(list) && rank(flag_key) > Some(0);
         let (Ok(mut bound), Ok(mut advertised)) = (
@@ -216,7 +220,8 @@ impl NodeConfig {
                 self.broker.set(LISTENERS, &render(&bound));
             }
             Some((_, address)) => {
-                // A saved `advertise` names the port of the listener that was first back then.
+                // A saved `advertise` has the port of an earlier first listener. If that port has
+                // changed, it is reset to 0, which means the bound port.
                 if let Some(advertise) = &mut self.advertise
                     && rank("advertise") == Some(0)
                     && self.kafka.port != address.port

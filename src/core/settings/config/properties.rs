@@ -30,7 +30,8 @@ pub(super) fn parse(text: &str) -> Result<Entries, String> {
         }
         let rest = rest.trim_start_matches(BLANKS);
         let value = rest.strip_prefix(['=', ':']).unwrap_or(rest).trim_matches(BLANKS);
-        // Java would keep the quotes, but no setting has a use for them.
+        // Quotes around a value are removed. Java would keep them, but no setting has a use for
+        // them.
         let value = value.strip_prefix('"').and_then(|v| v.strip_suffix('"')).unwrap_or(value);
         let value = unescape(value).ok_or_else(|| invalid("has a malformed \\uXXXX escape"))?;
         Ok((key.to_owned(), value))

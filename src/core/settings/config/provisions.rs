@@ -1,4 +1,6 @@
 //! What a node's settings set up in its cluster, such as default configs and topics.
+//!
+//! "Kafka's variables" are the `KAFKA_*` environment variables of Kafka's container images.
 
 use super::layer::{Layer, Problems};
 use super::units;
@@ -15,10 +17,10 @@ pub struct ClusterProvisioning {
     pub topics: Vec<TopicToCreate>,
     /// The id that a new node takes if it is free.
     pub preferred_id: Option<NodeId>,
-    /// Whether the node is the first of Kafka's voters, which creates the cluster. `None` if the
-    /// list of voters names no other node.
+    /// Whether the node is the first voter of `controller.quorum.voters` in sorted order, which
+    /// creates the cluster. `None` if the list of voters names no other node.
     pub is_first_voter: Option<bool>,
-    /// A variable that asks for TLS or logins between the nodes.
+    /// The name of the variable or file that asks for TLS or logins between the nodes, if any does.
     pub secured_by: Option<String>,
 }
 
@@ -31,7 +33,8 @@ pub struct TopicToCreate {
 }
 
 impl ClusterProvisioning {
-    /// Moves the settings that belong to the cluster out of `layer`. Earlier layers win.
+    /// Moves the cluster-wide settings from `layer`, the settings of one source, into
+    /// `cluster_defaults`. A value that an earlier call has stored is kept.
     pub(super) fn take_cluster_defaults(&mut self, layer: &mut Layer, problems: &mut Problems) {
         let defaults = self.cluster_defaults.get_or_insert_default();
         layer.retain(|key, setting| {

@@ -1,5 +1,5 @@
-//! Which keys the previous release accepts in `node.toml`. After a rollback, it would refuse to start
-//! on any other.
+//! Which keys the previous release accepts in `node.toml`, a node's saved settings. After a
+//! rollback, that release would refuse to start if the file had any other key.
 
 use super::split_listener_key;
 use crate::broker::names;
@@ -14,7 +14,7 @@ const ADDED: &[&str] = &[
     names::RPC_WITHOUT_LOGIN_ENABLE,
 ];
 
-/// Whether the previous release knows a key of this one.
+/// Whether the previous release knows `key`, which must be a key of the current release.
 pub(super) fn accepts(key: &str) -> bool {
     !ADDED.contains(&split_listener_key(key).map_or(key, |(_, base_key)| base_key))
 }

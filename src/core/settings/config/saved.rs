@@ -1,7 +1,8 @@
 //! `node.toml`: the saved settings, each with a comment that names its origin.
 //!
-//! The previous release rejects unknown keys, so whatever it does not know is written as comments:
-//! the origins, and the settings that were added since.
+//! A node must be able to roll back to the previous release, which rejects unknown keys. So
+//! whatever that release does not know is written as comments: the origins, and the settings that
+//! were added since.
 
 use super::layer::{Layer, Origin, Setting, excerpt, is_known};
 use super::{Error, file, released};
@@ -18,6 +19,7 @@ const HEADER: &str = "\
 /// Begins the line of a setting that the previous release does not know.
 const HIDDEN: &str = "#+ ";
 
+/// The comment that ends a setting's line, for each origin.
 const NOTES: [(Origin, &str); 5] = [
     (Origin::Flag, "# from flag"),
     (Origin::Variable, "# from environment"),
@@ -41,12 +43,14 @@ pub(super) fn render<'a>(settings: impl Iterator<Item = (&'a str, &'a str, Origi
     text
 }
 
-/// A TOML string on one line. JSON's escapes are valid TOML, which also forbids a raw DEL.
+/// A TOML string on one line. It is written as JSON, whose escapes are valid in TOML. DEL is
+/// escaped too, because TOML forbids it raw.
 fn quoted(text: &str) -> String {
     serde_json::Value::from(text).to_string().replace('\u{7f}', "\\u007f")
 }
 
-/// Reads the file. A hidden key that is not in `names` is from a later release, and is skipped.
+/// Reads the file. A key on a `#+` line that is not among the known `names` is from a later
+/// release, and is skipped.
 pub(super) fn read(
     path: &Path,
     names: &[&str],

@@ -1,4 +1,8 @@
 //! Merges settings from flags, environment and files, in that order of precedence.
+//!
+//! A layer is the settings of one source. "Saved" settings are those of `node.toml` in the data
+//! directory. "Kafka's variables" are the `KAFKA_*` variables of Kafka's container images, and "the
+//! image" is Purlin's own.
 
 use super::file::{self, Dialect};
 use super::kafka_variables::{KafkaFiles, KafkaVariables, PROPERTIES_VARIABLE, several_voters};
@@ -59,7 +63,8 @@ pub struct NodeFlags {
     pub http: Option<String>,
 }
 
-/// Parses a listener's flag. Empty turns off a listener that the directory's settings have.
+/// Returns the parser for the flag of an optional listener. An empty value turns off a listener
+/// that was saved earlier. `usual_port` is only for the example in the error message.
 pub fn optional_listener(usual_port: u16) -> impl Fn(&str) -> Result<String, String> + Clone {
     move |text| {
         let is_valid = text.is_empty() || HostPort::parse(text).is_some();
@@ -94,7 +99,8 @@ impl KnownBrokerKeys<'_> {
     }
 }
 
-/// What a process was given. It is read once, because the file may be a pipe.
+/// The flags, variables and config file that a process was given. They are read only once, because
+/// the file may be a pipe.
 pub struct Sources {
     /// The flags and the variables, merged so that a flag wins.
     overrides: Layer,
@@ -114,7 +120,8 @@ pub struct ResolvedSettings {
     pub config: NodeConfig,
     /// Every setting that is given, with its source.
     pub settings: Layer,
-    /// New text for `node.toml`, if the config file differs from what was saved of it.
+    /// New text for `node.toml`, if the config file or Kafka's variables have changed what is
+    /// saved.
     pub to_save: Option<String>,
     pub problems: Problems,
 }
@@ -148,7 +155,8 @@ impl Sources {
         let file = flags.config.clone().or(variable).map(|path| {
             let mut layer = layer_of_file(&path, &overrides, &names, &mut voters, &mut problems);
             expansion::expand(&mut layer, &home, &mut problems);
-            // The file's values are saved, and older releases know no units or other spellings.
+            // Values are converted to plain numbers and their usual spelling, because they are
+            // saved in `node.toml`, and older releases could not read other forms.
             for (key, setting) in &mut layer {
                 let name = split_listener_key(key).map_or(key.as_str(), |(_, base_key)| base_key);
                 if let Ok(plain) = normalised_value(name, &setting.value) {
@@ -161,7 +169,7 @@ impl Sources {
         Self { overrides, kafka, kafka_files, file, voters, image: None, is_pod, problems }
     }
 
-    /// Adds the image's defaults, for a start by its own command.
+    /// Adds the image's defaults, if the image's own command started the node.
     #[must_use]
     pub fn with_image(self, image: Option<Image>) -> Self {
         Self { image, ..self }
@@ -234,7 +242,8 @@ impl Sources {
             .cloned()
             .or_else(|| kafka_files.choose(is_new && is_enabled, config_file, &mut problems));
         let mut provisions = ClusterProvisioning::default();
-        // Outside its container, a node has none of the variables, and keeps what it saved of them.
+        // Kafka's variables are translated only in the image, or if any is set. A node that is
+        // started outside its container thus keeps the values that it saved from them.
         let mut kafka_layer = if is_enabled && (image.is_some() || !kafka.is_empty()) {
             Some(kafka.translate(properties.as_ref(), known.names, &mut provisions, &mut problems))
         } else {
@@ -272,14 +281,16 @@ impl Sources {
             expansion::refuse_placeholders(&settings, &mut problems);
         }
         add_missing(&mut settings, saved);
-        // A new node saves the file's name, and so refuses to start without it later.
+        // The path of the mounted `server.properties` becomes a setting. A new node saves it, and
+        // so refuses to start if the file is missing later.
         settings.extend(properties.map(|named| (KAFKA_PROPERTIES_FILE.name.to_owned(), named)));
         image.into_iter().for_each(|image| image.complete(&mut settings));
         let mut config = build(mode, data_dir.unwrap_or_default(), &settings, known, &mut problems);
         if mode == StartMode::Init {
             config.node_id = config.node_id.or(provisions.preferred_id);
         }
-        // The image's containers share one command, so each would create a cluster of its own.
+        // A config file with several of Kafka's voters is refused for a new container without
+        // seeds. The voters are not read from it, so each node would create its own cluster.
         if let Some(voters) = voters.filter(|_| is_new && config.seeds.is_empty()) {
             let reason = format!(
                 "a config file names no other nodes; name this file in {PROPERTIES_VARIABLE} instead"
@@ -308,8 +319,8 @@ impl NodeConfig {
         Ok(resolved.config)
     }
 
-    /// The settings file that `node init` and `node join` keep, so that a bare `node start` serves the same
-    /// addresses with the same settings.
+    /// The settings file that `node init` and `node join` keep, so that a bare `node start` serves
+    /// the same addresses with the same settings.
     #[must_use]
     pub fn render_saved_settings(&self) -> String {
         let origins = &self.broker.history.origins;
@@ -411,7 +422,8 @@ fn replace_saved(
         if !overrides.contains_key(key) {
             saved.insert(key.clone(), setting.clone());
         } else if let Err(error) = apply(&mut scratch, key, setting, known) {
-            // Saving it would break a later start without the override.
+            // The file's value is invalid but overridden. It is not saved, because it would break a
+            // later start without the override.
             problems.warnings.push(format!("{error} (overridden for now)"));
         } else {
             saved.entry(key.clone()).or_insert_with(|| setting.clone());
@@ -460,7 +472,7 @@ pub(super) fn warn_of_overridden(upper: &Layer, variables: &Layer, problems: &mu
     }
 }
 
-/// Adds what `upper` does not have yet.
+/// Adds the settings of `lower` for the keys that `upper`, which takes precedence, lacks.
 pub(super) fn add_missing(upper: &mut Layer, lower: Layer) {
     for (key, setting) in lower {
         upper.entry(key).or_insert(setting);
@@ -621,14 +633,15 @@ fn apply(
             let plain = normalised_value(name, value);
             let checked = plain.and_then(|plain| (known.check)(name, &plain).map(|()| plain));
             let value = &checked.map_err(|reason| {
-                // The check repeats the value, which may be long.
+                // The key and value are cut from the reason, because `bad` adds them in short form.
                 let reason = reason.replace(&format!("{name} cannot be '{value}': "), "");
                 if value.contains('#') {
                     return bad(&format!("{reason}; put the comment on a line of its own"));
                 }
                 bad(&reason)
             })?;
-            // The value is saved, and a later start may have another working directory.
+            // A path is made absolute, because it is saved, and a later start may have another
+            // working directory.
             let path = name.ends_with(".location").then(|| std::path::absolute(value).ok());
             let path = path.flatten().map(|path| path.to_string_lossy().into_owned());
             config.broker.set(key, path.as_deref().unwrap_or(value));

@@ -9,7 +9,8 @@ pub(crate) const SIZE_EXAMPLES: &str = "500kB, 10M or 1GiB";
 pub fn duration_ms(text: &str) -> Option<u64> {
     let span: Span = text.trim().parse().ok()?;
     let duration = span.to_duration(SpanRelativeTo::days_are_24_hours()).ok()?;
-    // `10:30` could be hours or minutes.
+    // A clock form such as `10:30` is refused, because it could mean hours or minutes. So is a
+    // fraction of a millisecond.
     let is_unambiguous = !text.contains(':') && duration.subsec_nanos() % 1_000_000 == 0;
     u64::try_from(duration.as_millis()).ok().filter(|_| is_unambiguous)
 }
@@ -54,7 +55,7 @@ pub fn bytes(text: &str) -> Result<u64, String> {
     };
     let bytes =
         scale.zip(number.trim().parse::<f64>().ok()).map(|(scale, number)| number * scale as f64);
-    // Larger numbers are not exact in floating point.
+    // Sizes above 9e15 are refused, because they are not exact in floating point.
     let bytes = bytes.filter(|bytes| (0.0..=9e15).contains(bytes));
     bytes
         .map(|bytes| bytes.round() as u64)

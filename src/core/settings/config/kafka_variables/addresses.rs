@@ -1,5 +1,6 @@
-//! Translates Kafka's listeners and voters into a node's addresses. The rpc port replaces the
-//! controller listener.
+//! Translates Kafka's listeners and voters into a node's addresses. The settings come from the
+//! `KAFKA_*` variables of Kafka's images, or a mounted `server.properties`. Purlin's rpc port, on
+//! which nodes talk to each other, replaces Kafka's controller listener.
 
 use crate::broker::names::{ADVERTISED_LISTENERS as ADVERTISED, LISTENERS};
 use crate::config::layer::{Layer, Problems, Setting};
@@ -50,7 +51,8 @@ fn with_value(source: &Setting, value: String) -> Setting {
     Setting { value, ..source.clone() }
 }
 
-/// Leaves the clients' listeners in `layer`, and returns the settings of the rpc port.
+/// Rewrites Kafka's settings in `layer` so that only the client listeners remain, and returns the
+/// settings of the rpc port. `provisions` learns whether this node creates the cluster.
 pub(super) fn translate(
     layer: &mut Layer,
     provisions: &mut ClusterProvisioning,
@@ -84,7 +86,8 @@ pub(super) fn translate(
         .and_then(Listener::address);
     for (key, mut list) in [(LISTENERS, bound), (ADVERTISED, advertised)] {
         list.retain(|listener| !listener.is_named_in(&controllers));
-        // The first listener gives its host to the other ports, so it must be one that the nodes reach.
+        // The inter-broker listener is moved to the front. The node's other ports take their host
+        // from the first listener, so other nodes must be able to reach that host.
         list.sort_dyn_by_key(|listener| !listener.is_named_in(&inter_broker_listener));
         let list: Vec<String> = list.into_iter().map(|listener| listener.0).collect();
         if let Some(source) = layer.remove(key).filter(|_| !list.is_empty()) {
@@ -125,6 +128,7 @@ fn check_zookeeper(layer: &Layer, provisions: &ClusterProvisioning, problems: &m
     }
 }
 
+/// Removes `process.roles`, and refuses a node that would be only a controller.
 fn check_roles(layer: &mut Layer, problems: &mut Problems) {
     if let Some(roles) = layer
         .remove("process.roles")
@@ -153,7 +157,8 @@ impl Quorum {
             problems.errors.push(source.invalid(VOTERS, "write it as ID@HOST:PORT,ID@HOST:PORT"));
             return None;
         };
-        // All nodes must agree on the first, in whatever order each lists them.
+        // The voters are sorted because the first one creates the cluster, and all nodes must agree
+        // on which that is.
         voters.sort_dyn_by_key(|(id, address)| (*id, address.to_string()));
         Some(Self { voters, source })
     }

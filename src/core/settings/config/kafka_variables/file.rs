@@ -1,4 +1,5 @@
-//! The `server.properties` that Kafka's images read from a mount.
+//! Finds and reads a `server.properties` that a user has mounted into the container where Kafka's
+//! images expect it, so that Purlin's image can replace them.
 
 use crate::broker::KAFKA_PROPERTIES_FILE;
 use crate::config::layer::{Layer, Origin, Problems, Setting};
@@ -38,8 +39,8 @@ impl KafkaFiles {
         Self(PATHS.into_iter().map(PathBuf::from).filter(is_present).collect())
     }
 
-    /// The data directories that the files name. An unreadable file is skipped, because the start
-    /// reports it.
+    /// The data directories that the files name. An unreadable file is skipped, because loading the
+    /// node's settings reports that error.
     pub fn log_dirs(&self) -> Vec<PathBuf> {
         let mut dirs = Vec::new();
         for (key, setting) in self.0.iter().flat_map(|path| read(path).unwrap_or_default()) {
@@ -50,9 +51,9 @@ impl KafkaFiles {
         dirs
     }
 
-    /// The file that a node reads if no setting names one. `config` is its own config file. Only a
-    /// new node takes one, because a leftover retention setting would delete an existing node's
-    /// records.
+    /// Chooses the mounted file that a node reads if no setting names one. `config`, the node's own
+    /// config file, is never chosen. Only a new node (`is_new`) gets a file, because a leftover
+    /// retention setting would delete an existing node's records.
     pub(in crate::config) fn choose(
         &self,
         is_new: bool,
@@ -103,7 +104,9 @@ pub(super) fn load(file_setting: &Setting, problems: &mut Problems) -> Layer {
     })
 }
 
-/// Bitnami's image reads no variables if this file is mounted. In the other images, variables win.
+/// Whether the file takes precedence over the `KAFKA_*` variables. It does at Bitnami's path,
+/// because that image reads no variables if the file is mounted. In the other images, variables
+/// win.
 pub(super) fn outranks_variables(file_setting: &Setting) -> bool {
     file_setting.value.starts_with("/bitnami/")
 }

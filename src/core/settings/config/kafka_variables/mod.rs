@@ -1,4 +1,5 @@
-//! The `KAFKA_*` variables of Apache's, Confluent's and Bitnami's images, as settings of a node.
+//! Translates the `KAFKA_*` variables of Apache's, Confluent's and Bitnami's container images into
+//! the settings of a node.
 
 mod addresses;
 mod file;
@@ -18,10 +19,11 @@ use super::{ClusterProvisioning, TopicToCreate, kafka_names};
 use crate::entries as items;
 use purlin_base::types::{NodeId, TopicName};
 
-/// The prefixes of Kafka's variables. Bitnami's comes first, because it wins.
+/// The prefixes of Kafka's variables. Bitnami's comes first, and wins if a setting is given under
+/// both.
 const PREFIXES: [&str; 2] = ["KAFKA_CFG_", "KAFKA_"];
 
-/// The cluster id of Apache's and Confluent's images.
+/// The variable that holds the cluster id in Apache's and Confluent's images.
 const CLUSTER_ID: &str = "CLUSTER_ID";
 
 /// The variables of Kafka's images that one process has, by name.
@@ -48,7 +50,8 @@ fn is_service_link(name: &str, value: &str) -> bool {
 }
 
 impl KafkaVariables {
-    /// Keeps the variable if it is one of Kafka's. Templates leave one empty to say that it is not set.
+    /// Keeps the variable if it is one of Kafka's. An empty variable is skipped, because deployment
+    /// templates use that to mean "not set".
     pub(super) fn add_if_kafka_variable(&mut self, name: &str, value: &str) {
         if (without_prefix(name).is_some() || name == CLUSTER_ID)
             && !value.trim().is_empty()
@@ -116,7 +119,7 @@ impl KafkaVariables {
             warn_of_overridden(&layer, &lower, problems);
             add_missing(&mut layer, lower);
         }
-        // The image chooses the data directory.
+        // Kafka's log directories are dropped, because Purlin's image sets the data directory.
         layer.retain(|key, _| kafka_names::purlin_key_of(key) != Some("data-dir"));
         provisions.preferred_id = take_id(&mut layer, problems);
         provisions.topics = take_topics(&mut layer, problems);
@@ -135,10 +138,11 @@ fn take_id(layer: &mut Layer, problems: &mut Problems) -> Option<NodeId> {
     problems
         .errors
         .extend(id.is_none().then(|| setting.invalid("node.id", "a node id is a number")));
-    // Kafka chooses one for -1.
+    // A negative id counts as not given, because -1 asks Kafka to generate an id.
     id.filter(|id| *id >= 0).map(NodeId)
 }
 
+/// Removes `KAFKA_CREATE_TOPICS` from `layer`, and returns the topics that it lists.
 fn take_topics(layer: &mut Layer, problems: &mut Problems) -> Vec<TopicToCreate> {
     let separator =
         layer.remove("create.topics.separator").map_or(",".to_owned(), |given| given.value);
@@ -173,8 +177,8 @@ fn topic(entry: &str) -> Option<TopicToCreate> {
     is_valid.then_some(TopicToCreate { name, partitions, replicas, cleanup_policy })
 }
 
-/// Removes unknown keys. Kafka ignores them, but here one is an error if ignoring it could lose or
-/// expose data.
+/// Removes unknown keys. Kafka ignores them, but here a security key, a retention key or a
+/// misspelled key is an error, because ignoring it could lose or expose data.
 fn drop_unknown(layer: &mut Layer, names: &[&str], problems: &mut Problems) {
     let mut ignored = Vec::new();
     layer.retain(|key, setting| {

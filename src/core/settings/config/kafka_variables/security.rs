@@ -1,5 +1,5 @@
-//! Refuses Kafka's security settings that Purlin lacks. Ignoring one would leave a node open that
-//! its user believes to be secured.
+//! Refuses the security settings among the `KAFKA_*` variables of Kafka's images that Purlin lacks.
+//! Ignoring one would leave a node unprotected while its user believes that it is secured.
 
 use crate::broker::names::LISTENER_SECURITY_PROTOCOL_MAP as PROTOCOL_MAP;
 use crate::config::Error;
@@ -23,7 +23,8 @@ const SECURITY_PREFIXES: &[&str] = &[
     "tls.",
 ];
 
-/// Keys that matter only between nodes, whose protocol [`inter_node_security_source`] checks.
+/// Keys that are safe to ignore because they matter only between nodes. Whether the user wants
+/// security between nodes is found by [`inter_node_security_source`].
 const INTER_NODE_KEYS: &[&str] = &[
     "sasl.mechanism.controller.protocol",
     "sasl.mechanism.inter.broker.protocol",
@@ -31,7 +32,8 @@ const INTER_NODE_KEYS: &[&str] = &[
     "ssl.endpoint.identification.algorithm",
 ];
 
-/// Beginnings of keys that only time a broker's own logins and downloads, or permit a reload.
+/// Prefixes of keys that are safe to ignore. They only set the timing of a broker's own logins and
+/// key downloads, or let a reloaded certificate have other names.
 const TUNING_PREFIXES: &[&str] = &[
     "sasl.login.connect.timeout.ms",
     "sasl.login.read.timeout.ms",
@@ -42,7 +44,7 @@ const TUNING_PREFIXES: &[&str] = &[
     "ssl.allow.san.changes",
 ];
 
-/// Keys that are not about security, although a listener can have its own.
+/// Keys that are not about security, although they can have the prefix `listener.name.`.
 const CAPACITY_KEYS: &[&str] =
     &["max.connection.creation.rate", "max.connections", "num.network.threads"];
 
@@ -57,7 +59,7 @@ pub(super) fn refusal(key: &str, setting: &Setting) -> Option<Error> {
         || (key.ends_with(".type") && setting.value.eq_ignore_ascii_case("PEM"));
     let is_about_security = SECURITY_PREFIXES.iter().any(|start| key.starts_with(start))
         || (key == "opts" && setting.value.contains("java.security.auth.login.config"));
-    // The value may be a password.
+    // The value is hidden in the error, because it may be a password.
     let hidden = Setting { value: "(hidden)".to_owned(), ..setting.clone() };
     let reason = "Purlin does not support this security setting, and does not start without what it asks for; \
                   remove it, and see \"Replacing Kafka's image\" in docs/operating/CONTAINERS.md";
