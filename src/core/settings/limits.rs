@@ -9,7 +9,7 @@ pub const PAGE_CACHE_BYTES_MIN: u64 = 128 * 1024 * 1024;
 /// The maximum size of one fetch response.
 pub const FETCH_BYTES_MAX: usize = 55 * 1024 * 1024;
 
-/// Milliseconds between two heartbeats of the Raft group's leader.
+/// Milliseconds between two heartbeats of the metadata quorum's Raft leader.
 pub const RAFT_HEARTBEAT_MS: u64 = 60;
 
 /// The longest election timeout of Raft, in milliseconds.
@@ -27,8 +27,8 @@ pub const BROKER_SESSION_TIMEOUT_MS: u64 = 1_000;
 /// Seconds between two checks of whether the preferred replicas lead.
 pub const LEADER_REBALANCE_INTERVAL_S: u64 = 300;
 
-/// The default of `max.connections.per.ip`. It is below the total, so that one client cannot lock
-/// out all others.
+/// The default of `max.connections.per.ip`. It is below the default limit on all of a node's
+/// connections, so that one client cannot lock out all others.
 pub const CLIENT_CONNECTIONS_PER_ADDRESS_MAX_DEFAULT: usize = 8_000;
 
 const _: () = assert!(FETCH_BYTES_MAX < REQUEST_BYTES_MAX);

@@ -1,4 +1,5 @@
-//! The macro in which the tables of settings are written, so that a row and its key cannot disagree.
+//! The macro in which the tables of settings are written, so that a row (the definition of one
+//! setting) and its key (the typed constant that reads it) cannot disagree.
 
 /// Declares a [`Key`](crate::Key) for each row, and `ROWS`. The rows are sorted by name.
 macro_rules! table {
@@ -8,7 +9,7 @@ macro_rules! table {
 
         pub(super) const ROWS: &[super::Setting] = &[$(*$key.row),*];
 
-        /// The keys' names, for patterns and for code that does not read them.
+        /// The keys' names, as strings, for `match` patterns and for code that needs no value.
         pub mod names {
             $(pub const $key: &str = super::$key.name;)*
         }

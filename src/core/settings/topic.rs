@@ -1,6 +1,10 @@
 //! The table of topic configs: those of Kafka 4.x, and Purlin's own.
 //!
 //! As in Kafka, a config with a broker synonym takes its default from that broker setting.
+//!
+//! `define` takes a config's name, type, default, valid values and help text, and `inherit` takes
+//! all but the name and text from a broker setting. `local` marks a config that each cluster
+//! decides for itself, and `pinned` one that a mirror always sets on its copy of a topic.
 
 use super::ConfigKind::{Boolean, Int, List, Long, String as Text};
 use super::Synonym;
@@ -13,6 +17,7 @@ use purlin_base::types::pauses::PAUSES_CONFIG;
 use purlin_base::types::restore::{LINEAGE_CONFIG, RESTORE_CONFIG};
 use purlin_base::types::version::Feature;
 
+/// A broker setting in milliseconds that gives a topic config its default.
 const fn ms(name: &'static str) -> Synonym {
     Synonym { name, scale: 1 }
 }
@@ -25,7 +30,8 @@ const fn hours(name: &'static str) -> Synonym {
     Synonym { name, scale: 3_600_000 }
 }
 
-/// Three spellings of each subject strategy: by topic, by record, and by both.
+/// The ways to name a record's subject in the schema registry: by topic, by record type, and by
+/// both. Each has three spellings.
 pub const SUBJECT_STRATEGIES: &[&str] = &[
     "topic",
     "TopicNameStrategy",

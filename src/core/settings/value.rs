@@ -1,6 +1,7 @@
-//! Validates a value against its row.
+//! Validates a setting's value against its row, which is its definition in a table of settings.
 //!
-//! A few settings have checks of their own here, so this module depends on the tables.
+//! A few settings have checks of their own here, so this module depends on the table of broker
+//! settings.
 
 use super::{ConfigKind, Owner, Setting, ValidValues, entries};
 use purlin_base::types::PartitionIndex;
@@ -91,8 +92,8 @@ fn is_host(entry: &str) -> bool {
         || (!name.is_empty() && !name.starts_with('.') && name.bytes().all(is_plain))
 }
 
-/// Whether `entry` is an origin as a browser sends it. Anything else would never equal an `Origin`
-/// header, or be `null`, which any page can send.
+/// Whether `entry` is an origin as a browser sends it. Any other text would never equal an `Origin`
+/// header, except `null`, which is refused because any page can send it.
 fn is_origin(entry: &str) -> bool {
     let entry = entry.to_ascii_lowercase();
     let Some((scheme, host)) = entry.split_once("://") else { return ["*", ""].contains(&&*entry) };
@@ -134,7 +135,7 @@ pub fn partition_rate(entry: &str) -> Option<(PartitionIndex, u64)> {
 
 fn check_valid(valid: ValidValues, value: &str) -> Result<(), String> {
     let trimmed = value.trim();
-    // The type was checked before.
+    // The fallback to 0 is never used, because `check_kind` has accepted the value.
     let number = || trimmed.parse::<i64>().unwrap_or(0);
     match valid {
         ValidValues::Any => Ok(()),

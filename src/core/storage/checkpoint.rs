@@ -1,8 +1,9 @@
-//! Small text files, in Kafka's formats.
+//! Reads and writes a data directory's offset checkpoints, identity files and clean shutdown
+//! marker. They are small text files in Kafka's formats.
 //!
 //! Each is replaced in one durable step. Offset checkpoints are hints: one that is missing or
 //! malformed reads as empty, and a log without a checkpoint is scanned as a whole. Identities
-//! (`meta.properties`, `partition.metadata`) are not: a malformed one is an error.
+//! (`meta.properties`, `partition.metadata`) are not hints: a malformed one is an error.
 
 use super::error::Error;
 use super::file::access;
@@ -15,9 +16,9 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-/// Recovery points: the offsets below which a log need not be scanned after a crash. Never write
-/// more than `Durability::recovery_point`. After a truncation or a recovery that ended below the
-/// stored offset, write the file again before the log is appended to.
+/// Recovery points: the offsets below which a log need not be scanned after a crash. Never store an
+/// offset above the log's `Durability::recovery_point`. After a truncation or a recovery that ended
+/// below the stored offset, write the file again before the log is appended to.
 pub const RECOVERY_POINT: &str = "recovery-point-offset-checkpoint";
 /// High watermarks.
 pub const HIGH_WATERMARK: &str = "replication-offset-checkpoint";
@@ -223,8 +224,8 @@ pub fn read_topic_id(disk: &Arc<dyn Disk>, dir: &Path) -> Result<Option<TopicId>
     }
 }
 
-/// Whether `found` is a corrupt copy of `expected`. Ids are random, so two topics share this many
-/// bytes with negligible probability.
+/// Whether `found` is a corrupt copy of `expected`. That is assumed if 12 of their 16 bytes match.
+/// Ids are random, so two different topics share that many with negligible probability.
 pub fn resembles(found: TopicId, expected: TopicId) -> bool {
     found.0.iter().zip(expected.0).filter(|(a, b)| **a == *b).count() >= 12
 }

@@ -1,4 +1,5 @@
-//! The settings of one log, with Kafka's defaults.
+//! The settings of one log, with Kafka's defaults, and the plain types that a log's methods take
+//! and return.
 
 use bytes::Bytes;
 use purlin_base::protocol::records::TimestampKind;
@@ -83,8 +84,8 @@ impl LogConfig {
     }
 }
 
-/// The source of an append, which decides which checks apply and whether the disk reserve may be
-/// used.
+/// The source of an append, which decides which checks apply and whether it may use the disk
+/// reserve: the free space that is held back for when the disk is nearly full.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Origin {
     /// A client's produce: everything is checked.
@@ -105,7 +106,7 @@ pub struct LogAppendInfo {
     pub base_offset: Offset,
     /// Offset of the last record; of the original batch, for a duplicate.
     pub last_offset: Offset,
-    /// The leader's time, if the topic stamps it.
+    /// The leader's time of the append, if the topic's timestamp type is `LogAppendTime`.
     pub append_time: Option<TimestampMs>,
     /// Where the log starts now.
     pub log_start_offset: Offset,
@@ -133,7 +134,8 @@ pub struct ActiveProducer {
     pub producer_id: purlin_base::types::ProducerId,
     /// Its newest epoch.
     pub producer_epoch: purlin_base::types::ProducerEpoch,
-    /// Sequence of its last record, or none after a marker alone.
+    /// Sequence of its last record, or `Sequence::NONE` if the log has only a transaction marker of
+    /// it.
     pub last_sequence: purlin_base::types::Sequence,
     /// Time of its last batch.
     pub last_timestamp: TimestampMs,

@@ -24,7 +24,7 @@ pub enum ConfigKind {
     Long,
     /// A fraction.
     Double,
-    /// Texts with commas between.
+    /// A comma-separated list of texts.
     List,
     /// A secret: never shown.
     Password,
@@ -52,7 +52,7 @@ impl ConfigKind {
 pub enum ValidValues {
     /// Every value of the type.
     Any,
-    /// Numbers from here up.
+    /// Numbers that are at least this value.
     AtLeast(i64),
     /// Numbers in this range, both ends included.
     Between(i64, i64),
@@ -62,7 +62,8 @@ pub enum ValidValues {
     OneOf(&'static [&'static str]),
     /// A list, which may be empty, of these texts.
     ListOf(&'static [&'static str]),
-    /// The first number, which is a special value such as -1, or the range between the other two.
+    /// Either the first number, which is a special value such as -1, or a number from the second to
+    /// the third, both included.
     DefaultOrBetween(i64, i64, i64),
     /// `*`, nothing, or a list of `partition:broker`.
     ThrottledReplicas,

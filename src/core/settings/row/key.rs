@@ -1,4 +1,6 @@
-//! Typed keys, and the one way to read them: `KEY.get(&source)`.
+//! Typed keys, with which code reads a setting's value: `KEY.get(&source)`. A row is the definition
+//! of one setting. A layer is one place where it can be set, such as a topic's configs, the
+//! cluster's metadata or a node's own settings.
 //!
 //! Invariant: a key's type fits its row, which is checked at compile time.
 
@@ -13,6 +15,7 @@ use std::sync::Arc;
 
 /// Where a key can be set, and therefore which sources can read it.
 pub trait Scope {
+    /// When a setting of this scope can change.
     const DYNAMIC: UpdateMode = UpdateMode::ClusterWide;
 }
 
@@ -23,7 +26,9 @@ pub enum ReadOnly {}
 pub enum PerBroker {}
 /// The scope of a key that the metadata can also set, for one broker or for all.
 pub enum ClusterWide {}
+/// The scope of a topic config.
 pub enum Topic {}
+/// The scope of a group config.
 pub enum Group {}
 
 impl Scope for ReadOnly {
@@ -114,9 +119,11 @@ impl<T, S> fmt::Display for Key<T, S> {
 
 /// A type that a key can have.
 pub trait Value: Sized {
-    /// `Long` stands for all whole numbers.
+    /// The kind of row that this type can read. `Long` stands for all whole numbers.
     const KIND: ConfigKind;
     const IS_OPTION: bool = false;
+    /// What a key reads as if it is not set and has no default. Only `Option` types have such a
+    /// value.
     const UNSET: Option<Self> = None;
 
     fn read(text: &str) -> Option<Self>;

@@ -27,6 +27,7 @@ pub struct Setting {
     pub dynamic: UpdateMode,
     /// The description that DescribeConfigs and the manual show.
     pub doc: Str,
+    /// When DescribeConfigs and the manual show it.
     pub listed: Visibility,
     pub owner: Owner,
     /// The feature that the metadata version must have before the setting can be stored, if the
@@ -36,29 +37,34 @@ pub struct Setting {
     pub safer: Option<SafeValueRule>,
     /// Whether it is accepted only for the sake of Kafka's tools and templates.
     pub is_unused: bool,
-    /// What to do instead of changing a read-only broker setting, if a restart would not apply the
-    /// change.
+    /// The advice for a user who tries to change this read-only broker setting, in place of the
+    /// usual advice to edit the config file and restart.
     pub(crate) instead: Option<Str>,
-    /// Whether it is a topic config for replication, durability or tiering, which each cluster decides.
+    /// Whether it is a topic config for replication, durability or tiering, which each cluster
+    /// decides for itself, so it is not carried over to a copy of the topic.
     pub is_local: bool,
     /// Whether `listener.name.<name>.<key>` overrides it.
     pub is_per_listener: bool,
+    /// What applies if nobody has set a value.
     pub unset: UnsetValue,
     /// The settings that give a group config's minimum and maximum.
     pub bounds: Option<[Key<i32, ReadOnly>; 2]>,
-    /// Settings that it must not exceed, and what happens if it does.
+    /// Settings that it should not exceed, and the consequence that a warning names if it does.
     pub ceilings: (&'static [&'static Self], Str),
-    /// Values below this are accepted, as by Kafka; the text says what they do.
+    /// The smallest value that works as expected, and the consequence that a warning names for a
+    /// smaller one. Smaller values are still accepted, as in Kafka.
     pub effective_min: Option<(i64, Str)>,
-    /// Other names of its values, each with the usual one.
+    /// Alternative spellings of its values, each paired with the usual spelling.
     aliases: &'static [(Str, Str)],
     /// Whether its values may be written in any case. They are converted to lower case.
     takes_any_case: bool,
+    /// Whether reloading the node's config file applies a change, without a restart.
     pub(crate) is_reloadable: bool,
     /// Whether a mirror always sets this topic config on its copy, even if the source uses the
     /// default.
     pub(crate) is_pinned: bool,
-    /// The row as its own synonym, so that `inherit` can borrow a static slice of it.
+    /// A list of synonyms that names only this row. `inherit` borrows it, because a `const fn`
+    /// cannot create a static slice.
     as_synonyms: [Synonym; 1],
 }
 
@@ -66,7 +72,7 @@ pub struct Setting {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum UnsetValue {
     Default,
-    /// This value applies, while the definition shows Kafka's default.
+    /// This value applies, which is lower than Kafka's default that the row states.
     Lower(usize),
     /// The value follows from the replica count: 2 for three or more replicas, and otherwise 1.
     InsyncMin,
@@ -84,9 +90,11 @@ pub enum Visibility {
     Always,
     /// Kafka lacks it, so DescribeConfigs shows it only where it is set.
     WhereSet,
-    /// As `WhereSet`, for a setting that is not meant for users.
+    /// DescribeConfigs shows it only where it is set. This is for a setting that is not meant for
+    /// users.
     Internal,
-    /// A node publishes it for the other nodes, or the cluster keeps it for itself.
+    /// It is never shown, because only nodes read it: a node publishes it for the others, or the
+    /// cluster stores its own state in it.
     Never,
 }
 
@@ -97,6 +105,7 @@ pub enum Owner {
     Node,
     /// It follows from the node's flags or its binary.
     Derived,
+    /// Only a cluster-wide config sets it, and never a node's own settings.
     Cluster,
     /// Only a topic or the whole cluster sets it, because elections and acknowledgements must agree
     /// on it (KIP-966).
@@ -108,11 +117,13 @@ pub enum Owner {
 /// How to choose the value that applies on every node while the nodes' own values differ.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SafeValueRule {
-    /// The largest count. Anything but a count means no limit, and is written as `unlimited`.
+    /// The largest value applies. A value that is not a non-negative number means no limit, and the
+    /// field `unlimited` is the number that stands for that, such as -1.
     Largest { unlimited: i64 },
     /// The entries of a list that all nodes have.
     Shared,
-    /// The value that most nodes have, because each value can destroy something.
+    /// The value that most nodes have, because no value is safe from deleting records. `tie`
+    /// applies if there is no majority.
     Majority { tie: &'static str },
 }
 
@@ -227,12 +238,14 @@ impl Setting {
         Self { is_local: true, ..self }
     }
 
-    /// Marks a broker setting that is read at each use. The defaults of topic configs always are.
+    /// Marks a broker setting that a reload can change, because it is read at each use. The
+    /// defaults of topic configs need no mark, because they are always reloadable.
     pub(crate) const fn reloadable(self) -> Self {
         Self { is_reloadable: true, ..self }
     }
 
-    /// Marks a topic config that decides which batches are accepted, or how they are stored.
+    /// Marks a topic config that decides which batches are accepted, or how they are stored. A
+    /// mirror therefore always sets it on its copy of the topic.
     pub(crate) const fn pinned(self) -> Self {
         Self { is_pinned: true, ..self }
     }

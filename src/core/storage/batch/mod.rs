@@ -1,6 +1,7 @@
 //! Record batches as bytes: how they are validated, decoded and scanned.
 //!
-//! Nothing here knows a log, so appends, recovery and the offline tools share these rules.
+//! Nothing here depends on an open log, so appends, recovery and the offline tools share these
+//! rules.
 
 pub(crate) mod placeholder;
 pub(crate) mod records;

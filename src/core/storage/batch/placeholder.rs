@@ -2,15 +2,16 @@
 //!
 //! A *placeholder* spans a corrupt range until it is repaired. Its checksum covers its header only,
 //! so every reader, older releases included, steps over it and refuses to serve it. A *filler* is a
-//! valid batch without records, like those that compaction leaves, and consumers skip it.
+//! valid batch without records, like those that compaction leaves, and consumers skip it. It stands
+//! for records that are lost for good.
 
 use purlin_base::protocol::records::BatchHeader;
 use purlin_base::types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence, TimestampMs};
 use std::ops::Range;
 
-/// Base timestamp of a filler. Compaction's empty batches have -1.
+/// The base timestamp that identifies a filler. Compaction's empty batches have -1.
 const FILLER: TimestampMs = TimestampMs(-2);
-/// Base timestamp of a placeholder.
+/// The base timestamp that identifies a placeholder.
 const PLACEHOLDER: TimestampMs = TimestampMs(-3);
 
 type Encoded = [u8; BatchHeader::SIZE];

@@ -7,7 +7,7 @@ use purlin_base::protocol::records::{
 use purlin_base::types::{Offset, TimestampMs};
 use std::ops::Range;
 
-/// The first record whose offset lies in the range and whose timestamp passes the test.
+/// The first record whose offset lies in `from..upto` and whose timestamp satisfies `predicate`.
 pub(crate) fn find(
     header: &BatchHeader,
     batch: &[u8],
@@ -24,7 +24,7 @@ pub(crate) fn find(
     Ok(first_match)
 }
 
-/// Visits the records among `offsets`.
+/// Calls `visit` with the offset and timestamp of each record whose offset lies in `offsets`.
 pub(crate) fn for_each_record(
     header: &BatchHeader,
     batch: &[u8],

@@ -31,6 +31,7 @@ pub(crate) struct Scanner<'a> {
     next: u64,
     end: u64,
     buffer: Vec<u8>,
+    /// The position in the file of the buffer's first byte.
     buffer_at: u64,
 }
 
@@ -69,8 +70,8 @@ impl<'a> Scanner<'a> {
             let read_bytes =
                 read_bytes.min(usize::try_from(self.end - position).unwrap_or(usize::MAX));
             if read_bytes > self.buffer.capacity() {
-                // Unlike `resize`, a new vector neither copies the old bytes nor zeroes the new
-                // ones one by one.
+                // The buffer is replaced rather than grown. Unlike `resize`, a new vector neither
+                // copies the old bytes nor zeroes the new ones one by one.
                 self.buffer = vec![0; read_bytes];
             }
             self.buffer.resize(read_bytes, 0);
@@ -78,7 +79,8 @@ impl<'a> Scanner<'a> {
             self.buffer.truncate(read);
             self.buffer_at = position;
         }
-        // The position is at or after the buffer's start, by the lines above.
+        // The subtraction cannot underflow, because the buffer was refilled if it began after
+        // `position`.
         let from = usize::try_from(position - self.buffer_at).unwrap_or(usize::MAX);
         let available = self.buffer.get(from..).unwrap_or_default();
         Ok(&available[..count.min(available.len())])

@@ -16,10 +16,11 @@ use purlin_base::types::{Offset, TimestampMs};
 const RECORD_ERRORS_MAX: usize = 1_000;
 /// A larger batch is validated before its partition is locked, as is any compressed one.
 const LOCKED_VALIDATION_BYTES_MAX: usize = 16 * 1024;
-/// A compressed batch of at most this size is first validated on its async worker.
+/// For a compressed batch of at most this size, validation is first attempted directly on the async
+/// worker thread, without moving the worker's other tasks to another thread.
 const QUICK_VALIDATION_BYTES_MAX: usize = 32 * 1024;
-/// That attempt gives up after this many decompressed bytes, or after `QUICK_RATIO_MAX` times the
-/// batch's size, which is the most that lz4 expands.
+/// The attempt on the async worker thread gives up after this many decompressed bytes, or after
+/// `QUICK_RATIO_MAX` times the batch's size, which is the most that lz4 expands.
 const QUICK_OUTPUT_BYTES_MAX: usize = 512 * 1024;
 const QUICK_RATIO_MAX: usize = 255;
 
@@ -36,8 +37,10 @@ pub(crate) struct ValidatedBatch {
 pub struct IncomingBatch {
     pub(crate) batch: BatchBytes,
     header: Result<BatchHeader, BatchError>,
+    /// The result of validation, if that was done before the append.
     pub(crate) checked: Option<Result<ValidatedBatch, AppendError>>,
-    /// Whether the response waits for a flush, so that the batch may wait in memory.
+    /// Whether the batch may be queued in memory before it is written to its segment. That is safe
+    /// only if the response waits for a flush.
     pub(crate) may_queue: bool,
     checks_delays: bool,
 }
@@ -46,7 +49,8 @@ pub struct IncomingBatch {
 #[derive(Debug, Clone)]
 pub(crate) enum BatchBytes {
     Shared(Bytes),
-    /// The batch's own slice of a request's buffer, which can be stamped without a copy.
+    /// The batch's own mutable slice of a request's buffer, so that its offset and leader epoch can
+    /// be filled in without a copy.
     Part(BytesMut),
 }
 
@@ -83,7 +87,8 @@ impl IncomingBatch {
         Self { header, batch, checked: None, may_queue: true, checks_delays: false }
     }
 
-    /// A batch that is stored without a copy, and then keeps the rest of its buffer in memory.
+    /// Wraps a mutable slice of a request's buffer. The batch is stored without a copy, and so
+    /// keeps the whole buffer in memory.
     pub fn part(batch: BytesMut) -> Self {
         Self::new(BatchBytes::Part(batch))
     }
@@ -112,8 +117,8 @@ impl IncomingBatch {
         self.header.as_ref()
     }
 
-    /// Refuses a compression framing that Kafka's clients could not read. Stored batches may have
-    /// one.
+    /// Refuses a compression framing that Kafka's clients could not read. Batches that are already
+    /// stored may have such a framing.
     pub fn check_framing(&self) -> Result<(), BatchError> {
         let codec = self.header.as_ref().map_err(BatchError::clone)?.compression()?;
         codec.check_client_readable(self.batch.get(BatchHeader::SIZE..).unwrap_or_default())
@@ -130,7 +135,8 @@ impl IncomingBatch {
             || self.header().is_ok_and(|header| header.compression() != Ok(Compression::None))
     }
 
-    /// Whether validation may take so long that an async worker has to hand over its other tasks.
+    /// Whether validation may take so long that an async worker has to move its other tasks to
+    /// another thread.
     pub fn is_slow(&self) -> bool {
         self.header().is_ok_and(Self::is_slow_to_read)
     }
@@ -139,7 +145,7 @@ impl IncomingBatch {
     pub fn is_slow_to_read(header: &BatchHeader) -> bool {
         match header.compression() {
             Ok(Compression::Gzip | Compression::Zstd) => true,
-            // These expand at most 255 times.
+            // A small batch in these codecs is fast, because it expands at most 255 times.
             Ok(Compression::Snappy | Compression::Lz4) => {
                 header.total_bytes() > LOCKED_VALIDATION_BYTES_MAX
             }
@@ -152,13 +158,16 @@ impl IncomingBatch {
         Self { checked: Some(check(&self, config, origin, now)), ..self }
     }
 
-    /// Marks a producer's batch to be refused if a share group could not obey one of its delays.
-    /// Dead letters are exempt, because they copy the headers of stored records.
+    /// Turns on the check of each record's `purlin-deliver-at` header, which delays delivery to
+    /// share groups. The batch is refused if such a time is malformed or lies beyond the topic's
+    /// retention. Records for dead-letter topics are exempt, because they copy the headers of
+    /// stored records.
     pub fn with_checked_delays(self) -> Self {
         Self { checks_delays: true, ..self }
     }
 
-    /// Marks a batch to skip the write stage. Its response waits for no flush, and it must still
+    /// Marks a batch to be written to its segment at once, instead of being queued in memory (the
+    /// write stage). This is for a batch whose response waits for no flush, but which must still
     /// survive a crash of the process.
     pub fn bypassing_write_stage(self) -> Self {
         Self { may_queue: Mutant::StagedAcknowledged.is_active(), ..self }
@@ -299,8 +308,8 @@ fn check_records(
 }
 
 /// Runs `scan`, which takes a limit for the decompressed bytes, so that an async worker's other
-/// tasks do not wait for long. Handing them over costs more than most small batches, so those are
-/// tried in place first.
+/// tasks do not wait for long. Moving those tasks to another thread costs more than scanning most
+/// small batches, so a small batch is first scanned directly, with a low limit.
 fn scan_without_blocking_worker<T>(
     header: &BatchHeader,
     scan: impl Fn(usize) -> Result<T, BatchError>,
@@ -323,9 +332,11 @@ struct RecordChecks {
     checks_delays: bool,
     retention: Option<RetentionTime>,
     now: TimestampMs,
+    /// The earliest timestamp that a record may have. `latest` is the upper bound.
     earliest: i64,
     latest: i64,
     max_timestamp: TimestampMs,
+    /// The index and offset delta of the first record whose delta is not its index.
     offset_gap: Option<(usize, i32)>,
     has_invalid_timestamp: bool,
     errors: Vec<RecordError>,
@@ -352,7 +363,8 @@ impl RecordChecks {
         }
     }
 
-    /// Explains why a record with this due time would be delivered too early or never, if so.
+    /// Explains why a record with this due time would be delivered too early or never. Returns
+    /// `None` if the due time is acceptable.
     fn delay_error(&self, due: Due) -> Option<String> {
         match due {
             Due::At(time) if self.checks_delays => {
@@ -371,7 +383,8 @@ impl RecordChecks {
         }
     }
 
-    /// Names only the limit that is exceeded: the other is usually infinite.
+    /// Describes a timestamp that is out of range. It names only the limit that is exceeded,
+    /// because the other is usually infinite.
     #[cold]
     fn describe_bad_time(&self, timestamp: TimestampMs) -> String {
         let (side, limit) = match timestamp.0 > self.latest {

@@ -1,7 +1,7 @@
-//! Hides the empty batches that compaction leaves from consumers.
+//! Removes from a consumer's Fetch response the batches that compaction has left without records.
 //!
-//! Only replicas and copies need them. kafka-go crashes on several in a row, and kafkajs and Sarama
-//! before 1.46 never get past a response that ends with one.
+//! Only followers, and clients that copy the log, need them. kafka-go crashes on several in a row,
+//! and kafkajs and Sarama before 1.46 never get past a response that ends with one.
 
 use bytes::Bytes;
 use purlin_base::protocol::records::{BatchHeader, BatchIter};
@@ -12,8 +12,8 @@ use std::ops::Range;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ReaderKind {
     Consumer,
-    /// A client that copies the log, and so also needs the empty batches that hold idempotency
-    /// keys.
+    /// A client that copies the log, and so also needs the empty batches that hold the idempotency
+    /// keys of HTTP writes.
     Copier,
 }
 
@@ -25,11 +25,12 @@ impl ReaderKind {
 
 /// The batches that remain for a reader after the empty ones are removed.
 pub enum VisibleBatches {
-    /// There are no batches.
+    /// The input had no batches at all.
     Nothing,
-    /// The batches that the reader needs. It continues at `next`.
+    /// The batches that the reader needs. The reader continues at the offset `next`.
     Some { batches: Bytes, next: Offset },
-    /// The reader needs none of them. If none follows either, `last` moves the reader to `next`.
+    /// All batches were removed. `last` is the last of them. If the log has no later batch to send,
+    /// sending `last` advances the reader to the offset `next`.
     None { last: Bytes, next: Offset },
 }
 

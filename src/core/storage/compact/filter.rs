@@ -3,6 +3,9 @@
 //! The rules are those of Kafka's cleaner (KIP-98, KIP-534), and one of ours: the first batch of
 //! each leader epoch stays, without records if need be, so that the epochs can always be derived
 //! from the batches, here and on every replica that copies them.
+//!
+//! A round is one pass of compaction over a log. A marker is a transaction's commit or abort
+//! record. A delete horizon is the time after which a batch's tombstones or marker may be removed.
 
 use super::Expiry;
 use super::keys::KeyMap;
@@ -97,14 +100,16 @@ pub(super) struct Filter {
     /// The producers whose transaction has records so far, but no marker yet.
     in_transaction: HashSet<ProducerId>,
     last_epoch: Option<LeaderEpoch>,
-    /// Aborted transactions whose markers stay: the transaction index of what is written.
+    /// The aborted transactions whose markers stay. They become the transaction index of the
+    /// segment that is being written.
     pub(super) still_aborted: Vec<AbortedTransaction>,
     /// The number of records that were removed.
     pub(super) records_removed: u64,
-    /// Whether an expired tombstone or marker was among them.
+    /// Whether an expired tombstone or marker was among the removed records.
     pub(super) has_expired_any: bool,
-    /// The offset after the last expired tombstone among them.
+    /// The offset after the last expired tombstone that was removed.
     pub(super) tombstones_removed_below: Offset,
+    /// The delete horizons of the batches that stay, which tell when a later round can remove more.
     pub(super) delete_horizons: DeleteHorizons,
     /// Whether the round skips earlier segments. They may hold the records that a tombstone or
     /// marker applies to, so no delete horizon may be set.
@@ -179,7 +184,8 @@ impl Filter {
             BatchAction::Change(bytes) => BatchHeader::parse(bytes).ok(),
             BatchAction::Drop => None,
         };
-        // A batch keeps its delete horizon after its tombstones are gone.
+        // A horizon that has already expired is not noted. A batch keeps its delete horizon after
+        // its tombstones are gone, so it would look like pending work for ever.
         if let Some(kept) =
             kept.filter(|kept| kept.has_delete_horizon() && !self.has_expired(header))
         {
@@ -235,7 +241,8 @@ impl Filter {
         batch: &[u8],
     ) -> Result<Option<FilteredBatch>, BatchError> {
         let (records, count) = unpack_records(batch, COMPACT_BATCH_BYTES_MAX)?;
-        // Most large batches stay as they are, so the records are copied only after a gap.
+        // Most large batches stay as they are, so `kept` borrows the records, and copies them only
+        // once a kept record follows a removed one.
         let mut kept = Cow::Borrowed(&records[..0]);
         let mut read_bytes = 0;
         let mut kept_count = 0;
@@ -294,6 +301,7 @@ impl Filter {
         Ok(Some(FilteredBatch { action: BatchAction::Change(bytes), timestamp: max }))
     }
 
+    /// Whether the batch's delete horizon has passed, and this round may remove its tombstones.
     fn has_expired(&self, header: &BatchHeader) -> bool {
         let is_allowed = match self.expiry {
             Expiry::Below(horizon) => header.last_offset() < horizon,
@@ -325,8 +333,9 @@ impl Filter {
         pack_records(&header, &rebased)
     }
 
-    /// A marker stays as long as records of its transaction do, and then for as long as a
-    /// tombstone: a reader that has seen some of them must see the end, too.
+    /// Filters a control batch. A marker stays as long as records of its transaction do, and then
+    /// for `delete.retention.ms`, like a tombstone. A reader that has seen some of the records must
+    /// also see how the transaction ended.
     fn filter_control(&mut self, header: &BatchHeader, batch: &[u8]) -> FilteredBatch {
         let marker = records::marker(header, batch).ok().flatten().map(|(marker, _)| marker.kind);
         let ends_transaction = matches!(marker, Some(ControlKind::Abort | ControlKind::Commit));
@@ -337,7 +346,8 @@ impl Filter {
             return keep(header);
         }
         let holds_producer_state = self.producers.get(&header.producer_id).is_some_and(|active| {
-            // Nothing else tells the producer's epoch, by which older ones are fenced.
+            // If the producer has written no data in its current epoch, only this marker records
+            // that epoch, which is needed to fence older ones.
             !active.has_batches && active.epoch == header.producer_epoch
         });
         match marker {

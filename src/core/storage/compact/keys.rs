@@ -1,7 +1,7 @@
-//! The newest offset of every key, within a bound of memory.
+//! The map in which compaction notes the newest offset of every record key, within a memory limit.
 //!
 //! Keys are identified by a 128-bit keyed hash, whose hash key is random for each map: without that
-//! key nobody can construct a collision, and one by chance is negligible (decision 030).
+//! key nobody can construct a collision, and the chance of an accidental one is negligible.
 
 use purlin_base::types::Offset;
 use std::collections::HashMap;
@@ -86,8 +86,8 @@ impl KeyMap {
         self.newest.get(&self.digest(key)).copied()
     }
 
-    /// Lifts the memory bound for one batch whose keys do not fit. Its tombstones will expire one
-    /// day, so the values that they delete must be removed before that.
+    /// Lifts the memory bound, for a single batch whose keys alone do not fit. Its keys cannot be
+    /// skipped, because its tombstones would later expire while the values that they delete remain.
     pub(super) fn remove_memory_limit(&mut self) {
         self.keys_max = usize::MAX;
     }

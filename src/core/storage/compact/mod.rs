@@ -10,8 +10,8 @@
 //!   written to. Old segments are replaced oldest first: a record is removed no later than the
 //!   tombstone that deletes it.
 //! - Offsets, leader epochs, and what the log knows of active producers stay as they were. A
-//!   segment ends where it ended, if need be with a batch without records: a gap between segments
-//!   always means that something was lost.
+//!   rewritten segment keeps its end offset, if need be by ending with a batch without records, so
+//!   a gap between segments always means that something was lost.
 //! - Corruption never spreads: the round ends with an error, and the segment stays as it is.
 //! - At any moment, a crash leaves each record in an old segment or in a new one.
 //!
@@ -50,10 +50,11 @@ pub struct CompactionLimits {
 /// Whether tombstones and transaction markers may be removed once their delete horizon has passed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Expiry {
-    /// They may be removed below this offset, the compaction horizon.
+    /// They may be removed below this offset, the partition's compaction horizon. A replica whose
+    /// log ends below it copies the partition afresh.
     Below(Offset),
-    /// None may be removed. A replica that is out of sync and missed one would keep a deleted or
-    /// aborted record.
+    /// None may be removed. A replica that is out of sync and never received a removed tombstone or
+    /// marker would keep a deleted or aborted record.
     Deferred,
 }
 
@@ -69,7 +70,7 @@ pub struct Dirtiness {
 }
 
 impl Dirtiness {
-    /// The dirty part, from 0 to 1.
+    /// The fraction of the bytes that is dirty, which means not compacted yet, from 0 to 1.
     #[must_use]
     pub fn ratio(&self) -> f64 {
         match self.clean_bytes + self.dirty_bytes {

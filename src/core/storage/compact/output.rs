@@ -18,16 +18,18 @@ use std::sync::Arc;
 
 /// Bytes that compaction writes at a time.
 const COMPACT_WRITE_BYTES: usize = 256 * 1024;
-/// Bytes that compaction writes between two syncs, so that no sync of others waits for long.
+/// Bytes that compaction writes between two syncs, so that the syncs of other logs never wait for
+/// long.
 const COMPACT_SYNC_BYTES: u64 = 8 * 1024 * 1024;
 /// The most segments that are merged into one, because their files are renamed under the log's
 /// lock.
 const COMPACT_SEGMENTS_MERGED_MAX: usize = 32;
 
-/// Positions and relative offsets must fit Kafka's signed 32 bits.
+/// The most bytes, and the most offsets, that a segment may span. Kafka's indexes store both as
+/// signed 32-bit numbers.
 pub(super) const SPAN_MAX: u64 = i32::MAX as u64;
 
-/// Where the files of a segment are written before they take their names.
+/// Where the files of a segment are written before they are renamed to their final names.
 pub(super) fn cleaned_path(dir: &Path, base: Offset, kind: FileKind) -> PathBuf {
     let mut path = path_of(dir, base, kind).into_os_string();
     path.push(".cleaned");
@@ -42,12 +44,14 @@ pub(super) struct SegmentWriter<'a> {
     buffer: Vec<u8>,
     written: u64,
     unsynced: u64,
+    /// Writes the gap index, which protects the base offsets of batches next to removed offsets.
     gaps: Option<gap_index::Writer>,
     indexed: IndexEntries,
     sources: Vec<SourceSegment>,
-    /// The last batch of the source, if it was dropped.
+    /// The header of the most recent batch, if that was dropped, with its bytes if it was empty
+    /// already. `finish` turns it into an empty batch that preserves the segment's end offset.
     dropped: Option<(BatchHeader, Vec<u8>)>,
-    /// Batches that were changed or dropped.
+    /// The number of batches that were changed or dropped.
     changes: u64,
 }
 
@@ -102,7 +106,8 @@ impl<'a> SegmentWriter<'a> {
         self.sources.len() < COMPACT_SEGMENTS_MERGED_MAX
             && self.size() + source.size <= self.plan.segment_bytes.min(SPAN_MAX)
             && u64::try_from(span).is_ok_and(|span| span <= SPAN_MAX)
-// The old segments are freed only once this one is complete.
+// The disk must have room too, because the old segments are freed only once the new one is
+// complete.
 && self.plan.shared.usable_bytes().is_none_or(|usable| usable >= source.size)
     }
 
@@ -179,7 +184,8 @@ impl<'a> SegmentWriter<'a> {
         aborted: &[AbortedTransaction],
     ) -> Result<Option<CompactedSegment>, Error> {
         if let Some((header, original)) = self.dropped.take() {
-            // The segment has to end where it ended.
+            // The last batch was dropped, so an empty batch takes its place. The segment must keep
+            // its end offset, because a gap between segments means lost records.
             let FilteredBatch { action, timestamp } = placeholder(&header);
             if let BatchAction::Change(bytes) = action {
                 self.changes -= u64::from(bytes == original);

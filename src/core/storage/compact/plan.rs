@@ -39,9 +39,11 @@ pub(super) struct Plan {
     pub(super) sources: Vec<SourceSegment>,
     /// Before this offset the log is compacted.
     pub(super) first_dirty: Offset,
-    /// No round of this process has confirmed `first_dirty`.
+    /// Whether `first_dirty` comes from a checkpoint file that may be wrong, because no round has
+    /// finished since the process started.
     pub(super) is_hint: bool,
-    /// The first segments are left out, so nothing expires and the log stays dirty.
+    /// Whether the round skips the log's first segments. It then removes no tombstone or marker,
+    /// and does not advance the compacted offset.
     pub(super) is_partial: bool,
     pub(super) segment_bytes: u64,
     pub(super) index_interval_bytes: u64,
@@ -49,18 +51,21 @@ pub(super) struct Plan {
     pub(super) now: TimestampMs,
     pub(super) producers: Producers,
     pub(super) epochs: Epochs,
+    /// The leader epochs, with their start offsets, that batches must have to count as intact.
     pub(super) required_epochs: Vec<(LeaderEpoch, Offset)>,
     /// Records before this offset are committed and flushed.
     pub(super) committed_upto: Offset,
     pub(super) aborted: AbortedTransactions,
+    /// Detects that the log's segments were rewritten after the round was planned.
     pub(super) rewrites: RewriteWatch,
 }
 
 impl Plan {
-    /// Leaves out at least `count` segments. `None` if none remains.
+    /// Makes the round skip at least the first `count` segments. `None` if none remains.
     pub(super) fn skipping(mut self, count: usize) -> Option<Self> {
         if count > 0 {
-            // A marker whose records are not seen loses its entry in the transaction index.
+            // The round must not begin inside an aborted transaction. A marker whose records the
+            // round does not see would lose its entry in the transaction index.
             let first = (count..self.sources.len())
                 .find(|index| !self.aborted.spans(self.sources[*index].files.base))?;
             self.sources.drain(..first);
@@ -134,7 +139,8 @@ pub struct CompactionPlanner<'a> {
 }
 
 impl CompactionPlanner<'_> {
-    /// The offset after the last tombstone or marker that a round would drop, if it were allowed.
+    /// The offset after the last tombstone or marker whose delete horizon has passed, so that a
+    /// round could remove it.
     pub fn expired_upto(&self, now: TimestampMs) -> Option<Offset> {
         self.compacted.expired_upto(self.dir.clock.expiry_time(now)?)
     }
@@ -169,8 +175,8 @@ impl CompactionPlanner<'_> {
 
     /// How many segments, from the first on, may be compacted.
     fn compactable_count(&self, stable: Offset) -> Result<usize, Error> {
-        // A slow clock would stamp early delete horizons, and a fast one would shorten the minimum
-        // lag.
+        // Nothing is compacted while the clock is not trusted. A slow clock would let tombstones
+        // expire early, and a fast one would shorten `min.compaction.lag.ms`.
         let Some(now) = self.dir.clock.expiry_time(self.dir.clock.now()) else { return Ok(0) };
         let limit = stable.min(self.segments.flushed());
         let lag_ms = self.config.compaction_lag_ms_min;
@@ -237,7 +243,8 @@ impl CompactionPlanner<'_> {
     }
 }
 
-/// The time of a segment's first record. A timestamp in the future must not delay compaction.
+/// The time of a segment's first record. If that is missing or in the future, the segment's
+/// creation time is used, so that compaction is not delayed.
 fn first_record_time(segment: &Segment, now: TimestampMs) -> Result<TimestampMs, Error> {
     let first = segment.first_timestamp()?;
     Ok(first.filter(|time| TimestampMs::NONE < *time && *time <= now).unwrap_or(segment.created))

@@ -7,7 +7,9 @@
 //!    `….deleted`. Without it: the directory is synced again. Under it: the marker is removed.
 //!
 //! A recovery that finds a marker removes the old segments that the segment of that name covers,
-//! and rebuilds its indexes. A truncation in between has to end the replacement first.
+//! and rebuilds its indexes. A truncation between these steps has to finish the replacement first.
+//!
+//! "The lock" is the log's lock. The swap marker is unrelated to transaction markers.
 
 use super::output::{CompactedSegment, cleaned_path};
 use crate::directory::log_dir::LogDir;
@@ -33,7 +35,8 @@ pub(super) fn swap_marker_path(dir: &Path, base: Offset) -> PathBuf {
 
 impl Editor<'_> {
     /// Puts a finished segment in the place of those that it was made from, if they are unchanged.
-    /// Returns a new watch, which this replacement does not invalidate.
+    /// `rewrites` detects whether the log was rewritten since compaction was planned. The result is
+    /// a new such watch, which this replacement has not triggered.
     pub(super) fn replace_segments(
         &mut self,
         finished: CompactedSegment,
@@ -87,10 +90,12 @@ impl Editor<'_> {
         self.segments.range(segment_index..segment_index + count).for_each(|old| old.files.close());
         self.dir
             .require_order(self.segments.replace(segment_index..segment_index + count, segment))?;
-        // The tail cache may hold aborted batches that the new transaction index no longer lists.
+        // The in-memory cache of recent batches is trimmed, because it may hold aborted batches
+        // that the new transaction index no longer lists.
         self.tail.drop_before(end);
         *self.replaced = Some(ReplacedSegments { by: base, covered });
-        // Without the transaction index, aborted records would pass for committed ones.
+        // If the transaction index could not be put in place, the log fails, because aborted
+        // records would pass for committed ones.
         self.dir.fail_on_error(aborted)?;
         self.dir.fail_on_error(gaps)?;
         Ok(self.rewrites.watch())
@@ -166,7 +171,8 @@ pub(crate) fn finish_interrupted_replacements(
     let mut swap_markers = Vec::new();
     for base in names.iter().filter_map(|entry| swap_marker_base(&entry.name)) {
         if swap_markers.is_empty() {
-            // What a process saw before it was killed may not be durable yet.
+            // The directory is synced first, because the renames of a killed process may be visible
+            // without being durable.
             disk.sync_dir(dir).map_err(Error::io(dir))?;
         }
         swap_markers.push(swap_marker_path(dir, base));
@@ -177,7 +183,7 @@ pub(crate) fn finish_interrupted_replacements(
         for covered in bases.iter().filter(|other| **other > base && **other < end) {
             remove(disk, &path_of(dir, *covered, FileKind::Log))?;
         }
-        // Which of the indexes belong to these batches is not known.
+        // The indexes are removed and later rebuilt, because each may be the old or the new one.
         for kind in [FileKind::Index, FileKind::TimeIndex, FileKind::GapIndex] {
             remove(disk, &path_of(dir, base, kind))?;
         }
@@ -204,12 +210,14 @@ fn scan_segment_end(
         confirmed = std::mem::replace(&mut end, header.next_offset());
         has_markers |= header.is_control();
     }
-    // Segments are deleted by this offset, and only the next segment confirms the last batch's.
+    // The caller deletes the segments below the returned offset. No checksum covers the last
+    // batch's offset, so its end counts only if another segment begins there.
     Ok((if bases.contains(&end) { end } else { confirmed }, has_markers))
 }
 
 /// Corrupts a transaction index on purpose, if the segment has one or may need one, so that
-/// recovery rebuilds it from the markers.
+/// recovery rebuilds it from the transaction markers. `has_markers` says whether the segment has
+/// any.
 fn invalidate_txn_index(
     disk: &dyn Disk,
     dir: &Path,

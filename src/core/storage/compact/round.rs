@@ -1,4 +1,6 @@
 //! Runs one round of compaction over one log, almost entirely without the log's lock.
+//!
+//! The dirty range is the part of the log that no earlier round has compacted. The rest is clean.
 
 use super::filter::{AbortedTransactions, Filter};
 use super::keys::KeyMap;
@@ -65,7 +67,8 @@ pub fn compact(
     if !lacks_space(&full_round) {
         return full_round;
     }
-    // The live records of the first segments may not fit, although later ones are mostly garbage.
+    // The disk is too full for a whole round, so rounds that skip the first 1, 2, 4, … segments are
+    // tried. Later segments may be mostly superseded records, which need no space.
     let mut partial_rounds =
         (0..usize::BITS).map(|power| round(target, limits, Expiry::Deferred, 1 << power, pace));
     match partial_rounds.find(|result| !lacks_space(result)) {
@@ -88,7 +91,8 @@ fn round(
     let stats = run(target, &mut plan, limits, expiry, &mut throttle);
     throttle.end();
     match stats {
-        // An error is no disk fault if the log changed during the round.
+        // If the log changed during the round, the error is reported as `Moved`, because it does
+        // not show a disk fault.
         Err(Error::Corrupt { .. } | Error::Io { .. }) if plan.is_stale() => Err(Error::Moved),
         Err(Error::Io { source, .. }) if source.kind() == io::ErrorKind::NotFound => {
             Err(Error::Moved)
@@ -218,14 +222,16 @@ fn read_tombstones(
     Ok(full_at)
 }
 
-/// Notes the keys of a batch's dirty records and tombstones. False when they do not all fit; those
-/// that were noted are right all the same.
+/// Notes the keys of a batch's dirty records, and also of its clean tombstones if the clean range
+/// is known only from a checkpoint. Returns false if they do not all fit into the map. The entries
+/// that were made stay valid.
 fn note_keys(plan: &Plan, header: &BatchHeader, batch: &[u8], keys: &mut KeyMap) -> bool {
     if header.is_control() || plan.aborted.covers(header) {
         return true;
     }
     let Ok((records, count)) = unpack_records(batch, COMPACT_BATCH_BYTES_MAX) else {
-        // The batch will stay as it is, and so will the records that it supersedes.
+        // The batch cannot be decompressed, so no key is noted. It will stay as it is, and so will
+        // the records that it supersedes.
         return true;
     };
     let is_well_formed = RawRecords::new(&records, count).all(|record| record.is_ok());
@@ -300,7 +306,8 @@ fn each_batch(
         let reserved = plan.shared.job_memory.reserve(header.total_bytes(), Queueing::Wait);
         let lease = reserved.map_err(|_| Error::Cancelled)?;
         let batch = walker.bytes(position, header.total_bytes()).map_err(io)?;
-        // A corrupt field must not decide which batch stays as the first of its epoch.
+        // The leader epoch is taken from the log's list of epochs. No checksum covers that header
+        // field, and it decides which batch stays as the first of its epoch.
         header.leader_epoch =
             plan.epochs.epoch_for(header.base_offset).unwrap_or(header.leader_epoch);
         let should_continue = visit(&header, batch, position);
@@ -314,7 +321,8 @@ fn each_batch(
 }
 
 /// Puts a finished segment in the place of the old ones. Recovery can complete the replacement
-/// after any step, and the directory is synced without the lock.
+/// after any step, and the directory is synced without the lock. `expires` is set if expired
+/// tombstones or markers were removed, and holds the offset after the last such tombstone.
 fn install_segment(
     target: &impl CompactTarget,
     plan: &mut Plan,
@@ -330,8 +338,8 @@ fn install_segment(
     });
     plan.rewrites = match replaced.unwrap_or(Err(Error::Moved)) {
         Err(Error::Moved) => {
-            // Nothing was done. A leftover swap marker only makes the next start check the segment
-            // and rebuild its indexes.
+            // No segment was replaced, so the `.swap` file is removed. If that fails, it only makes
+            // the next start check the segment and rebuild its indexes.
             let _ = plan.disk.remove_file(&swap_marker);
             return Err(Error::Moved);
         }

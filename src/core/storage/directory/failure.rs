@@ -1,6 +1,7 @@
 //! Why a log takes no more writes.
 //!
-//! Invariant: a failure is final, and the first one decides the reason and the remedy.
+//! Invariant: a failure is final, and the first one decides the reason, and whether reopening the
+//! log can cure it.
 
 use super::log_dir::LogDir;
 use crate::error::{Error, OrderViolation, is_descriptor_shortage, is_full};
@@ -46,7 +47,7 @@ impl LogDir {
         if condition { Ok(()) } else { Err(self.fail_assertion(&what)) }
     }
 
-    /// As [`Self::require`], for what the segments assert.
+    /// As [`Self::require`], for the result of a check that the log's segments are in offset order.
     pub(crate) fn require_order<T>(
         &mut self,
         result: Result<T, OrderViolation>,
@@ -73,8 +74,8 @@ impl LogDir {
         result
     }
 
-    /// As [`Self::fail_on_error`], for a step that can be repeated once there are file descriptors
-    /// again.
+    /// As [`Self::fail_on_error`], except that running out of file descriptors does not fail the
+    /// log. It is for steps that can be repeated later.
     pub(crate) fn fail_unless_retryable<T>(
         &mut self,
         result: Result<T, Error>,
@@ -87,7 +88,7 @@ impl LogDir {
     }
 
     /// Whether reopening the log can cure `error`, because it is no disk fault: descriptors or
-    /// space ran out, or a file was deleted that peers can replace.
+    /// space ran out, or a file was deleted that other replicas can replace.
     pub fn reopening_fixes(&self, error: &io::Error) -> bool {
         is_full(error)
             || is_descriptor_shortage(error)

@@ -1,7 +1,8 @@
 //! `.gapindex`: the base offsets of the batches on either side of a gap from compaction.
 //!
-//! A batch's checksum omits its base offset. Elsewhere its neighbours confirm that, but beside a
-//! gap a flipped bit could move it unnoticed.
+//! A batch's checksum omits its base offset. Normally a base offset is verified by being
+//! consecutive with the neighbouring batches. Beside a gap in the offsets, a flipped bit could
+//! change it unnoticed, so each such batch has a row in this file:
 //!
 //! ```text
 //! position u32 | base offset i64 | CRC-32C of both, starting from the batch's CRC  u32
@@ -82,6 +83,7 @@ pub(crate) struct GapIndex {
     file: Option<Arc<dyn DiskFile>>,
     /// All rows of the positions in `covered`.
     rows: Vec<Row>,
+    /// The range of positions in the segment for which `rows` is loaded.
     covered: Range<u64>,
 }
 

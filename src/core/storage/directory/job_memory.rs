@@ -1,7 +1,8 @@
-//! The memory of large batches that background jobs load: the cleaner, audits, uploads and repairs.
+//! The memory of large batches that background jobs load: compaction, the comparison of replicas
+//! (audits), uploads to tiered storage, and repairs of corrupt ranges.
 //!
 //! Invariant: a large batch has a reservation from before it is read until it is dropped. So a
-//! node's memory does not grow with the number of jobs that meet one.
+//! node's memory does not grow with the number of jobs that read such a batch.
 
 use purlin_base::env::budget::{Budget, Lease};
 use purlin_base::env::spawn;
@@ -13,7 +14,8 @@ use tokio::time::timeout;
 /// Batches up to this size are read without a reservation.
 pub(crate) const UNRESERVED_BYTES_MAX: usize = 2 * 1024 * 1024;
 
-/// The longest wait for memory. It is shorter than the deadlines of audits' and repairs' calls.
+/// The longest wait for memory. It is shorter than the timeouts of the requests that other nodes
+/// send for audits and repairs.
 const WAIT_MAX: Duration = Duration::from_secs(3);
 
 /// Whether a job may wait for other jobs to drop their batches.

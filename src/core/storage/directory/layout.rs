@@ -1,4 +1,4 @@
-//! Which files a log keeps beside Kafka's.
+//! Which files a log writes in addition to those of Kafka's on-disk format.
 
 use purlin_base::types::version::VersionGate;
 
@@ -10,7 +10,7 @@ pub(crate) enum Layout {
     /// tools use this, because another release may open their directory next.
     Basic,
     /// The layout of a running node's partitions. It adds the write-ahead log, and the files that
-    /// verify fields without a checksum in Kafka's formats. The gate enables the latest version's
-    /// formats.
+    /// verify fields without a checksum in Kafka's formats. The `VersionGate` says whether the
+    /// cluster's metadata version allows the newest formats.
     Full(VersionGate),
 }

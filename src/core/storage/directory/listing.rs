@@ -16,7 +16,7 @@ pub(crate) struct Listing {
 }
 
 impl Listing {
-    /// A missing directory is empty.
+    /// Lists the files in `dir`. A missing directory counts as empty.
     pub(crate) fn read(disk: &dyn Disk, dir: &Path) -> Result<Self, Error> {
         let entries = ignore_not_found(disk.list(dir)).map_err(Error::io(dir))?;
         let names = entries
@@ -35,7 +35,8 @@ impl Listing {
     }
 }
 
-/// Whether the node has renamed a directory of this replica, to delete it or as a stray.
+/// Whether the node has renamed a directory of this replica, either to delete it or to set it aside
+/// as a stray, which is a replica that is not assigned to this node.
 pub(crate) fn is_renamed_for_removal(
     disk: &dyn Disk,
     logs_dir: &Path,
@@ -43,7 +44,8 @@ pub(crate) fn is_renamed_for_removal(
 ) -> Result<bool, Error> {
     let PartitionId { topic_id, partition: index } = partition_id;
     let topic_suffix = format!(".{topic_id}");
-    // A long name is shortened, and loses its partition number.
+    // A name that does not parse counts as a match, because renaming shortens a long name, which
+    // cuts off its partition number.
     let is_this_partition =
         |name: &str| TopicPartition::parse(name).is_none_or(|parsed| parsed.partition == index);
     let names = ignore_not_found(disk.list(logs_dir)).map_err(Error::io(logs_dir))?;

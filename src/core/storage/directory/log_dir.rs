@@ -1,4 +1,7 @@
 //! A log's directory, and what all of the log's parts need to work in it.
+//!
+//! `durable-offsets` and `epoch-starts` are files that all logs of a data directory share. They
+//! record how far each log was flushed, and where its leader epochs begin.
 
 use super::failure::Failure;
 use super::job_memory::JobMemory;
@@ -39,21 +42,24 @@ impl Deref for LogDir {
 }
 
 impl LogDir {
+    /// Whether the cluster's metadata version allows this log to use the feature's format.
     pub fn supports(&self, feature: Feature) -> bool {
         self.shared.supports(feature)
     }
 
+    /// Whether the log writes Purlin's additional files, as a running node's partitions do.
     pub(crate) fn has_full_layout(&self) -> bool {
         self.shared.has_full_layout()
     }
 
-    /// The write-ahead log, if the log that has this `wal_member` may use it.
+    /// The write-ahead log, if this log may use it. `wal_member` is this log's registration with
+    /// the write-ahead log, if it has one.
     pub(crate) fn wal_for(&self, wal_member: Option<&Arc<WalMember>>) -> Option<&Arc<Wal>> {
         let is_enabled = wal_member.is_some() && self.has_full_layout();
         self.shared.wal.get().filter(|_| is_enabled)
     }
 
-    /// Links the log's idempotency keys to the node's index.
+    /// Links the idempotency keys of this log's HTTP writes to the node's index of all such keys.
     pub(crate) fn link_key_index(&self, producers: &mut Producers) {
         if let Some(PartitionId { partition, .. }) = self.partition_id {
             producers.keys.link_index(self.shared.key_index(), partition);
@@ -65,8 +71,9 @@ impl LogDir {
         self.shared.job_memory.clone()
     }
 
-    /// Charges the tail cache for the rest of a buffer of which [parts](crate::IncomingBatch::part) were
-    /// appended.
+    /// Counts `bytes` against the budget of the cache of recent batches. They are the rest of a
+    /// request's buffer, which stays in memory because [slices](crate::IncomingBatch::part) of it
+    /// were appended without a copy.
     pub fn charge_tail(&self, bytes: usize) {
         self.shared.tail_budget.charge(bytes);
     }
@@ -95,7 +102,7 @@ impl LogDir {
         Ok(names.iter().filter_map(|entry| snapshot(&entry.name)).collect())
     }
 
-    /// Removes the producer snapshots at the offsets that are chosen.
+    /// Removes the producer snapshots at the offsets for which `should_remove` is true.
     pub(crate) fn remove_snapshots(
         &self,
         should_remove: impl Fn(Offset) -> bool,
@@ -108,8 +115,8 @@ impl LogDir {
         Ok(())
     }
 
-    /// Durably removes the offsets from `end` on from `durable-offsets` and `epoch-starts`, before
-    /// they are truncated.
+    /// Durably lowers the log's entries in `durable-offsets` and `epoch-starts` to `end`. It is
+    /// called before the log is truncated to `end`.
     pub(crate) fn lower_durable(&self, end: Offset) -> Result<(), Error> {
         self.change_durable(|old| {
             let last_epoch = if end < old.flushed { LeaderEpoch::NONE } else { old.last_epoch };
@@ -120,7 +127,7 @@ impl LogDir {
         self.shared.epoch_starts.remove_from(self.partition_id, end)
     }
 
-    /// Changes or removes the log's entry durably, if it has one.
+    /// Changes or removes the log's entry in `durable-offsets` durably, if it has one.
     pub(crate) fn change_durable(
         &self,
         change: impl FnOnce(DurableOffsets) -> Option<DurableOffsets>,

@@ -1,6 +1,7 @@
 //! A data directory: what its logs share, and each log's handle on it.
 //!
-//! The write-ahead log, the write stage, the quarantine and the budgets span all logs. These
+//! The write-ahead log, the write stage (batches queued in memory), the quarantine (copies of bytes
+//! that were removed from logs) and the budgets for memory and disk space span all logs. These
 //! modules use each other, because the write-ahead log syncs and replays the files of the logs that
 //! write to it.
 

@@ -1,9 +1,11 @@
-//! `quarantine/`: bytes that left a log although they may have been acknowledged.
+//! `quarantine/`: copies of bytes that were removed from a log although a producer may have had
+//! them acknowledged.
 //!
 //! A file is `LOG/FROM-UPTO-TIME.REASON` and holds segment bytes as they were. Its name is also the
-//! durable record of a loss, which health reports until an operator acknowledges it. At the size
-//! limit, files with less severe reasons are evicted first, then older ones. The record of a loss
-//! is only emptied, unless the limit on the number of files is reached.
+//! durable record of a loss, which the node's health report shows until an operator acknowledges
+//! it. At the size limit, files with less severe reasons are evicted first, then older ones. A file
+//! that records a loss is emptied instead of deleted, unless the limit on the number of files is
+//! reached.
 
 use super::log_dir::LogDir;
 use super::segment_files::SegmentFiles;
@@ -34,7 +36,8 @@ pub enum Reason {
     Torn,
     /// Records from before a restart that the elected leader does not have.
     Divergent,
-    /// A hole that either a power loss or corruption explains, and whatever was truncated with it.
+    /// Invalid bytes that either a power loss or corruption could explain, and whatever was
+    /// truncated with it.
     Suspect,
     /// Corrupt bytes, and whatever was truncated with them.
     Corrupt,
@@ -107,7 +110,8 @@ impl QuarantinedFile {
     ) -> io::Result<u64> {
         let file = disk.open(&self.path, OpenMode::Read)?;
         let size = file.len()?;
-        // The first batch may begin before the offset that was truncated to.
+        // The walk starts below `from`, because the first batch may begin before the offset to
+        // which the log was truncated.
         let base = self.from.plus(-CORRUPT_BATCH_OFFSETS_MAX).max(Offset::ZERO);
         let mut walker = Walker::new(&*file, Extent { base, size, end: End::UNKNOWN });
         let mut skipped = 0;
@@ -133,7 +137,8 @@ pub fn list_quarantine(
     quarantine.refresh().map(|()| quarantine.files())
 }
 
-/// The segments of the replicas that a node has renamed to `.stray`, as if they were quarantined.
+/// The segments of the replicas that a node has set aside by renaming their directories to
+/// `.stray`. They are described as quarantined files, so that the same tools can read them.
 pub fn list_strays(disk: &dyn Disk, logs_dir: &Path) -> io::Result<Vec<QuarantinedFile>> {
     let mut files = Vec::new();
     for dir in disk.list(logs_dir)? {
@@ -224,7 +229,8 @@ impl Quarantine {
         Ok(())
     }
 
-    /// Gives the record of a loss a reason that health does not report.
+    /// Records that an operator has acknowledged a loss, by renaming its file to the reason
+    /// `Divergent`, which the health report does not show.
     pub(crate) fn acknowledge(&self, file: &QuarantinedFile) -> io::Result<()> {
         let _writer = self.writer.lock();
         let mut files = self.files();
@@ -313,7 +319,8 @@ impl Quarantine {
             let Some(allowed) = allowed else { return Ok(()) };
             entry.bytes = self.write(&entry, pieces, allowed)?;
             if reason == Reason::Divergent {
-                // It was never committed, and a planned stop can leave such a write too.
+                // This is no warning, because divergent records were never committed, and even a
+                // planned stop can leave some.
                 purlin_base::info!(path = %entry.path.display(), wanted, kept = entry.bytes, "quarantined part of a log");
             } else {
                 purlin_base::warn!(path = %entry.path.display(), wanted, kept = entry.bytes, "quarantined part of a log");
@@ -321,7 +328,8 @@ impl Quarantine {
             files.push(entry);
             Ok(())
         });
-        // A failure may have left a file that has to count against the limit.
+        // After a failure the directory is listed again at the next use, because a partial file may
+        // remain and has to count against the limit.
         *is_listed = written.is_ok();
         self.publish(files);
         written
@@ -365,7 +373,7 @@ impl Quarantine {
     ) -> io::Result<u64> {
         let dir = self.dir.join(&entry.log);
         self.disk.create_dir_all(&dir)?;
-        // The quarantine must not be what fills the disk.
+        // The copy takes at most half of the free space, so that it never fills the disk.
         let bytes_max = bytes_max.min(self.disk.space(&self.data_dir)?.available_bytes / 2);
         let file = self.disk.open(&entry.path, OpenMode::CreateOrTruncate)?;
         let mut size = 0;

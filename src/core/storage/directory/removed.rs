@@ -1,9 +1,9 @@
 //! Frees the disk space of removed segments, piece by piece.
 //!
 //! A file system frees a removed file as a whole when it is closed for the last time, and lets no
-//! sync end meanwhile: 1 GB holds up every acknowledgement of the node by a tenth of a second
-//! (docs/contributing/FORMAT.md). So whoever removes a large segment keeps it open, and truncates
-//! it step by step in the background.
+//! sync end meanwhile: freeing 1 GB delays every produce acknowledgement of the node by a tenth of
+//! a second (docs/contributing/FORMAT.md). So whoever removes a large segment keeps it open, and
+//! truncates it step by step in the background.
 //!
 //! Invariant: a file that is truncated here has no readers left.
 
@@ -32,7 +32,8 @@ impl RemovedFiles {
         }))
     }
 
-    /// Takes a file that was removed, and that nobody uses any more.
+    /// Frees the space of a removed file that nobody uses any more, in the background if it is
+    /// large.
     pub(crate) fn free(&self, file: Arc<dyn DiskFile>) {
         // A small file, or one beyond the queue's limit, is freed at once by closing it.
         let is_large = file.len().is_ok_and(|length| length > REMOVED_PIECE_BYTES);

@@ -1,4 +1,8 @@
 //! The files of one segment, opened on use. Shared between the log and the reads under way.
+//!
+//! The scrub is the node's background search for corruption. The gap index protects the base
+//! offsets of batches next to offsets that compaction removed. A streamed response is a fetch
+//! response that reads its batches from the page cache while it is being sent.
 
 use super::gap_index::{self, GapIndex};
 use super::log_dir::LogDir;
@@ -23,8 +27,9 @@ const SCRUB_KEEPS_CACHE_MS: i64 = 3_600_000;
 /// The largest folio (a group of pages that Linux caches as one) on known machines.
 const FOLIO_BYTES_MAX: u64 = 2 * 1024 * 1024;
 
-/// A look into the page cache that misses starts a small read, which disturbs the kernel's
-/// read-ahead. After a miss, this many reads of the segment skip the look.
+/// A read first probes the page cache without blocking. A probe that misses starts a small disk
+/// read, which disturbs the kernel's read-ahead. So after a miss, this many reads of the segment
+/// skip the probe.
 const PROBES_SKIPPED_AFTER_MISS: u32 = 64;
 
 /// Where the files of a segment are, and those that are open.
@@ -35,8 +40,9 @@ pub(crate) struct SegmentFiles {
     dir: PathBuf,
     disk: Arc<dyn Disk>,
     shared: Arc<SharedResources>,
-    /// The log file, from the first write to it until it is sealed and flushed, and once it is
-    /// removed.
+    /// The log file while it is pinned, which means held open outside the cache of open files. It
+    /// is pinned from the first write until the segment is sealed and flushed, and again once the
+    /// file is removed.
     pinned: Mutex<Option<Arc<StagedFile>>>,
     /// Whether the files were removed.
     is_removed: AtomicBool,
@@ -49,19 +55,20 @@ pub(crate) struct SegmentFiles {
     has_gap_index: AtomicBool,
     /// Whether a streamed response met a batch that it could not send.
     is_unstreamable: AtomicBool,
-    /// The reads that will not look for its bytes in the page cache, because one has missed them.
+    /// How many more reads will skip the probe of the page cache, because a probe has missed.
     probes_skipped: AtomicU32,
-    /// Whether a lookup met a hole that the log does not know.
+    /// Whether a lookup met corrupt or missing bytes that the log has not recorded yet.
     pub(crate) needs_scrub: AtomicBool,
+    /// The ranges of the log file that could not be read.
     pub(crate) bad_blocks: Arc<BadBlocks>,
-    /// Whether it was written or read since [`Self::is_cold`] last looked, and the last time at
-    /// which that found it used.
+    /// Whether the log file was written or read since the last call of [`Self::is_cold`].
     was_used: AtomicBool,
+    /// The last time at which `is_cold` found `was_used` set.
     used_ms: AtomicI64,
 }
 
 impl Drop for SegmentFiles {
-    /// A removed file keeps its disk space for as long as it is open.
+    /// Closes the files. A removed log file is handed over to have its disk space freed in steps.
     fn drop(&mut self) {
         let removed = self.pinned().filter(|_| self.is_removed());
         self.close();
@@ -187,7 +194,8 @@ impl SegmentFiles {
     /// Lets the system drop bytes of the log file from its cache.
     pub(crate) fn release_pages(&self, bytes: Range<u64>) {
         if let Ok(log) = self.log() {
-            // The system gives back whole folios, and one may reach over the start.
+            // The range is extended backwards, because the system releases only whole folios, and
+            // one may straddle the start.
             log.release_pages(bytes.start.saturating_sub(FOLIO_BYTES_MAX)..bytes.end);
         }
     }
@@ -215,11 +223,12 @@ impl SegmentFiles {
         Ok(self.pin(file))
     }
 
+    /// Holds `file` open as the log file, wrapped so that appends can be queued in memory.
     pub(crate) fn pin(&self, file: Arc<dyn DiskFile>) -> Arc<StagedFile> {
         let stage = self.shared.wal.get().map(|wal| Arc::clone(&wal.stage));
         let file = StagedFile::new(file, stage);
         *self.pinned.lock() = Some(Arc::clone(&file));
-        // What was opened for reading is not needed any more.
+        // The cached handles are dropped, because reads now use the pinned file.
         self.shared.open_files.forget(self.id);
         file
     }
@@ -308,8 +317,8 @@ impl SegmentFiles {
         self.shared.open_files.forget(self.id);
     }
 
-    /// Drops the handles if the log file was removed or replaced while it had no descriptor, so
-    /// that the next use finds what has the name now.
+    /// Drops the handles if the log file was removed or replaced while the descriptor cache had it
+    /// closed, so that the next use opens whichever file has the name now.
     pub(crate) fn close_if_missing(&self) {
         let has_name = self.log().and_then(|file| file.has_name());
         if has_name.is_err_and(|error| error.kind() == io::ErrorKind::NotFound) {

@@ -1,6 +1,11 @@
 //! What all logs of one data directory share.
 //!
 //! The caches and budgets live here, so that their bounds hold however many logs a node has.
+//!
+//! The quarantine holds copies of bytes that were removed from logs. The scrub is the background
+//! search for corruption, and a hole is a corrupt or missing range of a segment. The files
+//! `durable-offsets` and `epoch-starts` record how far each log was flushed, and where its leader
+//! epochs begin.
 
 use super::job_memory::JobMemory;
 use super::layout::Layout;
@@ -44,7 +49,7 @@ pub struct SharedBounds {
     pub open_files_max: usize,
     /// Bytes of recent batches kept in memory.
     pub tail_bytes_max: usize,
-    /// Bytes of the last accesses to log files that are left in the system's page cache.
+    /// How many of the most recently read or written bytes of log files stay in the page cache.
     /// `u64::MAX` leaves that to the system.
     pub page_window_bytes: u64,
     /// Disk space that produce requests may not use.
@@ -89,7 +94,9 @@ pub(crate) struct IntegrityCounters {
 #[derive(Debug)]
 pub struct SharedResources {
     pub(crate) open_files: OpenFiles,
+    /// The memory budget for the logs' caches of recent batches.
     pub(crate) tail_budget: TailBudget,
+    /// The ranges of log files that were accessed most recently, and so stay in the page cache.
     pub(crate) pages: PageWindow<Weak<SegmentFiles>>,
     pub(crate) space: DiskSpaceGuard,
     pub(crate) removed: RemovedFiles,
@@ -102,14 +109,16 @@ pub struct SharedResources {
     producers_max: AtomicU64,
     keys_max: AtomicUsize,
     key_index: Arc<KeyIndex>,
+    /// The file `durable-offsets`.
     pub(crate) durable: Slots<DurableOffsets>,
     pub(crate) epoch_starts: Arc<EpochStarts>,
     pub(crate) quarantine: Quarantine,
+    /// Tracks the logs from whose end recovery has removed invalid bytes.
     discards: Discards,
     pub(crate) counts: IntegrityCounters,
     pub(crate) read_errors: Arc<ReadErrors>,
     pub(crate) wal: OnceLock<Arc<Wal>>,
-    /// [`Layout::Basic`] unless it is set.
+    /// Which files the logs write. If it is not set, [`Layout::Basic`] applies.
     layout: OnceLock<Layout>,
     next_segment_id: AtomicU64,
     flushed_bytes: AtomicU64,
@@ -172,7 +181,7 @@ impl SharedResources {
         })
     }
 
-    /// The bytes in the logs' pools.
+    /// The bytes that the logs use of each pool of the node's memory budget.
     pub fn memory(&self) -> [(Pool, usize); 3] {
         let ahead = self.read_ahead_bytes_max - self.read_ahead_permits.available_permits();
         [
@@ -234,12 +243,13 @@ impl SharedResources {
         bounds: WalBounds,
     ) -> Arc<Self> {
         self.wal.get_or_init(|| Wal::new(&self, env, (data_dir, logs_dir), bounds));
-        // The error is logged, and every checkpoint tries again.
+        // An error is ignored, because it is logged already, and every checkpoint tries again.
         let _ = self.clear_wal();
         self
     }
 
-    /// Sets which large writes may bypass the page cache. Follows [`Self::with_wal`].
+    /// Sets which large writes may bypass the page cache. It has no effect before
+    /// [`Self::with_wal`].
     pub fn with_direct_writes(self: Arc<Self>, writes: DirectWrites) -> Arc<Self> {
         self.wal.get().inspect(|wal| wal.stage.set_direct_writes(writes));
         self
@@ -276,7 +286,8 @@ impl SharedResources {
         matches!(self.layout.get(), Some(Layout::Full(_)))
     }
 
-    /// `None` in the basic layout.
+    /// The record of the logs from whose end recovery has removed invalid bytes, or `None` in the
+    /// basic layout.
     pub fn discards(&self) -> Option<&Discards> {
         self.has_full_layout().then_some(&self.discards)
     }

@@ -3,6 +3,10 @@
 //!
 //! Free space is checked again after a number of bytes, and on every refusal, so appends go on by
 //! themselves once space is freed.
+//!
+//! The *reserve* is the free space that only the Raft log and compaction may use, and the *usable*
+//! space is the rest. A *reservation* is something else: disk blocks that are preallocated for a
+//! segment. They are *unused* until appends fill them.
 
 use crate::config::Origin;
 use purlin_base::env::disk::Disk;
@@ -13,16 +17,16 @@ use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 
 /// Bytes that may be appended before the free space is checked again.
 const DISK_RECHECK_BYTES: u64 = 16 * 1024 * 1024;
-/// Usable disk space from which small appends to closed files need no reservation. It covers the
-/// write stage, and a block for each log.
+/// With at least this much usable space, small appends to closed files need no reservation. It
+/// covers the batches that are queued in memory, and a block for each log.
 const UNRESERVED_SPACE_BYTES_MIN: u64 = 1024 * 1024 * 1024;
 
-/// One reservation takes at most the free space divided by this, because others may reserve too
+/// One reservation takes at most the free space divided by this, because other logs may reserve too
 /// before the next check.
 const PREALLOCATION_DIVISOR: u64 = 16;
 
 /// Blocks that are reserved ahead and still unused may total the usable space divided by this. They
-/// are released at twice as much.
+/// are released once they reach twice that limit.
 const UNUSED_DIVISOR: u64 = 8;
 
 /// The guard of one data directory.
@@ -89,7 +93,7 @@ impl DiskSpaceGuard {
         let space = match spawn::in_place(|| self.disk.space(&self.dir)) {
             Ok(space) => space,
             Err(error) => {
-                // If the fault is real, the append itself will report it.
+                // The append is allowed. If the disk is faulty, the append itself will report that.
                 purlin_base::warn!(%error, dir = %self.dir.display(), "the free space is unknown");
                 return Ok(());
             }

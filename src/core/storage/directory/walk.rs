@@ -1,7 +1,11 @@
-//! A verified walk over a segment that resynchronises after corruption.
+//! Iterates over a segment's batches and verifies each. After corrupt bytes, it searches for the
+//! next intact batch.
 //!
 //! A batch is intact if its checksum is right and its base offset, which the checksum omits, agrees
 //! with its neighbours or the gap index. Everything between two intact batches is a [`Hole`].
+//!
+//! The gap index is a file with a row for each batch next to offsets that compaction removed. A
+//! placeholder is a header that was written over a corrupt range, so that readers step over it.
 
 use super::gap_index::GapIndex;
 use crate::batch::placeholder::is_placeholder;
@@ -41,7 +45,9 @@ pub(crate) enum End {
 pub(crate) enum OffsetGaps {
     /// The log has no gaps.
     Impossible,
-    /// A flush syncs the gap index with the batches, and peers have what was acknowledged.
+    /// Every flushed gap has its rows in the gap index, because a flush syncs both. An unflushed
+    /// batch after a gap without rows may be rejected, because other replicas have what was
+    /// acknowledged.
     InGapIndex,
     /// Any batch may follow a gap.
     Possible,
@@ -77,9 +83,11 @@ impl Extent {
 /// Bytes that are no intact batch, and the offsets that they may have held.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Hole {
-    /// Empty where the file is too short, or the next segment is missing.
+    /// The hole's positions in the file. The range is empty where the file is too short, or the
+    /// next segment is missing.
     pub(crate) bytes: Range<u64>,
-    /// Empty for bytes after the last batch, unless the segment is known to reach further.
+    /// The offsets that are missing. The range is empty for bytes after the last batch, unless the
+    /// segment is known to reach further.
     pub(crate) offsets: Range<Offset>,
     pub(crate) has_placeholder: bool,
 }
@@ -130,8 +138,9 @@ impl<'a> Walker<'a> {
         }
     }
 
-    /// Also rejects batches of another epoch, which an older copy of the file may hold. A later
-    /// batch with the right epoch shows that only the field is corrupt.
+    /// Also rejects a batch whose leader epoch differs from the one that `epochs` gives for its
+    /// offset, as may happen in an older copy of the file. The batch is accepted if the next one
+    /// has the right epoch, which shows that only the field is corrupt.
     pub(crate) fn with_required_epochs(self, epochs: &'a [(LeaderEpoch, Offset)]) -> Self {
         Self { epochs, ..self }
     }
@@ -279,7 +288,8 @@ impl<'a> Walker<'a> {
             return Ok(false);
         }
         let end_without_gap = self.next.plus(end.since(header.base_offset));
-        // A successor that fits neither end is torn or corrupt itself, and proves nothing.
+        // The next batch's base offset tells whether this batch ends at `end` or at
+        // `end_without_gap`. If it lies below both, it is torn or corrupt itself, and is ignored.
         if let Some(successor) = self.header(position + header.total_bytes() as u64)?
             && successor.base_offset >= end_without_gap
         {

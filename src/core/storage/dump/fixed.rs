@@ -1,4 +1,5 @@
-//! Files of entries of a fixed size: the indexes and the producer snapshot.
+//! Decodes, for an operator's dump, the files whose entries have a fixed size: the offset, time and
+//! transaction indexes, and the producer snapshot.
 
 use super::{Entry, ProducerEntry, problem};
 use crate::error::Error;
@@ -20,6 +21,7 @@ struct Rows<E, D> {
     size: usize,
     previous: Option<E>,
     decode: D,
+    /// A problem with the entry that was just returned, which is returned next.
     pending_entry: Option<Entry>,
     ended: bool,
 }
@@ -43,7 +45,8 @@ impl<E: Copy, D: FnMut(&[u8], Option<E>) -> (E, Entry, Option<&'static str>)> Ro
             return Ok((read > 0).then(|| problem(self.position, what)));
         }
         if bytes.iter().all(|byte| *byte == 0) {
-            // A running Kafka broker preallocates its indexes with zeros.
+            // An entry of zeros ends the dump, because a running Kafka broker preallocates its
+            // indexes with zeros.
             self.ended = true;
             let length = self.file.len().map_err(Error::io(&self.path))?;
             let left = length.saturating_sub(self.position);
@@ -79,6 +82,7 @@ impl<E: Copy, D: FnMut(&[u8], Option<E>) -> (E, Entry, Option<&'static str>)> It
 
 const NOT_ASCENDING: &str = "the entry does not ascend";
 
+/// The entries of an offset index.
 pub(super) fn positions(
     file: Arc<dyn DiskFile>,
     path: Arc<Path>,
@@ -94,6 +98,7 @@ pub(super) fn positions(
     })
 }
 
+/// The entries of a time index.
 pub(super) fn times(
     file: Arc<dyn DiskFile>,
     path: Arc<Path>,
@@ -109,6 +114,7 @@ pub(super) fn times(
     })
 }
 
+/// The entries of a transaction index, which lists aborted transactions.
 pub(super) fn aborted(
     file: Arc<dyn DiskFile>,
     path: Arc<Path>,
@@ -130,10 +136,12 @@ pub(super) fn aborted(
     })
 }
 
-/// Version, checksum and count, then rows of this many bytes (see `producers::snapshot`).
+/// The size of a producer snapshot's head: version, checksum and count.
 const SNAPSHOT_HEAD_BYTES: usize = 10;
+/// The size of one producer's row, which follows the head.
 const SNAPSHOT_ROW_BYTES: usize = 46;
 
+/// The entries of a producer snapshot, after any problems with its head.
 pub(super) fn producers(file: &dyn DiskFile, path: &Path) -> Result<Vec<Entry>, Error> {
     let length = file.len().map_err(Error::io(path))?;
     if length > limits::DUMP_SMALL_FILE_BYTES_MAX {

@@ -1,8 +1,8 @@
 //! Decodes a file of a data directory for an operator, entry by entry. `Kind` lists the supported
 //! files.
 //!
-//! A dump is for when something is wrong, so it goes on where a reader would refuse: what is
-//! corrupt becomes an [`Entry::Problem`], with its position in the file.
+//! A dump is for when something is wrong, so it continues past corruption at which a normal read
+//! would fail: what is corrupt becomes an [`Entry::Problem`], with its position in the file.
 //!
 //! Invariant: a dump only reads. Of a segment or an index, it holds one batch or a few entries at a
 //! time, however large the file.
@@ -52,7 +52,7 @@ pub enum Kind {
 pub enum Entry {
     /// A record batch.
     Batch(BatchEntry),
-    /// A record of the batch before it.
+    /// A record of the most recent `Batch` entry.
     Record(RecordEntry),
     /// Preallocated zeros after the last batch.
     Room {

@@ -1,4 +1,9 @@
 //! A segment file whose last bytes may still be in memory.
+//!
+//! Appended batches wait in a queue until a sync or the background writer writes them. The `Stage`
+//! holds that writer, and the memory budget of all files' queues. A reservation preallocates disk
+//! blocks, so that writing the queue cannot fail for lack of space. A direct write bypasses the
+//! page cache.
 
 use super::Stage;
 use crate::directory::wal::buffer::misalignment;
@@ -19,9 +24,10 @@ use std::sync::Arc;
 /// The size limit of one write through the page cache. It is small, so that the kernel's copy finds
 /// the bytes in the processor's cache.
 const CACHED_WRITE_BYTES_MAX: u64 = 128 * 1024;
-/// From this mean size on, the kernel gathers the batches of a write faster than a copy does.
+/// From this mean batch size on, a vectored write is faster than copying the batches into one
+/// buffer.
 const UNCOPIED_BATCH_BYTES_MIN: u64 = 2 * 1024;
-/// The approximate size of one vectored write of such batches.
+/// The approximate size of one vectored write of queued batches.
 const GATHERED_WRITE_BYTES: u64 = 512 * 1024;
 
 /// Behaves like a file that holds the queued bytes already.
@@ -43,6 +49,7 @@ struct Queue {
     batches: Vec<Bytes>,
     /// Writes up to here cannot fail for lack of space.
     reserved_end: u64,
+    /// Whether a reservation failed for a lasting reason, so that no more are tried.
     cannot_reserve: bool,
     /// Whether the batches should end up in the page cache.
     is_cached: bool,
@@ -50,11 +57,13 @@ struct Queue {
     is_in_backlog: bool,
     /// Whether the last write failed. Appends then bypass the queue, and so report the error.
     is_failing: bool,
-    /// Whether a batch may hold the memory of its whole request.
+    /// Whether a queued batch may be a slice of a request's buffer, which keeps all of that in
+    /// memory.
     holds_requests: bool,
 }
 
 impl Queue {
+    /// Copies the queued batches, so that they no longer keep their requests' buffers in memory.
     fn release_requests(&mut self) {
         if std::mem::take(&mut self.holds_requests) {
             self.batches.iter_mut().for_each(|batch| *batch = Bytes::copy_from_slice(batch));
@@ -67,7 +76,8 @@ impl Queue {
 pub(crate) struct PushOptions {
     /// Whether the batch should end up in the page cache.
     pub(crate) is_cached: bool,
-    /// Whether the batch may be queued without a reservation of disk space.
+    /// Whether the batch may be queued without a reservation of disk space. This is for small
+    /// appends to a closed file, whose write is deferred so that the file need not be reopened.
     pub(crate) is_deferred: bool,
 }
 
@@ -87,7 +97,8 @@ impl StagedFile {
         queue.bytes.end - queue.bytes.start
     }
 
-    /// Whether the queue, with `added_bytes` bytes, is too small to reopen the file for.
+    /// Whether the write can be put off: the file's descriptor is closed, and the queue would be
+    /// too small to be worth reopening it even with `added_bytes` more.
     pub(crate) fn can_defer(&self, added_bytes: u64) -> bool {
         !self.file.has_descriptor() && self.queued_bytes() + added_bytes <= RESERVED_BYTES_MIN
     }
@@ -276,7 +287,8 @@ impl Drop for StagedFile {
 
 #[warn(clippy::missing_trait_methods, reason = "a default would bypass the wrapped file")]
 impl DiskFile for StagedFile {
-    /// Never writes, so a failing disk does not make queued bytes look corrupt.
+    /// Reads queued bytes from memory. It does not write the queue first, so that a failing disk
+    /// does not make them look corrupt.
     fn read_at(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {
         let end = position.saturating_add(buffer.len() as u64);
         let queue = self.queue.lock();
@@ -325,7 +337,8 @@ impl DiskFile for StagedFile {
     }
 
     fn len(&self) -> io::Result<u64> {
-        // The queue is read first, because its bytes are in the file before they leave it.
+        // The queue is read first, because bytes leave the queue only after they are in the file.
+        // In this order a concurrent write cannot hide them.
         let queued = Some(self.queue.lock().bytes.clone()).filter(|bytes| !bytes.is_empty());
         Ok(self.file.len()?.max(queued.map_or(0, |bytes| bytes.end)))
     }

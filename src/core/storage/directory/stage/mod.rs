@@ -1,8 +1,8 @@
 //! The write stage: batches that have an offset, and are not in their segment file yet.
 //!
 //! An append only queues its batch. A small flush makes it durable in the write-ahead log, and it
-//! reaches the segment later, along with its neighbours. A large flush writes it once, and on a
-//! follower past the page cache.
+//! reaches the segment later, along with its neighbours. A large flush writes it only to the
+//! segment, and on a follower that write bypasses the page cache (a direct write).
 //!
 //! Invariants:
 //! - Disk space is reserved before a batch is queued, so a full disk rejects it in time. The
@@ -26,9 +26,9 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-/// How long appended bytes wait for others to share their write to the segment.
+/// How long the background writer waits, so that several appends share one write to the segment.
 const STAGE_MS_MAX: u64 = 1_000;
-/// That wait is multiplied by the number of files in the backlog, divided by this.
+/// The background writer waits `STAGE_MS_MAX` once for each this many files in its backlog.
 const STAGE_FILES_PER_WAIT: u64 = 2_000;
 /// The most bytes of segment write buffers that are pooled while there is load.
 const STAGE_BUFFERS_BYTES_MAX: usize = 6 * STAGE_WRITE_BYTES_MAX;
@@ -43,6 +43,7 @@ pub(crate) struct Stage {
     allows_direct: [AtomicBool; 2],
     buffers: Arc<Buffers>,
     backlog: Mutex<Backlog>,
+    /// Wakes the background writer early, when the queued bytes exceed half of the budget.
     half_full: Condvar,
 }
 
@@ -54,8 +55,8 @@ struct Backlog {
 }
 
 impl Stage {
-    /// Unless `is_threaded`, there is no background writer: queued bytes wait for a sync or another
-    /// change of their file.
+    /// Creates a stage that queues at most `bytes_max` bytes. Unless `is_threaded`, there is no
+    /// background writer: queued bytes wait for a sync or another change of their file.
     pub(crate) fn new(bytes_max: u64, is_threaded: bool) -> Arc<Self> {
         let allows = |is_follower| AtomicBool::new(DirectWrites::default().includes(is_follower));
         Arc::new(Self {
@@ -121,7 +122,8 @@ impl Stage {
         backlog.files.push(file);
         if !backlog.has_writer {
             let stage = Arc::clone(self);
-            // After a failure, the next file tries again, and syncs write what they need.
+            // If the thread cannot be started, the next call tries again. Until then, each sync
+            // still writes its own file's queue.
             backlog.has_writer =
                 spawn::thread("segment-writer", move || stage.run_writer()).is_ok();
         }

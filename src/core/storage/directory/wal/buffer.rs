@@ -1,4 +1,5 @@
-//! The bytes of the next write, at an address that a direct write accepts.
+//! The buffer for the next write to the write-ahead log. It keeps its bytes at an aligned address,
+//! which a direct write (one that bypasses the page cache) requires.
 
 use crate::limits::wal::DIRECT_ALIGNMENT_BYTES;
 

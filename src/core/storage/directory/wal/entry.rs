@@ -8,6 +8,9 @@
 //!
 //! The salt is random and part of the file's name. Neither a record's value nor what is left in a
 //! reused file can therefore pass for an entry.
+//!
+//! An entry holds the batches of one flush of one partition's log. A log begins a new generation to
+//! cancel its earlier entries, for example before a truncation.
 
 use super::member::WalMember;
 use crate::state::tail::Batches;
@@ -19,9 +22,10 @@ use std::sync::Arc;
 /// Bytes of a header without the name.
 const FIXED_BYTES: usize = 89;
 pub(super) const HEADER_BYTES_MAX: usize = FIXED_BYTES + u8::MAX as usize;
+/// The position in a header from which its CRC covers it: after the salt and the CRC itself.
 const CHECKED_FROM: usize = 12;
 
-/// Identifies one use of a file.
+/// Identifies a write-ahead log file. A file that is reused gets a new id, and so a new name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct FileId {
     pub(super) sequence: u64,
@@ -30,7 +34,7 @@ pub(super) struct FileId {
 
 impl FileId {
     pub(super) fn new(sequence: u64) -> Self {
-        // This half of an id is never zero.
+        // The salt is the second half of a random id, which is never zero.
         Self { sequence, salt: (&rng::id_bytes()[8..]).get_u64_le() }
     }
 
@@ -73,6 +77,7 @@ impl EntryLocation {
 /// One flush of one log, to be written.
 #[derive(Debug)]
 pub(crate) struct Entry {
+    /// The write-ahead log's state for the log that was flushed.
     pub(crate) wal_member: Arc<WalMember>,
     pub(super) generation: u64,
     pub(super) location: EntryLocation,
@@ -96,7 +101,7 @@ pub(super) struct Header<'a> {
     pub(super) generation: u64,
     pub(super) topic_id: TopicId,
     pub(super) location: EntryLocation,
-    /// The log's directory.
+    /// The name of the log's directory.
     pub(super) name: &'a str,
 }
 
@@ -106,7 +111,7 @@ impl<'a> Header<'a> {
     }
 
     pub(super) fn encode(&self, salt: u64, out: &mut Vec<u8>) {
-        // Writing to an array checks no capacity for each field.
+        // The fields go into an array first, which avoids a vector's capacity check for each field.
         let mut fixed = [0; FIXED_BYTES];
         let mut rest = &mut fixed[..];
         rest.put_u64_le(salt);

@@ -1,4 +1,7 @@
 //! One open log's part in the write-ahead log: which of its bytes are durable only there.
+//!
+//! An entry is the write-ahead log's copy of the batches of one flush. Each entry has a generation
+//! number, and the log cancels all its earlier entries by beginning a new generation.
 
 use super::Wal;
 use super::entry::{Entry, EntryLocation};
@@ -18,7 +21,7 @@ use std::sync::{Arc, OnceLock, Weak};
 #[derive(Debug)]
 pub(crate) struct WalMember {
     wal: Weak<Wal>,
-    /// The log's directory.
+    /// The name of the log's directory.
     pub(super) name: String,
     pub(super) topic_id: TopicId,
     /// This lock is held during a sync, because Linux reports a write error to only one of two
@@ -38,7 +41,8 @@ struct State {
     unsynced: Option<UnsyncedRange>,
 }
 
-/// Records whose segment is not synced. A roll syncs it, so there is at most one.
+/// Records that have entries, but whose segment is not synced. Rolling a segment syncs it, so a log
+/// has at most one such range.
 #[derive(Debug, Clone)]
 struct UnsyncedRange {
     file: Arc<dyn DiskFile>,
@@ -80,7 +84,7 @@ impl WalMember {
         self.state.lock().unsynced.as_ref().map(|unsynced| unsynced.from)
     }
 
-    /// The position in that segment at which the entries end.
+    /// The position in the unsynced segment up to which entries cover it, or 0 if there is none.
     pub(crate) fn logged_end(&self) -> u64 {
         self.state.lock().unsynced.as_ref().map_or(0, |unsynced| unsynced.bytes.end)
     }
@@ -136,9 +140,10 @@ impl WalMember {
         self.sync_with(&[], None)
     }
 
-    /// Syncs `files` of the log, and the segment that has entries. With a `participant`, that
-    /// begins once every log at that barrier has written its bytes, so that one commit of the file
-    /// system's journal serves all.
+    /// Syncs `files` of the log, and the segment that has entries. `participant` is this log's
+    /// place at a barrier that several flushing logs share. With it, the sync begins only once all
+    /// of them have written their bytes, so that one commit of the file system's journal serves
+    /// all.
     pub(crate) fn sync_with(
         &self,
         files: &[Arc<dyn DiskFile>],
@@ -164,7 +169,8 @@ impl WalMember {
         self.note_sync(unsynced, result)
     }
 
-    /// Fails if records are durable only in the write-ahead log, and no sync can change that.
+    /// Fails if an earlier sync failed while records are durable only in the write-ahead log. A
+    /// later sync could not be trusted to put them into the segment.
     fn check(&self) -> io::Result<()> {
         match self.failure.get() {
             Some((kind, why)) if self.unsynced_from().is_some() => {
@@ -174,6 +180,7 @@ impl WalMember {
         }
     }
 
+    /// Records a sync's result. On success, the range `synced` no longer counts as unsynced.
     fn note_sync(&self, synced: Option<UnsyncedRange>, result: io::Result<()>) -> io::Result<()> {
         if let Err(error) = result {
             if !is_postponed(&error) && !Mutant::SyncErrorIgnored.is_active() {

@@ -16,6 +16,10 @@
 //!
 //! Locks, outermost first: a log's, `Wal::reclaim`, `Wal::unreplayed`, and then either a member's
 //! syncs or `Wal::writer`.
+//!
+//! To release an entry is to give up its space, and to reclaim is to sync segments so that files
+//! can be released. A sealed file takes no more entries. A member is one log's state here. The
+//! write stage holds appended batches in memory until they are written to their segments.
 
 pub(crate) mod buffer;
 mod entry;
@@ -63,18 +67,21 @@ pub struct WalBounds {
     pub(crate) entry_bytes_max: u64,
     pub(crate) file_bytes: u64,
     pub(crate) files_max: usize,
+    /// The number of sealed files from which a reclaim starts.
     pub(crate) reclaim_files: usize,
+    /// Each write is padded to a multiple of this size.
     pub(crate) block_bytes: u64,
     /// See [`RESUME_INTERVAL_BYTES`].
     pub(crate) resume_interval_bytes: u64,
     /// See [`STAGE_BYTES_MAX`].
     pub(crate) stage_bytes_max: u64,
-    /// Without threads, background work runs on the caller's, and so is deterministic.
+    /// Without threads, background work runs on the caller's thread, and so is deterministic.
     pub(crate) is_threaded: bool,
 }
 
 impl WalBounds {
-    /// On a node, a larger flush syncs its segment, and so leaves the write stage at once.
+    /// The largest flush that becomes an entry on a real node. A larger one writes and syncs its
+    /// segment instead.
     pub const ENTRY_BYTES_MAX: u64 = limits::WAL_ENTRY_BYTES_MAX;
 
     pub const NODE: Self = Self {
@@ -111,9 +118,10 @@ impl WalBounds {
 pub struct WalStats {
     /// The size of the files.
     pub bytes: u64,
-    /// Writes that failed or found it full. Their logs synced their segments instead.
+    /// The number of writes that failed, or found the write-ahead log full. Their logs synced their
+    /// segments instead.
     pub rejections: u64,
-    /// The previous run's files could not be read yet, so no log opens.
+    /// Whether the previous run's files could not be read yet, so no log opens.
     pub is_unread: bool,
 }
 
@@ -132,6 +140,7 @@ pub(crate) struct Wal {
     reclaim: Mutex<reclaim::ReclaimHistory>,
     /// The previous run's entries that are not in their segments yet. `None` until they are read.
     unreplayed: Mutex<Option<BTreeMap<String, scan::LogEntries>>>,
+    /// The next generation number. A log's entries cancel its entries of lower generations.
     next_generation: AtomicU64,
     /// Set while no file has space, until the next reclaim.
     is_full: AtomicBool,
@@ -187,7 +196,8 @@ impl Wal {
         self.is_full.load(Ordering::Relaxed)
     }
 
-    /// Whether segments are being synced in the background, which is the entries' second write.
+    /// Whether segments are being synced in the background, which writes the entries' bytes to the
+    /// disk a second time.
     pub(crate) fn is_reclaiming(&self) -> bool {
         self.is_reclaiming.load(Ordering::Relaxed)
     }
@@ -213,7 +223,8 @@ impl Wal {
 
     /// Durably cancels the entries of the log `name`, whose segments must be synced.
     fn cancel(&self, name: &str) -> Result<(), Error> {
-        // Without space or a working file, removing all files has the same effect.
+        // If the cancellation cannot be written, all segments are synced and all files are removed,
+        // which has the same effect.
         self.write_cancellation(name).or_else(|_| self.clear())
     }
 }

@@ -1,4 +1,5 @@
-//! A segment as it will be after replay, for tools that must not change a file.
+//! Shows a segment as it will be once the write-ahead log's entries are replayed into it, for tools
+//! that must not change a file.
 
 use super::scan::{LogEntries, StoredEntry};
 use crate::durability::offsets::DurableOffsets;
@@ -13,13 +14,14 @@ use std::sync::Arc;
 #[derive(Debug)]
 pub(crate) struct Overlay {
     pub(crate) path: PathBuf,
-    /// `None` if replay creates it again.
+    /// The segment's file, or `None` if it is missing and replay would create it again.
     segment: Option<Arc<dyn DiskFile>>,
-    /// In the order of their positions.
+    /// The entries that replay would write, in the order of their positions in the segment.
     entries: Vec<StoredEntry>,
 }
 
-/// The segment of the log in `dir` that replay would change. Updates `durable` as replay would.
+/// The segment of the log in `dir` that replay would change. It also updates `durable`, the log's
+/// recorded flushed offset, as replay would.
 pub(crate) fn overlaid(
     disk: &Arc<dyn Disk>,
     dir: &Path,

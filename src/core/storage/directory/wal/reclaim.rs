@@ -1,4 +1,6 @@
-//! Syncs the segments that have entries, and then reuses or removes the files that held them.
+//! Reclaims the space of the write-ahead log. It syncs the segments that have entries there, and
+//! then releases the sealed (no longer written) files: each is removed, or kept as a spare for
+//! reuse.
 
 use super::Wal;
 use super::buffer::Buffer;
@@ -41,7 +43,8 @@ impl Wal {
             let mut history = wal.reclaim.lock();
             let since = history.ended_ms.map(|ended| wal.clock.monotonic_ms() - ended);
             let is_busy = since.is_some_and(|since| since.unsigned_abs() < WAL_BUSY_INTERVAL_MS);
-            // After a failure, only checkpoints try again.
+            // After a failure `is_reclaiming` stays set, so that no further background reclaim
+            // starts. Only `checkpoint` and `clear` try again.
             if wal.reclaim(&mut history, is_busy, true).is_ok() {
                 history.ended_ms = Some(wal.clock.monotonic_ms());
                 wal.is_reclaiming.store(false, Ordering::Release);
@@ -55,8 +58,8 @@ impl Wal {
         }
     }
 
-    /// Releases all entries. The files are kept for reuse, unless the log was idle since the last
-    /// call.
+    /// Releases all entries. The files are kept for reuse, unless the write-ahead log was idle
+    /// since the last call.
     pub(crate) fn checkpoint(&self) -> Result<(), Error> {
         let was_used = std::mem::take(&mut self.writer.lock().was_used);
         self.release_all(was_used)
@@ -67,6 +70,7 @@ impl Wal {
         self.release_all(false)
     }
 
+    /// Seals the current file and releases all files. With `reuses`, they are kept as spares.
     fn release_all(&self, reuses: bool) -> Result<(), Error> {
         let mut history = self.reclaim.lock();
         self.writer.lock().seal();
@@ -114,7 +118,7 @@ impl Wal {
             (writer.sealed.len(), writer.bytes(), members.collect::<Vec<_>>())
         };
         if count > 0 && !Mutant::WalReleasedEarly.is_active() {
-            // A simulation must repeat the order of its syncs.
+            // The logs are sorted, so that a simulation syncs them in a repeatable order.
             members.sort_dyn_by(|left, right| left.name.cmp(&right.name));
             self.sync_segments(&members, is_busy)?;
         }
@@ -166,7 +170,8 @@ impl Wal {
         self.sealed_files.load(Ordering::Relaxed)
     }
 
-    /// Each file is durably gone before the next one: a cancellation must outlast what it cancels.
+    /// Releases the oldest sealed file, durably. Files must go in order, because a later file may
+    /// hold the entry that cancels those of an earlier one.
     fn release_oldest(&self, history: &mut ReclaimHistory, reuses: bool) -> io::Result<()> {
         let (old, id) = {
             let mut writer = self.writer.lock();
@@ -191,7 +196,8 @@ impl Wal {
         writer.sealed.pop_front();
         self.sealed_files.store(writer.sealed.len(), Ordering::Relaxed);
         writer.live.retain(|_, live| live.last_file > old.id.sequence);
-        // Files are written in the order of their names.
+        // The spare is kept only if no file with a higher sequence number was opened meanwhile,
+        // because files must be written in the order of their names.
         if is_renamed && id.sequence > writer.last_opened_sequence {
             writer.spare.push_back(spare);
         } else if is_renamed {

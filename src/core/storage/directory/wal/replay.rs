@@ -1,4 +1,8 @@
-//! Writes the previous run's entries to their segments. Repeating that changes nothing.
+//! Replays the write-ahead log at startup: writes the entries that the previous run left there to
+//! their segments. Repeating that changes nothing.
+//!
+//! `durable-offsets` is the file that records how far each log was flushed. The quarantine keeps
+//! copies of bytes that cannot be used, and `discards` records which logs have lost bytes.
 
 use super::entry::EntryLocation;
 use super::replay_check::ReplayTarget;
@@ -31,8 +35,9 @@ pub(super) struct Plan<'a> {
     pub(super) segment: PathBuf,
     /// Whether the segment, and perhaps its directory, has to be created again.
     pub(super) is_missing: bool,
-    /// The entries that fit the segment, and those after them, which do not.
+    /// The leading entries that fit the segment, which replay writes.
     pub(super) accepted: &'a [StoredEntry],
+    /// The entries after those, which replay quarantines.
     rejected: &'a [StoredEntry],
     /// How far the entries prove that the log was flushed, and the leader epoch there.
     flushed: Option<(Offset, LeaderEpoch)>,
@@ -43,7 +48,8 @@ impl Plan<'_> {
     /// missing below it.
     pub(super) fn raise_flushed(&self, durable: DurableOffsets) -> DurableOffsets {
         match self.flushed {
-            // A newer epoch below the entries shows that they were truncated.
+            // The offset is not raised if the recorded leader epoch is newer than that of the
+            // entries, because that shows that their records were truncated.
             Some((flushed, last_epoch))
                 if flushed > durable.flushed && last_epoch >= durable.last_epoch =>
             {
@@ -91,7 +97,8 @@ impl LogEntries {
             };
             inspect(disk, dir, base, fit)?
         };
-        // A segment that lacks bytes before the first entry may be an older, divergent version.
+        // Nothing is replayed into a non-empty segment that ends before the first entry begins,
+        // because it may be an older, divergent version of the file.
         let replayable_count =
             if (1..first.location.position).contains(&length) { 0 } else { proven_count };
         let (accepted, rejected) = self.entries.split_at(replayable_count);
@@ -191,7 +198,8 @@ impl Wal {
         self.shared.upgrade().ok_or(Error::Cancelled)
     }
 
-    /// Reads the files at the first call.
+    /// Locks and returns the entries that still need replay. The first call reads them from the
+    /// files.
     fn unreplayed(&self) -> Result<MutexGuard<'_, Option<EntriesByLog>>, Error> {
         let mut unreplayed = self.unreplayed.lock();
         if unreplayed.is_some() {
@@ -204,7 +212,8 @@ impl Wal {
             self.disk.sync_dir(&self.dir).map_err(Error::io(&self.dir))?;
         }
         if let Some(discards) = self.shared()?.discards().filter(|_| has_invalid_bytes) {
-            // One write holds the entries of many logs.
+            // The discard is recorded for all logs, because the invalid bytes may have held entries
+            // of any of them.
             discards.record(None)?;
         }
         for corruption in corruptions {
@@ -271,7 +280,8 @@ impl Wal {
         Ok(())
     }
 
-    /// Creates an empty segment for the entries. Recovery finds the holes around them.
+    /// Creates an empty segment for the entries. Recovery later reports the ranges that they do not
+    /// cover as missing.
     fn recreate(&self, dir: &Path, log_entries: &LogEntries, segment: &Path) -> Result<(), Error> {
         purlin_base::error!(path = %segment.display(), "a segment is missing; restoring what the write-ahead log has of it");
         self.disk.create_dir_all(dir).map_err(Error::io(dir))?;

@@ -1,7 +1,9 @@
-//! Whether a log's entries belong to the history that its segments hold.
+//! Checks, before a log's entries in the write-ahead log are replayed, that they belong to the
+//! history that its segments hold.
 //!
-//! A cancellation can be lost with the end of the write-ahead log. The entries before it then
-//! describe batches that were truncated or compacted, and others may lie in their place.
+//! Before a log is truncated or compacted, it writes a cancellation, which voids its earlier
+//! entries. That can be lost if the end of the write-ahead log is damaged. The earlier entries then
+//! describe batches that are gone, and other batches may lie in their place.
 
 use super::scan::StoredEntry;
 use crate::batch::scan::{Scanner, Step};
@@ -31,7 +33,8 @@ impl ReplayTarget<'_> {
     /// How many of `entries` may be replayed. `next` is the base offset of the following segment.
     ///
     /// A segment is synced before its entries are cancelled. So once a cancellation is known to be
-    /// lost, no entry is needed, and only those that change nothing count.
+    /// lost, no entry is needed, and only the leading entries whose bytes the segment already has
+    /// are counted.
     pub(super) fn replayable_count(
         &self,
         entries: &[StoredEntry],
@@ -103,8 +106,9 @@ impl ReplayTarget<'_> {
         if !self.differs(entry, overlap.clone())? {
             return Ok(false);
         }
-        // No checksum covers a batch's offset and epoch, so replay may correct them. A newer epoch
-        // is the same records again, from a later leader.
+        // No checksum covers a batch's offset and epoch, so replay may correct them. A logged batch
+        // with the same checksum and the same or a newer epoch holds the same records, so it does
+        // not count as a replacement.
         let at = entry.bytes.start + (overlap.start - covered.start);
         let logged = Scanner::new(&*entry.file, at, entry.bytes.end).step()?;
         Ok(!matches!(logged, Step::Batch { header } if overlap == bytes
@@ -162,8 +166,9 @@ impl ReplayTarget<'_> {
     }
 }
 
-/// Whether the batch that ends where `entry` begins is of a later history. Its epoch counts only
-/// if `durable-offsets` confirms it, or one flipped bit would discard acknowledged entries.
+/// Whether the batch that ends where `entry` begins is of a later history. Its newer leader epoch
+/// counts only if the file `durable-offsets` also records a newer epoch. Otherwise one flipped bit
+/// would discard acknowledged entries.
 fn cannot_precede(
     batch: &BatchHeader,
     entry: &StoredEntry,

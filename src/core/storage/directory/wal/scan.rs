@@ -1,5 +1,9 @@
 //! Reads the files of a write-ahead log, and tells a torn last write from corruption. Changes
 //! nothing.
+//!
+//! Each entry holds the batches of one flush of one log. It begins with its file's salt, a random
+//! number by which entries are found. An entry with a higher generation cancels its log's earlier
+//! entries.
 
 use super::entry::{EntryLocation, FileId, HEADER_BYTES_MAX, Header};
 use crate::batch::scan::Scanner;
@@ -101,7 +105,8 @@ impl Contents {
         let (scanned, synced) = entries(&masked_file, length, id.salt)?;
         let unreadable = bad_blocks.ranges();
         if unreadable.contains(&(0..length)) {
-            // An outage is more likely than bad blocks, and the file may hold the only copies.
+            // A file that is wholly unreadable is an error rather than corruption. A disk outage is
+            // the likelier cause, and the file may hold the only copy of its records.
             bad_blocks.check()?;
         }
         let mut corrupt = corrupt_ranges(&scanned, synced, length);
@@ -117,7 +122,8 @@ impl Contents {
         }
         for mut entry in scanned {
             if entry.is_intact {
-                // A block that fails later must fail the replay, and not be copied.
+                // An intact entry gets the unmasked file. If a block becomes unreadable later, the
+                // replay must fail, whereas the masked file would return corrupt bytes to copy.
                 entry.stored.file = Arc::clone(file);
             }
             let was_durable = entry.number < synced;
@@ -133,13 +139,15 @@ impl Contents {
         if generation < log_entries.generation {
             return;
         }
-        // A segment is synced before the next one gets an entry.
+        // Entries of an earlier segment are dropped, because a segment is synced before the next
+        // one gets an entry.
         let is_same = |last: &StoredEntry| last.location.segment == stored.location.segment;
         if generation > log_entries.generation || !log_entries.entries.last().is_none_or(is_same) {
             log_entries.entries.clear();
         }
         (log_entries.generation, log_entries.topic_id) = (generation, topic_id);
-        // A corrupt entry still proves that its records were flushed.
+        // A corrupt entry is kept if it was durable, because it still proves that its records were
+        // flushed.
         if !stored.bytes.is_empty() && (is_intact || was_durable) {
             log_entries.entries.push(stored);
         }
@@ -184,8 +192,8 @@ pub(crate) fn describe(file: &Arc<dyn DiskFile>, path: &Path) -> io::Result<Vec<
     Ok(scanned.iter().map(row).chain(problems).collect())
 }
 
-/// The bytes in place of entries that are not intact, although `synced` says that they were
-/// durable.
+/// The ranges of the file where entries are damaged or missing although they were durable. `synced`
+/// is the number of the file's entries that are known to have been durable.
 fn corrupt_ranges(scanned: &[ScannedEntry], synced: u32, length: u64) -> Vec<Range<u64>> {
     let mut ranges = Vec::new();
     // Where the last intact entry ends, and the number of the next.
@@ -213,7 +221,8 @@ fn is_torn(
     if scanned.iter().zip(0..).any(|(entry, number)| !entry.is_intact || entry.number != number) {
         return Ok(true);
     }
-    // A write begins at the end of the last entry, or at the next block.
+    // One block after the last entry is searched for remains of the salt, because a further write
+    // would have begun at that entry's end or at the next block.
     let end = scanned.last().map_or(0, |last| last.bytes.end);
     let mut source = Scanner::new(file, end, length);
     let mut words =

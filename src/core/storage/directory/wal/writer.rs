@@ -1,4 +1,8 @@
-//! Appends groups of entries, each with one sync, and moves from file to file.
+//! Appends entries to the write-ahead log, with one sync for each group of them. A full file is
+//! sealed, and the next one is opened.
+//!
+//! An entry holds the batches of one flush of one log. A cancellation is an entry without batches
+//! that begins a new generation, which voids that log's entries of earlier generations.
 
 use super::Wal;
 use super::buffer::{Buffer, misalignment};
@@ -18,9 +22,9 @@ use std::io;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, LazyLock};
 
-/// One full file is enough to start a background sync of the segments if it holds this much for
-/// each log. The syncs then cost little more than their bytes, the device is busy with them for a
-/// shorter time, and files are reused sooner.
+/// If a full file holds at least this many bytes per log on average, a background sync of the
+/// segments starts without waiting for more full files. The syncs then cost little more than their
+/// bytes, the device is busy with them for a shorter time, and files are reused sooner.
 const WAL_RECLAIM_LOG_BYTES: u64 = 1024 * 1024;
 /// Zeros that are written ahead of a growing file, so that most syncs leave its length unchanged.
 const WAL_PREALLOCATED_BYTES_MAX: u64 = 1024 * 1024;
@@ -42,7 +46,8 @@ static ZEROS: LazyLock<Vec<u8>> =
 pub(super) struct File {
     pub(super) id: FileId,
     pub(super) length: u64,
-    /// False after an error, and for the files of the previous run.
+    /// Whether the file may be renamed and written again once its entries are not needed. It is
+    /// false after an error, and for the files of the previous run.
     pub(super) is_reusable: bool,
 }
 
@@ -53,14 +58,15 @@ struct CurrentFile {
     handle: Arc<dyn DiskFile>,
     position: u64,
     entries: u32,
-    /// Only a replay reads the file, so the page cache would cost a copy for nothing.
+    /// Whether writes bypass the page cache. Only a replay reads the file, so caching it would cost
+    /// a copy for nothing.
     is_direct: bool,
 }
 
 /// A log that has entries which replay would apply.
 #[derive(Debug)]
 pub(super) struct LiveLog {
-    /// `None` for entries of the previous run.
+    /// The open log's state, or `None` if the entries are of the previous run.
     pub(super) wal_member: Option<Arc<WalMember>>,
     /// The sequence number of the file with its newest entry.
     pub(super) last_file: u64,
@@ -203,7 +209,8 @@ impl Wal {
     pub(super) fn write_cancellation(&self, name: &str) -> io::Result<()> {
         let mut writer = self.writer.lock();
         let Some(live) = writer.live.get(name) else { return Ok(()) };
-        // An open log has taken its next generation already, and goes on in it.
+        // An open log has already chosen its next generation, so the cancellation uses that one. A
+        // closed log gets a new one.
         let generation = live.wal_member.as_ref().and_then(|wal_member| wal_member.generation());
         let generation = generation.unwrap_or_else(|| self.new_generation());
         self.open_current(&mut writer)?;
@@ -296,7 +303,7 @@ impl CurrentFile {
         let start = self.position;
         let synced = self.entries;
         let block = block_bytes as usize;
-        // A failed write leaves its bytes behind.
+        // The buffer is emptied first, because a failed write leaves its bytes in it.
         buffer.consume(buffer.len());
         for Item { name, topic_id, generation, location, batches } in items {
             let length = batches.iter().map(Bytes::len).sum::<usize>();
@@ -333,7 +340,8 @@ impl CurrentFile {
         }
     }
 
-    /// Extends a file that has just grown by zeros: as many as it has bytes, up to a limit.
+    /// Appends zeros to a file that has just grown, doubling its size up to a limit. `written` is
+    /// the size of the last write.
     fn preallocate(&mut self, written: u64) -> io::Result<()> {
         self.file.length = self.position;
         let ahead = self.position.min(WAL_PREALLOCATED_BYTES_MAX);
