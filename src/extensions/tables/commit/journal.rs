@@ -1,5 +1,9 @@
-//! The `parquet` sink's commit log: numbered files that each hold a position. `JournalLocations`
-//! says where they are.
+//! The `parquet` sink's commit log: numbered files that each hold a position, which is the
+//! pipeline's offsets and the epoch of the instance that may write.
+//!
+//! The *folder* is the directory of the sink's Parquet files. The journal is either inside the
+//! folder or beside it (see `JournalLocations`). In the second case, an empty `v1.json` inside the
+//! folder, the *marker*, says so.
 
 use super::instance::dropped_error;
 use super::journal_location::JournalLocations;
@@ -72,10 +76,13 @@ impl Journal {
         Ok(journal)
     }
 
+    /// Whether `content`, which was just loaded, is the marker instead of a journal entry.
     fn is_marker(&self, content: Option<&Bytes>) -> bool {
         self.marker.is_none() && self.versions.number() == 1 && content.is_some_and(Bytes::is_empty)
     }
 
+    /// Takes the id and the position from a loaded journal entry. Fails if the instance knew this
+    /// journal under another id.
     fn apply_content(&mut self, content: Option<Bytes>) -> Result<(), Error> {
         let Some(content) = content else {
             return self.instance.check_destination_id(self.directory(), None);
@@ -126,11 +133,11 @@ impl Journal {
         Err(Error::Outage(format!("other instances are starting to write to {url}")))
     }
 
-    /// Restarts this journal and creates its marker. A journal without a marker is taken to be left
-    /// over from a deleted folder.
+    /// Commits a new epoch without offsets to this journal, and creates its marker. A journal
+    /// without a marker is taken to be left over from a deleted folder.
     ///
-    /// The base is read before the marker is checked, so the restart fails if another instance has
-    /// claimed the journal since.
+    /// The newest entry is read before the marker is checked, so that the commit fails if another
+    /// instance has claimed the journal since.
     async fn initialize(mut self, url: &str, pipeline: &str) -> Result<(), Error> {
         let locations = JournalLocations::new(url, pipeline);
         let marker = locations.marker();
@@ -138,8 +145,8 @@ impl Journal {
         if self.store.exists(&marker).await? {
             return Ok(());
         }
-        // Clean-ups and copies can drop the empty marker. That must not cause every row to be
-        // written again.
+        // Clean-ups and copies can drop the empty marker. So a journal with offsets is not reset
+        // while the folder has files of this pipeline, or every row would be written again.
         let names = FileNames::new(pipeline, &self.id, 0, &self.instance);
         let is_pipeline_file = |file: &str| names.label(file).is_some();
         if !self.position.topics().is_empty()
@@ -197,8 +204,8 @@ impl Journal {
         Ok(journal)
     }
 
-    /// Drops the offsets, and fences running instances. The state stays, since it names committed
-    /// files.
+    /// Drops the offsets, and fences running instances. The sink's state, which is stored with the
+    /// offsets, stays, since it names committed files.
     pub(crate) async fn forget(store: &Store, url: &str, pipeline: &str) -> Result<(), Error> {
         let instance = WriterInstance::default();
         let mut journal = Self::load(store, url, pipeline, &instance).await?;
@@ -213,8 +220,9 @@ impl Journal {
         &self.names
     }
 
-    /// The folder's stamps, or `None` if the journal is inside the folder, and so is restored
-    /// together with it.
+    /// The folder's stamps: empty files whose names count the commits, which reveal that only the
+    /// folder or only the journal was restored from a backup. Returns `None` if the journal is
+    /// inside the folder, and so is restored together with it.
     pub(crate) fn stamps(&self) -> Option<CommitStamps> {
         let (inside, _) = self.marker.as_ref()?.rsplit_once('/')?;
         Some(CommitStamps::new(&self.store, inside, &self.id))

@@ -1,9 +1,10 @@
-//! Where the `parquet` sink keeps its journal and its staged files.
+//! Where the `parquet` sink keeps its journal (its log of commits) and its staged files (uploads
+//! that readers must not see yet). The *folder* is the directory of the sink's Parquet files.
 //!
 //! Polars takes every file below a folder for data, unless it is empty. So a new journal is beside
-//! the folder, in `_FOLDER.purlin/PIPELINE`, which other readers of the parent skip for its
-//! underscore. Release 0.1.3 kept it in `FOLDER/_purlin/PIPELINE`, where it also goes if the other
-//! location cannot be used.
+//! the folder, in `_FOLDER.purlin/PIPELINE`, which readers of the parent directory skip because its
+//! name starts with an underscore. Release 0.1.3 kept it in `FOLDER/_purlin/PIPELINE`, where it
+//! also goes if the other location cannot be used.
 //!
 //! The instance that creates `v1.json` inside the folder decides the location. If that file is
 //! empty, it is a *marker*, and the journal is beside the folder. The marker is created after that
@@ -17,6 +18,7 @@ use purlin_pipelines::Error;
 
 /// The possible locations of one pipeline's journal.
 pub(super) struct JournalLocations {
+    /// The location inside the folder.
     pub(super) inside: String,
     /// The location beside the folder. It is `None` if the folder is a whole bucket.
     pub(super) beside: Option<String>,

@@ -1,4 +1,5 @@
-//! Exactly-once commits, for both sinks.
+//! Exactly-once commits, for the `iceberg` and `parquet` sinks. A pipeline's *position* is its
+//! offsets, and the epoch of the instance that may write.
 //!
 //! 1. The destination holds the pipeline's position.
 //! 2. An instance commits the next epoch before its first upload, and stops when it finds a later one.
@@ -30,12 +31,19 @@ pub(crate) use versions::{VERSIONS_KEPT, Versions};
 /// Deliberate bugs that the simulation must detect. Only unit tests can enable one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Bug {
+    /// A commit is written again although the stored position shows that it succeeded.
     RetryWithoutLooking,
+    /// A writer continues after another instance has taken over, if the offsets are unchanged.
     IgnoreEpoch,
+    /// Creating a version's file counts as a commit, without a check for a higher version.
     TrustRecreatedVersion,
+    /// A commit through a REST catalog does not require that the branch `main` is unchanged.
     NoAssertionOfMain,
+    /// A rewrite of files is committed although rows were deleted from them meanwhile.
     RewriteDespiteDeletes,
+    /// The removal of uncommitted files also takes those of the current epoch.
     SweepOwnEpoch,
+    /// A snapshot expires although a tag refers to it.
     ExpireTagged,
 }
 
@@ -45,6 +53,7 @@ thread_local! {
 }
 
 impl Bug {
+    /// Whether a test has enabled this bug on the current thread.
     pub(crate) fn is_planted(self) -> bool {
         #[cfg(test)]
         let planted = PLANTED.get();

@@ -1,7 +1,9 @@
-//! File names that prove who wrote a file: `PIPELINE-SCOPE-EPOCH-LABEL-RANDOM.SUFFIX`.
+//! File names that prove who wrote a file: `PIPELINE-SCOPE-EPOCH-LABEL-RANDOM.SUFFIX`. The scope is
+//! a hash of the pipeline and its destination. The epoch rises whenever an instance of the pipeline
+//! takes over. The label is a tag that the caller chooses.
 //!
-//! Some stores take manifests only under the usual names, `UUID-mN.avro` and `snap-ID-N-UUID.avro`.
-//! There, the UUID starts with the scope, and N is the epoch.
+//! Some stores accept Iceberg manifests only under the usual names, `UUID-mN.avro` and
+//! `snap-ID-N-UUID.avro`. There, the UUID starts with the scope, and N is the epoch.
 
 use super::{Bug, WriterInstance};
 use crate::store::file_name;
@@ -67,12 +69,14 @@ impl FileNames {
         self.parse(url).map(|(_, label)| label)
     }
 
-    /// Whether the file's writer is fenced, so that it is either committed or never will be.
+    /// Whether this pipeline wrote the file in an earlier epoch. Its writer is then fenced, so the
+    /// file is either committed or never will be.
     pub(crate) fn is_of_earlier_epoch(&self, url: &str) -> bool {
         self.parse(url)
             .is_some_and(|(epoch, _)| epoch < self.epoch || Bug::SweepOwnEpoch.is_planted())
     }
 
+    /// The epoch and the label in a name of this pipeline. The label of an Avro file is empty.
     fn parse<'a>(&self, url: &'a str) -> Option<(u64, &'a str)> {
         if let Some(stem) = file_name(url).strip_suffix(".avro") {
             let (epoch, uuid) = match stem.strip_prefix("snap-") {

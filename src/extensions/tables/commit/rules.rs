@@ -8,6 +8,7 @@ use serde::Deserialize as _;
 use serde_json::{Map, Value, json};
 use std::collections::BTreeMap;
 
+/// The version of the JSON form of a position.
 const FORMAT: u64 = 1;
 
 /// A pipeline's stored progress: the instance that writes, and the offsets that it has reached. The
@@ -27,6 +28,8 @@ pub(crate) struct Position {
 struct Topic {
     name: String,
     offsets: BTreeMap<i32, Offset>,
+    /// By partition, what was known of the log when the offset was stored, such as its leader
+    /// epoch.
     bases: BTreeMap<i32, Basis>,
 }
 
@@ -93,7 +96,7 @@ impl Position {
         }
     }
 
-    /// Fails if `later`, of a newer epoch, has other offsets.
+    /// Fails if the offsets in `later`, a position of a newer epoch, differ from those in this one.
     pub(crate) fn check_progress(&self, later: &Self) -> Result<(), StopReason> {
         if later.topics == self.topics { Ok(()) } else { Err(StopReason::Moved) }
     }
@@ -153,12 +156,13 @@ pub(crate) enum Proposal {
         commit: i64,
         seen_epoch: u64,
     },
-    /// Takes the next epoch, drops the offsets, and drops the state unless it is still needed.
+    /// Takes the next epoch, drops the offsets, and drops the sink's state unless `keeps_state`.
     Forget {
         owner: u64,
         commit: i64,
         keeps_state: bool,
     },
+    /// Moves the offsets within an epoch, provided that `from` is still the stored position.
     Advance {
         from: Position,
         to: Position,
@@ -168,7 +172,8 @@ pub(crate) enum Proposal {
 /// What a writer does next.
 #[derive(Debug, PartialEq)]
 pub(super) enum Step {
-    /// The writer stores this position, on condition that the base has not changed.
+    /// The writer stores this position, on condition that the destination has not changed since it
+    /// was read.
     Write(Position),
     Done,
 }

@@ -1,10 +1,11 @@
-//! Tells whether a folder and the journal beside it are from the same time.
+//! Tells whether the `parquet` sink's folder of files, and the journal of commits beside that
+//! folder, are from the same time.
 //!
-//! Either can be restored alone, which would skip rows or repeat them. So the journal counts the
-//! commits that have files, and the folder has an empty file, its *stamp*, with that count in its
-//! name.
+//! Either can be restored from a backup alone, which would skip rows or repeat them. So the journal
+//! counts the commits that have files, and the folder has an empty file, its *stamp*, with that
+//! count in its name.
 //!
-//! Invariant: a commit's stamp is created before any of its files is unstaged.
+//! Invariant: a commit's stamp is created before the staged copy of any of its files is removed.
 
 use super::Position;
 use crate::store::Store;
@@ -36,7 +37,8 @@ impl CommitStamps {
         format!("{}/{}{count}", self.directory, self.prefix)
     }
 
-    /// The counts in the folder, in ascending order. A fenced instance can leave an old one.
+    /// The counts of the stamps in the folder, in ascending order. There can be several, because a
+    /// fenced instance can leave an old stamp.
     pub(crate) async fn list(&self) -> Result<Vec<u64>, Error> {
         let names = self.store.names(&self.directory).await?;
         let count = |name: &String| name.strip_prefix(&self.prefix)?.parse().ok();

@@ -1,8 +1,9 @@
 //! Numbered commits in a directory: the writer that creates `vN` has committed on top of `vN-1`.
+//! The *base* is the version that was last read or written, on which the next commit builds.
 //!
 //! Old versions are deleted, so a paused writer can create one of them again. The highest version
-//! is never deleted. So a version counts, for its writer and for a reader, only if a later listing
-//! shows no higher one.
+//! is never deleted. So a version is a valid commit, for its writer and for a reader, only if a
+//! later listing shows no higher one.
 
 use super::instance::dropped_error;
 use super::{Bug, WriterInstance};
@@ -22,6 +23,7 @@ const LISTINGS_MAX: usize = 50;
 /// single one can succeed on a sound store, if another instance has deleted the file.
 const PROBES: usize = 5;
 
+/// The name of the file with which the store's conditional writes are tested.
 const PROBE: &str = "purlin-probe";
 
 pub(crate) struct Versions {
@@ -39,6 +41,7 @@ pub(crate) struct Versions {
 struct Base {
     number: u64,
     content: Bytes,
+    /// The store's identifier of this write of the file, such as an ETag.
     tag: Version,
 }
 
@@ -105,17 +108,18 @@ impl Versions {
         Err(Error::Outage(format!("{} changes faster than it can be read", self.directory)))
     }
 
-    /// Whether the base is still stored. If it is not, its successor could revive a dropped table.
+    /// Whether the base is still stored. If it is not, the table may have been dropped, and writing
+    /// the next version would revive it.
     async fn has_base(&self) -> Result<bool, Error> {
         let Some(base) = &self.base else { return Ok(true) };
         let url = self.url(base.number);
-        // A file that was copied back has another tag.
+        // A file that was restored from a copy has another tag, so the content is compared too.
         Ok(self.store.version(&url).await?.as_ref() == Some(&base.tag)
             || self.store.find(&url).await?.is_some_and(|(content, _)| content == base.content))
     }
 
-    /// Commits on top of the base. After `false`, only the newest version tells whether that
-    /// worked.
+    /// Commits on top of the base. Returns `true` if the commit is known to have succeeded. After
+    /// `false`, the outcome is unknown, and the caller must load the newest version to learn it.
     pub(crate) async fn append(&mut self, content: Bytes) -> Result<bool, Error> {
         if !self.has_base().await? {
             return Ok(false);
@@ -138,7 +142,9 @@ impl Versions {
         Err(dropped_error(&self.directory))
     }
 
-    /// The lowest number among the versions that pass `test`, which all later ones must pass too.
+    /// The lowest number among the listed versions whose content passes `test`, or the base's
+    /// number if none does. The search is binary, so if a version passes, all later ones must pass
+    /// too.
     pub(crate) async fn first_matching(&self, test: fn(&[u8]) -> bool) -> Result<u64, Error> {
         let mut low = 0;
         let mut high = self.listed.len();
@@ -192,7 +198,8 @@ impl Versions {
             }
             is_fresh = true;
         }
-        // An earlier probe that was left behind has an earlier time.
+        // The file's time is used only if this call wrote it. A file left by an earlier probe is
+        // older.
         let stored_ms = if is_fresh { self.store.modified_ms(&url).await? } else { None };
         // A writer that may not delete can still commit.
         if let Err(error) = self.store.remove(&[url]).await {

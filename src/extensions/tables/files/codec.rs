@@ -1,4 +1,4 @@
-//! How the pages of a file are compressed.
+//! How the pages of a Parquet file are compressed.
 
 use parquet::basic::{Compression, GzipLevel, ZstdLevel};
 
@@ -13,8 +13,8 @@ impl Default for Codec {
 }
 
 impl Codec {
-    /// Parses a codec's name, as Iceberg's properties spell it. An error continues a sentence that
-    /// starts with the property.
+    /// Parses a codec's name, as Iceberg's properties spell it. An error is a phrase such as "must
+    /// be ...", before which the caller puts the property's name.
     pub(crate) fn named(name: &str) -> Result<Self, &'static str> {
         Ok(Self(match name.trim().to_lowercase().as_str() {
             "zstd" => return Ok(Self::default()),

@@ -1,4 +1,6 @@
-//! Cells in memory: by row while they are collected, and by column while they are written or read.
+//! Cells in memory: by row while they are collected, and by column while they are written to
+//! Parquet or read from it. A *leaf* is a primitive column, at any depth of nesting, and a *cell*
+//! is one value or null of a leaf.
 
 use super::{Error, Leaf, Storage};
 use bytes::Bytes;
@@ -58,6 +60,7 @@ impl Cells {
         self.0.len() - value.len()..self.0.len()
     }
 
+    /// Appends the start of a cell: its leaf's index and its levels.
     fn push_head(&mut self, index: usize, levels: Levels) {
         let [low, high] = (index as u16).to_le_bytes();
         self.0.extend_from_slice(&[low, high, levels.definition, levels.repetition]);
@@ -289,6 +292,7 @@ impl Column {
         Ok(column)
     }
 
+    /// Reads all the levels and values of `reader` into this column.
     fn fill<T: DataType>(&mut self, mut reader: ColumnReaderImpl<T>) -> Result<(), Error> {
         const { assert!(cfg!(target_endian = "little"), "`as_bytes` has the machine's byte order") };
         let mut values = Vec::new();
@@ -312,6 +316,7 @@ impl Column {
         }
     }
 
+    /// Replaces each time with the result of `convert`, stored in 64 bits.
     fn rescale(&mut self, convert: fn(i64) -> i64) {
         let mut values = Vec::new();
         for value in self.cells().filter_map(|cell| cell.value) {

@@ -1,4 +1,4 @@
-//! What a manifest records about a file.
+//! What an Iceberg manifest records about a file.
 
 use crate::types::Partition;
 

@@ -1,13 +1,14 @@
-//! Keeps the footer of a file with floats readable by older readers.
+//! Keeps the footer of a Parquet file with floats readable by older readers.
 //!
-//! The library always declares `IEEE_754_TOTAL_ORDER` for floats, and Polars 1.42 and DataFusion 50
-//! refuse a file with that order. So it is replaced with the type-defined order, and the statistics
-//! follow that order's rules.
+//! The `parquet` crate always declares `IEEE_754_TOTAL_ORDER` for floats, and Polars 1.42 and
+//! DataFusion 50 refuse a file with that order. So it is replaced with the type-defined order, and
+//! the statistics follow that order's rules.
 
 use super::Error;
 use parquet::file::statistics::{Statistics, ValueStatistics};
 
-/// The members of Thrift's union `ColumnOrder`: a field's header, and the ends of two structs.
+/// This constant and the next are the encoded members of the Thrift union `ColumnOrder`. Each is a
+/// field header, followed by the stop bytes of the member's empty struct and of the union.
 const TYPE_DEFINED_ORDER: [u8; 3] = [0x1c, 0, 0];
 const TOTAL_ORDER: [u8; 3] = [0x2c, 0, 0];
 
@@ -38,8 +39,9 @@ pub(super) fn type_defined(statistics: &Statistics) -> Option<Statistics> {
     }
 }
 
-/// Readers disagree on where a NaN sorts, so a chunk with one has no bounds. A bound of zero covers
-/// both zeros.
+/// Returns the statistics with bounds that all readers interpret alike. Readers disagree on where a
+/// NaN sorts, so a chunk with a NaN gets no bounds. A minimum of zero becomes -0.0, and a maximum
+/// of zero becomes +0.0.
 fn with_safe_bounds<T: Copy + PartialEq>(
     values: &ValueStatistics<T>,
     negative_zero: T,

@@ -1,4 +1,5 @@
-//! The end of a file, which says where its columns are. The file may be another engine's.
+//! The footer of a Parquet file, which says where its columns are. The file may be another
+//! engine's. A *leaf* is a primitive column, at any depth of nesting.
 
 use super::column::Column;
 use super::{Error, Layout, NameMapping, SCHEMA_KEY};
@@ -84,6 +85,7 @@ impl Footer {
         self.0.file_metadata().schema_descr()
     }
 
+    /// The indexes of the file's leaves that belong to the top-level `column`.
     pub(super) fn leaves_of(&self, column: &Field) -> impl Iterator<Item = usize> {
         let descriptor = self.descriptor();
         (0..descriptor.num_columns())
@@ -127,7 +129,7 @@ impl Footer {
         sizes.fold(0, usize::saturating_add)
     }
 
-    /// Decodes a leaf from its own bytes.
+    /// Decodes a leaf of a row group. `bytes` must be exactly that leaf's column chunk.
     pub(super) fn column(
         &self,
         group: usize,

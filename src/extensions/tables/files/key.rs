@@ -36,8 +36,8 @@ impl Key {
     }
 }
 
-/// Hashes one key after another. Keys with one hash would replace each other's rows, and producers
-/// choose them, so the hash is cryptographic.
+/// Hashes one key after another. The hash is cryptographic, because producers choose the keys, and
+/// two keys with the same hash would replace each other's rows.
 #[derive(Default)]
 pub(crate) struct KeyHasher(Vec<u8>);
 
@@ -73,12 +73,12 @@ impl KeyHasher {
 }
 
 impl Footer {
-    /// The bytes that [`Self::key_hashes`] needs.
+    /// The byte ranges of the file whose contents are the `chunks` of [`Self::key_hashes`].
     pub(crate) fn key_ranges(&self, group: usize, key: &Key) -> Vec<Range<u64>> {
         key.0.iter().filter_map(|column| self.column_ranges(group, column).pop()).collect()
     }
 
-    /// The hash of each row in a row group. A column that the file lacks has its value in
+    /// The hash of each row's key in a row group. A column that the file lacks has its value in
     /// `constants`, by field id, or else is null.
     pub(crate) fn key_hashes(
         &self,

@@ -21,7 +21,8 @@ const METRICS_LEAVES_MAX: usize = 100;
 /// faster than a large dictionary.
 const DICTIONARY_BYTES_MAX: usize = 64 << 10;
 
-/// A schema, with its primitive columns in depth-first order. All its files share it.
+/// A schema, with its primitive columns in depth-first order. All files that are written with the
+/// schema share one layout.
 #[derive(Debug)]
 pub(crate) struct Layout {
     schema: Schema,
@@ -41,6 +42,7 @@ pub(crate) struct Leaf {
     pub(super) max_definition: u8,
     /// Whether it is within a list or a map.
     pub(crate) is_repeated: bool,
+    /// Whether manifests record the column's counts and bounds.
     pub(super) has_metrics: bool,
 }
 
@@ -120,6 +122,9 @@ fn properties(leaves: &[Leaf], descriptor: &SchemaDescriptor) -> Arc<WriterPrope
     Arc::new(builder.build())
 }
 
+/// Converts `fields` to nodes of a Parquet schema, and appends their primitive columns to `leaves`.
+/// `parent_level` is their parent's definition level, and `is_repeated` says whether they are
+/// within a list or a map.
 fn nodes(
     fields: &[Field],
     parent_level: u8,

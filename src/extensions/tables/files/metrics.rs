@@ -1,4 +1,5 @@
-//! A file's metrics, from the statistics of its row groups.
+//! The metrics that an Iceberg manifest records for a Parquet file, computed from the statistics of
+//! its row groups.
 //!
 //! A wrong bound hides rows from filtered scans, so a column has no bounds unless each row group
 //! with a value has them.
@@ -10,7 +11,9 @@ use parquet::file::metadata::RowGroupMetaData;
 use parquet::file::statistics::Statistics;
 use std::collections::BTreeMap;
 
-/// The exact statistics of the chunks for which the footer has looser ones, by row group and leaf.
+/// The exact statistics of float column chunks, by the index of the row group and of the leaf
+/// column. It has only the chunks whose bounds were widened or dropped in the footer, for older
+/// readers.
 pub(super) type ExactStatistics = BTreeMap<(usize, usize), Statistics>;
 
 /// The most characters or bytes that a bound has, as in Iceberg's default `truncate(16)`.
@@ -26,6 +29,7 @@ pub(super) fn has_safe_bounds(kind: &Type) -> bool {
     }
 }
 
+/// The metrics of a file that has the row groups `groups`, and the size `bytes`.
 pub(super) fn of(
     layout: &Layout,
     groups: &[RowGroupMetaData],
@@ -43,6 +47,7 @@ pub(super) fn of(
     }
 }
 
+/// The metrics of the leaf column at `index`, or `None` if a row group lacks usable statistics.
 fn of_column(
     groups: &[RowGroupMetaData],
     exact_statistics: &ExactStatistics,

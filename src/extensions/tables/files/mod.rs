@@ -1,7 +1,7 @@
 //! Parquet files. Callers fetch and upload the bytes, so nothing here does I/O.
 //!
-//! A value has one form in rows, buffers and statistics: Parquet's plain encoding. Only `column`
-//! calls the library's typed readers and writers.
+//! A value has one form in rows, buffers and statistics: Parquet's plain encoding. Only the module
+//! `column` calls the `parquet` crate's typed readers and writers.
 
 mod codec;
 mod column;

@@ -1,7 +1,8 @@
-//! The rows that are compressed together.
+//! A Parquet row group that is being written: the rows that are compressed together.
 //!
-//! They wait as cells, and are encoded one column at a time. So an open file holds no encoder or
-//! compressor, and its memory does not depend on the number of columns.
+//! The rows are buffered as cells (single values or nulls, with their Parquet levels), and are
+//! encoded one column at a time. So an open file holds no encoder or compressor, and its memory
+//! does not depend on the number of columns.
 
 use super::column::Column;
 use super::{Cells, Codec, Error, Layout};
@@ -11,7 +12,8 @@ use parquet::file::writer::{SerializedPageWriter, TrackedWrite};
 use std::mem::take;
 use std::sync::Arc;
 
-/// A buffer of cells ends once it has this size, since growing it would copy it.
+/// A new block of cells is started once the last one has this size, since growing a block copies
+/// it.
 const BLOCK_BYTES: usize = 64 << 10;
 
 /// A row group that is being collected. Its rows are those of `columns`, `blocks` and `last_block`,
@@ -91,6 +93,7 @@ impl RowGroup {
         Ok(EncodedGroup(chunks))
     }
 
+    /// Moves the cells of all blocks, which are ordered by row, into `columns`.
     fn distribute(&mut self) {
         if self.columns.is_empty() {
             let leaves = self.layout.leaves().iter();

@@ -1,4 +1,8 @@
-//! Reads stored values as the JSON that converts to them again, for an update that omits a column.
+//! Reads values from a Parquet file as JSON, in a form that converts back to the same values. An
+//! upsert that omits a column uses this to carry over the old row's value.
+//!
+//! A *leaf* is a primitive column, a *cell* is one value or null of a leaf, and a *run* is a
+//! `LeafCells`: consecutive cells of one leaf.
 
 use super::column::Cell;
 use super::{Error, Footer, NameMapping, Storage};
@@ -81,7 +85,8 @@ fn json_of(
             && (*kind == Type::Boolean || text.parse::<i64>().is_ok());
         return Some(match kind {
             _ if !is_bare => string(&text),
-            // A date or time prints as a bare number if its year is outside 1 to 9999.
+            // A date or time prints as a bare number if its year is outside 1 to 9999. The number
+            // gets its unit, days or microseconds, so that it is read back correctly.
             Type::Date => format!("\"{text} d\""),
             Type::Time | Type::Timestamp | Type::Timestamptz => format!("\"{text} us\""),
             _ => text,

@@ -1,4 +1,5 @@
-//! Writes a file from rows, or from the row groups of other files.
+//! Writes a Parquet file from rows, or from the row groups of other files. Rows arrive as *cells*:
+//! the values and nulls of their primitive columns, with their Parquet levels.
 
 use super::metrics::{self, ExactStatistics};
 use super::{
@@ -11,7 +12,7 @@ use parquet::file::writer::SerializedFileWriter;
 use std::mem::{replace, take};
 use std::sync::Arc;
 
-/// The size of a row group before compression.
+/// The size limit of a row group before compression.
 const ROW_GROUP_BYTES: usize = 16 << 20;
 
 /// The most decoded bytes of a row group that is copied. It is held in memory whole, and other
@@ -81,7 +82,8 @@ impl FileWriter {
         let mut kept = Vec::new();
         for leaf in 0..self.layout.leaves().len() {
             let read = footer.column_within(group, leaf, bytes, start)?;
-            // Reading has confirmed the footer's number of rows.
+            // `kept` is allocated only now, because decoding the first column has checked the
+            // footer's number of rows, which could be huge in a corrupt file.
             if leaf == 0 {
                 kept.resize(rows as usize, true);
                 for position in deleted {

@@ -8,8 +8,8 @@ use std::io::{Read as _, Write as _};
 
 const MAGIC: &[u8] = b"Obj\x01";
 
-/// The sync marker that ends each block. No reader splits a manifest at it, so it need not be
-/// random.
+/// The sync marker that ends each block. Avro recommends a random marker, so that readers can split
+/// a file at it. No reader splits a manifest, so a constant is enough.
 const MARKER: &[u8; 16] = b"\xf5purlin\x9c\x1b\xe0\x47\xd2\x8a\x36\xb9\x6d";
 
 /// A block is ended at this size.
@@ -157,7 +157,8 @@ impl Encoding {
         })
     }
 
-    /// Refuses an item without bytes, so that the input's length bounds every count.
+    /// Decodes one item of a list or block. An item that takes no bytes is refused, so that a
+    /// corrupt count cannot yield more items than the input has bytes.
     fn decode_item(&self, input: &mut Input) -> Option<Datum> {
         let start = input.at;
         self.decode(input).filter(|_| input.at > start)
@@ -219,6 +220,7 @@ fn put_bytes(bytes: &[u8], out: &mut Vec<u8>) {
     out.extend_from_slice(bytes);
 }
 
+/// Encoded bytes, and the position up to which they have been read.
 struct Input {
     all: Bytes,
     at: usize,

@@ -5,13 +5,14 @@ use crate::types::{PartitionSpec, Schema};
 use purlin_pipelines::Reply;
 use serde_json::{Value, json};
 
-/// Whether the metadata files that have left the table's log are deleted.
+/// The table property that says whether metadata files are deleted once they have left the table's
+/// `metadata-log`.
 pub(super) const PRUNE_PROPERTY: &str = "write.metadata.delete-after-commit.enabled";
 
 /// A catalog's response to a commit.
 pub(super) enum CommitOutcome {
     Accepted(Metadata),
-    /// Another writer has committed since the base was read.
+    /// Another writer has committed since the metadata that this commit builds on was read.
     Raced,
     /// The catalog rejects the request as invalid, for this cause.
     Refused(String),
@@ -26,8 +27,8 @@ impl From<Option<Metadata>> for CommitOutcome {
 }
 
 pub(super) trait Catalog: Send + Sync {
-    /// Loads the current metadata, or `None` if the table does not exist. An earlier version,
-    /// `known`, saves parsing.
+    /// Loads the current metadata, or `None` if the table does not exist. `known` is an earlier
+    /// version, whose snapshots need not be parsed again.
     fn load<'a>(&'a mut self, known: Option<&'a Metadata>) -> Reply<'a, Option<Metadata>>;
 
     /// Creates the table, after a load has found none. It also succeeds if another writer has
@@ -42,7 +43,8 @@ pub(super) trait Catalog: Send + Sync {
         updates: &'a [Update],
     ) -> Reply<'a, CommitOutcome>;
 
-    /// What follows `metadata` in the path of a manifest's directory.
+    /// The subdirectory of the table's `metadata` directory that holds manifests, with a leading
+    /// slash. It is empty if they go directly into `metadata`.
     fn manifest_subdirectory(&self) -> &'static str {
         ""
     }

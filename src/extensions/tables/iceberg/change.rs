@@ -13,14 +13,15 @@ use std::collections::BTreeSet;
 /// What one commit does. The default adds an empty snapshot.
 #[derive(Default)]
 pub(crate) struct Change {
-    /// Data files and position deletes.
+    /// The data files and position delete files that the commit adds.
     pub(crate) added: Vec<DataFile>,
-    /// The URLs of live data and delete files.
+    /// The URLs of the live data and delete files that the commit removes.
     pub(crate) removed: Vec<String>,
     /// The new schema, if the change evolves the table's. The commit chooses its id.
     pub(crate) schema: Option<Schema>,
+    /// The pipeline's offsets that the commit moves.
     pub(crate) advances: Vec<Advance>,
-    /// Replaces the state that is stored with the offsets.
+    /// The sink's new state, which is stored with the offsets. `None` keeps the old state.
     pub(crate) state: Option<Value>,
     /// Whether the table's rows stay the same. A rewrite that removes no file merges manifests.
     pub(crate) is_rewrite: bool,
@@ -52,8 +53,9 @@ impl Change {
             return true;
         }
         let removed: Vec<_> = now.files().filter(|file| paths.remove(&*file.path)).collect();
-        // A rollback can also take deletes away, or bring back a file that removed deletes apply
-        // to.
+        // A removed file is affected if another writer has added or removed deletes for it. The
+        // test runs in both directions, because a rollback can also bring back a data file to which
+        // a delete file that this change removes applies.
         let is_affected = removed.iter().any(|file| {
             changed.iter().any(|other| other.may_apply_to(file) || file.may_apply_to(other))
         });

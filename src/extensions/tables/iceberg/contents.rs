@@ -1,4 +1,4 @@
-//! The manifests and live files of one snapshot.
+//! The manifests and live files of one snapshot of an Iceberg table.
 
 use super::manifest::{self, Format, LiveFile, Manifest, ManifestGroup, ManifestListEntry};
 use super::metadata::Metadata;
@@ -13,14 +13,16 @@ use std::sync::Arc;
 /// How many manifests or manifest lists are read concurrently.
 pub(super) const READS_MAX: usize = 8;
 
-/// Small manifests are merged above this number of manifests, unless the table gives another.
+/// Small manifests are merged above this number of manifests, unless the table's properties set
+/// another number.
 const MANIFESTS_MAX: usize = 100;
 
 /// The fewest manifests that are worth merging. Otherwise, a table with many full manifests would
 /// merge after every commit.
 const MERGED_MIN: usize = 10;
 
-/// The size up to which manifests are combined. Removing one file rewrites its whole manifest.
+/// The size up to which manifests are combined. It is small, because removing one file rewrites its
+/// whole manifest.
 const MANIFEST_BYTES: i64 = 2 << 20;
 
 #[derive(Clone, Default)]
@@ -30,7 +32,7 @@ pub(super) struct SnapshotContents {
     pub(super) manifests: Vec<Arc<Manifest>>,
 }
 
-/// Manifest formats, by the ids of the current schema and of the spec.
+/// A cache of the Avro formats of manifests, by the ids of the schema and of the partition spec.
 #[derive(Default)]
 pub(super) struct Formats(BTreeMap<(i64, i32), Arc<Format>>);
 
@@ -102,7 +104,7 @@ impl SnapshotContents {
         self.manifests.iter().flat_map(|manifest| &manifest.files)
     }
 
-    /// The files that only one of the two has.
+    /// The files that are in `self` or in `other`, but not in both.
     pub(super) fn difference<'a>(&'a self, other: &'a Self) -> Vec<&'a LiveFile> {
         let mut files = Vec::new();
         for (side, other) in [(self, other), (other, self)] {

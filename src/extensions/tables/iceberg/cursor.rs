@@ -1,8 +1,8 @@
 //! Reads JSON in one pass, and skips the objects whose text the caller knows. This module does no
 //! I/O.
 //!
-//! A catalog returns a table's whole history for each commit. Comparing it costs far less than
-//! parsing it.
+//! An Iceberg catalog returns all of a table's snapshots for each commit. Comparing their text with
+//! that of the last response costs far less than parsing it.
 
 use serde::de::{DeserializeOwned, IgnoredAny};
 

@@ -1,4 +1,5 @@
-//! A table without a catalog: `metadata/vN.metadata.json`, and a hint that tells readers N.
+//! An Iceberg table without a catalog. Its versions are the files `metadata/vN.metadata.json`, and
+//! the *hint*, `version-hint.text`, tells readers the newest N.
 //!
 //! Writers never read the hint to find the table. A writer that was paused can set the hint back,
 //! so each writer lists the versions again after writing it.
@@ -22,8 +23,9 @@ pub(super) struct Directory {
     url: String,
     versions: Versions,
     instance: WriterInstance,
-    /// Whether the base is this writer's commit, which the hint cannot name yet.
+    /// Whether this writer has just committed a version, and has not yet written the hint for it.
     has_committed: bool,
+    /// Whether the half-written files of earlier runs have been deleted from `metadata`.
     has_removed_unfinished: bool,
     /// The first version that a pipeline wrote, once it was looked for.
     first_pipeline_version: Option<u64>,
@@ -44,6 +46,7 @@ fn is_named_by_catalog(name: &str) -> bool {
         .is_some_and(|(number, _)| (5..8).contains(&number.len()) && number.parse::<u32>().is_ok())
 }
 
+/// Whether the text of a metadata version has the property in which a pipeline stores its offsets.
 fn has_position(version: &[u8]) -> bool {
     String::from_utf8_lossy(version).contains(&format!("\"{POSITION_PREFIX}"))
 }
@@ -75,8 +78,8 @@ impl Catalog for Directory {
                 }
                 return Ok(None);
             };
-            // Two histories would share files, and the upkeep of each would delete those of the
-            // other.
+            // A table that a catalog has also changed is refused. Its two histories would share
+            // files, and snapshot expiry in each would delete files that the other needs.
             if let Some(name) =
                 self.versions.other_files().iter().find(|name| is_named_by_catalog(name))
             {
@@ -88,7 +91,8 @@ impl Catalog for Directory {
             let metadata =
                 Metadata::parse(std::str::from_utf8(&content).unwrap_or_default(), known);
             let metadata = metadata.map_err(|cause| self.fatal_error(&cause))?;
-            // The upkeep of a copy would delete files of the original.
+            // A table that was copied here is refused, because its snapshot expiry would delete
+            // files of the original.
             let location = metadata.string("location");
             if !is_below(&format!("{location}/metadata"), &self.url) {
                 return Err(self.fatal_error(&format!(
@@ -116,7 +120,8 @@ impl Catalog for Directory {
         updates: &'a [Update],
     ) -> Reply<'a, CommitOutcome> {
         Box::pin(async {
-            // A clock that has been corrected would otherwise date every snapshot too early.
+            // The probe measures the clock's skew again. If the clock has been corrected since,
+            // subtracting the old skew would date every snapshot too early.
             if self.instance.is_clock_ahead() {
                 self.probe().await?;
             }
@@ -181,7 +186,7 @@ impl Catalog for Directory {
                 (Some(false), _) => return Ok(()),
                 (Some(true), _) => 0,
                 // Another engine has created the table, and nobody has asked to delete its
-                // versions.
+                // versions. So only those from a pipeline's first commit on are deleted.
                 (None, Some(first)) => first,
                 (None, None) => *self
                     .first_pipeline_version

@@ -1,4 +1,5 @@
-//! Finds out which snapshots pipelines have written, and which ones upkeep may expire.
+//! Finds out which snapshots pipelines have written, and which ones upkeep may expire. *Upkeep* is
+//! the sink's maintenance of an Iceberg table: it expires snapshots, and deletes their files.
 //!
 //! The snapshots of other engines stay unless the user allows their expiry, by the setting
 //! `expire_history` or by giving the table a limit for its history. Until then, every later
@@ -13,8 +14,8 @@ use crate::store::is_below;
 use purlin_base::ordered::SortDyn as _;
 use purlin_pipelines::Error;
 
-/// The longest pause between snapshots that is taken for real, and not for a jump of the clock.
-/// Quiet weekends and daily runs stay below it.
+/// The longest time between two snapshots that is believed. A longer one may be a jump of the
+/// clock. Quiet weekends and daily runs stay below it.
 const USUAL_PAUSE_MS_MAX: i64 = 7 * DAY_MS;
 
 /// What upkeep may delete from one version of a table.
@@ -47,7 +48,8 @@ impl HistoryOwnership {
     }
 
     /// Whether a file may be deleted once expiry has removed the last snapshot that led to it.
-    /// Imported files, which are elsewhere, have other users.
+    /// Files outside the table's `location` never are, because they were imported, and have other
+    /// users.
     pub(super) fn may_delete(&self, url: &str, location: &str) -> bool {
         is_below(url, location) && (self.may_expire_foreign || self.is_written_by_pipeline(url))
     }
@@ -88,7 +90,7 @@ impl HistoryOwnership {
     }
 }
 
-/// What `check` says about the snapshots of other engines, if there are any.
+/// What `purlin connect check` says about the snapshots of other engines, if there are any.
 pub(super) async fn describe_foreign_snapshots(
     view: &TableView,
     setting: Option<bool>,
@@ -109,7 +111,8 @@ pub(super) async fn describe_foreign_snapshots(
         after.apply(&updates, now_ms);
     }
     let expired = foreign - ownership.foreign(&after).count();
-    // A run works without the files of old snapshots, so `check` does too.
+    // A failure to read old snapshots is only mentioned in the text. It would not stop the
+    // pipeline, so it must not fail the check.
     let files = match if expired > 0 { count_unreferenced_files(view, &after).await } else { Ok(0) }
     {
         Ok(count) => format!("{count} data files"),

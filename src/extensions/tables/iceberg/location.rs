@@ -1,4 +1,4 @@
-//! The table that a pipeline file names: by its URL, or by its name in a catalog.
+//! The Iceberg table that a pipeline file names: by its URL, or by its name in a catalog.
 
 use super::Table;
 use super::catalog::{Catalog, NewTable};
@@ -19,11 +19,13 @@ use std::sync::Arc;
 #[derive(Clone)]
 pub(crate) struct Location {
     kind: LocationKind,
+    /// The setting `instance_credentials`: whether the machine's own cloud credentials may be used.
     instance_credentials: bool,
     instance: WriterInstance,
 }
 
-/// What a pipeline file says about a table's properties and upkeep.
+/// What a pipeline file says about a table's properties and its upkeep, which is the expiry of
+/// snapshots and the deletion of unused files.
 #[derive(Clone)]
 pub(crate) struct TablePolicy {
     /// The properties that a new table gets.
@@ -85,7 +87,8 @@ impl Location {
         }
     }
 
-    /// Claims the table, and warns of settings and table properties that have no effect.
+    /// Makes this instance the pipeline's only writer to the table, and warns of settings and table
+    /// properties that have no effect.
     pub(crate) async fn claim(&self, table: &mut Table, policy: &TablePolicy) -> Result<(), Error> {
         table.set_expires_history(policy.expires_history);
         table.claim().await?;
@@ -98,7 +101,7 @@ impl Location {
         Ok(())
     }
 
-    /// What `check` says about a table that exists.
+    /// What `purlin connect check` says about a table that exists.
     pub(crate) async fn check_report(&self, table: &Table, policy: &TablePolicy) -> Vec<String> {
         let mut lines = self.describe_ineffective(table, policy);
         let dropped = table.schema().dropped_paths();

@@ -1,7 +1,7 @@
-//! A table's metadata, and the updates that Purlin makes to it. This module does no I/O.
+//! An Iceberg table's metadata, and the updates that Purlin makes to it. This module does no I/O.
 //!
-//! Members and snapshots are kept as the JSON text that was read. So unknown fields survive, and a
-//! commit only copies the history.
+//! The top-level members of the JSON object, and the snapshots, are kept as the JSON text that was
+//! read. So unknown fields survive, and a commit only copies the history.
 
 use super::cursor::Cursor;
 use purlin_base::ordered::CollectTree as _;
@@ -145,7 +145,8 @@ impl Metadata {
         )
     }
 
-    /// Validates the metadata. An error continues a sentence that starts with the table.
+    /// Validates the metadata. An error is a phrase such as "has corrupt metadata", before which
+    /// the caller puts the table's name.
     pub(super) fn check(
         UncheckedMetadata { mut members, snapshots }: UncheckedMetadata<'_>,
     ) -> Result<Self, String> {
@@ -233,7 +234,8 @@ impl Metadata {
         fork.map_or(self.current().is_none(), |fork| fork.id != id)
     }
 
-    /// The item of the member `list` whose `key` is `id`, or null.
+    /// Searches the top-level array named `list` for the object whose field `key` equals `id`.
+    /// Returns null if there is none.
     pub(super) fn find(&self, list: &str, key: &str, id: i64) -> Value {
         self.list(list)
             .into_iter()
@@ -243,7 +245,7 @@ impl Metadata {
             .unwrap_or_default()
     }
 
-    /// The items of a member, unparsed.
+    /// The items of the top-level array named `key`, unparsed.
     pub(super) fn list(&self, key: &str) -> Vec<&str> {
         self.members.get(key).and_then(|text| raw_items(text)).unwrap_or_default()
     }
@@ -252,7 +254,7 @@ impl Metadata {
         self.members.insert(key.to_owned(), json.to_string().into());
     }
 
-    /// Appends to a member without parsing it.
+    /// Appends `item` to the top-level array named `key`, without parsing the array.
     fn push(&mut self, key: &str, item: &Value) {
         let open = self
             .members
@@ -263,7 +265,8 @@ impl Metadata {
         self.set(key, &list);
     }
 
-    /// The reference `main` at another snapshot, with its retention.
+    /// Returns the JSON of the branch `main`, pointing at snapshot `id`, with its retention
+    /// settings kept.
     fn main_at(&self, id: i64) -> Value {
         let mut main = self.refs[MAIN].clone();
         (main["type"], main["snapshot-id"]) = ("branch".into(), id.into());
@@ -277,8 +280,8 @@ impl Metadata {
         now_ms.max(last_ms).max(self.updated_ms())
     }
 
-    /// The time of the last update, or of the log's last entry if that is later. pyiceberg sets
-    /// `last-updated-ms` by its own clock, even if the log is ahead of that.
+    /// The time of the last update, or of the last entry in `metadata-log` if that is later.
+    /// pyiceberg sets `last-updated-ms` by its own clock, even if the log is ahead of that.
     fn updated_ms(&self) -> i64 {
         let logged = self
             .list("metadata-log")
@@ -287,7 +290,8 @@ impl Metadata {
         self.number("last-updated-ms").max(logged.unwrap_or(0))
     }
 
-    /// Adds the file that holds this metadata to the log, which keeps `count` entries.
+    /// Adds `url`, the file that holds this metadata, to `metadata-log`, which keeps `count`
+    /// entries.
     pub(super) fn log_file(&mut self, url: &str, count: usize) {
         self.push(
             "metadata-log",
@@ -337,7 +341,8 @@ impl Metadata {
         let is_removed =
             |item: &&str| parsed(item)["snapshot-id"].as_i64().is_some_and(|id| ids.contains(&id));
         self.snapshots.retain(|snapshot| !ids.contains(&snapshot.id));
-        // A gap in the log would make time travel return a snapshot that was not current then.
+        // The log is dropped up to the last removed snapshot, because a gap in it would make time
+        // travel return a snapshot that was not current then.
         let log = self.list("snapshot-log");
         let log = format!(
             "[{}]",
@@ -372,7 +377,7 @@ impl Metadata {
         text + "]}"
     }
 
-    /// The body of a REST catalog's commit on this base.
+    /// The body of the request that commits `updates` to a REST catalog, on top of this metadata.
     pub(super) fn commit_request(&self, updates: &[Update]) -> Value {
         let assert_ref = |name: &str| json!({ "type": "assert-ref-snapshot-id", "ref": name, "snapshot-id": self.refs[name]["snapshot-id"] });
         let mut requirements = vec![
@@ -400,7 +405,8 @@ impl Metadata {
                 Update::RemoveProperty(key) => actions.push(json!({ "action": "remove-properties", "removals": [key] })),
                 Update::RemoveRef(name) => actions.push(json!({ "action": "remove-snapshot-ref", "ref-name": name })),
                 Update::RemoveSnapshots(ids) => {
-                    // Another writer could move a tag to one of these snapshots.
+                    // The other tags and branches must be unchanged, because another writer could
+                    // have moved one to a snapshot that is being removed.
                     requirements.extend(self.refs().filter(|(name, _)| *name != MAIN).map(|(name, _)| assert_ref(name)));
                     // Older catalogs take only one snapshot per action.
                     actions.extend(ids.iter().map(|id| json!({ "action": "remove-snapshots", "snapshot-ids": [id] })));

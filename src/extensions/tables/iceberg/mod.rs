@@ -1,8 +1,11 @@
 //! Iceberg tables of format version 2, in a directory or in a REST catalog.
 //!
-//! `location` opens a `table`, whose `view` follows the `catalog`. A `transaction` commits a
-//! `change` by the rules of `commit`. It always adds a snapshot, because a REST catalog can assert
-//! the branch `main`, but not the property that holds the position.
+//! The module `location` opens a `Table`. The table's `view` holds the metadata that was last read
+//! from the `catalog`. A `transaction` commits a `Change` by the rules of `crate::commit`.
+//!
+//! A pipeline's offsets are stored in a table property. A transaction always adds a snapshot,
+//! because a REST catalog can make a commit conditional on the branch `main`, but not on a
+//! property.
 
 mod avro;
 mod catalog;

@@ -1,4 +1,5 @@
-//! The other pipelines that write to a table.
+//! The other pipelines that write to an Iceberg table. Each stores its *position*, which is its
+//! offsets and its writer's epoch, in a property of the table.
 
 use super::view::{POSITION_PREFIX, TableView};
 use crate::commit::{FileNames, Position};
@@ -20,8 +21,8 @@ impl OtherPipeline {
         !self.is_readable || !self.position.topics().is_empty()
     }
 
-    /// Whether the pipeline may read a topic outside `topics`. This is false for a pipeline of the
-    /// same topics under a former name.
+    /// Whether the pipeline may read a topic outside `topics`. It is false, for example, for the
+    /// position that our own pipeline left behind when it was renamed.
     pub(super) fn may_read_other_topics(&self, topics: &[String]) -> bool {
         let mut stored_topics = self.position.topics().into_values().flatten();
         !self.is_readable || stored_topics.any(|topic| !topics.contains(&topic))
@@ -32,6 +33,8 @@ impl OtherPipeline {
     }
 }
 
+/// Lists the pipelines that have a position in the table, except for the one that `view` belongs
+/// to.
 pub(super) fn of(view: &TableView) -> Vec<OtherPipeline> {
     let metadata = view.metadata();
     let access = &view.access;

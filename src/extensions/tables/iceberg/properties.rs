@@ -37,7 +37,8 @@ pub(super) fn with_defaults(
     catalog_kind: CatalogKind,
 ) -> Value {
     let mut all = json!({ PRUNE_PROPERTY: "true" });
-    // A catalog has its own default, and Unity refuses some properties of Parquet.
+    // A catalog has its own default, and Unity Catalog refuses some Parquet properties, so only a
+    // table in a directory gets a codec.
     if catalog_kind == CatalogKind::Directory {
         all[CODEC_PROPERTY] = "zstd".into();
     }
@@ -45,7 +46,8 @@ pub(super) fn with_defaults(
         catalog_kind,
         CatalogKind::Directory | CatalogKind::Catalog { is_maintained_by_sink: true }
     );
-    // An age that the user has chosen is not cut short.
+    // If the user has set the maximum age of snapshots, no limit on their number is added, since it
+    // could expire them earlier.
     if has_own_history && !configured.contains_key(AGE_PROPERTY) {
         all[AGE_PROPERTY] = DAY_MS.to_string().into();
         all[COUNT_PROPERTY] = COUNT_AUTO.into();
@@ -62,8 +64,8 @@ pub(super) fn has_default_history(metadata: &Metadata) -> bool {
         && metadata.property(COUNT_PROPERTY) == Some(COUNT_AUTO)
 }
 
-/// The codec that properties ask for. An error has the property, and continues a sentence that
-/// starts with it.
+/// The codec that the table's properties ask for. `property` looks one up by its key. An error has
+/// the key of the invalid property, and a phrase such as "must be ...".
 pub(super) fn codec<'a>(
     property: &dyn Fn(&str) -> Option<&'a str>,
 ) -> Result<Codec, (&'static str, &'static str)> {

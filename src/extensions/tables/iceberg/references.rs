@@ -1,8 +1,8 @@
 //! Tracks which files the table's snapshots reference. A file is dead, and can be deleted, once no
 //! snapshot references it.
 //!
-//! Each list and manifest is read once, and references are counted. So an expiry costs as much as
-//! it removes, whatever tags, branches and other writers have made of the history.
+//! Each manifest list and manifest is read once, and references are counted. So the cost of
+//! expiring snapshots depends only on how much is removed, and not on the shape of the history.
 
 use super::contents::{READS_MAX, corrupt, fetch};
 use super::manifest::{self, ManifestListEntry};
@@ -28,12 +28,13 @@ pub(super) struct References {
     /// The manifest lists, by URL.
     roots: BTreeMap<String, Arc<Node>>,
     nodes: AHashMap<Arc<str>, Arc<Node>>,
-    /// The number of nodes with each file name. Engines spell a URL in several ways, so the name
-    /// decides what is dead.
+    /// The number of nodes with each file name. Engines spell a URL in several ways, so a file is
+    /// dead only when no node has its name.
     names: AHashMap<Box<str>, usize>,
 }
 
 impl References {
+    /// Returns the node for `url`, and creates it with `children` if it is new.
     fn node(&mut self, url: &str, children: Vec<Arc<Node>>) -> Arc<Node> {
         Arc::clone(self.nodes.entry(url.into()).or_insert_with_key(|url| {
             *self.names.entry(file_name(url).into()).or_default() += 1;
@@ -89,6 +90,7 @@ impl References {
         Ok(())
     }
 
+    /// Whether a snapshot that has been read references a file with the same name as `url`.
     pub(super) fn has(&self, url: &str) -> bool {
         self.names.contains_key(file_name(url))
     }

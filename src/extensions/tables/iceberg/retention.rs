@@ -28,11 +28,11 @@ const AGE_MS: i64 = 5 * DAY_MS;
 /// The most snapshots that one commit removes.
 pub(super) const EXPIRED_MAX: usize = 500;
 
-/// The times of the snapshots whose timestamps lie in the future, by id.
+/// Estimates the real times of the snapshots whose timestamps lie in the future, by snapshot id.
 ///
-/// Timestamps never go back, so one writer with a clock that is ahead moves all later ones too.
-/// Such a snapshot is at least as old as its writer's own clock says, and as the snapshots after
-/// it.
+/// Timestamps never go back, so one writer with a clock that is ahead moves all later ones too. The
+/// estimate is the time that the snapshot's writer recorded from its own clock, or the estimate for
+/// a later snapshot if that is earlier.
 fn corrected_times(metadata: &Metadata, now_ms: i64) -> BTreeMap<i64, i64> {
     let is_ahead = |time_ms: i64| time_ms.saturating_sub(now_ms) > CLOCK_TOLERANCE_MS;
     let mut ahead = Vec::from_iter(
@@ -99,8 +99,9 @@ pub(super) fn expire(metadata: &Metadata, now_ms: i64, kept_from: Option<i64>) -
                 Some(COUNT_AUTO) | None => i64::MAX,
                 Some(_) => limit(COUNT_PROPERTY, i64::MAX),
             };
-            // On a quiet table, an old snapshot was current a moment ago, and queries still read
-            // it.
+            // `was_current` says that the snapshot's successor is within the age limit. Such a
+            // snapshot counts as recent: on a quiet table, it may be old and yet have been current
+            // a moment ago, so that queries still read it.
             let mut was_current = false;
             let ancestors =
                 std::iter::successors(Some(head), |snapshot| by_id.get(&snapshot.parent?).copied());

@@ -6,8 +6,8 @@ use crate::types::Schema;
 use purlin_base::ordered::{SortDyn as _, Tree as _};
 use std::collections::BTreeSet;
 
-/// The ids of the columns that pipelines have dropped to follow their sources, as a JSON array.
-/// Unlike those that other engines have dropped, such a column may return.
+/// The ids of the columns that pipelines have dropped because their source dropped them, as a JSON
+/// array. The sink may add such a column again, unlike one that another engine has dropped.
 const DROPPED_IDS_PROPERTY: &str = "purlin.dropped-column-ids";
 
 /// The table's schemas, oldest first.
@@ -24,7 +24,8 @@ fn pipeline_dropped_ids(metadata: &Metadata) -> BTreeSet<i32> {
         .unwrap_or_default()
 }
 
-/// The current schema, with the names that were renamed or dropped.
+/// The current schema, annotated with the former names of renamed columns, and the names of dropped
+/// ones.
 pub(super) fn current(metadata: &Metadata) -> Result<Schema, String> {
     let json = metadata.find("schemas", "schema-id", metadata.number("current-schema-id"));
     let history = history(metadata).into_iter();
@@ -35,8 +36,8 @@ pub(super) fn current(metadata: &Metadata) -> Result<Schema, String> {
 pub(super) fn change_to(metadata: &Metadata, next: &Schema) -> Vec<Update> {
     let history = history(metadata);
     let mut json = next.to_json();
-    // Java's catalogs ignore a schema that they have, and then refuse to make "the added one"
-    // current.
+    // An identical earlier schema is reused by its id. Java's catalogs ignore the addition of a
+    // schema that they already have, and then refuse to make the last added schema current.
     let identical =
         history.iter().find(|old| Schema { id: next.id, ..(*old).clone() }.to_json() == json);
     let mut updates = vec![match identical {

@@ -1,5 +1,5 @@
-//! The summary of a snapshot. Engines plan by its totals, and follow changes by its operation. This
-//! module does no I/O.
+//! The summary of an Iceberg snapshot. Engines use its totals to plan queries, and its `operation`
+//! to read changes incrementally. This module does no I/O.
 
 use super::LiveFile;
 use crate::files::Content;

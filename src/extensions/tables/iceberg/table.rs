@@ -1,4 +1,8 @@
 //! An Iceberg table, as the sink uses it. After an error, the sink loads it again.
+//!
+//! The table stores the pipeline's *position*: its offsets, and the epoch of the instance that may
+//! write. An instance *claims* the table by committing the next epoch. *Upkeep* expires snapshots,
+//! and deletes unused files, including the *orphans* that were uploaded but never committed.
 
 use super::catalog::NewTable;
 use super::contents::{Formats, unwritable};
@@ -119,7 +123,7 @@ impl Table {
         self.upkeep.set_expires_history(setting);
     }
 
-    /// What `check` says about the snapshots of other engines, if there are any.
+    /// What `purlin connect check` says about the snapshots of other engines, if there are any.
     pub(super) async fn describe_foreign_snapshots(&self, setting: Option<bool>) -> Option<String> {
         history::describe_foreign_snapshots(&self.view, setting).await
     }
@@ -135,8 +139,8 @@ impl Table {
             .collect())
     }
 
-    /// Removes the limits that release 0.1.3 gave to every new table. After a failure, the next
-    /// start tries again.
+    /// Removes the limits on the age and number of snapshots that release 0.1.3 gave to every new
+    /// table. After a failure, the next start tries again.
     pub(super) async fn remove_default_history(&mut self) -> Result<(), Error> {
         if !properties::has_default_history(self.metadata()) {
             return Ok(());
@@ -198,12 +202,12 @@ impl Table {
         Ok(has_changed)
     }
 
-    /// Commits the next epoch, which fences other instances. They may have moved the position until
-    /// then.
+    /// Commits the next epoch, which fences other instances. They may have moved the position
+    /// before that commit.
     ///
-    /// After an outage, the instance keeps its epoch: a snapshot for each retry would displace the
-    /// history. If a commit from before the outage arrives late, the next one finds the position
-    /// moved.
+    /// After an outage, an instance that still owns the stored epoch keeps it, because a snapshot
+    /// for each retry would push useful snapshots out of the history. If a commit from before the
+    /// outage arrives late, the next commit finds the position moved.
     pub(super) async fn claim(&mut self) -> Result<(), Error> {
         self.view.access.catalog.probe().await?;
         self.view.reload().await?;
@@ -220,7 +224,8 @@ impl Table {
         if std::mem::take(&mut self.may_have_orphans) {
             let expected_position = self.position.clone();
             self.take_next_epoch().await?;
-            // The sink has not seen what a late commit has added.
+            // This fails if a delayed commit has moved the offsets, because the sink has not seen
+            // what that commit added.
             expected_position.check_progress(&self.position).map_err(stop_error)?;
             self.upkeep.sweep_again();
         }
@@ -239,6 +244,7 @@ impl Table {
         self.view.access.catalog.publish().await
     }
 
+    /// Drops the pipeline's offsets and state, and fences its running instances.
     pub(super) async fn forget(mut self) -> Result<(), Error> {
         self.view.reload().await?;
         let forget = self.view.access.instance.forget(false);
@@ -265,8 +271,8 @@ impl Table {
         Ok(outcome)
     }
 
-    /// Commits a change that keeps the rows. The inner error means that only this change failed,
-    /// and the writer can continue.
+    /// Commits a change that rewrites files without changing the table's rows. The inner error
+    /// means that only this change failed, and the writer can continue.
     pub(crate) async fn try_rewrite(
         &mut self,
         change: &Change,
@@ -311,8 +317,8 @@ impl Table {
         self.upkeep.prune(&mut self.view).await;
     }
 
-    /// Runs one bounded step of upkeep. With `is_last`, it does not wait for the next round to be
-    /// due. Returns whether more work is left.
+    /// Runs one bounded step of upkeep. The work is normally done at intervals, but `is_last`
+    /// starts it at once, for a run that is ending. Returns whether more work is left.
     pub(crate) async fn upkeep(&mut self, is_last: bool) -> Result<bool, Error> {
         if self.upkeep.may_merge() && !self.view.contents().merges(self.view.metadata()).is_empty()
         {

@@ -1,4 +1,5 @@
-//! The attempts to commit one change: each writes a snapshot on the newest base.
+//! The attempts to commit one change to an Iceberg table. Each attempt writes a snapshot on the
+//! newest *base*, which is the table's metadata as it was last read.
 
 use super::contents::{Formats, READS_MAX, SnapshotContents, bins, corrupt, fetch};
 use super::manifest::{self, Manifest, ManifestGroup, Writer};
@@ -50,7 +51,7 @@ pub(super) struct Transaction<'a> {
     /// The manifests of the new files, once they are stored.
     added: Vec<Arc<Manifest>>,
     last_attempt: Option<AttemptedCommit>,
-    /// The manifests and lists of all attempts.
+    /// The URLs of the manifests and manifest lists that all attempts have written.
     stored: Vec<String>,
     /// For each attempt, the stored files that its snapshot leads to.
     attempts: Vec<Vec<String>>,
@@ -79,8 +80,8 @@ impl<'a> Transaction<'a> {
         }
     }
 
-    /// Deletes the files of the attempts that have lost. Upkeep would find them only in a later
-    /// epoch.
+    /// Deletes the files of the attempts that were not committed, and returns the last attempt. The
+    /// table's maintenance would find those files only after the pipeline has taken a new epoch.
     pub(super) async fn end(mut self, outcome: Outcome) -> Option<AttemptedCommit> {
         let id = self.last_attempt.as_ref().map(|last_attempt| last_attempt.position.commit());
         let needed = match id.and_then(|id| self.view.metadata().snapshot(id)) {
@@ -103,6 +104,7 @@ impl<'a> Transaction<'a> {
         self.last_attempt
     }
 
+    /// The updates that make `schema` current. Fails if another writer has changed the columns.
     fn evolve(&self, schema: &Schema) -> Result<Vec<Update>, Error> {
         let metadata = self.view.metadata();
         // The ids of the new fields may now mean other columns, so the files are of no use.
@@ -122,8 +124,8 @@ impl CommitTarget for Transaction<'_> {
     }
 
     fn reload(&mut self) -> Reply<'_, ()> {
-        // The cache is keyed by schema id, and the id of an uncommitted schema may now mean another
-        // schema.
+        // The cache of manifest formats is cleared. It is keyed by schema id, and the id of an
+        // uncommitted schema may now mean another schema.
         *self.formats = Formats::default();
         self.view.reload()
     }
@@ -147,7 +149,8 @@ impl CommitTarget for Transaction<'_> {
                 metadata: &metadata,
                 formats: self.formats,
                 stored: &mut self.stored,
-                // A claim's files carry the epoch before it, so that the winner can delete those of
+                // Files are named with the stored epoch, even in a claim, which is a commit that
+                // takes the next epoch. So the instance whose claim wins can delete the files of
                 // failed claims.
                 names: view.names(view.position().epoch()),
                 id: to.commit(),
@@ -173,8 +176,9 @@ impl CommitTarget for Transaction<'_> {
             self.last_attempt =
                 Some(AttemptedCommit { position: to, schema: SchemaVersion::of(&metadata) });
             let attempt = self.view.commit(&updates, result).await?;
-            // A commit to another branch takes the sequence number, which Java's catalogs call
-            // invalid.
+            // If a commit to another branch has taken this sequence number, Java's catalogs refuse
+            // the request as invalid instead of reporting a conflict. So a refusal counts as a lost
+            // race if the number has changed since the previous refusal.
             let lost_sequence_number = matches!(attempt, Attempt::Refused(_))
                 && self
                     .refused_sequence
@@ -225,6 +229,7 @@ impl SnapshotBuilder<'_> {
         Ok(Arc::new(manifest))
     }
 
+    /// Writes the manifests that list the new `files`.
     async fn add(&mut self, files: &[DataFile]) -> Result<Vec<Arc<Manifest>>, Error> {
         let mut groups = BTreeMap::<_, Vec<_>>::new();
         let mut manifests = Vec::new();
@@ -249,7 +254,8 @@ impl SnapshotBuilder<'_> {
         Ok(manifests)
     }
 
-    /// Combines manifests of one group.
+    /// Combines the manifests in `bin` into one, and marks the `removed` files as deleted. The
+    /// manifests must have the same partition spec and kind of content.
     async fn rewrite(
         &mut self,
         bin: &[Arc<Manifest>],

@@ -1,7 +1,10 @@
-//! Expires snapshots, and deletes the files that are proven dead. There are two proofs:
+//! Maintains an Iceberg table in *rounds*. Each round expires snapshots, and deletes the files that
+//! are proven dead. There are two proofs:
 //!
-//! - A snapshot led to the file, and committed metadata has none left that does.
-//! - An earlier epoch of this pipeline wrote it, and after this epoch's claim no snapshot leads to it.
+//! - A snapshot referenced the file, and no snapshot in the committed metadata still does.
+//! - An earlier epoch of this pipeline wrote the file, and no snapshot references it now that the
+//!   current epoch is committed. Such a file is an *orphan*, and the search for orphans is a
+//!   *sweep*.
 
 use super::catalog::PRUNE_PROPERTY;
 use super::history::HistoryOwnership;
@@ -30,7 +33,8 @@ pub(super) struct Upkeep {
     expires_history: Option<bool>,
     has_warned_of_history: bool,
     references: References,
-    /// The lists of the snapshots that this writer has tried to expire since it last deleted files.
+    /// The URLs of the manifest lists of the snapshots that this writer has tried to expire since
+    /// it last deleted files.
     expired: BTreeSet<String>,
     /// Whether the orphaned files of earlier epochs have been deleted.
     has_swept: bool,
@@ -47,8 +51,8 @@ impl Upkeep {
         self.expires_history = setting;
     }
 
-    /// Runs a round if one is due, and returns whether there is more to do at once. Fails only if
-    /// the writer cannot go on.
+    /// Runs a round if one is due or `is_last` is set, and returns whether there is more to do at
+    /// once. Fails only if the writer cannot go on.
     pub(super) async fn step(
         &mut self,
         view: &mut TableView,
@@ -99,7 +103,8 @@ impl Upkeep {
         names: &FileNames,
     ) -> Result<bool, Error> {
         let may_delete = |view: &TableView| view.metadata().flag("gc.enabled") != Some(false);
-        // A snapshot that cannot be read must still expire, so an error waits until after that.
+        // A read error is ignored here, because a snapshot that cannot be read must still expire.
+        // If the error persists, `delete` meets it again after the expiry.
         if may_delete(view)
             && self.references.read_new_snapshots(&view.access.store, view.metadata()).await
                 == Ok(false)
@@ -186,14 +191,15 @@ impl Upkeep {
         let mut unreferenced = Vec::new();
         let ownership = HistoryOwnership::of(view, self.expires_history);
         for (list, mut files) in self.references.release(view.metadata()) {
-            // An engine that expires a snapshot may mean to keep its files.
+            // Files that this pipeline did not write are deleted only if this writer expired the
+            // snapshot. Another engine that expires a snapshot may mean to keep its files.
             files.retain(|url| {
                 names.label(url).is_some()
                     || (expired.contains(&list) && ownership.may_delete(url, &location))
             });
             unreferenced.append(&mut files);
         }
-        // The next epoch deletes those of the pipeline's files that a failure leaves here.
+        // If this fails, the sweep of the next epoch deletes the files that this pipeline wrote.
         store.remove(&unreferenced).await?;
         let is_due = self.last_sweep.is_none_or(|time| time.elapsed() >= RETRY_INTERVAL);
         if is_due && !self.has_swept {

@@ -1,4 +1,5 @@
-//! A writer's view of a table: the metadata that it last read or wrote, and what follows from that.
+//! A writer's view of a table: the metadata that it last read or wrote, the live files, and the
+//! pipeline's *position*, which is its offsets and the epoch of the instance that may write.
 
 use super::catalog::{Catalog, CommitOutcome};
 use super::contents::SnapshotContents;
@@ -22,7 +23,8 @@ pub(super) struct TableAccess {
 }
 
 impl TableAccess {
-    /// Fails if the table is not the one that this instance has seen before.
+    /// Loads the current metadata, if the table exists. Fails if the table is not the one that this
+    /// instance has seen before.
     pub(super) async fn load(
         &mut self,
         known: Option<&Metadata>,
@@ -35,6 +37,7 @@ impl TableAccess {
         Ok(metadata)
     }
 
+    /// The key of the table property that holds this pipeline's position.
     pub(super) fn property(&self) -> String {
         format!("{POSITION_PREFIX}{}", self.pipeline)
     }
@@ -56,7 +59,8 @@ pub(super) struct TableView {
     metadata: Metadata,
     position: Position,
     contents: SnapshotContents,
-    /// The id and the result of the last attempt, which may yet turn out to have committed.
+    /// The id and the contents of the snapshot in the last attempt to commit, which may yet turn
+    /// out to have succeeded.
     attempted: Option<(i64, SnapshotContents)>,
     /// Whether the fields above may lag what the catalog has returned. Nothing is committed then.
     is_stale: bool,
@@ -103,6 +107,7 @@ impl TableView {
         )
     }
 
+    /// The directory for `kind`, which is `data` or `metadata`. A table property can override it.
     fn directory(&self, kind: &str) -> String {
         let chosen = self.metadata.property(&format!("write.{kind}.path"));
         chosen.map_or_else(
@@ -170,6 +175,7 @@ impl TableView {
         }
     }
 
+    /// Makes `metadata` the view's metadata, and updates the position and the contents to match.
     async fn accept(&mut self, metadata: Metadata) -> Result<(), Error> {
         let position = self.access.position(&metadata)?;
         if let Some((_, contents)) =

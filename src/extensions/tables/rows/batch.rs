@@ -1,4 +1,5 @@
-//! Many rows in one buffer, so that a row needs neither an allocation nor a look-up of its file.
+//! Many converted table rows in one buffer, so that a row needs no allocation. Consecutive rows of
+//! one table partition form a run, for which the open file is looked up only once.
 
 use super::Row;
 use crate::types::Partition;
@@ -7,12 +8,13 @@ use std::ops::Range;
 /// A `Run` of rows ends at this size, because the limits of a file are checked only between runs.
 const RUN_BYTES: usize = 64 << 10;
 
-/// Rows of one layout, in order.
+/// Rows of one table schema, in order. `cells` has their encoded values.
 pub(crate) struct Batch {
     cells: Vec<u8>,
     runs: Vec<Extent>,
 }
 
+/// The stored form of a `Run`, with a range of the batch's buffer in place of a slice.
 struct Extent {
     partition: Partition,
     cells: Range<usize>,

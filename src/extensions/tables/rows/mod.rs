@@ -1,5 +1,8 @@
 //! Turns records into rows. A row is complete before any file sees it, so a value that does not fit
 //! makes one bad record and leaves nothing behind.
+//!
+//! A *layout* is a table's schema as Parquet stores it, and its *leaves* are the primitive columns.
+//! A *plan* matches the members of a record's JSON value with the columns.
 
 mod batch;
 mod plan;
@@ -78,8 +81,8 @@ pub(crate) struct Converter {
 }
 
 impl Converter {
-    /// Creates a converter. The layout's schema must already hold `wanted`, and `key` must belong
-    /// to that schema.
+    /// Creates a converter. The layout's schema must already have `wanted`, the columns that the
+    /// records' schema calls for, and `key` must belong to that schema.
     pub(crate) fn new(
         layout: &Arc<Layout>,
         wanted: &WantedColumns,
@@ -131,7 +134,7 @@ impl Converter {
         }
     }
 
-    /// Takes over the warnings of a fork.
+    /// Takes over the warnings of a converter that `fork` has created.
     pub(crate) fn join(&mut self, fork: Self) {
         self.scratch.add_warnings(fork.scratch);
     }
@@ -203,12 +206,14 @@ impl Converter {
     }
 }
 
+/// The index of the leaf that a partition field is computed from, or `None` for a `void` transform.
 fn source_of(field: &PartitionField, layout: &Layout) -> Result<Option<usize>, IncompatibleSchema> {
     let PartitionField { name, transform, source_id, .. } = field;
     if *transform == Transform::Void {
         return Ok(None);
     }
-    // Java cannot load a table with such a column.
+    // Iceberg for Java cannot load a table in which a partition field has the name of a column
+    // other than its source.
     if layout.schema().named(name).is_some_and(|column| column.id != *source_id) {
         return Err(IncompatibleSchema(format!(
             "column {name:?} has the name of a partition field; rename it with a transform"

@@ -2,6 +2,9 @@
 //! look-ups.
 //!
 //! A schema under which every record would be rejected is refused here.
+//!
+//! The *value* is a record's value as JSON, and a *member* is an entry of a JSON object. A *shape*
+//! is the type that the record's schema gives to a value.
 
 use super::primitive::ParseMode;
 use crate::types::{
@@ -14,10 +17,12 @@ use std::ops::Range;
 pub(super) struct Plan {
     /// The columns that the value fills.
     pub(super) members: Members,
+    /// The columns that the sink fills itself, such as `_rest`.
     pub(super) reserved: Vec<(ReservedColumn, Node)>,
     pub(super) root: Root,
     pub(super) label: Option<String>,
-    /// Whether another engine has dropped `_rest`, so that members without a column are left out.
+    /// Whether another engine has dropped the column `_rest`, which collects the members that have
+    /// no column. Such members are then left out.
     pub(super) drops_rest: bool,
 }
 
@@ -39,7 +44,8 @@ pub(super) struct Node {
     pub(super) required: bool,
     /// The layout's primitive columns within this field.
     pub(super) leaves: Range<usize>,
-    /// The label, if the field's shape is [`Shape::Labelled`].
+    /// The name of the Avro union's branch under which JSON may wrap the value, if the field's
+    /// shape is [`Shape::Labelled`].
     pub(super) label: Option<String>,
     pub(super) node_kind: NodeKind,
 }
@@ -51,6 +57,7 @@ pub(super) enum NodeKind {
     Map(Box<[Node; 2]>),
 }
 
+/// The fields of the table or of a struct, which the members of a JSON object fill.
 #[derive(Default)]
 pub(super) struct Members {
     pub(super) nodes: Vec<Node>,
@@ -143,6 +150,8 @@ fn label_of(shape: Option<&Shape>) -> Option<String> {
     if let Shape::Labelled(label, _) = shape? { Some(label.clone()) } else { None }
 }
 
+/// Plans a field that a member of `record` fills. `parent` is the path of the enclosing field, and
+/// `leaf` is the index of the next primitive column, which this advances.
 fn member(
     field: &Field,
     record: Option<&Shape>,
@@ -160,6 +169,8 @@ fn member(
     node(field, shape, parent, leaf)
 }
 
+/// Plans a field whose values have `shape`, if that is known. `parent` and `leaf` are as in
+/// `member`.
 fn node(
     field: &Field,
     shape: Option<&Shape>,

@@ -1,4 +1,4 @@
-//! A manifest's entry for one file. The numbers are the field ids in `entry.avsc`.
+//! An Iceberg manifest's entry for one file. The numbers are the field ids in `entry.avsc`.
 
 use super::Format;
 use crate::files::{ColumnMetrics, Content, DELETED_PATH_ID, DataFile};
@@ -144,6 +144,7 @@ impl Entry {
         self.file.get(PATH).text()
     }
 
+    /// Converts the entry to a `LiveFile`, whatever its status. Returns `None` if it is malformed.
     pub(super) fn describe(&self, format: &Format) -> Option<LiveFile> {
         let file = &self.file;
         let number = |id| u64::try_from(file.get(id).integer()?).ok();
@@ -180,7 +181,8 @@ impl Entry {
             (SNAPSHOT_ID, Datum::Integer(self.snapshot_id)),
             (FILE, self.file),
         ];
-        // A new file inherits its numbers, so that its manifest serves every attempt of the commit.
+        // A new file's sequence numbers are left out, so that it inherits them from the manifest
+        // list. The same manifest can then be used for every attempt of the commit.
         if self.status != Status::Added {
             fields.push((SEQUENCE, Datum::Integer(self.sequence)));
             fields.extend(

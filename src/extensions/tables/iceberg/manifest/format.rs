@@ -5,8 +5,8 @@ use crate::iceberg::metadata::Metadata;
 use crate::types::{Partition, PartitionSpec, Scalar, Schema, Type, decimal_bytes};
 use serde_json::{Value, json};
 
-/// The Avro schema of an entry. Its only empty list is replaced with the partition's fields.
-/// BigQuery needs the names `r2` and `r102`.
+/// The Avro schema of an entry. The only `[]` in its text is replaced with the partition's fields.
+/// Its records keep the names `r2` and `r102`, because BigQuery needs them.
 const ENTRY_SCHEMA: &str = include_str!("entry.avsc");
 
 pub(in crate::iceberg) struct Format {
@@ -83,7 +83,8 @@ impl Format {
 
     /// Decodes a partition, including values that were written before their column was widened.
     pub(super) fn partition(&self, record: &Datum) -> Option<Partition> {
-        // A field under another id would turn into null, and filters would then miss the file.
+        // A record that lacks one of the spec's field ids is refused. If the field were read as
+        // null, filters would miss the file.
         let Datum::Record(values) = record else {
             return self.fields.is_empty().then(Partition::default);
         };

@@ -69,10 +69,12 @@ impl ManifestListEntry {
         }
     }
 
+    /// Passes each entry of this record's manifest, whose content is `file`, to `visit`.
     fn entries(&self, file: Bytes, visit: &mut dyn FnMut(Entry) -> Option<()>) -> Option<()> {
         let snapshot_id = self.number(SNAPSHOT_ID);
         let sequence = self.number(SEQUENCE);
-        // Avro does not notice that whole blocks are missing.
+        // Avro does not notice that whole blocks are missing. So a file that is shorter than the
+        // list says must still have as many entries as the list counts.
         let is_short = (file.len() as i64) < self.bytes();
         let mut entry_count = 0;
         avro::read(file, &mut |record| {
@@ -170,7 +172,8 @@ impl Manifest {
         entry_counts.into_manifest(list_entry)
     }
 
-    /// Copies a manifest that has only new files, for an attempt with another sequence number.
+    /// Returns this manifest, which must have only new files, with another sequence number. A
+    /// commit needs that when it is retried.
     pub(super) fn at_sequence(&self, sequence: i64) -> Self {
         let mut list_entry = self.list_entry.clone();
         list_entry.0.set(SEQUENCE, Datum::Integer(sequence));
@@ -274,7 +277,8 @@ impl Writer {
     }
 
     pub(super) fn finish(self, url: &str) -> (Manifest, Bytes) {
-        // Readers disagree on the order of UUIDs, and take missing bounds to mean that all values
+        // All partition summaries are left out if a UUID field has several values. Readers disagree
+        // on the order of UUIDs, and would take a summary without bounds to mean that all values
         // are null.
         let mut fields = self.format.fields.iter().zip(&self.values);
         let summaries = if fields.any(|((_, kind), values)| *kind == Type::Uuid && values.len() > 1)

@@ -6,7 +6,8 @@ use crate::store::Variables;
 use serde_json::{Map, Value};
 use std::time::Duration;
 
-/// Iceberg's properties, with the variables that mean the same. A later row wins.
+/// Iceberg's properties, each with the environment variable that configures the same thing in the
+/// store's client. If two properties set one variable, the later entry wins.
 const VARIABLES: [(&str, &str); 8] = [
     ("s3.access-key-id", "AWS_ACCESS_KEY_ID"),
     ("s3.secret-access-key", "AWS_SECRET_ACCESS_KEY"),
@@ -25,8 +26,9 @@ const RENEWAL_MS_MAX: i64 = 300_000;
 
 #[derive(Default)]
 pub(super) struct StorageCredentials {
+    /// The properties that apply to all of the table's files.
     pub(super) config: Map<String, Value>,
-    /// The table's `storage-credentials`.
+    /// The table's `storage-credentials`: a list of properties that each apply below a URL prefix.
     pub(super) by_prefix: Value,
 }
 
@@ -52,6 +54,7 @@ impl StorageCredentials {
         )
     }
 
+    /// The store's settings for `url`. Those of the longest matching prefix override `config`.
     pub(super) fn variables(&self, url: &str) -> Variables {
         let directory = format!("{url}/");
         let length = |grant: &&Value| {

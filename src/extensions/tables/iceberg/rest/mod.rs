@@ -22,17 +22,18 @@ use session::{Response, Session};
 use std::sync::Arc;
 use tokio::time::Instant;
 
+/// The characters that are percent-encoded in a part of a URL.
 const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
 
-/// The most old metadata files that are remembered for deletion. The list is bounded because upkeep
-/// may never run.
+/// The most old metadata files that are remembered for deletion. The list is bounded because the
+/// table maintenance that deletes them may never run.
 const OBSOLETE_METADATA_MAX: usize = 1_000;
 
 pub(super) struct Rest {
     endpoint: Arc<Endpoint>,
     store: Store,
-    /// Metadata files that this writer's commits have pushed out of the log. Not every catalog
-    /// deletes them.
+    /// Metadata files that this writer's commits have pushed out of the table's `metadata-log`. Not
+    /// every catalog deletes them.
     obsolete_metadata: Vec<String>,
 }
 
@@ -116,6 +117,7 @@ impl Rest {
 }
 
 impl Endpoint {
+    /// Describes a request for an error message, as in "load table shop.orders".
     fn action(&self, verb: &str) -> String {
         format!("{verb} table {}", self.settings.name())
     }
@@ -127,7 +129,8 @@ impl Endpoint {
 
     /// Whether the `error` of a 404 shows that there is no such table. A gateway sends a 404 while
     /// its catalog is down, so a table that was seen before is gone only if the error's type says
-    /// so. Not every catalog gives a type, and trying to create a table is harmless.
+    /// so. For a table that was never seen, any error object is enough, because not every catalog
+    /// gives a type, and trying to create a table is harmless.
     fn is_missing(&self, error: &Value) -> bool {
         let kind = error["type"].as_str().unwrap_or_default().replace('_', "").to_lowercase();
         ["nosuchtable", "nosuchnamespace"].iter().any(|name| kind.contains(name))
@@ -140,7 +143,8 @@ impl Endpoint {
             return Ok(None);
         }
         let response = response.require_success(&self.action("load"))?;
-        // Each load may bring other keys, and each change of keys costs new connections.
+        // The response's storage credentials are taken only when renewal is due. Each load may
+        // bring new ones, and each change of credentials costs new connections.
         if self.needs_renewal()
             && let Some(raw) = raw_members(&response.body)
         {
@@ -192,7 +196,8 @@ impl Endpoint {
     async fn create_namespace(&self) -> Result<Option<String>, Error> {
         let url =
             self.tables_url.strip_suffix("/tables").expect("invariant: `connect` appends that");
-        // A login that may not read the namespace may still be allowed to create tables.
+        // Any status but 404 counts as an existing namespace, because a login that may not read the
+        // namespace may still be allowed to create tables.
         let loaded = self.session.send(url, None).await?;
         if loaded.status != StatusCode::NOT_FOUND {
             return Ok(loaded.json()["properties"]["location"].as_str().map(str::to_owned));
@@ -234,7 +239,7 @@ fn obsolete_metadata(base: &Metadata, next: &Metadata) -> Vec<String> {
         }
         files.push(url);
     }
-    // Logs that do not overlap prove nothing.
+    // The two logs do not overlap, so it is unknown which files are obsolete.
     Vec::new()
 }
 
@@ -267,7 +272,8 @@ impl Catalog for Rest {
             }
             let mut response =
                 endpoint.session.send_for_table(&endpoint.tables_url, Some(&body)).await?;
-            // Glue chooses no location, but its databases may have one.
+            // AWS Glue refuses a table without a location, so the request is repeated with a
+            // location below that of the namespace.
             let has_location = settings.location.is_some();
             if let Some(parent) =
                 namespace_location.filter(|_| response.is_refusal() && !has_location)

@@ -33,8 +33,8 @@ const TRANSIENT_ERROR_PHRASES: [&str; 4] =
 
 pub(super) struct Session {
     instance: WriterInstance,
-    /// Whether to ask the catalog for storage credentials. If `vended_credentials` is not set, a
-    /// response decides.
+    /// Whether to ask the catalog for storage credentials. If the setting `vended_credentials` is
+    /// absent, this is `None` until a response shows whether the catalog issues them.
     requests_credentials: Mutex<Option<bool>>,
     settings: Arc<RestSettings>,
     client: Client,
@@ -139,8 +139,9 @@ impl Session {
 
     /// Sends a request that returns a table, and may ask for credentials to its files.
     ///
-    /// A catalog that cannot issue any refuses the request, in words that differ between versions.
-    /// So the request is repeated without asking for them, until the catalog has once granted it.
+    /// A catalog that cannot issue credentials refuses the request, in words that differ between
+    /// versions. So while it is unknown whether the catalog issues them, any refused request is
+    /// repeated without asking for them.
     pub(super) async fn send_for_table(
         &self,
         url: &str,
@@ -190,7 +191,8 @@ impl Session {
         })
     }
 
-    /// Takes a token that the catalog has issued for the table, until it is refused.
+    /// Uses a token that the catalog has issued for the table in later requests, until it is
+    /// refused or too old. A session that signs with SigV4 ignores it.
     pub(super) fn use_token(&self, token: &str) {
         if self.signer.is_none() {
             *self.token.lock() =
@@ -264,7 +266,8 @@ impl Session {
         ];
         let fields = fields.into_iter().filter(|(_, value)| !value.is_empty());
         let form = form_urlencoded::Serializer::new(String::new()).extend_pairs(fields).finish();
-        // Polaris needs its realm here too, but another server must not see the catalog's headers.
+        // The configured headers are sent only if the token's URL has the catalog's origin. Apache
+        // Polaris needs its realm header here too, but another server must not see them.
         let origin = |url: &str| Url::parse(url).ok().map(|url| url.origin());
         let is_catalog = origin(url) == origin(&self.settings.url);
         let headers = if is_catalog { self.settings.headers.current() } else { HeaderMap::new() };

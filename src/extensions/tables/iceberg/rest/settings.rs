@@ -1,4 +1,4 @@
-//! The keys of a sink that name a REST catalog's table, and its login.
+//! The settings of the `iceberg` sink that name a table in a REST catalog, and say how to log in.
 
 use crate::store::parse_url;
 use purlin_pipelines::http_client::Headers;
@@ -6,8 +6,10 @@ use purlin_pipelines::{Error, LiveSecret, Settings};
 use std::path::PathBuf;
 use url::Url;
 
+/// The header with which a request asks the catalog for credentials to the table's files.
 pub(super) const DELEGATION_HEADER: &str = "x-iceberg-access-delegation";
 
+/// The headers that the setting `headers` must not contain.
 const RESERVED_HEADERS: [&str; 4] = ["content-length", "content-type", "host", "transfer-encoding"];
 
 pub(in crate::iceberg) struct RestSettings {
@@ -22,8 +24,8 @@ pub(in crate::iceberg) struct RestSettings {
     /// Where a new table goes.
     pub(in crate::iceberg) location: Option<String>,
     pub(super) headers: Headers,
-    /// Whether to ask for credentials to the files. By default, it asks until the catalog refuses
-    /// that.
+    /// The setting `vended_credentials`: whether to ask the catalog for credentials to the files.
+    /// With `None`, the sink asks unless the catalog turns out to refuse that.
     pub(super) requests_credentials: Option<bool>,
 }
 
@@ -87,6 +89,7 @@ fn check_headers(settings: &Settings<'_>, headers: &Headers, login: &Login) -> R
     Ok(())
 }
 
+/// Splits the setting `table` into the levels of the namespace and the table's name.
 fn identifier(text: &str) -> Result<(Vec<String>, String), &'static str> {
     let is_name = |part: &str| {
         !part.is_empty()
@@ -105,7 +108,8 @@ fn aws_scope(host: &str) -> Option<(&str, &str)> {
     Some((labels.next()?.trim_end_matches("-fips"), region))
 }
 
-/// `sigv4` is `true`, or the name of the service. The empty name stands for that of the host.
+/// Reads the setting `sigv4`, which is a boolean or the name of an AWS service. Returns `None` if
+/// signing is off, and an empty name for `true`, which means that the catalog's host name decides.
 fn signing_name(settings: &mut Settings<'_>) -> Result<Option<String>, Error> {
     if let Ok(is_on) = settings.boolean("sigv4") {
         return Ok((is_on == Some(true)).then(String::new));

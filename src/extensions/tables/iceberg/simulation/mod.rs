@@ -1,5 +1,8 @@
-//! Runs the real commits and upkeep in simulated time, among kills, faults and other writers.
-//! docs/contributing/SIMULATION.md describes it.
+//! Runs the real code for commits and table maintenance in simulated time, among kills, faults and
+//! other writers. docs/contributing/SIMULATION.md describes it.
+//!
+//! Each commit stores a *note*, a JSON object that says what it did. A commit is *confirmed* once
+//! its writer was told that it succeeded. An *audit* checks the invariants on the stored data.
 
 mod world;
 mod writers;
@@ -28,9 +31,11 @@ type CheckResult<T = ()> = Result<T, Box<dyn std::error::Error>>;
 
 struct Run {
     world: World,
+    /// Whether the run tests the `parquet` sink's journal instead of an Iceberg table.
     is_journal: bool,
     /// The notes of the commits that a writer was told are done.
     confirmed: RefCell<Vec<Value>>,
+    /// The ids of the snapshots that were tagged, and so must never expire.
     tagged: RefCell<Vec<i64>>,
 }
 
@@ -59,6 +64,7 @@ async fn reachable(store: &Store, metadata: &Metadata) -> CheckResult<BTreeSet<S
 }
 
 impl Run {
+    /// A random number below `bound`.
     fn below(&self, bound: u64) -> u64 {
         self.world.faults.below(bound)
     }
@@ -92,6 +98,7 @@ impl Run {
         }
     }
 
+    /// A copy of the run at this moment, in which no faults occur.
     fn frozen(&self) -> Self {
         Self {
             world: self.world.frozen(),
@@ -108,7 +115,8 @@ impl Run {
         )
     }
 
-    /// Returns the files that no snapshot leads to.
+    /// Checks that no row, column, confirmed commit, tagged snapshot or live file is lost, and that
+    /// no row is repeated. Returns the stored files that no snapshot references.
     async fn audit(&self) -> CheckResult<Vec<String>> {
         let store = self.world.store();
         let instance = self.world.instance();
@@ -183,8 +191,8 @@ impl Run {
     }
 }
 
-/// Returns the confirmed commits. Of five seeds, two have a directory, two a catalog, and one a
-/// journal.
+/// Runs one seed, and returns the notes of its confirmed commits. Of every five seeds, two test a
+/// table in a directory, two a table in a REST catalog, and one the journal.
 fn simulate(seed: u64) -> CheckResult<Vec<Value>> {
     let world = World::new(seed, seed % 5 >= 3);
     let run = Run {

@@ -1,5 +1,5 @@
-//! A store and a REST catalog in memory, whose requests fail, pause, arrive late or lose their
-//! response.
+//! The surroundings of the simulation of table commits: an object store and a REST catalog in
+//! memory, whose requests fail, pause, arrive late or lose their response.
 
 use crate::commit::{Versions, WriterInstance};
 use crate::iceberg::catalog::{Catalog, CommitOutcome, NewTable};
@@ -26,7 +26,7 @@ pub(super) struct Faults {
     rng: Mutex<Seeded>,
     failures: u64,
     pauses: u64,
-    /// The numbered versions that a request has named.
+    /// The URLs of the numbered version files (`vN`) that any request has named so far.
     versions: Mutex<BTreeSet<String>>,
 }
 
@@ -47,11 +47,12 @@ impl Faults {
     }
 }
 
-/// The store asks its vendor before each request, so this is where a request meets its fault.
+/// Faults are injected here, because the store asks its `CredentialVendor` for settings before each
+/// request.
 impl CredentialVendor for Faults {
     fn variables<'a>(&'a self, url: &'a str) -> Reply<'a, Variables> {
         Box::pin(async {
-            // The first request for a version is the commit itself.
+            // The first request for a version's file is the commit itself, which gets more faults.
             let is_commit = url.ends_with("json") && self.versions.lock().insert(url.to_owned());
             self.disturb(if is_commit { 15 } else { 1 }).await?;
             Ok(if self.below(1000) < 5 * self.failures { lossy() } else { Vec::new() })
@@ -59,7 +60,8 @@ impl CredentialVendor for Faults {
     }
 }
 
-/// Selects the client whose writes take effect, and then report an error.
+/// The store settings that select the faulty client, whose writes take effect and then report an
+/// error.
 fn lossy() -> Variables {
     vec![Default::default()]
 }
@@ -155,7 +157,8 @@ impl World {
         if self.is_faulty { store.with_vendor(self.faults.clone()) } else { store }
     }
 
-    /// A new process. Its clock is up to two days off, so some expire every snapshot that they may.
+    /// A new process. Its clock is up to two days off, so some processes expire every snapshot that
+    /// they may.
     pub(super) fn instance(&self) -> WriterInstance {
         let clock = ManualClock::at(TimestampMs(self.faults.below(2 * 86_400_000) as i64));
         WriterInstance::new(self.faults.below(u64::MAX), Arc::new(clock))

@@ -1,4 +1,6 @@
-//! What the simulated pipeline and the foreign writer do.
+//! What the writers in the simulation of table commits do. The pipeline appends rows. The *foreign*
+//! writer stands for another engine, which deletes rows, compacts files and tags snapshots. A
+//! *note* is a JSON object that says what one commit did.
 //!
 //! A data file has a row on each line, which is the row's offset. A delete file has lines of `URL
 //! ROW`.
@@ -22,6 +24,7 @@ fn partition() -> Partition {
     Partition { topic: "topic".into(), topic_id: TopicId([1; 16]), index: 0 }
 }
 
+/// The offset of the next row to write.
 pub(super) fn end(position: &Position) -> i64 {
     position.offset(&partition()).map_or(0, |offset| offset.0)
 }
@@ -35,7 +38,7 @@ fn advance(position: &Position, to: i64) -> Vec<Advance> {
     }]
 }
 
-/// A writer's state lists what it has done, and is committed with it.
+/// Returns the state in `position`, which is the list of the writer's notes, with `note` appended.
 fn noting(position: &Position, note: Value) -> Value {
     items(position.state()).iter().cloned().chain([note]).collect()
 }
@@ -108,7 +111,8 @@ impl Run {
         table.claim().await.map(|()| table)
     }
 
-    /// Commits with a note, which must be stored for good once the commit is confirmed.
+    /// Commits `change` with a note, and sometimes with a new column. If the commit reports
+    /// success, the note is added to `confirmed`, and must never be lost.
     async fn commit(
         &self,
         table: &mut Table,
@@ -138,7 +142,8 @@ impl Run {
                 upload(&table, Content::Data, (from..to).map(|row| row.to_string()).collect())
                     .await?,
             ];
-            // Upkeep must leave alone the file that waits for its commit.
+            // Compaction or table maintenance runs between the upload and its commit, to test that
+            // it leaves the uncommitted file alone.
             match self.below(6) {
                 0 => compact(&mut table).await?,
                 choice => drop(table.upkeep(choice == 1).await?),
