@@ -65,13 +65,14 @@ pub(super) fn is_shortage(error: &io::Error) -> bool {
         .any(|errno| error.raw_os_error() == Some(errno.raw_os_error()))
 }
 
-/// A sync did not begin, because the disk had no space for the staged bytes. They are still in
-/// memory.
+/// A sync did not begin, because the disk had no space for the appended bytes that were buffered in
+/// memory ("staged") and had to be written first. They are still in memory.
 #[derive(Debug, thiserror::Error)]
 #[error(transparent)]
 pub(super) struct StagedWriteError(pub(super) io::Error);
 
-/// Whether a failed sync may be repeated.
+/// Whether a sync failed before it began, for lack of descriptors or of space for buffered bytes.
+/// Nothing was lost then, so it may be repeated.
 pub(super) fn is_postponed(error: &io::Error) -> bool {
     is_descriptor_shortage(error)
         || error.get_ref().is_some_and(|inner| inner.is::<StagedWriteError>())
@@ -85,7 +86,7 @@ pub(super) fn is_descriptor_shortage(error: &io::Error) -> bool {
 }
 
 impl Error {
-    /// Whether a failed flush may be repeated.
+    /// Whether a flush failed before its sync began, so that it may be repeated.
     pub fn is_postponed(&self) -> bool {
         matches!(self, Self::Io { source, .. } if is_postponed(source))
     }
@@ -106,7 +107,7 @@ impl Error {
         matches!(self, Self::Io { source, .. } if !is_shortage(source) && !is_full(source))
     }
 
-    /// Names the path that an I/O error happened at.
+    /// Returns a function that wraps an I/O error together with the `path` at which it happened.
     pub(super) fn io(path: &Path) -> impl FnOnce(io::Error) -> Self + '_ {
         move |source| Self::Io { path: path.to_owned(), source }
     }
@@ -182,8 +183,8 @@ pub enum AppendError {
         /// Where the batches begin.
         got: Offset,
     },
-    /// Nothing was written, to keep the disk's reserve or for lack of file descriptors. Try again
-    /// later.
+    /// Nothing was written, because free disk space is down to the reserved minimum, or for lack of
+    /// file descriptors. Try again later.
     #[error("the disk is full: {0}")]
     DiskFull(String),
     /// Nothing was written, because the producer is new and its state does not fit. Try again
@@ -203,7 +204,8 @@ pub(super) fn is_full(error: &io::Error) -> bool {
 }
 
 /// Ignores a full disk in an optional recovery step, because a log must still open then. For
-/// example, reads detect a corrupt range even if its placeholder was not written.
+/// example, reads detect a corrupt range even if recovery could not overwrite it with a placeholder
+/// batch.
 pub(super) fn ignore_disk_full(result: Result<(), Error>) -> Result<(), Error> {
     match result {
         Err(Error::Io { path, source }) if is_full(&source) => {
@@ -214,6 +216,6 @@ pub(super) fn ignore_disk_full(result: Result<(), Error>) -> Result<(), Error> {
     }
 }
 
-/// A violated invariant, for `LogDir::require_order`.
+/// Describes a violated invariant of a log's state. `LogDir::require_order` handles it.
 #[derive(Debug)]
 pub(super) struct OrderViolation(pub(super) String);

@@ -6,8 +6,8 @@ pub(crate) mod wal;
 /// Bytes of recent batches kept in memory per data directory, over all partitions.
 pub const TAIL_CACHE_BYTES_MAX: usize = 64 * 1024 * 1024;
 
-/// The recovery points are written early once all logs together have flushed this many bytes. That
-/// bounds what a start after a crash has to read.
+/// The checkpoint of the logs' recovery points is written ahead of its schedule once all logs
+/// together have flushed this many bytes. That bounds what a start after a crash has to read.
 pub const RECOVERY_POINT_BYTES: u64 = 1024 * 1024 * 1024;
 
 /// Disk space that produce requests may not use, so that the metadata log can still be written.

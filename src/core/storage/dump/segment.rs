@@ -1,4 +1,5 @@
-//! Batches and records of a `.log` file.
+//! Dumps a segment's `.log` file for inspection: lists its batches, their records if they are asked
+//! for, and the problems that it finds.
 
 use super::{BatchEntry, Entry, RecordEntry, problem};
 use crate::batch::scan::is_zero_filled;
@@ -13,13 +14,16 @@ use purlin_base::types::{Offset, Sequence};
 use std::path::Path;
 use std::sync::Arc;
 
+/// An iterator over the entries of the dump, in the order of the file.
 pub(super) struct Batches {
     file: Arc<dyn DiskFile>,
     path: Arc<Path>,
     position: u64,
+    /// The lowest offset at which the next batch may begin.
     next_offset: Offset,
+    /// Whether each batch's records are decoded and listed too.
     deep: bool,
-    /// Records of the batch before that are still to come.
+    /// The header and file position of the last batch, with its records that are not listed yet.
     records: Option<(BatchHeader, u64, Records)>,
     /// An entry to yield before the next batch is read.
     pending_entry: Option<Entry>,
@@ -47,6 +51,8 @@ impl Batches {
         Ok(Bytes::from(bytes))
     }
 
+    /// Reads the next batch. Zeros up to the end of the file are preallocated space, and are listed
+    /// as `Entry::Room`.
     fn batch(&mut self) -> Result<Option<Entry>, Error> {
         let position = self.position;
         let length = self.file.len().map_err(Error::io(&self.path))?;
@@ -100,6 +106,7 @@ impl Batches {
         problem(position, format!("{why}; the last {left} bytes are not batches"))
     }
 
+    /// Takes the next record of the last batch, if one is left.
     fn record(&mut self) -> Option<Entry> {
         let (header, position, records) = self.records.as_mut()?;
         match records.next() {

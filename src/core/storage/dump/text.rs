@@ -1,4 +1,5 @@
-//! Checkpoints and properties.
+//! Dumps the text files of a data directory for inspection: Kafka's checkpoint files and property
+//! files. Each line becomes an `Entry`, and a malformed line becomes a problem entry.
 
 use super::{Entry, problem};
 use crate::error::Error;
@@ -19,7 +20,8 @@ fn lines(file: &dyn DiskFile, path: &Path) -> Result<Result<Vec<(u64, String)>, 
     Ok(Ok((1..).zip(text.lines().map(str::to_owned)).collect()))
 }
 
-/// The rows of a checkpoint, after its version and count.
+/// Parses a checkpoint file. Its first line is the version, its second is the number of rows, and
+/// each further line is a row, which `row` parses.
 fn rows(
     file: &dyn DiskFile,
     path: &Path,
@@ -57,6 +59,7 @@ fn rows(
     Ok(entries)
 }
 
+/// Dumps `leader-epoch-checkpoint`, whose rows hold a leader epoch and its start offset.
 pub(super) fn epochs(file: &dyn DiskFile, path: &Path) -> Result<Vec<Entry>, Error> {
     rows(file, path, |line| {
         let (epoch, start) = line.split_once(' ')?;
@@ -65,6 +68,7 @@ pub(super) fn epochs(file: &dyn DiskFile, path: &Path) -> Result<Vec<Entry>, Err
     })
 }
 
+/// Dumps an offset checkpoint, whose rows hold a topic, a partition and an offset.
 pub(super) fn offsets(file: &dyn DiskFile, path: &Path) -> Result<Vec<Entry>, Error> {
     rows(file, path, |line| {
         let mut fields = line.rsplitn(3, ' ');
@@ -86,7 +90,8 @@ pub(super) fn properties(file: &dyn DiskFile, path: &Path) -> Result<Vec<Entry>,
         if line.is_empty() || line.starts_with(['#', '!']) {
             continue;
         }
-        // `meta.properties` has '=', `partition.metadata` has ':'.
+        // Keys and values are separated by '=' in `meta.properties`, and by ':' in
+        // `partition.metadata`.
         entries.push(match line.split_once(['=', ':']) {
             Some((key, value)) => {
                 let key = key.trim().to_owned();

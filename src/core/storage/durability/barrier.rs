@@ -1,4 +1,5 @@
-//! A barrier whose wait is bounded, so that a hung file holds up no other.
+//! A barrier at which the threads that flush several logs meet, so that their syncs start together.
+//! The wait is bounded, so a thread that is stuck on one file does not block the others.
 
 use crate::limits::wal::STREAM_STRAGGLER_WAIT;
 use purlin_base::env::sync::{Condvar, Mutex};
@@ -29,6 +30,8 @@ impl Participant {
         self.0.participants == 1
     }
 
+    /// Arrives, and waits until all participants have arrived or `STREAM_STRAGGLER_WAIT` has
+    /// passed.
     pub(crate) fn wait(self) {
         let barrier = Arc::clone(&self.0);
         drop(self);

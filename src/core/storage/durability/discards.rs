@@ -1,8 +1,10 @@
-//! The logs whose tail a recovery discarded. A torn write looks like the corruption of an
-//! acknowledged one, so such a log must not win an election unconfirmed (decision 010).
+//! Tracks the logs from whose end recovery has removed invalid bytes. A torn write looks like the
+//! corruption of an acknowledged write, so such a replica may lack committed records, and an
+//! election must not assume that its log is complete (decision 010).
 //!
-//! One empty file stands for all of them, so that a start needs one sync. If the next start still
-//! finds it, every log is assumed to have lost its tail.
+//! The names of the logs are only in memory. On disk, one empty file says that some tail was
+//! discarded, so that a start needs one sync. If the next start still finds the file, every log is
+//! assumed to have lost its tail.
 
 use crate::error::{Error, ignore_disk_full};
 use crate::file::access::replace_small;
@@ -26,6 +28,7 @@ pub struct Discards {
 struct State {
     is_loaded: bool,
     has_file: bool,
+    /// Whether every log must be assumed to have lost its tail.
     includes_all: bool,
     /// The directory names of the logs whose tail was discarded.
     logs: BTreeSet<String>,
@@ -45,8 +48,8 @@ impl Discards {
         state
     }
 
-    /// Records a discarded tail, before its bytes are removed. `log` is `None` if they may belong
-    /// to any log.
+    /// Records a discarded tail, before its bytes are removed. `log` is the name of the log's
+    /// directory, or `None` if the bytes may belong to any log.
     pub(crate) fn record(&self, log: Option<&str>) -> Result<(), Error> {
         let mut state = self.state();
         state.includes_all |= log.is_none();

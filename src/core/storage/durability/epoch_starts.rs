@@ -1,7 +1,8 @@
 //! `epoch-starts`: a checksummed record of the batches that begin a leader epoch.
 //!
 //! A batch's checksum omits its epoch, and `leader-epoch-checkpoint` is only written now and then.
-//! This file covers the time between, with one sync for all logs after a failover.
+//! This file lets recovery verify the epochs that have begun since that checkpoint was written. All
+//! logs of a data directory share it, so a failover needs only one sync.
 //!
 //! Invariants:
 //! - An entry is durable before its batch counts as flushed.
@@ -49,6 +50,7 @@ impl EpochStarts {
         Self { slots: Slots::new(disk, data_dir), has_failed: Mutex::new(false) }
     }
 
+    /// The recorded epochs of `log`. A log without a partition id has none.
     pub(crate) fn of(&self, log: Option<PartitionId>) -> Result<EpochsByOffset, Error> {
         let Some(log) = log else { return Ok(EpochsByOffset::new()) };
         let entries = self.slots.entries((log, Offset::ZERO)..(log, Offset(i64::MAX)))?;
@@ -60,8 +62,9 @@ impl EpochStarts {
         self.slots.open()
     }
 
-    /// Adds an epoch, unless it is the newest. Drops the epochs that begin below `saved_upto`,
-    /// which the checkpoint has, except for the one that now ends. Returns whether the file needs a
+    /// Records that `epoch` begins at `start`, unless it is the log's newest recorded epoch
+    /// already. `leader-epoch-checkpoint` has the epochs that begin below `saved_upto`, so their
+    /// entries are dropped, except for the epoch that now ends. Returns whether the file needs a
     /// sync.
     pub(crate) fn record(
         &self,
@@ -95,7 +98,8 @@ impl EpochStarts {
     pub(crate) fn sync(&self) -> Result<(), Error> {
         let mut has_failed = self.has_failed.lock();
         if *has_failed {
-            // The kernel has marked the unwritten pages as clean.
+            // All entries are written again, because after a failed sync the kernel marks the
+            // unwritten pages as clean, and another sync would skip them.
             self.slots.rewrite()?;
         }
         let synced = self.slots.sync_if_dirty();

@@ -21,9 +21,11 @@ pub(crate) fn partition_id_of(topic_id: Option<TopicId>, dir: &Path) -> Option<P
 /// One log's entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct DurableOffsets {
+    /// The log start offset.
     pub(crate) start: Offset,
     /// Base offset of the segment that holds `start`.
     pub(crate) first_base: Offset,
+    /// All records below this offset have been flushed.
     pub(crate) flushed: Offset,
     /// Leader epoch of the record before `flushed`.
     pub(crate) last_epoch: LeaderEpoch,

@@ -19,15 +19,16 @@ use std::sync::Arc;
 pub(crate) enum FileKind {
     /// Record batches.
     Log,
-    /// Offset to position.
+    /// The index from offsets to positions in the segment.
     Index,
-    /// Time to offset.
+    /// The index from timestamps to offsets.
     TimeIndex,
     /// Aborted transactions.
     TxnIndex,
-    /// Base offsets beside gaps.
+    /// The base offsets of the batches that lie next to a gap in the offsets, such as compaction
+    /// leaves.
     GapIndex,
-    /// Producers at an offset.
+    /// A snapshot of the producers' state at an offset.
     Snapshot,
 }
 
@@ -63,12 +64,16 @@ pub(crate) fn parse_name(name: &str) -> Option<(Offset, FileKind)> {
     Some((Offset(digits.parse().ok()?), kind))
 }
 
+/// A segment's id, and which of its files is meant.
 type FileKey = (u64, FileKind);
 
 #[derive(Default)]
 struct FileCache {
+    /// Each open file, with the value of `uses` at its last use.
     files: HashMap<FileKey, (Arc<dyn DiskFile>, u64)>,
+    /// The keys of `files`, from the least to the most recently used.
     by_use: BTreeMap<u64, FileKey>,
+    /// A counter that grows with each use of the cache.
     uses: u64,
 }
 
@@ -224,7 +229,7 @@ pub(crate) fn remove(disk: &dyn Disk, path: &Path) -> Result<(), Error> {
     ignore_not_found(disk.remove_file(path)).map_err(Error::io(path))
 }
 
-/// The default in place of the error for a missing file or directory.
+/// Turns the error for a missing file or directory into `Ok(T::default())`.
 pub(crate) fn ignore_not_found<T: Default>(result: io::Result<T>) -> io::Result<T> {
     match result {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(T::default()),

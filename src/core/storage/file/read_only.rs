@@ -1,7 +1,7 @@
 //! Read-only files whose bytes differ from those that are stored.
 //!
-//! They let a walk read around bad blocks, and offline tools see a segment as it would be after
-//! replay, without a change to any file.
+//! They let a scan of a segment read past unreadable disk blocks, and let offline tools see a
+//! segment as it would be after the write-ahead log is replayed. No file is changed.
 
 use purlin_base::env::disk::DiskFile;
 use std::fmt;

@@ -1,5 +1,6 @@
-//! A file of checksummed entries for all logs of a data directory, each overwritten in its own
-//! slot.
+//! A file of checksummed entries that all logs of a data directory share, such as
+//! `durable-offsets`. The file is an array of fixed-size slots, and each entry is overwritten in
+//! place in its own slot.
 //!
 //! A slot with a wrong checksum is free, so corruption only removes entries.
 
@@ -17,14 +18,16 @@ use std::sync::Arc;
 
 /// The size of a slot. It divides the sector size, so that an entry is never torn.
 const ENTRY_BYTES: usize = 64;
+/// The bytes of a slot that its checksum covers. The checksum fills the rest.
 const CHECKED_BYTES: usize = ENTRY_BYTES - 4;
 /// Slots that are at most this far apart share one write, because copying the bytes between them
 /// costs less than another system call.
 const RUN_GAP_BYTES: usize = 4096;
 
-/// An entry. With its key it fits into [`CHECKED_BYTES`].
+/// The value of an entry. Together with its key, it is encoded in at most [`CHECKED_BYTES`].
 pub(crate) trait Row: Copy + Debug + PartialEq {
     type Key: Copy + Debug + Ord;
+    /// The name of the file in the data directory.
     const FILE: &str;
 
     fn encode(&self, key: Self::Key, out: &mut [u8]);
@@ -63,6 +66,7 @@ struct Table<R: Row> {
     free_slots: Vec<usize>,
     /// The file's bytes, so that one write can cover several entries.
     image: Vec<u8>,
+    /// Whether the file was written since the last sync began.
     is_dirty: bool,
 }
 
@@ -163,8 +167,8 @@ impl<R: Row> Slots<R> {
         Ok(true)
     }
 
-    /// Applies the updates of logs that have an entry, with one write for each run of nearby slots.
-    /// Returns how many were applied.
+    /// Changes existing entries, and skips the keys that have none. Slots that are near each other
+    /// share one write. Returns how many entries were updated.
     pub(crate) fn update_all(
         &self,
         updates: impl ExactSizeIterator<Item = (R::Key, impl FnOnce(R) -> R)>,
@@ -203,6 +207,7 @@ impl<R: Row> Slots<R> {
         Ok(Arc::clone(table.file.insert(file)))
     }
 
+    /// Opens the file now, so that no later write needs a new descriptor.
     pub(crate) fn open(&self) -> Result<(), Error> {
         self.file(&mut *self.table()?).map(drop).map_err(self.io())
     }

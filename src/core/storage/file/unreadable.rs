@@ -1,9 +1,11 @@
 //! Reading around bad blocks, so that a read error is handled like corruption of those bytes.
 //!
 //! A failed read is repeated block by block. A block that fails again reads as `0xff`, which is
-//! neither a batch nor preallocated space, so checksums turn it into a hole that a peer can repair.
+//! neither a batch nor preallocated space. The checksums then fail, so the range counts as corrupt,
+//! and can be repaired from another replica.
 //!
-//! Invariant: the error may be temporary, so an unreadable range never gets a placeholder.
+//! Invariant: the error may be temporary, so an unreadable range is never overwritten with the
+//! placeholder batch that otherwise replaces corrupt bytes.
 
 use super::read_only::{ReadOnly, View};
 use crate::error::is_shortage;
@@ -18,7 +20,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 /// The unit in which a failed read is repeated: Linux fails whole pages.
 const BAD_BLOCK_BYTES: u64 = 4096;
-/// The most unreadable ranges that are remembered for one file. Further ones widen the last.
+/// The most unreadable ranges that are remembered for one file. Beyond that, the last range is
+/// widened to cover each new one.
 const BAD_RANGES_MAX: usize = 64;
 /// The most logs whose read errors are remembered for the health report.
 const READ_ERROR_LOGS_MAX: usize = 1024;
@@ -28,6 +31,7 @@ const READ_ERROR_LOGS_MAX: usize = 1024;
 pub(crate) struct ReadErrors(Mutex<BTreeSet<String>>);
 
 impl ReadErrors {
+    /// Remembers the directory of `file`, and logs the error if it is that directory's first.
     pub(crate) fn note(&self, file: &Path, error: &io::Error) {
         let dir = file.parent().and_then(Path::file_name).unwrap_or_default().to_string_lossy();
         let mut dirs = self.0.lock();
@@ -66,7 +70,8 @@ impl BadBlocks {
         Arc::new(ReadOnly(BadBlockMask { file: Some(file), bad: Arc::clone(self) }))
     }
 
-    /// As [`Self::mask`]. If the device failed the open, every block is bad.
+    /// As [`Self::mask`], for the result of opening a file. If the open failed with `EIO`, every
+    /// block of the view is bad.
     pub(crate) fn mask_opened(
         self: &Arc<Self>,
         opened: io::Result<Arc<dyn DiskFile>>,

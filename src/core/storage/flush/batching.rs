@@ -9,18 +9,22 @@ use purlin_base::env::wakeups;
 use std::cell::RefCell;
 use std::sync::Arc;
 
-/// A request of at most this size appends to all its partitions before it asks for a flush.
+/// A client's request of at most this size appends to all its partitions before it asks for a
+/// flush.
 const FLUSH_BATCH_BYTES_MAX: usize = 512 * 1024;
 
+/// A flush request that is held back.
 struct Request {
     flusher: Flusher,
     target: Arc<dyn FlushTarget>,
     bytes: u64,
+    /// Whether the flush may be delayed to share a sync, because its commit waits for followers
+    /// too.
     can_wait: bool,
 }
 
 thread_local! {
-    /// `Some` during [`batch_flushes`].
+    /// This thread's held requests. It is `Some` only during [`batch_flushes`].
     static HELD: RefCell<Option<Group<Request>>> = const { RefCell::new(None) };
 }
 
@@ -39,9 +43,9 @@ impl Drop for EnqueueOnDrop {
     }
 }
 
-/// Runs `append`, which writes about `bytes`, and then queues its flush requests and wakes its
-/// readers. It must not wait for one of them. Larger writes are flushed as they come, so that they
-/// overlap with syncs.
+/// Runs `append`, which writes about `bytes` to some logs. Only afterwards are its flush requests
+/// queued and the logs' readers woken, so `append` must not wait for a flush or a reader. Above
+/// `FLUSH_BATCH_BYTES_MAX`, flush requests are queued at once, so that writes overlap with syncs.
 pub fn batch_flushes<T>(bytes: usize, append: impl FnOnce() -> T) -> T {
     let is_outermost = bytes <= FLUSH_BATCH_BYTES_MAX && HELD.with_borrow(Option::is_none);
     wakeups::batched(|| {

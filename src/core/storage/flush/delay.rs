@@ -1,7 +1,8 @@
 //! How long a leader's flush waits for another one to share its sync (decision 044).
 //!
-//! A commit also waits for the followers, which need a round trip more than the leader. The delay
-//! is found by feedback: it grows, unless nothing came to share the sync and the leader was last.
+//! A commit also waits for the followers, which need a round trip more than the leader, so a short
+//! delay is free. The delay is adjusted after each sync. It shrinks if no other flush came to share
+//! the sync and the leader finished after its followers. Otherwise it grows.
 
 use crate::limits::wal::FLUSH_DELAY_MICROS;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
@@ -15,17 +16,22 @@ const FLUSH_DELAY_DECREASE_MICROS: u64 = 120;
 #[derive(Debug, Default)]
 pub(crate) struct FlushDelay {
     micros: AtomicU64,
-    /// These describe the present group of flushes.
+    /// Whether the delay ran out. This flag and the next two describe the flushes of the current
+    /// sync.
     has_timed_out: AtomicBool,
+    /// Whether one of the flushes was a leader's.
     has_leader: AtomicBool,
+    /// Whether a leader's flush ended after those of its followers.
     was_last: AtomicBool,
 }
 
 impl FlushDelay {
+    /// Records whether the delay ran out, or was cut short by a flush that cannot wait.
     pub(crate) fn note_wait(&self, has_timed_out: bool) {
         self.has_timed_out.store(has_timed_out, Relaxed);
     }
 
+    /// Records a leader's flush, and whether it ended after those of its followers.
     pub(crate) fn note_leader(&self, was_last: bool) {
         self.has_leader.store(true, Relaxed);
         self.was_last.fetch_or(was_last, Relaxed);
@@ -43,6 +49,7 @@ impl FlushDelay {
         self.micros.store(micros, Relaxed);
     }
 
+    /// The current delay, or `None` if it is too short to be worth a wait.
     pub(crate) fn get(&self) -> Option<Duration> {
         let micros = self.micros.load(Relaxed);
         FLUSH_DELAY_MICROS.contains(&micros).then(|| Duration::from_micros(micros))

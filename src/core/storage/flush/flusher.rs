@@ -1,8 +1,12 @@
 //! The threads that flush a node's logs.
 //!
-//! One thread at a time collects the requests. It writes all small flushes to the write-ahead log
-//! with one sync, and leaves the rest to other threads. It never waits for a log's lock, whose
-//! holder may be stuck in a write. [Streams](super::streams) have threads of their own.
+//! A flush is small if its bytes fit into one entry of the node's write-ahead log. One thread at a
+//! time, the collecting thread, takes the queued requests. It writes all small flushes to the
+//! write-ahead log with one sync, and leaves the rest to other threads, which sync segments. It
+//! never waits for a log's lock, whose holder may be stuck in a write.
+//!
+//! [Streams](super::streams) are busy logs that bypass the write-ahead log when the disk is short
+//! of bandwidth. They have threads of their own.
 
 use super::delay::FlushDelay;
 use super::pipelining::Pipelining;
@@ -45,8 +49,8 @@ pub trait FlushTarget: Send + Sync {
         false
     }
 
-    /// As [`Self::finish_flush`] for a durable entry, without waiting. Returns the job if the lock
-    /// is busy.
+    /// As [`Self::finish_flush`], without waiting, for a small flush whose write-ahead log entry is
+    /// durable. Returns the job if the lock is busy.
     fn finish_small_flush(&self, job: FlushJob) -> Option<FlushJob> {
         if self.is_busy() {
             return Some(job);
@@ -69,12 +73,15 @@ enum Phase {
 
 /// What a thread does next.
 enum Step {
-    /// Commit the small flushes among these requests, along with these started ones.
+    /// Write small flushes to the write-ahead log: those among the requests in the first list, and
+    /// those in the second list, which other threads have started.
     Collect(VecDeque<(RunningInstant, Target)>, Vec<(Target, FlushJob)>),
+    /// Start a flush for which the thread may have to wait for the log's lock or sync a segment.
     Flush(Target),
     /// Sync the segment, because the write-ahead log did not take the entry.
     Sync(Target, FlushJob),
-    /// The entry is durable, but the log's lock was taken.
+    /// Finish a small flush whose entry is durable. The collecting thread found the log's lock
+    /// busy.
     Finish(Target, FlushJob),
 }
 
@@ -82,25 +89,31 @@ enum Step {
 /// list, so the number of logs bounds them all.
 #[derive(Default)]
 struct Queue {
+    /// The phase of each queued or running flush, by the `identity` of its target.
     phases: FxHashMap<usize, Phase>,
-    /// For the collecting thread: requests, and small flushes that another thread has started.
+    /// The requests that the collecting thread has yet to take.
     requested: VecDeque<(RunningInstant, Target)>,
+    /// Small flushes that another thread has started, and that the collecting thread has to write.
     started: Vec<(Target, FlushJob)>,
     /// The time until which all of `requested` can wait.
     due: Option<RunningInstant>,
     /// Whether the collecting thread is waiting for `due`.
     is_delaying: bool,
     pipelining: Pipelining<RunningInstant>,
-    /// The emptied lists of the last round, which take their place in the next.
+    /// Empty lists that replace `requested` and `started` when those are taken, to reuse their
+    /// memory.
     spare_requested: VecDeque<(RunningInstant, Target)>,
     spare_started: Vec<(Target, FlushJob)>,
-    /// For the other threads: requests, and the rest of small flushes.
+    /// Requests that the collecting thread could not start as small flushes, and left to other
+    /// threads.
     waiting: VecDeque<(RunningInstant, Target)>,
+    /// Small flushes that the collecting thread could not complete, with the step that remains.
     handed_over: VecDeque<(RunningInstant, Step)>,
     streams: StreamQueue<(RunningInstant, Target)>,
+    /// Whether the latest step came from `waiting` rather than from `handed_over`.
     prefers_requests: bool,
     is_collecting: bool,
-    /// Threads that work on `waiting` and `handed_over`.
+    /// The number of threads that work on `waiting` and `handed_over`.
     syncing: usize,
     stopped: bool,
 }
@@ -134,7 +147,7 @@ struct FlusherState {
     work_available: Condvar,
     stream_work_available: Condvar,
     delay: FlushDelay,
-    /// Ends the collecting thread's wait for `due`.
+    /// Is notified to end the collecting thread's wait for `Queue::due`.
     urgent_request: Condvar,
     batch_waker: OnceLock<Arc<BatchWaker>>,
 }
@@ -201,13 +214,14 @@ impl Flusher {
         Self(Arc::new(Handle(Arc::new(FlusherState::new(0)))))
     }
 
-    /// Leaves the wake-ups after a flush to the runtime of `batch_waker`. Only the first call
-    /// counts.
+    /// Lets the async runtime of `batch_waker` wake the tasks that wait for a flush, instead of the
+    /// flusher's threads. Later calls have no effect.
     pub fn set_batch_waker(&self, batch_waker: Arc<BatchWaker>) {
         let _ = self.0.0.batch_waker.set(batch_waker);
     }
 
-    /// Makes all logs change between the write-ahead log and their segments, four times a second.
+    /// For failure tests: makes all logs switch between flushing to the write-ahead log and syncing
+    /// their segments, four times a second.
     pub(crate) fn alternate_routes(&self) {
         self.0.0.queue.lock().streams.alternate();
     }
@@ -236,9 +250,9 @@ impl Flusher {
         self.schedule(target, 0, false);
     }
 
-    /// As [`Self::request`], for `bytes` in all. A small flush that `can_wait`, because its commit
-    /// needs followers too, may be delayed to share a sync, but only if it is requested inside
-    /// `batch_flushes`.
+    /// As [`Self::request`], for a log that has `bytes` to flush. `can_wait` says that the commit
+    /// waits for followers too. A small flush may then be delayed to share a sync, but only if it
+    /// is requested inside `batch_flushes`.
     pub fn schedule(&self, target: Arc<dyn FlushTarget>, bytes: u64, can_wait: bool) {
         if !batching::hold(self, &target, bytes, can_wait) {
             self.enqueue([(&target, bytes)].into_iter(), false);
@@ -274,7 +288,8 @@ impl Flusher {
                 None => _ = state.route(&mut queue, target, bytes, now),
             }
         }
-        // A flush that can wait has a delay of its own.
+        // A flush that can wait is reported with 0 bytes, so that `pipelining` does not delay it.
+        // `state.delay` does that already.
         queue.pipelining.note_request(logs, if can_wait { 0 } else { total }, now);
         if !can_wait {
             queue.due = queue.pipelining.due();
@@ -474,7 +489,8 @@ impl FlusherState {
         }
     }
 
-    /// Waits as the collecting thread, unless there is other work.
+    /// Becomes the collecting thread and sleeps until the requests are due, so that more of them
+    /// share one sync. Returns at once if there is other work.
     fn wait_until_due(&self, queue: &mut MutexGuard<'_, Queue>) {
         let due = queue.due().filter(|_| queue.can_collect() && !queue.can_sync(self.threads));
         let Some(rest) = due.and_then(|due| due.remaining()) else {
@@ -486,6 +502,8 @@ impl FlusherState {
         (queue.is_collecting, queue.is_delaying) = (false, false);
     }
 
+    /// Takes the calling thread's next step from the queue. Without `takes_requests`, new requests
+    /// alone do not start a `Collect` step.
     fn next(&self, queue: &mut Queue, takes_requests: bool) -> Option<Step> {
         if queue.can_collect() && (takes_requests || !queue.started.is_empty()) {
             (queue.is_collecting, queue.due) = (true, None);
@@ -538,6 +556,8 @@ impl FlusherState {
         self.unlock(queue);
     }
 
+    /// Writes the small flushes to the write-ahead log with one sync, and queues all other work for
+    /// the other threads.
     fn collect(
         self: &Arc<Self>,
         mut requested: VecDeque<(RunningInstant, Target)>,
@@ -604,14 +624,15 @@ impl FlusherState {
     }
 }
 
-/// Writes the jobs' entries with one sync, and records their offsets. Returns whether they are
-/// durable.
+/// Writes the jobs' entries to the write-ahead log with one sync, and records their offsets in
+/// `durable-offsets`. Returns whether the entries are durable.
 fn commit(jobs: &mut [(Target, FlushJob)]) -> bool {
     let entries: Group<_> =
         jobs.iter().filter_map(|(_, job)| Some(&job.small.as_ref()?.entry)).collect();
     let Some(wal) = entries.first().and_then(|entry| entry.wal_member.wal()) else { return false };
     let is_ours = entries.iter().all(|entry| entry.wal_member.belongs_to(&wal));
-    // The logs of one write-ahead log share this file too.
+    // One sync of `epoch-starts` serves all jobs, because the logs of one write-ahead log share
+    // that file too.
     let epochs = jobs.iter().find_map(|(_, job)| job.epochs.as_ref());
     if !is_ours
         || entries.len() < jobs.len()

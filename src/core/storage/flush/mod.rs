@@ -3,7 +3,11 @@
 //! [`super::Flushing::start_flush`] collects, under the log's lock, what has to be synced;
 //! [`FlushJob::run`] syncs without the lock; [`super::Flushing::finish_flush`] moves the flushed
 //! offset. [`Flusher`] does that for many logs on a few threads. A small flush writes an entry to
-//! the node's write-ahead log instead of syncing the segment, unless it is a stream's.
+//! the node's write-ahead log instead of syncing the segment. The exception is a stream: a busy log
+//! that bypasses the write-ahead log because the disk is short of bandwidth.
+//!
+//! Each flush is then recorded in `durable-offsets`, the file that tells recovery how far each log
+//! was flushed.
 //!
 //! Invariants:
 //! - The flushed offset moves only after a sync that began after the bytes were written.
@@ -37,7 +41,7 @@ use std::sync::Arc;
 #[must_use = "a log whose flush job is lost is never flushed again"]
 pub struct FlushJob {
     pub(super) files: Vec<Arc<dyn DiskFile>>,
-    /// The log's directory, if names have changed.
+    /// The log's directory, if it needs a sync because files were created, renamed or removed.
     pub(super) dir: Option<Box<(Arc<dyn Disk>, PathBuf)>>,
     pub(super) upto: Offset,
     pub(super) bytes: u64,
@@ -46,8 +50,10 @@ pub struct FlushJob {
     /// The write-ahead log entry of a small flush, for which syncing the segment is only the
     /// fallback. It is boxed, because a job is moved many times.
     pub(super) small: Option<Box<SmallFlush>>,
+    /// Whether `durable-offsets` has this flush already.
     pub(super) is_recorded: bool,
-    /// `epoch-starts`, if the batches begin an epoch. It is synced before them.
+    /// The file that records where leader epochs begin, if one of the batches begins an epoch. It
+    /// is synced before the batches.
     pub(super) epochs: Option<Arc<EpochStarts>>,
 }
 
@@ -85,7 +91,8 @@ impl FlushJob {
         self.is_recorded
     }
 
-    /// The result that the log needs, if `durable-offsets` has this flush already.
+    /// What the log needs to finish this flush without the job. It is `None` unless
+    /// `durable-offsets` has the flush already.
     pub fn logged(&self) -> Option<LoggedFlush> {
         self.is_recorded.then_some(LoggedFlush { upto: self.upto, bytes: self.bytes })
     }
@@ -121,6 +128,7 @@ pub struct DurableUpdate {
     pub(super) shared: Arc<SharedResources>,
     pub(super) partition_id: PartitionId,
     pub(super) entry: DurableOffsets,
+    /// Tells whether the log was truncated or rewritten since `entry` was prepared.
     pub(super) rewrites: RewriteWatch,
 }
 
@@ -142,6 +150,8 @@ impl DurableUpdate {
         is_complete
     }
 
+    /// Returns the entry that replaces `old`. The start of the log is taken from `old`, because it
+    /// may have moved in the meantime.
     fn apply(&self, old: Option<DurableOffsets>) -> Option<DurableOffsets> {
         match old {
             _ if self.rewrites.has_changed() => old,

@@ -17,12 +17,15 @@ const PIPELINED_BATCHES_MAX: u32 = 5;
 
 #[derive(Debug)]
 pub(crate) struct Pipelining<T> {
-    /// The batches that a sync waits for, beside its first.
+    /// How many more batches a sync waits for after the first has arrived.
     wanted: u32,
-    /// Since the last sync began: the batches, and when the first came.
+    /// The number of batches that have arrived since the last sync began.
     arrived: u32,
+    /// When the first of those batches arrived.
     since: Option<T>,
-    /// Whether another kind of flush waits too.
+    /// Whether a request since the last sync began did not look like one producer's full batch: it
+    /// was for several logs, or its size was outside `STREAM_FLUSH_BYTES`. The sync does not wait
+    /// then.
     is_mixed: bool,
 }
 
@@ -46,11 +49,14 @@ impl<T: Copy + Add<Duration, Output = T>> Pipelining<T> {
         self.since.filter(|_| waits).map(|since| since + PIPELINED_WAIT)
     }
 
+    /// Starts counting again, and lowers `wanted` if fewer batches have arrived.
     pub(crate) fn start_sync(&mut self) {
         let wanted = self.wanted.min(self.arrived.saturating_sub(1));
         *self = Self { wanted, ..Self::default() };
     }
 
+    /// Raises `wanted` by one if only full batches arrived during the sync, and otherwise lowers
+    /// it.
     pub(crate) fn end_sync(&mut self) {
         self.wanted = match self.arrived > 0 && !self.is_mixed {
             true => (self.wanted + 1).min(PIPELINED_BATCHES_MAX - 1),

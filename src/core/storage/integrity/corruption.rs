@@ -1,5 +1,10 @@
 //! The ranges that this replica cannot serve, until they are repaired, and the marker that makes a
 //! replica copy the whole log again (decision 050).
+//!
+//! The log's `CorruptionLedger` records three things. A hole is a corrupt range whose bounds are
+//! known, and over which a placeholder batch may have been written. A reported offset is one at
+//! which a read found corruption that a scrub, which scans the segments, has yet to locate. The
+//! missing tail is a range beyond the log end offset that the log should have.
 
 use crate::batch::placeholder::filler;
 use crate::config::Origin;
@@ -128,13 +133,15 @@ impl Log {
         CorruptRanges { dir: &self.dir, segments: &self.segments, ledger: &self.corruption }
     }
 
-    /// Records corruption and missing offsets that the caller has found.
+    /// Returns a handle with which the caller records corruption and missing offsets that it has
+    /// found.
     pub fn corruption_marks(&mut self) -> CorruptionMarks<'_> {
         CorruptionMarks { dir: &self.dir, segments: &self.segments, ledger: &mut self.corruption }
     }
 
-    /// Accepts the loss of the missing tail, as the leader of `epoch`. If it was durable, the loss
-    /// is recorded and the log continues after it, so that its offsets are not assigned twice.
+    /// Accepts the loss of the missing tail, as the leader of `epoch`. If the tail had been
+    /// durable, the loss is recorded and filler batches take its offsets, so that they are not
+    /// assigned twice.
     pub fn skip_missing_tail(&mut self, epoch: LeaderEpoch) -> Result<(), Error> {
         let Some(CorruptRange { from, upto, kind }) = self.corrupt_ranges().missing_tail() else {
             return Ok(());
@@ -146,7 +153,7 @@ impl Log {
         purlin_base::error!(dir = %self.dir.display(), %from, %upto, "records are lost; their offsets are skipped");
         while self.segments.end() < upto {
             let batch = Bytes::copy_from_slice(&filler(self.segments.end()..upto, epoch));
-            // Like metadata, this may use the disk's reserve.
+            // `Origin::Raft` lets the filler use the disk space that is reserved for metadata.
             self.append_as_follower(batch, Origin::Raft).map_err(|error| match error {
                 AppendError::Failed(why) => Error::Failed(why),
                 other => Error::io(&self.dir)(io::Error::other(other)),
@@ -155,7 +162,8 @@ impl Log {
         Ok(())
     }
 
-    /// Whether nothing is left of any earlier contents, other than producers' sequences.
+    /// Whether the log has no offsets, no bytes, no open transaction and no producer that has
+    /// written a transaction marker. Producers' sequence numbers may remain.
     pub fn is_completely_empty(&self) -> bool {
         self.segments.start() == self.segments.end()
             && self.size_bytes() == 0

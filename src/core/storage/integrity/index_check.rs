@@ -1,4 +1,5 @@
-//! Compares a segment's offset and time index with its batches, as the scrub passes them.
+//! Compares a segment's offset and time index with its batches during a scrub, which is the scan
+//! that checks a log for corruption.
 //!
 //! A lookup checks only the entry that it uses, and cannot tell whether a time entry is the largest
 //! so far. Missing entries are no fault: they only make a lookup slower.
@@ -16,10 +17,13 @@ pub(crate) struct IndexCheck {
     /// The entries that no batch has matched yet.
     positions: VecDeque<PositionEntry>,
     times: VecDeque<TimeEntry>,
+    /// The largest timestamp of the batches so far.
     max: TimestampMs,
-    /// Entries from here on may have been appended since the scrub began.
+    /// Entries at or above this offset are not checked, because they may have been appended since
+    /// the scrub began.
     end: Offset,
     is_unreadable: bool,
+    /// Whether the scrub has met a corrupt range in the segment.
     has_holes: bool,
 }
 
@@ -48,6 +52,7 @@ impl IndexCheck {
         }
     }
 
+    /// Takes the segment's next batch or corrupt range, and drops the entries that match it.
     pub(crate) fn observe(&mut self, item: &Item) {
         let Item::Batch { position, header } = item else {
             self.has_holes = true;
@@ -61,13 +66,15 @@ impl IndexCheck {
         if timestamp > self.max && self.times.front() == Some(&TimeEntry { timestamp, offset }) {
             self.times.pop_front();
         }
-        // Compaction leaves the timestamp of a batch that it empties out of the index.
+        // Empty batches are skipped, because compaction leaves the timestamp of a batch that it
+        // empties out of the index.
         if header.record_count > 0 {
             self.max = self.max.max(timestamp);
         }
     }
 
-    /// Whether an entry matched no batch. The repair of a hole rebuilds both indexes anyway.
+    /// Whether an index is unreadable or has an entry that matched no batch. It is false for a
+    /// segment with a corrupt range, whose repair rebuilds both indexes anyway.
     pub(crate) fn is_wrong(&self) -> bool {
         let offsets = self.positions.iter().map(|entry| entry.offset);
         let mut offsets = offsets.chain(self.times.iter().map(|entry| entry.offset));

@@ -1,4 +1,7 @@
 //! Verifying and repairing a log that no node has open.
+//!
+//! Besides the segments, it uses the node's write-ahead log, whose replay may add batches to them,
+//! and `durable-offsets`, the file that records how far each log was flushed.
 
 use crate::checkpoint::{self, CLEAN_SHUTDOWN, HIGH_WATERMARK, RECOVERY_POINT};
 use crate::config::LogConfig;
@@ -51,7 +54,9 @@ pub struct OfflineLogs {
     partitions: Vec<TopicPartition>,
     /// The partitions without a directory, each with its topic id if that is known.
     missing: BTreeMap<TopicPartition, Option<TopicId>>,
+    /// The partitions that `durable-offsets` lists, but whose directory and topic name are unknown.
     unnamed: Vec<PartitionId>,
+    /// For each partition, the offset below which the checkpoint files say that it was flushed.
     flushed: BTreeMap<TopicPartition, Offset>,
     clean_shutdown: bool,
     data_dir: PathBuf,
@@ -64,7 +69,8 @@ impl OfflineLogs {
         let dir = data_dir.join("logs");
         let entries = disk.list(&dir).map_err(Error::io(&dir))?;
         let dirs = entries.iter().filter(|entry| entry.is_dir);
-        // Neither file has a checksum, so the lower offset counts.
+        // The lower of the recovery point and the high watermark is used, because neither
+        // checkpoint file has a checksum.
         let mut flushed = checkpoint::read_offsets(&disk, &dir, RECOVERY_POINT)?;
         for (name, committed) in checkpoint::read_offsets(&disk, &dir, HIGH_WATERMARK)? {
             flushed.entry(name).and_modify(|offset| *offset = committed.min(*offset));
@@ -85,8 +91,9 @@ impl OfflineLogs {
         Ok(logs)
     }
 
-    /// A node drops a replica from its checkpoints and from `durable-offsets` before it removes the
-    /// directory. So a replica that either still lists, and that has no directory, has lost it.
+    /// Finds the replicas whose directory is lost. A node drops a replica from its checkpoints and
+    /// from `durable-offsets` before it removes the directory on purpose, so a replica that is
+    /// still listed there should have one.
     fn find_missing(&mut self) -> Result<(), Error> {
         let id_of = |name: &TopicPartition| Some((self.locate(name).1.topic_id?, name.clone()));
         let identified: Vec<_> = self.partitions.iter().filter_map(id_of).collect();
@@ -124,7 +131,8 @@ impl OfflineLogs {
             }
         }
         for (&name, &flushed) in &checkpointed {
-            // Entries have no names, so one counts only if no other could be this partition's.
+            // An entry of `durable-offsets` has a topic id but no topic name. It is matched to a
+            // checkpointed partition only if each is the only one with that partition index.
             let fits = |(partition_id, _): &(PartitionId, DurableOffsets)| {
                 partition_id.partition == name.partition
             };
@@ -139,7 +147,8 @@ impl OfflineLogs {
                 self.missing.insert(name.clone(), id);
             }
         }
-        // A directory whose `partition.metadata` is corrupt may be the one that an entry means.
+        // An unmatched entry may belong to a directory whose topic id is unknown because its
+        // `partition.metadata` is corrupt. Such an entry is not reported as missing.
         let named: BTreeSet<_> = identified.iter().map(|(_, name)| name).collect_tree();
         let stored: BTreeSet<_> =
             entries.iter().map(|(partition_id, _)| *partition_id).collect_tree();
@@ -168,6 +177,7 @@ impl OfflineLogs {
         &self.partitions
     }
 
+    /// The directory of a partition's log, and the hints with which to open it.
     fn locate(&self, name: &TopicPartition) -> (PathBuf, OpenHints) {
         let dir = self.dir.join(name.to_string());
         let hints = OpenHints {
@@ -176,7 +186,8 @@ impl OfflineLogs {
                 None => checkpoint::read_topic_id(&self.disk, &dir).ok().flatten(),
             },
             flushed_checkpoint: self.flushed.get(name).copied(),
-            // This checkpoint has no checksum, so it must not cause a deletion.
+            // The log start checkpoint is left out, because it has no checksum, and a wrong value
+            // would delete records.
             log_start_checkpoint: None,
             clean_shutdown: self.clean_shutdown,
             shared: Some(Arc::clone(&self.shared)),
@@ -223,14 +234,16 @@ impl OfflineLogs {
             self.rewrite(&path).map_err(Error::io(&path))?;
         }
         let (dir, hints) = self.locate(name);
-        // As in the inspection, gaps are allowed.
+        // The topic's settings are unknown, so the log is opened as compacted. That allows gaps in
+        // its offsets, as `inspect` does.
         let config = LogConfig { compact: true, ..LogConfig::default() };
         let (mut log, _) = Log::open(Arc::clone(&self.disk), &dir, config, clock, hints)?;
         log.accept_losses()?;
         log.close().map(drop)
     }
 
-    /// Replaces a segment with a copy in which its bad blocks are corrupt bytes.
+    /// Replaces a segment that has unreadable disk blocks with a readable copy. Those blocks hold
+    /// `0xff` in the copy, and so count as ordinary corruption.
     fn rewrite(&self, path: &Path) -> io::Result<()> {
         let source = self.disk.open(path, OpenMode::Read)?;
         let source = BadBlocks::new(path.to_owned(), Arc::default()).mask(source);

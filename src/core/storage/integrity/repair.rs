@@ -1,4 +1,5 @@
-//! Replacing a hole with a peer's batches, or with a filler.
+//! Repairs a hole, which is a corrupt or missing range of a segment. It is replaced with batches
+//! from another replica (a peer), or with a filler: a batch without records that spans the offsets.
 //!
 //! The segment is copied to a temporary file, with the replacement in place of the hole, and
 //! renamed over the original. A crash leaves either version. Only the bytes that were appended
@@ -28,13 +29,14 @@ use std::sync::atomic::Ordering;
 #[derive(Debug)]
 pub struct RepairJob {
     disk: Arc<dyn Disk>,
+    /// The files of the segment that has the hole.
     source: Arc<SegmentFiles>,
     extent: Extent,
     rewrites: RewriteWatch,
     hole: Hole,
     /// The offsets that are still needed.
     wanted: Range<Offset>,
-    /// The hole's offsets below this are deleted, so no peer is asked for them.
+    /// The hole's offsets below this lie before the log start, so no peer is asked for them.
     deleted_upto: Offset,
     /// Where the replacement ends so far.
     written_upto: Offset,
@@ -42,6 +44,7 @@ pub struct RepairJob {
     epoch: LeaderEpoch,
     /// The leader epochs of the replacement, with their first offsets.
     epochs: Vec<(LeaderEpoch, Offset)>,
+    /// Whether the replacement has a transactional batch or a marker.
     has_transactions: bool,
     segment_bytes: u64,
     index_interval: u64,
@@ -49,6 +52,7 @@ pub struct RepairJob {
     output: Arc<dyn DiskFile>,
     size: u64,
     indexed: IndexEntries,
+    /// The position and offset in `output` up to which `indexed` has the index entries.
     indexed_upto: (u64, Offset),
 }
 
@@ -62,7 +66,8 @@ impl Drop for RepairJob {
 impl RepairJob {
     /// The offsets to fetch next; `None` when the job is ready for [`Self::copy_rest`].
     pub fn wanted(&self) -> Option<Range<Offset>> {
-        // A hole of several missing segments is repaired one segment at a time.
+        // A hole of several missing segments is repaired one segment at a time, so the job stops
+        // once its output has a segment's size.
         let is_full = self.size >= self.segment_bytes
             && !self.epochs.is_empty()
             && matches!(self.extent.end, End::Sealed(end) if end == self.wanted.end);
@@ -87,7 +92,9 @@ impl RepairJob {
                 return Err(self.rejected(&format!("offsets {base} to {next} do not fit the hole")));
             }
             if !overlaps {
-                // A replay would take a gap for compaction, which keeps what producers depend on.
+                // Offsets before the log start get a filler instead of a gap. A rebuild of producer
+                // state would take a gap for compaction, and wrongly assume that no marker or last
+                // batch of a producer is missing there.
                 let deleted = self.written_upto..base.min(self.deleted_upto);
                 if !deleted.is_empty() {
                     self.write(&filler(deleted, header.leader_epoch))
@@ -98,7 +105,8 @@ impl RepairJob {
                     self.epochs.push((header.leader_epoch, base));
                 }
                 (self.written_upto, self.epoch) = (next, header.leader_epoch);
-                // Compaction drops an abort from the index together with its records.
+                // Any transactional batch forces a rebuild of the transaction index, because the
+                // peer's compaction may have dropped an aborted transaction along with its records.
                 self.has_transactions |= header.is_control() || header.is_transactional();
             }
             self.wanted.start = next;
@@ -149,7 +157,8 @@ impl Repairer<'_> {
     /// Begins to repair the hole that holds `offset`.
     ///
     /// # Errors
-    /// [`Error::Moved`] if it is not isolated: it is then reported, to be located again.
+    /// [`Error::Moved`] if no hole that is ready for repair (`is_isolated`) holds `offset`. The
+    /// offset is then reported as corrupt, so that a scrub locates the hole again.
     pub fn start_repair(&mut self, offset: Offset) -> Result<RepairJob, Error> {
         self.dir.check_failure()?;
         let segment_index = self.segments.index_of(offset);
@@ -173,7 +182,7 @@ impl Repairer<'_> {
         }
         let path = self.dir.join(format!("repair-{}.tmp", self.dir.shared.next_segment_id()));
         let from = self.segments.start().clamp(hole.offsets.start, hole.offsets.end);
-        // Before the first known epoch, that epoch stands in, as it does at the log start.
+        // If the hole begins before the first known leader epoch, its filler gets that epoch.
         let first_known_offset = self.epochs.first_start().map_or(from, |first| first.max(from));
         Ok(RepairJob {
             output: disk.open(&path, OpenMode::CreateOrTruncate).map_err(Error::io(&path))?,
@@ -237,8 +246,8 @@ impl Repairer<'_> {
         self.corruption.save(self.dir)
     }
 
-    /// Replaces the hole that holds `offset` with a filler, so that readers skip it. Records a loss
-    /// if `is_loss`.
+    /// Replaces the hole that holds `offset` with a filler, so that readers skip it. If `is_loss`,
+    /// its offsets are also recorded as lost.
     pub(crate) fn skip_hole(&mut self, offset: Offset, is_loss: bool) -> Result<(), Error> {
         let mut job = self.start_repair(offset)?;
         let lost = job.wanted.clone();
@@ -267,6 +276,8 @@ impl Repairer<'_> {
 }
 
 impl Editor<'_> {
+    /// Copies what was appended during the job, and renames the job's file over the segment.
+    /// `has_new_epochs` says that the replacement has leader epochs that the log did not know.
     fn swap_in(&mut self, job: &mut RepairJob, has_new_epochs: bool) -> Result<(), Error> {
         let segment_index = self.index_if_unchanged(&job.source, &job.rewrites)?;
         let base = job.extent.base;
@@ -277,7 +288,8 @@ impl Editor<'_> {
             format_args!("a repair of segment {base} reaches {written}, beyond its hole at {upto}"),
         )?;
         self.finish_replacement()?;
-        // The job may have opened the file before the first of these appends.
+        // Appends that are still buffered in memory are written first, because the job's handle of
+        // the file may predate them and would not see them.
         job.source.write_staged().map_err(Error::io(&job.source.path(FileKind::Log)))?;
         let appended = job.extent.size..self.segments[segment_index].size;
         if !appended.is_empty() {
@@ -285,14 +297,16 @@ impl Editor<'_> {
         }
         self.begin_rewrite()?;
         if has_new_epochs {
-            // Until the next checkpoint, only the batches have the epochs that the hole hid.
+            // The recovery point is lowered, so that recovery reads the repaired batches. Until the
+            // next checkpoint, their epochs are stored nowhere else.
             let from = job.hole.offsets.start;
             self.dir.change_durable(|old| {
                 Some(DurableOffsets { recovery_point: old.recovery_point.min(from), ..old })
             })?;
         }
         let path = job.source.path(FileKind::Log);
-        // Positions change from here on. The scrub writes their rows again.
+        // The gap index is cut at the hole, because the later batches move to other positions. The
+        // next scrub writes the removed rows again.
         job.source.truncate_gap_index(job.hole.bytes.start).map_err(Error::io(&path))?;
         self.dir.disk.rename(&job.path, &path).map_err(Error::io(&path))?;
         let files = SegmentFiles::new(self.dir, job.extent.base);
@@ -302,7 +316,8 @@ impl Editor<'_> {
         segment.has_txn_index = self.segments[segment_index].has_txn_index;
         segment.txn_crc = self.segments[segment_index].txn_crc;
         segment.files.set_txn_index_suspect(job.source.is_txn_index_suspect());
-        // Other bad blocks were copied as corrupt bytes.
+        // The new segment needs a scrub if other unreadable blocks were copied as corrupt bytes, or
+        // to complete its gap index.
         let needs_scrub = !job.source.bad_blocks.is_empty() || job.source.has_gap_index();
         segment.files.needs_scrub.store(needs_scrub, Ordering::Relaxed);
         segment.files.set_has_gap_index(job.source.has_gap_index());
@@ -310,8 +325,8 @@ impl Editor<'_> {
             segment.files.mark_indexes_suspect(&error.to_string());
         }
         self.dir.require_order(self.segments.replace(segment_index..segment_index + 1, segment))?;
-        // The peer may have compacted aborted records away, and the rebuilt index then forgets
-        // them.
+        // Cached batches up to the hole's end are dropped. They may hold aborted records that the
+        // peer has compacted away, and that the rebuilt transaction index no longer lists.
         self.tail.drop_before(upto);
         self.unsynced.note_dir_change();
         self.dir.fail_on_error(self.dir.sync())

@@ -1,6 +1,8 @@
-//! The parts of a log that a scrub, a repair and the rebuild of a transaction index borrow.
+//! The view of a log that three kinds of job use: a scrub, which scans a segment for corruption, a
+//! repair, which replaces a corrupt range, and the rebuild of a transaction index.
 //!
-//! Each of the three is a job, which the [`Repairer`] starts and finishes under the log's lock.
+//! The [`Repairer`] starts and finishes each job under the log's lock. The slow part runs without
+//! it.
 
 use super::corruption::CorruptRanges;
 use crate::config::LogConfig;

@@ -1,4 +1,6 @@
-//! Verifying a segment of an open log, and isolating the holes that are found.
+//! Scrubs a segment of an open log: verifies all its batches, and isolates each hole (corrupt
+//! range) that it finds. Isolating records the hole, saves its bytes in the quarantine directory,
+//! and writes a placeholder header over it, which readers step over and refuse to serve.
 //!
 //! A scrub finds corruption in records that nobody reads, while a peer may still have a good copy.
 //! It reads without the log's lock, so its result counts only if the segment is unchanged.
@@ -35,22 +37,26 @@ pub struct ScrubJob {
     extent: Extent,
     epochs: Vec<(LeaderEpoch, Offset)>,
     rewrites: RewriteWatch,
+    /// The offset in this segment at which a read reported corruption, if any.
     reported: Option<Offset>,
-    /// Whether to drop the pages that were read.
+    /// Whether to drop the segment's pages from the page cache once they are read.
     evicts: bool,
     holes: Vec<Hole>,
     file: FileState,
     has_wrong_index: bool,
-    /// `None` in the basic layout.
+    /// Where the gap index is rebuilt if necessary. `None` if the data directory has the basic
+    /// layout, which has no gap indexes.
     gap_index: Option<NewGapIndex>,
 }
 
-/// The temporary file for a gap index that lacks rows.
+/// The temporary file in which an incomplete gap index is rebuilt. A gap index has a row with the
+/// base offset of each batch next to a gap from compaction, because no checksum covers that.
 #[derive(Debug)]
 struct NewGapIndex {
     disk: Arc<dyn Disk>,
     path: PathBuf,
-    /// The outcome of writing it.
+    /// The outcome of writing the file: `true` if it is ready to replace the index. `None` if no
+    /// write was tried.
     written: Option<io::Result<bool>>,
 }
 
@@ -129,7 +135,8 @@ impl ScrubJob {
             (position, next) = walker.cursor();
             if position - paced >= SCAN_BUFFER_BYTES as u64 || position == self.extent.size {
                 if self.evicts {
-                    // The next pass should test the device, and readers need the cache for others.
+                    // The pages are dropped so that the next scrub reads from the device, and so
+                    // that they do not push readers' data out of the cache.
                     self.files.release_pages(paced..position);
                 }
                 if !pace(position - std::mem::replace(&mut paced, position)) {
@@ -193,8 +200,8 @@ impl Repairer<'_> {
         }
     }
 
-    /// Isolates the holes that a completed job found. They replace all that was known of its
-    /// segment.
+    /// Isolates the holes that a completed job found. Holes that were recorded for its segment
+    /// earlier, and that it did not find again, are forgotten.
     ///
     /// # Errors
     /// [`Error::Moved`] if the segment changed in the meantime, and I/O errors.
@@ -264,7 +271,8 @@ impl Repairer<'_> {
         let segment = &self.segments[segment_index];
         let path = segment.files.path(FileKind::TxnIndex);
         if segment.has_txn_index && !self.dir.disk.exists(&path).map_err(Error::io(&path))? {
-            // A descriptor that is still open hides the deletion from reads.
+            // The index file was deleted. It is marked for a rebuild here, because reads through a
+            // descriptor that is still open would not notice.
             segment.files.set_txn_index_suspect(true);
         }
         txn_index::verified(segment).map_err(segment.io())?;
@@ -374,8 +382,8 @@ impl Segments {
         seek().map_err(segment.io())
     }
 
-    /// The base offsets of the segments in which a read met a fault that it could not report. The
-    /// call clears their flags.
+    /// The base offsets of the segments that need a scrub, because a read met an unreadable block
+    /// or corruption that it could not record itself. The call clears their flags.
     pub fn take_suspect_segments(&self) -> Vec<Offset> {
         let suspect = self.iter().filter(|segment| {
             let files = &segment.files;

@@ -1,7 +1,8 @@
 //! Rebuilding one segment's transaction index while its log is in use.
 //!
-//! The job replays from the nearest producer snapshot with producer state of its own, so the log's
-//! stays as it is. Only the batches that were appended meanwhile are read under the log's lock.
+//! The job replays the batches after the nearest producer snapshot into its own copy of the
+//! producer state, so the log's state is not changed. Only the batches that were appended meanwhile
+//! are read under the log's lock.
 
 use super::repairer::Repairer;
 use crate::config::AbortedTransaction;
@@ -21,19 +22,22 @@ use std::sync::Arc;
 pub struct TxnIndexJob {
     /// The segments between the snapshot and the target.
     earlier: Vec<(Arc<SegmentFiles>, Extent)>,
+    /// The segment whose index is rebuilt.
     target: (Arc<SegmentFiles>, Extent),
     rewrites: RewriteWatch,
-    /// Holes below the log start hide nothing that a reader could see.
+    /// The log start offset. Corrupt ranges below it are ignored, because no reader can see them.
     start: Offset,
     now: TimestampMs,
     producers: Producers,
+    /// The position and offset in `target` at which the replay continues.
     cursor: (u64, Offset),
     aborted: Vec<AbortedTransaction>,
 }
 
 impl TxnIndexJob {
     /// # Errors
-    /// [`Error::Corrupt`] at a hole, which may hide a transaction and has to be repaired first.
+    /// [`Error::Corrupt`] at a corrupt range, which may hide a transaction and has to be repaired
+    /// first.
     pub fn run(&mut self) -> Result<(), Error> {
         for (files, extent) in std::mem::take(&mut self.earlier) {
             self.replay(&files, extent, (0, extent.base))?;
@@ -75,7 +79,7 @@ impl TxnIndexJob {
 
 impl Repairer<'_> {
     /// Prepares to rebuild the first transaction index that failed its check. `None` if there is
-    /// none, or a hole has to be repaired first.
+    /// none, or if a corrupt range has to be repaired first.
     pub fn start_txn_rebuild(&self) -> Result<Option<TxnIndexJob>, Error> {
         let Some(segment_index) =
             self.segments.iter().position(|segment| segment.files.is_txn_index_suspect())

@@ -1,6 +1,7 @@
 //! Limits of recovery.
 
-/// The most offsets that are skipped for a corrupt last batch, whose record count is unverified.
+/// When a log's last batch is corrupt, recovery skips the offsets that its header claims, so that
+/// they are not assigned again. That count cannot be verified, so it is limited to this.
 pub(crate) const CORRUPT_BATCH_OFFSETS_MAX: i64 = 1 << 20;
 
 /// Recovery rewrites a log's unflushed bytes, in case an earlier fsync of them failed. It works

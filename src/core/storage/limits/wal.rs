@@ -1,14 +1,19 @@
-//! Limits of the write-ahead log, the write stage and group commit.
+//! Limits of the node's write-ahead log, of group commit, and of the write stage, which buffers
+//! appended batches in memory before they are written to their segments.
+//!
+//! A stream is a busy log that syncs its segment instead of using the write-ahead log. The flushes
+//! of several streams start together, as a commit group.
 
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-/// A larger flush of one log syncs its segment instead. Writing this much twice costs about as much
-/// as a sync.
+/// The largest flush of one log that goes to the write-ahead log. A larger one syncs its segment
+/// instead, because writing this much twice costs about as much as a sync.
 pub(crate) const WAL_ENTRY_BYTES_MAX: u64 = 128 * 1024;
 
-/// The sizes of flushes that may bypass the write-ahead log as streams (see `flush::streams`). For
-/// a smaller flush, a segment's sync alone writes as much. A larger one would delay its group.
+/// The sizes of flushes that may bypass the write-ahead log as streams (see `flush::streams`). A
+/// smaller flush would save nothing, because a segment's sync itself writes about as many extra
+/// bytes. A larger one would delay its group.
 pub(crate) const STREAM_FLUSH_BYTES: RangeInclusive<u64> = 8 * 1024..=256 * 1024;
 
 /// The most logs that are flushed as streams at once. A request of 1 MiB holds no more than this
@@ -31,8 +36,9 @@ pub(crate) const FLUSH_DELAY_MICROS: RangeInclusive<u64> = 100..=2_000;
 /// startup.
 pub(crate) const WAL_FILES_MAX: usize = 16;
 
-/// This many full files start a background sync of the segments. One full file is enough if a
-/// single segment has a file's worth of unsynced bytes: a longer sync could count as a hung disk.
+/// When the write-ahead log has this many full files, the segments are synced in the background, so
+/// that the files can be reclaimed. One full file is enough if a single segment has a file's worth
+/// of unsynced bytes, because a longer sync could be mistaken for a hung disk.
 pub(crate) const WAL_RECLAIM_FILES: usize = 4;
 
 /// Writes to the write-ahead log are padded to a multiple of this. A partial write of an uncached
@@ -51,7 +57,8 @@ pub(crate) const STAGE_WRITE_BYTES_MAX: usize = 2 * 1024 * 1024;
 /// Disk space that is reserved ahead of a small segment.
 pub(crate) const RESERVED_BYTES_MIN: u64 = 32 * 1024;
 
-/// A smaller write goes through the page cache: a direct one costs two more trips to the device.
+/// The smallest write that uses direct I/O. A smaller one goes through the page cache, because a
+/// direct write costs two more trips to the device.
 pub(crate) const DIRECT_WRITE_BYTES_MIN: u64 = 256 * 1024;
 
 /// Alignment of a direct write's address, position and length. It suits all common devices.

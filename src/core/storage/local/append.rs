@@ -1,6 +1,10 @@
 //! Appends batches: validates and stamps them, rolls the segment if needed, queues or writes the
 //! bytes, and then updates the indexes, epochs and producer state.
 //!
+//! A run is a sequence of batches that is stored in one segment with one write. To queue it is to
+//! leave it in the write stage, a buffer in memory that is written to the segment later. An
+//! idempotency key is a client's identifier for one batch, by which a retry is recognised.
+//!
 //! Nothing is written before every check has passed, and a write that stops half-way is truncated
 //! again, so a batch is on the log as a whole or not at all. Async workers append, so every system
 //! call on the way is made with [`spawn::in_place`].
@@ -37,6 +41,7 @@ const SMALL_BATCH_BYTES: usize = 4 * 1024;
 /// How an append reaches its segment.
 #[derive(Debug, Clone, Copy)]
 struct Route {
+    /// Whether the bytes may stay in the write stage instead of being written at once.
     may_queue: bool,
     is_follower: bool,
     /// Whether a batch of the run follows an offset gap. A leader assigns offsets without gaps.
@@ -94,7 +99,8 @@ impl Log {
         let now = self.dir.clock.now();
         let checked = incoming.checked.take();
         let check = |time| validate::check(&incoming, &self.config, origin, time);
-        // While the nodes' clocks disagree, a timestamp is valid if it is so by either.
+        // If the check fails and this node's clock may be ahead, it is repeated with the earliest
+        // time that it may really be. A timestamp is accepted if it passes either check.
         let ValidatedBatch { mut header, max_timestamp } =
             checked.unwrap_or_else(|| check(now)).or_else(|error| {
                 let earliest = self.dir.clock.expiry_time(now).filter(|time| *time < now);
@@ -254,7 +260,8 @@ impl Log {
                 self.segments.end()
             };
             match spawn::in_place(|| self.roll(base)) {
-                // The next append rolls instead.
+                // No descriptor is free for a new segment, so this run goes into the active one,
+                // and the next append tries to roll again.
                 Err(error)
                     if is_descriptor_shortage(&error)
                         && self.segments.can_exceed_segment_bytes(bytes, run) => {}
@@ -308,7 +315,8 @@ impl Log {
         let backed_up = spawn::in_place(|| {
             self.side_files().back_up_headers(partition_id, &new_epochs, gap_file, &gap_rows)
         });
-        // The batches are on the log already, so they cannot be refused any more.
+        // An error fails the log, because the batches are stored already and cannot be refused any
+        // more.
         self.dir.fail_on_error(backed_up).map_err(|error| AppendError::Failed(error.to_string()))
     }
 
@@ -344,7 +352,8 @@ impl Log {
     fn store(&mut self, bytes: &Bytes, route: Route) -> io::Result<()> {
         let wal = self.dir.wal_for(self.wal_member.as_ref());
         let has_wal = wal.is_some();
-        // With write caching, a record is acknowledged without a flush.
+        // Nothing is queued with write caching, because a record is then acknowledged without a
+        // flush, and must at least have reached the file.
         let may_queue = route.may_queue && has_wal && !self.config.write_caching;
         let has_readers = self.readers.note_write(bytes.len() as u64);
         let is_cached =
@@ -358,7 +367,8 @@ impl Log {
             active.files.write_staged()?;
             active.write(bytes, !has_wal)
         });
-        // A power loss must not bring back what a failed write left.
+        // The failed write was truncated. The next flush must sync that, or a power loss could
+        // bring the partial bytes back.
         if written.is_err() {
             self.unsynced.note_rewrite();
         }
@@ -370,6 +380,7 @@ impl Log {
     }
 }
 
+/// Converts an aborted transaction into its entry of the transaction index.
 pub(crate) fn aborted(
     completed: &producers::CompletedTransaction,
 ) -> crate::config::AbortedTransaction {
@@ -382,9 +393,9 @@ pub(crate) fn aborted(
 }
 
 impl Segments {
-    /// Writes or discards the queued batches, so that they cannot overwrite the records of the next
-    /// log in this directory. Those in the write-ahead log may stay, because they are synced before
-    /// that log opens.
+    /// Writes the queued batches of a log that is being dropped, or discards them if that fails, so
+    /// that they cannot overwrite the records of the next log in this directory. Batches that are
+    /// in the write-ahead log stay queued, because they are synced before that log opens.
     pub(crate) fn drain_write_stage(&self, wal_member: Option<&WalMember>) {
         let file = self.back().and_then(|active| active.files.pinned());
         if let Some(file) = file.filter(|file| file.write_queued().is_err()) {
@@ -414,7 +425,8 @@ fn marker_of(
     })
 }
 
-/// Responds as to a batch with this idempotency key, but appends nothing. A new key has no offset.
+/// Answers a probe: a batch without records that asks whether its idempotency key is known. Nothing
+/// is appended. A known key gets its original offsets, and a new one gets `Offset::NONE`.
 fn probe(
     header: &BatchHeader,
     keys: &Keys,
@@ -517,7 +529,8 @@ impl RollPolicy<'_> {
             return planned.len();
         };
         let limit = u64::from(self.config.segment_bytes).min(SEGMENT_SPAN_MAX.unsigned_abs());
-        // The rest of this segment, if the first fits there; else a new one.
+        // The run fills the rest of the active segment if its first batch fits there, and otherwise
+        // a new segment.
         let active = segments.back();
         let (size, base) = match active {
             Some(active) if !self.must_roll(active, first, first.byte_range.len()) => {
@@ -559,7 +572,8 @@ impl RollPolicy<'_> {
     }
 }
 
-/// Writes what an append adds beside its batches: gap rows, epoch starts and aborted transactions.
+/// Writes the files that an append changes besides the segment: the gap index, `epoch-starts` and
+/// the transaction index.
 struct SideFiles<'a> {
     dir: &'a mut LogDir,
     segments: &'a mut Segments,
@@ -581,7 +595,9 @@ impl SideFiles<'_> {
         opened.map(Some).map_err(|error| self.dir.append_error("opening a gap index", error))
     }
 
-    /// Records the epochs and base offsets that no neighbouring batch confirms.
+    /// Records the header fields that neither a batch's checksum nor its neighbours confirm: new
+    /// leader epochs in `epoch-starts`, and the base offsets next to an offset gap in the gap
+    /// index.
     fn back_up_headers(
         &mut self,
         partition_id: PartitionId,
@@ -601,7 +617,8 @@ impl SideFiles<'_> {
             }
         }
         if let Some(file) = gap_file {
-            // Recovery may truncate a batch that lacks its row, so no flush may count without it.
+            // The next flush must sync the gap index too, because recovery may truncate a batch
+            // whose row is missing.
             let path = self.segments.active().files.path(FileKind::GapIndex);
             gap_index::append(&*file, gap_rows).map_err(Error::io(&path))?;
             self.unsynced.note_files([file]);

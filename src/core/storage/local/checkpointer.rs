@@ -1,5 +1,9 @@
 //! Writes a log's checkpoints, so that the next open has less to scan.
 //!
+//! There are two files. `leader-epoch-checkpoint` lists the leader epochs. `recovery-checkpoint`
+//! holds the producer and index state at an offset inside the active segment, so that recovery can
+//! resume there.
+//!
 //! Invariant: the recovery point covers only batches that are durable, along with all that is
 //! derived from them.
 
@@ -25,7 +29,8 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-/// About twice what an idempotency key adds to the recovery checkpoint.
+/// For each idempotency key that the log remembers, this many bytes must be appended between two
+/// recovery checkpoints. It is about twice what a key adds to that file.
 const INTERVAL_BYTES_PER_KEY: usize = 112;
 
 /// A write of the leader epochs and the recovery checkpoint. It is made under the log's lock, run
@@ -37,6 +42,7 @@ pub struct CheckpointJob {
     dir: PathBuf,
     /// The text of the epochs' file, and their version.
     epochs: Option<(String, u64)>,
+    /// The content of the recovery checkpoint, if one is due.
     resume: Option<Vec<u8>>,
 }
 
@@ -116,7 +122,7 @@ impl Checkpointer<'_> {
     pub fn start_checkpoint(&mut self) -> Result<Option<CheckpointJob>, Error> {
         self.dir.check_failure()?;
         let active = self.segments.active();
-        // An idle log opens no file.
+        // The indexes are written only if entries are buffered, so that an idle log opens no file.
         if active.positions.has_buffered() || active.times.has_buffered() {
             active.write_buffered();
         }
@@ -129,7 +135,8 @@ impl Checkpointer<'_> {
         // A log without records has nothing to recover, and its first file would cost two syncs.
         let is_unused = self.segments.end() == Offset::ZERO && self.checkpoints.epochs_crc() == 0;
         let is_due = self.epochs.dirty && !is_unused;
-        // Guessed epochs may be written only after the record that they are guesses.
+        // Epochs inside a corrupt range are guesses, and the corruption ledger says so. They must
+        // not be written before the ledger is saved.
         if is_due && !self.corruption.is_saved() {
             return Ok(None);
         }
@@ -185,8 +192,8 @@ impl Checkpointer<'_> {
 
     /// The next recovery checkpoint, if enough was appended. The indexes must be written.
     fn next_recovery_checkpoint(&mut self) -> Option<Vec<u8>> {
-        // That file holds every idempotency key, and should cost less than the records that it
-        // covers.
+        // The interval grows with the number of idempotency keys, because the checkpoint holds them
+        // all, and should be smaller than the records that it covers.
         let key_bytes = (self.producers.keys.count() * INTERVAL_BYTES_PER_KEY) as u64;
         let interval =
             self.dir.wal_for(self.wal_member.as_ref())?.bounds.resume_interval_bytes.max(key_bytes);

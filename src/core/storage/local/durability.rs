@@ -1,4 +1,5 @@
-//! How much of a log is durable, and what `durable-offsets` records about that.
+//! Tells how much of a log is durable, and updates the log's entry in `durable-offsets`, the file
+//! from which recovery learns how far each log was flushed.
 
 use super::log::Log;
 use crate::directory::log_dir::LogDir;
@@ -81,7 +82,9 @@ impl Durability<'_> {
         points.fold(self.segments.flushed(), Offset::min)
     }
 
-    /// Prepares to record that the log is flushed, counting a flush in progress if `is_synced`.
+    /// Prepares the log's entry in `durable-offsets`. With `is_synced`, the entry includes the
+    /// flush in flight, and must be written only once that is durable. `None` if the log has failed
+    /// or has no such entry.
     pub fn durable_update(&self, is_synced: bool) -> Option<DurableUpdate> {
         if self.dir.failure().is_some() || !self.dir.has_full_layout() {
             return None;
@@ -137,8 +140,9 @@ impl Durability<'_> {
         error.kind() == io::ErrorKind::NotFound && self.has_records_only_in_wal()
     }
 
-    /// The entry for the next flush. `None` unless a few bytes at the end of the active segment are
-    /// all that changed: replay restores nothing else.
+    /// The write-ahead log entry for the next flush. `None` unless a few bytes at the end of the
+    /// active segment are all that changed, because a replay of the write-ahead log restores
+    /// nothing else.
     pub(super) fn wal_entry(&self) -> Option<Entry> {
         let wal = self.dir.wal_for(self.wal_member.as_ref())?;
         let mut newest_first = self.segments.iter().rev();

@@ -1,5 +1,8 @@
 //! A log's side of a flush: what the job has to sync, whether the write-ahead log can take it,
 //! and how far the flushed offset moves afterwards.
+//!
+//! A small flush writes the new batches to the node's write-ahead log. Any other flush syncs the
+//! log's own files.
 
 use super::durability::Durability;
 use super::log::Log;
@@ -140,8 +143,8 @@ impl Flushing<'_> {
         if let Err(error) = result
             && !Mutant::SyncErrorIgnored.is_active()
         {
-            // A missing file fails before the fsync, whose own errors are final even on a full
-            // disk.
+            // The log may be reopened later only if a file was missing, which is noticed before the
+            // fsync. An error of the fsync itself is final, even on a full disk.
             let may_reopen =
                 error.kind() == io::ErrorKind::NotFound && !self.durability().needs_replay(&error);
             self.dir
@@ -150,7 +153,7 @@ impl Flushing<'_> {
         self.end_flush(job.upto, job.bytes)
     }
 
-    /// As [`Self::finish_flush`].
+    /// As [`Self::finish_flush`], for a small flush that is durable in the write-ahead log.
     pub fn finish_logged_flush(&mut self, flush: LoggedFlush) -> Result<Offset, Error> {
         self.end_flush(flush.upto, flush.bytes)
     }

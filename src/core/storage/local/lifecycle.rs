@@ -26,8 +26,8 @@ impl Log {
     pub fn close(mut self) -> Result<Offset, Error> {
         self.dir.check_failure()?;
         if self.durability().is_flushing() {
-            // The kernel reports a write error to only one sync of a file, so this one could miss
-            // it.
+            // Closing is refused, because the kernel reports a write error to only one sync of a
+            // file. The running sync could get the error, and the sync below would then succeed.
             let why = "a flush or a checkpoint of it is still in progress";
             return Err(Error::Failed(why.to_owned()));
         }
@@ -54,7 +54,7 @@ impl Log {
             return Ok(());
         }
         let active = self.segments.active();
-        // No batch changes, so nothing new needs a sync.
+        // Trimming marks the segment as dirty. That is undone, because no batch changes.
         let was_dirty = active.dirty;
         active.trim().map(|()| active.dirty = was_dirty)
     }

@@ -32,16 +32,19 @@ pub struct Log {
     /// The log's state in the write-ahead log, or `None` if it uses none.
     pub(crate) wal_member: Option<Arc<WalMember>>,
 
-    // What appends and flushes change.
+    // Appends and flushes change the following fields.
     pub(crate) segments: Segments,
     pub(crate) epochs: Epochs,
     pub(crate) producers: Producers,
+    /// The cache of the most recent batches.
     pub(crate) tail: Arc<Tail>,
     /// Tracks the readers of the segment files, so that their pages stay cached.
     pub(crate) readers: Arc<Readers>,
     pub(crate) unsynced: UnsyncedChanges,
 
-    // What only faults, recovery and background work change.
+    // Only faults, recovery and background work change the following fields.
+    /// Counts truncations and other changes to stored bytes, so that work without the lock notices
+    /// them.
     pub(crate) rewrites: RewriteCounter,
     pub(crate) corruption: CorruptionLedger,
     pub(crate) checkpoints: Checkpoints,
@@ -50,7 +53,8 @@ pub struct Log {
     /// Old segments that compaction has replaced, while their files may still be there.
     pub(crate) replaced: Option<ReplacedSegments>,
     pub(crate) observed_times: ObservedTimes,
-    /// Where recovery found other epochs than those that were flushed.
+    /// The offset from which recovery found other leader epochs in the batches than the node had
+    /// recorded as flushed. The files may then be an older copy of the log.
     pub(crate) diverges_at: Option<Offset>,
 }
 
@@ -81,8 +85,8 @@ impl Log {
     /// Replaces the settings. They hold for what is appended from now on.
     pub fn set_config(&mut self, config: LogConfig) {
         if config.write_caching {
-            // A queued batch would now be acknowledged without a flush, so the queue is written
-            // first. An error fails the log.
+            // With write caching, a batch that is still buffered in memory would be acknowledged
+            // without a flush, so such batches are written first. An error fails the log.
             let written = self.segments.write_staged().map_err(Error::io(&self.dir));
             let _ = self.dir.fail_on_error(written);
         }
@@ -134,8 +138,9 @@ impl Log {
         self.producers.active()
     }
 
-    /// How far a high watermark that was stored before the node restarted still applies. An older
-    /// copy of the log can hold records below it that were never committed.
+    /// Lowers a high watermark that was `stored` before the node restarted to the offset at which
+    /// this log may diverge. If the files were replaced by an older copy, they can hold records
+    /// below `stored` that were never committed.
     pub fn confirmed_high_watermark(&self, stored: Offset) -> Offset {
         self.diverges_at.filter(|_| self.dir.has_peers).map_or(stored, |at| at.min(stored))
     }

@@ -94,13 +94,16 @@ impl TimeLookup<'_> {
             if let Some(record) = self.first_record(segment, start, upto, |_, time| time >= max)? {
                 return Ok(Some(record));
             }
-            // A batch that compaction has emptied keeps its timestamp.
+            // No record has that timestamp, because a batch that compaction has emptied keeps it in
+            // its header. The segment is queued again with the true maximum of its records.
             let lower = self.max_from_start(segment, upto)?;
             bounds.extend((lower < max).then_some((lower, Reverse(segment_index))));
         }
         Ok(None)
     }
 
+    /// The largest timestamp of the segment's records from the log start up to `upto`. It reads
+    /// them all.
     fn max_from_start(&self, segment: &Segment, upto: Offset) -> Result<TimestampMs, Error> {
         let mut max = TimestampMs::NONE;
         self.each_batch(segment, 0, upto, |header, batch| {
@@ -113,6 +116,8 @@ impl TimeLookup<'_> {
         Ok(max)
     }
 
+    /// The segment's first record from position `start` on, and before `upto`, whose batch header
+    /// and timestamp satisfy `predicate`.
     fn first_record(
         &self,
         segment: &Segment,

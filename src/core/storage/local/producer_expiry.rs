@@ -1,4 +1,6 @@
 //! Expires a log's idempotency keys and idle producers, to bound the memory of its producer state.
+//!
+//! An idempotency key is a client's identifier for one batch, by which a retry is recognised.
 
 use super::log::Log;
 use crate::directory::log_dir::LogDir;

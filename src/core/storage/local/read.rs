@@ -1,6 +1,6 @@
-//! Reading whole batches: from the tail cache, or from a file with every checksum checked. The
-//! leader epoch, which no checksum covers, is corrected where it differs from the log's epoch
-//! cache.
+//! Reads whole batches: from the tail cache, which keeps a log's newest batches in memory, or from
+//! a file with every checksum checked. The leader epoch, which no checksum covers, is corrected
+//! where it differs from the log's epoch cache.
 
 mod locate;
 mod outgoing;
@@ -41,7 +41,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 struct SegmentView {
     files: Arc<SegmentFiles>,
     extent: Extent,
-    /// An index entry that is not in a file yet.
+    /// The last offset index entry at or before the read's offset, if it is still buffered in
+    /// memory, where a search of the index file would miss it.
     hint: Option<PositionEntry>,
 }
 
@@ -107,7 +108,8 @@ pub struct ReadPlan {
 /// further than this from its index entry.
 const HEADER_SEARCH_BYTES: usize = 8 * 1024;
 
-/// Copying a smaller batch in vain costs less than the further reads that would avoid it.
+/// From this size on, `read_fitting` checks that a batch fits before it reads it. For a smaller
+/// batch, the extra reads would cost more than copying a part of it in vain.
 const LARGE_BATCH_BYTES: usize = 256 * 1024;
 
 impl Log {
@@ -221,8 +223,8 @@ impl ReadPlan {
         self.limit = Some(Arc::clone(limit));
     }
 
-    /// The result of `execute`. If the first batch exceeds `allowed`, it is left unread, and its
-    /// size is the error.
+    /// Calls `execute` with a limit of `allowed` bytes on a first batch that is larger than
+    /// `bytes_max`. If the batch exceeds the limit, it is left unread, and its size is the error.
     pub fn execute_within<T>(
         &mut self,
         allowed: usize,
@@ -339,7 +341,8 @@ impl ReadPlan {
         {
             return Ok(Some(bytes));
         }
-        // A gap from compaction, or corruption: unverified headers must not decide what is skipped.
+        // The quick search met a gap from compaction, or corruption. The search is repeated with a
+        // walker that verifies each batch, so that a corrupt header cannot make it skip records.
         let mut walker = Walker::resume(&*file, view.extent, start)
             .with_gap_index(view.files.gap_index())
             .with_required_epochs(self.required_epochs());
@@ -394,7 +397,8 @@ impl ReadPlan {
         epoch_of(epochs, batch)
     }
 
-    /// As [`Log::required_epochs`].
+    /// The leader epochs that the batches must have, with their start offsets. It is empty for a
+    /// sole replica, whose batches cannot come from a diverged history.
     fn required_epochs(&self) -> &[(LeaderEpoch, Offset)] {
         match &self.source {
             Source::Disk { epochs, .. } if self.has_peers => epochs,
@@ -430,7 +434,9 @@ impl ReadPlan {
             };
             next = header.next_offset();
             let required = self.required_epochs();
-            // The caller has checked the first batch, and the next read will check this one.
+            // The read ends before a batch with an unexpected epoch, unless the following batch
+            // shows that only this field is corrupt. The next read then begins with it, and
+            // `read_view` examines every first batch.
             let is_unverified = verified_bytes > 0
                 && has_wrong_epoch(required, &header)
                 && !successor_confirms_epoch(
@@ -592,7 +598,8 @@ impl Segments {
 }
 
 impl JobMemory {
-    /// As [`ReadPlan::execute`]. The last slice of a large batch gives its memory back.
+    /// As [`ReadPlan::execute`], but reserves memory first if the batch is large. The reservation
+    /// ends when the last slice of the returned bytes is dropped.
     pub fn read(
         &self,
         mut plan: ReadPlan,

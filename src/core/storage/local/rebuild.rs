@@ -51,7 +51,8 @@ impl DerivedState<'_> {
     /// then need not scan the batches for producers.
     pub(crate) fn write_snapshot(&mut self) -> Result<(), Error> {
         if self.producers.has_undecided_transaction() {
-            // The next start has to meet the corrupt range again.
+            // A corrupt range hides the outcome of a transaction. No snapshot is written, so that
+            // the next start replays that range and learns of the doubt again.
             return Ok(());
         }
         let path = path_of(self.dir, self.segments.end(), FileKind::Snapshot);
@@ -110,6 +111,8 @@ impl DerivedState<'_> {
         Ok(())
     }
 
+    /// Restores the producers from the newest intact snapshot, and replays the batches after it.
+    /// Also rewrites the transaction indexes of the segments from position `index_from` on.
     fn replay(&mut self, index_from: Option<usize>) -> Result<(), Error> {
         let now = self.dir.clock.now();
         let first = self.segments.front().map_or(self.segments.start(), Segment::base);
@@ -141,10 +144,12 @@ impl DerivedState<'_> {
         self.close_compacted_transactions(first..from)
     }
 
-    /// A snapshot can show a transaction as open whose batches and marker compaction has removed
-    /// since. `skipped` is the range that the snapshot stood in for.
+    /// Closes the open transactions whose batches and marker compaction has removed since the
+    /// snapshot was written, and moves the start of those that it has shortened. `skipped` is the
+    /// range that was not replayed, because the snapshot covers it.
     fn close_compacted_transactions(&mut self, skipped: Range<Offset>) -> Result<(), Error> {
-        // A transaction that began before the first segment can cost a scan of the whole log.
+        // Transactions that began before the first segment are checked only in a compacted log,
+        // because each can cost a scan of the whole log.
         let lowest = if self.is_compacted { Offset::ZERO } else { skipped.start };
         for (start, id) in self.producers.open_within(lowest..skipped.end) {
             let surviving = self.segments.surviving_start(id, start)?;
@@ -153,6 +158,8 @@ impl DerivedState<'_> {
         Ok(())
     }
 
+    /// Replays a segment's batches from the offset `from` on. With `index`, it also rewrites the
+    /// segment's transaction index.
     fn replay_segment(
         &mut self,
         segment_index: usize,
@@ -175,8 +182,9 @@ impl DerivedState<'_> {
         })
     }
 
-    /// Replays a segment from a position and its offset on. With `earlier`, the aborted
-    /// transactions before that, it also writes the transaction index.
+    /// Replays a segment from `cursor`, a position and its offset. If `earlier` is given, it holds
+    /// the segment's aborted transactions before the cursor, and the transaction index is
+    /// rewritten.
     fn replay_from(
         &mut self,
         segment_index: usize,
@@ -196,8 +204,8 @@ impl DerivedState<'_> {
                     if !hole.offsets.is_empty() {
                         self.producers.note_hole(hole.offsets.end);
                         self.producers.note_start(self.segments.start());
-                        // Cached batches of the hole are dropped: their transactions are unknown
-                        // now, so they would pass for committed.
+                        // Cached batches up to the end of the corrupt range are dropped. Their
+                        // transactions are unknown now, so they would pass for committed.
                         self.tail.drop_before(hole.offsets.end);
                         if !hole.has_placeholder {
                             segment.files.needs_scrub.store(true, Ordering::Relaxed);
@@ -208,8 +216,9 @@ impl DerivedState<'_> {
             };
             let start = self.segments.start();
             if is_filler(&header) && header.base_offset < start {
-                // Like a deleted hole, it may stand for markers and for the last batches of
-                // producers.
+                // A filler is an empty batch that replaces lost records. Below the log start it is
+                // treated as a corrupt range, because markers and producers' last batches may be
+                // missing there.
                 self.producers.note_hole(header.next_offset().min(start));
                 self.producers.note_start(start);
             }
@@ -219,7 +228,9 @@ impl DerivedState<'_> {
         if index { self.write_txn_index(segment_index, &found) } else { Ok(()) }
     }
 
-    /// A snapshot keeps one batch per producer. The others of each window lie shortly before it.
+    /// Restores the recent batches by which each producer's retries are recognised. A snapshot
+    /// keeps only the last of them, so the earlier ones are looked for in the bytes just before the
+    /// snapshot's offset, `upto`.
     fn restore_recent_batches(&mut self, upto: Offset) -> Result<(), Error> {
         let mut bytes_left = PRODUCER_WINDOW_SCAN_BYTES;
         let mut segment_index = self.segments.partition_point(|segment| segment.base() < upto);
@@ -237,8 +248,8 @@ impl DerivedState<'_> {
     }
 }
 
-/// The headers of the last idempotent batches of a segment that begin before an offset, from at
-/// most `bytes_left` bytes, which are used up.
+/// The headers of a segment's last idempotent batches before `upto`. It scans about `bytes_left`
+/// bytes, and subtracts what it has scanned.
 fn idempotent_before(
     segment: &Segment,
     upto: Offset,
@@ -309,7 +320,8 @@ impl Segments {
             let mut walker =
                 Walker::at(&*file, self.extent(segment_index), from).map_err(segment.io())?;
             while let Some(item) = walker.seek(next).map_err(segment.io())? {
-                // A corrupt range may hold its batches.
+                // The start stays as it is, because a corrupt range may hold the transaction's
+                // batches.
                 let Item::Batch { header, .. } = item else { return Ok(Some(start)) };
                 is_compacted |= header.base_offset > next || header.record_count == 0;
                 next = header.next_offset();

@@ -1,4 +1,5 @@
-//! Appends batches that were copied from another log, and keeps their original offsets.
+//! Appends batches that come from a backup or from another cluster's log, and keeps their original
+//! offsets.
 
 use super::log::Log;
 use crate::batch::validate::invalid;
@@ -97,8 +98,9 @@ impl Log {
         batches: RestoredBatches,
         epoch: LeaderEpoch,
     ) -> Result<(), AppendError> {
-        // Produce requests are rejected during a restore, but a transaction marker also takes an
-        // offset, and the restored record at that offset would count as a duplicate.
+        // The restore fails if an ordinary producer has written here. Produce requests are rejected
+        // during a restore, but a transaction marker can still arrive and take an offset. The
+        // restored record at that offset would then be skipped as a duplicate.
         if let Some((id, _)) = self.producers.iter().next()
             && id < RESTORED_PRODUCER_MIN
             && !batches.is_prevalidated
@@ -117,7 +119,9 @@ impl Log {
                 self.segments.end()
             )));
         };
-        // A batch of 61 bytes can span a whole segment's offsets, and each segment has four files.
+        // The number of new segments is limited, by offsets as well as by bytes. A batch of 61
+        // bytes can span a whole segment's offsets, so a small request could otherwise create many
+        // files.
         let size = bytes.len() - starts[first].1;
         let bytes_max = self.config.segment_bytes as usize;
         let segments = size / bytes_max.max(1)

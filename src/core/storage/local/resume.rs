@@ -30,16 +30,19 @@ const VERSION: u8 = 1;
 #[derive(Debug, Serialize, Deserialize)]
 struct Content {
     version: u8,
+    /// The base offset of the segment.
     segment: Offset,
     /// Where the next batch begins.
     position: u64,
+    /// The offset at which recovery resumes.
     offset: Offset,
-    /// Position, checksum and leader epoch of the batch before it.
+    /// The position, checksum and leader epoch of the last batch before `position`.
     last_batch: (u64, u32, LeaderEpoch),
     /// The largest timestamp so far, and the last offset of its batch.
     max: (TimestampMs, Offset),
     /// For the offset index and the time index: the number of entries, and the offset of the last.
     indexes: [(u64, Option<Offset>); 2],
+    /// The checksum of the segment's aborted transactions that end before `offset`.
     aborted_crc: u32,
     producers: StoredProducers,
 }

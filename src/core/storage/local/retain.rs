@@ -1,6 +1,7 @@
 //! Deletes from the start of a log, for retention, DeleteRecords and Raft purges.
 //!
-//! Segments go oldest first, each removal durable before the next, so a crash never leaves a hole.
+//! Segments are removed oldest first, and each removal is durable before the next, so a crash never
+//! leaves a gap in the log.
 
 use super::log::Log;
 use crate::config::LogConfig;
@@ -108,7 +109,8 @@ pub struct RetentionPlanner<'a> {
 }
 
 impl<'a> RetentionPlanner<'a> {
-    /// Excludes the duration of these pauses from the age of records.
+    /// Excludes `pauses` from the age of records. A pause is a period in which the records could
+    /// not be served, such as their time in a backup.
     #[must_use]
     pub fn with_pauses(self, pauses: &'a PartitionPauses) -> Self {
         Self { pauses: Some(pauses), ..self }
@@ -120,6 +122,7 @@ impl<'a> RetentionPlanner<'a> {
         if self.config.delete { self.start_within(limit) } else { Ok(self.segments.start()) }
     }
 
+    /// The log start that `limit` calls for.
     pub fn start_within(&self, limit: Retention) -> Result<Offset, Error> {
         Ok(self.start_after(self.segments_too_old(limit.ms, false)?, limit))
     }
@@ -135,6 +138,8 @@ impl<'a> RetentionPlanner<'a> {
         first_kept.map_or(self.segments.end(), Segment::base).max(self.segments.start())
     }
 
+    /// The number of segments at the front that are older than `ms`. `is_tiering` says that their
+    /// records only move to remote storage, so that future timestamps and pauses are ignored.
     fn segments_too_old(&self, ms: i64, is_tiering: bool) -> Result<usize, Error> {
         let mut count = 0;
         let Some(now) = self.clock.expiry_time(self.now).filter(|_| ms >= 0) else {
@@ -151,7 +156,8 @@ impl<'a> RetentionPlanner<'a> {
                 .values()
                 .any(|upto| *upto == self.segments.end_of(segment_index))
             {
-                // Its newest records are unreadable, and are about as old as the next ones.
+                // The segment ends in a corrupt range, so its newest timestamp is unknown. The
+                // first timestamp of the next segment stands in for it.
                 let next = self.segments.get(segment_index + 1).map(Segment::first_timestamp);
                 newest =
                     next.transpose()?.flatten().map_or(TimestampMs::NONE, |next| next.max(newest));

@@ -1,8 +1,9 @@
-//! When the waiting flushes of streams start, as one commit group.
+//! Decides when the waiting flushes of streams start together, as one commit group. A stream is a
+//! busy log that syncs its segment instead of using the write-ahead log.
 //!
 //! A producer has a few requests in flight, and sends the next ones when those are acknowledged. A
-//! sync that began for the first would make the others wait for a second one. So a group waits
-//! briefly for as many bytes as were unacknowledged when the last one ended.
+//! sync that began for the first request would make the other requests wait for a second sync. So a
+//! group waits briefly for as many bytes as were unacknowledged when the previous group ended.
 //!
 //! This module reads no clock: callers pass the time since the flusher's start.
 
@@ -21,7 +22,9 @@ pub(super) struct GroupBuilder<T> {
     /// The last group's number, and how many of its flushes are still syncing.
     group: u64,
     unfinished: usize,
+    /// When the last group started.
     began: Duration,
+    /// The bytes that the next group waits for.
     expected_bytes: u64,
     /// When the next group starts at the latest.
     deadline: Duration,
@@ -57,7 +60,8 @@ impl<T> GroupBuilder<T> {
     /// When the next group starts. `None` if no flush waits.
     pub(super) fn due(&self) -> Option<Duration> {
         let logs = Some(self.waiting.len() as u64).filter(|count| *count > 0)?;
-        // Batches vary in size, and a large flush gains little by waiting.
+        // Nine tenths of the expected bytes are enough, because batches vary in size. The amount is
+        // also capped per log, because a large flush gains little by waiting.
         let enough = (self.expected_bytes * 9 / 10).min(logs * WAL_ENTRY_BYTES_MAX);
         let is_complete = self.unfinished == 0 && self.bytes() >= enough;
         Some(if is_complete { Duration::ZERO } else { self.deadline })
@@ -76,7 +80,9 @@ impl<T> GroupBuilder<T> {
         if group != self.group {
             return;
         }
-        // What arrives after the first acknowledgement only replaces bytes that are counted.
+        // The waiting bytes are counted only when the group's first sync ends. Bytes that arrive
+        // later are sent in response to an acknowledgement, and only replace bytes that are counted
+        // already.
         if self.expected_bytes == 0 {
             self.expected_bytes = self.bytes();
         }

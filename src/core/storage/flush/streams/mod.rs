@@ -5,7 +5,8 @@
 //! groups, and a barrier lets the syncs of one group share a commit of the file system's journal.
 //! Its [`waiters`] are woken together.
 //!
-//! Both routes are durable, so a wrong guess only costs time.
+//! A flush is durable whether it goes to the write-ahead log or to the segment, so a wrong decision
+//! only costs time.
 
 mod group_builder;
 mod policy;

@@ -1,7 +1,9 @@
 //! Whether a node's larger flushes go to the write-ahead log, or sync their segments in groups.
 //!
-//! The write-ahead log needs only one sync, but writes every byte twice. The node stays on it until
-//! the second write keeps the device busy. It then tries the segments, and keeps the faster route.
+//! These are the two routes. The write-ahead log needs only one sync for all logs, but every byte
+//! is written a second time, when a background sync of the segments reclaims its space. The node
+//! stays on it until that second write keeps the device busy. It then runs a trial, in which logs
+//! with larger flushes ("streams") sync their segments instead, and keeps the faster route.
 //!
 //! The second write is deferred, so the write-ahead log looks faster than it is. A trial's first
 //! groups catch up on that write, and their time therefore counts against the write-ahead log.
@@ -15,35 +17,40 @@ use std::time::Duration;
 /// A sync of the write-ahead log that takes this long has waited behind other writes.
 const STALL: Duration = Duration::from_millis(20);
 
-/// The device is short of bandwidth if syncs share it with the second write for this long, and for
-/// this share of the time. The time between syncs is the clients', which no other route would
-/// shorten.
+/// The device counts as short of bandwidth if the syncs of the write-ahead log compete with the
+/// second write for this long, and for this share of the period. Only time in syncs counts, because
+/// between them the node waits for clients, which no other route would change.
 const CONTENDED_MIN: Duration = Duration::from_millis(500);
 const CONTENDED_SHARE_MIN: f64 = 0.4;
 
-/// A smaller share is enough if the write-ahead log stalls. So is a shorter time, if it stalls
-/// behind a background sync: any other stall may be transient.
+/// If stalled syncs take `STALLED_SHARE_MIN` of the period, `CONTENDED_SHARE_MIN` need not be
+/// reached. If stalls during a background sync also add up to `STALLED_MIN`, `CONTENDED_MIN` need
+/// not be reached either. Other stalls do not count for that, because they may be transient.
 const STALLED_MIN: Duration = Duration::from_millis(200);
 const STALLED_SHARE_MIN: f64 = 0.2;
 
-/// Below this many bytes per second, something else keeps the device busy.
+/// No trial starts below this many bytes per second, because then something other than these
+/// flushes keeps the device busy.
 const RATE_MIN: f64 = 12e6;
 
-/// The write-ahead log is observed for this long. A period ends with a background sync if it can,
-/// so that it holds whole cycles.
+/// The shortest and longest period over which the write-ahead log is measured. If possible, a
+/// period ends when a background sync ends, so that it holds whole cycles of filling and
+/// reclaiming.
 const WAL_PERIOD: RangeInclusive<Duration> = Duration::from_secs(2)..=Duration::from_secs(10);
 
 /// Groups after which a trial has caught up on the second write.
 const WARM_UP_GROUPS: u32 = 16;
 
-/// Streams are evaluated after this long. A longer silence is the clients', and does not count.
+/// The period over which the rate of streams is measured. A longer gap between syncs means that the
+/// clients have paused, and is left out of the measurement.
 const STREAM_PERIOD: Duration = Duration::from_secs(1);
 
-/// A trial ends after this long, even if its load has left.
+/// A trial ends after this long, even if too few flushes came to decide it.
 const TRIAL_MAX: Duration = Duration::from_secs(15);
 
-/// Streams cost more CPU, so they must be faster by this share. They may be slower by as much if
-/// the write-ahead log was stalled for this share of the time.
+/// Streams cost more CPU, so they must be faster than the write-ahead log by this share to win a
+/// trial. If the write-ahead log was stalled for this share of the time, they may instead be slower
+/// by this share.
 const MARGIN: f64 = 0.1;
 
 /// Streams that have won a trial end after this many periods in a row below `POOR_SHARE` of the
@@ -51,9 +58,10 @@ const MARGIN: f64 = 0.1;
 const POOR_PERIODS_MAX: u32 = 3;
 const POOR_SHARE: f64 = 2.0 / 3.0;
 
-/// The pause after a lost trial, and the time after which streams that have won must win again.
-/// Each grows while the result stays the same. A first win may be luck.
+/// The bounds of the pause after streams have lost a trial. It grows with each loss in a row.
 const BACKOFF: RangeInclusive<Duration> = Duration::from_secs(2)..=Duration::from_secs(128);
+/// The bounds of the time after which streams that have won must win again. It starts short,
+/// because a first win may be luck, and grows with each win in a row.
 const RETRIAL_INTERVAL: RangeInclusive<Duration> =
     Duration::from_secs(15)..=Duration::from_secs(1_920);
 
@@ -134,9 +142,11 @@ pub(super) struct StreamPolicy {
     /// When streams end at the latest. Never in the future while the route is the write-ahead log.
     streams_end: Duration,
     period: Period,
-    /// When a sync of the route last ended, and whether the second write held the device then.
+    /// When the last sync on the current route ended.
     last_sync: Duration,
+    /// Whether the last sync of the write-ahead log competed with the second write.
     was_contended: bool,
+    /// The earliest time at which another trial may start.
     next_trial: Duration,
     backoff: Duration,
     retrial_interval: Duration,
@@ -153,7 +163,7 @@ impl StreamPolicy {
         Self { alternates: true, ..Self::default() }
     }
 
-    /// Whether a flush of `bytes` is a stream's.
+    /// Whether a flush of `bytes` should now sync its segment as a stream.
     pub(super) fn admits(&self, bytes: u64, now: Duration) -> bool {
         if self.alternates {
             return bytes > 0 && (now.as_millis() / ALTERNATION_MS).is_multiple_of(2);
@@ -217,7 +227,8 @@ impl StreamPolicy {
         let rate = self.period.rate(now);
         self.route = match self.route {
             Route::Wal => return None,
-            // A pause would count against one route, and another load may follow it.
+            // The clients have paused, so the trial is abandoned. The pause would lower the rate of
+            // only one route, and the load after it may be different.
             Route::WarmingUp(_) | Route::Trial { .. } if is_after_pause => {
                 self.streams_end = now;
                 Route::Wal

@@ -1,4 +1,6 @@
-//! The flusher's queue for streams. It tells the threads that serve it what to do next.
+//! The flusher's queue for streams, which are busy logs that sync their segments instead of using
+//! the write-ahead log. Their flushes start together, in commit groups. The queue tells the threads
+//! that serve it what to do next.
 
 use super::group_builder::GroupBuilder;
 use super::policy::{StreamPolicy, WalSync};
@@ -16,6 +18,7 @@ const STREAM_THREADS_MAX: usize = 16;
 pub(crate) struct GroupFlush<T> {
     pub(crate) log: T,
     pub(crate) group: u64,
+    /// The flush's place at the barrier that lets the group's syncs start together.
     pub(crate) participant: Participant,
 }
 
@@ -33,9 +36,10 @@ pub(crate) enum StreamStep<T> {
 pub(crate) struct StreamQueue<T> {
     policy: StreamPolicy,
     next_group: GroupBuilder<T>,
+    /// The flushes of started groups that no thread has taken yet.
     ready_flushes: VecDeque<GroupFlush<T>>,
     waiters: Waiters,
-    /// Logs that wait or sync here.
+    /// The number of logs that wait or sync here.
     logs: usize,
     threads: usize,
     /// The time by which some thread will wake up and call `next`.
@@ -61,7 +65,8 @@ impl<T> Default for StreamQueue<T> {
 }
 
 impl<T> StreamQueue<T> {
-    /// See [`StreamPolicy::alternating`].
+    /// For failure tests: makes logs switch between being streams and using the write-ahead log,
+    /// whatever the load. See [`StreamPolicy::alternating`].
     pub(crate) fn alternate(&mut self) {
         self.policy = StreamPolicy::alternating();
     }
@@ -114,6 +119,7 @@ impl<T> StreamQueue<T> {
         }
     }
 
+    /// Notes that the log `id`, if it waits for the next group, now has `bytes` to flush.
     pub(crate) fn grow(&mut self, id: usize, bytes: u64) {
         self.next_group.grow(id, bytes);
     }
@@ -148,7 +154,8 @@ impl<T> StreamQueue<T> {
         }
         let (group, logs) = self.next_group.start(now);
         self.waiters.expect(group, logs.len());
-        // A barrier must not count on threads that are stuck in an earlier group.
+        // Each barrier is only as large as the number of free threads, so that it never waits for a
+        // thread that is stuck in an earlier group.
         let free = self.threads.saturating_sub(self.logs - logs.len()).max(1);
         self.unassigned_flushes = free.min(logs.len()) - 1;
         let barriers: Vec<_> =
@@ -161,13 +168,15 @@ impl<T> StreamQueue<T> {
         }));
     }
 
+    /// Notes that one sync of `group` has ended, before its log acknowledges any of its `bytes`.
     /// See [`GroupBuilder::finish`].
     pub(crate) fn note_synced(&mut self, group: u64, bytes: u64, now: Duration) {
         self.policy.note_synced(now);
         self.next_group.finish(group, bytes, now);
     }
 
-    /// Ends a flush, and holds back its `wakers`. The caller asks for its next step at once.
+    /// Ends a flush, and holds back its `wakers` until the rest of the group has ended. The caller
+    /// must call `next` right afterwards.
     pub(crate) fn finish_flush(
         &mut self,
         group: u64,

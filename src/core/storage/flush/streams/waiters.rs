@@ -1,5 +1,6 @@
-//! Holds the wake-ups of a commit group until its last flush has ended, so that the async workers
-//! are woken once for the whole group. A hung file delays them by a bounded time.
+//! Holds back the wake-ups of the tasks that wait for a commit group, which is a set of log flushes
+//! that start together. They are released when the group's last flush has ended, so that the async
+//! workers are woken once for the whole group. A hung sync delays them by a bounded time.
 //!
 //! This module reads no clock: callers pass the time since the flusher's start.
 
@@ -17,6 +18,7 @@ pub(super) struct Waiters {
 }
 
 impl Waiters {
+    /// Notes that `group` has started, with this many `flushes`.
     pub(super) fn expect(&mut self, group: u64, flushes: usize) {
         (self.group, self.unfinished_count) = (group, flushes);
     }
@@ -33,7 +35,7 @@ impl Waiters {
         }
     }
 
-    /// When to wake them. `None` if nobody waits.
+    /// When the held wakers are to be woken. `None` if there are none.
     pub(super) fn due(&self) -> Option<Duration> {
         (!self.wakers.is_empty()).then_some(self.deadline)
     }

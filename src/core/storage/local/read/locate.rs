@@ -1,7 +1,8 @@
 //! Finds the bytes of a segment that a read covers, without reading them or waiting for the device.
 //!
-//! A response begins with its length, so a stream must know where its last batch ends. The offset
-//! index leads close to that position, and the headers from there on give it exactly.
+//! A fetch response may be streamed: its batches are read from the segment while it is sent. It
+//! begins with its length, so the end of the last batch must be known first. The offset index leads
+//! close to that position, and the headers from there on give it exactly.
 //!
 //! Invariant: the result is a hint. The stream verifies every batch in it.
 
@@ -80,8 +81,9 @@ pub(super) struct BatchRange<'a> {
 }
 
 impl ReadPlan {
-    /// `None` if the read is not one of consecutive batches in the page cache. [`Self::execute`]
-    /// handles all other cases, and reports what is wrong.
+    /// Finds the byte range of this read. Returns `None` unless its batches have consecutive
+    /// offsets and can be found through the page cache alone. [`Self::execute`] handles all other
+    /// cases, and reports what is wrong.
     pub(super) fn locate(&self, cursors: &Cursors) -> Option<BatchRange<'_>> {
         let Source::Disk { views, is_compacted: false, .. } = &self.source else { return None };
         let view = views
@@ -91,7 +93,8 @@ impl ReadPlan {
         let index = view.files.if_open(FileKind::Index).map(|file| PageCacheFile::of(file, None));
         let search = |entries: Range<u64>, fits: &dyn Fn(PositionEntry) -> bool| match &index {
             Some(index) => last_within(index, view.extent.base, entries, fits).ok(),
-            // The entries after a hint are not in the file either.
+            // The index file is not open. The search can do without it only if the read starts from
+            // an entry that is still buffered (`hint`), because no later entry is in the file then.
             None => view.hint.map(|_| None),
         };
         let entries_max = view.extent.size / BatchHeader::SIZE as u64;
@@ -147,11 +150,12 @@ impl ReadPlan {
     }
 }
 
-/// A file whose reads fail instead of waiting for the device, or of keeping a worker for long.
+/// A file whose reads fail if the bytes are not in the page cache, or after `SEARCH_READS_MAX`
+/// reads, so that a search never blocks an async worker for long.
 #[derive(Debug)]
 struct PageCacheFile<'a> {
     file: Arc<dyn DiskFile>,
-    /// The segment that is told of a miss, if this is its log file.
+    /// The segment on which a page cache miss is noted. `None` for an index file.
     segment: Option<&'a SegmentFiles>,
     reads: AtomicUsize,
 }

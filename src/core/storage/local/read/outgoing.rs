@@ -6,7 +6,9 @@ use bytes::Bytes;
 use purlin_base::protocol::records::{BatchHeader, BatchIter};
 use purlin_base::types::Offset;
 
-/// Copying a smaller batch costs less than a slice of its own in a vectored write.
+/// A batch of at least this size is sent from the buffer of the tail cache, which keeps a log's
+/// newest batches in memory. Smaller neighbours are joined, because that costs less than a slice
+/// for each in a vectored write.
 const SHARED_BATCH_BYTES_MIN: usize = 4 * 1024;
 
 /// Whole batches on their way to a consumer.
@@ -48,8 +50,8 @@ impl From<Bytes> for OutgoingRecords {
 }
 
 impl ReadPlan {
-    /// The offset after the batches, if the tail cache holds several and every reader needs all of
-    /// them. They can then be sent as they are.
+    /// The offset after the batches, if the tail cache holds several and none is without records.
+    /// No batch has to be filtered out then, so they can be sent as they are.
     #[must_use]
     pub fn shareable_upto(&self) -> Option<Offset> {
         let Source::Cached(batches) = &self.source else { return None };

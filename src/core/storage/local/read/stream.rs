@@ -1,5 +1,6 @@
-//! Sends a backlog in pieces that stay in the CPU's cache: each is read, verified and written
-//! before the next one is read (decision 045).
+//! Streams the batches of a fetch response from a segment file, for a consumer that is catching up.
+//! They are sent in pieces that stay in the CPU's cache: each is read, verified and written before
+//! the next one is read (decision 045).
 //!
 //! ```text
 //!  before the length is sent │ while the response is written
@@ -9,7 +10,8 @@
 //!
 //! Invariants:
 //! - A stream yields exactly the bytes that it announced: verified batches of the log as it was
-//!   planned, and then padding, which consumers discard. Their next fetch meets the cause.
+//!   planned, and then padding, which consumers discard. Their next fetch then gets the error, if
+//!   any, that cut the stream short.
 //! - It accepts only consecutive batches that have records and the right leader epoch. All else is
 //!   left to [`ReadPlan::execute`].
 //! - It keeps no file open between pieces, so a frozen consumer pins no deleted segment.
@@ -40,7 +42,8 @@ use tokio::time::timeout;
 /// A piece ends with the batch that reaches this size.
 const PIECE_BYTES: usize = 128 * 1024;
 
-/// A larger batch would keep an async worker for too long, even if it is in the page cache.
+/// The largest batch that is read on an async worker. A larger one would block it for too long,
+/// even if it is in the page cache.
 const WORKER_BATCH_BYTES_MAX: usize = 2 * 1024 * 1024;
 
 /// The bytes that count as one operation of a task. Tokio lets a task yield after 128 of them.
@@ -52,7 +55,9 @@ pub struct RecordStream {
     files: Weak<SegmentFiles>,
     /// What is left of the piece that is being written.
     unsent: Bytes,
+    /// The part of the segment file that has yet to be read.
     bytes: Range<u64>,
+    /// The offsets of the batches in `bytes`.
     offsets: Range<Offset>,
     /// The size of the next batch, according to its unverified header.
     batch_bytes: usize,
@@ -91,7 +96,8 @@ impl ReadPlan {
             readers: Arc::clone(&self.readers),
             buffers: Arc::clone(&self.buffers),
         };
-        // Consumers fail on a response that has bytes but no whole batch.
+        // The first batch is read now, because consumers fail on a response that has bytes but no
+        // whole batch. A response of at most one piece is read completely.
         let is_short = stream.unread() <= PIECE_BYTES;
         let wanted = if is_short { stream.unread() } else { stream.batch_bytes };
         let first = stream.read(wanted, wanted + BatchHeader::SIZE, false).ok()?;
@@ -149,8 +155,8 @@ impl RecordStream {
                     return Err(io::ErrorKind::WriteZero.into());
                 }
                 left.fetch_sub(written, Ordering::Relaxed);
-                // An empty slice keeps no buffer, so the next piece gets the one that is still
-                // warm.
+                // Once the piece is sent, this slice is empty and returns the buffer to the pool,
+                // so the next piece reuses it while it is still in the CPU's cache.
                 self.unsent = self.unsent.slice(written..);
             }
             Ok(())
@@ -234,7 +240,8 @@ impl RecordStream {
         };
         while verified.bytes < wanted.min(left) {
             let end = verified.bytes + verified.next_bytes;
-            // With the next header, no read has to guess where its last batch ends.
+            // The next batch's header is read too, so that the following read knows that batch's
+            // size.
             let needed = (end + BatchHeader::SIZE).min(left);
             if end > left || needed > buffer.len() {
                 break;
@@ -273,11 +280,12 @@ impl RecordStream {
         is_right.then(|| header.next_offset())
     }
 
-    /// Ends the stream with as many bytes as it has left.
+    /// Ends the stream early, and returns padding for all the bytes that it has yet to read.
     fn pad(&mut self, stop: ReadStop) -> Bytes {
         let files = self.files.upgrade();
         if let Some(files) = files.as_ref().filter(|_| stop == ReadStop::Irregular) {
-            // Otherwise each fetch before that batch would be padded again.
+            // The segment is no longer streamed, or each fetch that reaches the irregular batch
+            // would be padded again.
             files.mark_unstreamable();
         }
         let path = files.map(|files| files.path(FileKind::Log));
@@ -300,9 +308,10 @@ struct VerifiedPrefix {
     has_read_failed: bool,
 }
 
-/// The first `bytes` of a longer batch at `offset`, as a Kafka broker sends at a fetch's size
-/// limit. Its only record is incomplete too, because some clients decode records before they check
-/// a batch's length. Plain zeros would parse as messages of the oldest format.
+/// Builds padding that looks like the first `bytes` of a longer batch at `offset`, as a Kafka
+/// broker sends at a fetch's size limit. Its only record is incomplete too, because some clients
+/// decode records before they check a batch's length. Plain zeros would parse as messages of the
+/// oldest format.
 fn padding(offset: Offset, bytes: usize) -> Bytes {
     let mut builder = BatchBuilder::new(Compression::None);
     builder.append(TimestampMs(0), None, Some(&vec![0; bytes]), &[]);
